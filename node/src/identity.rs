@@ -116,7 +116,7 @@ impl Identity {
         self.peer
     }
 
-    /// The key pair as libp2p has it, for its certificates and its mDNS.
+    /// The key pair as libp2p has it, for its mDNS.
     pub const fn keypair(&self) -> &Keypair {
         &self.keypair
     }

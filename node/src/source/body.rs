@@ -2,14 +2,15 @@
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use dfnode_tracker::SourceFailure;
-use reqwest::Response;
-use reqwest::header::TRANSFER_ENCODING;
+use hyper::body::Body as _;
+use hyper::header::TRANSFER_ENCODING;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use super::SourceEvent;
 use super::failure::{final_, of_error, of_unframed_error, transient};
 use super::patience::Patience;
+use super::response::{Response, next_chunk};
 use crate::limits::{Limiter, SLICE_BYTES};
 
 /// What of a body is handed over.
@@ -176,20 +177,20 @@ impl Sink {
         } else {
             self.patience.silence
         };
-        let Ok(chunk) = timeout(limit, body.chunk()).await else {
+        let Ok(chunk) = timeout(limit, next_chunk(body)).await else {
             let seconds = limit.as_secs_f32();
             return Err(transient(format!(
                 "{host} has sent nothing for {seconds} s"
             )));
         };
         let is_framed =
-            body.content_length().is_some() || body.headers().contains_key(TRANSFER_ENCODING);
+            body.size_hint().exact().is_some() || body.headers().contains_key(TRANSFER_ENCODING);
         let explain = if is_framed {
             of_error
         } else {
             of_unframed_error
         };
-        chunk.map_err(|error| explain(error, host))
+        chunk.map_err(|error| explain(&*error, host))
     }
 }
 

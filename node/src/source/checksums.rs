@@ -3,7 +3,7 @@
 //! A `Repr-Digest` with SHA-256 names the version. All others are compared with the whole, and name nothing.
 
 use dfnode_tracker::Digest;
-use reqwest::header::{self, HeaderMap};
+use hyper::header::{self, HeaderMap};
 
 use super::head::text;
 use super::held::Held;

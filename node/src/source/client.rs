@@ -6,14 +6,15 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use dfnode_tracker::SourceFailure;
+use http_body_util::BodyExt as _;
 use hyper::header::{ACCEPT, AUTHORIZATION, HeaderMap, HeaderValue, USER_AGENT};
 use hyper::{Request, Uri};
-use reqwest::Response;
 use url::Url;
 
 use super::SourceConfig;
 use super::failure::{final_, transient};
 use super::redact::host_of;
+use super::response::Response;
 use crate::outbound::origin::Origin;
 use crate::outbound::{
     self, DialConfig, Dialer, HttpClient, HttpError, TlsTrust, TrustError, UnusableProxy,
@@ -115,7 +116,7 @@ impl Client {
         let request = self.request(url, headers);
         let request = request.ok_or_else(|| final_(format!("{host} cannot be asked for this URL")));
         match self.http.send(request?).await {
-            Ok(answer) => Ok(answer.map(reqwest::Body::wrap).into()),
+            Ok(answer) => Ok(answer.map(|body| body.map_err(Into::into).boxed())),
             Err(error) => Err(failure(&self.http.explain(error).await)),
         }
     }

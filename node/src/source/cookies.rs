@@ -3,7 +3,7 @@
 //! Download pages set one and redirect to themselves: without it they would do so for ever. They live as long as one
 //! request, and each goes back only to the host that set it.
 
-use reqwest::header::{self, HeaderMap, HeaderValue};
+use hyper::header::{self, HeaderMap, HeaderValue};
 use url::Url;
 
 /// Cookies kept on one way; further ones are ignored.

@@ -5,8 +5,8 @@ use std::io;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use dfnode_tracker::SourceFailure;
-use reqwest::StatusCode;
-use reqwest::header::{self, HeaderMap};
+use hyper::StatusCode;
+use hyper::header::{self, HeaderMap};
 
 use crate::ambient;
 
@@ -64,16 +64,15 @@ fn retry_after_ms(headers: &HeaderMap) -> u64 {
 }
 
 /// What it means that the body of an answer broke off.
-pub(super) fn of_error(error: reqwest::Error, host: &str) -> SourceFailure {
-    // The URL may hold secrets.
-    let cause = root_cause(&error.without_url());
+pub(super) fn of_error(error: &(dyn Error + 'static), host: &str) -> SourceFailure {
+    let cause = root_cause(error);
     transient(format!("the connection to {host} broke: {cause}"))
 }
 
 /// What it means that a body broke off which ends with its connection. With TLS, that end must be announced: otherwise
 /// anybody on the way could cut the body short.
-pub(super) fn of_unframed_error(error: reqwest::Error, host: &str) -> SourceFailure {
-    let io = find::<io::Error>(&error);
+pub(super) fn of_unframed_error(error: &(dyn Error + 'static), host: &str) -> SourceFailure {
+    let io = find::<io::Error>(error);
     if io.is_none_or(|error| error.kind() != io::ErrorKind::UnexpectedEof) {
         return of_error(error, host);
     }

@@ -5,8 +5,10 @@ use std::cell::OnceCell;
 use bytes::Bytes;
 use dfnode_tracker::{MAX_VALIDATOR_BYTES, Meta, SourceFailure};
 use futures::stream;
-use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
-use reqwest::{Body, Response, StatusCode};
+use http_body_util::{BodyExt as _, StreamBody};
+use hyper::StatusCode;
+use hyper::body::Frame;
+use hyper::header::{HeaderMap, HeaderName, HeaderValue};
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
 
@@ -16,6 +18,7 @@ use super::failure::of_status;
 use super::head::{ContentRange, read};
 use super::held::{Held, held};
 use super::patience::Patience;
+use super::response::Response;
 use crate::fuzzing::input::Input;
 
 /// The longest wait that a source is granted, milliseconds.
@@ -156,8 +159,8 @@ fn pump(
         limits: Vec::new(),
         patience: Patience::default(),
     };
-    let chunks = stream::iter(chunks.into_iter().map(Ok::<_, std::io::Error>));
-    let answer = Response::from(hyper::Response::new(Body::wrap_stream(chunks)));
+    let chunks = stream::iter(chunks.into_iter().map(|bytes| Ok(Frame::data(bytes))));
+    let answer = Response::new(StreamBody::new(chunks).boxed());
     let mut after = Tail::of(keep);
     let before = before.map(|bytes| {
         let mut tail = Tail::of(bytes.len());

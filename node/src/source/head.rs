@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dfnode_tracker::{Freshness, MAX_VALIDATOR_BYTES, SourceHead, Validators, VersionId};
-use reqwest::header::{self, AsHeaderName, HeaderMap};
+use hyper::header::{self, AsHeaderName, HeaderMap};
 
 use super::checksums;
 use super::held::Held;

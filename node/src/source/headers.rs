@@ -1,7 +1,7 @@
 //! Which headers are sent, and which of them are secrets.
 
 use dfnode_tracker::SourceFailure;
-use reqwest::header::{self, HeaderMap, HeaderName, HeaderValue};
+use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 use url::Url;
 
 /// Headers that belong to the URL, to one connection or to our own way of reading.

@@ -4,8 +4,8 @@
 //! servers set any one of them wrongly: `rclone serve s3` and lakeFS answer a range request with status 200, the part
 //! and a `Content-Range`; others send a `Content-Length` beside chunked framing.
 
-use reqwest::StatusCode;
-use reqwest::header::{self, HeaderMap, HeaderName, HeaderValue};
+use hyper::StatusCode;
+use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 
 use super::head::{ContentRange, number};
 

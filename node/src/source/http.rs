@@ -15,8 +15,8 @@ use bytes::Bytes;
 use dfnode_tracker::{Extent, Meta, SourceFailure, SourceHead, Validators};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use reqwest::header::{self, HeaderMap, HeaderName, HeaderValue};
-use reqwest::{Response, StatusCode};
+use hyper::StatusCode;
+use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 use url::Url;
 
 use super::body::{Cut, Sink};
@@ -28,6 +28,7 @@ use super::held::{Held, held};
 use super::judge::{Fit, fit};
 use super::memory::{Key, Memory, Step};
 use super::patience::Patience;
+use super::response::Response;
 use super::schemes::Reader;
 use super::send::{Answered, Target, send};
 use super::{HeadAt, SourceConfig, SourceEvent, SourceRequest, SourceSetupError, sample};

@@ -4,7 +4,7 @@ use std::mem::discriminant;
 use std::ops::Range;
 
 use dfnode_tracker::{Digest, Meta, SourceHead};
-use reqwest::StatusCode;
+use hyper::StatusCode;
 
 use super::body::Window;
 use super::held::Held;

@@ -23,6 +23,7 @@ mod judge;
 mod memory;
 mod patience;
 mod redact;
+mod response;
 mod sample;
 mod schemes;
 mod send;

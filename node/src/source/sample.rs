@@ -9,6 +9,7 @@ use tokio::time::timeout;
 use super::failure::{final_, of_error, transient};
 use super::held::Held;
 use super::http::{Answer, Asking, range_header};
+use super::response::next_chunk;
 
 /// What is skipped of an answer that has more than was asked for.
 const MAX_SKIPPED_BYTES: u64 = 1024 * 1024;
@@ -36,10 +37,10 @@ pub(super) async fn run(asking: &Asking<'_>, range: Range<u64>) -> Result<Bytes,
     let whole = usize::try_from(skip + range.end - range.start).unwrap_or(usize::MAX);
     let mut bytes = BytesMut::new();
     while bytes.len() < whole {
-        let chunk = timeout(asking.patience().silence, response.chunk())
+        let chunk = timeout(asking.patience().silence, next_chunk(&mut response))
             .await
             .map_err(|_| transient(format!("{host} sends nothing")))?
-            .map_err(|error| of_error(error, &host))?;
+            .map_err(|error| of_error(&*error, &host))?;
         let Some(chunk) = chunk else {
             return Err(transient(format!("{host} ended early")));
         };

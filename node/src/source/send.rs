@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use dfnode_tracker::SourceFailure;
-use reqwest::header::{self, HeaderMap, HeaderValue};
-use reqwest::{Response, StatusCode};
+use http_body_util::BodyExt as _;
+use hyper::StatusCode;
+use hyper::body::Body as _;
+use hyper::header::{self, HeaderMap, HeaderValue};
 use tokio::time::timeout;
 use url::Url;
 
@@ -14,6 +16,7 @@ use super::failure::{final_, transient};
 use super::headers::{is_for_one_origin, leave_origin};
 use super::patience::Patience;
 use super::redact::host_of;
+use super::response::Response;
 
 /// Hops that a source may send us on.
 const MAX_REDIRECTS: usize = 10;
@@ -154,10 +157,11 @@ pub fn in_ascii(location: &HeaderValue) -> String {
 /// Reads what is left of an answer that nobody wants, if it is little.
 pub(super) async fn drain(response: Response) {
     if response
-        .content_length()
+        .size_hint()
+        .exact()
         .is_some_and(|length| length <= MAX_DRAINED_BYTES)
     {
         // Only the connection is at stake.
-        let _ = timeout(DRAIN_PATIENCE, response.bytes()).await;
+        let _ = timeout(DRAIN_PATIENCE, response.collect()).await;
     }
 }

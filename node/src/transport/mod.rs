@@ -9,6 +9,7 @@ mod admission;
 mod arrival;
 mod block_header;
 mod block_stream;
+mod certificate;
 mod close;
 mod control;
 mod demux;

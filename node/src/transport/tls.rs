@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use dfnode_gossip::PeerId;
-use libp2p_tls::certificate;
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, ring};
@@ -14,10 +13,10 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{
     CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme, version,
 };
-
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-use crate::identity::{Identity, peer_of};
+use super::certificate::{self, NodeCertificate};
+use crate::identity::Identity;
 
 /// What this node speaks, by the names that the handshakes compare, best first. The two sides take the first one of the
 /// acceptor's list that the dialler offers as well; without any there is no connection.
@@ -79,8 +78,7 @@ impl TlsConfigs {
     ) -> Result<Self, TlsError> {
         let failed = |error: &dyn std::fmt::Display| TlsError(error.to_string());
         let provider = Arc::new(provider());
-        let (cert, key) =
-            certificate::generate(identity.keypair()).map_err(|error| failed(&error))?;
+        let (cert, key) = certificate::generate(identity).map_err(|error| failed(&error))?;
         let signing = provider
             .key_provider
             .load_private_key(key)
@@ -165,11 +163,10 @@ pub(crate) fn server_name() -> ServerName<'static> {
 }
 
 fn peer_in(cert: &CertificateDer<'_>) -> Result<PeerId, Error> {
-    let parsed = certificate::parse(cert).map_err(|_| CertificateError::BadEncoding)?;
-    peer_of(&parsed.peer_id()).ok_or_else(|| CertificateError::UnknownIssuer.into())
+    Ok(NodeCertificate::verify(cert)?.peer)
 }
 
-/// Accepts every certificate of libp2p's form whose key is ed25519 and, if there is an allow-list, on it.
+/// Accepts the certificate of any node or, if there is an allow-list, of the nodes on it.
 #[derive(Debug)]
 struct Verifier {
     allow: Option<Arc<BTreeSet<PeerId>>>,
@@ -195,20 +192,11 @@ fn verify_signature(
     cert: &CertificateDer<'_>,
     signed: &DigitallySignedStruct,
 ) -> Result<HandshakeSignatureValid, Error> {
-    certificate::parse(cert)
-        .map_err(|_| CertificateError::BadEncoding)?
-        .verify_signature(signed.scheme, message, signed.signature())
-        .map_err(|_| CertificateError::BadSignature)?;
+    if signed.scheme != certificate::SCHEME {
+        return Err(CertificateError::BadSignature.into());
+    }
+    NodeCertificate::verify(cert)?.verify_signature(message, signed.signature())?;
     Ok(HandshakeSignatureValid::assertion())
-}
-
-/// What the certificate's own key (not the node's) may be.
-fn schemes() -> Vec<SignatureScheme> {
-    vec![
-        SignatureScheme::ECDSA_NISTP256_SHA256,
-        SignatureScheme::ECDSA_NISTP384_SHA384,
-        SignatureScheme::ED25519,
-    ]
 }
 
 fn only_tls13() -> Error {
@@ -247,7 +235,7 @@ impl ServerCertVerifier for Verifier {
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        schemes()
+        vec![certificate::SCHEME]
     }
 }
 
@@ -285,7 +273,7 @@ impl ClientCertVerifier for Verifier {
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        schemes()
+        vec![certificate::SCHEME]
     }
 }
 

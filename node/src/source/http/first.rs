@@ -1,14 +1,15 @@
 //! The first read of a resource, and the reads that bring all of it.
 
 use dfnode_tracker::{Meta, SourceFailure, SourceHead, Validators};
-use reqwest::header::{self, HeaderMap, HeaderName};
-use reqwest::{Response, StatusCode};
+use hyper::StatusCode;
+use hyper::header::{self, HeaderMap, HeaderName};
 
 use super::{Answer, Read, range_header};
 use crate::source::body::{Cut, Tail, Window};
 use crate::source::failure::final_;
 use crate::source::held::{Held, held};
 use crate::source::memory::Step;
+use crate::source::response::Response;
 use crate::source::send::drain;
 
 /// What a probe asks for: the first piece of most files, so that the first lease is of the usual size.

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use dfnode_tracker::{Meta, SourceFailure, Validators};
-use reqwest::header::{self, HeaderMap};
+use hyper::header::{self, HeaderMap};
 use tracing::debug;
 
 use super::{Answer, Read, conditions, range_header};

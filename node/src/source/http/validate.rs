@@ -1,8 +1,8 @@
 //! Whether a version is still what the source has.
 
 use dfnode_tracker::{Meta, SourceFailure, Validators};
-use reqwest::StatusCode;
-use reqwest::header::{self, HeaderMap};
+use hyper::StatusCode;
+use hyper::header::{self, HeaderMap};
 
 use super::{Answer, Read, conditions, range_header};
 use crate::source::body::Cut;
