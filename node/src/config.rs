@@ -54,7 +54,7 @@ pub struct Config {
     pub labels: Labels,
     /// Membership and events.
     pub gossip: dfnode_gossip::Config,
-    /// Homes, leases and the exchange of blocks.
+    /// Coordinators, leases and the exchange of blocks.
     pub tracker: dfnode_tracker::Config,
     /// The cache.
     pub store: StoreConfig,

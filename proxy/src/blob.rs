@@ -118,7 +118,7 @@ pub(crate) async fn open(
 }
 
 /// Whether a node that has nothing yet may have something later: then the upstream need not give all of the answer. Six
-/// proxies that pass on the whole of a file since its home has just died cost six copies of it.
+/// proxies that pass on the whole of a file since its coordinator has just died cost six copies of it.
 const fn may_go_on(error: &StreamError) -> bool {
     use StreamError::{Get, Stalled};
     matches!(

@@ -101,7 +101,7 @@ pub(crate) async fn serve(
     let mut get = GetRequest::new(url);
     get.headers = for_source(request.headers());
     get.max_age = Some(Duration::ZERO);
-    // The source has just said so to this client: a host that has this need not ask again, nor wait for its home.
+    // The source has just said so to this client: a host that has this need not ask again, nor wait for its coordinator.
     let seen = named_version(&about);
     get.seen = seen
         .filter(|_| !is_chosen(&about, &get.headers))

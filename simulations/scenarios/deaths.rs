@@ -1,4 +1,4 @@
-//! Hosts die, homes die, sources vanish: whoever lives still ends, and the source is hardly asked again.
+//! Hosts die, coordinators die, sources vanish: whoever lives still ends, and the source is hardly asked again.
 
 use std::time::Duration;
 
@@ -14,11 +14,11 @@ cases! {
     a_tenth_dies_and_gossip_tells => "tenth-dies-with-gossip",
     a_tenth_dies_while_the_source_is_read => "tenth-dies-early",
     two_of_eight_die_at_half_time => "two-of-eight-die",
-    every_home_dies_one_after_the_other => "homes-die",
-    the_home_dies_at_once => "home-dies-5ms",
-    the_home_dies_when_the_source_answers => "home-dies-25ms",
-    the_home_dies_early => "home-dies-100ms",
-    the_home_dies_while_the_source_is_read => "home-dies-400ms",
+    every_coordinator_dies_one_after_the_other => "coordinators-die",
+    the_coordinator_dies_at_once => "coordinator-dies-5ms",
+    the_coordinator_dies_when_the_source_answers => "coordinator-dies-25ms",
+    the_coordinator_dies_early => "coordinator-dies-100ms",
+    the_coordinator_dies_while_the_source_is_read => "coordinator-dies-400ms",
     the_first_reader_dies => "reader-dies-30ms",
     a_reader_dies_early => "reader-dies-300ms",
     a_reader_dies_later => "reader-dies-900ms",

@@ -34,6 +34,6 @@ fn hosts_that_know_of_no_zones_keep_to_none() {
     let into = &trial.report.copies_into_zone;
     trial.check(
         into.iter().all(|copies| *copies > 2.0),
-        format_args!("the labels are what keeps blocks at home, or {into:?} says little"),
+        format_args!("the labels are what keeps blocks within a zone, or {into:?} says little"),
     );
 }

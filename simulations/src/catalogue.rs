@@ -101,7 +101,7 @@ fn small_crowds() -> Vec<Case> {
             ),
         )
         .within(1.25),
-        // All come while the home still asks its ranks, and are told of the version unasked.
+        // All come while the coordinator still asks its ranks, and are told of the version unasked.
         Case::new("one-piece-at-once", ONE_COPY, at_once).in_seconds(0.3),
         Case::new("empty", 0.0, crowd(5, 0, Vec::new())).in_seconds(0.5),
     ]
@@ -135,13 +135,13 @@ fn deaths() -> Vec<Case> {
             crowd(8, 16_000_000, vec![crash(640, 0.25)]),
         ),
         Case::new(
-            "homes-die",
+            "coordinators-die",
             1.02,
             crowd(
                 10,
                 SMALL,
                 [50, 700, 1500]
-                    .map(|at| Fault::HomeDies { at: millis(at) })
+                    .map(|at| Fault::CoordinatorDies { at: millis(at) })
                     .to_vec(),
             ),
         ),
@@ -165,12 +165,12 @@ fn deaths() -> Vec<Case> {
     };
     cases.push(Case::new("cut-off-unnoticed", 1.4, fast(vec![unnoticed])).within(2.3));
     for (name, at) in [
-        ("home-dies-5ms", 5),
-        ("home-dies-25ms", 25),
-        ("home-dies-100ms", 100),
-        ("home-dies-400ms", 400),
+        ("coordinator-dies-5ms", 5),
+        ("coordinator-dies-25ms", 25),
+        ("coordinator-dies-100ms", 100),
+        ("coordinator-dies-400ms", 400),
     ] {
-        let scenario = crowd(10, SMALL, vec![Fault::HomeDies { at: millis(at) }]);
+        let scenario = crowd(10, SMALL, vec![Fault::CoordinatorDies { at: millis(at) }]);
         cases.push(Case::new(name, 1.02, scenario).in_seconds(1.6 * 1.25 + 2.5));
     }
     for (name, at) in [

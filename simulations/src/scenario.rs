@@ -12,7 +12,7 @@ pub enum Membership {
         /// From a death until all know of it.
         detection: Duration,
     },
-    /// The shortcut for ten thousand nodes: each knows the task's first homes and a few others by chance, and hears
+    /// The shortcut for ten thousand nodes: each knows the task's first coordinators and a few others by chance, and hears
     /// of deaths among these.
     Sampled {
         /// From a death until those who know the dead hear of it.
@@ -53,8 +53,8 @@ pub enum Fault {
         /// How many, of 1.
         share: f64,
     },
-    /// Whoever acts as the task's home then dies.
-    HomeDies {
+    /// Whoever acts as the task's coordinator then dies.
+    CoordinatorDies {
         /// When, from the first start.
         at: Duration,
     },
@@ -176,7 +176,7 @@ pub struct Scenario {
     pub gossip_loss: f64,
     /// Whether messages travel as bytes, encoded and decoded, or as they are: only their lengths are then computed.
     pub codec: bool,
-    /// Whether to write down what homes and readers of the source say and do.
+    /// Whether to write down what coordinators and readers of the source say and do.
     pub log: bool,
     /// Whether to write down, a few hundred times, who holds what: the picture of the blocks is made of it.
     pub moments: bool,

@@ -1,4 +1,4 @@
-//! Nodes, homes and sources that go away cost time, never a download.
+//! Nodes, coordinators and sources that go away cost time, never a download.
 
 use std::time::Duration;
 

@@ -138,7 +138,7 @@ fn who_is_shut_out_by_every_holder_has_its_files_all_the_same() {
         );
     }
     assert!(isolates(holder, &liar.peer_id()));
-    // Of so many files some have their home with a host that has nothing against the liar: it holds none of them, and
+    // Of so many files some have their coordinator with a host that has nothing against the liar: it holds none of them, and
     // knows that somebody does.
     let files: Vec<(String, Vec<u8>)> = (0..8)
         .map(|number| {

@@ -6,7 +6,7 @@ use std::thread;
 use std::time::{Duration, SystemTime};
 
 use dfnode_gossip::PeerId;
-use dfnode_tracker::{Selector, TaskId, best_homes};
+use dfnode_tracker::{Selector, TaskId, best_coordinators};
 use rustix::process::Signal;
 
 use crate::cluster::{Cluster, DFNODE, Node, Options, summary};
@@ -23,9 +23,9 @@ const ON_THE_LINK: f64 = 1.08;
 const HEAD_START: Duration = Duration::from_millis(300);
 
 /// A name that makes the file's coordinator one of `peers`, out of `all`.
-fn name_with_home_among(origin: &Origin, peers: &[PeerId], all: &[PeerId]) -> String {
+fn name_with_coordinator_among(origin: &Origin, peers: &[PeerId], all: &[PeerId]) -> String {
     let mut names = (0..).map(|number| format!("file-{number}"));
-    let has_home = |name: &String| {
+    let has_coordinator = |name: &String| {
         let url = origin.url(name).parse().unwrap();
         let task = TaskId::of_url(&Selector {
             url: &url,
@@ -34,9 +34,9 @@ fn name_with_home_among(origin: &Origin, peers: &[PeerId], all: &[PeerId]) -> St
             headers: &[],
             credential: None,
         });
-        peers.contains(&best_homes(&task, all.iter().copied(), 1)[0])
+        peers.contains(&best_coordinators(&task, all.iter().copied(), 1)[0])
     };
-    names.find(has_home).unwrap()
+    names.find(has_coordinator).unwrap()
 }
 
 /// Ends a node as a service manager does, and starts it again as another build.
@@ -63,7 +63,7 @@ fn old_and_new_hosts_share_one_copy() {
     let peers: Vec<PeerId> = peers.collect::<Result<_, _>>().unwrap();
     for first in [0, 1] {
         let of_its_kind: Vec<PeerId> = peers[first..].iter().step_by(2).copied().collect();
-        let name = name_with_home_among(&origin, &of_its_kind, &peers);
+        let name = name_with_coordinator_among(&origin, &of_its_kind, &peers);
         let content = noise(first as u64, 16_000_000);
         origin.publish(&name, &content);
         let before = lab.source().counters();

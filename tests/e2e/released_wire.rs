@@ -9,7 +9,7 @@ use dfnode_gossip::{Config, Gossip, Labels, Member, PeerId};
 use dfnode_node::ambient::{Clock, unix_millis};
 use dfnode_node::identity::Identity;
 use dfnode_node::transport::{Arrival, Incoming, Link, PacketKind, Transport, TransportConfig};
-use dfnode_tracker::{HomeProbe, Message, TaskId, wire};
+use dfnode_tracker::{CoordinatorProbe, Message, TaskId, wire};
 use tokio::runtime::Runtime;
 use tokio::time::timeout;
 
@@ -70,11 +70,11 @@ async fn talk(keys: &str) {
 
     let unknown = [&[1, NEW_KIND, 3, 0, 0, 0], &b"new"[..]].concat();
     link.try_send(unknown.into()).unwrap();
-    let probe = HomeProbe {
+    let probe = CoordinatorProbe {
         task: TaskId::from_bytes([8; 32]),
         request: 77,
     };
-    link.try_send(wire::encode(&Message::HomeProbe(probe)).into())
+    link.try_send(wire::encode(&Message::CoordinatorProbe(probe)).into())
         .unwrap();
     newer.hear_state(77).await;
     assert!(!link.is_closed());
@@ -160,7 +160,7 @@ impl Peer {
         timeout(PATIENCE, heard).await.expect("it is not relayed");
     }
 
-    /// Waits for the answer to a [`HomeProbe`].
+    /// Waits for the answer to a [`CoordinatorProbe`].
     async fn hear_state(&mut self, request: u64) {
         let heard = async {
             while let Some(arrival) = self.incoming.recv().await {
@@ -168,7 +168,7 @@ impl Peer {
                 else {
                     continue;
                 };
-                if let Ok(Some(Message::HomeState(state))) = wire::decode(&bytes)
+                if let Ok(Some(Message::CoordinatorState(state))) = wire::decode(&bytes)
                     && state.request == request
                 {
                     return;

@@ -72,14 +72,14 @@ pub(crate) struct Context<'a> {
     pub(crate) view: &'a View,
     pub(crate) links: &'a BTreeMap<PeerId, Line>,
     pub(crate) isolated: &'a BTreeMap<PeerId, BlameReason>,
-    /// Whether this node knows the cluster well enough to act as a home or to read a source.
+    /// Whether this node knows the cluster well enough to act as a coordinator or to read a source.
     pub(crate) ready: bool,
     pub(crate) verify: Verify,
     pub(crate) slots: &'a mut Slots,
     pub(crate) announced: &'a mut Announced,
     pub(crate) chance: &'a mut Chance,
     pub(crate) out: &'a mut VecDeque<Output>,
-    /// What this node says to itself: it may be the home of its own task.
+    /// What this node says to itself: it may be the coordinator of its own task.
     pub(crate) to_self: &'a mut VecDeque<Message>,
     /// Peers to isolate once the input is handled.
     pub(crate) blamed: &'a mut Vec<(PeerId, BlameReason)>,
@@ -94,9 +94,9 @@ impl Context<'_> {
         }
     }
 
-    /// The homes of a task, best first, among those whom this node has not isolated: see [`View::homes`].
-    pub(crate) fn homes(&self, task: &TaskId) -> Vec<PeerId> {
-        self.view.homes(task, |peer| self.is_isolated(peer))
+    /// The coordinators of a task, best first, among those whom this node has not isolated: see [`View::coordinators`].
+    pub(crate) fn coordinators(&self, task: &TaskId) -> Vec<PeerId> {
+        self.view.coordinators(task, |peer| self.is_isolated(peer))
     }
 
     pub(crate) fn is_isolated(&self, peer: &PeerId) -> bool {

@@ -143,7 +143,7 @@ fn metas(message: &mut Message) -> Vec<&mut Meta> {
             | Outcome::Busy => Vec::new(),
         },
         Message::LeaseReport(m) => m.meta.iter_mut().collect(),
-        Message::HomeState(m) => {
+        Message::CoordinatorState(m) => {
             let Some(table) = &mut m.table else {
                 return Vec::new();
             };
@@ -153,7 +153,7 @@ fn metas(message: &mut Message) -> Vec<&mut Meta> {
         }
         Message::Hello(m) => m.meta.iter_mut().collect(),
         Message::Leave(_)
-        | Message::HomeProbe(_)
+        | Message::CoordinatorProbe(_)
         | Message::Batches(_)
         | Message::Have(_)
         | Message::Offer(_)

@@ -1,4 +1,4 @@
-//! Tasks, pieces and blocks; the Tracker, homes and leases; the swarm session: who sends which block to whom.
+//! Tasks, pieces and blocks; the Tracker, coordinators and leases; the swarm session: who sends which block to whom.
 //!
 //! Pure: no socket, file, clock or ambient chance. Every machine is driven by `handle_*`, drained by
 //! `poll_output` and told the time; equal seeds and inputs give equal outputs, so the code that runs in
@@ -7,11 +7,11 @@
 mod announced;
 mod blocks;
 mod context;
+mod coordinator;
 mod events;
 #[cfg(any(fuzzing, test))]
 pub mod fuzzing;
 mod holds;
-mod home;
 mod ids;
 mod inventory;
 mod layout;
@@ -45,10 +45,10 @@ pub use local::{
     Violation,
 };
 pub use message::{
-    AskDigests, Batches, Border, Cancel, Decline, DeclineReason, Extent, Grant, Have, Hello,
-    HomeProbe, HomeState, Inventory, Lease, LeaseEnd, LeaseReport, MAX_BATCH_DIGESTS,
-    MAX_BORDER_PEERS, MAX_PEERS_NAMED, Message, Outcome, PeerRef, ReadDetail, Register, Registered,
-    SignedBatch, TableCopy, Want,
+    AskDigests, Batches, Border, Cancel, CoordinatorProbe, CoordinatorState, Decline,
+    DeclineReason, Extent, Grant, Have, Hello, Inventory, Lease, LeaseEnd, LeaseReport,
+    MAX_BATCH_DIGESTS, MAX_BORDER_PEERS, MAX_PEERS_NAMED, Message, Outcome, PeerRef, ReadDetail,
+    Register, Registered, SignedBatch, TableCopy, Want,
 };
 pub use meta::{Freshness, MAX_VALIDATOR_BYTES, Meta, SourceFailure, SourceHead, Validators};
 pub use output::{BlameReason, Origin, Output, ReadPlan, TaskEvent, TaskFailure};
@@ -57,4 +57,4 @@ pub use session::Arrival;
 pub use signed_url::Signature;
 pub use task::Wish;
 pub use tracker::{PieceReport, Tracker};
-pub use view::best_homes;
+pub use view::best_coordinators;

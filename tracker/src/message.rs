@@ -12,7 +12,7 @@ use crate::ids::{BlockDigest, BlockIndex, DigestTag, TaskId, TaskPrefix, Version
 use crate::meta::{Meta, SourceFailure};
 use crate::scope::Part;
 
-/// Peers that one answer of a home names at most.
+/// Peers that one answer of a coordinator names at most.
 pub const MAX_PEERS_NAMED: usize = 8;
 /// Members of its zone that one [`Border`] names at most, and those of other zones.
 pub const MAX_BORDER_PEERS: usize = 16;
@@ -25,21 +25,21 @@ pub const MAX_BATCH_DIGESTS: usize = 256;
 /// belongs to a link, which delivers in order or breaks.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Message {
-    /// A node tells a home that it wants or holds a task.
+    /// A node tells a coordinator that it wants or holds a task.
     Register(Register),
-    /// The home's answer, and its word when something changes for a registrant.
+    /// The coordinator's answer, and its word when something changes for a registrant.
     Registered(Registered),
-    /// A reader tells the home how far its lease is.
+    /// A reader tells the coordinator how far its lease is.
     LeaseReport(LeaseReport),
     /// A registrant no longer wants nor holds the task.
     Leave(TaskId),
-    /// A home asks another rank what it holds of a task.
-    HomeProbe(HomeProbe),
+    /// A coordinator asks another rank what it holds of a task.
+    CoordinatorProbe(CoordinatorProbe),
     /// The other rank's answer, or rank 1's copy to rank 2.
-    HomeState(HomeState),
-    /// A home tells a registrant who brings blocks into its zone. Only where registrants stand in several.
+    CoordinatorState(CoordinatorState),
+    /// A coordinator tells a registrant who brings blocks into its zone. Only where registrants stand in several.
     Border(Border),
-    /// A reader tells the home what a lease report has no field for.
+    /// A reader tells the coordinator what a lease report has no field for.
     ReadDetail(ReadDetail),
     /// A holder lists files that it has whole and nobody downloads from it.
     Inventory(Inventory),
@@ -80,7 +80,7 @@ pub struct Register {
     pub meta: Option<Meta>,
     /// What it holds of that version.
     pub holds: Holds,
-    /// What its neighbours hold of it: a home that is new to the task need not have it read again.
+    /// What its neighbours hold of it: a coordinator that is new to the task need not have it read again.
     pub nearby: Holds,
     /// Whether it still wants blocks.
     pub wants: bool,
@@ -114,13 +114,13 @@ pub struct Inventory {
 pub struct Registered {
     /// The task.
     pub task: TaskId,
-    /// The request that this answers; 0 when the home speaks first.
+    /// The request that this answers; 0 when the coordinator speaks first.
     pub request: u64,
     /// What came of it.
     pub outcome: Outcome,
 }
 
-/// What a home says to a registrant.
+/// What a coordinator says to a registrant.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[expect(
     clippy::large_enum_variant,
@@ -141,26 +141,26 @@ pub enum Outcome {
         /// reader leaves that much of its link to its own.
         readers: u32,
     },
-    /// Another node is the home now.
+    /// Another node is the coordinator now.
     Redirect {
         /// Who.
-        home: PeerId,
+        coordinator: PeerId,
     },
-    /// The home cannot grant yet (it is new, or asks the other ranks first): keep waiting.
+    /// The coordinator cannot grant yet (it is new, or asks the other ranks first): keep waiting.
     NotYet,
     /// The source gave the whole task up: no reader can succeed.
     Failed {
         /// Why.
         failure: SourceFailure,
     },
-    /// The home wants to know whether the registrant lives and what it holds: register again, now.
+    /// The coordinator wants to know whether the registrant lives and what it holds: register again, now.
     Report,
     /// The lease was given to somebody else: stop reading under it.
     LeaseGone {
         /// Which.
         lease: u64,
     },
-    /// The home has no room for a further task or registrant.
+    /// The coordinator has no room for a further task or registrant.
     Busy,
 }
 
@@ -169,14 +169,14 @@ pub enum Outcome {
 pub struct PeerRef {
     /// Who.
     pub peer: PeerId,
-    /// Where, as the home knows it.
+    /// Where, as the coordinator knows it.
     pub addr: Option<SocketAddr>,
 }
 
 /// A permission, for a time, to read part of the source.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lease {
-    /// Chosen at random by the home.
+    /// Chosen at random by the coordinator.
     pub id: u64,
     /// What to read.
     pub extent: Extent,
@@ -252,18 +252,18 @@ pub struct ReadDetail {
     pub fresh_for_ms: Option<u64>,
 }
 
-/// See [`Message::HomeProbe`].
+/// See [`Message::CoordinatorProbe`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct HomeProbe {
+pub struct CoordinatorProbe {
     /// The task.
     pub task: TaskId,
     /// Repeated by the answer.
     pub request: u64,
 }
 
-/// See [`Message::HomeState`].
+/// See [`Message::CoordinatorState`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct HomeState {
+pub struct CoordinatorState {
     /// The task.
     pub task: TaskId,
     /// The probe that this answers; 0 for a copy.
@@ -272,7 +272,7 @@ pub struct HomeState {
     pub table: Option<TableCopy>,
 }
 
-/// A home's soft state, as far as a successor needs it.
+/// A coordinator's soft state, as far as a successor needs it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TableCopy {
     /// The version being read.
@@ -434,8 +434,8 @@ impl Message {
             Self::Registered(_) => "registered",
             Self::LeaseReport(_) => "lease report",
             Self::Leave(_) => "leave",
-            Self::HomeProbe(_) => "home probe",
-            Self::HomeState(_) => "home state",
+            Self::CoordinatorProbe(_) => "coordinator probe",
+            Self::CoordinatorState(_) => "coordinator state",
             Self::Border(_) => "border",
             Self::ReadDetail(_) => "read detail",
             Self::Inventory(_) => "inventory",
@@ -460,8 +460,8 @@ impl Message {
             Self::Register(m) => m.task,
             Self::Registered(m) => m.task,
             Self::LeaseReport(m) => m.task,
-            Self::HomeProbe(m) => m.task,
-            Self::HomeState(m) => m.task,
+            Self::CoordinatorProbe(m) => m.task,
+            Self::CoordinatorState(m) => m.task,
             Self::Border(m) => m.task,
             Self::ReadDetail(m) => m.task,
             Self::Hello(m) => m.task,
@@ -484,8 +484,8 @@ impl Message {
             | Self::Registered(_)
             | Self::LeaseReport(_)
             | Self::Leave(_)
-            | Self::HomeProbe(_)
-            | Self::HomeState(_)
+            | Self::CoordinatorProbe(_)
+            | Self::CoordinatorState(_)
             | Self::Border(_)
             | Self::ReadDetail(_)
             | Self::Inventory(_)

@@ -159,7 +159,7 @@ pub enum TaskEvent {
     Complete,
     /// The task cannot be got.
     Failed(TaskFailure),
-    /// No home answers, and this node reads the source as if it were the only one.
+    /// No coordinator answers, and this node reads the source as if it were the only one.
     Alone,
     /// That is over.
     NotAlone,

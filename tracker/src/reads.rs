@@ -1,4 +1,4 @@
-//! This node's own reads of the source: what they bring, what is signed, what the home is told.
+//! This node's own reads of the source: what they bring, what is signed, what the coordinator is told.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -16,15 +16,15 @@ pub(crate) const SIGN_BLOCKS: usize = 8;
 const SIGN_DELAY: Duration = Duration::from_millis(10);
 /// Reports of progress come no closer than this.
 const MIN_REPORT_PERIOD: Duration = Duration::from_millis(50);
-/// How often a reader tells its home how far it is.
+/// How often a reader tells its coordinator how far it is.
 pub(crate) const REPORT_PERIOD: Duration = Duration::from_millis(250);
-/// Without an answer to its reports for this long, a reader takes its home for dead.
-pub(crate) const HOME_PATIENCE: Duration = Duration::from_millis(900);
+/// Without an answer to its reports for this long, a reader takes its coordinator for dead.
+pub(crate) const COORDINATOR_PATIENCE: Duration = Duration::from_millis(900);
 
 /// Why this node reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Purpose {
-    /// The home gave a lease.
+    /// The coordinator gave a lease.
     Leased,
     /// The caller's own right to the version must be shown.
     Clearance,
@@ -47,7 +47,7 @@ pub(crate) struct Read {
     pub(crate) answered: Now,
     /// Whether the source has named the version under it.
     pub(crate) is_confirmed: bool,
-    /// Whether the home has been told what the probe learnt.
+    /// Whether the coordinator has been told what the probe learnt.
     pub(crate) told_meta: bool,
     unsigned: Vec<BlockDigest>,
     unsigned_first: BlockIndex,
@@ -92,7 +92,7 @@ impl Read {
         meta.map_or(1, |meta| meta.layout.blocks_per_piece())
     }
 
-    /// The lease from this block on, for a home that did not grant it.
+    /// The lease from this block on, for a coordinator that did not grant it.
     pub(crate) fn rest(&self, from: u32) -> Lease {
         let extent = match &self.meta {
             Some(meta) if !matches!(self.lease.extent, Extent::Validate { .. }) => Extent::Blocks {
@@ -146,7 +146,7 @@ impl Read {
         }
     }
 
-    /// Whether the home should hear of progress: it leases again what it was not told of, should this node die.
+    /// Whether the coordinator should hear of progress: it leases again what it was not told of, should this node die.
     pub(crate) fn may_report(&self, now: Now) -> bool {
         now + REPORT_PERIOD >= self.report_at + MIN_REPORT_PERIOD
     }

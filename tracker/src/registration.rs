@@ -1,4 +1,4 @@
-//! A node's side of its task's home: finding it, keeping to it, and doing without.
+//! A node's side of its task's coordinator: finding it, keeping to it, and doing without.
 
 use std::time::Duration;
 
@@ -8,21 +8,21 @@ use crate::context::Context;
 use crate::ids::TaskId;
 use crate::message::Outcome;
 
-/// How long a home has to answer, try by try, before the next rank is asked.
+/// How long a coordinator has to answer, try by try, before the next rank is asked.
 const PATIENCE: [Duration; 3] = [
     Duration::from_millis(100),
     Duration::from_millis(100),
     Duration::from_millis(200),
 ];
-/// In place of tries: the home has no room, so that further ones are in vain.
+/// In place of tries: the coordinator has no room, so that further ones are in vain.
 const NO_ROOM: u32 = u32::MAX;
-/// A registrant to which nothing comes for this long asks its home again.
+/// A registrant to which nothing comes for this long asks its coordinator again.
 const STALL: Duration = Duration::from_millis(500);
-/// A home that says "not yet" is asked again after this long.
+/// A coordinator that says "not yet" is asked again after this long.
 const NOT_YET_PAUSE: Duration = Duration::from_millis(200);
-/// Holders register again this often, and whoever else has nothing to ask, so that no home forgets the task.
+/// Holders register again this often, and whoever else has nothing to ask, so that no coordinator forgets the task.
 const HOLDER_PERIOD: Duration = Duration::from_mins(5);
-/// Without an answer from any home for this long, a node is alone.
+/// Without an answer from any coordinator for this long, a node is alone.
 const ALONE_AFTER: Duration = Duration::from_secs(1);
 /// How often a node that is alone draws lots for acting itself.
 const ALONE_PERIOD: Duration = Duration::from_secs(1);
@@ -38,11 +38,11 @@ pub(crate) enum Step {
     /// Send a register message with this request number.
     Ask {
         /// To whom.
-        home: PeerId,
+        coordinator: PeerId,
         /// The number.
         request: u64,
     },
-    /// No home answers and the lot fell on this node: act as a home for itself.
+    /// No coordinator answers and the lot fell on this node: act as a coordinator for itself.
     ActAlone,
 }
 
@@ -54,18 +54,18 @@ pub(crate) enum Step {
 )]
 pub(crate) struct Registration {
     task: TaskId,
-    home: Option<PeerId>,
+    coordinator: Option<PeerId>,
     /// Ranks that did not answer, in this round.
     unanswered: Vec<PeerId>,
     request: u64,
     asked: Option<u32>,
     next: Now,
-    /// When a home last answered.
+    /// When a coordinator last answered.
     answered: Now,
     /// Since when nobody has answered what was asked.
     unheard: Option<Now>,
     redirects: u32,
-    /// Whether a home led elsewhere since one last answered: what it says now is no sign that anybody will.
+    /// Whether a coordinator led elsewhere since one last answered: what it says now is no sign that anybody will.
     led: bool,
     acting: bool,
     /// When the first rank is asked next, while this node acts for itself.
@@ -74,7 +74,7 @@ pub(crate) struct Registration {
     look_up_request: u64,
     /// Whether the ranks were asked again after this node alone could not read the source.
     reconsidered: bool,
-    /// Whether the home was last told, if of anything, that nobody here waits for the task.
+    /// Whether the coordinator was last told, if of anything, that nobody here waits for the task.
     knows_rest: bool,
 }
 
@@ -82,7 +82,7 @@ impl Registration {
     pub(crate) const fn new(task: TaskId, now: Now) -> Self {
         Self {
             task,
-            home: None,
+            coordinator: None,
             unanswered: Vec::new(),
             request: 0,
             asked: None,
@@ -104,21 +104,21 @@ impl Registration {
         self.acting
     }
 
-    /// Whether no home believes that somebody here waits for the task.
+    /// Whether no coordinator believes that somebody here waits for the task.
     pub(crate) const fn knows_rest(&self) -> bool {
         self.knows_rest && !self.acting
     }
 
-    /// A home asks what is here of a task at rest. The number under which it is told.
-    pub(crate) fn report_to(&mut self, cx: &mut Context<'_>, home: PeerId) -> u64 {
-        self.home = Some(home);
+    /// A coordinator asks what is here of a task at rest. The number under which it is told.
+    pub(crate) fn report_to(&mut self, cx: &mut Context<'_>, coordinator: PeerId) -> u64 {
+        self.coordinator = Some(coordinator);
         self.request = cx.chance.next() | 1;
         self.request
     }
 
-    /// The home that answered last.
-    pub(crate) const fn home(&self) -> Option<PeerId> {
-        self.home
+    /// The coordinator that answered last.
+    pub(crate) const fn coordinator(&self) -> Option<PeerId> {
+        self.coordinator
     }
 
     pub(crate) fn poll_timeout(&self) -> Now {
@@ -129,14 +129,14 @@ impl Registration {
         }
     }
 
-    /// Ask now, whatever the deadline: something changed that the home must know.
+    /// Ask now, whatever the deadline: something changed that the coordinator must know.
     pub(crate) const fn hurry(&mut self, now: Now) {
         self.next = now;
         self.asked = None;
         self.request = 0;
     }
 
-    /// A new local caller: earlier failures to reach homes count no more.
+    /// A new local caller: earlier failures to reach coordinators count no more.
     pub(crate) fn renew(&mut self, now: Now) {
         self.unheard = None;
         self.led = false;
@@ -151,25 +151,25 @@ impl Registration {
         let reconsiders = self.acting && !self.reconsidered;
         if reconsiders {
             self.acting = false;
-            self.home = None;
+            self.coordinator = None;
             self.reconsidered = true;
             self.renew(now);
         }
         reconsiders
     }
 
-    /// The members changed, or who of them is isolated: if the task's first home did, go there.
+    /// The members changed, or who of them is isolated: if the task's first coordinator did, go there.
     pub(crate) fn view_changed(&mut self, cx: &mut Context<'_>) {
         let soon = cx.now + Duration::from_micros(cx.chance.below(50_000));
-        let Some(home) = self.home else {
+        let Some(coordinator) = self.coordinator else {
             // Whom no rank answered waits for long, and who is back may be one of them.
             self.next = self.next.min(soon);
             return;
         };
-        let gone = !cx.view.contains(&home) || cx.is_isolated(&home);
-        let first = cx.homes(&self.task).first().copied();
-        if gone || (first.is_some() && first != Some(home) && !self.acting) {
-            self.home = None;
+        let gone = !cx.view.contains(&coordinator) || cx.is_isolated(&coordinator);
+        let first = cx.coordinators(&self.task).first().copied();
+        if gone || (first.is_some() && first != Some(coordinator) && !self.acting) {
+            self.coordinator = None;
             self.asked = None;
             self.request = 0;
             self.unanswered.clear();
@@ -187,7 +187,7 @@ impl Registration {
     ) -> Option<Step> {
         if let Some(rank) = self.looks_up(cx) {
             return Some(Step::Ask {
-                home: rank,
+                coordinator: rank,
                 request: self.look_up_request,
             });
         }
@@ -196,10 +196,10 @@ impl Registration {
         }
         if self.asked.is_none()
             && self.request != 0
-            && self.home.is_some()
+            && self.coordinator.is_some()
             && let Some(gained) = gained
         {
-            // Blocks come: there is nothing to ask, but a home forgets tasks of which nobody speaks.
+            // Blocks come: there is nothing to ask, but a coordinator forgets tasks of which nobody speaks.
             let due = (gained + STALL).min(self.answered + HOLDER_PERIOD);
             if cx.now < due {
                 self.next = due;
@@ -213,24 +213,24 @@ impl Registration {
         } else {
             self.request = cx.chance.next() | 1;
         }
-        let home = self.target(cx)?;
+        let coordinator = self.target(cx)?;
         let tries = self.asked.unwrap_or(0);
         self.asked = Some(tries + 1);
         self.unheard.get_or_insert(cx.now);
         self.next = cx.now + PATIENCE[(tries as usize).min(PATIENCE.len() - 1)];
         Some(Step::Ask {
-            home,
+            coordinator,
             request: self.request,
         })
     }
 
-    /// The rank to ask, beside acting alone, whether it answers again: whoever answers is the home from then on.
+    /// The rank to ask, beside acting alone, whether it answers again: whoever answers is the coordinator from then on.
     fn looks_up(&mut self, cx: &mut Context<'_>) -> Option<PeerId> {
         if !self.acting || cx.now < self.look_up {
             return None;
         }
         self.look_up = cx.now + LOOK_UP_PERIOD;
-        let first = cx.homes(&self.task).first().copied()?;
+        let first = cx.coordinators(&self.task).first().copied()?;
         if first == cx.view.me() {
             self.acting = false;
             return None;
@@ -243,24 +243,24 @@ impl Registration {
 
     fn target(&mut self, cx: &mut Context<'_>) -> Option<PeerId> {
         if self.acting {
-            self.home = Some(cx.view.me());
+            self.coordinator = Some(cx.view.me());
         }
-        if let Some(home) = self.home {
-            return Some(home);
+        if let Some(coordinator) = self.coordinator {
+            return Some(coordinator);
         }
-        let ranks = cx.homes(&self.task);
-        let home = ranks
+        let ranks = cx.coordinators(&self.task);
+        let coordinator = ranks
             .iter()
             .find(|rank| !self.unanswered.contains(rank))
             .or_else(|| ranks.first())
             .copied();
-        self.home = home;
-        home
+        self.coordinator = coordinator;
+        coordinator
     }
 
     fn give_up_rank(&mut self, cx: &mut Context<'_>, wants: bool, peers: usize) -> Option<Step> {
         self.asked = None;
-        if let Some(silent) = self.home.take() {
+        if let Some(silent) = self.coordinator.take() {
             self.unanswered.push(silent);
             if silent == cx.view.me() {
                 // This node itself has no room for a table: back to the ranks.
@@ -269,7 +269,7 @@ impl Registration {
                 return None;
             }
         }
-        let ranks = cx.homes(&self.task);
+        let ranks = cx.coordinators(&self.task);
         let exhausted = ranks.iter().all(|rank| self.unanswered.contains(rank));
         if exhausted {
             self.unanswered.clear();
@@ -301,7 +301,7 @@ impl Registration {
         None
     }
 
-    /// Whether an answer belongs to what was asked, or is the home's own word.
+    /// Whether an answer belongs to what was asked, or is the coordinator's own word.
     pub(crate) fn accepts(
         &mut self,
         now: Now,
@@ -310,7 +310,7 @@ impl Registration {
         outcome: &Outcome,
     ) -> bool {
         if request == 0 {
-            return self.home == Some(from);
+            return self.coordinator == Some(from);
         }
         if self.acting && request == self.look_up_request {
             match outcome {
@@ -329,8 +329,8 @@ impl Registration {
         } else if request != self.request {
             return false;
         }
-        self.acting &= self.home == Some(from);
-        self.home = Some(from);
+        self.acting &= self.coordinator == Some(from);
+        self.coordinator = Some(from);
         true
     }
 
@@ -339,13 +339,13 @@ impl Registration {
         self.asked.is_some()
     }
 
-    /// A home answered for itself. A redirect is no such answer: it may lead, again and again, to one who is
+    /// A coordinator answered for itself. A redirect is no such answer: it may lead, again and again, to one who is
     /// dead or isolated here.
     pub(crate) const fn heard(&mut self) {
         self.unheard = None;
     }
 
-    /// The home wants to know what is read and held here. One that has no room for it is not told again.
+    /// The coordinator wants to know what is read and held here. One that has no room for it is not told again.
     pub(crate) fn report_wanted(&mut self, now: Now) {
         if self.asked != Some(NO_ROOM) {
             self.heard();
@@ -355,7 +355,7 @@ impl Registration {
 
     pub(crate) fn welcomed(&mut self, now: Now, wants: bool) {
         self.led = false;
-        // Another home answers: the next time alone is another matter.
+        // Another coordinator answers: the next time alone is another matter.
         self.reconsidered &= self.acting;
         self.answered = now;
         self.knows_rest = !wants;
@@ -366,7 +366,7 @@ impl Registration {
         self.next = now + if wants { STALL } else { HOLDER_PERIOD };
     }
 
-    /// The home gave the task up, and still takes this node for one that waits.
+    /// The coordinator gave the task up, and still takes this node for one that waits.
     pub(crate) fn failed(&mut self, now: Now) {
         self.welcomed(now, false);
         self.knows_rest = false;
@@ -381,7 +381,7 @@ impl Registration {
         self.next = now + NOT_YET_PAUSE;
     }
 
-    /// The home has no room: like one that does not answer, it is passed over. Who only holds comes again much later.
+    /// The coordinator has no room: like one that does not answer, it is passed over. Who only holds comes again much later.
     pub(crate) fn full(&mut self, now: Now, wants: bool) {
         self.asked = Some(NO_ROOM);
         self.next = now + if wants { NOT_YET_PAUSE } else { HOLDER_PERIOD };
@@ -394,16 +394,16 @@ impl Registration {
         self.led = true;
         if self.redirects > MAX_REDIRECTS {
             self.redirects = 0;
-            self.home = None;
+            self.coordinator = None;
             self.next = now + NOT_YET_PAUSE;
         } else {
-            self.home = Some(to);
+            self.coordinator = Some(to);
             self.acting = false;
             self.next = now;
         }
     }
 
-    /// The home was told something that it answers at once; if it does not within this time, it is asked.
+    /// The coordinator was told something that it answers at once; if it does not within this time, it is asked.
     pub(crate) fn expect_answer(&mut self, by: Now) {
         if self.asked.is_none() {
             self.request = 0;
@@ -411,9 +411,9 @@ impl Registration {
         }
     }
 
-    /// A reader's reports get no answer: the home is dead.
-    pub(crate) fn home_is_silent(&mut self, now: Now) {
-        if let Some(silent) = self.home.take() {
+    /// A reader's reports get no answer: the coordinator is dead.
+    pub(crate) fn coordinator_is_silent(&mut self, now: Now) {
+        if let Some(silent) = self.coordinator.take() {
             self.unanswered.push(silent);
         }
         self.hurry(now);

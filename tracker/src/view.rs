@@ -1,4 +1,4 @@
-//! The members as this node sees them, and which of them are a task's homes.
+//! The members as this node sees them, and which of them are a task's coordinators.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -8,8 +8,8 @@ use dfnode_gossip::{Member, PeerId, Zone};
 use crate::ids::{TaskId, prefix_of};
 use crate::message::PeerRef;
 
-/// Ranks of homes that a task has.
-pub(crate) const HOME_RANKS: usize = 3;
+/// Ranks of coordinators that a task has.
+pub(crate) const COORDINATOR_RANKS: usize = 3;
 
 /// The first bytes of a member's id.
 pub(crate) type PeerPrefix = [u8; 8];
@@ -109,25 +109,29 @@ impl View {
         }
     }
 
-    /// The homes of a task, best first, by rendezvous hashing.
+    /// The coordinators of a task, best first, by rendezvous hashing.
     ///
     /// Every node computes them alike from its own view, so nobody has to be asked; when a member leaves, only
-    /// the tasks that it was home to move. Leeches are homes only where nobody else is. Whom this node has `shunned`
+    /// the tasks that it was coordinator to move. Leeches are coordinators only where nobody else is. Whom this node has `shunned`
     /// is none: it neither hears it nor speaks to it.
-    pub(crate) fn homes(&self, task: &TaskId, shunned: impl Fn(&PeerId) -> bool) -> Vec<PeerId> {
+    pub(crate) fn coordinators(
+        &self,
+        task: &TaskId,
+        shunned: impl Fn(&PeerId) -> bool,
+    ) -> Vec<PeerId> {
         let willing = self
             .members
             .iter()
             .map(|(peer, known)| (!known.leech, *peer))
             .chain([(!self.leech, self.me)]);
-        best_of(task, willing, HOME_RANKS, shunned)
+        best_of(task, willing, COORDINATOR_RANKS, shunned)
     }
 }
 
-/// The members that suit a task best, by rendezvous hashing: its homes, and who follows them.
+/// The members that suit a task best, by rendezvous hashing: its coordinators, and who follows them.
 ///
-/// For a world that tells each node of a few others only: these it must know to find the homes that all find.
-pub fn best_homes(
+/// For a world that tells each node of a few others only: these it must know to find the coordinators that all find.
+pub fn best_coordinators(
     task: &TaskId,
     members: impl Iterator<Item = PeerId>,
     count: usize,
@@ -203,25 +207,27 @@ mod tests {
     }
 
     #[test]
-    fn every_member_computes_the_same_homes() {
+    fn every_member_computes_the_same_coordinators() {
         let task = TaskId::from_bytes(*blake3::hash(b"task").as_bytes());
-        let homes = view(0, 1..20).homes(&task, |_| false);
-        assert_eq!(homes.len(), HOME_RANKS);
+        let coordinators = view(0, 1..20).coordinators(&task, |_| false);
+        assert_eq!(coordinators.len(), COORDINATOR_RANKS);
         for me in 1..20 {
             assert_eq!(
-                view(me, (0..20).filter(|other| *other != me)).homes(&task, |_| false),
-                homes
+                view(me, (0..20).filter(|other| *other != me)).coordinators(&task, |_| false),
+                coordinators
             );
         }
     }
 
     #[test]
-    fn homes_spread_over_the_members() {
+    fn coordinators_spread_over_the_members() {
         let view = view(0, 1..10);
         let mut first = BTreeMap::<PeerId, u32>::new();
         for seed in 0_u32..1000 {
             let task = TaskId::from_bytes(*blake3::hash(&seed.to_le_bytes()).as_bytes());
-            *first.entry(view.homes(&task, |_| false)[0]).or_default() += 1;
+            *first
+                .entry(view.coordinators(&task, |_| false)[0])
+                .or_default() += 1;
         }
         assert_eq!(first.len(), 10);
         assert!(
@@ -231,19 +237,19 @@ mod tests {
     }
 
     #[test]
-    fn when_the_first_home_goes_the_second_takes_its_place() {
+    fn when_the_first_coordinator_goes_the_second_takes_its_place() {
         let task = TaskId::from_bytes([7; 32]);
         let mut view = view(0, 1..20);
-        let homes = view.homes(&task, |_| false);
-        let without_first = view.homes(&task, |peer| *peer == homes[0]);
+        let coordinators = view.coordinators(&task, |_| false);
+        let without_first = view.coordinators(&task, |peer| *peer == coordinators[0]);
         assert_eq!(
             without_first[..2],
-            homes[1..],
+            coordinators[1..],
             "shunned, it is as good as gone"
         );
-        view.down(&homes[0]);
-        if homes[0] != peer(0) {
-            assert_eq!(view.homes(&task, |_| false), without_first);
+        view.down(&coordinators[0]);
+        if coordinators[0] != peer(0) {
+            assert_eq!(view.coordinators(&task, |_| false), without_first);
         }
     }
 }

@@ -110,8 +110,8 @@ kinds! {
     2 => Registered,
     3 => LeaseReport,
     5 => Leave,
-    6 => HomeProbe,
-    7 => HomeState,
+    6 => CoordinatorProbe,
+    7 => CoordinatorState,
     8 => Border,
     9 => ReadDetail,
     10 => Inventory,
@@ -156,8 +156,8 @@ pub fn encoded_len(message: &Message) -> usize {
         Message::Register(_)
         | Message::Registered(_)
         | Message::LeaseReport(_)
-        | Message::HomeProbe(_)
-        | Message::HomeState(_)
+        | Message::CoordinatorProbe(_)
+        | Message::CoordinatorState(_)
         | Message::Border(_)
         | Message::ReadDetail(_)
         | Message::Inventory(_)
@@ -214,7 +214,7 @@ fn is_sound(message: &Message) -> bool {
                     Some(LeaseEnd::Done | LeaseEnd::Returned) | None => true,
                 }
         }
-        Message::HomeState(m) => m.table.as_ref().is_none_or(|table| {
+        Message::CoordinatorState(m) => m.table.as_ref().is_none_or(|table| {
             meta_is_sound(table.meta.as_ref())
                 && table.leases.len() <= MAX_LEASES
                 && table
@@ -234,7 +234,7 @@ fn is_sound(message: &Message) -> bool {
         Message::Inventory(m) => m.files.len() <= MAX_LISTED,
         Message::InventoryNoted(_)
         | Message::Leave(_)
-        | Message::HomeProbe(_)
+        | Message::CoordinatorProbe(_)
         | Message::ReadDetail(_)
         | Message::Have(_)
         | Message::Want(_)

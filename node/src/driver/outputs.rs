@@ -114,7 +114,7 @@ impl Driver {
                 TaskEvent::Complete => self.handle_complete(task),
                 TaskEvent::Failed(failure) => self.handle_failed(now, task, failure),
                 TaskEvent::Alone => {
-                    info!(task = %task.short(), "no home answers: this node reads for itself");
+                    info!(task = %task.short(), "no coordinator answers: this node reads for itself");
                 }
                 TaskEvent::NotAlone => {
                     info!(task = %task.short(), "this node reads for itself no more");

@@ -42,9 +42,9 @@ pub(crate) struct FlashCrowd {
     /// The source vanishes after this time.
     #[arg(long, value_parser = humantime::parse_duration)]
     source_gone: Option<Duration>,
-    /// The home dies after this time.
+    /// The coordinator dies after this time.
     #[arg(long, value_parser = humantime::parse_duration)]
-    home_dies: Vec<Duration>,
+    coordinator_dies: Vec<Duration>,
     /// A reader of the source dies after this time.
     #[arg(long, value_parser = humantime::parse_duration)]
     reader_dies: Vec<Duration>,
@@ -87,7 +87,7 @@ pub(crate) struct FlashCrowd {
     /// Print the messages of each kind.
     #[arg(long)]
     traffic: bool,
-    /// Print what homes and readers of the source say and do.
+    /// Print what coordinators and readers of the source say and do.
     #[arg(long)]
     log: bool,
     /// Draw pictures into this folder, as SVG and PNG: when the hosts finished, and how the blocks spread.
@@ -144,7 +144,9 @@ impl FlashCrowd {
         let each = |moments: &[Duration], fault: fn(Duration) -> Fault| -> Vec<Fault> {
             moments.iter().map(|at| fault(*at)).collect()
         };
-        faults.extend(each(&self.home_dies, |at| Fault::HomeDies { at }));
+        faults.extend(each(&self.coordinator_dies, |at| Fault::CoordinatorDies {
+            at,
+        }));
         faults.extend(each(&self.reader_dies, |at| Fault::ReaderDies { at }));
         faults.extend(each(&self.changes, |at| Fault::SourceChanges { at }));
         if self.split > 0.0 {

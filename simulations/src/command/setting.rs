@@ -46,7 +46,7 @@ pub(super) struct Setting {
     /// Tell nobody who is in which zone.
     #[arg(long)]
     zone_blind: bool,
-    /// Shortcuts for very large worlds: each host knows the task's homes and so many others, and messages are not
+    /// Shortcuts for very large worlds: each host knows the task's coordinators and so many others, and messages are not
     /// encoded. 0 for none; 64 by default above 3,000 hosts.
     #[arg(long)]
     sampled: Option<usize>,

@@ -23,7 +23,7 @@ pub(crate) struct Run {
     /// Print the messages of each kind.
     #[arg(long)]
     traffic: bool,
-    /// Print what homes and readers of the source say and do.
+    /// Print what coordinators and readers of the source say and do.
     #[arg(long)]
     log: bool,
 }

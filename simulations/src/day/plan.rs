@@ -60,7 +60,7 @@ pub struct Rest {
     pub tasks: usize,
     /// Neighbours of sessions.
     pub neighbours: usize,
-    /// Tables that nodes keep as homes.
+    /// Tables that nodes keep as coordinators.
     pub tables: usize,
     /// Registrants in tables.
     pub registrants: usize,

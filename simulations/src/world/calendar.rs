@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use dfnode_gossip::{Gossip, Labels, Member, Now, PeerId, Zone};
-use dfnode_tracker::{Config, LocalTracker, MemberChange, best_homes};
+use dfnode_tracker::{Config, LocalTracker, MemberChange, best_coordinators};
 use ed25519_dalek::SigningKey;
 
 use super::{Happening, World, micros};
@@ -13,8 +13,8 @@ use crate::node::SimNode;
 use crate::scenario::{Fault, Membership};
 use crate::signatures;
 
-/// With a sampled membership, every node knows so many of those who would be the task's homes one after the other.
-const HOMES_KNOWN: usize = 16;
+/// With a sampled membership, every node knows so many of those who would be the task's coordinators one after the other.
+const COORDINATORS_KNOWN: usize = 16;
 /// With gossip, the cluster lives for so long before the first start.
 const SETTLING: Duration = Duration::from_secs(6);
 
@@ -152,17 +152,17 @@ impl World {
         }
     }
 
-    /// Makes the task's first homes known to all, and a few others to each.
+    /// Makes the task's first coordinators known to all, and a few others to each.
     fn introduce_some(&mut self, known: usize) {
         let now = self.clock();
         let peers = self.nodes.iter().map(|node| node.member.peer);
-        let homes = best_homes(&self.task, peers, HOMES_KNOWN);
+        let coordinators = best_coordinators(&self.task, peers, COORDINATORS_KNOWN);
         for index in 0..self.nodes.len() {
             let count = self.nodes.len() as u64;
-            let mut members: Vec<Member> = homes
+            let mut members: Vec<Member> = coordinators
                 .iter()
-                .filter_map(|home| self.index.get(home))
-                .map(|home| self.nodes[*home].member.clone())
+                .filter_map(|coordinator| self.index.get(coordinator))
+                .map(|coordinator| self.nodes[*coordinator].member.clone())
                 .collect();
             for _ in 0..known {
                 let other = usize::try_from(self.draw() % count).unwrap_or(0);

@@ -21,7 +21,7 @@ impl World {
                         self.after_start(at, Happening::Dies { node });
                     }
                 }
-                Fault::HomeDies { at } => self.after_start(at, Happening::HomeDies),
+                Fault::CoordinatorDies { at } => self.after_start(at, Happening::CoordinatorDies),
                 Fault::ReaderDies { at } => self.after_start(at, Happening::ReaderDies),
                 Fault::ReaderCutOff { at } => self.after_start(at, Happening::ReaderCutOff),
                 Fault::SourceGone { when: When::At(at) } => {
@@ -75,9 +75,10 @@ impl World {
         }
     }
 
-    pub(super) fn home_dies(&mut self) {
-        let home = |node: &crate::node::SimNode| node.alive && node.tracker.acting_homes() > 0;
-        if let Some(node) = self.nodes.iter().position(home) {
+    pub(super) fn coordinator_dies(&mut self) {
+        let coordinator =
+            |node: &crate::node::SimNode| node.alive && node.tracker.acting_coordinators() > 0;
+        if let Some(node) = self.nodes.iter().position(coordinator) {
             self.dies(node);
         }
     }

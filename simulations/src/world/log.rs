@@ -1,4 +1,4 @@
-//! Messages between homes and registrants, as a reader of a log wants them.
+//! Messages between coordinators and registrants, as a reader of a log wants them.
 
 use std::ops::Range;
 

@@ -87,7 +87,7 @@ enum Happening {
     Told {
         node: usize,
     },
-    HomeDies,
+    CoordinatorDies,
     ReaderDies,
     ReaderCutOff,
     SourceGone,
@@ -320,7 +320,7 @@ impl World {
             Happening::Starts { node } => self.starts(node),
             Happening::Dies { node } => self.dies(node),
             Happening::Told { node } => self.told_of_death(node),
-            Happening::HomeDies => self.home_dies(),
+            Happening::CoordinatorDies => self.coordinator_dies(),
             Happening::ReaderDies => self.reader_dies(),
             Happening::ReaderCutOff => self.cut_off_reader(),
             Happening::SourceGone => self.source_gone(),

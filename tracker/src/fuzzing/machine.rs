@@ -16,7 +16,7 @@ use crate::{
     SignedBatch, SourceFailure, SourceHead, TaskId, Tracker as _, Validators, VersionId, Wish,
 };
 
-/// What one call may put out. A home's table copy or a member's death reaches all that a few messages named.
+/// What one call may put out. A coordinator's table copy or a member's death reaches all that a few messages named.
 const MAX_OUTPUTS: usize = 4096;
 /// Deadlines that may be due one after the other without time passing.
 const MAX_TIMEOUTS: usize = 64;
@@ -473,8 +473,8 @@ fn aim(message: &mut Message, id: TaskId, version: VersionId, own_lease: Option<
             m.lease = own_lease.unwrap_or(m.lease);
         }
         Message::Leave(task) | Message::Room(task) | Message::Bye(task) => *task = id,
-        Message::HomeProbe(m) => m.task = id,
-        Message::HomeState(m) => {
+        Message::CoordinatorProbe(m) => m.task = id,
+        Message::CoordinatorState(m) => {
             m.task = id;
             for (number, (holder, ..)) in
                 (0..).zip(m.table.iter_mut().flat_map(|table| &mut table.leases))

@@ -36,26 +36,26 @@ impl LocalTracker {
                 self.note_register(now, &from, &register);
                 let holders = self.holders_of(&register.task);
                 let mut cx = context!(self, now);
-                self.homes
+                self.coordinators
                     .handle_register(&mut cx, from, register, &holders);
             }
             Message::LeaseReport(report) => {
                 let mut cx = context!(self, now);
-                self.homes.handle_report(&mut cx, from, report);
+                self.coordinators.handle_report(&mut cx, from, report);
             }
-            Message::ReadDetail(detail) => self.homes.handle_read_detail(now, from, &detail),
+            Message::ReadDetail(detail) => self.coordinators.handle_read_detail(now, from, &detail),
             Message::Leave(task) => {
                 self.index.forget(&from, task.prefix());
                 let mut cx = context!(self, now);
-                self.homes.handle_leave(&mut cx, from, &task);
+                self.coordinators.handle_leave(&mut cx, from, &task);
             }
-            Message::HomeProbe(probe) => {
+            Message::CoordinatorProbe(probe) => {
                 let mut cx = context!(self, now);
-                self.homes.handle_probe(&mut cx, from, &probe);
+                self.coordinators.handle_probe(&mut cx, from, &probe);
             }
-            Message::HomeState(state) => {
+            Message::CoordinatorState(state) => {
                 let mut cx = context!(self, now);
-                self.homes.handle_state(&mut cx, from, state);
+                self.coordinators.handle_state(&mut cx, from, state);
             }
             Message::Registered(registered) => {
                 let mut cx = context!(self, now);
@@ -66,7 +66,7 @@ impl LocalTracker {
                     task.handle_registered(&mut cx, from, registered);
                     task.tell_alone(&mut cx);
                     if acted && !task.acts_alone() {
-                        self.homes.stop_acting_alone(&mut cx, &id);
+                        self.coordinators.stop_acting_alone(&mut cx, &id);
                     }
                 } else if counts_on_us {
                     // A farewell was lost, or overtaken: no lease may wait for this node.
@@ -149,8 +149,8 @@ impl LocalTracker {
             | Message::Registered(_)
             | Message::LeaseReport(_)
             | Message::Leave(_)
-            | Message::HomeProbe(_)
-            | Message::HomeState(_)
+            | Message::CoordinatorProbe(_)
+            | Message::CoordinatorState(_)
             | Message::Border(_)
             | Message::ReadDetail(_)
             | Message::Inventory(_)

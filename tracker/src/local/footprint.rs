@@ -7,7 +7,7 @@ use super::LocalTracker;
 pub struct Footprint {
     /// Tasks that this node wants or holds.
     pub tasks: usize,
-    /// Tasks that it is home to, whatever its rank.
+    /// Tasks that it is coordinator to, whatever its rank.
     pub tables: usize,
     /// Leases on sources that its tables know of.
     pub leases: usize,
@@ -26,9 +26,9 @@ impl LocalTracker {
     pub fn footprint(&self) -> Footprint {
         Footprint {
             tasks: self.tasks.len(),
-            tables: self.homes.len(),
-            leases: self.homes.leases(),
-            registrants: self.homes.registrants(),
+            tables: self.coordinators.len(),
+            leases: self.coordinators.leases(),
+            registrants: self.coordinators.registrants(),
             announced: self.holders.tasks(),
             accused: self.accusations.len(),
             waiting: self.outputs.len() + self.signing.len(),

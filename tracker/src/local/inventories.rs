@@ -1,4 +1,4 @@
-//! This node lists the files that it holds to their homes, and remembers as a home what others list.
+//! This node lists the files that it holds to their coordinators, and remembers as a coordinator what others list.
 
 use dfnode_gossip::{Now, PeerId};
 
@@ -27,16 +27,16 @@ impl LocalTracker {
                 if !task.is_at_rest() {
                     continue;
                 }
-                let homes = cx.homes(id);
-                for home in homes.iter().take(TOLD_COORDINATORS) {
-                    if *home == me || !round.is_for(home) {
+                let coordinators = cx.coordinators(id);
+                for coordinator in coordinators.iter().take(TOLD_COORDINATORS) {
+                    if *coordinator == me || !round.is_for(coordinator) {
                         continue;
                     }
-                    if !self.outbox.is_unanswered(home) {
-                        self.outbox.add(*home, *id);
-                    } else if homes.first() == Some(home) {
+                    if !self.outbox.is_unanswered(coordinator) {
+                        self.outbox.add(*coordinator, *id);
+                    } else if coordinators.first() == Some(coordinator) {
                         let request = cx.chance.next() | 1;
-                        task.register_at(&mut cx, *home, request);
+                        task.register_at(&mut cx, *coordinator, request);
                     }
                 }
             }
@@ -55,16 +55,16 @@ impl LocalTracker {
         for (to, inventory) in due.messages {
             cx.send(to, Message::Inventory(inventory));
         }
-        for (home, id) in due.unlisted {
-            let is_first = cx.homes(&id).first() == Some(&home);
+        for (coordinator, id) in due.unlisted {
+            let is_first = cx.coordinators(&id).first() == Some(&coordinator);
             if let Some(task) = self.tasks.get(&id).filter(|_| is_first) {
                 let request = cx.chance.next() | 1;
-                task.register_at(&mut cx, home, request);
+                task.register_at(&mut cx, coordinator, request);
             }
         }
     }
 
-    /// A member lists files to this node, whether or not it is their home in its own view.
+    /// A member lists files to this node, whether or not it is their coordinator in its own view.
     pub(super) fn handle_inventory(&mut self, now: Now, from: PeerId, inventory: &Inventory) {
         for file in &inventory.files {
             self.index.note(now, &from, *file);
@@ -73,7 +73,7 @@ impl LocalTracker {
         cx.send(from, Message::InventoryNoted(inventory.request));
     }
 
-    /// What a member says of one file to its home outlives the home's table.
+    /// What a member says of one file to its coordinator outlives the coordinator's table.
     pub(super) fn note_register(&mut self, now: Now, from: &PeerId, register: &Register) {
         if *from == self.view.me() {
             return;

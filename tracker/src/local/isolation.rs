@@ -82,7 +82,7 @@ impl LocalTracker {
                 kind: EventKind::Isolate,
             });
             let mut cx = context!(self, now);
-            self.homes.handle_new(&mut cx, &peer);
+            self.coordinators.handle_new(&mut cx, &peer);
             self.for_active(now, Task::view_changed);
         }
         self.settle(now);
@@ -99,7 +99,7 @@ impl LocalTracker {
             task.isolate(&mut cx, &peer, reason);
             task.view_changed(&mut cx);
         }
-        self.homes.handle_down(&mut cx, &peer);
+        self.coordinators.handle_down(&mut cx, &peer);
         self.outputs.push_back(Output::Blame { peer, reason });
         if reason != BlameReason::Accused {
             self.outputs.push_back(Output::Publish {

@@ -1,4 +1,4 @@
-//! The Tracker that each node runs for itself: a switchboard between tasks, homes, neighbours and gossip.
+//! The Tracker that each node runs for itself: a switchboard between tasks, coordinators, neighbours and gossip.
 
 mod arrivals;
 mod dispatch;
@@ -19,8 +19,8 @@ use self::tasks::Tasks;
 use crate::announced::Announced;
 use crate::blocks::BlockSet;
 use crate::context::{Chance, Context, Line};
+use crate::coordinator::{Coordinators, SourceRules};
 use crate::events::Progress;
-use crate::home::{Homes, SourceRules};
 use crate::ids::{BlockDigest, BlockIndex, TaskId};
 use crate::inventory::{Index, Outbox, Rounds};
 use crate::ledger::verify_signature;
@@ -138,11 +138,11 @@ pub struct LocalTracker {
     ready: bool,
     verify: Verify,
     tasks: Tasks,
-    homes: Homes,
+    coordinators: Coordinators,
     holders: Holders,
-    /// What members listed to this node, as a home.
+    /// What members listed to this node, as a coordinator.
     index: Index,
-    /// What this node lists to homes, and when.
+    /// What this node lists to coordinators, and when.
     outbox: Outbox,
     rounds: Rounds,
     slots: Slots,
@@ -155,7 +155,7 @@ pub struct LocalTracker {
     next_signing: u64,
 }
 
-/// Lends the parts that everything shares, beside the tasks and homes themselves.
+/// Lends the parts that everything shares, beside the tasks and coordinators themselves.
 macro_rules! context {
     ($self:ident, $now:expr) => {
         $crate::context::Context {
@@ -187,7 +187,7 @@ impl LocalTracker {
             ready: false,
             verify: config.verify,
             tasks: Tasks::default(),
-            homes: Homes::new(SourceRules {
+            coordinators: Coordinators::new(SourceRules {
                 readers: config.source_readers.max(1),
             }),
             holders: Holders::default(),
@@ -208,7 +208,7 @@ impl LocalTracker {
         }
     }
 
-    /// The node knows its cluster: from now on it may act as a home and read sources.
+    /// The node knows its cluster: from now on it may act as a coordinator and read sources.
     pub fn set_ready(&mut self, now: Now) {
         if !std::mem::replace(&mut self.ready, true) {
             self.rounds.begin(now);
@@ -236,7 +236,7 @@ impl LocalTracker {
                 }
                 if new {
                     let mut cx = context!(self, now);
-                    self.homes.handle_new(&mut cx, &member.peer);
+                    self.coordinators.handle_new(&mut cx, &member.peer);
                     self.weigh_anew(&member.peer);
                 }
             }
@@ -245,7 +245,7 @@ impl LocalTracker {
                 self.rounds.forget(peer);
                 self.outbox.forget(peer);
                 let mut cx = context!(self, now);
-                self.homes.handle_down(&mut cx, peer);
+                self.coordinators.handle_down(&mut cx, peer);
             }
         }
         self.for_active(now, Task::view_changed);
@@ -268,7 +268,7 @@ impl LocalTracker {
             EventKind::FileRemove => {
                 self.holders.forget_task(&task);
                 self.index.forget_file(&task);
-                self.homes.forget(&task);
+                self.coordinators.forget(&task);
             }
             EventKind::Isolate => {
                 self.accused(PeerId::from_bytes(*event.subject.as_bytes()), event.origin);
@@ -328,7 +328,7 @@ impl LocalTracker {
     /// Deadlines passed.
     pub fn handle_timeout(&mut self, now: Now) {
         let mut cx = context!(self, now);
-        self.homes.handle_timeout(&mut cx);
+        self.coordinators.handle_timeout(&mut cx);
         let mut unsigned = Vec::new();
         let mut alone = Vec::new();
         for id in self.tasks.due(now) {
@@ -344,7 +344,7 @@ impl LocalTracker {
             }
         }
         for id in alone {
-            self.homes.act_alone(&mut cx, id);
+            self.coordinators.act_alone(&mut cx, id);
         }
         for (id, due) in unsigned {
             self.sign(id, Some(due));
@@ -357,7 +357,7 @@ impl LocalTracker {
     pub fn poll_timeout(&self) -> Option<Now> {
         [
             self.tasks.poll_timeout(),
-            self.homes.poll_timeout(),
+            self.coordinators.poll_timeout(),
             self.rounds.poll_timeout().filter(|_| self.tasks.len() > 0),
             self.outbox.poll_timeout(),
         ]
@@ -434,15 +434,15 @@ impl LocalTracker {
         self.slots.downloads.taken()
     }
 
-    /// What the sets of blocks take that it keeps as a home.
+    /// What the sets of blocks take that it keeps as a coordinator.
     #[cfg(test)]
-    fn home_bytes(&self) -> usize {
-        self.homes.bytes()
+    fn coordinator_bytes(&self) -> usize {
+        self.coordinators.bytes()
     }
 
-    /// Tasks for which this node acts as the home.
-    pub fn acting_homes(&self) -> usize {
-        self.homes.acting()
+    /// Tasks for which this node acts as the coordinator.
+    pub fn acting_coordinators(&self) -> usize {
+        self.coordinators.acting()
     }
 
     /// Carries out what one input set off within the machine: words to itself, and peers to isolate.

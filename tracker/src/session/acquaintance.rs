@@ -19,7 +19,7 @@ const FEW_BATCHES: usize = 2;
 const MAX_UNREACHED: usize = 4 * MAX_NEIGHBOURS;
 
 impl Session {
-    /// Gets acquainted with peers that a home or gossip named.
+    /// Gets acquainted with peers that a coordinator or gossip named.
     pub(crate) fn meet(&mut self, cx: &mut Context<'_>, peers: &[PeerRef]) {
         for named in peers {
             let known = self.peers.contains_key(&named.peer);

@@ -1,6 +1,6 @@
 //! Blocks from other zones: which inlet of a zone fetches which, and who does it in its place.
 //!
-//! A home appoints a few *inlets* for each zone where registrants stand in several. They know each other and inlets of
+//! A coordinator appoints a few *inlets* for each zone where registrants stand in several. They know each other and inlets of
 //! other zones; nobody else asks across the border. A block that no neighbour within the zone has is fetched by the inlet
 //! that suits it best by rendezvous hashing of block and inlet, lowest block first. The second best takes what waits for
 //! long, highest first, so that the two meet late; who gets nothing at all takes anything. All others wait for the block
@@ -83,7 +83,7 @@ fn suits(block: BlockIndex, inlet: &PeerId) -> u64 {
 }
 
 impl Session {
-    /// The home says who brings blocks into this node's zone, and from whom they may come.
+    /// The coordinator says who brings blocks into this node's zone, and from whom they may come.
     pub(crate) fn handle_border(&mut self, cx: &mut Context<'_>, border: &Border) {
         let me = cx.view.me();
         let mut inlets: Vec<PeerId> = border.inlets.iter().map(|named| named.peer).collect();

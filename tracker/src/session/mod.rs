@@ -64,7 +64,7 @@ pub(crate) struct Session {
     pub(crate) reading: BlockSet,
     /// Blocks that own reads of the source will bring.
     pub(crate) awaited: BlockSet,
-    /// Leases on the source that are out, as the home last said.
+    /// Leases on the source that are out, as the coordinator last said.
     pub(crate) readers: u32,
     began: Now,
     pub(crate) last_gain: Now,

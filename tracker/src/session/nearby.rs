@@ -78,7 +78,7 @@ impl Session {
         }
     }
 
-    /// Whether neighbours went and few are left, so that the home should name others. Not all whom it names may live,
+    /// Whether neighbours went and few are left, so that the coordinator should name others. Not all whom it names may live,
     /// so this holds until there are enough.
     pub(crate) fn is_short(&mut self) -> bool {
         self.short &= self.neighbours().count() < ENOUGH_NEIGHBOURS;

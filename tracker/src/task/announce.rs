@@ -10,7 +10,7 @@ use crate::ids::TaskId;
 use crate::output::Output;
 
 impl Task {
-    /// Announces that all of the file is here, if the home made this node an announcer and the file is worth it.
+    /// Announces that all of the file is here, if the coordinator made this node an announcer and the file is worth it.
     pub(super) fn announce(&mut self, cx: &mut Context<'_>) {
         if !self.announces || cx.view.leech() || !self.session.is_complete() {
             return;

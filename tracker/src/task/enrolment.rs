@@ -1,4 +1,4 @@
-//! What a task says to its home, and what it makes of the answers.
+//! What a task says to its coordinator, and what it makes of the answers.
 
 use std::time::Duration;
 
@@ -23,23 +23,26 @@ impl Task {
         let waiting = self.waits().then_some(self.session.last_gain);
         let peers = interested.max(self.session.neighbour_count());
         match self.registration.handle_timeout(cx, waiting, peers) {
-            Some(Step::Ask { home, request }) => {
-                self.register_at(cx, home, request);
+            Some(Step::Ask {
+                coordinator,
+                request,
+            }) => {
+                self.register_at(cx, coordinator, request);
                 None
             }
             step => step,
         }
     }
 
-    /// Tells a home what this node wants or holds, under this number.
-    pub(crate) fn register_at(&self, cx: &mut Context<'_>, home: PeerId, request: u64) {
+    /// Tells a coordinator what this node wants or holds, under this number.
+    pub(crate) fn register_at(&self, cx: &mut Context<'_>, coordinator: PeerId, request: u64) {
         let register = self.register_message(cx, request);
-        cx.send(home, Message::Register(register));
+        cx.send(coordinator, Message::Register(register));
     }
 
     fn register_message(&self, cx: &Context<'_>, request: u64) -> Register {
         let meta = self.session.meta.clone();
-        // A home that was not told how long the source lets the version be used would take it for the usual time.
+        // A coordinator that was not told how long the source lets the version be used would take it for the usual time.
         let validated = self.validated.filter(|_| self.fresh_for.is_none());
         let limit = self.fresh_for.unwrap_or(Duration::MAX);
         let wants = self.waits();
@@ -67,7 +70,7 @@ impl Task {
         }
     }
 
-    /// The leases that this node holds, as far as the home should know them as open.
+    /// The leases that this node holds, as far as the coordinator should know them as open.
     fn leases(&self) -> Vec<Lease> {
         let reads = self.reads.values();
         let open = reads
@@ -83,11 +86,11 @@ impl Task {
         registered: Registered,
     ) {
         if let Outcome::LeaseGone { lease } = registered.outcome {
-            // A home of old takes back what the present one may well know of.
-            if self.registration.home() == Some(from) {
+            // A coordinator of old takes back what the present one may well know of.
+            if self.registration.coordinator() == Some(from) {
                 self.spreading.remove(&lease);
             }
-            if self.registration.home() == Some(from)
+            if self.registration.coordinator() == Some(from)
                 && self
                     .reads
                     .get(&lease)
@@ -111,7 +114,7 @@ impl Task {
             request, outcome, ..
         } = &registered;
         if !self.registration.accepts(cx.now, from, *request, outcome) {
-            // A lease from a home that is not ours any more would be read by nobody: give it back at once.
+            // A lease from a coordinator that is not ours any more would be read by nobody: give it back at once.
             if let Outcome::Welcome {
                 lease: Some(lease), ..
             } = registered.outcome
@@ -131,7 +134,7 @@ impl Task {
                 self.session.readers = readers;
                 let waits = self.waits();
                 self.registration.welcomed(cx.now, waits);
-                self.home_lives(cx);
+                self.coordinator_lives(cx);
                 self.announces |= announce;
                 self.heard |= registered.request != 0;
                 self.asks_anew |= !self.heard && meta.is_some();
@@ -142,16 +145,16 @@ impl Task {
                     self.decline_lease(cx, from, lease.id);
                 }
             }
-            Outcome::Redirect { home } => {
-                self.home_lives(cx);
-                self.registration.redirected(cx.now, home);
+            Outcome::Redirect { coordinator } => {
+                self.coordinator_lives(cx);
+                self.registration.redirected(cx.now, coordinator);
             }
             Outcome::NotYet => {
-                self.home_lives(cx);
+                self.coordinator_lives(cx);
                 self.registration.not_yet(cx.now);
             }
             Outcome::Busy => {
-                self.home_lives(cx);
+                self.coordinator_lives(cx);
                 let waits = self.waits();
                 self.registration.full(cx.now, waits);
             }
@@ -177,15 +180,15 @@ impl Task {
         }
     }
 
-    /// The home says who brings blocks into this node's zone.
+    /// The coordinator says who brings blocks into this node's zone.
     pub(crate) fn handle_border(&mut self, cx: &mut Context<'_>, from: PeerId, border: &Border) {
-        if self.registration.home() == Some(from) {
+        if self.registration.coordinator() == Some(from) {
             self.session.handle_border(cx, border);
         }
     }
 
-    /// Somebody answers for the home: reads go on.
-    fn home_lives(&mut self, cx: &Context<'_>) {
+    /// Somebody answers for the coordinator: reads go on.
+    fn coordinator_lives(&mut self, cx: &Context<'_>) {
         for read in self.reads.values_mut() {
             read.answered = cx.now;
         }
@@ -201,7 +204,7 @@ impl Task {
     ) {
         let (idle, is_known) = (lease.is_none(), meta.is_some());
         if let Some(meta) = meta {
-            // To who wants it the home names a version only while it holds it to be current.
+            // To who wants it the coordinator names a version only while it holds it to be current.
             self.adopt_meta(cx, meta);
             if self.heard && self.wish.is_some() {
                 self.be_current(cx);
@@ -240,7 +243,7 @@ impl Task {
         }
     }
 
-    fn decline_lease(&self, cx: &mut Context<'_>, home: PeerId, lease: u64) {
+    fn decline_lease(&self, cx: &mut Context<'_>, coordinator: PeerId, lease: u64) {
         let report = LeaseReport {
             task: self.id,
             lease,
@@ -250,10 +253,10 @@ impl Task {
             unspread: 0,
             end: Some(LeaseEnd::Returned),
         };
-        cx.send(home, Message::LeaseReport(report));
+        cx.send(coordinator, Message::LeaseReport(report));
     }
 
-    /// Whether this node acts as the task's home for itself alone.
+    /// Whether this node acts as the task's coordinator for itself alone.
     pub(crate) const fn acts_alone(&self) -> bool {
         self.registration.acts_alone()
     }

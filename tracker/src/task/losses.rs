@@ -20,9 +20,9 @@ const LOOK_PERIOD: Duration = Duration::from_secs(1);
 const ONE_IN: u64 = 4;
 /// A node without a fresh block for this long, whose only known holders it has isolated, reads by itself.
 const CORNERED_AFTER: Duration = Duration::from_secs(1);
-/// So does one that cannot reach whom its home names, for this long. A home finds out who is dead before.
+/// So does one that cannot reach whom its coordinator names, for this long. A coordinator finds out who is dead before.
 const CUT_OFF_AFTER: Duration = Duration::from_secs(5);
-/// And where these stand in other zones: a home finds other inlets before.
+/// And where these stand in other zones: a coordinator finds other inlets before.
 const CUT_OFF_FAR_AFTER: Duration = Duration::from_secs(15);
 /// A source that asks for more patience is asked again all the same.
 const MAX_PAUSE: Duration = Duration::from_mins(1);
@@ -37,7 +37,7 @@ const MAX_PIECES_ALONE: u32 = 64;
 pub(super) struct Losses {
     looked: Option<Now>,
     holes: BlockSet,
-    /// Whether the home is to be told that blocks are missing.
+    /// Whether the coordinator is to be told that blocks are missing.
     pub(super) tell: bool,
     /// Until when it is waited for others although nobody in reach holds anything that is missing here.
     cut_off: Option<Now>,
@@ -48,7 +48,7 @@ pub(super) struct Losses {
 }
 
 impl Task {
-    /// Asks the home for neighbours in place of those that went, and tells it of blocks that seem lost.
+    /// Asks the coordinator for neighbours in place of those that went, and tells it of blocks that seem lost.
     pub(super) fn look_for_losses(&mut self, cx: &mut Context<'_>) {
         let recent = self
             .losses
@@ -68,7 +68,7 @@ impl Task {
         }
     }
 
-    /// A peer gives blocks, or the home a lease: whether nobody else helps is to be seen anew.
+    /// A peer gives blocks, or the coordinator a lease: whether nobody else helps is to be seen anew.
     pub(super) const fn wait_for_help(&mut self) {
         self.losses.cut_off = None;
         self.losses.alone = 0;
@@ -93,9 +93,9 @@ impl Task {
         }
     }
 
-    /// Reads without a lease when nobody whom the home names deals with this node.
+    /// Reads without a lease when nobody whom the coordinator names deals with this node.
     ///
-    /// The home goes by what they say and leases nothing. Without this, a liar that holds everything could hold up
+    /// The coordinator goes by what they say and leases nothing. Without this, a liar that holds everything could hold up
     /// whoever caught it, and whoever is shut out by all holders, or cannot get through to them, would wait for ever.
     pub(super) fn read_if_cornered(&mut self, cx: &mut Context<'_>, peers: &[PeerRef]) {
         let is_idle = cx.now.saturating_since(self.session.last_gain) >= CORNERED_AFTER
@@ -140,7 +140,7 @@ impl Task {
         self.begin_read(cx, &lease, Purpose::Cornered);
     }
 
-    /// Notes whether nobody in reach holds anything that is missing here, although the home knows holders.
+    /// Notes whether nobody in reach holds anything that is missing here, although the coordinator knows holders.
     fn watch_reach(&mut self, cx: &mut Context<'_>, peers: &[PeerRef], needless: &BlockSet) {
         let session = &self.session;
         let out_of_reach =

@@ -71,7 +71,7 @@ pub(crate) struct Task {
     fresh_for: Option<Duration>,
     /// Whether the source refuses the present callers, who had the version from it before.
     is_refused: bool,
-    /// Whether the home has answered since the newest caller came: what it says before is no answer to that one.
+    /// Whether the coordinator has answered since the newest caller came: what it says before is no answer to that one.
     heard: bool,
     /// Whether it named a version unasked before: it is asked whether that is current as soon as something of it is here.
     asks_anew: bool,
@@ -80,7 +80,7 @@ pub(crate) struct Task {
     /// The version that the source is known not to have any more.
     outdated: Option<VersionId>,
     restarts: u32,
-    /// Whether the home wants this node to announce the task.
+    /// Whether the coordinator wants this node to announce the task.
     announces: bool,
     /// The version of which the cluster was told by gossip that all of it is here.
     announced: Option<VersionId>,
@@ -129,7 +129,7 @@ impl Task {
         self.wish.is_none() && self.session.have.is_empty()
     }
 
-    /// Whether all of the file is here, nobody here waits for it, and no home believes otherwise. Such a file is listed in
+    /// Whether all of the file is here, nobody here waits for it, and no coordinator believes otherwise. Such a file is listed in
     /// inventories, and has no deadlines.
     pub(crate) fn is_at_rest(&self) -> bool {
         self.wish.is_none()
@@ -171,7 +171,7 @@ impl Task {
         });
     }
 
-    /// Says so if this node does without homes by now, or no more.
+    /// Says so if this node does without coordinators by now, or no more.
     pub(crate) fn tell_alone(&mut self, cx: &mut Context<'_>) {
         let alone = self.acts_alone();
         if std::mem::replace(&mut self.told_alone, alone) != alone {
@@ -252,8 +252,8 @@ impl Task {
             });
         }
         if self.session.have.is_empty() {
-            if let Some(home) = self.registration.home() {
-                cx.send(home, Message::Leave(self.id));
+            if let Some(coordinator) = self.registration.coordinator() {
+                cx.send(coordinator, Message::Leave(self.id));
             }
         } else if !self.is_at_rest() {
             self.registration.hurry(cx.now);
@@ -267,7 +267,7 @@ impl Task {
         }
     }
 
-    /// A block that was here is damaged: whoever waits for the task waits for it again, and the home, which goes by
+    /// A block that was here is damaged: whoever waits for the task waits for it again, and the coordinator, which goes by
     /// what it was told, is told otherwise; so are neighbours, who would never offer what they believe to be here.
     pub(crate) fn lose_block(&mut self, cx: &mut Context<'_>, block: BlockIndex) {
         self.complete_told = false;
@@ -283,8 +283,8 @@ impl Task {
 
     /// Tells callers that every block is here, once.
     ///
-    /// A cached version counts only once the home or the source showed that it is current: a late signature, or
-    /// the home's answer to an older question, must not end the wait of a caller who asked just now.
+    /// A cached version counts only once the coordinator or the source showed that it is current: a late signature, or
+    /// the coordinator's answer to an older question, must not end the wait of a caller who asked just now.
     fn finish(&mut self, cx: &mut Context<'_>) {
         if !self.session.is_complete()
             || !self.current
@@ -371,8 +371,11 @@ impl Task {
     pub(crate) fn leave(&mut self, cx: &mut Context<'_>) {
         self.service_down(cx);
         if !self.session.have.is_empty() {
-            let listed = cx.homes(&self.id).into_iter().take(TOLD_COORDINATORS);
-            let told: BTreeSet<PeerId> = listed.chain(self.registration.home()).collect();
+            let listed = cx
+                .coordinators(&self.id)
+                .into_iter()
+                .take(TOLD_COORDINATORS);
+            let told: BTreeSet<PeerId> = listed.chain(self.registration.coordinator()).collect();
             for coordinator in told {
                 cx.send(coordinator, Message::Leave(self.id));
             }
@@ -398,7 +401,7 @@ impl Task {
         self.session.lose(cx, peer);
     }
 
-    /// Whether its home is to be spoken to about this task alone.
+    /// Whether its coordinator is to be spoken to about this task alone.
     fn registers(&self) -> bool {
         (self.wish.is_some() || !self.session.have.is_empty()) && !self.is_at_rest()
     }
@@ -421,7 +424,7 @@ impl Task {
         .min()
     }
 
-    /// Deadlines. Returns digests to be signed, and whether this node shall act as a home for itself.
+    /// Deadlines. Returns digests to be signed, and whether this node shall act as a coordinator for itself.
     pub(crate) fn handle_timeout(
         &mut self,
         cx: &mut Context<'_>,

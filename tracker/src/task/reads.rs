@@ -14,9 +14,9 @@ use crate::message::{
 };
 use crate::meta::{Freshness, Meta, SourceFailure, SourceHead};
 use crate::output::{Origin, Output, ReadPlan, TaskFailure};
-use crate::reads::{HOME_PATIENCE, Purpose, REPORT_PERIOD, Read, Unsigned};
+use crate::reads::{COORDINATOR_PATIENCE, Purpose, REPORT_PERIOD, Read, Unsigned};
 
-/// How long a home may take to answer the last report of a read, before it is asked whether it lives.
+/// How long a coordinator may take to answer the last report of a read, before it is asked whether it lives.
 const ANSWER_PATIENCE: Duration = Duration::from_millis(300);
 
 impl Task {
@@ -49,7 +49,7 @@ impl Task {
 
     /// Shortens a lease by the blocks at its begin that are here already, or with neighbours that live.
     ///
-    /// A home leases again what a reader did not report; that one may have read and spread more before it died.
+    /// A coordinator leases again what a reader did not report; that one may have read and spread more before it died.
     fn without_what_is_near(&self, cx: &Context<'_>, lease: &Lease) -> Lease {
         let mut lease = lease.clone();
         if let Extent::Blocks { meta, run } = &mut lease.extent
@@ -160,18 +160,18 @@ impl Task {
         }
     }
 
-    /// Tells the home what a lease report has no field for.
+    /// Tells the coordinator what a lease report has no field for.
     fn tell_detail(&self, cx: &mut Context<'_>, lease: u64, fresh_for: Option<Duration>) {
         let read = self.reads.get(&lease);
         let read = read.filter(|read| read.purpose == Purpose::Leased);
-        if let (Some(read), Some(home)) = (read, self.registration.home()) {
+        if let (Some(read), Some(coordinator)) = (read, self.registration.coordinator()) {
             let detail = ReadDetail {
                 task: self.id,
                 lease,
                 done_to: read.done_to,
                 fresh_for_ms: fresh_for.map(millis),
             };
-            cx.send(home, Message::ReadDetail(detail));
+            cx.send(coordinator, Message::ReadDetail(detail));
         }
     }
 
@@ -267,7 +267,7 @@ impl Task {
                 lease,
             });
             self.end_read(cx, lease, Some(LeaseEnd::Returned));
-            // The home takes whoever returns a lease for one who cannot read, until it registers again.
+            // The coordinator takes whoever returns a lease for one who cannot read, until it registers again.
             self.registration.hurry(cx.now);
         } else if read.is_some_and(|read| read.may_report(cx.now)) {
             self.report(cx, lease, None);
@@ -416,11 +416,11 @@ impl Task {
         let was_let_in = self.proven.is_some() && self.proven == self.version()
             || self.wish.is_some_and(|wish| wish.named.is_some());
         let fatal = match &failure {
-            // Whoever had the version from the source has it still: its credentials are too old. Peers go on, and the home
+            // Whoever had the version from the source has it still: its credentials are too old. Peers go on, and the coordinator
             // says so if nobody can.
             SourceFailure::Refused { .. } if was_let_in && !is_question => {
                 self.is_refused = true;
-                // The home has to hear that this node cannot read before the next caller says that it can.
+                // The coordinator has to hear that this node cannot read before the next caller says that it can.
                 self.registration.hurry(cx.now);
                 self.ask_if_due(cx, 0);
                 false
@@ -441,7 +441,7 @@ impl Task {
         }
     }
 
-    /// Forgets a read and tells the home how it ended.
+    /// Forgets a read and tells the coordinator how it ended.
     pub(super) fn end_read(&mut self, cx: &mut Context<'_>, lease: u64, end: Option<LeaseEnd>) {
         self.report(cx, lease, end);
         self.forget_read(lease);
@@ -481,7 +481,7 @@ impl Task {
         } else {
             read.meta.clone()
         };
-        let Some(home) = self.registration.home() else {
+        let Some(coordinator) = self.registration.coordinator() else {
             return;
         };
         read.told_meta |= meta.is_some();
@@ -498,7 +498,7 @@ impl Task {
         if is_further {
             self.tell_detail(cx, lease, None);
         }
-        cx.send(home, Message::LeaseReport(report));
+        cx.send(coordinator, Message::LeaseReport(report));
         if ends {
             self.registration.expect_answer(cx.now + ANSWER_PATIENCE);
         }
@@ -516,11 +516,11 @@ impl Task {
             self.report(cx, lease, None);
             if let Some(read) = self.reads.get_mut(&lease) {
                 read.report_at = cx.now + REPORT_PERIOD;
-                let silent = cx.now.saturating_since(read.answered) >= HOME_PATIENCE;
+                let silent = cx.now.saturating_since(read.answered) >= COORDINATOR_PATIENCE;
                 if silent && read.purpose == Purpose::Leased {
                     read.answered = cx.now;
                     read.told_meta = false;
-                    self.registration.home_is_silent(cx.now);
+                    self.registration.coordinator_is_silent(cx.now);
                 }
             }
         }

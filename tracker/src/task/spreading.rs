@@ -1,6 +1,6 @@
 //! What was read of the source and has not left this node yet.
 //!
-//! Reports pass blocks on the way, so a reader that died may have reported blocks that died with it. The home would
+//! Reports pass blocks on the way, so a reader that died may have reported blocks that died with it. The coordinator would
 //! learn that only once neighbours miss them, seconds later; so it keeps the lease until the blocks have left.
 
 use std::ops::Range;
@@ -14,10 +14,10 @@ use crate::ids::VersionId;
 use crate::message::{Extent, Lease, LeaseEnd, LeaseReport, Message};
 use crate::reads::{REPORT_PERIOD, Read};
 
-/// Blocks that nobody took in this time are wanted by nobody here: the home need not wait for them.
+/// Blocks that nobody took in this time are wanted by nobody here: the coordinator need not wait for them.
 const SPREAD_PATIENCE: Duration = Duration::from_secs(2);
 
-/// Reads that are over and not spread of which the home is told.
+/// Reads that are over and not spread of which the coordinator is told.
 const MAX_SPREADING: usize = 4;
 
 /// A read that is over, and the blocks of its end that no neighbour has.
@@ -69,13 +69,13 @@ impl Task {
         spread_to
     }
 
-    /// Tells the home how far the blocks of reads that are over have spread.
+    /// Tells the coordinator how far the blocks of reads that are over have spread.
     pub(super) fn tick_spreading(&mut self, cx: &mut Context<'_>) {
         if self.spreading.values().all(|one| cx.now < one.report_at) {
             return;
         }
         let unspread = self.session.unspread();
-        let home = self.registration.home();
+        let coordinator = self.registration.coordinator();
         let version = self.version();
         let (task, session) = (self.id, &self.session);
         self.spreading.retain(|lease, one| {
@@ -91,7 +91,7 @@ impl Task {
             } else {
                 one.run.start = one.run.end;
             }
-            if let Some(home) = home {
+            if let Some(coordinator) = coordinator {
                 let report = LeaseReport {
                     task,
                     lease: *lease,
@@ -101,13 +101,13 @@ impl Task {
                     unspread,
                     end: Some(LeaseEnd::Done),
                 };
-                cx.send(home, Message::LeaseReport(report));
+                cx.send(coordinator, Message::LeaseReport(report));
             }
             !one.run.is_empty()
         });
     }
 
-    /// Leases whose blocks are all read, for a home that did not grant them.
+    /// Leases whose blocks are all read, for a coordinator that did not grant them.
     pub(super) fn spreading(&self) -> impl Iterator<Item = Lease> + '_ {
         let leases = self.spreading.iter();
         leases.filter_map(|(id, one)| {

@@ -39,7 +39,7 @@ impl Task {
             || (meta.public && !wish.credentialed)
     }
 
-    /// The home or the source itself shows that the version is what the source has: tells callers once that what is here
+    /// The coordinator or the source itself shows that the version is what the source has: tells callers once that what is here
     /// may be shown to the newest of them.
     pub(super) fn be_current(&mut self, cx: &mut Context<'_>) {
         if !std::mem::replace(&mut self.current, true) && self.wish.is_some() {

@@ -127,14 +127,14 @@ impl Cluster {
             .expect("a member")
     }
 
-    /// The homes of the task, best first, and then everybody else.
+    /// The coordinators of the task, best first, and then everybody else.
     pub(super) fn by_rank(&self) -> Vec<usize> {
         let mut view = View::new(self.members[0].peer, false, Zone::default());
         for member in &self.members {
             view.up(member);
         }
         let mut order: Vec<usize> = view
-            .homes(&task(), |_| false)
+            .coordinators(&task(), |_| false)
             .iter()
             .map(|peer| self.number(peer))
             .collect();
@@ -504,7 +504,7 @@ impl Cluster {
         })
     }
 
-    /// When a home first granted a probe, and which home.
+    /// When a coordinator first granted a probe, and which coordinator.
     pub(super) fn first_grant(&self) -> Option<(Now, usize)> {
         self.said.iter().find_map(|(at, from, _, message)| {
             let Message::Registered(answer) = message else {

@@ -5,14 +5,14 @@ use std::time::Duration;
 use dfnode_gossip::EventKind;
 
 use super::cluster::{Cluster, task};
-use super::homes::read_whole;
+use super::coordinators::read_whole;
 use super::sessions::pair;
 use crate::local::Footprint;
 use crate::message::{Message, Outcome, Registered};
 use crate::output::Output;
 use crate::tracker::Tracker;
 
-/// Longer than a home remembers a task of which nobody speaks.
+/// Longer than a coordinator remembers a task of which nobody speaks.
 const LONG: Duration = Duration::from_mins(16);
 
 fn nothing_is_left(cluster: &Cluster) {
@@ -52,9 +52,9 @@ fn what_a_node_said_of_a_task_goes_with_it() {
 }
 
 #[test]
-fn a_home_that_still_counts_on_a_node_is_told_that_it_left() {
+fn a_coordinator_that_still_counts_on_a_node_is_told_that_it_left() {
     let mut cluster = Cluster::new(4);
-    let home = cluster.peer(0);
+    let coordinator = cluster.peer(0);
     let welcome = Message::Registered(Registered {
         task: task(),
         request: 0,
@@ -62,7 +62,7 @@ fn a_home_that_still_counts_on_a_node_is_told_that_it_left() {
     });
     let now = cluster.now;
     cluster.nodes[3]
-        .handle_message(now, home, welcome)
+        .handle_message(now, coordinator, welcome)
         .expect("no violation");
     cluster.settle();
     let left = |message: &Message| matches!(message, Message::Leave(left) if *left == task());

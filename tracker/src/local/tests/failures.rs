@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::cluster::{Cluster, task};
-use super::homes::read_whole;
+use super::coordinators::read_whole;
 use crate::ids::BlockIndex;
 use crate::meta::{SourceFailure, SourceHead};
 use crate::output::TaskFailure;

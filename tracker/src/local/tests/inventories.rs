@@ -8,7 +8,7 @@ use crate::ids::TaskId;
 use crate::message::{Extent, Message};
 use crate::meta::{Meta, SourceHead};
 
-/// More than a home has tables for.
+/// More than a coordinator has tables for.
 const FILES: u32 = 5000;
 
 /// Gives a node the task and many other small files, as if it had begun with them in its cache.
@@ -21,7 +21,7 @@ fn fill(cluster: &mut Cluster, node: usize) {
     }
 }
 
-/// Six nodes of which the last holds many files and is no home of the task; best rank first.
+/// Six nodes of which the last holds many files and is no coordinator of the task; best rank first.
 fn one_holds_many() -> (Cluster, Vec<usize>) {
     let mut cluster = Cluster::unready(6);
     let ranks = cluster.by_rank();
@@ -61,24 +61,24 @@ fn any_of_many_files_is_fetched_from_its_holder() {
 }
 
 #[test]
-fn a_home_that_began_anew_is_told_again() {
+fn a_coordinator_that_began_anew_is_told_again() {
     let (mut cluster, ranks) = one_holds_many();
-    for home in &ranks[..3] {
-        cluster.begin_anew(*home);
+    for coordinator in &ranks[..3] {
+        cluster.begin_anew(*coordinator);
     }
     cluster.pass(Duration::from_secs(1));
     assert!(is_found(&mut cluster, ranks[4], ranks[5]));
 }
 
 #[test]
-fn while_the_first_home_is_gone_the_second_knows_the_holder() {
+fn while_the_first_coordinator_is_gone_the_second_knows_the_holder() {
     let (mut cluster, ranks) = one_holds_many();
     cluster.dead.insert(ranks[0]);
     assert!(is_found(&mut cluster, ranks[4], ranks[5]));
 }
 
 #[test]
-fn a_home_of_an_older_release_is_told_file_by_file() {
+fn a_coordinator_of_an_older_release_is_told_file_by_file() {
     let mut cluster = Cluster::unready(6);
     let ranks = cluster.by_rank();
     cluster.older.extend(&ranks[..3]);

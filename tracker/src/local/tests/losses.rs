@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::cluster::{Cluster, task};
-use super::homes::read_whole;
+use super::coordinators::read_whole;
 use super::sessions::pair;
 use crate::holds::Holds;
 use crate::ids::BlockIndex;
@@ -88,7 +88,7 @@ fn a_holder_that_wants_nothing_and_answers_nothing_is_not_counted_on() {
     assert!(after <= Duration::from_secs(5), "{after:?}");
 }
 
-/// One node holds a whole task, and a second one that is not its home.
+/// One node holds a whole task, and a second one that is not its coordinator.
 fn held_by_one() -> (Cluster, usize, usize) {
     let mut cluster = Cluster::new(5);
     cluster.file_bytes = 100_000_000;

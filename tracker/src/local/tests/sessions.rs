@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::cluster::{Cluster, bytes, task};
-use super::homes::read_whole;
+use super::coordinators::read_whole;
 use crate::blocks::BlockSet;
 use crate::holds::Holds;
 use crate::ids::{BlockDigest, BlockIndex};

@@ -174,10 +174,10 @@ fn when_inlets_die_the_rest_of_their_zone_gets_everything() {
         ZONES[cluster.reads()[0].1]
     };
     let others: Vec<usize> = (0..8).filter(|node| ZONES[*node] != reader_zone).collect();
-    let homes = &probe.by_rank()[..1];
+    let coordinators = &probe.by_rank()[..1];
     let dies: Vec<usize> = others
         .into_iter()
-        .filter(|node| !homes.contains(node))
+        .filter(|node| !coordinators.contains(node))
         .take(3)
         .collect();
     let (cluster, _) = crowd(&ZONES, &dies, Duration::from_secs(15));
@@ -190,9 +190,9 @@ fn when_inlets_die_the_rest_of_their_zone_gets_everything() {
 fn who_claims_all_blocks_and_gives_none_does_not_cut_its_zone_off() {
     let (mut cluster, _) = crowd(&ZONES, &[], Duration::ZERO);
     let reader = cluster.reads()[0].1;
-    let home = cluster.by_rank()[0];
+    let coordinator = cluster.by_rank()[0];
     let liar = (0..8)
-        .find(|node| ZONES[*node] != ZONES[reader] && *node != home)
+        .find(|node| ZONES[*node] != ZONES[reader] && *node != coordinator)
         .expect("four of them");
     let claim = Message::Have(Have {
         task: task(),

@@ -10,9 +10,9 @@ use crate::holds::Holds;
 use crate::ids::{BlockDigest, BlockIndex, Digest, TaskId, VersionId};
 use crate::layout::Layout;
 use crate::message::{
-    AskDigests, Batches, Border, Cancel, Decline, DeclineReason, Extent, Grant, Have, Hello,
-    HomeProbe, HomeState, Inventory, Lease, LeaseEnd, LeaseReport, Message, Outcome, PeerRef,
-    ReadDetail, Register, Registered, SignedBatch, TableCopy, Want,
+    AskDigests, Batches, Border, Cancel, CoordinatorProbe, CoordinatorState, Decline,
+    DeclineReason, Extent, Grant, Have, Hello, Inventory, Lease, LeaseEnd, LeaseReport, Message,
+    Outcome, PeerRef, ReadDetail, Register, Registered, SignedBatch, TableCopy, Want,
 };
 use crate::meta::{Meta, SourceFailure, Validators};
 
@@ -160,7 +160,9 @@ impl Draw {
                 announce: self.coin(),
                 readers: self.number(),
             },
-            1 => Outcome::Redirect { home: self.peer() },
+            1 => Outcome::Redirect {
+                coordinator: self.peer(),
+            },
             2 => Outcome::NotYet,
             3 => Outcome::Failed {
                 failure: self.failure(),
@@ -204,11 +206,11 @@ impl Draw {
         if (6..17).contains(&kind) {
             self.link_message(kind)
         } else {
-            self.home_message(kind)
+            self.coordinator_message(kind)
         }
     }
 
-    fn home_message(&mut self, kind: usize) -> Message {
+    fn coordinator_message(&mut self, kind: usize) -> Message {
         let task = self.task();
         match kind {
             0 => Message::Register(Register {
@@ -245,7 +247,7 @@ impl Draw {
                 }),
             }),
             3 => Message::Leave(task),
-            4 => Message::HomeProbe(HomeProbe {
+            4 => Message::CoordinatorProbe(CoordinatorProbe {
                 task,
                 request: self.0.next(),
             }),
@@ -265,7 +267,7 @@ impl Draw {
                 files: self.some(5, |draw| draw.task().prefix()),
             }),
             20 => Message::InventoryNoted(self.0.next()),
-            _ => Message::HomeState(HomeState {
+            _ => Message::CoordinatorState(CoordinatorState {
                 task,
                 request: self.0.next(),
                 table: self.maybe(|draw| TableCopy {

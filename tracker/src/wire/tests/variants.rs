@@ -37,7 +37,7 @@ fn meta() -> Meta {
 
 fn next_outcome(outcome: &Outcome) -> Option<Outcome> {
     match outcome {
-        Outcome::Welcome { .. } => Some(Outcome::Redirect { home: PEER }),
+        Outcome::Welcome { .. } => Some(Outcome::Redirect { coordinator: PEER }),
         Outcome::Redirect { .. } => Some(Outcome::NotYet),
         Outcome::NotYet => Some(Outcome::Failed {
             failure: SourceFailure::NotFound,

@@ -55,7 +55,7 @@ pub(super) struct Out {
     pub(super) reported: Now,
     /// Since when all of it is read, and only has to leave its reader.
     pub(super) ended: Option<Now>,
-    /// Whether another home granted it, and its holder has not spoken of it here: it may be over.
+    /// Whether another coordinator granted it, and its holder has not spoken of it here: it may be over.
     pub(super) hearsay: bool,
 }
 
@@ -164,14 +164,14 @@ impl Leases {
         self.meta = Some(meta);
     }
 
-    /// A registrant reads under a lease that another home gave.
+    /// A registrant reads under a lease that another coordinator gave.
     pub(super) fn note_lease(&mut self, now: Now, holder: PeerId, lease: Lease) {
         if let Some(out) = self.out.get_mut(&lease.id) {
             let was_heard = std::mem::replace(&mut out.hearsay, false);
             out.reported = now;
             if let Extent::Blocks { run, .. } = &lease.extent {
                 out.read_to = out.read_to.max(run.start);
-                // Of its own leases this home knows better what was given to others since.
+                // Of its own leases this coordinator knows better what was given to others since.
                 if was_heard || out.run.is_empty() {
                     out.run.end = out.run.end.max(run.end);
                 }

@@ -1,4 +1,4 @@
-//! One task's table: its registrants, and this node's own office as a home.
+//! One task's table: its registrants, and this node's own office as a coordinator.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -38,9 +38,9 @@ pub(super) enum Role {
         as_first: bool,
     },
     /// Rank 1 is gone; registrants have until then to come back.
-    Heir { until: Now },
+    Recovering { until: Now },
     /// It grants.
-    Granting,
+    Active,
     /// A better rank took over: for a moment nobody need ask it again whether it lives.
     HandedOver { to: PeerId, until: Now },
 }
@@ -132,14 +132,19 @@ impl Table {
             self.changed(cx.now);
         }
         if let Role::HandedOver { to, .. } = self.role {
-            self.tell(cx, from, register.request, Outcome::Redirect { home: to });
+            self.tell(
+                cx,
+                from,
+                register.request,
+                Outcome::Redirect { coordinator: to },
+            );
             return;
         }
         let stalled = register.stalled;
         let request = register.request;
         self.enter(cx, from, register);
         self.holder_answered(cx, rules, &from);
-        if self.role != Role::Granting {
+        if self.role != Role::Active {
             self.tell(cx, from, request, Outcome::NotYet);
             return;
         }
@@ -239,7 +244,7 @@ impl Table {
         self.answer(cx, to, request, lease, peers);
     }
 
-    /// Shows a reader that its home lives and knows of it.
+    /// Shows a reader that its coordinator lives and knows of it.
     pub(super) fn acknowledge(&self, cx: &mut Context<'_>, to: PeerId) {
         self.answer(cx, to, 0, None, Vec::new());
     }
@@ -327,7 +332,7 @@ impl Table {
         chosen.into_iter().map(|peer| self.name(cx, peer)).collect()
     }
 
-    /// Whom and where, as far as this home knows.
+    /// Whom and where, as far as this coordinator knows.
     pub(super) fn name(&self, cx: &Context<'_>, peer: PeerId) -> PeerRef {
         let mut named = cx.view.peer_ref(peer);
         named.addr = named
@@ -369,22 +374,22 @@ impl Table {
     }
 
     pub(super) fn poll_timeout(&self) -> Option<Now> {
-        let office = match &self.role {
-            Role::Asking { until, .. } | Role::Heir { until } => Some(*until),
-            Role::Granting => [self.leases.poll_timeout(), self.look_up]
+        let role = match &self.role {
+            Role::Asking { until, .. } | Role::Recovering { until } => Some(*until),
+            Role::Active => [self.leases.poll_timeout(), self.look_up]
                 .into_iter()
                 .flatten()
                 .min(),
             Role::Idle | Role::Backup | Role::HandedOver { .. } => None,
         };
-        [office, self.census_until, self.copy_at]
+        [role, self.census_until, self.copy_at]
             .into_iter()
             .flatten()
             .min()
     }
 
     pub(super) fn handle_timeout(&mut self, cx: &mut Context<'_>, rules: SourceRules) {
-        self.serve_office(cx, rules);
+        self.handle_role_timeout(cx, rules);
         if self.census_until.is_some_and(|at| cx.now >= at) {
             self.end_census(cx, rules);
         }

@@ -9,7 +9,7 @@ use super::table::{Role, Table};
 use super::zones::Zones;
 use crate::context::Context;
 use crate::ids::TaskId;
-use crate::message::{HomeProbe, HomeState, Message, Outcome, TableCopy};
+use crate::message::{CoordinatorProbe, CoordinatorState, Message, Outcome, TableCopy};
 
 /// How long the other ranks have to answer before the first grant.
 const RANKS_PATIENCE: Duration = Duration::from_millis(150);
@@ -21,7 +21,7 @@ const HOLDERS_PATIENCE: Duration = Duration::from_millis(300);
 const ASKED_HOLDERS: usize = 3;
 /// How long a successor waits for registrants before it grants.
 const SUCCESSION: Duration = Duration::from_secs(1);
-/// Who grants in a better rank's place asks so often whether that one answers again: two homes grant all twice.
+/// Who grants in a better rank's place asks so often whether that one answers again: two coordinators grant all twice.
 const LOOK_UP_PERIOD: Duration = Duration::from_secs(1);
 /// For so long registrants are shown to a better rank that spoke, before it is asked again.
 const HANDED_OVER: Duration = Duration::from_secs(1);
@@ -31,7 +31,7 @@ impl Table {
     pub(super) fn copy(&self, now: Now) -> Option<TableCopy> {
         let told = matches!(
             self.role,
-            Role::Granting | Role::Heir { .. } | Role::Backup | Role::HandedOver { .. }
+            Role::Active | Role::Recovering { .. } | Role::Backup | Role::HandedOver { .. }
         );
         told.then(|| self.leases.copy(now))
     }
@@ -47,7 +47,7 @@ impl Table {
         cx: &mut Context<'_>,
         rules: SourceRules,
         from: PeerId,
-        state: HomeState,
+        state: CoordinatorState,
     ) {
         if self.asked != state.request {
             return;
@@ -72,13 +72,13 @@ impl Table {
                 }
                 self.begin_if_informed(cx, rules);
             }
-            Role::Granting => {
+            Role::Active => {
                 if let Some(copy) = state.table {
                     self.hear(cx.now, copy);
                 }
             }
             Role::Asking { .. }
-            | Role::Heir { .. }
+            | Role::Recovering { .. }
             | Role::Idle
             | Role::Backup
             | Role::HandedOver { .. } => {}
@@ -95,26 +95,26 @@ impl Table {
 
     /// A better rank lives: it is told what was granted here, and whoever came here is shown the way.
     pub(super) fn give_way(&mut self, cx: &mut Context<'_>, to: PeerId) {
-        let state = HomeState {
+        let state = CoordinatorState {
             task: self.task,
             request: 0,
             table: self.copy(cx.now),
         };
-        cx.send(to, Message::HomeState(state));
+        cx.send(to, Message::CoordinatorState(state));
         self.hand_over(cx, to);
     }
 
     /// Finds out whether this node is to act for the task, if it does not do so already.
     ///
     /// A small file is read whole by whoever asks the source for its version, so `holders` are asked first.
-    pub(super) fn take_office(&mut self, cx: &mut Context<'_>, holders: &[PeerId]) {
+    pub(super) fn take_over(&mut self, cx: &mut Context<'_>, holders: &[PeerId]) {
         if !matches!(self.role, Role::Idle | Role::Backup) {
             return;
         }
         let better = better_ranks(cx, &self.task);
         let as_first = better.is_empty();
         let (asked, patience) = if as_first {
-            let others = cx.homes(&self.task).into_iter().skip(1);
+            let others = cx.coordinators(&self.task).into_iter().skip(1);
             (others.collect(), RANKS_PATIENCE)
         } else {
             // Any better rank that lives acts before this one, or knows who does.
@@ -127,7 +127,7 @@ impl Table {
             patience.max(HOLDERS_PATIENCE)
         };
         if asked.is_empty() && self.reporting.is_empty() {
-            self.role = Role::Granting;
+            self.role = Role::Active;
             return;
         }
         self.asked = cx.chance.next() | 1;
@@ -167,14 +167,14 @@ impl Table {
         let knows_version = self.leases.meta.is_some() || self.reporting.is_empty();
         let as_first = matches!(self.role, Role::Asking { as_first: true, .. });
         if as_first && self.waiting.is_empty() && knows_version {
-            self.begin_granting(cx, rules);
+            self.become_active(cx, rules);
         }
     }
 
     /// No rank answers this node: it grants to itself.
     pub(super) fn act_alone(&mut self) {
         if !self.acts() {
-            self.role = Role::Granting;
+            self.role = Role::Active;
             // The registration looks up the ranks by itself.
             self.look_up = None;
         }
@@ -186,7 +186,7 @@ impl Table {
         for rank in ranks {
             cx.send(
                 rank,
-                Message::HomeProbe(HomeProbe {
+                Message::CoordinatorProbe(CoordinatorProbe {
                     task: self.task,
                     request: self.asked,
                 }),
@@ -196,28 +196,28 @@ impl Table {
     }
 
     /// What is due in the office that this node holds.
-    pub(super) fn serve_office(&mut self, cx: &mut Context<'_>, rules: SourceRules) {
+    pub(super) fn handle_role_timeout(&mut self, cx: &mut Context<'_>, rules: SourceRules) {
         match self.role {
             Role::Asking {
                 until, as_first, ..
             } if cx.now >= until => {
                 if as_first {
-                    self.begin_granting(cx, rules);
+                    self.become_active(cx, rules);
                 } else {
-                    self.role = Role::Heir {
+                    self.role = Role::Recovering {
                         until: cx.now + SUCCESSION,
                     };
                 }
             }
-            Role::Heir { until } if cx.now >= until => self.begin_granting(cx, rules),
-            Role::Granting => {
+            Role::Recovering { until } if cx.now >= until => self.become_active(cx, rules),
+            Role::Active => {
                 if self.look_up.is_some_and(|at| cx.now >= at) {
                     self.look_up_better(cx);
                 }
                 self.expire_leases(cx, rules);
             }
             Role::Asking { .. }
-            | Role::Heir { .. }
+            | Role::Recovering { .. }
             | Role::Idle
             | Role::Backup
             | Role::HandedOver { .. } => {}
@@ -239,7 +239,7 @@ impl Table {
     pub(super) const fn acts(&self) -> bool {
         matches!(
             self.role,
-            Role::Asking { .. } | Role::Heir { .. } | Role::Granting
+            Role::Asking { .. } | Role::Recovering { .. } | Role::Active
         )
     }
 
@@ -257,7 +257,7 @@ impl Table {
     pub(super) fn keep_copy(&mut self, cx: &Context<'_>, from: &PeerId, copy: TableCopy) {
         let from_successor =
             |role: &Role| matches!(role, Role::HandedOver { to, .. } if to == from);
-        if self.role == Role::Granting {
+        if self.role == Role::Active {
             self.hear(cx.now, copy);
         } else if matches!(self.role, Role::Idle | Role::Backup) || from_successor(&self.role) {
             if self.role == Role::Idle {
@@ -277,14 +277,14 @@ impl Table {
         self.role = Role::HandedOver { to, until };
         self.zones = Zones::default();
         for peer in self.registrants.take() {
-            self.tell(cx, peer, 0, Outcome::Redirect { home: to });
+            self.tell(cx, peer, 0, Outcome::Redirect { coordinator: to });
         }
         self.copy_at = None;
         self.census_until = None;
     }
 
-    pub(super) fn begin_granting(&mut self, cx: &mut Context<'_>, rules: SourceRules) {
-        self.role = Role::Granting;
+    pub(super) fn become_active(&mut self, cx: &mut Context<'_>, rules: SourceRules) {
+        self.role = Role::Active;
         self.look_up_better(cx);
         self.leases.touch_all(cx.now);
         for peer in self.registrants.wanting() {
@@ -296,16 +296,16 @@ impl Table {
     }
 
     pub(super) fn copy_to_second(&self, cx: &mut Context<'_>) {
-        let ranks = cx.homes(&self.task);
+        let ranks = cx.coordinators(&self.task);
         let me = cx.view.me();
-        if self.role != Role::Granting || ranks.first() != Some(&me) {
+        if self.role != Role::Active || ranks.first() != Some(&me) {
             return;
         }
         if let Some(second) = ranks.get(1) {
             let table = Some(self.leases.copy(cx.now));
             cx.send(
                 *second,
-                Message::HomeState(HomeState {
+                Message::CoordinatorState(CoordinatorState {
                     task: self.task,
                     request: 0,
                     table,
@@ -315,14 +315,14 @@ impl Table {
     }
 }
 
-/// The homes of a task that are better than this node: all of them, if it is none.
+/// The coordinators of a task that are better than this node: all of them, if it is none.
 fn better_ranks(cx: &Context<'_>, task: &TaskId) -> Vec<PeerId> {
     let me = cx.view.me();
-    let ranks = cx.homes(task).into_iter();
+    let ranks = cx.coordinators(task).into_iter();
     ranks.take_while(|rank| *rank != me).collect()
 }
 
-/// Whether another is a better home for a task than this node.
+/// Whether another is a better coordinator for a task than this node.
 pub(super) fn is_better(cx: &Context<'_>, task: &TaskId, other: &PeerId) -> bool {
     better_ranks(cx, task).contains(other)
 }

@@ -1,4 +1,4 @@
-//! Homes that come, go and forget, while tasks go on.
+//! Coordinators that come, go and forget, while tasks go on.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use dfnode_gossip::{Event, EventKind};
 use super::cluster::{Cluster, task};
 use crate::holds::Holds;
 use crate::ids::TaskId;
-use crate::message::{HomeState, Message, Outcome, Register};
+use crate::message::{CoordinatorState, Message, Outcome, Register};
 use crate::meta::{Meta, SourceFailure, SourceHead, Validators};
 use crate::output::Output;
 
@@ -39,26 +39,26 @@ fn two_want() -> (Cluster, Vec<usize>) {
     (cluster, ranks)
 }
 
-/// More tasks than a home has room for.
+/// More tasks than a coordinator has room for.
 fn too_many() -> impl Iterator<Item = TaskId> {
     let id = |number: u32| TaskId::from_bytes(*blake3::hash(&number.to_le_bytes()).as_bytes());
     (0..4200).map(id)
 }
 
-/// How often somebody was granted a lease or told of peers by this home, since `said` was cleared.
-fn welcomes(cluster: &Cluster, home: usize) -> usize {
-    let by_home = cluster.said.iter().filter(|(_, from, _, message)| {
-        *from == home
+/// How often somebody was granted a lease or told of peers by this coordinator, since `said` was cleared.
+fn welcomes(cluster: &Cluster, coordinator: usize) -> usize {
+    let by_coordinator = cluster.said.iter().filter(|(_, from, _, message)| {
+        *from == coordinator
             && matches!(message, Message::Registered(answer)
                 if matches!(answer.outcome, Outcome::Welcome { .. }))
     });
-    by_home.count()
+    by_coordinator.count()
 }
 
 #[test]
-fn a_second_home_that_once_saw_the_first_alive_still_succeeds_it_at_once() {
+fn a_second_coordinator_that_once_saw_the_first_alive_still_succeeds_it_at_once() {
     let (mut cluster, ranks) = two_want();
-    // Somebody heard nothing of the first home for a moment, and was led back to it.
+    // Somebody heard nothing of the first coordinator for a moment, and was led back to it.
     let (now, asker) = (cluster.now, cluster.peer(ranks[3]));
     cluster.nodes[ranks[1]]
         .handle_message(now, asker, Message::Register(register(task(), true)))
@@ -76,50 +76,50 @@ fn a_second_home_that_once_saw_the_first_alive_still_succeeds_it_at_once() {
 }
 
 #[test]
-fn a_first_home_that_was_silent_for_a_moment_has_its_office_back() {
+fn a_first_coordinator_that_was_silent_for_a_moment_has_its_role_back() {
     let (mut cluster, ranks) = two_want();
     cluster.dead.insert(ranks[0]);
     cluster.pass(Duration::from_secs(4));
-    assert_eq!(cluster.nodes[ranks[1]].acting_homes(), 1);
+    assert_eq!(cluster.nodes[ranks[1]].acting_coordinators(), 1);
     cluster.dead.clear();
     cluster.said.clear();
     cluster.pass(Duration::from_secs(2));
     assert_eq!(
-        cluster.nodes[ranks[1]].acting_homes(),
+        cluster.nodes[ranks[1]].acting_coordinators(),
         0,
-        "two homes would have all read twice"
+        "two coordinators would have all read twice"
     );
     assert!(welcomes(&cluster, ranks[0]) > 0);
     assert_eq!(cluster.reads().len(), 1, "the reader reads on");
 }
 
 #[test]
-fn however_late_a_first_home_answers_it_has_its_office_back() {
+fn however_late_a_first_coordinator_answers_it_has_its_role_back() {
     let (mut cluster, ranks) = two_want();
     cluster.said.clear();
     cluster.dead.insert(ranks[0]);
     cluster.pass(Duration::from_secs(5));
-    assert_eq!(cluster.nodes[ranks[1]].acting_homes(), 1);
+    assert_eq!(cluster.nodes[ranks[1]].acting_coordinators(), 1);
     let asked = cluster.said.iter().find_map(|(_, _, to, message)| {
-        let Message::HomeProbe(probe) = message else {
+        let Message::CoordinatorProbe(probe) = message else {
             return None;
         };
         (*to == ranks[0]).then_some(probe.request)
     });
-    let answer = HomeState {
+    let answer = CoordinatorState {
         task: task(),
         request: asked.expect("a question"),
         table: None,
     };
     let (now, first) = (cluster.now, cluster.peer(ranks[0]));
     cluster.nodes[ranks[1]]
-        .handle_message(now, first, Message::HomeState(answer))
+        .handle_message(now, first, Message::CoordinatorState(answer))
         .expect("a sound message");
-    assert_eq!(cluster.nodes[ranks[1]].acting_homes(), 0);
+    assert_eq!(cluster.nodes[ranks[1]].acting_coordinators(), 0);
 }
 
 #[test]
-fn a_home_that_forgot_a_task_does_not_stop_its_reader() {
+fn a_coordinator_that_forgot_a_task_does_not_stop_its_reader() {
     let mut cluster = Cluster::new(6);
     let ranks = cluster.by_rank();
     cluster.want(ranks[4]);
@@ -160,7 +160,7 @@ fn who_acted_alone_returns_to_the_ranks_once_they_answer() {
         "both are known to the first rank"
     );
     assert_eq!(cluster.reads().len(), 1, "which learns what is being read");
-    assert_eq!(cluster.nodes[ranks[4]].acting_homes(), 0);
+    assert_eq!(cluster.nodes[ranks[4]].acting_coordinators(), 0);
 }
 
 #[test]
@@ -184,7 +184,7 @@ fn one_hosts_own_trouble_with_the_source_is_not_everybodys() {
 }
 
 #[test]
-fn a_full_home_makes_place_for_who_wants_something() {
+fn a_full_coordinator_makes_place_for_who_wants_something() {
     let mut cluster = Cluster::new(1);
     let head = SourceHead {
         length: Some(1),

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::cluster::{Cluster, task};
+use crate::coordinator::MAX_TABLE_BYTES;
 use crate::holds::Holds;
-use crate::home::MAX_TABLE_BYTES;
 use crate::ids::{BlockIndex, TaskId, VersionId};
 use crate::layout::{MAX_BLOCK_BYTES, MAX_BLOCKS};
 use crate::message::{Extent, Message, Outcome, Register, Registered};
@@ -30,8 +30,8 @@ fn rank_one_asks_the_other_ranks_before_its_first_grant() {
         .collect();
     assert_eq!(order[0], (ranks[4], ranks[0], "register"));
     for rank in [ranks[1], ranks[2]] {
-        assert!(order.contains(&(ranks[0], rank, "home probe")));
-        assert!(order.contains(&(rank, ranks[0], "home state")));
+        assert!(order.contains(&(ranks[0], rank, "coordinator probe")));
+        assert!(order.contains(&(rank, ranks[0], "coordinator state")));
     }
     let (_, granter) = cluster.first_grant().expect("a grant");
     assert_eq!(granter, ranks[0]);
@@ -58,7 +58,7 @@ fn grants_are_copied_to_rank_two() {
     cluster.pass(MOMENT);
     let copied = cluster.said.iter().any(|(_, from, to, message)| {
         (*from, *to) == (ranks[0], ranks[1])
-            && matches!(message, Message::HomeState(state)
+            && matches!(message, Message::CoordinatorState(state)
                 if state.request == 0 && state.table.as_ref().is_some_and(|table| table.leases.len() == 1))
     });
     assert!(copied);
@@ -145,7 +145,7 @@ fn a_reader_that_falls_silent_loses_its_lease_after_a_second() {
 }
 
 #[test]
-fn a_node_whose_homes_are_all_silent_acts_for_itself() {
+fn a_node_whose_coordinators_are_all_silent_acts_for_itself() {
     let mut cluster = Cluster::new(5);
     let ranks = cluster.by_rank();
     cluster.dead.extend(&ranks[..3]);
@@ -158,7 +158,7 @@ fn a_node_whose_homes_are_all_silent_acts_for_itself() {
 }
 
 #[test]
-fn a_node_alone_that_cannot_read_the_source_asks_the_homes_once_more() {
+fn a_node_alone_that_cannot_read_the_source_asks_the_coordinators_once_more() {
     let failure = || SourceFailure::Transient {
         what: "no route".to_owned(),
     };
@@ -182,7 +182,7 @@ fn a_node_alone_that_cannot_read_the_source_asks_the_homes_once_more() {
     let welcome = cluster.said.iter().rev().find(|(_, from, to, message)| {
         (*from, *to) == (ranks[0], alone) && matches!(message, Message::Registered(_))
     });
-    assert!(welcome.is_some(), "the first home did not answer");
+    assert!(welcome.is_some(), "the first coordinator did not answer");
     fail_five_times(&mut cluster);
     assert_eq!(
         cluster.failure(alone),
@@ -210,7 +210,7 @@ fn callers_who_keep_coming_do_not_keep_a_lonely_node_from_failing() {
 }
 
 #[test]
-fn an_old_home_sends_registrants_to_a_better_one_that_came() {
+fn an_old_coordinator_sends_registrants_to_a_better_one_that_came() {
     let mut cluster = Cluster::new(6);
     let ranks = cluster.by_rank();
     cluster.dead.insert(ranks[0]);
@@ -228,12 +228,12 @@ fn an_old_home_sends_registrants_to_a_better_one_that_came() {
     assert_eq!(
         cluster.reads().len(),
         1,
-        "the read goes on under the new home"
+        "the read goes on under the new coordinator"
     );
 }
 
 #[test]
-fn nobody_is_sent_to_an_isolated_home_that_comes_back() {
+fn nobody_is_sent_to_an_isolated_coordinator_that_comes_back() {
     let mut cluster = Cluster::new(6);
     let ranks = cluster.by_rank();
     let (now, liar) = (cluster.now, cluster.peer(ranks[0]));
@@ -251,13 +251,13 @@ fn nobody_is_sent_to_an_isolated_home_that_comes_back() {
     cluster.pass(Duration::from_secs(3));
     let led = cluster.said.iter().find(|(.., message)| {
         matches!(message, Message::Registered(answer)
-            if answer.outcome == (Outcome::Redirect { home: liar }))
+            if answer.outcome == (Outcome::Redirect { coordinator: liar }))
     });
     assert!(led.is_none(), "{led:?}");
 }
 
 #[test]
-fn an_isolated_home_loses_its_office_at_once_and_gets_it_back_on_probation() {
+fn an_isolated_coordinator_loses_its_role_at_once_and_gets_it_back_on_probation() {
     let mut cluster = Cluster::new(6);
     let ranks = cluster.by_rank();
     cluster.want(ranks[4]);
@@ -295,7 +295,7 @@ fn an_isolated_home_loses_its_office_at_once_and_gets_it_back_on_probation() {
 }
 
 #[test]
-fn a_homes_answer_to_an_older_question_is_no_word_about_now() {
+fn a_coordinators_answer_to_an_older_question_is_no_word_about_now() {
     let mut cluster = Cluster::new(5);
     let ranks = cluster.by_rank();
     let node = ranks[3];
@@ -314,7 +314,7 @@ fn a_homes_answer_to_an_older_question_is_no_word_about_now() {
         part: None,
     };
     cluster.nodes[node].register(cluster.now, task(), wish);
-    // The home's word on what this node reported before it was asked again.
+    // The coordinator's word on what this node reported before it was asked again.
     let late = Message::Registered(Registered {
         task: task(),
         request: 0,
@@ -326,9 +326,9 @@ fn a_homes_answer_to_an_older_question_is_no_word_about_now() {
             readers: 0,
         },
     });
-    let home = cluster.peer(ranks[0]);
+    let coordinator = cluster.peer(ranks[0]);
     cluster.nodes[node]
-        .handle_message(cluster.now, home, late)
+        .handle_message(cluster.now, coordinator, late)
         .expect("an honest answer");
     cluster.settle();
     assert_eq!(cluster.completions(node), 1, "the source was not asked yet");
@@ -489,12 +489,12 @@ fn rank_two_does_not_forget_a_table_in_which_nothing_changes() {
 }
 
 #[test]
-fn a_node_to_which_blocks_keep_coming_speaks_to_its_home_every_five_minutes() {
+fn a_node_to_which_blocks_keep_coming_speaks_to_its_coordinator_every_five_minutes() {
     let mut cluster = Cluster::new(5);
     // Blocks enough that one can come each 400 ms for longer than five minutes.
     cluster.file_bytes = 260_000_000;
     let ranks = cluster.by_rank();
-    let [home, reader, taker] = [ranks[0], ranks[3], ranks[4]];
+    let [coordinator, reader, taker] = [ranks[0], ranks[3], ranks[4]];
     cluster.want(reader);
     let only_takes = Wish {
         can_read: false,
@@ -521,14 +521,14 @@ fn a_node_to_which_blocks_keep_coming_speaks_to_its_home_every_five_minutes() {
     assert!(arrived > 850, "blocks kept coming: {arrived}");
     let spoke = cluster.said.iter().any(|(at, from, to, message)| {
         let late = *at > start + Duration::from_mins(4);
-        late && (*from, *to) == (taker, home) && matches!(message, Message::Register(_))
+        late && (*from, *to) == (taker, coordinator) && matches!(message, Message::Register(_))
     });
-    assert!(spoke, "its home would forget the task");
+    assert!(spoke, "its coordinator would forget the task");
 }
 
-/// A few hundred bytes can stand for millions of blocks: what a home keeps for them has an end.
+/// A few hundred bytes can stand for millions of blocks: what a coordinator keeps for them has an end.
 #[test]
-fn registrants_of_huge_files_do_not_fill_a_homes_memory() {
+fn registrants_of_huge_files_do_not_fill_a_coordinators_memory() {
     let mut cluster = Cluster::new(2);
     let head = SourceHead::of_file(u64::from(MAX_BLOCKS) * u64::from(MAX_BLOCK_BYTES) / 2);
     let meta = Meta::of(&head, [0; 32]).expect("a file that can be");
@@ -551,10 +551,11 @@ fn registrants_of_huge_files_do_not_fill_a_homes_memory() {
             parts: Vec::new(),
         };
         let from = cluster.peer(1);
-        let home = &mut cluster.nodes[0];
-        home.handle_message(cluster.now, from, Message::Register(register))
+        let coordinator = &mut cluster.nodes[0];
+        coordinator
+            .handle_message(cluster.now, from, Message::Register(register))
             .expect("a sound message");
-        while let Some(output) = home.poll_output() {
+        while let Some(output) = coordinator.poll_output() {
             let answer = crate::output::Output::Send {
                 to: from,
                 message: Message::Registered(Registered {
@@ -566,7 +567,7 @@ fn registrants_of_huge_files_do_not_fill_a_homes_memory() {
             busy += u32::from(output == answer);
         }
     }
-    let bytes = cluster.nodes[0].home_bytes();
+    let bytes = cluster.nodes[0].coordinator_bytes();
     assert!(bytes < MAX_TABLE_BYTES + (16 << 20), "{bytes}");
     assert!(busy > 0, "who finds no place is told");
 }

@@ -1,4 +1,4 @@
-//! What one home knows of a source as another is told, and what becomes of it there.
+//! What one coordinator knows of a source as another is told, and what becomes of it there.
 
 use std::ops::Range;
 
@@ -91,7 +91,7 @@ impl Leases {
         }
     }
 
-    /// Another home's word while leases are granted here: what was read or is being read there need not be leased.
+    /// Another coordinator's word while leases are granted here: what was read or is being read there need not be leased.
     ///
     /// `is_known`: who registered here says itself what it reads, and knows better.
     pub(super) fn hear(&mut self, now: Now, copy: TableCopy, is_known: impl Fn(&PeerId) -> bool) {
@@ -124,7 +124,7 @@ impl Leases {
         self.unread.subtract(&read);
     }
 
-    /// A holder says what it reads: what it does not name of the leases that another home told of is over.
+    /// A holder says what it reads: what it does not name of the leases that another coordinator told of is over.
     pub(super) fn note_ended(&mut self, holder: &PeerId, named: &[Lease]) {
         let over: Vec<u64> = self
             .out
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn what_another_home_leased_is_not_leased_again_however_late_it_says_so() {
+    fn what_another_coordinator_leased_is_not_leased_again_however_late_it_says_so() {
         let mut here = leases(0..300, None);
         let elsewhere = leases(200..300, Some(150..200));
         here.hear(NOW, elsewhere.copy(NOW), |_| false);

@@ -39,7 +39,7 @@ impl Table {
         to: PeerId,
     ) -> Option<Lease> {
         let known = self.registrants.get(&to)?;
-        if self.role != Role::Granting || !known.may_read() {
+        if self.role != Role::Active || !known.may_read() {
             return None;
         }
         let leases = &self.leases;
@@ -152,8 +152,7 @@ impl Table {
     pub(super) fn grant_others(&mut self, cx: &mut Context<'_>, rules: SourceRules) {
         let now = cx.now;
         let has_work = |table: &Self| table.leases.has_work() || table.leases.has_shareable(now);
-        if self.role != Role::Granting || self.leases.readers() >= rules.readers || !has_work(self)
-        {
+        if self.role != Role::Active || self.leases.readers() >= rules.readers || !has_work(self) {
             return;
         }
         // Where parts alone are wanted the rest stays unread for ever, and each look at all who wait costs as much as
@@ -200,7 +199,7 @@ impl Table {
         self.last_used = cx.now;
         if let Role::HandedOver { to, .. } = self.role {
             // Who missed the word of it would be at rest here while its lease is given to somebody else there.
-            self.tell(cx, from, 0, Outcome::Redirect { home: to });
+            self.tell(cx, from, 0, Outcome::Redirect { coordinator: to });
             return;
         }
         if let Some(known) = self.registrants.get_mut(&from) {
@@ -215,7 +214,7 @@ impl Table {
         {
             if report.end.is_none() {
                 // Before it grants it may not have heard of all leases yet.
-                let outcome = if self.role == Role::Granting {
+                let outcome = if self.role == Role::Active {
                     Outcome::LeaseGone {
                         lease: report.lease,
                     }
@@ -323,7 +322,7 @@ impl Table {
         }
         let probed = |out: &&mut Out| !out.is_validation();
         let Some(out) = self.leases.out.get_mut(&report.lease).filter(probed) else {
-            // What a validation names is what this home knew, and forgot for a reason.
+            // What a validation names is what this coordinator knew, and forgot for a reason.
             return false;
         };
         let end = if meta.single || !meta.ranges {

@@ -247,7 +247,7 @@ impl Table {
                 .get(peer)
                 .is_some_and(|known| known.can_read)
         };
-        if self.role != Role::Granting
+        if self.role != Role::Active
             || lacking.is_empty()
             || lacking.iter().any(reads)
             || self.leases.readers() > 0

@@ -1,6 +1,6 @@
-//! The home of a task: who is interested, and who reads which part of the source.
+//! The coordinator of a task: who is interested, and who reads which part of the source.
 //!
-//! Any node can be a home for any task; nothing here outlives the process, and a successor rebuilds it from what
+//! Any node can be a coordinator for any task; nothing here outlives the process, and a successor rebuilds it from what
 //! registrants say. Rank 1 alone grants: before its first grant it asks the other ranks what they hold, and a
 //! successor first gives registrants a second to come back with their holds and leases.
 
@@ -31,10 +31,11 @@ use crate::context::Context;
 use crate::holds::Holds;
 use crate::ids::TaskId;
 use crate::message::{
-    HomeProbe, HomeState, LeaseReport, Message, Outcome, ReadDetail, Register, Registered,
+    CoordinatorProbe, CoordinatorState, LeaseReport, Message, Outcome, ReadDetail, Register,
+    Registered,
 };
 
-/// Tasks that one node is home to at most.
+/// Tasks that one node is coordinator to at most.
 const MAX_TABLES: usize = 4096;
 /// What all tables' sets of blocks may take. A few bytes from a peer can stand for all blocks of a file of terabytes.
 /// Beyond, no table is begun, and what registrants hold is not noted: they are served and not named as holders.
@@ -44,12 +45,12 @@ const TABLE_TTL: Duration = Duration::from_mins(15);
 
 /// All tables of one node.
 #[derive(Debug)]
-pub(crate) struct Homes {
+pub(crate) struct Coordinators {
     tables: Tables,
     rules: SourceRules,
 }
 
-impl Homes {
+impl Coordinators {
     pub(crate) fn new(rules: SourceRules) -> Self {
         Self {
             tables: Tables::default(),
@@ -98,12 +99,12 @@ impl Homes {
         };
         self.tables.change_or_begin(cx.now, register.task, |table| {
             table.doubt_successor(cx);
-            table.take_office(cx, asked);
+            table.take_over(cx, asked);
             table.register(cx, rules, from, register, holders);
         });
     }
 
-    /// No home answers: this node acts as one for itself.
+    /// No coordinator answers: this node acts as one for itself.
     pub(crate) fn act_alone(&mut self, cx: &mut Context<'_>, task: TaskId) {
         if self.tables.contains(&task) || self.make_place(cx.now, true) {
             self.tables.change_or_begin(cx.now, task, Table::act_alone);
@@ -112,7 +113,7 @@ impl Homes {
 
     /// This node did without the ranks, and one of them answers now: whoever asks here is shown there.
     pub(crate) fn stop_acting_alone(&mut self, cx: &mut Context<'_>, task: &TaskId) {
-        let first = cx.homes(task).first().copied();
+        let first = cx.coordinators(task).first().copied();
         if let Some(first) = first.filter(|first| *first != cx.view.me()) {
             self.tables.change(task, |table| {
                 if table.acts() {
@@ -130,7 +131,7 @@ impl Homes {
     ) {
         let task = report.task;
         if report.meta.is_some() && self.bytes() >= MAX_TABLE_BYTES {
-            // The set of what is unread has no room here: its readers do without this home.
+            // The set of what is unread has no room here: its readers do without this coordinator.
             self.tables.remove(&task);
         }
         let rules = self.rules;
@@ -163,9 +164,14 @@ impl Homes {
             .change(task, |table| table.drop_registrant(cx, rules, &from));
     }
 
-    /// Another rank asks what this node holds of a task. One that could not be a home for it now keeps silent: the other
+    /// Another rank asks what this node holds of a task. One that could not be a coordinator for it now keeps silent: the other
     /// would give way, and nobody grant.
-    pub(crate) fn handle_probe(&mut self, cx: &mut Context<'_>, from: PeerId, probe: &HomeProbe) {
+    pub(crate) fn handle_probe(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: PeerId,
+        probe: &CoordinatorProbe,
+    ) {
         if !cx.ready || !self.tables.contains(&probe.task) && !self.has_place() {
             return;
         }
@@ -173,12 +179,12 @@ impl Homes {
             .tables
             .get(&probe.task)
             .and_then(|table| table.copy(cx.now));
-        let state = HomeState {
+        let state = CoordinatorState {
             task: probe.task,
             request: probe.request,
             table: copy,
         };
-        cx.send(from, Message::HomeState(state));
+        cx.send(from, Message::CoordinatorState(state));
         // A better rank takes over: registrants are shown the way. Asked by a worse one, this node goes on.
         if is_better(cx, &probe.task, &from) {
             self.tables.change(&probe.task, |table| {
@@ -190,7 +196,12 @@ impl Homes {
     }
 
     /// Another rank's answer, or rank 1's copy.
-    pub(crate) fn handle_state(&mut self, cx: &mut Context<'_>, from: PeerId, state: HomeState) {
+    pub(crate) fn handle_state(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: PeerId,
+        state: CoordinatorState,
+    ) {
         let rules = self.rules;
         if state.request != 0 {
             let task = state.task;
@@ -198,10 +209,10 @@ impl Homes {
                 .change(&task, |table| table.rank_answered(cx, rules, from, state));
             return;
         }
-        let is_home = cx.homes(&state.task).contains(&cx.view.me());
+        let is_coordinator = cx.coordinators(&state.task).contains(&cx.view.me());
         let known = self.tables.contains(&state.task);
         let has_room = self.bytes() < MAX_TABLE_BYTES;
-        if is_home && has_room && (known || self.make_place(cx.now, false)) {
+        if is_coordinator && has_room && (known || self.make_place(cx.now, false)) {
             self.tables.change_or_begin(cx.now, state.task, |table| {
                 if let Some(copy) = state.table {
                     table.keep_copy(cx, &from, copy);
@@ -210,17 +221,17 @@ impl Homes {
         }
     }
 
-    /// A member is gone: its leases go to others, and this node may have become a home.
+    /// A member is gone: its leases go to others, and this node may have become a coordinator.
     pub(crate) fn handle_down(&mut self, cx: &mut Context<'_>, peer: &PeerId) {
         let rules = self.rules;
         self.tables
             .change_all(|table| table.drop_registrant(cx, rules, peer));
     }
 
-    /// A member came: tables that it is now the first home of go to it.
+    /// A member came: tables that it is now the first coordinator of go to it.
     pub(crate) fn handle_new(&mut self, cx: &mut Context<'_>, peer: &PeerId) {
         self.tables.change_all(|table| {
-            if table.acts() && cx.homes(&table.task).first() == Some(peer) {
+            if table.acts() && cx.coordinators(&table.task).first() == Some(peer) {
                 table.give_way(cx, *peer);
             }
         });
@@ -246,7 +257,7 @@ impl Homes {
         self.forget_unused(cx.now);
     }
 
-    /// Who wants or holds a task speaks to its home at least every five minutes, and readers report: a table that hears of
+    /// Who wants or holds a task speaks to its coordinator at least every five minutes, and readers report: a table that hears of
     /// none of them costs nothing to forget.
     fn forget_unused(&mut self, now: Now) {
         while let Some((used, task)) = self.tables.least_recent()
@@ -298,9 +309,9 @@ impl Homes {
         self.sum(|table| table.registrants.len())
     }
 
-    /// Tables that this node acts on as a home.
+    /// Tables that this node acts on as a coordinator.
     pub(crate) fn acting(&self) -> usize {
-        self.sum(|table| usize::from(table.role == Role::Granting))
+        self.sum(|table| usize::from(table.role == Role::Active))
     }
 
     /// Looks at each table: for figures that somebody asks for, not for work.

@@ -1,4 +1,4 @@
-//! Who wants or holds a task, as its home knows them.
+//! Who wants or holds a task, as its coordinator knows them.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

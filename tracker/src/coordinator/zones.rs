@@ -1,6 +1,6 @@
 //! Which registrants bring blocks into their zone.
 //!
-//! Where registrants stand in several zones, a home names to each only peers of its own zone, but for a few *inlets* of
+//! Where registrants stand in several zones, a coordinator names to each only peers of its own zone, but for a few *inlets* of
 //! each zone: these are named to each other and to inlets of other zones, and alone read the source. The first who come
 //! hold the office, until they go or have no part in the task any more. How inlets share the work: `session/border.rs`.
 
@@ -230,7 +230,7 @@ impl Table {
     /// Tells a registrant whether it is an inlet. `holders` are peers that gossip says are complete.
     pub(super) fn tell_border(&self, cx: &mut Context<'_>, to: PeerId, holders: &[PeerId]) {
         let zone = self.zones.of.get(&to).copied();
-        let Some(zone) = zone.filter(|_| self.zones.are_several() && self.role == Role::Granting)
+        let Some(zone) = zone.filter(|_| self.zones.are_several() && self.role == Role::Active)
         else {
             return;
         };
