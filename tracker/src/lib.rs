@@ -46,9 +46,9 @@ pub use local::{
 };
 pub use message::{
     AskDigests, Batches, Border, Cancel, CoordinatorProbe, CoordinatorState, Decline,
-    DeclineReason, Extent, Grant, Have, Hello, Inventory, Lease, LeaseEnd, LeaseReport,
-    MAX_BATCH_DIGESTS, MAX_BORDER_PEERS, MAX_PEERS_NAMED, Message, Outcome, PeerRef, ReadDetail,
-    Register, Registered, SignedBatch, TableCopy, Want,
+    DeclineReason, Extent, Have, Hello, Inventory, Lease, LeaseEnd, LeaseReport, MAX_BATCH_DIGESTS,
+    MAX_BORDER_PEERS, MAX_PEERS_NAMED, Message, Outcome, PeerRef, ReadDetail, Register, Registered,
+    SignedBatch, TableCopy, UploadOffer, Want,
 };
 pub use meta::{Freshness, MAX_VALIDATOR_BYTES, Meta, SourceFailure, SourceHead, Validators};
 pub use output::{BlameReason, Origin, Output, ReadPlan, TaskEvent, TaskFailure};

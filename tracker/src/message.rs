@@ -52,7 +52,7 @@ pub enum Message {
     /// The sender got further blocks.
     Have(Have),
     /// The sender would upload one block.
-    Offer(Grant),
+    Offer(UploadOffer),
     /// The receiver of an offer names the block.
     Want(Want),
     /// The receiver of an offer has no use for it now.
@@ -363,7 +363,7 @@ pub struct Have {
 
 /// See [`Message::Offer`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Grant {
+pub struct UploadOffer {
     /// The task.
     pub task: TaskId,
     /// The version.

@@ -9,7 +9,7 @@ use super::{FLOW_PATIENCE, Session};
 use crate::blocks::BlockSet;
 use crate::context::Context;
 use crate::ids::{BlockDigest, BlockIndex, DigestTag, VersionId};
-use crate::message::{Cancel, Decline, DeclineReason, Grant, Message, Want};
+use crate::message::{Cancel, Decline, DeclineReason, Message, UploadOffer, Want};
 use crate::output::Output;
 
 /// A block that is out for longer than this many usual times is asked of a second neighbour.
@@ -54,7 +54,7 @@ pub(super) fn front_due(cx: &Context<'_>) -> Now {
 }
 
 impl Session {
-    pub(crate) fn handle_offer(&mut self, cx: &mut Context<'_>, from: PeerId, offer: &Grant) {
+    pub(crate) fn handle_offer(&mut self, cx: &mut Context<'_>, from: PeerId, offer: &UploadOffer) {
         let decline = |reason| {
             Message::Decline(Decline {
                 task: offer.task,

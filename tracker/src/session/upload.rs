@@ -9,7 +9,7 @@ use super::neighbour::{Neighbour, Upload};
 use super::{MAX_NEIGHBOURS, Session};
 use crate::context::Context;
 use crate::ids::{BlockIndex, TaskId};
-use crate::message::{Cancel, DeclineReason, Grant, Message, Want};
+use crate::message::{Cancel, DeclineReason, Message, UploadOffer, Want};
 use crate::output::Output;
 
 /// A neighbour from which nothing at all came for this long while it owes an answer or takes a block is silent. A slow
@@ -60,7 +60,7 @@ impl Session {
             cx.slots.uploads.take(self.task);
             cx.send(
                 peer,
-                Message::Offer(Grant {
+                Message::Offer(UploadOffer {
                     task: self.task,
                     version,
                     grant,

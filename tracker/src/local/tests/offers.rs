@@ -7,7 +7,7 @@ use super::sessions::pair;
 use crate::blocks::BlockSet;
 use crate::holds::Holds;
 use crate::ids::BlockIndex;
-use crate::message::{DeclineReason, Grant, Have, Hello, Message};
+use crate::message::{DeclineReason, Have, Hello, Message, UploadOffer};
 
 /// A pair whose taker waits for the first block, and a third node that offers what it holds.
 struct Offered {
@@ -41,7 +41,7 @@ impl Offered {
             age_ms: 0,
         }));
         offered.cluster.said.clear();
-        offered.tell(Message::Offer(Grant {
+        offered.tell(Message::Offer(UploadOffer {
             task: task(),
             version,
             grant: 77,

@@ -11,8 +11,8 @@ use crate::ids::{BlockDigest, BlockIndex, Digest, TaskId, VersionId};
 use crate::layout::Layout;
 use crate::message::{
     AskDigests, Batches, Border, Cancel, CoordinatorProbe, CoordinatorState, Decline,
-    DeclineReason, Extent, Grant, Have, Hello, Inventory, Lease, LeaseEnd, LeaseReport, Message,
-    Outcome, PeerRef, ReadDetail, Register, Registered, SignedBatch, TableCopy, Want,
+    DeclineReason, Extent, Have, Hello, Inventory, Lease, LeaseEnd, LeaseReport, Message, Outcome,
+    PeerRef, ReadDetail, Register, Registered, SignedBatch, TableCopy, UploadOffer, Want,
 };
 use crate::meta::{Meta, SourceFailure, Validators};
 
@@ -309,7 +309,7 @@ impl Draw {
                 length: self.maybe(|draw| draw.0.next()),
                 wants: self.coin(),
             }),
-            9 => Message::Offer(Grant {
+            9 => Message::Offer(UploadOffer {
                 task,
                 version: self.version(),
                 grant: self.number(),
