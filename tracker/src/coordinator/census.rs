@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dfnode_gossip::PeerId;
 
-use super::grants::SourceRules;
+use super::lease_assignment::SourceRules;
 use super::table::Table;
 use crate::blocks::BlockSet;
 use crate::context::Context;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId};
 
-use super::grants::SourceRules;
+use super::lease_assignment::SourceRules;
 use super::leases::{Leases, Out};
 use super::registrants::Registrant;
 use super::table::Table;

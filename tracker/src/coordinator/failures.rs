@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId};
 
-use super::grants::SourceRules;
+use super::lease_assignment::SourceRules;
 use super::leases::{LEASE_PATIENCE, Out};
 use super::table::{MAX_REGISTRANTS, Role, Table};
 use crate::context::Context;

@@ -8,7 +8,7 @@ mod census;
 mod copies;
 mod extents;
 mod failures;
-mod grants;
+mod lease_assignment;
 mod leases;
 mod overlaps;
 mod registrants;
@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId};
 
-pub(crate) use self::grants::SourceRules;
+pub(crate) use self::lease_assignment::SourceRules;
 use self::succession::is_better;
 use self::table::{Role, Table};
 use self::tables::Tables;

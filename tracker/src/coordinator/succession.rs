@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId};
 
-use super::grants::SourceRules;
+use super::lease_assignment::SourceRules;
 use super::table::{Role, Table};
 use super::zones::Zones;
 use crate::context::Context;

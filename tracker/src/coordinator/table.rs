@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId};
 
-use super::grants::SourceRules;
+use super::lease_assignment::SourceRules;
 use super::leases::Leases;
 use super::registrants::{Registrants, some_of};
 use super::zones::Zones;

@@ -10,7 +10,7 @@ use std::time::Duration;
 use dfnode_gossip::{Now, PeerId, Zone};
 
 use super::census::{FRESH, REPORT_PATIENCE};
-use super::grants::SourceRules;
+use super::lease_assignment::SourceRules;
 use super::registrants::AGAIN;
 use super::table::{Role, Table};
 use crate::context::Context;
