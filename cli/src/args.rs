@@ -177,12 +177,12 @@ pub(crate) struct ListArgs {
     pub(crate) json: bool,
 
     #[command(flatten)]
-    pub(crate) place: PlaceArgs,
+    pub(crate) data_dir: DataDirArgs,
 }
 
 /// Which node of this host is asked.
 #[derive(Debug, Clone, Args)]
-pub(crate) struct PlaceArgs {
+pub(crate) struct DataDirArgs {
     /// The node's folder [default: the user's, then /var/lib/dfnode; env: `DFNODE_DATA`]
     #[arg(long, value_name = "DIR")]
     pub(crate) data: Option<PathBuf>,
@@ -218,7 +218,7 @@ pub(crate) struct RmArgs {
     pub(crate) json: bool,
 
     #[command(flatten)]
-    pub(crate) place: PlaceArgs,
+    pub(crate) data_dir: DataDirArgs,
 }
 
 /// What is logged, and how. Everything logged goes to stderr.

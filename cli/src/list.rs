@@ -9,25 +9,25 @@ use dfnode_node::get::{RemoveError, RemoveRequest, TaskName, TaskView};
 use dfnode_tracker::TaskId;
 use serde_json::json;
 
-use crate::args::{ListArgs, PlaceArgs, RmArgs};
+use crate::args::{DataDirArgs, ListArgs, RmArgs};
+use crate::data_dir::{DataDir, find};
 use crate::exit::{Exit, Failure};
-use crate::place::{Place, find};
 use crate::say;
 use crate::words::Removed;
 
 /// `dfnode status`.
 pub(crate) async fn status(args: &ListArgs) -> Result<Exit, Failure> {
-    let (place, mut client) = node(&args.place).await?;
+    let (data_dir, mut client) = node(&args.data_dir).await?;
     let status = client.status().await?;
     if args.json {
-        return say::json(&view::status(&status, &place));
+        return say::json(&view::status(&status, &data_dir));
     }
-    say::text(&view::status_text(&status, &place))
+    say::text(&view::status_text(&status, &data_dir))
 }
 
 /// `dfnode peers`.
 pub(crate) async fn peers(args: &ListArgs) -> Result<Exit, Failure> {
-    let (_, mut client) = node(&args.place).await?;
+    let (_, mut client) = node(&args.data_dir).await?;
     let peers = client.peers().await?;
     if args.json {
         return say::json(&peers.iter().map(view::peer).collect::<Vec<_>>());
@@ -37,7 +37,7 @@ pub(crate) async fn peers(args: &ListArgs) -> Result<Exit, Failure> {
 
 /// `dfnode tasks`.
 pub(crate) async fn tasks(args: &ListArgs) -> Result<Exit, Failure> {
-    let (_, mut client) = node(&args.place).await?;
+    let (_, mut client) = node(&args.data_dir).await?;
     let tasks = client.tasks().await?;
     if args.json {
         return say::json(&tasks.iter().map(view::TaskRow::from).collect::<Vec<_>>());
@@ -47,7 +47,7 @@ pub(crate) async fn tasks(args: &ListArgs) -> Result<Exit, Failure> {
 
 /// `dfnode rm`.
 pub(crate) async fn remove(args: RmArgs) -> Result<Exit, Failure> {
-    let (_, mut client) = node(&args.place).await?;
+    let (_, mut client) = node(&args.data_dir).await?;
     let what = match args.what {
         Removed::Url(url) => TaskName::Url {
             url,
@@ -110,15 +110,15 @@ fn task_here(tasks: &[TaskId], id: &str) -> Result<TaskId, Failure> {
 }
 
 /// The node to ask.
-async fn node(args: &PlaceArgs) -> Result<(Place, Client), Failure> {
+async fn node(args: &DataDirArgs) -> Result<(DataDir, Client), Failure> {
     let missed = match find(args.data.as_deref(), None).await {
         Ok(found) => return Ok(found),
         Err(missed) => missed,
     };
     let looked: Vec<_> = missed
         .into_iter()
-        .map(|(place, error)| {
-            let folder = place.folder().display();
+        .map(|(data_dir, error)| {
+            let folder = data_dir.folder().display();
             if matches!(error, ClientError::Absent) {
                 folder.to_string()
             } else {

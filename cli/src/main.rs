@@ -3,12 +3,12 @@
 mod args;
 mod ca;
 mod config;
+mod data_dir;
 mod exit;
 mod get;
 mod key;
 mod list;
 mod log;
-mod place;
 mod run;
 mod say;
 mod setup;

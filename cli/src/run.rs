@@ -14,9 +14,9 @@ use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
 use crate::config::{Settings, absolute};
+use crate::data_dir::DataDir;
 use crate::exit::{Exit, Failure};
 use crate::key::{self, Membership};
-use crate::place::Place;
 use crate::signals;
 use crate::start::{is_folder_in_use, make_folder, node_config, proxy_config};
 
@@ -106,7 +106,7 @@ fn announce(membership: &Membership, settings: &Settings) {
 
 /// Starts the node; a node that runs in the folder for one download is asked to give way.
 async fn start(config: Config, settings: &Settings) -> Result<Node, Failure> {
-    let place = Place::new(settings.data.clone());
+    let data_dir = DataDir::new(settings.data.clone());
     let mut last = None;
     for _ in 0..TRIES {
         match Node::start(config.clone()).await {
@@ -114,7 +114,7 @@ async fn start(config: Config, settings: &Settings) -> Result<Node, Failure> {
             Err(error) if !is_folder_in_use(&error) => return Err(not_started(error, settings)),
             Err(error) => last = Some(error),
         }
-        match ask_to_give_way(&place).await {
+        match ask_to_give_way(&data_dir).await {
             Ok(()) | Err(ClientError::Absent | ClientError::Gone) => sleep(TRY_AGAIN).await,
             Err(error) => {
                 let error = anyhow!(error);
@@ -145,14 +145,14 @@ fn not_started(error: StartError, settings: &Settings) -> Failure {
 }
 
 /// Asks a node that runs for one download to stop; a daemon is left alone and is an error.
-async fn ask_to_give_way(place: &Place) -> Result<(), ClientError> {
-    let mut client = Client::connect(&place.socket()).await?;
+async fn ask_to_give_way(data_dir: &DataDir) -> Result<(), ClientError> {
+    let mut client = Client::connect(&data_dir.socket()).await?;
     let status = client.status().await?;
     match status.role {
         Role::Daemon => {
             let what = format!(
                 "a node runs in {} already (process {})",
-                place.folder().display(),
+                data_dir.folder().display(),
                 status.pid
             );
             Err(ClientError::Refused(what))

@@ -285,12 +285,12 @@ fn read(path: &Path) -> Result<Option<(ClusterKeys, KeyOrigin)>, KeyError> {
 mod tests {
     use super::*;
 
-    struct Places {
+    struct KeyFolders {
         root: tempfile::TempDir,
         lookup: KeyLookup,
     }
 
-    fn places() -> Places {
+    fn places() -> KeyFolders {
         let root = tempfile::tempdir().unwrap();
         let data = root.path().join("data");
         std::fs::create_dir(&data).unwrap();
@@ -300,7 +300,7 @@ mod tests {
             data,
             system: root.path().join("system.key"),
         };
-        Places { root, lookup }
+        KeyFolders { root, lookup }
     }
 
     fn keys(byte: u8) -> ClusterKeys {
@@ -313,7 +313,7 @@ mod tests {
 
     #[test]
     fn the_places_are_asked_in_their_order() {
-        let Places { root, mut lookup } = places();
+        let KeyFolders { root, mut lookup } = places();
         let found = |lookup: &KeyLookup| lookup.find().unwrap().map(|(keys, _)| keys);
         assert_eq!(found(&lookup), None);
         put(&lookup.system, 4);
@@ -331,7 +331,7 @@ mod tests {
 
     #[test]
     fn a_place_with_rubbish_is_never_passed_over() {
-        let Places {
+        let KeyFolders {
             root: _root,
             lookup,
         } = places();
@@ -343,7 +343,7 @@ mod tests {
 
     #[test]
     fn a_created_key_is_found_again() {
-        let Places {
+        let KeyFolders {
             root: _root,
             lookup,
         } = places();

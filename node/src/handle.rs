@@ -17,7 +17,7 @@ use crate::get::{
     Status, TaskView,
 };
 use crate::here::Here;
-use crate::store::{PlaceWatch, Places, Returns};
+use crate::store::{Returns, RoomWatch, RoomWatches};
 
 /// A running node. Clones are cheap and mean the same node; dropping them does not stop it.
 #[derive(Debug, Clone)]
@@ -26,7 +26,7 @@ pub struct Handle {
     pub(crate) me: PeerId,
     pub(crate) activity: Arc<Activity>,
     pub(crate) stats: Arc<Stats>,
-    pub(crate) places: Places,
+    pub(crate) places: RoomWatches,
     pub(crate) leave: CancellationToken,
     pub(crate) metrics: Arc<FurtherMetrics>,
     pub(crate) here: Arc<Here>,
@@ -53,7 +53,7 @@ impl Handle {
     }
 
     /// For a download, of `task` if that became known, that goes on without the node because its cache had no place.
-    pub fn watch_place(&self, task: Option<TaskId>) -> PlaceWatch {
+    pub fn watch_place(&self, task: Option<TaskId>) -> RoomWatch {
         self.places.watch(task, Returns::default())
     }
 

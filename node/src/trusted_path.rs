@@ -56,14 +56,14 @@ pub fn open(path: &Path) -> io::Result<File> {
 }
 
 /// A folder on the way, or what lies at its end.
-struct Place {
+struct PathComponent {
     fd: OwnedFd,
     path: PathBuf,
     /// Whether others than its owner can put files there.
     is_common: bool,
 }
 
-impl Place {
+impl PathComponent {
     fn new(fd: OwnedFd, path: PathBuf, found: &Stat) -> Self {
         Self {
             fd,
@@ -101,8 +101,8 @@ impl Place {
 fn follow(path: &Path) -> io::Result<OwnedFd> {
     let root = open_path("/", OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
     let found = fstat(&root)?;
-    let mut last = Place::new(root, PathBuf::from("/"), &found);
-    let mut above: Vec<Place> = Vec::new();
+    let mut last = PathComponent::new(root, PathBuf::from("/"), &found);
+    let mut above: Vec<PathComponent> = Vec::new();
     let mut trusted = vec![0, rustix::process::geteuid().as_raw()];
     let mut names = names_backwards(&std::path::absolute(path)?);
     let mut links = 0;
@@ -140,7 +140,10 @@ fn follow(path: &Path) -> io::Result<OwnedFd> {
             )?;
             found = fstat(&fd)?;
         }
-        above.push(std::mem::replace(&mut last, Place::new(fd, path, &found)));
+        above.push(std::mem::replace(
+            &mut last,
+            PathComponent::new(fd, path, &found),
+        ));
     }
     Ok(last.fd)
 }
@@ -155,7 +158,12 @@ fn names_backwards(path: &Path) -> Vec<OsString> {
 }
 
 /// Fails unless `path`, which lies in `folder` and was `found` there, was put there by one of `trusted`.
-fn judge(folder: &Place, path: &Path, found: &Stat, trusted: &mut Vec<u32>) -> io::Result<()> {
+fn judge(
+    folder: &PathComponent,
+    path: &Path,
+    found: &Stat,
+    trusted: &mut Vec<u32>,
+) -> io::Result<()> {
     let owner = found.st_uid;
     if trusted.contains(&owner) {
         return Ok(());

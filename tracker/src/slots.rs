@@ -11,13 +11,13 @@ const CROWD: usize = 4;
 /// The places of one direction. A task whose transfer ends would otherwise take its place again at once, and small
 /// tasks beside a big one would stand still.
 #[derive(Debug)]
-pub(crate) struct Places {
+pub(crate) struct SlotPool {
     max: usize,
     taken: usize,
     by_task: BTreeMap<TaskId, usize>,
 }
 
-impl Places {
+impl SlotPool {
     pub(crate) const fn new(max: usize) -> Self {
         Self {
             max,
@@ -79,8 +79,8 @@ impl Places {
 /// Both directions.
 #[derive(Debug)]
 pub(crate) struct Slots {
-    pub(crate) uploads: Places,
-    pub(crate) downloads: Places,
+    pub(crate) uploads: SlotPool,
+    pub(crate) downloads: SlotPool,
 }
 
 impl Slots {
@@ -101,7 +101,7 @@ mod tests {
 
     #[test]
     fn a_task_alone_has_all_places_and_each_of_several_its_share() {
-        let mut places = Places::new(12);
+        let mut places = SlotPool::new(12);
         assert_eq!(places.free(&task(1)), 12);
         for _ in 0..12 {
             places.take(task(1));
@@ -123,7 +123,7 @@ mod tests {
 
     #[test]
     fn a_crowd_of_tasks_is_bounded() {
-        let mut places = Places::new(12);
+        let mut places = SlotPool::new(12);
         let mut started = 0;
         for number in 0..100 {
             while places.free(&task(number)) > 0 {
@@ -137,7 +137,7 @@ mod tests {
 
     #[test]
     fn what_was_not_taken_cannot_be_given_back() {
-        let mut places = Places::new(2);
+        let mut places = SlotPool::new(2);
         places.take(task(1));
         places.give_back(&task(1), 5);
         places.give_back(&task(2), 1);

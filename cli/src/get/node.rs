@@ -13,8 +13,8 @@ use tokio::time::{sleep, timeout};
 
 use super::embedded::{Embedded, EmbeddedError};
 use crate::args::EmbeddedArgs;
+use crate::data_dir::{DataDir, find};
 use crate::exit::{Exit, Failure};
-use crate::place::{Place, find};
 
 /// Between two looks for a node that is about to begin or to end.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
@@ -82,10 +82,10 @@ impl NodeFinder {
                 return Ok(Doing::Embedded(download));
             }
             match find(self.args.data.as_deref(), self.args.config.as_deref()).await {
-                Ok((place, client)) => match ask(&place, client, request).await {
+                Ok((data_dir, client)) => match ask(&data_dir, client, request).await {
                     Ok(download) => {
-                        let is_others = access(place.folder(), Access::WRITE_OK).is_err();
-                        self.had_daemon = is_others && (had_daemon || is_daemon(&place).await);
+                        let is_others = access(data_dir.folder(), Access::WRITE_OK).is_err();
+                        self.had_daemon = is_others && (had_daemon || is_daemon(&data_dir).await);
                         return Ok(Doing::Daemon(download));
                     }
                     Err(ClientError::TooLong) => {
@@ -96,11 +96,11 @@ impl NodeFinder {
                     {
                         let what = format!(
                             "the node in {} is not asked, for it would get this request's credentials",
-                            place.folder().display()
+                            data_dir.folder().display()
                         );
                         return Err(Failure::new(Exit::Other, anyhow!(error).context(what)));
                     }
-                    Err(error) => last = Some((place, error)),
+                    Err(error) => last = Some((data_dir, error)),
                 },
                 Err(missed) => {
                     last = missed.into_iter().next();
@@ -125,11 +125,11 @@ impl NodeFinder {
             sleep(LOOK_AGAIN).await;
             looks += 1;
         }
-        let (place, error) =
+        let (data_dir, error) =
             last.ok_or_else(|| Failure::usage("there is nowhere to look for a node"))?;
         let what = format!(
             "another process uses {} and does not answer",
-            place.folder().display()
+            data_dir.folder().display()
         );
         let failure = Failure::new(Exit::Other, anyhow!(error).context(what));
         if self.args.data.is_some() {
@@ -166,27 +166,27 @@ impl NodeFinder {
     }
 }
 
-/// Has the node at `place` begin. Where another user may have put it there, it is told no credentials: whoever named its folder
+/// Has the node at `data_dir` begin. Where another user may have put it there, it is told no credentials: whoever named its folder
 /// trusts it with a download, and not with them.
 async fn ask(
-    place: &Place,
+    data_dir: &DataDir,
     client: Client,
     request: &GetRequest,
 ) -> Result<RemoteDownload, ClientError> {
-    if let Err(why) = trusted_path::check(&place.socket()) {
+    if let Err(why) = trusted_path::check(&data_dir.socket()) {
         if request.has_credentials() {
             return Err(ClientError::Connect(why));
         }
-        let (folder, why) = (place.folder().display(), why.to_string());
+        let (folder, why) = (data_dir.folder().display(), why.to_string());
         tracing::warn!(%folder, why, "another user's node does this download, and could give a false file");
     }
     client.get(request.clone()).await
 }
 
-/// Whether the node at `place` stays, as that of another download does not.
-async fn is_daemon(place: &Place) -> bool {
+/// Whether the node at `data_dir` stays, as that of another download does not.
+async fn is_daemon(data_dir: &DataDir) -> bool {
     let ask = async {
-        let mut client = Client::connect(&place.socket()).await?;
+        let mut client = Client::connect(&data_dir.socket()).await?;
         client.status().await
     };
     let status = timeout(ANSWER_PATIENCE, ask).await;

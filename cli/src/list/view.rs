@@ -10,7 +10,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::table::table;
-use crate::place::Place;
+use crate::data_dir::DataDir;
 
 /// How much of a peer's name is shown: enough to tell peers apart.
 const SHORT_NAME: usize = 16;
@@ -21,13 +21,13 @@ pub(super) fn size(bytes: u64) -> String {
 }
 
 /// A node for programs.
-pub(super) fn status(status: &Status, place: &Place) -> Value {
+pub(super) fn status(status: &Status, data_dir: &DataDir) -> Value {
     json!({
         "version": status.version,
         "peer": status.peer,
         "role": status.role,
         "pid": status.pid,
-        "data": place.folder(),
+        "data": data_dir.folder(),
         "uptime_seconds": status.uptime.as_secs_f64(),
         "listen": status.listen,
         "advertised": status.advertised,
@@ -53,7 +53,7 @@ pub(super) fn status(status: &Status, place: &Place) -> Value {
 }
 
 /// A node for people.
-pub(super) fn status_text(status: &Status, place: &Place) -> String {
+pub(super) fn status_text(status: &Status, data_dir: &DataDir) -> String {
     let mut text = String::new();
     let mut line = |name: &str, value: String| {
         let _ = writeln!(text, "{name:<10} {value}");
@@ -71,7 +71,7 @@ pub(super) fn status_text(status: &Status, place: &Place) -> String {
             status.version, status.pid
         ),
     );
-    line("folder", place.folder().display().to_string());
+    line("folder", data_dir.folder().display().to_string());
     line(
         "listens",
         status

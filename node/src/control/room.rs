@@ -35,7 +35,11 @@ impl Room {
     }
 
     /// A place for `caller`, unless all are taken, or all that this user may have; whoever is trusted may have any.
-    pub(super) fn take(self: &Arc<Self>, caller: Caller, is_trusted: bool) -> Option<Place> {
+    pub(super) fn take(
+        self: &Arc<Self>,
+        caller: Caller,
+        is_trusted: bool,
+    ) -> Option<ConnectionPermit> {
         let mut taken = self.lock();
         let all: usize = taken.values().sum();
         let own = taken.entry(caller.uid).or_default();
@@ -43,14 +47,18 @@ impl Room {
             return None;
         }
         *own += 1;
-        Some(Place {
+        Some(ConnectionPermit {
             room: Arc::clone(self),
             uid: caller.uid,
         })
     }
 
     /// The same, as soon as there is one.
-    pub(super) async fn wait(self: &Arc<Self>, caller: Caller, is_trusted: bool) -> Place {
+    pub(super) async fn wait(
+        self: &Arc<Self>,
+        caller: Caller,
+        is_trusted: bool,
+    ) -> ConnectionPermit {
         loop {
             let mut freed = pin!(self.freed.notified());
             // From here on nobody leaves unnoticed.
@@ -65,12 +73,12 @@ impl Room {
 
 /// A place, free again when dropped.
 #[derive(Debug)]
-pub(super) struct Place {
+pub(super) struct ConnectionPermit {
     room: Arc<Room>,
     uid: u32,
 }
 
-impl Drop for Place {
+impl Drop for ConnectionPermit {
     fn drop(&mut self) {
         let mut taken = self.room.lock();
         if let Some(own) = taken.get_mut(&self.uid) {

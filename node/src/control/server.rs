@@ -15,7 +15,7 @@ use tracing::{debug, info, warn};
 use super::Service;
 use super::channel::{Channel, FrameError};
 use super::listener::ControlListener;
-use super::room::{Place, Room};
+use super::room::{ConnectionPermit, Room};
 use super::strangers::Strangers;
 use super::wire::{
     MAX_HANDLED_BYTES, MAX_REPLY_BYTES, MAX_REQUEST_BYTES, News, Reply, Request, decode, encode,
@@ -146,7 +146,7 @@ pub(super) struct Guest {
     named: Caller,
     door: Door,
     channel: Channel,
-    _connection: Place,
+    _connection: ConnectionPermit,
 }
 
 /// The caller broke the protocol, hung up or fell silent: nothing more to do for it.
@@ -237,7 +237,7 @@ impl Guest {
     }
 
     /// Waits until the node has time for one more download. The caller hears meanwhile that the node lives.
-    async fn wait_for_turn(&mut self) -> Result<Place, Left> {
+    async fn wait_for_turn(&mut self) -> Result<ConnectionPermit, Left> {
         let downloads = Arc::clone(&self.door.downloads);
         let mut turn = pin!(downloads.wait(self.named, self.is_trusted()));
         loop {

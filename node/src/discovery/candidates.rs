@@ -64,7 +64,7 @@ pub enum Tried {
 
 #[derive(Debug)]
 pub(crate) struct Candidates {
-    places: BTreeMap<SocketAddr, Place>,
+    places: BTreeMap<SocketAddr, AddressEntry>,
     /// When the first place is due.
     due: Option<Now>,
     alone: bool,
@@ -84,7 +84,7 @@ struct Pings {
 }
 
 #[derive(Debug)]
-struct Place {
+struct AddressEntry {
     found_by: FoundBy,
     due: Now,
     failures: u32,
@@ -124,7 +124,7 @@ impl Candidates {
         if self.places.len() >= MAX_ADDRS && !self.make_room() {
             return false;
         }
-        let place = Place {
+        let place = AddressEntry {
             found_by,
             due: now,
             failures: 0,
@@ -289,7 +289,7 @@ impl Candidates {
     }
 }
 
-impl Place {
+impl AddressEntry {
     fn backoff(&self) -> Duration {
         let (first, most) = match self.found_by {
             FoundBy::Mdns => (FIRST_MDNS_BACKOFF, MAX_MDNS_BACKOFF),

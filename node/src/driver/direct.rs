@@ -17,7 +17,7 @@ use crate::ambient::{self, Clock};
 use crate::get::{GetError, GetEvent, GetProgress, GetRequest, GetSummary, Started};
 use crate::limits::{ByteRate, Limiter};
 use crate::source::{HeadAt, SourceEvent, SourceRequest};
-use crate::store::{PlaceWatch, Returns};
+use crate::store::{Returns, RoomWatch};
 use crate::whole_digest::Algorithm;
 
 /// Reads in a row that may fail without a byte.
@@ -42,7 +42,7 @@ pub(super) async fn run(
     task: TaskId,
     id: String,
     asker: Asker,
-    mut place: Option<PlaceWatch>,
+    mut place: Option<RoomWatch>,
 ) -> Option<(Asker, Returns)> {
     let (request, sender) = (Arc::clone(&asker.request), &asker.sender);
     let timeout = request.timeout.unwrap_or(Duration::MAX);
@@ -57,7 +57,7 @@ pub(super) async fn run(
         // A caller who left meanwhile is told nothing.
         Ok(summary) => drop(sender.send(GetEvent::Done(summary))),
         Err(Stop::Failed(error)) => sender.fail(error),
-        Err(Stop::Place) => {
+        Err(Stop::CacheHasRoom) => {
             sender.send(GetEvent::Restarted).ok()?;
             return place.map(|place| (asker, place.returns()));
         }
@@ -69,7 +69,7 @@ pub(super) async fn run(
 enum Stop {
     Failed(GetError),
     /// There is place in the cache by now.
-    Place,
+    CacheHasRoom,
 }
 
 impl From<GetError> for Stop {
@@ -95,7 +95,7 @@ struct Direct<'a> {
     is_plain: bool,
     /// What all of it hashed to where the source says otherwise.
     doubted: Option<Digest>,
-    place: Option<&'a mut PlaceWatch>,
+    place: Option<&'a mut RoomWatch>,
 }
 
 async fn serve(
@@ -103,7 +103,7 @@ async fn serve(
     task: TaskId,
     id: String,
     asker: &Asker,
-    place: Option<&mut PlaceWatch>,
+    place: Option<&mut RoomWatch>,
 ) -> Result<GetSummary, Stop> {
     let began = Clock::now();
     let rate = asker
@@ -240,7 +240,7 @@ impl Direct<'_> {
                     self.parts.stats.from_source.add(bytes.len() as u64);
                     at = self.write(at, bytes).await?;
                     if self.can_come_back().await {
-                        return Err(Stop::Place);
+                        return Err(Stop::CacheHasRoom);
                     }
                 }
                 SourceEvent::Unchanged(_) => {}

@@ -27,7 +27,7 @@ use crate::whole_digest;
 const HIDDEN_QUERY: &str = "?%E2%80%A6";
 
 /// A place in the store.
-pub(crate) struct Place {
+pub(crate) struct ReservedFile {
     file: Arc<File>,
     written: watch::Receiver<Progress>,
 }
@@ -134,7 +134,7 @@ impl Driver {
         now: Now,
         task: TaskId,
         meta: &Meta,
-        place: Result<Place, ReserveError>,
+        place: Result<ReservedFile, ReserveError>,
     ) {
         let Some(entry) = self.tasks.entries.get_mut(&task) else {
             return;
@@ -480,12 +480,12 @@ impl Driver {
     }
 }
 
-fn open_place(parts: &Parts, task: TaskId) -> Result<Place, ReserveError> {
+fn open_place(parts: &Parts, task: TaskId) -> Result<ReservedFile, ReserveError> {
     let opened = parts.store.open_with_progress(task);
     let (file, written) = opened.map_err(|error| ReserveError::Io {
         why: error.to_string(),
     })?;
-    Ok(Place {
+    Ok(ReservedFile {
         file: Arc::new(file),
         written,
     })

@@ -11,7 +11,7 @@ use super::Driver;
 use super::access::Answer;
 use super::credentials::Credential;
 use super::downloads::{Asker, Waits};
-use super::files::Place;
+use super::files::ReservedFile;
 use super::pump::Left;
 use super::sends::{SendKey, Sent};
 use super::source_reads::{CutBlock, ReadEnd, ReadKey};
@@ -81,7 +81,7 @@ pub(crate) enum Report {
     Reserved {
         task: TaskId,
         meta: Meta,
-        place: Result<Place, ReserveError>,
+        place: Result<ReservedFile, ReserveError>,
     },
     /// The whole was hashed.
     Checked {

@@ -16,7 +16,7 @@ use tracing::{debug, warn};
 
 use super::about::About;
 use super::committer::Committer;
-use super::entry::{Digests, Entry, Opening, Place};
+use super::entry::{BlockLocation, Digests, Entry, Opening};
 use super::error::{ReadError, ReserveError};
 use super::index::Index;
 use super::progress::WriteFailure;
@@ -345,9 +345,9 @@ impl Inner {
         entry.look(Clock::now())?;
         let round = entry.round();
         let (range, exact, proven) = match entry.locate(block) {
-            Place::Memory(bytes) => return Ok(Some(bytes)),
-            Place::Nowhere => return Err(ReadError::Absent),
-            Place::File {
+            BlockLocation::Memory(bytes) => return Ok(Some(bytes)),
+            BlockLocation::Nowhere => return Err(ReadError::Absent),
+            BlockLocation::File {
                 range,
                 exact,
                 proven,

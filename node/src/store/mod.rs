@@ -20,12 +20,12 @@ mod index;
 mod inner;
 mod lock;
 mod newer;
-mod place;
 mod progress;
 mod rack;
 mod record;
 mod reopen;
 mod room;
+mod room_watch;
 #[cfg(test)]
 mod tests;
 mod view;
@@ -47,13 +47,13 @@ use tokio::task::spawn_blocking;
 pub use self::about::About;
 pub use self::config::{StoreConfig, disk_bytes};
 pub use self::error::{OpenError, PutError, ReadError, ReserveError};
-pub use self::place::{PlaceWatch, WORTH_BYTES};
-pub(crate) use self::place::{Places, Returns};
 pub use self::progress::{Progress, WriteFailure};
 pub(crate) use self::reopen::{clear, give_room};
+pub(crate) use self::room_watch::{Returns, RoomWatches};
+pub use self::room_watch::{RoomWatch, WORTH_BYTES};
 pub use self::view::{Opened, StoreEvent, StoreStats, StoredTask, TaskSummary};
 
-use self::entry::{Entry, Opening, Place};
+use self::entry::{BlockLocation, Entry, Opening};
 use self::inner::Inner;
 use self::lock::FolderLock;
 use self::writer::{Job, Part};
@@ -181,8 +181,8 @@ impl Store {
     }
 
     /// For downloads that do without the cache, because it had no place.
-    pub(crate) fn places(&self) -> Places {
-        Places(Arc::downgrade(self.inner()))
+    pub(crate) fn places(&self) -> RoomWatches {
+        RoomWatches(Arc::downgrade(self.inner()))
     }
 
     /// Keeps a verified block; it can be read from here on. Never waits: see [`room`](Self::room).
@@ -326,9 +326,9 @@ impl Store {
             .version(task, version)
             .ok_or(ReadError::Absent)?;
         match entry.locate(block) {
-            Place::Memory(bytes) => Ok(bytes),
-            Place::Nowhere => Err(ReadError::Absent),
-            Place::File { .. } => {
+            BlockLocation::Memory(bytes) => Ok(bytes),
+            BlockLocation::Nowhere => Err(ReadError::Absent),
+            BlockLocation::File { .. } => {
                 let (inner, reader) = (Arc::clone(self.inner()), Arc::clone(&entry));
                 let read = spawn_blocking(move || inner.read(&reader, block, digest));
                 let read = read.await.map_err(io::Error::other)?;

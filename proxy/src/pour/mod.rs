@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dfnode_node::get::{ByteStream, GetError, GetRequest, StreamError};
-use dfnode_node::store::{PlaceWatch, WORTH_BYTES};
+use dfnode_node::store::{RoomWatch, WORTH_BYTES};
 use dfnode_tracker::{TaskId, VersionId};
 use futures::stream;
 use http_body_util::{BodyExt as _, StreamBody};
@@ -65,7 +65,7 @@ pub(crate) struct Pour {
 enum Again {
     Never,
     /// Once there is place for the file on this host.
-    Place(PlaceWatch),
+    Place(RoomWatch),
     /// It may fare better with the source by then, or find peers.
     Later {
         at: Instant,

@@ -29,7 +29,7 @@ use crate::meta::Meta;
 use crate::output::{BlameReason, Output};
 use crate::reads::Unsigned;
 use crate::session::Arrival;
-use crate::slots::{Places, Slots};
+use crate::slots::{SlotPool, Slots};
 use crate::task::{Task, Wish};
 use crate::tracker::{PieceReport, Tracker};
 use crate::view::View;
@@ -195,8 +195,8 @@ impl LocalTracker {
             outbox: Outbox::default(),
             rounds: Rounds::default(),
             slots: Slots {
-                uploads: Places::new(config.upload_slots.max(1)),
-                downloads: Places::new(config.download_slots.max(1)),
+                uploads: SlotPool::new(config.upload_slots.max(1)),
+                downloads: SlotPool::new(config.download_slots.max(1)),
             },
             announced: Announced::default(),
             chance: Chance::new(seed),

@@ -31,7 +31,7 @@ const ALL: (u64, u64) = (0, u64::MAX);
 pub(super) struct Draft {
     path: PathBuf,
     file: File,
-    place: Place,
+    place: DraftLocation,
     source: CacheFile,
     /// The source, where it is a pipe.
     pour: Option<Pour>,
@@ -44,7 +44,7 @@ pub(super) struct Draft {
 
 /// Where a draft lies.
 #[derive(Debug)]
-enum Place {
+enum DraftLocation {
     Nameless,
     Beside(HiddenName),
     /// It is the old file itself, in whose place no other can be put.
@@ -72,8 +72,10 @@ impl Draft {
 
     fn beside(path: &Path, started: &Started, part: (u64, u64)) -> io::Result<Self> {
         let (file, place) = match hidden::create_nameless(path) {
-            Ok(file) => (file, Place::Nameless),
-            Err(_) => hidden::create(path).map(|(file, name)| (file, Place::Beside(name)))?,
+            Ok(file) => (file, DraftLocation::Nameless),
+            Err(_) => {
+                hidden::create(path).map(|(file, name)| (file, DraftLocation::Beside(name)))?
+            }
         };
         replaced::take_over(&file, path)?;
         let mut made = Self::begin(path, file, place, started, part);
@@ -91,13 +93,19 @@ impl Draft {
                  make some, or choose another name";
             return Err(io::Error::new(io::ErrorKind::StorageFull, what));
         }
-        let mut made = Self::begin(path, old, Place::Old, started, part);
+        let mut made = Self::begin(path, old, DraftLocation::Old, started, part);
         made.reserve(started.length)?;
         made.waits = true;
         Ok(made)
     }
 
-    fn begin(path: &Path, file: File, place: Place, started: &Started, part: (u64, u64)) -> Self {
+    fn begin(
+        path: &Path,
+        file: File,
+        place: DraftLocation,
+        started: &Started,
+        part: (u64, u64),
+    ) -> Self {
         Self {
             path: path.to_owned(),
             file,
@@ -152,10 +160,10 @@ impl Draft {
             self.file.sync_data()?;
         }
         let name = match self.place {
-            Place::Old => return Ok(()),
-            Place::Beside(name) => Ok(name),
+            DraftLocation::Old => return Ok(()),
+            DraftLocation::Beside(name) => Ok(name),
             // Not everybody may link files.
-            Place::Nameless => hidden::name(&self.file, &self.path)
+            DraftLocation::Nameless => hidden::name(&self.file, &self.path)
                 .or_else(|_| named_copy(&self.file, &self.path, length, stop)),
         };
         match name.and_then(|name| name.rename(&self.path)) {
@@ -179,7 +187,7 @@ impl Draft {
     fn fill(&mut self, length: u64, stop: &CancellationToken) -> io::Result<()> {
         let waited = std::mem::take(&mut self.waits);
         if waited || self.length > length {
-            if matches!(self.place, Place::Old) {
+            if matches!(self.place, DraftLocation::Old) {
                 // Nothing of it is lost if there is too little room.
                 reserve(&self.file, length)?;
             }

@@ -103,7 +103,7 @@ pub(super) struct Taken {
 }
 
 /// Where a block's bytes are.
-pub(super) enum Place {
+pub(super) enum BlockLocation {
     Memory(Bytes),
     File {
         range: Range<u64>,
@@ -390,16 +390,16 @@ impl Entry {
     }
 
     /// Where to find a block.
-    pub(super) fn locate(&self, block: BlockIndex) -> Place {
+    pub(super) fn locate(&self, block: BlockIndex) -> BlockLocation {
         let state = self.lock();
         if let Some(bytes) = state.pending.get(&block) {
-            return Place::Memory(bytes.clone());
+            return BlockLocation::Memory(bytes.clone());
         }
         if state.stage == Stage::Removed || !self.progress.borrow().written.contains(block) {
-            return Place::Nowhere;
+            return BlockLocation::Nowhere;
         }
         let layout = state.meta.layout;
-        Place::File {
+        BlockLocation::File {
             range: layout.range_of(block),
             exact: layout.length().is_some(),
             proven: state.proof.is_proven(block),

@@ -18,7 +18,7 @@ use dfnode_gossip::Now;
 use dfnode_tracker::{BlockDigest, BlockIndex, BlockSet, SignedBatch};
 use tracing::warn;
 
-use super::{Entry, Place};
+use super::{BlockLocation, Entry};
 
 /// How long a file that nobody touches is believed without being read again.
 const MAX_PROOF_AGE: Duration = Duration::from_hours(1);
@@ -183,7 +183,7 @@ impl Entry {
 
     /// Compares a block with its digest; `false` if it is damaged or cannot be read. Blocking.
     pub(in crate::store) fn prove(&self, block: BlockIndex, digests: &Digests, round: u64) -> bool {
-        let Place::File { range, exact, .. } = self.locate(block) else {
+        let BlockLocation::File { range, exact, .. } = self.locate(block) else {
             return true;
         };
         let is_sound = match self.read_range(&range, exact) {

@@ -10,9 +10,9 @@ use crate::config::{SYSTEM_DATA, read_file, read_usual_file, user_folders};
 
 /// A folder that a node may have.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Place(PathBuf);
+pub(crate) struct DataDir(PathBuf);
 
-impl Place {
+impl DataDir {
     /// The node whose folder is `folder`.
     pub(crate) const fn new(folder: PathBuf) -> Self {
         Self(folder)
@@ -31,9 +31,9 @@ impl Place {
 
 /// The folders that somebody named: only the one that was typed, else those of `DFNODE_DATA` and of the configuration file
 /// (`config`, or else the usual one).
-fn named_places(typed: Option<&Path>, config: Option<&Path>) -> Vec<Place> {
+fn named_places(typed: Option<&Path>, config: Option<&Path>) -> Vec<DataDir> {
     if let Some(folder) = typed {
-        return vec![Place::new(folder.to_owned())];
+        return vec![DataDir::new(folder.to_owned())];
     }
     // What is wrong with the file is for those to say who need it.
     let file = config.map_or_else(read_usual_file, |config| read_file(Some(config)));
@@ -42,14 +42,14 @@ fn named_places(typed: Option<&Path>, config: Option<&Path>) -> Vec<Place> {
         .filter(|folder| !folder.is_empty())
         .map(PathBuf::from);
     let said = [variable, in_file].into_iter().flatten();
-    said.map(Place::new).collect()
+    said.map(DataDir::new).collect()
 }
 
 /// Where nodes usually are: in the folders of the user, then in that of the system.
-fn usual_places() -> Vec<Place> {
+fn usual_places() -> Vec<DataDir> {
     let system = PathBuf::from(SYSTEM_DATA);
     let folders = user_folders().into_iter().chain([system]);
-    folders.map(Place::new).collect()
+    folders.map(DataDir::new).collect()
 }
 
 /// The first node that answers; else where it was looked for, and why each did not.
@@ -58,7 +58,7 @@ fn usual_places() -> Vec<Place> {
 pub(crate) async fn find(
     typed: Option<&Path>,
     config: Option<&Path>,
-) -> Result<(Place, Client), Vec<(Place, ClientError)>> {
+) -> Result<(DataDir, Client), Vec<(DataDir, ClientError)>> {
     let mut missed = Vec::new();
     let named = named_places(typed, config);
     let usual = if typed.is_some() {
@@ -66,24 +66,27 @@ pub(crate) async fn find(
     } else {
         usual_places()
     };
-    for place in &named {
-        match Client::connect(&place.socket()).await {
-            Ok(client) => return Ok((place.clone(), client)),
-            Err(error) => missed.push((place.clone(), error)),
+    for data_dir in &named {
+        match Client::connect(&data_dir.socket()).await {
+            Ok(client) => return Ok((data_dir.clone(), client)),
+            Err(error) => missed.push((data_dir.clone(), error)),
         }
     }
-    for place in usual.into_iter().filter(|place| !named.contains(place)) {
-        match connect_if_trusted(&place).await {
-            Ok(client) => return Ok((place, client)),
-            Err(error) => missed.push((place, error)),
+    for data_dir in usual
+        .into_iter()
+        .filter(|data_dir| !named.contains(data_dir))
+    {
+        match connect_if_trusted(&data_dir).await {
+            Ok(client) => return Ok((data_dir, client)),
+            Err(error) => missed.push((data_dir, error)),
         }
     }
     Err(missed)
 }
 
-async fn connect_if_trusted(place: &Place) -> Result<Client, ClientError> {
-    let client = Client::connect(&place.socket()).await?;
-    trusted_path::check(&place.socket()).map_err(ClientError::Connect)?;
+async fn connect_if_trusted(data_dir: &DataDir) -> Result<Client, ClientError> {
+    let client = Client::connect(&data_dir.socket()).await?;
+    trusted_path::check(&data_dir.socket()).map_err(ClientError::Connect)?;
     Ok(client)
 }
 
@@ -97,20 +100,23 @@ mod tests {
         let file = folder.path().join("named.toml");
         std::fs::write(&file, "data = '/named'\n").unwrap();
         let places = named_places(None, Some(&file));
-        assert!(places.contains(&Place::new(PathBuf::from("/named"))));
+        assert!(places.contains(&DataDir::new(PathBuf::from("/named"))));
     }
 
     #[test]
     fn a_folder_that_was_typed_is_the_only_one() {
         assert_eq!(
             named_places(Some(Path::new("/a")), None),
-            [Place::new(PathBuf::from("/a"))]
+            [DataDir::new(PathBuf::from("/a"))]
         );
     }
 
     #[test]
     fn the_system_is_asked_last() {
         let places = usual_places();
-        assert_eq!(places.last(), Some(&Place::new(PathBuf::from(SYSTEM_DATA))));
+        assert_eq!(
+            places.last(),
+            Some(&DataDir::new(PathBuf::from(SYSTEM_DATA)))
+        );
     }
 }

@@ -20,12 +20,12 @@ const MAX_RETURNS: u32 = 3;
 
 /// Makes watches for place; it keeps no store open.
 #[derive(Debug, Clone)]
-pub(crate) struct Places(pub(super) Weak<Inner>);
+pub(crate) struct RoomWatches(pub(super) Weak<Inner>);
 
-impl Places {
+impl RoomWatches {
     /// A watch for a download that came back before. `task`: what it is of, if that is known: the store may still have it.
-    pub(crate) fn watch(&self, task: Option<TaskId>, returns: Returns) -> PlaceWatch {
-        PlaceWatch {
+    pub(crate) fn watch(&self, task: Option<TaskId>, returns: Returns) -> RoomWatch {
+        RoomWatch {
             places: self.clone(),
             task,
             look_at: Instant::now() + LOOK_PERIOD,
@@ -58,15 +58,15 @@ impl Returns {
 /// Looks now and then whether a download that reads the source by itself can come back to the cache and its peers: alone
 /// it costs the source a copy.
 #[derive(Debug)]
-pub struct PlaceWatch {
-    places: Places,
+pub struct RoomWatch {
+    places: RoomWatches,
     task: Option<TaskId>,
     look_at: Instant,
     seen: u32,
     returns: Returns,
 }
 
-impl PlaceWatch {
+impl RoomWatch {
     /// How often the download came back, once it does so again.
     pub(crate) const fn returns(&self) -> Returns {
         self.returns
