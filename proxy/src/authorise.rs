@@ -10,13 +10,13 @@ use tokio::time::{sleep, timeout};
 use tracing::debug;
 
 use crate::answer;
+use crate::authorization_cache::Key;
 use crate::body::Body;
 use crate::origin::Origin;
 use crate::proxy::Shared;
 use crate::redirect::{self, Led};
 use crate::relay;
 use crate::upstream::{UpstreamError, copy};
-use crate::yes::Key;
 
 /// The longest body of a yes that is read so that its connection can be used again.
 const MAX_DRAINED_BYTES: u64 = 4096;
@@ -53,15 +53,15 @@ pub(crate) async fn ask(
     request: &Request<()>,
     key: Key,
 ) -> Verdict {
-    if let Some(length) = shared.yeses.fresh(key) {
+    if let Some(length) = shared.authorizations.fresh(key) {
         return Verdict::Yes { length };
     }
     let _flight = shared.asking.enter(key).await;
-    if let Some(length) = shared.yeses.fresh(key) {
+    if let Some(length) = shared.authorizations.fresh(key) {
         return Verdict::Yes { length };
     }
     shared.stats.authorisations.add(1);
-    let known = shared.yeses.known(key);
+    let known = shared.authorizations.known(key);
     let mut answered = question(shared, origin, request).await;
     for pause in PAUSES {
         if !may_pass(&answered) || known.is_some() {
@@ -102,12 +102,12 @@ async fn understand(shared: &Shared, key: Key, led: Led) -> Verdict {
             let Some(length) = length_of(&answer) else {
                 return Verdict::Unclear;
             };
-            shared.yeses.add(key, length);
+            shared.authorizations.add(key, length);
             drain(answer).await;
             Verdict::Yes { length }
         }
         status => {
-            shared.yeses.remove(key);
+            shared.authorizations.remove(key);
             // Where the registry has sent us is for the client to see. Anything else may be said of the one byte alone.
             if is_led || !IS_NO.contains(&status) {
                 return Verdict::Unclear;

@@ -41,10 +41,10 @@ pub(crate) async fn serve(
     let Some(url) = url_of(origin, &request) else {
         return relay::relay(shared, origin, request).await;
     };
-    let credential = Credential::of(headers, shared.yeses.hash_key());
+    let credential = Credential::of(headers, shared.authorizations.hash_key());
     let target = request.uri().path_and_query();
     let target = target.map_or("", |target| target.as_str());
-    let key = shared.yeses.key(credential, origin, target);
+    let key = shared.authorizations.key(credential, origin, target);
     let head = upstream::head(&request);
     let length = match authorise::ask(shared, origin, &head, key).await {
         Verdict::Yes { length } => length,
@@ -64,7 +64,7 @@ pub(crate) async fn serve(
     };
     if begun.length.is_some_and(|found| found != length) {
         debug!(%digest, "the registry said yes to something else; passed on");
-        shared.yeses.remove(key);
+        shared.authorizations.remove(key);
         shared.stats.fallbacks.add(1);
         return relay::relay(shared, origin, request).await;
     }

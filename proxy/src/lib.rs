@@ -12,6 +12,7 @@
 
 mod answer;
 mod authorise;
+mod authorization_cache;
 mod blob;
 mod body;
 mod ca;
@@ -38,7 +39,6 @@ mod stats;
 mod token;
 mod tunnel;
 mod upstream;
-mod yes;
 
 pub use ca::{Ca, CaError, is_own_certificate};
 pub use config::{Config, PROXY_PORT, ParseRuleError, Patience, Rule};

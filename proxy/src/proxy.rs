@@ -17,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{debug, info, warn};
 
+use crate::authorization_cache::{AuthorizationCache, Key};
 use crate::ca::{Ca, CaError};
 use crate::config::{Config, Patience, Rule};
 use crate::entry;
@@ -27,7 +28,6 @@ use crate::origin::{Authority, Origin};
 use crate::stats::Stats;
 use crate::token::Tokens;
 use crate::upstream::{Upstream, dial_config};
-use crate::yes::{Key, Yeses};
 
 /// Between two tries to take a connection when the system has no room.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -80,7 +80,7 @@ pub(crate) struct Shared {
     pub(crate) upstream: Upstream,
     pub(crate) hosts: Hosts,
     pub(crate) probing: Flights<Authority>,
-    pub(crate) yeses: Yeses,
+    pub(crate) authorizations: AuthorizationCache,
     pub(crate) asking: Flights<Key>,
     pub(crate) tokens: Tokens,
     pub(crate) rules: Vec<Rule>,
@@ -162,7 +162,7 @@ impl Proxy {
             upstream: Upstream::new(dialer, trust),
             hosts: Hosts::new(&config.registries),
             probing: Flights::default(),
-            yeses: Yeses::new(),
+            authorizations: AuthorizationCache::new(),
             asking: Flights::default(),
             tokens: Tokens::new(),
             rules: config.rules,

@@ -15,7 +15,7 @@ const BLOB_AGE: Duration = Duration::from_mins(1);
 /// How long it counts while the registry cannot be asked.
 const LONG_AGE: Duration = Duration::from_mins(10);
 /// Answers remembered. Beyond, older ones make room: they are asked for again.
-const MAX_YESES: usize = 64 * 1024;
+const MAX_AUTHORIZATIONS: usize = 64 * 1024;
 
 /// Who wants which blob of which repository of which registry. A hash, so that no credential is stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -23,23 +23,23 @@ pub(crate) struct Key([u8; 32]);
 
 /// The memory.
 #[derive(Debug)]
-pub(crate) struct Yeses {
+pub(crate) struct AuthorizationCache {
     key: [u8; 32],
-    yeses: Mutex<BTreeMap<Key, Yes>>,
+    authorizations: Mutex<BTreeMap<Key, Authorization>>,
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Yes {
+struct Authorization {
     said_at: Instant,
     /// Of the blob.
     length: u64,
 }
 
-impl Yeses {
+impl AuthorizationCache {
     pub(crate) fn new() -> Self {
         Self {
             key: ambient::random_bytes(),
-            yeses: Mutex::default(),
+            authorizations: Mutex::default(),
         }
     }
 
@@ -62,15 +62,15 @@ impl Yeses {
     /// The registry said yes just now, to a blob of this length.
     pub(crate) fn add(&self, key: Key, length: u64) {
         let said_at = Instant::now();
-        let mut yeses = self.lock();
-        if yeses.len() >= MAX_YESES {
-            yeses.retain(|_, yes| said_at - yes.said_at < BLOB_AGE);
+        let mut authorizations = self.lock();
+        if authorizations.len() >= MAX_AUTHORIZATIONS {
+            authorizations.retain(|_, entry| said_at - entry.said_at < BLOB_AGE);
         }
-        while yeses.len() >= MAX_YESES {
+        while authorizations.len() >= MAX_AUTHORIZATIONS {
             // Keys are hashes, so this is a random one.
-            yeses.pop_first();
+            authorizations.pop_first();
         }
-        yeses.insert(key, Yes { said_at, length });
+        authorizations.insert(key, Authorization { said_at, length });
     }
 
     /// Forgets a yes: the registry said no meanwhile.
@@ -89,13 +89,15 @@ impl Yeses {
     }
 
     fn within(&self, key: Key, age: Duration) -> Option<u64> {
-        let yeses = self.lock();
-        let yes = yeses.get(&key)?;
-        (yes.said_at.elapsed() < age).then_some(yes.length)
+        let authorizations = self.lock();
+        let entry = authorizations.get(&key)?;
+        (entry.said_at.elapsed() < age).then_some(entry.length)
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Key, Yes>> {
-        self.yeses.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<Key, Authorization>> {
+        self.authorizations
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -105,20 +107,30 @@ mod tests {
 
     use super::*;
 
-    fn key(yeses: &Yeses, origin: &str, target: &str, authorization: &str) -> Key {
+    fn key(
+        authorizations: &AuthorizationCache,
+        origin: &str,
+        target: &str,
+        authorization: &str,
+    ) -> Key {
         let mut headers = HeaderMap::new();
         headers.insert("authorization", authorization.parse().unwrap());
-        let credential = Credential::of(&headers, yeses.hash_key());
+        let credential = Credential::of(&headers, authorizations.hash_key());
         let origin = Origin::of_uri(&origin.parse().unwrap()).unwrap();
-        yeses.key(credential, &origin, target)
+        authorizations.key(credential, &origin, target)
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_yes_is_for_one_client_one_registry_and_one_repository() {
-        let yeses = Yeses::new();
-        let alice = key(&yeses, "https://r.example/", "/v2/a/x?ns=a", "alice");
-        yeses.add(alice, 5);
-        assert_eq!(yeses.fresh(alice), Some(5));
+        let authorizations = AuthorizationCache::new();
+        let alice = key(
+            &authorizations,
+            "https://r.example/",
+            "/v2/a/x?ns=a",
+            "alice",
+        );
+        authorizations.add(alice, 5);
+        assert_eq!(authorizations.fresh(alice), Some(5));
         for (origin, target, who) in [
             ("https://r.example/", "/v2/a/x?ns=a", "bob"),
             ("https://r.example/", "/v2/b/x?ns=a", "alice"),
@@ -128,21 +140,27 @@ mod tests {
             ("https://r.example:5000/", "/v2/a/x?ns=a", "alice"),
             ("http://r.example:443/", "/v2/a/x?ns=a", "alice"),
         ] {
-            assert_eq!(yeses.known(key(&yeses, origin, target, who)), None);
+            assert_eq!(
+                authorizations.known(key(&authorizations, origin, target, who)),
+                None
+            );
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_yes_grows_old() {
-        let yeses = Yeses::new();
-        let key = key(&yeses, "https://r.example/", "a", "alice");
-        yeses.add(key, 5);
+        let authorizations = AuthorizationCache::new();
+        let key = key(&authorizations, "https://r.example/", "a", "alice");
+        authorizations.add(key, 5);
         tokio::time::advance(BLOB_AGE).await;
-        assert_eq!((yeses.fresh(key), yeses.known(key)), (None, Some(5)));
+        assert_eq!(
+            (authorizations.fresh(key), authorizations.known(key)),
+            (None, Some(5))
+        );
         tokio::time::advance(LONG_AGE).await;
-        assert_eq!(yeses.known(key), None);
-        yeses.add(key, 5);
-        yeses.remove(key);
-        assert_eq!(yeses.known(key), None);
+        assert_eq!(authorizations.known(key), None);
+        authorizations.add(key, 5);
+        authorizations.remove(key);
+        assert_eq!(authorizations.known(key), None);
     }
 }
