@@ -15,9 +15,9 @@ use tracing::debug;
 use crate::authorise::{self, Verdict};
 use crate::body::{self, Body};
 use crate::credential::{Credential, for_source, is_plain};
+use crate::failover::{FailoverBody, Sameness, Source};
 use crate::file::url_of;
 use crate::origin::Origin;
-use crate::pour::{Pour, Sameness, Source};
 use crate::proxy::Shared;
 use crate::range::Wanted;
 use crate::relay;
@@ -224,12 +224,14 @@ pub(crate) async fn part(
         length,
         sameness,
     };
-    let pour = match begun.late {
-        None => Pour::new(source, begun.stream, first..end),
-        Some(error) => Pour::behind_upstream(source, begun.stream, &error, first..end).await?,
+    let failover = match begun.late {
+        None => FailoverBody::new(source, begun.stream, first..end),
+        Some(error) => {
+            FailoverBody::behind_upstream(source, begun.stream, &error, first..end).await?
+        }
     };
     shared.stats.blobs.add(1);
-    *answer.body_mut() = pour.into_body();
+    *answer.body_mut() = failover.into_body();
     Some(answer)
 }
 

@@ -21,6 +21,7 @@ mod connect;
 mod credential;
 mod entry;
 mod exchange;
+mod failover;
 mod file;
 mod flight;
 #[cfg(any(fuzzing, test))]
@@ -29,7 +30,6 @@ mod hosts;
 mod leaf;
 mod mirror;
 mod path;
-mod pour;
 mod probe;
 mod proxy;
 mod range;

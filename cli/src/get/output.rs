@@ -6,7 +6,7 @@
 mod copy;
 mod draft;
 mod hidden;
-mod pour;
+mod pipe_reader;
 mod replaced;
 mod stream;
 

@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::copy::copy;
 use super::hidden::{self, HiddenName};
-use super::pour::{Pour, ended_early};
+use super::pipe_reader::{PipeReader, ended_early};
 use super::{folder_of, replaced};
 
 /// A smaller file is written before its room could be asked for.
@@ -34,7 +34,7 @@ pub(super) struct Draft {
     place: DraftLocation,
     source: CacheFile,
     /// The source, where it is a pipe.
-    pour: Option<Pour>,
+    pipe_reader: Option<PipeReader>,
     part: (u64, u64),
     /// What is in the file.
     length: u64,
@@ -111,7 +111,7 @@ impl Draft {
             file,
             place,
             source: started.file.clone(),
-            pour: Pour::of(&started.file, part.0),
+            pipe_reader: PipeReader::of(&started.file, part.0),
             part,
             length: 0,
             waits: false,
@@ -129,9 +129,9 @@ impl Draft {
         if self.waits {
             return Ok(());
         }
-        if let Some(pour) = &mut self.pour {
+        if let Some(pipe_reader) = &mut self.pipe_reader {
             let (file, length) = (&self.file, &mut self.length);
-            return pour.pour(end, stop, |_, bytes| {
+            return pipe_reader.read_to(end, stop, |_, bytes| {
                 file.write_all_at(bytes, *length)?;
                 *length += bytes.len() as u64;
                 Ok(())

@@ -11,7 +11,7 @@ use dfnode_tracker::VersionId;
 use tokio_util::sync::CancellationToken;
 
 use super::check;
-use super::pour::{Pour, ended_early};
+use super::pipe_reader::{PipeReader, ended_early};
 
 /// Bytes written at a time.
 const BUFFER_BYTES: usize = 256 * 1024;
@@ -43,7 +43,7 @@ pub(super) struct Stream {
     shown: Option<blake3::Hasher>,
     source: Option<(CacheFile, VersionId)>,
     /// The source, where it is a pipe.
-    pour: Option<Pour>,
+    pipe_reader: Option<PipeReader>,
 }
 
 impl Stream {
@@ -67,7 +67,7 @@ impl Stream {
             written: blake3::Hasher::new(),
             shown: None,
             source: None,
-            pour: None,
+            pipe_reader: None,
         }
     }
 
@@ -89,7 +89,7 @@ impl Stream {
         // A block that was shown may have been found false since, or another node may have it otherwise.
         self.shown = self.has_begun().then(blake3::Hasher::new);
         self.source = Some((started.file.clone(), started.version));
-        self.pour = Pour::of(&started.file, self.first);
+        self.pipe_reader = PipeReader::of(&started.file, self.first);
         true
     }
 
@@ -111,10 +111,10 @@ impl Stream {
         end: u64,
         stop: &CancellationToken,
     ) -> Result<(), StreamError> {
-        if let Some(mut pour) = self.pour.take() {
-            let poured = pour.pour(end, stop, |at, bytes| self.take(at, bytes));
-            self.pour = Some(pour);
-            return poured;
+        if let Some(mut pipe_reader) = self.pipe_reader.take() {
+            let read = pipe_reader.read_to(end, stop, |at, bytes| self.take(at, bytes));
+            self.pipe_reader = Some(pipe_reader);
+            return read;
         }
         let Some((source, _)) = self.source.clone() else {
             return Ok(());

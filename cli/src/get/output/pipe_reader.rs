@@ -17,12 +17,12 @@ const LOOK: Duration = Duration::from_millis(100);
 
 /// The end of a pipe, and how far into the content it is.
 #[derive(Debug)]
-pub(super) struct Pour {
+pub(super) struct PipeReader {
     pipe: CacheFile,
     at: u64,
 }
 
-impl Pour {
+impl PipeReader {
     /// A node's file, if it is a pipe; it begins with byte `first` of the content.
     pub(super) fn of(file: &CacheFile, first: u64) -> Option<Self> {
         file.is_pipe().then(|| Self {
@@ -33,7 +33,7 @@ impl Pour {
 
     /// Takes bytes until the pipe is at byte `end` of the content; `take` is told where each piece lies. Returns
     /// early if the node gave up: why, it tells next.
-    pub(super) fn pour<E: From<io::Error>>(
+    pub(super) fn read_to<E: From<io::Error>>(
         &mut self,
         end: u64,
         stop: &CancellationToken,

@@ -39,7 +39,7 @@ const FIRST_REST: Duration = Duration::from_secs(2);
 const MAX_REST: Duration = Duration::from_mins(1);
 
 /// Bytes of one answer, in their order.
-pub(crate) struct Pour {
+pub(crate) struct FailoverBody {
     source: Source,
     /// Until it cannot go on.
     node: Option<Box<ByteStream>>,
@@ -88,7 +88,7 @@ pub(crate) struct Source {
     pub(crate) sameness: Sameness,
 }
 
-impl Pour {
+impl FailoverBody {
     pub(crate) fn new(source: Source, mut node: Box<ByteStream>, range: Range<u64>) -> Self {
         node.expect(source.version, source.length);
         Self {
@@ -114,20 +114,25 @@ impl Pour {
         error: &StreamError,
         range: Range<u64>,
     ) -> Option<Self> {
-        let mut pour = Self::new(source, node, range);
-        if pour.at >= pour.end {
+        let mut failover = Self::new(source, node, range);
+        if failover.at >= failover.end {
             return None;
         }
-        pour.leave_node(error).ok()?;
-        let upstream = pour.upstream.as_mut()?;
-        upstream.ask(&pour.source, pour.at).await.ok()?;
+        failover.leave_node(error).ok()?;
+        let upstream = failover.upstream.as_mut()?;
+        upstream.ask(&failover.source, failover.at).await.ok()?;
         // What gives no parts gives all by itself.
-        upstream.gives_parts().then_some(pour)
+        upstream.gives_parts().then_some(failover)
     }
 
     pub(crate) fn into_body(self) -> Body {
-        let frames = stream::try_unfold(self, |mut pour| async move {
-            Ok::<_, BodyError>(pour.next().await?.map(|bytes| (Frame::data(bytes), pour)))
+        let frames = stream::try_unfold(self, |mut failover| async move {
+            Ok::<_, BodyError>(
+                failover
+                    .next()
+                    .await?
+                    .map(|bytes| (Frame::data(bytes), failover)),
+            )
         });
         StreamBody::new(frames).boxed_unsync()
     }
