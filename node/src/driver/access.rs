@@ -12,7 +12,7 @@ use super::credentials::{Credential, task_of};
 use super::news::Gate;
 use super::source_reads::for_source;
 use super::tasks::{PROOF_AGE, PROOF_AGE_SOURCE_DOWN, is_no};
-use super::{Driver, Parts, Report, possession};
+use super::{Driver, Parts, Report, content_proof};
 use crate::get::{GetError, SourcePolicy};
 use crate::source::{Confirmed, HeadAt, SourceEvent, SourceRequest};
 
@@ -97,7 +97,7 @@ impl Driver {
         let parts = self.parts.clone();
         self.parts.spawn(async move {
             let version = meta.version;
-            let answer = possession::ask(&parts, task, &meta, request).await;
+            let answer = content_proof::ask(&parts, task, &meta, request).await;
             parts
                 .report(Report::Access {
                     task,

@@ -7,6 +7,7 @@
 mod access;
 mod activity;
 mod audit;
+mod content_proof;
 mod credentials;
 mod cutter;
 mod direct;
@@ -24,7 +25,6 @@ mod outputs;
 mod parked;
 mod parts;
 mod peers;
-mod possession;
 mod pump;
 mod reading;
 mod received;
