@@ -9,8 +9,8 @@ use tokio::time::timeout;
 use tracing::{debug, info};
 
 use super::credentials::{Credential, task_of};
-use super::news::Gate;
 use super::source_reads::for_source;
+use super::task_state::AccessDecision;
 use super::tasks::{PROOF_AGE, PROOF_AGE_SOURCE_DOWN, is_no};
 use super::{Driver, Parts, Report, content_proof};
 use crate::get::{GetError, SourcePolicy};
@@ -55,7 +55,7 @@ impl Driver {
         };
         let mut questions = Vec::new();
         for (caller, waiting) in &entry.callers {
-            if *waiting.gate.borrow() != Gate::Closed {
+            if *waiting.access.borrow() != AccessDecision::Closed {
                 continue;
             }
             let is_let_in = match &waiting.request.content {
@@ -68,7 +68,7 @@ impl Driver {
                 }
             };
             if is_let_in {
-                waiting.gate.send_replace(Gate::Open);
+                waiting.access.send_replace(AccessDecision::Open);
             } else if !waiting.asked {
                 questions.push(*caller);
             }
@@ -131,10 +131,14 @@ impl Driver {
             }
             Answer::Other | Answer::Chosen => {
                 info!(task = %task.short(), "the source has other bytes under the digest, or none");
-                waiting.gate.send_replace(Gate::Failed(GetError::Unproved));
+                waiting
+                    .access
+                    .send_replace(AccessDecision::Failed(GetError::Unproved));
             }
             Answer::Failed(failure) => {
-                waiting.gate.send_replace(Gate::Failed(failure.into()));
+                waiting
+                    .access
+                    .send_replace(AccessDecision::Failed(failure.into()));
             }
         }
     }
@@ -158,13 +162,13 @@ impl Driver {
         if waiting.request.source == SourcePolicy::Never {
             let credential = waiting.credential;
             let known = entry.is_proved(now, meta.version, credential, PROOF_AGE_SOURCE_DOWN);
-            let gate = if known || meta.public {
-                Gate::Open
+            let access = if known || meta.public {
+                AccessDecision::Open
             } else {
-                Gate::Failed(GetError::NoSource)
+                AccessDecision::Failed(GetError::NoSource)
             };
             if let Some(waiting) = entry.callers.get(&caller) {
-                waiting.gate.send_replace(gate);
+                waiting.access.send_replace(access);
             }
             return;
         }
@@ -255,10 +259,10 @@ impl Driver {
                     || entry.is_proved(now, version, credential, PROOF_AGE_SOURCE_DOWN);
                 debug!(task = %task.short(), %failure, known, "the source did not confirm a caller");
                 if let Some(waiting) = entry.callers.get(&caller) {
-                    waiting.gate.send_replace(if known {
-                        Gate::Open
+                    waiting.access.send_replace(if known {
+                        AccessDecision::Open
                     } else {
-                        Gate::Failed(failure.into())
+                        AccessDecision::Failed(failure.into())
                     });
                 }
             }
@@ -287,10 +291,10 @@ impl Driver {
         let owner = owner.as_owner();
         let own = task_of(&waiting.request, Some(owner));
         if own == task || passes_through {
-            waiting.gate.send_replace(if is_single {
-                Gate::Through
+            waiting.access.send_replace(if is_single {
+                AccessDecision::Through
             } else {
-                Gate::Failed(GetError::Changed)
+                AccessDecision::Failed(GetError::Changed)
             });
             return;
         }
@@ -299,7 +303,7 @@ impl Driver {
             self.owners.pop_first();
         }
         self.owners.insert((task_of(&waiting.request, None), owner));
-        waiting.gate.send_replace(Gate::Moved);
+        waiting.access.send_replace(AccessDecision::Moved);
     }
 }
 

@@ -12,9 +12,9 @@ use tracing::{info, info_span};
 use super::audit::Audit;
 use super::credentials::{Credential, task_of};
 use super::direct;
-use super::news::Gate;
-use super::pump::{Left, Pump, Told, wanted};
+use super::pump::{LastReported, Left, Pump, wanted};
 use super::runs::clip;
+use super::task_state::AccessDecision;
 use super::tasks::{Entry, FileState, Waiting};
 use super::{Driver, Report};
 use crate::get::{Caller, ContentName, DownloadSender, GetError, GetRequest, SourcePolicy};
@@ -214,19 +214,19 @@ impl Driver {
         if let Some((version, _)) = just_seen(&request) {
             entry.prove(now, version, (credential, caller.uid));
         }
-        let gate = watch::Sender::new(Gate::Closed);
+        let access = watch::Sender::new(AccessDecision::Closed);
         let pump = Pump {
             id: id.clone(),
             task,
             sender,
-            gate: gate.subscribe(),
+            access: access.subscribe(),
             request: Arc::clone(&request),
             source: self.parts.source.clone(),
             wait_for_validation: entry.complete || has_part,
             stop: self.parts.stop.clone(),
             audit: Audit::new(self.parts.clone(), task, &lies_here),
-            told: Told::at(now, &entry.news.borrow(), had),
-            news: entry.news.subscribe(),
+            reported: LastReported::at(now, &entry.state.borrow(), had),
+            state: entry.state.subscribe(),
             stats: Arc::clone(&self.parts.stats),
             takes_pipe,
             has_waited: waits.has_waited,
@@ -237,7 +237,7 @@ impl Driver {
             request,
             credential,
             uid: caller.uid,
-            gate,
+            access,
             waits,
             asked: false,
             refused: false,

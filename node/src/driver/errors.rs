@@ -69,9 +69,9 @@ pub(super) const fn is_contradiction(failure: &TaskFailure) -> bool {
 
 fn wrong_digest(entry: &Entry) -> GetError {
     let expected = entry.expected_digests();
-    let news = entry.news.borrow();
+    let state = entry.state.borrow();
     let pair = expected.iter().find_map(|wanted| {
-        let got = news
+        let got = state
             .digests
             .iter()
             .find(|got| same_kind(got, wanted) && *got != wanted)?;

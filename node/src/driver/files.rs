@@ -14,8 +14,8 @@ use tracing::{debug, error, info, warn};
 use url::{Position, Url};
 
 use super::downloads::part_of;
-use super::news::Ready;
 use super::pump::{same_kind, wanted};
+use super::task_state::Ready;
 use super::tasks::{Entry, FileState};
 use super::{Driver, Parts, Report};
 use crate::ambient::unix_millis;
@@ -163,7 +163,7 @@ impl Driver {
                     file: place.file,
                     written: place.written,
                 };
-                entry.news.send_modify(|news| news.ready = Some(ready));
+                entry.state.send_modify(|state| state.ready = Some(ready));
                 if std::mem::take(&mut entry.is_unchecked) {
                     self.check_whole(task);
                 }
@@ -206,12 +206,12 @@ impl Driver {
             Origin::Source(_) => {}
         }
         let peers = u32::try_from(entry.givers.len()).unwrap_or(u32::MAX);
-        entry.news.send_if_modified(|news| {
+        entry.state.send_if_modified(|state| {
             match origin {
-                Origin::Peer(_) => news.from_peers += length,
-                Origin::Source(_) => news.from_source += length,
+                Origin::Peer(_) => state.from_peers += length,
+                Origin::Source(_) => state.from_source += length,
             }
-            news.peers = peers;
+            state.peers = peers;
             // The file's own progress wakes the callers.
             false
         });
@@ -248,7 +248,7 @@ impl Driver {
     /// What lies here of a task is what the source has now.
     pub(super) fn handle_current(&self, task: TaskId) {
         if let Some(entry) = self.tasks.entries.get(&task) {
-            entry.news.send_modify(|news| news.currents += 1);
+            entry.state.send_modify(|state| state.currents += 1);
         }
     }
 
@@ -275,7 +275,7 @@ impl Driver {
         let Some(meta) = entry.meta.clone() else {
             return;
         };
-        let known = entry.news.borrow().digests.clone();
+        let known = entry.state.borrow().digests.clone();
         let wanted: Vec<Digest> = entry
             .expected_digests()
             .into_iter()
@@ -354,7 +354,7 @@ impl Driver {
                     self.tracker.handle_wrong_digest(now, &task);
                     return;
                 }
-                entry.news.send_modify(|news| news.digests.extend(found));
+                entry.state.send_modify(|state| state.digests.extend(found));
                 self.found_whole(task);
             }
             Err(what) => self.fail_task(now, task, GetError::Internal { what }),
@@ -366,9 +366,9 @@ impl Driver {
             return;
         };
         info!(task = %task.short(), "task complete");
-        entry.news.send_modify(|news| {
-            news.completions += 1;
-            news.completed = Some(news.attempt);
+        entry.state.send_modify(|state| {
+            state.completions += 1;
+            state.completed = Some(state.attempt);
         });
         self.parts.store.complete(task);
     }
@@ -379,9 +379,9 @@ impl Driver {
         if let Some(entry) = self.tasks.entries.get_mut(&task) {
             entry.complete = false;
             // That it is whole, and what that hashes to, is to be shown again.
-            entry.news.send_modify(|news| {
-                news.completed = None;
-                news.digests.clear();
+            entry.state.send_modify(|state| {
+                state.completed = None;
+                state.digests.clear();
             });
         }
         self.tracker.handle_block_damaged(now, &task, block);
@@ -399,18 +399,18 @@ impl Driver {
         {
             // Who named another digest is told so by it; nobody else fails for that.
             entry.complete = true;
-            entry.news.send_modify(|news| news.digests.extend(found));
+            entry.state.send_modify(|state| state.digests.extend(found));
             self.found_whole(task);
             return;
         }
         let is_rotten = matches!(failure, TaskFailure::WrongDigest) && entry.is_content();
         let is_contradicted = super::errors::is_contradiction(&failure) && !entry.is_content();
         let error = super::errors::of_task(failure, entry);
-        entry.news.send_modify(|news| {
-            news.failures += 1;
-            news.failure = Some(error);
-            news.has_no_place = None;
-            news.is_contradicted = is_contradicted;
+        entry.state.send_modify(|state| {
+            state.failures += 1;
+            state.failure = Some(error);
+            state.has_no_place = None;
+            state.is_contradicted = is_contradicted;
         });
         if is_rotten {
             // Bytes that are not what they are called are of no use to anybody.
@@ -455,12 +455,12 @@ impl Driver {
             return;
         };
         entry.file = FileState::Absent;
-        entry.news.send_modify(|news| {
-            news.ready = None;
-            news.failures += 1;
-            news.failure = Some(error);
-            news.has_no_place = has_no_place;
-            news.is_contradicted = false;
+        entry.state.send_modify(|state| {
+            state.ready = None;
+            state.failures += 1;
+            state.failure = Some(error);
+            state.has_no_place = has_no_place;
+            state.is_contradicted = false;
         });
         self.stop_reads_of(task);
         self.tracker.service_down(now, &task);

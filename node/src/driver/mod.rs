@@ -20,7 +20,6 @@ mod generation;
 mod gossip_io;
 mod inherited;
 mod links;
-mod news;
 mod outputs;
 mod parked;
 mod parts;
@@ -34,6 +33,7 @@ mod runs;
 mod sends;
 mod source_reads;
 mod stats;
+mod task_state;
 mod tasks;
 mod views;
 

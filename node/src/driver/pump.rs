@@ -13,9 +13,9 @@ use tracing::info;
 
 use super::Stats;
 use super::audit::{Audit, Audited};
-use super::news::{Gate, News, Ready};
 use super::runs::{beyond, bytes_in, clip};
 use super::source_reads::for_source;
+use super::task_state::{AccessDecision, Ready, TaskState};
 use crate::ambient::Clock;
 use crate::get::{
     CacheFile, DownloadSender, GetError, GetEvent, GetProgress, GetRequest, GetSummary, Gone,
@@ -32,15 +32,15 @@ pub(super) struct Pump {
     pub(super) id: String,
     pub(super) task: TaskId,
     pub(super) sender: DownloadSender,
-    pub(super) news: watch::Receiver<News>,
-    pub(super) gate: watch::Receiver<Gate>,
+    pub(super) state: watch::Receiver<TaskState>,
+    pub(super) access: watch::Receiver<AccessDecision>,
     pub(super) request: Arc<GetRequest>,
     pub(super) source: Source,
     /// Nothing is shown before the task was found current once more: it was complete when the caller came, or lay here as
     /// far as a range touches it.
     pub(super) wait_for_validation: bool,
     pub(super) stop: CancellationToken,
-    pub(super) told: Told,
+    pub(super) reported: LastReported,
     pub(super) stats: Arc<Stats>,
     pub(super) audit: Audit,
     /// The caller takes a pipe where there is no place.
@@ -70,7 +70,7 @@ pub(crate) enum Left {
 }
 
 /// What the caller knows already.
-pub(super) struct Told {
+pub(super) struct LastReported {
     began: Now,
     attempt: u64,
     completions: u64,
@@ -112,17 +112,17 @@ enum Written {
     Gone,
 }
 
-impl Told {
+impl LastReported {
     /// A caller who comes now: what happened before does not concern it.
-    pub(super) fn at(now: Now, news: &News, had: Vec<Range<u64>>) -> Self {
+    pub(super) fn at(now: Now, state: &TaskState, had: Vec<Range<u64>>) -> Self {
         Self {
             began: now,
-            attempt: news.attempt,
-            completions: news.completions,
-            currents: news.currents,
-            failures: news.failures,
-            from_peers: news.from_peers,
-            from_source: news.from_source,
+            attempt: state.attempt,
+            completions: state.completions,
+            currents: state.currents,
+            failures: state.failures,
+            from_peers: state.from_peers,
+            from_source: state.from_source,
             started: None,
             written: None,
             runs: Vec::new(),
@@ -162,9 +162,9 @@ impl Pump {
                     return Left::NoPlace { sender, bytes };
                 }
             }
-            if self.told.started.is_none() {
+            if self.reported.started.is_none() {
                 written = None;
-            } else if let Some(ready) = &self.news.borrow().ready {
+            } else if let Some(ready) = &self.state.borrow().ready {
                 // A file that was begun anew between two steps tells of its progress elsewhere.
                 let is_known = |known: &watch::Receiver<_>| known.same_channel(&ready.written);
                 if !written.as_ref().is_some_and(is_known) {
@@ -179,8 +179,8 @@ impl Pump {
                     self.sender.fail(GetError::Timeout);
                     return Left::Done;
                 }
-                changed = self.news.changed() => changed.is_err(),
-                changed = self.gate.changed() => changed.is_err(),
+                changed = self.state.changed() => changed.is_err(),
+                changed = self.access.changed() => changed.is_err(),
                 () = changed(&mut written) => false,
                 audited = self.audit.next(&self.sender) => {
                     match audited {
@@ -192,7 +192,7 @@ impl Pump {
                     }
                     false
                 }
-                () = at(self.told.next_progress) => false,
+                () = at(self.reported.next_progress) => false,
             };
             if news_ended {
                 return Left::Done;
@@ -202,56 +202,56 @@ impl Pump {
 
     /// Tells whatever is new.
     fn step(&mut self) -> Result<Step, Gone> {
-        let news = self.news.borrow_and_update().clone();
-        let gate = self.gate.borrow_and_update().clone();
-        match &gate {
-            Gate::Failed(error) => {
+        let state = self.state.borrow_and_update().clone();
+        let access = self.access.borrow_and_update().clone();
+        match &access {
+            AccessDecision::Failed(error) => {
                 self.sender.fail(error.clone());
                 return Ok(Step::Ended);
             }
-            Gate::Through => {
+            AccessDecision::Through => {
                 self.part()?;
                 return Ok(Step::Through { reached: None });
             }
-            Gate::Moved => {
-                self.restart(&news)?;
+            AccessDecision::Moved => {
+                self.restart(&state)?;
                 return Ok(Step::Moved);
             }
-            Gate::Closed | Gate::Open => {}
+            AccessDecision::Closed | AccessDecision::Open => {}
         }
-        if news.failures > self.told.failures
-            && let Some(error) = news.failure.clone()
+        if state.failures > self.reported.failures
+            && let Some(error) = state.failure.clone()
         {
-            return self.fail(error, &news);
+            return self.fail(error, &state);
         }
-        if news.attempt != self.told.attempt {
-            self.restart(&news)?;
+        if state.attempt != self.reported.attempt {
+            self.restart(&state)?;
         }
         let is_complete =
-            news.completions > self.told.completions && news.completed == Some(news.attempt);
-        let Some(ready) = &news.ready else {
+            state.completions > self.reported.completions && state.completed == Some(state.attempt);
+        let Some(ready) = &state.ready else {
             return Ok(Step::Wait);
         };
         // A part is never complete.
         let is_current =
-            is_complete || self.request.range.is_some() && news.currents > self.told.currents;
-        if gate != Gate::Open
-            || self.wait_for_validation && !is_current && ready_is_old(&news, &self.told)
+            is_complete || self.request.range.is_some() && state.currents > self.reported.currents;
+        if access != AccessDecision::Open
+            || self.wait_for_validation && !is_current && ready_is_old(&state, &self.reported)
         {
             return Ok(Step::Wait);
         }
         self.start(ready)?;
-        self.progress(&news, ready, is_complete)
+        self.progress(&state, ready, is_complete)
     }
 
     /// Tells the caller of a failure, unless there is another way to the bytes.
-    fn fail(&mut self, error: GetError, news: &News) -> Result<Step, Gone> {
-        if news.is_contradicted && self.can_ask_plainly() {
+    fn fail(&mut self, error: GetError, state: &TaskState) -> Result<Step, Gone> {
+        if state.is_contradicted && self.can_ask_plainly() {
             info!(id = self.id, task = %self.task.short(), %error, "the source contradicts itself; asking it once more, for this caller alone");
             self.part()?;
             return Ok(Step::Through { reached: None });
         }
-        self.fail_for_want_of_place(error, news.has_no_place)
+        self.fail_for_want_of_place(error, state.has_no_place)
     }
 
     /// Whether a plain GET in this caller's name may bring what no cluster can share.
@@ -270,7 +270,7 @@ impl Pump {
         has_no_place: Option<u64>,
     ) -> Result<Step, Gone> {
         // Who has been given some of it and takes no pipe goes on by itself at once, from where it is.
-        let can_wait = !self.has_waited && (self.takes_pipe || self.told.started.is_none());
+        let can_wait = !self.has_waited && (self.takes_pipe || self.reported.started.is_none());
         if let Some(bytes) = has_no_place.filter(|_| can_wait) {
             info!(id = self.id, task = %self.task.short(), %error, "no place for a task; waiting for one");
             self.part()?;
@@ -282,30 +282,30 @@ impl Pump {
         }
         info!(id = self.id, task = %self.task.short(), %error, "no place for a task; passing it through");
         self.part()?;
-        let reached = Some(self.told.done_bytes);
+        let reached = Some(self.reported.done_bytes);
         Ok(Step::Through { reached })
     }
 
     /// What the caller was shown is not this task's any more.
     fn part(&mut self) -> Result<(), Gone> {
-        if self.told.started.take().is_some() {
+        if self.reported.started.take().is_some() {
             self.sender.send(GetEvent::Restarted)?;
         }
         Ok(())
     }
 
-    fn restart(&mut self, news: &News) -> Result<(), Gone> {
+    fn restart(&mut self, state: &TaskState) -> Result<(), Gone> {
         self.part()?;
         self.wait_for_validation = false;
         self.audit.restart();
-        let completions = self.told.completions;
-        self.told = Told {
-            began: self.told.began,
+        let completions = self.reported.completions;
+        self.reported = LastReported {
+            began: self.reported.began,
             completions,
-            failures: self.told.failures,
-            ..Told::at(self.told.began, news, Vec::new())
+            failures: self.reported.failures,
+            ..LastReported::at(self.reported.began, state, Vec::new())
         };
-        (self.told.from_peers, self.told.from_source) = (0, 0);
+        (self.reported.from_peers, self.reported.from_source) = (0, 0);
         Ok(())
     }
 
@@ -314,30 +314,30 @@ impl Pump {
         if !audited.damaged.is_empty() {
             let runs = self.audit.still_there();
             let left = |had: &Range<u64>| clip(&runs, had);
-            self.told.had = self.told.had.iter().flat_map(left).collect();
+            self.reported.had = self.reported.had.iter().flat_map(left).collect();
         }
         if !audited.were_seen {
             // Each block that the store drops counts as an epoch: this caller read none of them.
             let dropped = u32::try_from(audited.damaged.len()).unwrap_or(u32::MAX);
-            self.told.epoch = self.told.epoch.map(|epoch| epoch.wrapping_add(dropped));
+            self.reported.epoch = self.reported.epoch.map(|epoch| epoch.wrapping_add(dropped));
         }
     }
 
     fn start(&mut self, ready: &Ready) -> Result<(), Gone> {
         let length = ready.meta.layout.length();
         let is_same_file = |written: &watch::Receiver<_>| written.same_channel(&ready.written);
-        if let Some(started) = &self.told.started {
-            if !self.told.written.as_ref().is_some_and(is_same_file) {
+        if let Some(started) = &self.reported.started {
+            if !self.reported.written.as_ref().is_some_and(is_same_file) {
                 // The task was removed and stored again: the caller's file gets nothing more.
                 self.sender.send(GetEvent::Restarted)?;
-                self.told.void();
-                self.told.had.clear();
+                self.reported.void();
+                self.reported.had.clear();
                 self.audit.restart();
             } else if started.length == length || Arc::ptr_eq(&started.file.0, &ready.file) {
                 return Ok(());
             }
         }
-        self.told.written = Some(ready.written.clone());
+        self.reported.written = Some(ready.written.clone());
         let file = CacheFile(Arc::clone(&ready.file));
         let started = Started {
             id: self.id.clone(),
@@ -346,32 +346,37 @@ impl Pump {
             length,
             file,
         };
-        self.told.started = Some(started.clone());
+        self.reported.started = Some(started.clone());
         self.sender.send(GetEvent::Started(started))
     }
 
     fn again(&mut self, ready: &Ready) -> Result<Step, Gone> {
         self.start(ready)?;
-        self.told.next_progress = Some(Instant::now());
+        self.reported.next_progress = Some(Instant::now());
         Ok(Step::Wait)
     }
 
-    fn progress(&mut self, news: &News, ready: &Ready, is_complete: bool) -> Result<Step, Gone> {
-        let state = self.written(ready);
-        match state {
+    fn progress(
+        &mut self,
+        state: &TaskState,
+        ready: &Ready,
+        is_complete: bool,
+    ) -> Result<Step, Gone> {
+        let written = self.written(ready);
+        match written {
             Written::Failed(error) => {
                 let bytes = ready.meta.layout.length().unwrap_or(0);
                 return self.fail_for_want_of_place(error, Some(bytes));
             }
             Written::TakenBack => {
                 self.sender.send(GetEvent::Restarted)?;
-                self.told.void();
+                self.reported.void();
                 return self.again(ready);
             }
             Written::Whole => {}
             Written::Part => {
                 // Between two reports nothing is looked at: each look costs as much as the file has blocks.
-                let due = self.told.next_progress;
+                let due = self.reported.next_progress;
                 if due.is_some_and(|due| due > Instant::now()) {
                     return Ok(Step::Wait);
                 }
@@ -383,11 +388,11 @@ impl Pump {
         let runs = clip(&ready.written.borrow().byte_runs(), &wanted);
         let runs = beyond(&runs, &self.audit.unseen());
         let done_bytes = bytes_in(&runs);
-        let cached = bytes_in(&clip(&self.told.had, &wanted));
-        self.told.next_progress = None;
-        if done_bytes > self.told.done_bytes {
-            self.told.next_progress = Some(Instant::now() + PROGRESS_PERIOD);
-            let (from_peers, from_source) = self.split(news, done_bytes.saturating_sub(cached));
+        let cached = bytes_in(&clip(&self.reported.had, &wanted));
+        self.reported.next_progress = None;
+        if done_bytes > self.reported.done_bytes {
+            self.reported.next_progress = Some(Instant::now() + PROGRESS_PERIOD);
+            let (from_peers, from_source) = self.split(state, done_bytes.saturating_sub(cached));
             let leading = runs.first().filter(|run| run.start == wanted.start);
             self.sender.send(GetEvent::Progress(GetProgress {
                 done_bytes,
@@ -395,11 +400,11 @@ impl Pump {
                 from_peers,
                 from_source,
                 from_cache: cached,
-                peers: news.peers,
+                peers: state.peers,
                 contiguous: leading.map_or(wanted.start, |run| run.end),
-                runs: beyond(&runs, &self.told.runs),
+                runs: beyond(&runs, &self.reported.runs),
             }))?;
-            (self.told.runs, self.told.done_bytes) = (runs, done_bytes);
+            (self.reported.runs, self.reported.done_bytes) = (runs, done_bytes);
         }
         let is_all = length.is_some() && done_bytes == wanted.end - wanted.start;
         if !is_all
@@ -407,11 +412,11 @@ impl Pump {
         {
             return Ok(Step::Wait);
         }
-        let is_checked = |wanted: &Digest| news.digests.iter().any(|got| same_kind(got, wanted));
+        let is_checked = |wanted: &Digest| state.digests.iter().any(|got| same_kind(got, wanted));
         if !self.request.digest.as_ref().is_none_or(is_checked) || !self.audit.close(&wanted) {
             return Ok(Step::Wait);
         }
-        self.end(news, &ready.meta, done_bytes, cached)?;
+        self.end(state, &ready.meta, done_bytes, cached)?;
         Ok(Step::Ended)
     }
 
@@ -424,7 +429,7 @@ impl Pump {
         if progress.gone {
             return Written::Gone;
         }
-        if progress.epoch != *self.told.epoch.get_or_insert(progress.epoch) {
+        if progress.epoch != *self.reported.epoch.get_or_insert(progress.epoch) {
             return Written::TakenBack;
         }
         if progress.is_whole() {
@@ -434,10 +439,10 @@ impl Pump {
         }
     }
 
-    fn end(&self, news: &News, meta: &Meta, bytes: u64, cached: u64) -> Result<(), Gone> {
+    fn end(&self, state: &TaskState, meta: &Meta, bytes: u64, cached: u64) -> Result<(), Gone> {
         let expected = self.request.digest.as_ref().or(meta.digest.as_ref());
         let found =
-            expected.and_then(|wanted| news.digests.iter().find(|got| same_kind(got, wanted)));
+            expected.and_then(|wanted| state.digests.iter().find(|got| same_kind(got, wanted)));
         if let (Some(expected), Some(got)) = (&self.request.digest, found)
             && got != expected
         {
@@ -448,14 +453,14 @@ impl Pump {
             return Ok(());
         }
         self.stats.from_cache.add(cached);
-        let (from_peers, from_source) = self.split(news, bytes.saturating_sub(cached));
+        let (from_peers, from_source) = self.split(state, bytes.saturating_sub(cached));
         let summary = GetSummary {
             bytes,
-            seconds: (Clock::now() - self.told.began).as_secs_f64(),
+            seconds: (Clock::now() - self.reported.began).as_secs_f64(),
             from_peers,
             from_source,
             from_cache: cached,
-            peers: news.peers,
+            peers: state.peers,
             digest_checked: found.is_some(),
             digest: found.cloned(),
             note: None,
@@ -465,14 +470,14 @@ impl Pump {
     }
 
     /// How `fresh` bytes divide into those of peers and those of the source.
-    fn split(&self, news: &News, fresh: u64) -> (u64, u64) {
-        let source = news
+    fn split(&self, state: &TaskState, fresh: u64) -> (u64, u64) {
+        let source = state
             .from_source
-            .saturating_sub(self.told.from_source)
+            .saturating_sub(self.reported.from_source)
             .min(fresh);
-        let peers = news
+        let peers = state
             .from_peers
-            .saturating_sub(self.told.from_peers)
+            .saturating_sub(self.reported.from_peers)
             .min(fresh);
         // A block counts when it is kept and shows when it is written, so the sums may differ for a moment.
         if peers >= source {
@@ -491,8 +496,8 @@ pub(super) fn wanted(range: Option<(u64, Option<u64>)>, length: Option<u64>) -> 
     first.min(stop)..stop
 }
 
-fn ready_is_old(news: &News, told: &Told) -> bool {
-    news.attempt == told.attempt
+fn ready_is_old(state: &TaskState, reported: &LastReported) -> bool {
+    state.attempt == reported.attempt
 }
 
 /// Whether two digests are made by the same algorithm.

@@ -12,8 +12,8 @@ use url::Url;
 
 use super::credentials::Credential;
 use super::downloads::Waits;
-use super::news::{Gate, News};
 use super::pump::same_kind;
+use super::task_state::{AccessDecision, TaskState};
 use crate::ambient::unix_millis;
 use crate::get::{ContentName, GetRequest, SourcePolicy};
 use crate::limits::{ByteRate, Limiter};
@@ -54,7 +54,7 @@ pub(super) struct Entry {
     pub(super) file: FileState,
     /// Keeps the task from being evicted while somebody waits for it.
     pub(super) pin: Option<Pin>,
-    pub(super) news: watch::Sender<News>,
+    pub(super) state: watch::Sender<TaskState>,
     pub(super) complete: bool,
     /// Whether it became complete when its file was not there to be compared.
     pub(super) is_unchecked: bool,
@@ -86,7 +86,7 @@ pub(super) struct Waiting {
     pub(super) request: Arc<GetRequest>,
     pub(super) credential: Credential,
     pub(super) uid: u32,
-    pub(super) gate: watch::Sender<Gate>,
+    pub(super) access: watch::Sender<AccessDecision>,
     pub(super) waits: Waits,
     /// Whether the source was asked about this caller already.
     pub(super) asked: bool,
@@ -106,7 +106,7 @@ impl Entry {
             meta: None,
             file: FileState::Absent,
             pin: None,
-            news: watch::Sender::new(News::default()),
+            state: watch::Sender::new(TaskState::default()),
             complete: false,
             is_unchecked: false,
             disputed: None,
@@ -234,7 +234,7 @@ impl Entry {
         if !matches!(self.file, FileState::Reserving) {
             self.file = FileState::Absent;
         }
-        self.news.send_modify(|news| news.ready = None);
+        self.state.send_modify(|state| state.ready = None);
     }
 
     /// Forgets the bytes of a version that is void.
@@ -245,11 +245,11 @@ impl Entry {
         (self.complete, self.is_unchecked) = (false, false);
         self.disputed = None;
         self.givers.clear();
-        self.news.send_modify(|news| {
-            news.attempt += 1;
-            news.ready = None;
-            news.digests.clear();
-            (news.from_peers, news.from_source, news.peers) = (0, 0, 0);
+        self.state.send_modify(|state| {
+            state.attempt += 1;
+            state.ready = None;
+            state.digests.clear();
+            (state.from_peers, state.from_source, state.peers) = (0, 0, 0);
         });
     }
 }

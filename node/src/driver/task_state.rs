@@ -11,7 +11,7 @@ use crate::store::Progress;
 
 /// What everybody who waits for a task may know.
 #[derive(Debug, Clone, Default)]
-pub(super) struct News {
+pub(super) struct TaskState {
     /// Counts the versions begun: a change makes everything so far void.
     pub(super) attempt: u64,
     /// The version and its file, once both are there.
@@ -50,7 +50,7 @@ pub(super) struct Ready {
 
 /// Whether this caller may have the bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Gate {
+pub(super) enum AccessDecision {
     /// The source was not heard yet.
     Closed,
     /// The source said yes to this caller, or to everybody.
