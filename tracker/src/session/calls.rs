@@ -21,7 +21,7 @@ impl Session {
         if free == 0 {
             return 0;
         }
-        let free = free.min(self.width().saturating_sub(out));
+        let free = free.min(self.max_transfers().saturating_sub(out));
         if self.reading.is_empty() {
             return free;
         }

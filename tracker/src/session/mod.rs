@@ -330,8 +330,9 @@ impl Session {
     }
 
     /// Uploads, and downloads, of this task at once.
-    fn width(&self) -> usize {
-        self.standing.width(self.wants, self.waits_for_source())
+    fn max_transfers(&self) -> usize {
+        self.standing
+            .max_transfers(self.wants, self.waits_for_source())
     }
 
     /// Whether this node has most of what it knows to have been read, and several read on.

@@ -73,7 +73,7 @@ impl Standing {
     ///
     /// A weak host makes few: of a dozen blocks that come together none would be there for seconds, and what it alone has
     /// would reach nobody.
-    pub(super) fn width(&self, wants: bool, caught_up: bool) -> usize {
+    pub(super) fn max_transfers(&self, wants: bool, caught_up: bool) -> usize {
         if wants && self.weak {
             return FEW_TRANSFERS;
         }
@@ -129,14 +129,14 @@ mod tests {
     #[test]
     fn a_task_makes_the_more_transfers_the_longer_its_offers_wait() {
         let mut standing = Standing::new();
-        let widths = [0, 3, 20].map(|millis| {
+        let limits = [0, 3, 20].map(|millis| {
             for _ in 0..200 {
                 standing.note_answer(Duration::from_millis(millis));
             }
-            standing.width(false, false)
+            standing.max_transfers(false, false)
         });
         assert_eq!(
-            widths,
+            limits,
             [4, 6, 23],
             "the mean comes near what is measured from below"
         );
@@ -146,16 +146,16 @@ mod tests {
     fn who_falls_behind_many_partners_makes_all_transfers_that_it_can() {
         let slower = among(8, 80.0, 100.0);
         assert_eq!(
-            [false, true].map(|wants| slower.width(wants, false)),
+            [false, true].map(|wants| slower.max_transfers(wants, false)),
             [8, usize::MAX]
         );
         assert_eq!(
-            among(8, 95.0, 100.0).width(true, false),
+            among(8, 95.0, 100.0).max_transfers(true, false),
             8,
             "it is as fast as others"
         );
         assert_eq!(
-            among(7, 80.0, 100.0).width(true, false),
+            among(7, 80.0, 100.0).max_transfers(true, false),
             8,
             "a small crowd waits for each block"
         );
@@ -163,8 +163,9 @@ mod tests {
 
     #[test]
     fn a_small_crowd_that_waits_for_the_source_makes_few_transfers_at_once() {
-        let widths = [15, 16].map(|partners| among(partners, 100.0, 100.0).width(true, true));
-        assert_eq!(widths, [WAITING, 10]);
+        let limits =
+            [15, 16].map(|partners| among(partners, 100.0, 100.0).max_transfers(true, true));
+        assert_eq!(limits, [WAITING, 10]);
     }
 
     #[test]
@@ -172,7 +173,7 @@ mod tests {
         let mut weak = among(30, 10.0, 100.0);
         weak.weak = true;
         assert_eq!(
-            [false, true].map(|wants| weak.width(wants, false)),
+            [false, true].map(|wants| weak.max_transfers(wants, false)),
             [20, FEW_TRANSFERS]
         );
     }

@@ -35,8 +35,10 @@ impl Session {
         let Some(version) = self.meta.as_ref().map(|meta| meta.version) else {
             return;
         };
-        let width = self.width();
-        while cx.slots.uploads.free(&self.task) > 0 && cx.slots.uploads.of(&self.task) < width {
+        let max_transfers = self.max_transfers();
+        while cx.slots.uploads.free(&self.task) > 0
+            && cx.slots.uploads.of(&self.task) < max_transfers
+        {
             let Some(peer) = self.most_behind(cx) else {
                 return;
             };
@@ -396,6 +398,6 @@ mod tests {
         let mut session = Session::new(TaskId::from_bytes([7; 32]), now);
         session.standing.partners = 30;
         session.survey(now);
-        assert_eq!(session.width(), 20);
+        assert_eq!(session.max_transfers(), 20);
     }
 }
