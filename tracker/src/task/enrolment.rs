@@ -238,7 +238,7 @@ impl Task {
         if self.wish.is_some() {
             self.session.meet(cx, peers);
             if is_known {
-                self.read_if_cornered(cx, peers);
+                self.read_without_lease(cx, peers);
             }
         }
     }

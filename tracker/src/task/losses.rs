@@ -97,7 +97,7 @@ impl Task {
     ///
     /// The coordinator goes by what they say and leases nothing. Without this, a liar that holds everything could hold up
     /// whoever caught it, and whoever is shut out by all holders, or cannot get through to them, would wait for ever.
-    pub(super) fn read_if_cornered(&mut self, cx: &mut Context<'_>, peers: &[PeerRef]) {
+    pub(super) fn read_without_lease(&mut self, cx: &mut Context<'_>, peers: &[PeerRef]) {
         let is_idle = cx.now.saturating_since(self.session.last_gain) >= CORNERED_AFTER
             && self.losses.not_before.is_none_or(|at| cx.now >= at)
             && self.reads.is_empty()
