@@ -290,8 +290,8 @@ pub struct TableCopy {
 pub struct Border {
     /// The task.
     pub task: TaskId,
-    /// The inlets of the receiver's zone, itself among them; none if it is none.
-    pub inlets: Vec<PeerRef>,
+    /// The gateways of the receiver's zone, itself among them; none if it is none.
+    pub gateways: Vec<PeerRef>,
     /// Peers in other zones to exchange blocks with.
     pub outside: Vec<PeerRef>,
 }

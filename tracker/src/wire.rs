@@ -223,7 +223,7 @@ fn is_sound(message: &Message) -> bool {
                     .all(|(_, lease, _): &(PeerId, Lease, u32)| lease_is_sound(lease))
         }),
         Message::Border(m) => {
-            m.inlets.len() <= MAX_BORDER_PEERS && m.outside.len() <= MAX_BORDER_PEERS
+            m.gateways.len() <= MAX_BORDER_PEERS && m.outside.len() <= MAX_BORDER_PEERS
         }
         Message::Hello(m) => meta_is_sound(m.meta.as_ref()) && holds_fit(&m.holds, m.meta.as_ref()),
         Message::Batches(m) => {

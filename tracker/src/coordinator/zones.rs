@@ -1,8 +1,8 @@
 //! Which registrants bring blocks into their zone.
 //!
-//! Where registrants stand in several zones, a coordinator names to each only peers of its own zone, but for a few *inlets* of
-//! each zone: these are named to each other and to inlets of other zones, and alone read the source. The first who come
-//! hold the office, until they go or have no part in the task any more. How inlets share the work: `session/border.rs`.
+//! Where registrants stand in several zones, a coordinator names to each only peers of its own zone, but for a few *gateways* of
+//! each zone: these are named to each other and to gateways of other zones, and alone read the source. The first who come
+//! hold the office, until they go or have no part in the task any more. How gateways share the work: `session/border.rs`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,11 +16,11 @@ use super::table::{Role, Table};
 use crate::context::Context;
 use crate::message::{Border, Message, Outcome, PeerRef};
 
-/// Inlets of one zone.
-const INLETS: usize = 6;
-/// Inlets of other zones that one inlet is named.
+/// Gateways of one zone.
+const GATEWAYS: usize = 6;
+/// Gateways of other zones that one gateway is named.
 const OUTSIDE: usize = 12;
-/// Who got nothing for so long although its zone has inlets takes the place of one.
+/// Who got nothing for so long although its zone has gateways takes the place of one.
 const HOPELESS: Duration = Duration::from_secs(10);
 
 /// The registrants of one zone.
@@ -29,7 +29,7 @@ struct Inhabitants {
     /// In the order in which they came.
     all: Vec<PeerId>,
     /// In the order in which they were appointed.
-    inlets: Vec<PeerId>,
+    gateways: Vec<PeerId>,
     /// When somebody last took another's place in despair.
     replaced: Option<Now>,
 }
@@ -41,7 +41,7 @@ pub(super) struct Zones {
     of: BTreeMap<PeerId, Zone>,
 }
 
-/// How much a registrant is worth to its zone as an inlet: the least is the best.
+/// How much a registrant is worth to its zone as a gateway: the least is the best.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Worth {
     /// It fetches and serves.
@@ -74,19 +74,19 @@ impl Zones {
         zone(one) == zone(other)
     }
 
-    fn inlets_of(&self, zone: &Zone) -> &[PeerId] {
+    fn gateways_of(&self, zone: &Zone) -> &[PeerId] {
         self.by_name
             .get(zone)
-            .map_or(&[], |zone| zone.inlets.as_slice())
+            .map_or(&[], |zone| zone.gateways.as_slice())
     }
 
-    fn is_inlet(&self, peer: &PeerId) -> bool {
+    fn is_gateway(&self, peer: &PeerId) -> bool {
         let zone = self.of.get(peer);
-        zone.is_some_and(|zone| self.inlets_of(zone).contains(peer))
+        zone.is_some_and(|zone| self.gateways_of(zone).contains(peer))
     }
 
-    fn inlets(&self) -> impl Iterator<Item = &PeerId> {
-        self.by_name.values().flat_map(|zone| &zone.inlets)
+    fn gateways(&self) -> impl Iterator<Item = &PeerId> {
+        self.by_name.values().flat_map(|zone| &zone.gateways)
     }
 
     fn enter(&mut self, peer: PeerId, zone: Zone) {
@@ -97,30 +97,30 @@ impl Zones {
         }
     }
 
-    /// The zone of one who is no registrant any more, and whether it was an inlet of it.
+    /// The zone of one who is no registrant any more, and whether it was a gateway of it.
     fn leave(&mut self, peer: &PeerId) -> Option<(Zone, bool)> {
         let zone = self.of.remove(peer)?;
         let left = self.by_name.get_mut(&zone)?;
         left.all.retain(|one| one != peer);
-        let before = left.inlets.len();
-        left.inlets.retain(|one| one != peer);
-        let was_inlet = left.inlets.len() < before;
+        let before = left.gateways.len();
+        left.gateways.retain(|one| one != peer);
+        let was_gateway = left.gateways.len() < before;
         if left.all.is_empty() {
             self.by_name.remove(&zone);
         }
-        Some((zone, was_inlet))
+        Some((zone, was_gateway))
     }
 }
 
 impl Table {
-    /// A registrant spoke: it may become an inlet of its zone, or cease to be one.
+    /// A registrant spoke: it may become a gateway of its zone, or cease to be one.
     pub(super) fn enter_zone(&mut self, cx: &mut Context<'_>, peer: PeerId) {
         let zone = cx.view.zone_of(&peer);
         let before = self.zones.are_several();
         self.zones.enter(peer, zone);
         let worth = self.worth(cx, &peer);
-        let inlets = self.zones.inlets_of(&zone);
-        let changed = if inlets.contains(&peer) {
+        let gateways = self.zones.gateways_of(&zone);
+        let changed = if gateways.contains(&peer) {
             worth == Worth::Nothing && {
                 self.dismiss(zone, &peer);
                 self.fill(cx, zone);
@@ -128,10 +128,13 @@ impl Table {
             }
         } else if worth == Worth::Nothing {
             false
-        } else if inlets.len() < INLETS {
+        } else if gateways.len() < GATEWAYS {
             self.appoint(zone, peer)
         } else {
-            let worst = inlets.iter().max_by_key(|one| self.worth(cx, one)).copied();
+            let worst = gateways
+                .iter()
+                .max_by_key(|one| self.worth(cx, one))
+                .copied();
             let worst = worst.filter(|worst| self.worth(cx, worst) > worth.max(Worth::Full));
             worst.is_some_and(|worst| {
                 self.dismiss(zone, &worst);
@@ -141,15 +144,15 @@ impl Table {
         if self.zones.are_several() != before {
             self.tell_borders(cx);
         } else if changed {
-            self.tell_inlets(cx, zone);
+            self.tell_gateways(cx, zone);
         }
     }
 
-    /// A registrant is gone: another becomes an inlet in its place.
+    /// A registrant is gone: another becomes a gateway in its place.
     pub(super) fn leave_zone(&mut self, cx: &mut Context<'_>, peer: &PeerId) {
         if let Some((zone, true)) = self.zones.leave(peer) {
             self.fill(cx, zone);
-            self.tell_inlets(cx, zone);
+            self.tell_gateways(cx, zone);
         }
     }
 
@@ -181,14 +184,14 @@ impl Table {
 
     fn appoint(&mut self, zone: Zone, peer: PeerId) -> bool {
         if let Some(zone) = self.zones.by_name.get_mut(&zone) {
-            zone.inlets.push(peer);
+            zone.gateways.push(peer);
         }
         true
     }
 
     fn dismiss(&mut self, zone: Zone, peer: &PeerId) {
         if let Some(zone) = self.zones.by_name.get_mut(&zone) {
-            zone.inlets.retain(|one| one != peer);
+            zone.gateways.retain(|one| one != peer);
         }
     }
 
@@ -200,49 +203,49 @@ impl Table {
         let mut others: Vec<(Worth, PeerId)> = here
             .all
             .iter()
-            .filter(|peer| !here.inlets.contains(peer) && self.speaks(peer))
+            .filter(|peer| !here.gateways.contains(peer) && self.speaks(peer))
             .map(|peer| (self.worth(cx, peer), *peer))
             .filter(|(worth, _)| *worth != Worth::Nothing)
             .collect();
         others.sort_by_key(|(worth, _)| *worth);
         for (_, peer) in others
             .into_iter()
-            .take(INLETS.saturating_sub(here.inlets.len()))
+            .take(GATEWAYS.saturating_sub(here.gateways.len()))
         {
             self.appoint(zone, peer);
         }
     }
 
-    /// Tells all inlets who they are.
+    /// Tells all gateways who they are.
     pub(super) fn tell_borders(&self, cx: &mut Context<'_>) {
         let zones: Vec<Zone> = self.zones.by_name.keys().copied().collect();
         for zone in zones {
-            self.tell_inlets(cx, zone);
+            self.tell_gateways(cx, zone);
         }
     }
 
-    fn tell_inlets(&self, cx: &mut Context<'_>, zone: Zone) {
-        for inlet in self.zones.inlets_of(&zone).to_vec() {
-            self.tell_border(cx, inlet, &[]);
+    fn tell_gateways(&self, cx: &mut Context<'_>, zone: Zone) {
+        for gateway in self.zones.gateways_of(&zone).to_vec() {
+            self.tell_border(cx, gateway, &[]);
         }
     }
 
-    /// Tells a registrant whether it is an inlet. `holders` are peers that gossip says are complete.
+    /// Tells a registrant whether it is a gateway. `holders` are peers that gossip says are complete.
     pub(super) fn tell_border(&self, cx: &mut Context<'_>, to: PeerId, holders: &[PeerId]) {
         let zone = self.zones.of.get(&to).copied();
         let Some(zone) = zone.filter(|_| self.zones.are_several() && self.role == Role::Active)
         else {
             return;
         };
-        let (mut inlets, mut outside) = (Vec::new(), Vec::new());
-        if self.zones.is_inlet(&to) {
-            let here = self.zones.inlets_of(&zone);
-            inlets = here.iter().map(|peer| self.name(cx, *peer)).collect();
+        let (mut gateways, mut outside) = (Vec::new(), Vec::new());
+        if self.zones.is_gateway(&to) {
+            let here = self.zones.gateways_of(&zone);
+            gateways = here.iter().map(|peer| self.name(cx, *peer)).collect();
             let place = here.iter().position(|peer| *peer == to).unwrap_or(0);
             outside = self.outside(cx, zone, place, holders);
         } else if self.wants_parts(&to) {
-            // No inlet may want the same: it is one for itself, and asks for what nobody near has.
-            inlets = vec![self.name(cx, to)];
+            // No gateway may want the same: it is one for itself, and asks for what nobody near has.
+            gateways = vec![self.name(cx, to)];
             outside = self.outside(cx, zone, 0, holders);
         }
         let task = self.task;
@@ -250,13 +253,13 @@ impl Table {
             to,
             Message::Border(Border {
                 task,
-                inlets,
+                gateways,
                 outside,
             }),
         );
     }
 
-    /// Inlets of other zones, of each alike, and of each other ones for each place; and holders there.
+    /// Gateways of other zones, of each alike, and of each other ones for each place; and holders there.
     fn outside(
         &self,
         cx: &Context<'_>,
@@ -269,17 +272,18 @@ impl Table {
             .by_name
             .iter()
             .filter(|(name, _)| **name != zone)
-            .map(|(_, zone)| zone.inlets.as_slice())
+            .map(|(_, zone)| zone.gateways.as_slice())
             .collect();
-        let turns = (0..INLETS).flat_map(|turn| others.iter().map(move |inlets| (turn, *inlets)));
-        let inlets = turns
-            .filter(|(turn, inlets)| *turn < inlets.len())
-            .map(|(turn, inlets)| inlets[(turn + place) % inlets.len()]);
+        let turns =
+            (0..GATEWAYS).flat_map(|turn| others.iter().map(move |gateways| (turn, *gateways)));
+        let gateways = turns
+            .filter(|(turn, gateways)| *turn < gateways.len())
+            .map(|(turn, gateways)| gateways[(turn + place) % gateways.len()]);
         let far = holders
             .iter()
-            .filter(|peer| cx.view.zone_of(peer) != zone && !self.zones.is_inlet(peer))
+            .filter(|peer| cx.view.zone_of(peer) != zone && !self.zones.is_gateway(peer))
             .copied();
-        inlets
+        gateways
             .chain(far)
             .filter(|peer| !cx.is_isolated(peer))
             .take(OUTSIDE)
@@ -287,16 +291,16 @@ impl Table {
             .collect()
     }
 
-    /// Whether a registrant may be given leases: inlets alone, if any of them can read.
+    /// Whether a registrant may be given leases: gateways alone, if any of them can read.
     pub(super) fn is_reader(&self, peer: &PeerId) -> bool {
-        let reads = |inlet| {
-            let known = self.registrants.get(inlet);
+        let reads = |gateway| {
+            let known = self.registrants.get(gateway);
             known.is_some_and(super::registrants::Registrant::may_read)
         };
         !self.zones.are_several()
-            || self.zones.is_inlet(peer)
+            || self.zones.is_gateway(peer)
             || self.wants_parts(peer)
-            || !self.zones.inlets().any(reads)
+            || !self.zones.gateways().any(reads)
     }
 
     fn wants_parts(&self, peer: &PeerId) -> bool {
@@ -304,7 +308,7 @@ impl Table {
         known.is_some_and(|known| known.wants && !known.wants_all())
     }
 
-    /// Nothing comes to a registrant: its zone's inlets may be dead, or cut off.
+    /// Nothing comes to a registrant: its zone's gateways may be dead, or cut off.
     pub(super) fn look_after_zone(
         &mut self,
         cx: &mut Context<'_>,
@@ -315,17 +319,21 @@ impl Table {
         let Some(zone) = zone.filter(|_| self.zones.are_several()) else {
             return;
         };
-        for inlet in self.zones.inlets_of(&zone).to_vec() {
-            let Some(known) = self.registrants.get_mut(&inlet).filter(|_| inlet != from) else {
+        for gateway in self.zones.gateways_of(&zone).to_vec() {
+            let Some(known) = self
+                .registrants
+                .get_mut(&gateway)
+                .filter(|_| gateway != from)
+            else {
                 continue;
             };
             match known.asked {
                 Some(at) if cx.now.saturating_since(at) >= REPORT_PATIENCE => {
-                    self.drop_registrant(cx, rules, &inlet);
+                    self.drop_registrant(cx, rules, &gateway);
                 }
                 None if cx.now.saturating_since(known.told) > FRESH => {
                     known.asked = Some(cx.now);
-                    self.tell(cx, inlet, 0, Outcome::Report);
+                    self.tell(cx, gateway, 0, Outcome::Report);
                 }
                 Some(_) | None => {}
             }
@@ -333,7 +341,7 @@ impl Table {
         self.replace_in_despair(cx, zone, from);
     }
 
-    /// Who waits and waits although the inlets live takes the place of the one who has been in office for longest.
+    /// Who waits and waits although the gateways live takes the place of the one who has been in office for longest.
     fn replace_in_despair(&mut self, cx: &mut Context<'_>, zone: Zone, from: PeerId) {
         let now = cx.now;
         let Some(known) = self.registrants.get_mut(&from) else {
@@ -345,7 +353,7 @@ impl Table {
             .map_or(now, |(since, _)| since);
         known.stalled = Some((since, now));
         if now.saturating_since(since) < HOPELESS
-            || self.zones.is_inlet(&from)
+            || self.zones.is_gateway(&from)
             || self.worth(cx, &from) == Worth::Nothing
         {
             return;
@@ -354,11 +362,11 @@ impl Table {
             return;
         };
         let recent = |at: Now| now.saturating_since(at) < HOPELESS;
-        if !here.replaced.is_some_and(recent) && !here.inlets.is_empty() {
+        if !here.replaced.is_some_and(recent) && !here.gateways.is_empty() {
             here.replaced = Some(now);
-            here.inlets.remove(0);
-            here.inlets.push(from);
-            self.tell_inlets(cx, zone);
+            here.gateways.remove(0);
+            here.gateways.push(from);
+            self.tell_gateways(cx, zone);
         }
     }
 }

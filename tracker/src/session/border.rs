@@ -1,8 +1,8 @@
-//! Blocks from other zones: which inlet of a zone fetches which, and who does it in its place.
+//! Blocks from other zones: which gateway of a zone fetches which, and who does it in its place.
 //!
-//! A coordinator appoints a few *inlets* for each zone where registrants stand in several. They know each other and inlets of
-//! other zones; nobody else asks across the border. A block that no neighbour within the zone has is fetched by the inlet
-//! that suits it best by rendezvous hashing of block and inlet, lowest block first. The second best takes what waits for
+//! A coordinator appoints a few *gateways* for each zone where registrants stand in several. They know each other and gateways of
+//! other zones; nobody else asks across the border. A block that no neighbour within the zone has is fetched by the gateway
+//! that suits it best by rendezvous hashing of block and gateway, lowest block first. The second best takes what waits for
 //! long, highest first, so that the two meet late; who gets nothing at all takes anything. All others wait for the block
 //! to come within the zone. Where all stand in one zone, nothing of this is ever used.
 
@@ -17,25 +17,25 @@ use crate::context::Context;
 use crate::ids::BlockIndex;
 use crate::message::{Border, Message, PeerRef};
 
-/// Blocks that one inlet waits for from other zones at once, and those that it sends there: the rest of its transfers are
+/// Blocks that one gateway waits for from other zones at once, and those that it sends there: the rest of its transfers are
 /// its own zone's.
 const ACROSS: usize = 6;
 /// The same where the border is slow: more would only take longer.
 const ACROSS_SLOWLY: usize = 2;
 /// A block takes so long to cross a slow border.
 const SLOW: Duration = Duration::from_secs(1);
-/// A block that waits outside for so long is no longer left to the inlet that it suits best.
+/// A block that waits outside for so long is no longer left to the gateway that it suits best.
 const LONG: Duration = Duration::from_secs(1);
 /// Who got nothing for so long asks across the border for what it can get.
 const STARVED: Duration = Duration::from_secs(2);
 /// Both patiences are at least so many times what a block takes to cross.
 const CROSSINGS: u32 = 4;
 
-/// What a node knows as an inlet of its zone.
+/// What a node knows as a gateway of its zone.
 #[derive(Debug)]
-pub(super) struct Inlet {
-    /// All inlets of its zone, this node among them; empty if it is none.
-    inlets: Vec<PeerId>,
+pub(super) struct ZoneGateway {
+    /// All gateways of its zone, this node among them; empty if it is none.
+    gateways: Vec<PeerId>,
     /// What a block takes to cross the border.
     crossing: Duration,
     /// Blocks that only other zones had at the last look.
@@ -45,10 +45,10 @@ pub(super) struct Inlet {
     looked: Now,
 }
 
-impl Inlet {
+impl ZoneGateway {
     pub(super) const fn new(now: Now) -> Self {
         Self {
-            inlets: Vec::new(),
+            gateways: Vec::new(),
             crossing: Duration::ZERO,
             seen: BlockSet::new(),
             waited: BlockSet::new(),
@@ -71,10 +71,10 @@ impl Inlet {
     }
 }
 
-/// How well a block suits an inlet: uniform, and equal wherever it is computed.
-fn suits(block: BlockIndex, inlet: &PeerId) -> u64 {
+/// How well a block suits a gateway: uniform, and equal wherever it is computed.
+fn suits(block: BlockIndex, gateway: &PeerId) -> u64 {
     let mut word = [0; 8];
-    word.copy_from_slice(&inlet.as_bytes()[..8]);
+    word.copy_from_slice(&gateway.as_bytes()[..8]);
     let mut mixed =
         u64::from_le_bytes(word) ^ u64::from(block.0).wrapping_mul(0x9E37_79B9_7F4A_7C15);
     mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
@@ -86,19 +86,19 @@ impl Session {
     /// The coordinator says who brings blocks into this node's zone, and from whom they may come.
     pub(crate) fn handle_border(&mut self, cx: &mut Context<'_>, border: &Border) {
         let me = cx.view.me();
-        let mut inlets: Vec<PeerId> = border.inlets.iter().map(|named| named.peer).collect();
-        if !inlets.contains(&me) {
-            inlets.clear();
+        let mut gateways: Vec<PeerId> = border.gateways.iter().map(|named| named.peer).collect();
+        if !gateways.contains(&me) {
+            gateways.clear();
         }
-        self.inlet.inlets = inlets;
+        self.gateway.gateways = gateways;
         if self.wants {
-            for named in border.inlets.iter().chain(&border.outside) {
+            for named in border.gateways.iter().chain(&border.outside) {
                 self.meet_at_border(cx, named);
             }
         }
     }
 
-    /// An inlet's acquaintances at the border come before those that it has by chance.
+    /// A gateway's acquaintances at the border come before those that it has by chance.
     fn meet_at_border(&mut self, cx: &mut Context<'_>, named: &PeerRef) {
         if named.peer != cx.view.me()
             && !self.peers.contains_key(&named.peer)
@@ -117,7 +117,7 @@ impl Session {
         let usual = self
             .peers
             .iter()
-            .find(|(id, peer)| !peer.far && !self.inlet.inlets.contains(id) && idle(peer))
+            .find(|(id, peer)| !peer.far && !self.gateway.gateways.contains(id) && idle(peer))
             .map(|(id, _)| *id);
         let Some(usual) = usual else { return false };
         cx.send(usual, Message::Bye(self.task));
@@ -127,7 +127,8 @@ impl Session {
 
     /// Whether a neighbour matters for what crosses the border.
     pub(super) fn is_at_border(&self, cx: &Context<'_>, peer: &PeerId) -> bool {
-        !self.inlet.inlets.is_empty() && (cx.view.is_far(peer) || self.inlet.inlets.contains(peer))
+        !self.gateway.gateways.is_empty()
+            && (cx.view.is_far(peer) || self.gateway.gateways.contains(peer))
     }
 
     /// What neighbours within this node's zone, or beyond it, hold.
@@ -149,7 +150,7 @@ impl Session {
     pub(super) fn pick_across(&self, cx: &Context<'_>, theirs: &BlockSet) -> Option<BlockIndex> {
         let (now, me) = (cx.now, cx.view.me());
         let starved = now.saturating_since(self.last_gain) >= self.border_patience(now, STARVED);
-        if self.inlet.inlets.is_empty() && !starved {
+        if self.gateway.gateways.is_empty() && !starved {
             return None;
         }
         let near = self.held(now, false, starved);
@@ -169,21 +170,21 @@ impl Session {
         let late = || {
             let waited = free
                 .iter()
-                .filter(|block| self.inlet.waited.contains(*block));
+                .filter(|block| self.gateway.waited.contains(*block));
             waited.filter(|block| rank(*block) == 1).last()
         };
         let any = || free.iter().last().filter(|_| starved);
         own().or_else(late).or_else(any)
     }
 
-    /// The other inlets that may be relied on.
+    /// The other gateways that may be relied on.
     fn rivals(&self) -> Vec<&PeerId> {
         let works =
             |peer: &Neighbour| !peer.silent && (peer.wants || peer.state != Acquaintance::Known);
-        self.inlet
-            .inlets
+        self.gateway
+            .gateways
             .iter()
-            .filter(|inlet| self.peers.get(inlet).is_some_and(works))
+            .filter(|gateway| self.peers.get(gateway).is_some_and(works))
             .collect()
     }
 
@@ -196,34 +197,34 @@ impl Session {
             .filter(|one| self.peers.get(&one.from).is_some_and(|peer| peer.far))
             .map(|one| now.saturating_since(one.since))
             .max();
-        let crossing = self.inlet.crossing.max(running.unwrap_or_default());
+        let crossing = self.gateway.crossing.max(running.unwrap_or_default());
         least.max(crossing * CROSSINGS)
     }
 
     /// Notes which blocks wait outside, now and then.
     pub(super) fn look_across(&mut self, now: Now) {
-        let due = self.inlet.looked + self.border_patience(now, LONG);
-        if self.inlet.inlets.is_empty() || now < due {
+        let due = self.gateway.looked + self.border_patience(now, LONG);
+        if self.gateway.gateways.is_empty() || now < due {
             return;
         }
-        self.inlet.looked = now;
+        self.gateway.looked = now;
         let near = self.held(now, false, false);
         let outside: BlockSet = self
             .held(now, true, false)
             .sieve([], [&self.have, &near])
             .collect();
-        self.inlet.waited = outside.sieve([&self.inlet.seen], []).collect();
-        self.inlet.seen = outside;
+        self.gateway.waited = outside.sieve([&self.gateway.seen], []).collect();
+        self.gateway.seen = outside;
     }
 
     /// Another version: nothing waits outside any more.
     pub(super) fn forget_across(&mut self) {
-        self.inlet.seen = BlockSet::new();
-        self.inlet.waited = BlockSet::new();
+        self.gateway.seen = BlockSet::new();
+        self.gateway.waited = BlockSet::new();
     }
 
     const fn across(&self) -> usize {
-        if self.inlet.crossing.as_micros() < SLOW.as_micros() {
+        if self.gateway.crossing.as_micros() < SLOW.as_micros() {
             ACROSS
         } else {
             ACROSS_SLOWLY

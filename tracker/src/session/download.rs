@@ -247,7 +247,7 @@ impl Session {
         if let Some(asked) = asked {
             let took = cx.now.saturating_since(asked.since);
             if self.is_far(&from) {
-                self.inlet.note_crossing(took);
+                self.gateway.note_crossing(took);
             } else {
                 self.service = (self.service * 7 + took) / 8;
             }
@@ -351,7 +351,7 @@ impl Session {
     /// Gives up on wanted blocks of which no byte came for too long.
     pub(super) fn end_silent_wants(&mut self, cx: &mut Context<'_>) {
         let usual = FLOW_PATIENCE.max(self.service * 2);
-        let across = usual.max(self.inlet.flow_patience());
+        let across = usual.max(self.gateway.flow_patience());
         let silent_for = |since: Now| cx.now.saturating_since(since);
         let overdue: Vec<(BlockIndex, PeerId)> = self
             .wanted

@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId};
 
-use self::border::Inlet;
+use self::border::ZoneGateway;
 use self::counts::Counts;
 use self::download::front_due;
 use self::neighbour::{Acquaintance, Neighbour};
@@ -92,7 +92,7 @@ pub(crate) struct Session {
     signs: bool,
     /// Whether neighbours were lost or fell silent since there were last enough of them.
     short: bool,
-    inlet: Inlet,
+    gateway: ZoneGateway,
 }
 
 impl Session {
@@ -126,7 +126,7 @@ impl Session {
             service: Duration::from_millis(100),
             signs: false,
             short: false,
-            inlet: Inlet::new(now),
+            gateway: ZoneGateway::new(now),
         }
     }
 

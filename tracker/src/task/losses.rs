@@ -22,7 +22,7 @@ const ONE_IN: u64 = 4;
 const CORNERED_AFTER: Duration = Duration::from_secs(1);
 /// So does one that cannot reach whom its coordinator names, for this long. A coordinator finds out who is dead before.
 const CUT_OFF_AFTER: Duration = Duration::from_secs(5);
-/// And where these stand in other zones: a coordinator finds other inlets before.
+/// And where these stand in other zones: a coordinator finds other gateways before.
 const CUT_OFF_FAR_AFTER: Duration = Duration::from_secs(15);
 /// A source that asks for more patience is asked again all the same.
 const MAX_PAUSE: Duration = Duration::from_mins(1);

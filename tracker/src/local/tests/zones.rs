@@ -89,7 +89,7 @@ fn crowd(
 }
 
 #[test]
-fn peers_of_other_zones_are_named_to_inlets_alone() {
+fn peers_of_other_zones_are_named_to_gateways_alone() {
     let zones = ["a", "a", "a", "a", "a", "a", "a", "a", "a", "b"];
     let mut cluster = Cluster::in_zones(&zones);
     for node in 0..zones.len() {
@@ -100,23 +100,23 @@ fn peers_of_other_zones_are_named_to_inlets_alone() {
         let node = (0..zones.len()).find(|node| cluster.peer(*node) == peer);
         zones[node.expect("a member")]
     };
-    let mut inlets = BTreeMap::new();
+    let mut gateways = BTreeMap::new();
     for (_, _, to, message) in &cluster.said {
         if let Message::Registered(answer) = message
             && let Outcome::Welcome { peers, .. } = &answer.outcome
-            && inlets.contains_key("b")
+            && gateways.contains_key("b")
         {
             assert!(peers.iter().all(|named| zone_of(named.peer) == zones[*to]));
         }
         if let Message::Border(border) = message {
-            let inlet = border
-                .inlets
+            let gateway = border
+                .gateways
                 .iter()
                 .any(|named| named.peer == cluster.peer(*to));
-            assert!(inlet || border.outside.is_empty());
+            assert!(gateway || border.outside.is_empty());
             assert!(
                 border
-                    .inlets
+                    .gateways
                     .iter()
                     .all(|named| zone_of(named.peer) == zones[*to])
             );
@@ -126,10 +126,14 @@ fn peers_of_other_zones_are_named_to_inlets_alone() {
                     .iter()
                     .all(|named| zone_of(named.peer) != zones[*to])
             );
-            inlets.insert(zones[*to], border.inlets.len());
+            gateways.insert(zones[*to], border.gateways.len());
         }
     }
-    assert_eq!(inlets.get("b"), Some(&1), "the only one there is an inlet");
+    assert_eq!(
+        gateways.get("b"),
+        Some(&1),
+        "the only one there is a gateway"
+    );
 }
 
 #[test]
@@ -166,7 +170,7 @@ fn a_lone_host_of_its_zone_fetches_across_itself() {
 }
 
 #[test]
-fn when_inlets_die_the_rest_of_their_zone_gets_everything() {
+fn when_gateways_die_the_rest_of_their_zone_gets_everything() {
     // All but one of the zone that does not read die without a word, before anything crossed.
     let probe = Cluster::in_zones(&ZONES);
     let reader_zone = {

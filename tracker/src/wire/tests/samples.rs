@@ -253,7 +253,7 @@ impl Draw {
             }),
             17 => Message::Border(Border {
                 task,
-                inlets: self.some(4, Self::peer_ref),
+                gateways: self.some(4, Self::peer_ref),
                 outside: self.some(12, Self::peer_ref),
             }),
             18 => Message::ReadDetail(ReadDetail {

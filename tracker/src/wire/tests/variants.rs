@@ -220,7 +220,7 @@ fn addresses() -> Vec<Message> {
     let peer = |addr| PeerRef { peer: PEER, addr };
     vec![Message::Border(Border {
         task: TASK,
-        inlets: vec![peer(Some(v4)), peer(None)],
+        gateways: vec![peer(Some(v4)), peer(None)],
         outside: vec![peer(Some(v6))],
     })]
 }
