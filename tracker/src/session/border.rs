@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId};
 
-use super::neighbour::{Acquaintance, Neighbour};
+use super::neighbour::{HandshakeState, Neighbour};
 use super::{QUIET, Session};
 use crate::blocks::BlockSet;
 use crate::context::Context;
@@ -112,7 +112,7 @@ impl Session {
     /// Lets a usual neighbour go for one at the border. `false` if there is none that nothing is under way with.
     pub(super) fn make_place_at_border(&mut self, cx: &mut Context<'_>) -> bool {
         let idle = |peer: &Neighbour| {
-            peer.state == Acquaintance::Known && peer.inbound == 0 && peer.uploads.is_empty()
+            peer.state == HandshakeState::Known && peer.inbound == 0 && peer.uploads.is_empty()
         };
         let usual = self
             .peers
@@ -180,7 +180,7 @@ impl Session {
     /// The other gateways that may be relied on.
     fn rivals(&self) -> Vec<&PeerId> {
         let works =
-            |peer: &Neighbour| !peer.silent && (peer.wants || peer.state != Acquaintance::Known);
+            |peer: &Neighbour| !peer.silent && (peer.wants || peer.state != HandshakeState::Known);
         self.gateway
             .gateways
             .iter()

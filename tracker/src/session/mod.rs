@@ -4,12 +4,12 @@
 //! receiver answers with the block it wants, or declines. So the sender chooses whom and the receiver what, neither
 //! holds more transfers than it can feed or drain, and no block is sent twice.
 
-mod acquaintance;
 mod border;
 mod calls;
 mod counts;
 mod digests;
 mod download;
+mod handshake;
 mod nearby;
 mod neighbour;
 mod news;
@@ -24,7 +24,7 @@ use dfnode_gossip::{Now, PeerId};
 use self::border::ZoneGateway;
 use self::counts::Counts;
 use self::download::front_due;
-use self::neighbour::{Acquaintance, Neighbour};
+use self::neighbour::{HandshakeState, Neighbour};
 use self::standing::Standing;
 use crate::blocks::BlockSet;
 use crate::context::Context;
@@ -247,7 +247,7 @@ impl Session {
     pub(crate) fn greeted(&self) -> Vec<PeerId> {
         self.peers
             .iter()
-            .filter(|(_, peer)| peer.state != Acquaintance::Dialling)
+            .filter(|(_, peer)| peer.state != HandshakeState::Dialling)
             .map(|(id, _)| *id)
             .collect()
     }

@@ -14,7 +14,7 @@ use crate::message::DeclineReason;
 
 /// How far the acquaintance has come.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Acquaintance {
+pub(super) enum HandshakeState {
     /// A link is being made.
     Dialling,
     /// The link is up and our hello is out.
@@ -51,7 +51,7 @@ pub(super) struct Neighbour {
     pub(super) zone: Zone,
     /// Whether it stands in another zone than this node.
     pub(super) far: bool,
-    pub(super) state: Acquaintance,
+    pub(super) state: HandshakeState,
     /// Blocks of our version that it holds.
     pub(super) have: BlockSet,
     /// The version that it last named.
@@ -93,7 +93,7 @@ impl Neighbour {
         Self {
             zone: cx.view.zone_of(peer),
             far: cx.view.is_far(peer),
-            state: Acquaintance::Dialling,
+            state: HandshakeState::Dialling,
             have: BlockSet::new(),
             version: None,
             same_version: false,
@@ -120,7 +120,7 @@ impl Neighbour {
     }
 
     pub(super) fn is_partner(&self) -> bool {
-        self.state == Acquaintance::Known && self.same_version && !self.silent
+        self.state == HandshakeState::Known && self.same_version && !self.silent
     }
 
     /// Whether an offer may be of use to it now, as far as its last answers tell.

@@ -7,7 +7,7 @@ use dfnode_gossip::{Now, PeerId};
 
 use super::Session;
 use super::counts::RARE;
-use super::neighbour::Acquaintance;
+use super::neighbour::HandshakeState;
 use crate::blocks::BlockSet;
 use crate::context::Context;
 use crate::ids::{BlockIndex, VersionId};
@@ -198,7 +198,7 @@ impl Session {
         let oldest = self
             .peers
             .values()
-            .filter(|peer| peer.state != Acquaintance::Dialling)
+            .filter(|peer| peer.state != HandshakeState::Dialling)
             .map(|peer| peer.told)
             .min()
             .unwrap_or(self.news.len());

@@ -2,7 +2,7 @@
 
 use dfnode_gossip::{Now, PeerId};
 
-use super::neighbour::{Acquaintance, Neighbour};
+use super::neighbour::{HandshakeState, Neighbour};
 use super::standing::Start;
 use super::upload::take_back;
 use super::{MAX_NEIGHBOURS, Session};
@@ -51,7 +51,7 @@ impl Session {
     /// Whether a peer has said what it holds.
     pub(crate) fn knows(&self, peer: &PeerId) -> bool {
         let known = self.peers.get(peer);
-        known.is_some_and(|known| known.state == Acquaintance::Known)
+        known.is_some_and(|known| known.state == HandshakeState::Known)
     }
 
     pub(crate) fn link_up(&mut self, cx: &mut Context<'_>, peer: PeerId) {
@@ -59,7 +59,7 @@ impl Session {
         if self
             .peers
             .get(&peer)
-            .is_some_and(|known| known.state == Acquaintance::Dialling)
+            .is_some_and(|known| known.state == HandshakeState::Dialling)
         {
             self.greet(cx, peer);
         }
@@ -82,7 +82,7 @@ impl Session {
         let Some(mut lost) = self.peers.remove(peer) else {
             return;
         };
-        if lost.state == Acquaintance::Dialling && self.unreached.len() < MAX_UNREACHED {
+        if lost.state == HandshakeState::Dialling && self.unreached.len() < MAX_UNREACHED {
             self.unreached.insert(*peer);
         }
         self.counts.down(&lost.have);
@@ -97,8 +97,8 @@ impl Session {
         let Some(known) = self.peers.get_mut(&peer) else {
             return;
         };
-        if known.state == Acquaintance::Dialling {
-            known.state = Acquaintance::Greeted;
+        if known.state == HandshakeState::Dialling {
+            known.state = HandshakeState::Greeted;
         }
         let blocks = self.meta.as_ref().and_then(|meta| meta.layout.blocks());
         // What is held but not signed yet is told when it can be verified.
@@ -144,7 +144,7 @@ impl Session {
             .peers
             .entry(from)
             .or_insert_with(|| Neighbour::new(cx, &from));
-        let greeted = known.state != Acquaintance::Dialling;
+        let greeted = known.state != HandshakeState::Dialling;
         let theirs = hello.meta.as_ref().map(|meta| meta.version);
         let changed = std::mem::replace(&mut known.version, theirs) != theirs;
         let old = std::mem::take(&mut known.have);
@@ -165,7 +165,7 @@ impl Session {
         let Some(known) = self.peers.get_mut(&from) else {
             return false;
         };
-        known.state = Acquaintance::Known;
+        known.state = HandshakeState::Known;
         known.same_version = same;
         known.start = known.start.filter(|_| same);
         known.wants = hello.wants;
