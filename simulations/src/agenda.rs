@@ -135,20 +135,20 @@ impl<T> Agenda<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::chance::Chance;
+    use crate::rng::Rng;
 
     /// Takes plans in their order whatever their distance: at once, within a drawer, in other drawers, and far beyond.
     #[test]
     fn plans_come_by_time_and_then_in_the_order_of_planning() {
-        let (mut agenda, mut chance) = (Agenda::default(), Chance::new(1));
+        let (mut agenda, mut rng) = (Agenda::default(), Rng::new(1));
         let mut planned: Vec<(u64, u64)> = Vec::new();
         let (mut now, mut number) = (0, 0);
         let mut taken = Vec::new();
         for round in 0..20_000 {
             if round < 12_000 {
-                for _ in 0..chance.draw() % 4 {
-                    let reach = [1, 40, 5_000, 900_000, 40_000_000][(chance.draw() % 5) as usize];
-                    let time = now + chance.draw() % reach;
+                for _ in 0..rng.draw() % 4 {
+                    let reach = [1, 40, 5_000, 900_000, 40_000_000][(rng.draw() % 5) as usize];
+                    let time = now + rng.draw() % reach;
                     agenda.put(time, number);
                     planned.push((time, number));
                     number += 1;

@@ -6,12 +6,12 @@
 mod agenda;
 mod case;
 mod catalogue;
-mod chance;
 mod day;
 mod links;
 mod node;
 mod plot;
 mod report;
+mod rng;
 mod scenario;
 mod signatures;
 mod world;

@@ -14,9 +14,9 @@ use crate::view::View;
 
 /// Chance from a seed: equal seed, equal run.
 #[derive(Debug)]
-pub(crate) struct Chance(u64);
+pub(crate) struct Rng(u64);
 
-impl Chance {
+impl Rng {
     pub(crate) const fn new(seed: u64) -> Self {
         Self(seed)
     }
@@ -50,14 +50,14 @@ impl Chance {
 
 /// What the tracker knows of an open link: those of all tasks stand in one line.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Line {
+pub(crate) struct LinkActivity {
     /// When bytes of a block last came over it.
     pub(crate) moved: Now,
     /// When its peer last took bytes of a block.
     pub(crate) taken: Now,
 }
 
-impl Line {
+impl LinkActivity {
     pub(crate) const fn new(now: Now) -> Self {
         Self {
             moved: now,
@@ -70,14 +70,14 @@ impl Line {
 pub(crate) struct Context<'a> {
     pub(crate) now: Now,
     pub(crate) view: &'a View,
-    pub(crate) links: &'a BTreeMap<PeerId, Line>,
+    pub(crate) links: &'a BTreeMap<PeerId, LinkActivity>,
     pub(crate) isolated: &'a BTreeMap<PeerId, BlameReason>,
     /// Whether this node knows the cluster well enough to act as a coordinator or to read a source.
     pub(crate) ready: bool,
     pub(crate) verify: Verify,
     pub(crate) slots: &'a mut Slots,
     pub(crate) announced: &'a mut Announced,
-    pub(crate) chance: &'a mut Chance,
+    pub(crate) rng: &'a mut Rng,
     pub(crate) out: &'a mut VecDeque<Output>,
     /// What this node says to itself: it may be the coordinator of its own task.
     pub(crate) to_self: &'a mut VecDeque<Message>,

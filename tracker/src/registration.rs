@@ -112,7 +112,7 @@ impl Registration {
     /// A coordinator asks what is here of a task at rest. The number under which it is told.
     pub(crate) fn report_to(&mut self, cx: &mut Context<'_>, coordinator: PeerId) -> u64 {
         self.coordinator = Some(coordinator);
-        self.request = cx.chance.next() | 1;
+        self.request = cx.rng.next() | 1;
         self.request
     }
 
@@ -160,7 +160,7 @@ impl Registration {
 
     /// The members changed, or who of them is isolated: if the task's first coordinator did, go there.
     pub(crate) fn view_changed(&mut self, cx: &mut Context<'_>) {
-        let soon = cx.now + Duration::from_micros(cx.chance.below(50_000));
+        let soon = cx.now + Duration::from_micros(cx.rng.below(50_000));
         let Some(coordinator) = self.coordinator else {
             // Whom no rank answered waits for long, and who is back may be one of them.
             self.next = self.next.min(soon);
@@ -211,7 +211,7 @@ impl Registration {
                 return self.give_up_rank(cx, gained.is_some(), peers);
             }
         } else {
-            self.request = cx.chance.next() | 1;
+            self.request = cx.rng.next() | 1;
         }
         let coordinator = self.target(cx)?;
         let tries = self.asked.unwrap_or(0);
@@ -236,7 +236,7 @@ impl Registration {
             return None;
         }
         if self.look_up_request == 0 {
-            self.look_up_request = cx.chance.next() | 1;
+            self.look_up_request = cx.rng.next() | 1;
         }
         Some(first)
     }
@@ -283,7 +283,7 @@ impl Registration {
             // further one: how many they are nobody knows, but all may be.
             let all = peers.max(cx.view.others()) as u64;
             let doublings = silent_for.as_secs().saturating_sub(1).min(32);
-            if cx.chance.below(all + 1) < 3 << doublings {
+            if cx.rng.below(all + 1) < 3 << doublings {
                 self.acting = true;
                 // One for all: an answer that took longer than a period counts as well.
                 self.look_up_request = 0;

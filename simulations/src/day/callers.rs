@@ -24,8 +24,8 @@ impl Cluster {
             return;
         };
         let (part, id, number) = (self.part_of(task), self.tasks[task].id, self.number());
-        let cancels = self.chance.share() < CANCELS;
-        let patience = Duration::from_micros(self.chance.between(PATIENCE_US.0, PATIENCE_US.1));
+        let cancels = self.rng.share() < CANCELS;
+        let patience = Duration::from_micros(self.rng.between(PATIENCE_US.0, PATIENCE_US.1));
         let Some(life) = self.alive(host) else { return };
         if life.wishes.contains_key(&id) {
             return;
@@ -74,9 +74,9 @@ impl Cluster {
 
     fn part_of(&mut self, task: usize) -> Option<Part> {
         let bytes = self.tasks[task].bytes;
-        let wanted = self.chance.share() < PARTS;
-        let first = self.chance.below(bytes);
-        let last = first + self.chance.below(bytes - first);
+        let wanted = self.rng.share() < PARTS;
+        let first = self.rng.below(bytes);
+        let last = first + self.rng.below(bytes - first);
         wanted.then_some((first, Some(last)))
     }
 

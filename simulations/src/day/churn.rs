@@ -50,14 +50,14 @@ impl Cluster {
             .filter(|(_, host)| host.life.as_deref().is_some_and(&suits))
             .map(|(number, _)| number)
             .collect();
-        let at = usize::try_from(self.chance.below(suitable.len() as u64)).ok()?;
+        let at = usize::try_from(self.rng.below(suitable.len() as u64)).ok()?;
         suitable.get(at).copied()
     }
 
     /// So long, in µs, until the next node goes: each goes about once in its stay.
     fn next_departure(&mut self) -> u64 {
         let mean = micros(self.day.stay) / self.day.nodes.max(1) as u64;
-        self.chance.below(2 * mean)
+        self.rng.below(2 * mean)
     }
 
     /// A node goes, and it or another one comes in a while.
@@ -69,7 +69,7 @@ impl Cluster {
         let Some(host) = self.somebody(|life| life.ready) else {
             return;
         };
-        if self.chance.share() < KILLED {
+        if self.rng.share() < KILLED {
             self.facts.crashes += 1;
             self.dies(host, LINK_TIMEOUT);
         } else {
@@ -77,8 +77,8 @@ impl Cluster {
             self.says_farewell(host);
         }
         let least = micros(SHORTEST_ABSENCE);
-        let away = Duration::from_micros(self.chance.between(least, micros(LONGEST_ABSENCE)));
-        if self.chance.share() < RETURNING {
+        let away = Duration::from_micros(self.rng.between(least, micros(LONGEST_ABSENCE)));
+        if self.rng.share() < RETURNING {
             self.later(away, Happening::Returns { host });
         } else {
             self.hosts[host].store = Store::default();
@@ -138,14 +138,14 @@ impl Cluster {
 
     pub(super) fn returns(&mut self, host: usize) {
         self.facts.returns += 1;
-        if self.chance.share() < DISK_LOST {
+        if self.rng.share() < DISK_LOST {
             self.hosts[host].store = Store::default();
         }
         self.begins(host);
     }
 
     fn begins(&mut self, number: usize) {
-        let seeds = [self.chance.draw(), self.chance.draw()];
+        let seeds = [self.rng.draw(), self.rng.draw()];
         let (now, clock) = (self.now, self.clock());
         let host = &mut self.hosts[number];
         host.begin(&self.day, number, now, seeds);

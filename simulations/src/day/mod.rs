@@ -28,7 +28,7 @@ use self::host::{Host, Life};
 pub use self::plan::{Day, DayProgress, DayReport, Rest};
 use self::tasks::{Facts, Planned};
 use crate::agenda::Agenda;
-use crate::chance::Chance;
+use crate::rng::Rng;
 use crate::world::micros;
 
 /// The cluster forms and comes to rest before the first task.
@@ -130,7 +130,7 @@ struct Cluster {
     day: Day,
     now: u64,
     agenda: Agenda<Happening>,
-    chance: Chance,
+    rng: Rng,
     hosts: Vec<Host>,
     index: BTreeMap<PeerId, usize>,
     tasks: Vec<Planned>,
@@ -185,7 +185,7 @@ impl Cluster {
         Self {
             now: 0,
             agenda: Agenda::default(),
-            chance: Chance::new(day.seed),
+            rng: Rng::new(day.seed),
             hosts: Vec::new(),
             index: BTreeMap::new(),
             tasks: Vec::new(),

@@ -192,7 +192,7 @@ impl Cluster {
         let clock = self.clock();
         match output {
             GossipOutput::Datagram { to, bytes } => {
-                let lost = self.chance.share() < GOSSIP_LOSS;
+                let lost = self.rng.share() < GOSSIP_LOSS;
                 if let Some(to) = self.index.get(&to.peer).copied().filter(|_| !lost) {
                     self.later(
                         LATENCY,

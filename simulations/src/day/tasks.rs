@@ -90,17 +90,17 @@ impl Cluster {
         let (begin, length) = (micros(begin), micros(length));
         for _ in 0..count {
             let number = self.tasks.len() as u64;
-            let bytes = self.chance.between(FILE_BYTES.0, FILE_BYTES.1);
+            let bytes = self.rng.between(FILE_BYTES.0, FILE_BYTES.1);
             let most = CROWD.1.min(self.day.nodes as u64);
-            let crowd = self.chance.between(CROWD.0, most);
+            let crowd = self.rng.between(CROWD.0, most);
             let planned = Planned::new(self.day.seed, number, bytes, crowd);
             let task = self.tasks.len();
             self.by_id.insert(planned.id, task);
             self.tasks.push(planned);
-            let first = begin + self.chance.below(length);
+            let first = begin + self.rng.below(length);
             self.at(first, Happening::Round { task });
-            let again = self.chance.share() < AGAIN;
-            let pause = micros(AGAIN_AFTER) + self.chance.below(micros(AGAIN_WITHIN));
+            let again = self.rng.share() < AGAIN;
+            let pause = micros(AGAIN_AFTER) + self.rng.below(micros(AGAIN_WITHIN));
             if again && first + pause < begin + length {
                 self.at(first + pause, Happening::Round { task });
             }
@@ -110,9 +110,9 @@ impl Cluster {
     /// A crowd comes for a task.
     pub(super) fn round(&mut self, task: usize) {
         self.tasks[task].rounds += 1;
-        let within = self.chance.between(SPREAD_US.0, SPREAD_US.1);
+        let within = self.rng.between(SPREAD_US.0, SPREAD_US.1);
         for _ in 0..self.tasks[task].crowd {
-            let wait = Duration::from_micros(self.chance.below(within));
+            let wait = Duration::from_micros(self.rng.below(within));
             self.later(wait, Happening::Wants { task });
         }
     }

@@ -24,10 +24,10 @@ use dfnode_tracker::{BlockIndex, Layout, Message, Meta, TaskId, VersionId};
 use self::moments::Watch;
 pub use self::progress::Progress;
 use crate::agenda::Agenda;
-use crate::chance::Chance;
 use crate::links::{self, FlowId, Links};
 use crate::node::{Bytes, SimNode};
 use crate::report::{Report, Traffic};
+use crate::rng::Rng;
 use crate::scenario::{Scenario, When};
 
 /// After the last end the world goes on for so long: what was begun must come to rest.
@@ -150,7 +150,7 @@ struct World {
     task: TaskId,
     layout: Layout,
     trace: blake3::Hasher,
-    chance: Chance,
+    rng: Rng,
     events: u64,
     isolations: u64,
     wrong_blocks: u64,
@@ -220,7 +220,7 @@ impl World {
             task: TaskId::from_bytes(*blake3::hash(&scenario.seed.to_le_bytes()).as_bytes()),
             layout,
             trace: blake3::Hasher::new(),
-            chance: Chance::new(scenario.seed),
+            rng: Rng::new(scenario.seed),
             events: 0,
             isolations: 0,
             wrong_blocks: 0,
@@ -246,7 +246,7 @@ impl World {
     }
 
     const fn draw(&mut self) -> u64 {
-        self.chance.draw()
+        self.rng.draw()
     }
 
     fn at(&mut self, time: u64, what: Happening) {

@@ -163,7 +163,7 @@ impl World {
 
     /// Whether a packet of gossip is lost.
     fn is_lost(&mut self) -> bool {
-        self.scenario.gossip_loss > 0.0 && self.chance.share() <= self.scenario.gossip_loss
+        self.scenario.gossip_loss > 0.0 && self.rng.share() <= self.scenario.gossip_loss
     }
 
     pub(super) fn perform_gossip(&mut self, index: usize, output: GossipOutput) {

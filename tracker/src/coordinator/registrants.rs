@@ -7,7 +7,7 @@ use std::time::Duration;
 use dfnode_gossip::{Now, PeerId};
 
 use crate::blocks::BlockSet;
-use crate::context::Chance;
+use crate::context::Rng;
 use crate::message::NEVER_SPREADS;
 use crate::meta::Meta;
 use crate::scope::Scope;
@@ -212,11 +212,11 @@ impl Registrants {
     }
 
     /// Up to `count` different registrants, each alike; all of them if there are no more.
-    pub(super) fn some(&self, chance: &mut Chance, count: usize) -> Vec<PeerId> {
+    pub(super) fn some(&self, rng: &mut Rng, count: usize) -> Vec<PeerId> {
         if self.row.len() <= count {
             return self.by_peer.keys().copied().collect();
         }
-        some_of(&self.row, chance, count)
+        some_of(&self.row, rng, count)
     }
 
     /// Every block that a registrant said it holds which owes no sign of life.
@@ -240,11 +240,11 @@ impl Registrants {
 }
 
 /// Up to `count` different ones of a row, each alike; all of them if there are no more.
-pub(super) fn some_of(row: &[PeerId], chance: &mut Chance, count: usize) -> Vec<PeerId> {
+pub(super) fn some_of(row: &[PeerId], rng: &mut Rng, count: usize) -> Vec<PeerId> {
     let mut drawn: Vec<PeerId> = if row.len() <= count {
         row.to_vec()
     } else {
-        (0..count).filter_map(|_| chance.choose(row)).collect()
+        (0..count).filter_map(|_| rng.choose(row)).collect()
     };
     drawn.sort_unstable();
     drawn.dedup();

@@ -288,8 +288,8 @@ impl Table {
             .get(&to)
             .is_some_and(|known| known.stalls(cx.now));
         let looked_at = match self.zones.around(&to) {
-            Some(zone) if !waits => some_of(zone, cx.chance, LOOKED_AT),
-            Some(_) | None => self.registrants.some(cx.chance, LOOKED_AT),
+            Some(zone) if !waits => some_of(zone, cx.rng, LOOKED_AT),
+            Some(_) | None => self.registrants.some(cx.rng, LOOKED_AT),
         };
         let mut ranked: Vec<(bool, u32, u64, PeerId)> = looked_at
             .into_iter()
@@ -300,7 +300,7 @@ impl Table {
                 (
                     cx.view.is_leech(&peer) || !known.holds().has_beyond(&lacking_holds),
                     known.named,
-                    cx.chance.next(),
+                    cx.rng.next(),
                     peer,
                 )
             })
@@ -314,7 +314,7 @@ impl Table {
             .count();
         let mut chosen: Vec<PeerId> = ranked[..giving].iter().map(|(.., peer)| *peer).collect();
         let mut rest = ranked.split_off(giving);
-        rest.sort_unstable_by_key(|(_, named, chance, peer)| (*named, *chance, *peer));
+        rest.sort_unstable_by_key(|(_, named, rng, peer)| (*named, *rng, *peer));
         chosen.extend(rest.into_iter().map(|(.., peer)| peer));
         chosen.truncate(MAX_PEERS_NAMED);
         for holder in holders {

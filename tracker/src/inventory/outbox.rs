@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId};
 
-use crate::context::Chance;
+use crate::context::Rng;
 use crate::ids::TaskId;
 use crate::inventory::PORTION;
 use crate::message::Inventory;
@@ -130,7 +130,7 @@ impl Outbox {
     }
 
     /// What can be sent now, and what is over.
-    pub(crate) fn take_due(&mut self, now: Now, chance: &mut Chance) -> Due {
+    pub(crate) fn take_due(&mut self, now: Now, rng: &mut Rng) -> Due {
         let mut due = Due::default();
         while let Some((at, peer)) = self.deadlines.first().copied()
             && at <= now
@@ -146,7 +146,7 @@ impl Outbox {
             };
             let rest = queue.files.len().saturating_sub(MAX_LISTED);
             let sent = queue.sent.insert(Sent {
-                request: chance.next() | 1,
+                request: rng.next() | 1,
                 files: queue.files.split_off(rest),
                 tries: 0,
                 deadline: now + PATIENCE[0],
@@ -209,10 +209,10 @@ mod tests {
 
     #[test]
     fn files_go_in_full_messages_one_at_a_time() {
-        let (mut outbox, mut chance) = (filled(2 * MAX_LISTED + 1), Chance::new(1));
+        let (mut outbox, mut rng) = (filled(2 * MAX_LISTED + 1), Rng::new(1));
         let mut sizes = Vec::new();
         loop {
-            let mut due = outbox.take_due(START, &mut chance);
+            let mut due = outbox.take_due(START, &mut rng);
             assert!(due.messages.len() <= 1, "one at a time");
             let Some((_, message)) = due.messages.pop() else {
                 break;
@@ -225,10 +225,10 @@ mod tests {
     }
 
     /// Lets all deadlines pass. What came of them.
-    fn be_silent(outbox: &mut Outbox, chance: &mut Chance) -> Due {
-        let mut all = outbox.take_due(START, chance);
+    fn be_silent(outbox: &mut Outbox, rng: &mut Rng) -> Due {
+        let mut all = outbox.take_due(START, rng);
         while let Some(at) = outbox.poll_timeout() {
-            let due = outbox.take_due(at, chance);
+            let due = outbox.take_due(at, rng);
             all.messages.extend(due.messages);
             all.unlisted.extend(due.unlisted);
         }
@@ -237,8 +237,8 @@ mod tests {
 
     #[test]
     fn a_coordinator_that_never_answers_is_registered_with_file_by_file() {
-        let (mut outbox, mut chance) = (filled(MAX_LISTED + 1), Chance::new(1));
-        let due = be_silent(&mut outbox, &mut chance);
+        let (mut outbox, mut rng) = (filled(MAX_LISTED + 1), Rng::new(1));
+        let due = be_silent(&mut outbox, &mut rng);
         assert_eq!(due.messages.len(), PATIENCE.len());
         assert_eq!(due.unlisted.len(), MAX_LISTED + 1);
         assert!(outbox.is_unanswered(&PEER));
@@ -248,10 +248,10 @@ mod tests {
 
     #[test]
     fn a_coordinator_that_answered_before_and_is_silent_now_is_gone() {
-        let (mut outbox, mut chance) = (filled(MAX_LISTED + 1), Chance::new(1));
-        let (_, first) = outbox.take_due(START, &mut chance).messages.remove(0);
+        let (mut outbox, mut rng) = (filled(MAX_LISTED + 1), Rng::new(1));
+        let (_, first) = outbox.take_due(START, &mut rng).messages.remove(0);
         outbox.acknowledged(&PEER, first.request);
-        let due = be_silent(&mut outbox, &mut chance);
+        let due = be_silent(&mut outbox, &mut rng);
         assert!(due.unlisted.is_empty(), "nobody would hear it");
         assert!(!outbox.is_unanswered(&PEER));
     }

@@ -35,7 +35,7 @@ impl LocalTracker {
                     if !self.outbox.is_unanswered(coordinator) {
                         self.outbox.add(*coordinator, *id);
                     } else if coordinators.first() == Some(coordinator) {
-                        let request = cx.chance.next() | 1;
+                        let request = cx.rng.next() | 1;
                         task.register_at(&mut cx, *coordinator, request);
                     }
                 }
@@ -50,7 +50,7 @@ impl LocalTracker {
     }
 
     fn send_inventories(&mut self, now: Now) {
-        let due = self.outbox.take_due(now, &mut self.chance);
+        let due = self.outbox.take_due(now, &mut self.rng);
         let mut cx = context!(self, now);
         for (to, inventory) in due.messages {
             cx.send(to, Message::Inventory(inventory));
@@ -58,7 +58,7 @@ impl LocalTracker {
         for (coordinator, id) in due.unlisted {
             let is_first = cx.coordinators(&id).first() == Some(&coordinator);
             if let Some(task) = self.tasks.get(&id).filter(|_| is_first) {
-                let request = cx.chance.next() | 1;
+                let request = cx.rng.next() | 1;
                 task.register_at(&mut cx, coordinator, request);
             }
         }

@@ -18,7 +18,7 @@ use self::holders::Holders;
 use self::tasks::Tasks;
 use crate::announced::Announced;
 use crate::blocks::BlockSet;
-use crate::context::{Chance, Context, Line};
+use crate::context::{Context, LinkActivity, Rng};
 use crate::coordinator::{Coordinators, SourceRules};
 use crate::events::Progress;
 use crate::ids::{BlockDigest, BlockIndex, TaskId};
@@ -131,7 +131,7 @@ pub struct TaskView {
 #[derive(Debug)]
 pub struct LocalTracker {
     view: View,
-    links: BTreeMap<PeerId, Line>,
+    links: BTreeMap<PeerId, LinkActivity>,
     isolated: BTreeMap<PeerId, BlameReason>,
     /// Who accuses whom, of all whom this node deals with.
     accusations: BTreeMap<PeerId, BTreeSet<PeerId>>,
@@ -147,7 +147,7 @@ pub struct LocalTracker {
     rounds: Rounds,
     slots: Slots,
     announced: Announced,
-    chance: Chance,
+    rng: Rng,
     outputs: VecDeque<Output>,
     to_self: VecDeque<Message>,
     blamed: Vec<(PeerId, BlameReason)>,
@@ -167,7 +167,7 @@ macro_rules! context {
             verify: $self.verify,
             slots: &mut $self.slots,
             announced: &mut $self.announced,
-            chance: &mut $self.chance,
+            rng: &mut $self.rng,
             out: &mut $self.outputs,
             to_self: &mut $self.to_self,
             blamed: &mut $self.blamed,
@@ -199,7 +199,7 @@ impl LocalTracker {
                 downloads: SlotPool::new(config.download_slots.max(1)),
             },
             announced: Announced::default(),
-            chance: Chance::new(seed),
+            rng: Rng::new(seed),
             outputs: VecDeque::new(),
             to_self: VecDeque::new(),
             blamed: Vec::new(),
@@ -291,7 +291,7 @@ impl LocalTracker {
     /// The link to a peer is up or gone. A failed [`Output::Connect`] is answered with `Down`.
     pub fn handle_link(&mut self, now: Now, peer: PeerId, state: LinkState) {
         match state {
-            LinkState::Up => self.links.insert(peer, Line::new(now)),
+            LinkState::Up => self.links.insert(peer, LinkActivity::new(now)),
             LinkState::Down => self.links.remove(&peer),
         };
         self.for_active(now, |task, cx| match state {

@@ -66,7 +66,7 @@ impl Session {
             .collect();
         let mut calls = Vec::new();
         while calls.len() < places
-            && let Some(at) = cx.chance.place(&owed)
+            && let Some(at) = cx.rng.place(&owed)
         {
             let id = owed.swap_remove(at);
             let Some(peer) = self.peers.get(&id) else {

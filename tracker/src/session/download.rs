@@ -147,7 +147,7 @@ impl Session {
                 [known],
                 [busy[0], busy[1], busy[2], busy[3], self.counts.common()],
             )
-            .map(|block| (self.counts.of(block), cx.chance.next(), block))
+            .map(|block| (self.counts.of(block), cx.rng.next(), block))
             .min();
         let lowest = || theirs.sieve([known], busy).next();
         rarest

@@ -122,7 +122,7 @@ impl Session {
         let at_once = if self.have.len() <= PROMPT {
             partners.len()
         } else {
-            let first = cx.chance.below(partners.len() as u64);
+            let first = cx.rng.below(partners.len() as u64);
             partners.rotate_left(usize::try_from(first).unwrap_or(0));
             TOLD_AT_ONCE
         };

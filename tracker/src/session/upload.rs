@@ -99,7 +99,7 @@ impl Session {
             let key = (
                 peer.uploads.len() + if doubtful { MAX_NEIGHBOURS } else { 0 },
                 peer.lateness(fastest),
-                cx.chance.next(),
+                cx.rng.next(),
                 *id,
             );
             let better = best

@@ -100,7 +100,7 @@ impl Task {
             return;
         };
         if let Some(run) = self.dispute.runs.pop_front() {
-            let id = cx.chance.next() | 1;
+            let id = cx.rng.next() | 1;
             let extent = Extent::Blocks { meta, run };
             self.begin_read(cx, &Lease { id, extent }, Purpose::Arbitration);
             return;
@@ -226,9 +226,9 @@ fn samples(cx: &mut Context<'_>, signed: BTreeMap<PeerId, BlockSet>) -> VecDeque
     let mut ranked: Vec<(bool, u64, BlockIndex)> = signed
         .into_iter()
         .filter_map(|(signer, blocks)| {
-            let place = cx.chance.below(blocks.len().into());
+            let place = cx.rng.below(blocks.len().into());
             let sample = blocks.iter().nth(usize::try_from(place).ok()?)?;
-            Some((!cx.is_isolated(&signer), cx.chance.next(), sample))
+            Some((!cx.is_isolated(&signer), cx.rng.next(), sample))
         })
         .collect();
     ranked.sort_unstable();

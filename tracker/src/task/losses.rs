@@ -61,7 +61,7 @@ impl Task {
         let holes = self.session.holes(cx.now);
         let stay = holes.iter().any(|block| self.losses.holes.contains(block));
         self.losses.holes = holes;
-        self.losses.tell = stay && cx.chance.below(ONE_IN) == 0;
+        self.losses.tell = stay && cx.rng.below(ONE_IN) == 0;
         let asks = self.session.is_short() || self.losses.tell;
         if asks && !self.registration.is_asking() {
             self.registration.hurry(cx.now);
@@ -134,7 +134,7 @@ impl Task {
         let held = (first.0..due).find(|index| needless.contains(BlockIndex(*index)));
         let run = first.0..held.filter(|_| meta.ranges).unwrap_or(due);
         let lease = Lease {
-            id: cx.chance.next() | 1,
+            id: cx.rng.next() | 1,
             extent: Extent::Blocks { meta, run },
         };
         self.begin_read(cx, &lease, Purpose::Cornered);
@@ -161,7 +161,7 @@ impl Task {
             } else {
                 CUT_OFF_AFTER
             };
-            let longer = Duration::from_millis(cx.chance.below(CUT_OFF_SPREAD_MS));
+            let longer = Duration::from_millis(cx.rng.below(CUT_OFF_SPREAD_MS));
             self.losses.cut_off = Some(cx.now + patience + longer);
         }
     }

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use dfnode_gossip::PeerId;
 
-use crate::context::Chance;
+use crate::context::Rng;
 use crate::holds::Holds;
 use crate::ids::{BlockDigest, BlockIndex, Digest, TaskId, VersionId};
 use crate::layout::Layout;
@@ -20,11 +20,11 @@ use crate::meta::{Meta, SourceFailure, Validators};
 pub(super) const KINDS: usize = 21;
 
 /// Chance, and what can be made of it.
-pub(super) struct Draw(Chance);
+pub(super) struct Draw(Rng);
 
 impl Draw {
     pub(super) const fn new(seed: u64) -> Self {
-        Self(Chance::new(seed))
+        Self(Rng::new(seed))
     }
 
     pub(super) fn below(&mut self, end: usize) -> usize {

@@ -2,9 +2,9 @@
 
 /// `SplitMix64`: uniform, fast, and good enough to draw lots with.
 #[derive(Debug)]
-pub(crate) struct Chance(u64);
+pub(crate) struct Rng(u64);
 
-impl Chance {
+impl Rng {
     pub(crate) const fn new(seed: u64) -> Self {
         Self(seed)
     }
