@@ -144,7 +144,7 @@ impl BlockSet {
     }
 
     /// The blocks that are in this set and in all of `within`, and in none of `without`: lowest first, 64 at a step.
-    pub(crate) fn sieve<'a, const W: usize, const O: usize>(
+    pub(crate) fn iter_matching<'a, const W: usize, const O: usize>(
         &'a self,
         within: [&'a Self; W],
         without: [&'a Self; O],

@@ -155,7 +155,7 @@ impl Session {
         }
         let near = self.held(now, false, starved);
         let free: BlockSet = theirs
-            .sieve(
+            .iter_matching(
                 [self.ledger.known()],
                 [&self.have, &self.out, &self.reading, &self.outside, &near],
             )
@@ -211,9 +211,9 @@ impl Session {
         let near = self.held(now, false, false);
         let outside: BlockSet = self
             .held(now, true, false)
-            .sieve([], [&self.have, &near])
+            .iter_matching([], [&self.have, &near])
             .collect();
-        self.gateway.waited = outside.sieve([&self.gateway.seen], []).collect();
+        self.gateway.waited = outside.iter_matching([&self.gateway.seen], []).collect();
         self.gateway.seen = outside;
     }
 
@@ -260,7 +260,7 @@ impl Session {
             }
         }
         self.have
-            .sieve([self.ledger.known()], [&theirs])
+            .iter_matching([self.ledger.known()], [&theirs])
             .take(out + 1)
             .count()
             > out

@@ -56,7 +56,7 @@ impl Session {
             .saturating_sub(far_called.filter(is_called).count());
         let known = self.ledger.known();
         let busy = [&self.have, &self.out, &self.reading, &self.outside];
-        let free = known.sieve([], busy).take(places + called).count();
+        let free = known.iter_matching([], busy).take(places + called).count();
         let mut blocks = free.saturating_sub(called);
         let mut owed: Vec<PeerId> = self
             .peers
@@ -78,7 +78,7 @@ impl Session {
                     blocks -= 1;
                     calls.push(id);
                 }
-            } else if peer.have.sieve([known], busy).next().is_some() {
+            } else if peer.have.iter_matching([known], busy).next().is_some() {
                 if blocks > 0 {
                     blocks -= 1;
                     calls.push(id);

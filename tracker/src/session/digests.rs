@@ -72,7 +72,7 @@ impl Session {
             return;
         }
         let unknown: BlockSet = held
-            .sieve([], [self.ledger.known(), &self.have, &self.asked.blocks])
+            .iter_matching([], [self.ledger.known(), &self.have, &self.asked.blocks])
             .collect();
         let mut runs = unknown.runs();
         // What does not fit is asked for when the patience with the rest is over.

@@ -143,13 +143,13 @@ impl Session {
         }
         let known = self.ledger.known();
         let rarest = theirs
-            .sieve(
+            .iter_matching(
                 [known],
                 [busy[0], busy[1], busy[2], busy[3], self.counts.common()],
             )
             .map(|block| (self.counts.of(block), cx.rng.next(), block))
             .min();
-        let lowest = || theirs.sieve([known], busy).next();
+        let lowest = || theirs.iter_matching([known], busy).next();
         rarest
             .map(|(_, _, block)| block)
             .or_else(lowest)

@@ -102,7 +102,7 @@ impl Session {
         }
         let blocks = self.meta.as_ref().and_then(|meta| meta.layout.blocks());
         // What is held but not signed yet is told when it can be verified.
-        let told: BlockSet = self.have.sieve([self.ledger.known()], []).collect();
+        let told: BlockSet = self.have.iter_matching([self.ledger.known()], []).collect();
         let hello = Hello {
             task: self.task,
             meta: self.meta.clone(),

@@ -150,7 +150,9 @@ impl Session {
         !self.outside.is_empty()
             && self.blocks().is_some_and(|blocks| {
                 let all = BlockSet::all(blocks);
-                all.sieve([], [&self.have, &self.outside]).next().is_none()
+                all.iter_matching([], [&self.have, &self.outside])
+                    .next()
+                    .is_none()
             })
     }
 

@@ -63,7 +63,8 @@ impl Session {
                 }
                 Some(_) => {}
                 None => {
-                    let Some(BlockIndex(first)) = peer.have.sieve([], needless).next() else {
+                    let Some(BlockIndex(first)) = peer.have.iter_matching([], needless).next()
+                    else {
                         continue;
                     };
                     peer.asked = Some(now);
@@ -98,7 +99,7 @@ impl Session {
             return BlockSet::new();
         }
         BlockSet::all(blocks)
-            .sieve([], [&near, &self.awaited, &self.outside])
+            .iter_matching([], [&near, &self.awaited, &self.outside])
             .collect()
     }
 

@@ -119,7 +119,7 @@ impl Session {
         }
         let out = peer.uploads.len();
         self.have
-            .sieve([self.ledger.known()], [&peer.have])
+            .iter_matching([self.ledger.known()], [&peer.have])
             .take(out + 1)
             .count()
             > out
@@ -155,7 +155,7 @@ impl Session {
         };
         let mut rare: Vec<(u32, u16, BlockIndex)> = self
             .have
-            .sieve([self.ledger.known()], [&known.have, self.counts.common()])
+            .iter_matching([self.ledger.known()], [&known.have, self.counts.common()])
             .filter(|block| !known.is_being_sent(*block))
             .map(|block| {
                 (
