@@ -19,8 +19,8 @@ use crate::config::Config;
 use crate::control::{self, ControlListener, Guests, ListenError, SOCKET_NAME};
 use crate::discovery::{Discovery, DiscoveryConfig, MdnsConfig, remembered};
 use crate::driver::{
-    AboutMe, Activity, COMMANDS_AHEAD, Driver, Faults, GENERATION_FILE, Inputs, JOIN_PATIENCE,
-    Limits, Parts, REMEMBERED_PATIENCE, REPORTS_AHEAD, Report, Stats, next_generation,
+    AboutMe, Activity, COMMANDS_AHEAD, Driver, DriverContext, Faults, GENERATION_FILE, Inputs,
+    JOIN_PATIENCE, Limits, REMEMBERED_PATIENCE, REPORTS_AHEAD, Report, Stats, next_generation,
 };
 use crate::folder;
 use crate::full_disk;
@@ -124,10 +124,10 @@ impl Node {
 
     async fn begin(config: Config) -> Result<Self, StartError> {
         let now = Clock::now();
-        let ground = Ground::open(&config).await?;
+        let resources = Resources::open(&config).await?;
         let page = status_page(&config).await?;
         let control = open_door(&config)?;
-        let listen = ground.transport.local_addr();
+        let listen = resources.transport.local_addr();
         let status = page.as_ref().map(StatusPage::addr);
         let about = AboutMe {
             role: config.role,
@@ -138,21 +138,21 @@ impl Node {
         };
         let (commands, commanded) = mpsc::channel(COMMANDS_AHEAD);
         let (reports, reported) = mpsc::channel(REPORTS_AHEAD);
-        let parts = ground.parts(&config, about, reports);
+        let context = resources.context(&config, about, reports);
         let handle = Handle {
             commands,
-            me: parts.me,
-            activity: Arc::clone(&parts.activity),
-            stats: Arc::clone(&parts.stats),
-            places: parts.store.places(),
-            leave: parts.leave.clone(),
+            me: context.me,
+            activity: Arc::clone(&context.activity),
+            stats: Arc::clone(&context.stats),
+            places: context.store.places(),
+            leave: context.leave.clone(),
             metrics: Arc::default(),
-            here: Arc::new(Here::new(parts.source.clone())),
+            here: Arc::new(Here::new(context.source.clone())),
         };
-        let (gossip, tracker) = ground.machines(&config, now);
-        let (discovery, patience) = look_around(&config, handle.me, &ground.transport);
-        let (store, transport) = (ground.store, ground.transport);
-        let (tasks, stop) = (parts.tasks.clone(), parts.stop.clone());
+        let (gossip, tracker) = resources.machines(&config, now);
+        let (discovery, patience) = look_around(&config, handle.me, &resources.transport);
+        let (store, transport) = (resources.store, resources.transport);
+        let (tasks, stop) = (context.tasks.clone(), context.stop.clone());
         if let Some(listener) = control {
             let owner = Caller {
                 uid: rustix::process::geteuid().as_raw(),
@@ -169,13 +169,13 @@ impl Node {
         }
         let inputs = Inputs {
             commands: commanded,
-            incoming: ground.incoming,
+            incoming: resources.incoming,
             reports: reported,
             discovery,
-            stored: ground.events,
+            stored: resources.events,
         };
-        let driver = Driver::new(parts, gossip, tracker, now, patience);
-        let looping = tokio::spawn(Box::pin(driver.run(inputs, ground.stored)));
+        let driver = Driver::new(context, gossip, tracker, now, patience);
+        let looping = tokio::spawn(Box::pin(driver.run(inputs, resources.stored)));
         Ok(Self {
             handle,
             store,
@@ -239,7 +239,7 @@ impl Drop for Node {
 }
 
 /// What a node stands on: its folder, its name, its port.
-struct Ground {
+struct Resources {
     store: Store,
     stored: Vec<StoredTask>,
     events: mpsc::UnboundedReceiver<StoreEvent>,
@@ -250,7 +250,7 @@ struct Ground {
     incoming: Incoming,
 }
 
-impl Ground {
+impl Resources {
     async fn open(config: &Config) -> Result<Self, StartError> {
         let unusable = |path: PathBuf| move |source| StartError::Folder { path, source };
         folder::make_trusted(&config.data, FOLDER_MODE).map_err(unusable(config.data.clone()))?;
@@ -299,8 +299,13 @@ impl Ground {
         )
     }
 
-    fn parts(&self, config: &Config, about: AboutMe, reports: mpsc::Sender<Report>) -> Parts {
-        Parts {
+    fn context(
+        &self,
+        config: &Config,
+        about: AboutMe,
+        reports: mpsc::Sender<Report>,
+    ) -> DriverContext {
+        DriverContext {
             me: self.identity.peer(),
             identity: self.identity.clone(),
             data: config.data.clone(),

@@ -12,7 +12,7 @@ use super::credentials::{Credential, task_of};
 use super::source_reads::for_source;
 use super::task_state::AccessDecision;
 use super::tasks::{PROOF_AGE, PROOF_AGE_SOURCE_DOWN, is_no};
-use super::{Driver, Parts, Report, content_proof};
+use super::{Driver, DriverContext, Report, content_proof};
 use crate::get::{GetError, SourcePolicy};
 use crate::source::{Confirmed, HeadAt, SourceEvent, SourceRequest};
 
@@ -94,11 +94,11 @@ impl Driver {
             return;
         };
         let request = for_source(&waiting.request, Extent::Probe, Vec::new());
-        let parts = self.parts.clone();
-        self.parts.spawn(async move {
+        let context = self.context.clone();
+        self.context.spawn(async move {
             let version = meta.version;
-            let answer = content_proof::ask(&parts, task, &meta, request).await;
-            parts
+            let answer = content_proof::ask(&context, task, &meta, request).await;
+            context
                 .report(Report::Access {
                     task,
                     caller,
@@ -124,7 +124,7 @@ impl Driver {
                 };
                 info!(task = %task.short(), authority = content.authority, "another authority has the same content");
                 entry.vouch(&content.authority);
-                self.parts.store.update_about(task, |about| {
+                self.context.store.update_about(task, |about| {
                     about.authorities.insert(content.authority);
                 });
                 self.open_gates(now, task);
@@ -177,19 +177,19 @@ impl Driver {
             Extent::Validate { meta: meta.clone() },
             Vec::new(),
         );
-        let parts = self.parts.clone();
+        let context = self.context.clone();
         let patience = if waiting.credential.is_secret() {
             Duration::MAX
         } else {
             CHOICE_PATIENCE
         };
-        self.parts.spawn(async move {
-            let answer = timeout(patience, ask(&parts, request)).await;
+        self.context.spawn(async move {
+            let answer = timeout(patience, ask(&context, request)).await;
             let answer = answer.unwrap_or_else(|_| {
                 let what = "no answer in time".to_owned();
                 Answer::Failed(SourceFailure::Transient { what })
             });
-            parts
+            context
                 .report(Report::Access {
                     task,
                     caller,
@@ -308,8 +308,8 @@ impl Driver {
 }
 
 /// Asks the source whether it would give `meta`'s version to this request.
-pub(super) async fn ask(parts: &Parts, request: SourceRequest) -> Answer {
-    let mut answer = parts.source.read(request);
+pub(super) async fn ask(context: &DriverContext, request: SourceRequest) -> Answer {
+    let mut answer = context.source.read(request);
     match answer.next().await {
         Some(
             SourceEvent::Head(HeadAt { is_chosen, .. })

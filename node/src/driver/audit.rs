@@ -9,7 +9,7 @@ use std::ops::Range;
 use dfnode_tracker::{BlockIndex, TaskId};
 use tokio::task::JoinHandle;
 
-use super::{Parts, Report};
+use super::{DriverContext, Report};
 use crate::get::{DownloadSender, GetError};
 use crate::store::ReadError;
 
@@ -19,7 +19,7 @@ const SLICE_BYTES: u64 = 8 * 1024 * 1024;
 
 /// What one caller is not shown yet because it is not compared yet.
 pub(super) struct Audit {
-    parts: Parts,
+    context: DriverContext,
     task: TaskId,
     /// What lay in the file when the caller came; lowest first.
     had: Vec<Range<u64>>,
@@ -49,10 +49,10 @@ pub(super) struct Audited {
 
 impl Audit {
     /// Of `had`, what lies in the file when the caller comes.
-    pub(super) fn new(parts: Parts, task: TaskId, had: &[Range<u64>]) -> Self {
-        let touches = parts.store.touches(task);
+    pub(super) fn new(context: DriverContext, task: TaskId, had: &[Range<u64>]) -> Self {
+        let touches = context.store.touches(task);
         Self {
-            parts,
+            context,
             task,
             had: had.to_vec(),
             unseen: had.iter().cloned().collect(),
@@ -79,7 +79,7 @@ impl Audit {
 
     /// What lies in the file now.
     pub(super) fn still_there(&self) -> Vec<Range<u64>> {
-        let progress = self.parts.store.progress(self.task);
+        let progress = self.context.store.progress(self.task);
         progress.map_or_else(Vec::new, |progress| progress.borrow().byte_runs())
     }
 
@@ -93,17 +93,17 @@ impl Audit {
     }
 
     fn begin(&mut self, slice: Range<u64>, is_closing: bool) {
-        let (parts, task, range) = (self.parts.clone(), self.task, slice.clone());
+        let (context, task, range) = (self.context.clone(), self.task, slice.clone());
         // What lay there was compared slice by slice, the first perhaps hours ago.
         let mut had = self.had.iter();
         let is_compared =
             is_closing && had.any(|had| had.start <= range.start && range.end <= had.end);
         let touches = is_compared.then_some(self.touches);
         let work = tokio::spawn(async move {
-            let damaged = parts.store.audit_since(task, range, touches).await?;
+            let damaged = context.store.audit_since(task, range, touches).await?;
             for block in &damaged {
                 let block = *block;
-                parts.report(Report::Damaged { task, block }).await;
+                context.report(Report::Damaged { task, block }).await;
             }
             Ok(damaged)
         });

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use dfnode_tracker::{BlockIndex, Meta, SourceFailure, TaskId};
 use tokio::time::timeout;
 
-use super::Parts;
+use super::DriverContext;
 use super::access::Answer;
 use crate::ambient;
 use crate::source::SourceRequest;
@@ -25,7 +25,7 @@ const PATIENCE: Duration = Duration::from_mins(10);
 
 /// Compares random places of what `request` gives with what is here, or will be.
 pub(super) async fn ask(
-    parts: &Parts,
+    context: &DriverContext,
     task: TaskId,
     meta: &Meta,
     request: SourceRequest,
@@ -35,11 +35,11 @@ pub(super) async fn ask(
             // Nothing can be learnt from an empty content.
             return Answer::Same;
         };
-        let ours = match of_ours(parts, task, meta, block, &range).await {
+        let ours = match of_ours(context, task, meta, block, &range).await {
             Ok(ours) => ours,
             Err(what) => return Answer::Failed(SourceFailure::Transient { what }),
         };
-        match parts.source.sample(&request, range).await {
+        match context.source.sample(&request, range).await {
             Ok(theirs) if theirs == ours => {}
             Ok(_) => return Answer::Other,
             Err(failure) => return Answer::Failed(failure),
@@ -60,14 +60,14 @@ fn pick(meta: &Meta, seed: u64) -> Option<(BlockIndex, Range<u64>)> {
 
 /// Our own bytes of a place, once they are here.
 async fn of_ours(
-    parts: &Parts,
+    context: &DriverContext,
     task: TaskId,
     meta: &Meta,
     block: BlockIndex,
     range: &Range<u64>,
 ) -> Result<Bytes, String> {
     let removed = || "the task was removed meanwhile".to_owned();
-    let mut progress = parts.store.progress(task).ok_or_else(removed)?;
+    let mut progress = context.store.progress(task).ok_or_else(removed)?;
     let here = progress.wait_for(|progress| progress.gone || progress.written.contains(block));
     let is_gone = timeout(PATIENCE, here)
         .await
@@ -76,7 +76,7 @@ async fn of_ours(
     if is_gone {
         return Err(removed());
     }
-    let bytes = parts.store.read(task, meta.version, block).await;
+    let bytes = context.store.read(task, meta.version, block).await;
     let bytes = bytes.map_err(|error| error.to_string())?;
     let base = meta.layout.range_of(block).start;
     let at = |offset: u64| usize::try_from(offset - base).unwrap_or(usize::MAX);

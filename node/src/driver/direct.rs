@@ -12,7 +12,7 @@ use tokio::time::sleep;
 use super::direct_sink::Sink;
 use super::pump::wanted;
 use super::source_reads::for_source;
-use super::{Asker, Parts};
+use super::{Asker, DriverContext};
 use crate::ambient::{self, Clock};
 use crate::get::{GetError, GetEvent, GetProgress, GetRequest, GetSummary, Started};
 use crate::limits::{ByteRate, Limiter};
@@ -38,7 +38,7 @@ const MAX_GIVEN_PART: u64 = 4;
 /// Serves one caller from the source, until it has everything or has left; or comes back to the cache, for which `place`
 /// looks: then it is returned, with how often it has come back in vain.
 pub(super) async fn run(
-    parts: &Parts,
+    context: &DriverContext,
     task: TaskId,
     id: String,
     asker: Asker,
@@ -49,9 +49,9 @@ pub(super) async fn run(
     let ended = tokio::select! {
         biased;
         () = sender.gone() => return None,
-        () = parts.stop.cancelled() => return None,
+        () = context.stop.cancelled() => return None,
         () = sleep(timeout) => Err(GetError::Timeout.into()),
-        ended = serve(parts, task, id, &asker, place.as_mut()) => ended,
+        ended = serve(context, task, id, &asker, place.as_mut()) => ended,
     };
     match ended {
         // A caller who left meanwhile is told nothing.
@@ -80,7 +80,7 @@ impl From<GetError> for Stop {
 
 /// A download under way.
 struct Direct<'a> {
-    parts: &'a Parts,
+    context: &'a DriverContext,
     asker: &'a Asker,
     task: TaskId,
     id: String,
@@ -99,7 +99,7 @@ struct Direct<'a> {
 }
 
 async fn serve(
-    parts: &Parts,
+    context: &DriverContext,
     task: TaskId,
     id: String,
     asker: &Asker,
@@ -111,12 +111,12 @@ async fn serve(
         .local_limit
         .and_then(std::num::NonZeroU64::new);
     let mut direct = Direct {
-        parts,
+        context,
         asker,
         task,
         id,
-        limiter: Limiter::of(rate.map(ByteRate::per_sec).or(parts.limits.task)),
-        sink: new_sink(parts, &asker.request).await?,
+        limiter: Limiter::of(rate.map(ByteRate::per_sec).or(context.limits.task)),
+        sink: new_sink(context, &asker.request).await?,
         meta: None,
         done: 0..0,
         furthest: 0,
@@ -189,7 +189,7 @@ impl Direct<'_> {
     /// Whether a plain GET was not tried yet.
     fn can_be_plainer(&self) -> bool {
         let request = for_source(&self.asker.request, Extent::Probe, Vec::new());
-        !self.is_plain && !self.parts.source.is_exhausted(&request)
+        !self.is_plain && !self.context.source.is_exhausted(&request)
     }
 
     /// What is still to be read, if anything.
@@ -217,13 +217,13 @@ impl Direct<'_> {
 
     /// One read: an error of ours ends the download, one of the source is up to the caller.
     async fn read(&mut self, extent: Extent) -> Result<Result<(), SourceFailure>, Stop> {
-        let limits = vec![self.parts.limits.download.clone(), self.limiter.clone()];
+        let limits = vec![self.context.limits.download.clone(), self.limiter.clone()];
         let request = SourceRequest {
             from: self.done.end,
             plain: self.is_plain,
             ..for_source(&self.asker.request, extent, limits)
         };
-        let mut answer = self.parts.source.read(request);
+        let mut answer = self.context.source.read(request);
         let mut at = 0;
         while let Some(event) = answer.next().await {
             match event {
@@ -237,7 +237,7 @@ impl Direct<'_> {
                     }
                 }
                 SourceEvent::Bytes(bytes) => {
-                    self.parts.stats.from_source.add(bytes.len() as u64);
+                    self.context.stats.from_source.add(bytes.len() as u64);
                     at = self.write(at, bytes).await?;
                     if self.can_come_back().await {
                         return Err(Stop::CacheHasRoom);
@@ -335,7 +335,7 @@ impl Direct<'_> {
     async fn start_over(&mut self) -> Result<(), GetError> {
         self.done = 0..0;
         if self.meta.take().is_some() {
-            self.sink = new_sink(self.parts, &self.asker.request).await?;
+            self.sink = new_sink(self.context, &self.asker.request).await?;
             self.tell(GetEvent::Restarted)?;
         }
         Ok(())
@@ -399,12 +399,12 @@ impl Direct<'_> {
 }
 
 /// A pipe for who takes one: the content may be larger than this host's disk.
-async fn new_sink(parts: &Parts, request: &GetRequest) -> Result<Sink, GetError> {
+async fn new_sink(context: &DriverContext, request: &GetRequest) -> Result<Sink, GetError> {
     if request.pipe {
         let first = request.range.map_or(0, |(first, _)| first);
         return Sink::pipe(first, expected(request));
     }
-    Sink::file(&parts.data).await
+    Sink::file(&context.data).await
 }
 
 /// What all of it must hash to; a part of it hashes to nothing that anybody knows.

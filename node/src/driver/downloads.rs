@@ -66,13 +66,13 @@ impl Driver {
             asker.sender.fail(GetError::Usage { what });
             return;
         }
-        self.parts.stats.downloads.add(1);
+        self.context.stats.downloads.add(1);
         self.begin_or_inherit(now, asker);
     }
 
     /// Serves a caller whose request is in order.
     pub(super) fn begin(&mut self, now: Now, asker: Asker) {
-        let credential = Credential::of(&asker.request, &self.parts.credential_key);
+        let credential = Credential::of(&asker.request, &self.context.credential_key);
         let owner = self.owner_of(&asker.request, credential);
         let task = task_of(&asker.request, owner);
         if asker.request.source == SourcePolicy::Only {
@@ -110,11 +110,11 @@ impl Driver {
         let id = short_id(number, task);
         info!(id, task = %task.short(), "download from the source alone begins");
         self.directs += 1;
-        let parts = self.parts.clone();
-        let place = waits.map(|waits| parts.store.places().watch(Some(task), waits.returns));
-        self.parts.spawn(async move {
-            let back = Box::pin(direct::run(&parts, task, id, asker, place)).await;
-            parts.report(Report::DirectEnded).await;
+        let context = self.context.clone();
+        let place = waits.map(|waits| context.store.places().watch(Some(task), waits.returns));
+        self.context.spawn(async move {
+            let back = Box::pin(direct::run(&context, task, id, asker, place)).await;
+            context.report(Report::DirectEnded).await;
             if let Some((asker, returns)) = back {
                 let report = Report::WaitedForPlace {
                     task,
@@ -122,7 +122,7 @@ impl Driver {
                     asker: Box::new(asker),
                     returns,
                 };
-                parts.report(report).await;
+                context.report(report).await;
             }
         });
     }
@@ -140,18 +140,18 @@ impl Driver {
         let patience = patience.min(MAX_PLACE_PATIENCE);
         let timeout = asker.request.timeout.unwrap_or(Duration::MAX);
         self.directs += 1;
-        let parts = self.parts.clone();
-        self.parts.spawn(async move {
+        let context = self.context.clone();
+        self.context.spawn(async move {
             let stays = tokio::select! {
                 () = asker.sender.gone() => false,
-                () = parts.stop.cancelled() => false,
+                () = context.stop.cancelled() => false,
                 () = sleep(patience) => true,
                 () = sleep(timeout) => {
                     asker.sender.fail(GetError::Timeout);
                     false
                 }
             };
-            parts.report(Report::DirectEnded).await;
+            context.report(Report::DirectEnded).await;
             if stays {
                 let asker = Box::new(asker);
                 let report = Report::WaitedForPlace {
@@ -160,7 +160,7 @@ impl Driver {
                     asker,
                     returns,
                 };
-                parts.report(report).await;
+                context.report(report).await;
             }
         });
     }
@@ -183,7 +183,7 @@ impl Driver {
         let takes_pipe = request.pipe && request.source != SourcePolicy::Never;
         let number = self.tasks.next_caller();
         let id = short_id(number, task);
-        let default_limit = self.parts.limits.task;
+        let default_limit = self.context.limits.task;
         let entry = self
             .tasks
             .entries
@@ -202,7 +202,7 @@ impl Driver {
             }
         }
         let had = self
-            .parts
+            .context
             .store
             .progress(task)
             .map(|progress| progress.borrow().byte_runs())
@@ -221,13 +221,13 @@ impl Driver {
             sender,
             access: access.subscribe(),
             request: Arc::clone(&request),
-            source: self.parts.source.clone(),
+            source: self.context.source.clone(),
             wait_for_validation: entry.complete || has_part,
-            stop: self.parts.stop.clone(),
-            audit: Audit::new(self.parts.clone(), task, &lies_here),
+            stop: self.context.stop.clone(),
+            audit: Audit::new(self.context.clone(), task, &lies_here),
             reported: LastReported::at(now, &entry.state.borrow(), had),
             state: entry.state.subscribe(),
-            stats: Arc::clone(&self.parts.stats),
+            stats: Arc::clone(&self.context.stats),
             takes_pipe,
             has_waited: waits.has_waited,
         };
@@ -244,21 +244,24 @@ impl Driver {
         };
         self.tasks.enter(&task, number, waiting);
         self.tasks.adjust_limit(&task, default_limit);
-        let parts = self.parts.clone();
-        self.parts.spawn_in(info_span!("download", id), async move {
-            let left = pump.run().await;
-            parts
-                .report(Report::CallerLeft {
-                    task,
-                    caller: number,
-                    left,
-                })
-                .await;
-        });
+        let context = self.context.clone();
+        self.context
+            .spawn_in(info_span!("download", id), async move {
+                let left = pump.run().await;
+                context
+                    .report(Report::CallerLeft {
+                        task,
+                        caller: number,
+                        left,
+                    })
+                    .await;
+            });
         if let Some(entry) = self.tasks.entries.get_mut(&task) {
-            entry.pin.get_or_insert_with(|| self.parts.store.pin(task));
+            entry
+                .pin
+                .get_or_insert_with(|| self.context.store.pin(task));
         }
-        self.parts.activity.busy();
+        self.context.activity.busy();
         self.ask_for_room(task);
         self.ensure_file(now, task);
         self.tracker.register(now, task, wish);
@@ -271,7 +274,7 @@ impl Driver {
     fn ask_for_room(&mut self, task: TaskId) {
         let entry = self.tasks.entries.get_mut(&task);
         if let Some(entry) = entry.filter(|entry| matches!(entry.file, FileState::Ready))
-            && self.parts.store.is_part(task)
+            && self.context.store.is_part(task)
         {
             entry.file = FileState::Absent;
         }
@@ -289,7 +292,7 @@ impl Driver {
             credentialed: credential.is_secret(),
             named: request.content.as_ref().map(ContentName::version),
             seen: just_seen(request).map(|(version, _)| version),
-            max_age: request.max_age.unwrap_or(self.parts.max_age),
+            max_age: request.max_age.unwrap_or(self.context.max_age),
             part,
         }
     }
@@ -299,7 +302,7 @@ impl Driver {
         let Some(waiting) = self.tasks.leave(&task, caller) else {
             return;
         };
-        self.tasks.adjust_limit(&task, self.parts.limits.task);
+        self.tasks.adjust_limit(&task, self.context.limits.task);
         let caller = Caller { uid: waiting.uid };
         let request = waiting.request;
         match left {
@@ -356,8 +359,8 @@ impl Driver {
             .is_none_or(|entry| entry.callers.is_empty());
         if is_last {
             let _always_told = self.tasks.touch(&task);
-            self.parts.store.touch(task);
-            let is_stored = self.parts.store.progress(task).is_some();
+            self.context.store.touch(task);
+            let is_stored = self.context.store.progress(task).is_some();
             if let Some(entry) = self.tasks.entries.get_mut(&task) {
                 entry.pin = None;
                 entry.let_file_go();

@@ -17,7 +17,7 @@ use super::downloads::part_of;
 use super::pump::{same_kind, wanted};
 use super::task_state::Ready;
 use super::tasks::{Entry, FileState};
-use super::{Driver, Parts, Report};
+use super::{Driver, DriverContext, Report};
 use crate::ambient::unix_millis;
 use crate::get::{GetError, authority};
 use crate::store::{About, Progress, ReserveError};
@@ -35,7 +35,7 @@ pub(crate) struct ReservedFile {
 impl Driver {
     /// The version became known, or its length did.
     pub(super) fn handle_meta(&mut self, now: Now, task: TaskId, meta: Meta) {
-        let limit = self.parts.limits.task;
+        let limit = self.context.limits.task;
         let entry = self
             .tasks
             .entries
@@ -80,7 +80,7 @@ impl Driver {
         };
         entry.file = FileState::Reserving;
         if entry.pin.is_none() && !entry.callers.is_empty() {
-            entry.pin = Some(self.parts.store.pin(task));
+            entry.pin = Some(self.context.store.pin(task));
         }
         let about = About {
             url: entry.url.as_ref().map(storable),
@@ -95,14 +95,14 @@ impl Driver {
         };
         // Blocks may be put from here on; only those who read by descriptor wait for the file.
         let part = self.missing_part(task, &meta);
-        let reserved = self.parts.store.reserve_part(task, &meta, about, part);
-        let parts = self.parts.clone();
-        self.parts.spawn(async move {
+        let reserved = self.context.store.reserve_part(task, &meta, about, part);
+        let context = self.context.clone();
+        self.context.spawn(async move {
             let place = match reserved.await {
-                Ok(()) => open_place(&parts, task),
+                Ok(()) => open_place(&context, task),
                 Err(error) => Err(error),
             };
-            parts.report(Report::Reserved { task, meta, place }).await;
+            context.report(Report::Reserved { task, meta, place }).await;
         });
     }
 
@@ -122,7 +122,7 @@ impl Driver {
             let last = meta.layout.block_at(part.end - 1)?.0;
             missing.insert_run(first..last + 1);
         }
-        if let Some(progress) = self.parts.store.progress(task) {
+        if let Some(progress) = self.context.store.progress(task) {
             missing.subtract(&progress.borrow().written);
         }
         Some(u64::from(missing.len()) * u64::from(meta.layout.block_bytes()))
@@ -170,7 +170,7 @@ impl Driver {
             }
             Err(failure) => {
                 error!(task = %task.short(), %failure, "no place for a task");
-                if self.parts.store.progress(task).is_some() {
+                if self.context.store.progress(task).is_some() {
                     // Parts of it are here, and stay: there is no room for more.
                     return self.fail_writing(now, task, failure.into());
                 }
@@ -199,7 +199,7 @@ impl Driver {
         let length = bytes.len() as u64;
         match origin {
             Origin::Peer(peer) => {
-                self.parts.stats.from_peers.add(length);
+                self.context.stats.from_peers.add(length);
                 self.peers.received(peer, length);
                 *entry.givers.entry(peer).or_default() += length;
             }
@@ -219,7 +219,7 @@ impl Driver {
             .meta
             .as_ref()
             .is_some_and(|meta| meta.version == version);
-        if let Err(error) = self.parts.store.put(task, version, block, bytes) {
+        if let Err(error) = self.context.store.put(task, version, block, bytes) {
             warn!(task = %task.short(), %block, %error, "a block was not stored");
             if is_current {
                 // Else whoever asks next waits for what everybody believes to be here.
@@ -230,7 +230,7 @@ impl Driver {
 
     /// Digests to be stored with the task.
     pub(super) fn keep_batch(&self, task: TaskId, batch: SignedBatch) {
-        if let Err(error) = self.parts.store.put_batch(task, batch) {
+        if let Err(error) = self.context.store.put_batch(task, batch) {
             warn!(task = %task.short(), %error, "digests were not stored");
         }
     }
@@ -285,9 +285,9 @@ impl Driver {
             self.found_whole(task);
             return;
         }
-        let parts = self.parts.clone();
-        self.parts.spawn(async move {
-            let found = whole_digest::of_task(&parts.store, task, &meta, &wanted).await;
+        let context = self.context.clone();
+        self.context.spawn(async move {
+            let found = whole_digest::of_task(&context.store, task, &meta, &wanted).await;
             let is_wrong = |got: &Digest| {
                 wanted
                     .iter()
@@ -295,21 +295,21 @@ impl Driver {
             };
             if found.as_ref().is_ok_and(|found| found.iter().any(is_wrong)) {
                 // Before anybody is suspected of having signed what is wrong: it may be this disk.
-                let damaged = parts
+                let damaged = context
                     .store
                     .audit(task, 0..u64::MAX)
                     .await
                     .unwrap_or_default();
                 for block in &damaged {
                     let block = *block;
-                    parts.report(Report::Damaged { task, block }).await;
+                    context.report(Report::Damaged { task, block }).await;
                 }
                 if !damaged.is_empty() {
                     return;
                 }
             }
             let found = found.map_err(|error| error.to_string());
-            parts
+            context
                 .report(Report::Checked {
                     task,
                     version: meta.version,
@@ -370,7 +370,7 @@ impl Driver {
             state.completions += 1;
             state.completed = Some(state.attempt);
         });
-        self.parts.store.complete(task);
+        self.context.store.complete(task);
     }
 
     /// The store dropped a block whose bytes were not what was written: it is not here any more.
@@ -414,7 +414,7 @@ impl Driver {
         });
         if is_rotten {
             // Bytes that are not what they are called are of no use to anybody.
-            self.parts.store.remove(task);
+            self.context.store.remove(task);
             self.forget(now, task);
         }
     }
@@ -422,7 +422,7 @@ impl Driver {
     /// This node gives a task up: what it has of it stays, and what it thought to have beyond that is forgotten.
     pub(super) fn fail_writing(&mut self, now: Now, task: TaskId, error: GetError) {
         self.fail_for_want_of_place(now, task, error);
-        let Some(progress) = self.parts.store.progress(task) else {
+        let Some(progress) = self.context.store.progress(task) else {
             return self.forget(now, task);
         };
         let (written, blocks) = {
@@ -431,7 +431,7 @@ impl Driver {
         };
         let Some(blocks) = blocks else {
             // What is written of a stream cannot be gone on with.
-            self.parts.store.remove(task);
+            self.context.store.remove(task);
             return self.tracker.forget(now, &task);
         };
         for block in BlockSet::all(blocks).minus(&written) {
@@ -480,8 +480,8 @@ impl Driver {
     }
 }
 
-fn open_place(parts: &Parts, task: TaskId) -> Result<ReservedFile, ReserveError> {
-    let opened = parts.store.open_with_progress(task);
+fn open_place(context: &DriverContext, task: TaskId) -> Result<ReservedFile, ReserveError> {
+    let opened = context.store.open_with_progress(task);
     let (file, written) = opened.map_err(|error| ReserveError::Io {
         why: error.to_string(),
     })?;

@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 use tracing::{debug, info, trace, warn};
 
-use super::{Driver, Parts, Report};
+use super::{Driver, DriverContext, Report};
 use crate::discovery::remembered::{self, MAX_REMEMBERED};
 use crate::discovery::{Candidate, Discovery, FoundBy, Tried};
 use crate::transport::{Close, ConnectError, Link, PacketKind, SyncReply};
@@ -88,7 +88,7 @@ impl Driver {
     ) {
         match kind {
             PacketKind::Gossip => {
-                self.parts.stats.gossip_received.add(bytes.len() as u64);
+                self.context.stats.gossip_received.add(bytes.len() as u64);
                 if let Err(violation) = self.gossip.handle_datagram(now, from, bytes) {
                     self.note_violation(from, &violation);
                 }
@@ -102,7 +102,7 @@ impl Driver {
     ///
     /// So what belongs to a link is not heard, and what is wrong is nobody's fault.
     fn handle_packet_message(&mut self, now: Now, from: PeerId, bytes: &[u8]) {
-        self.parts.stats.messages_received.add(1);
+        self.context.stats.messages_received.add(1);
         match wire::decode(bytes) {
             Ok(Some(message)) if message.needs_link() => {
                 trace!(peer = %from.short(), ?message, "a message without its link");
@@ -120,26 +120,26 @@ impl Driver {
 
     /// A message of a peer's tracker, over the link to it.
     pub(super) fn handle_message(&mut self, now: Now, from: PeerId, bytes: &[u8]) {
-        self.parts.stats.messages_received.add(1);
+        self.context.stats.messages_received.add(1);
         self.links.touch(now, &from);
         match wire::decode(bytes) {
             Ok(Some(message)) => {
                 trace!(peer = %from.short(), ?message, "message");
                 if let Err(violation) = self.tracker.handle_message(now, from, message) {
                     self.note_violation(from, &violation);
-                    self.parts.transport.close(&from, Close::Violation);
+                    self.context.transport.close(&from, Close::Violation);
                 }
             }
             Ok(None) => trace!(peer = %from.short(), "a message of an unknown kind"),
             Err(error) => {
                 self.note_violation(from, &error);
-                self.parts.transport.close(&from, Close::Violation);
+                self.context.transport.close(&from, Close::Violation);
             }
         }
     }
 
     fn note_violation(&self, from: PeerId, violation: &dyn std::fmt::Display) {
-        self.parts.stats.violations.add(1);
+        self.context.stats.violations.add(1);
         debug!(peer = %from.short(), %violation, "a peer broke the protocol");
     }
 
@@ -149,7 +149,7 @@ impl Driver {
     /// the same, and so is everybody by a node that has not joined yet.
     pub(super) fn glance_at(&mut self, member: &Member) {
         let peer = member.peer;
-        let connected = self.parts.transport.link(&peer).is_some();
+        let connected = self.context.transport.link(&peer).is_some();
         if connected || !self.gossip.synced() || self.gossip.member(&peer).is_none() {
             self.sync_with(member);
             return;
@@ -212,13 +212,13 @@ impl Driver {
         if !self.joining.syncing.insert(peer) {
             return;
         }
-        let parts = self.parts.clone();
-        self.parts.spawn(async move {
-            let result = match parts.transport.connect(&addrs, Some(peer)).await {
-                Ok(link) => exchange(&parts, &link).await,
+        let context = self.context.clone();
+        self.context.spawn(async move {
+            let result = match context.transport.connect(&addrs, Some(peer)).await {
+                Ok(link) => exchange(&context, &link).await,
                 Err(error) => Err(error.to_string()),
             };
-            parts.report(Report::SyncEnded { peer, result }).await;
+            context.report(Report::SyncEnded { peer, result }).await;
         });
     }
 
@@ -228,10 +228,10 @@ impl Driver {
         if !self.joining.syncing.insert(peer) {
             return;
         }
-        let parts = self.parts.clone();
-        self.parts.spawn(async move {
-            let result = exchange(&parts, &link).await;
-            parts.report(Report::SyncEnded { peer, result }).await;
+        let context = self.context.clone();
+        self.context.spawn(async move {
+            let result = exchange(&context, &link).await;
+            context.report(Report::SyncEnded { peer, result }).await;
         });
     }
 
@@ -280,10 +280,10 @@ impl Driver {
             Err(violation) => return self.note_violation(from, &violation),
         };
         self.check_ready(now);
-        let parts = self.parts.clone();
-        self.parts.spawn(async move {
+        let context = self.context.clone();
+        self.context.spawn(async move {
             match timeout(SYNC_PATIENCE, reply.answer(answer)).await {
-                Ok(Ok(last)) => parts.report(Report::SyncLast { from, last }).await,
+                Ok(Ok(last)) => context.report(Report::SyncLast { from, last }).await,
                 Ok(Err(error)) => debug!(peer = %from.short(), %error, "push/pull broke off"),
                 Err(_) => debug!(peer = %from.short(), "push/pull took too long"),
             }
@@ -313,13 +313,13 @@ impl Driver {
     /// Asks addresses whether a member is there. A glance is the smallest packet that every release answers.
     pub(super) fn ping(&self, addrs: Vec<SocketAddr>) {
         let packet = self.glance_packet(GLANCE_ASKS);
-        let transport = &self.parts.transport;
+        let transport = &self.context.transport;
         transport.send_packet(PacketKind::Glance, addrs, &packet);
     }
 
     /// A member was found by a ping, and is dialled.
     fn handle_ping_answer(&mut self, from: &PeerId) {
-        let Some(addr) = self.parts.transport.places_of(from)[0] else {
+        let Some(addr) = self.context.transport.places_of(from)[0] else {
             return;
         };
         if self.joining.answered.len() < MAX_ANSWERED && self.joining.answered.insert(addr) {
@@ -331,10 +331,10 @@ impl Driver {
     }
 
     fn dial(&self, candidate: Candidate) {
-        let parts = self.parts.clone();
-        self.parts.spawn(async move {
-            let link = parts.transport.connect(&[candidate.addr], None).await;
-            parts.report(Report::Joined { candidate, link }).await;
+        let context = self.context.clone();
+        self.context.spawn(async move {
+            let link = context.transport.connect(&[candidate.addr], None).await;
+            context.report(Report::Joined { candidate, link }).await;
         });
     }
 
@@ -369,7 +369,7 @@ impl Driver {
     pub(super) fn is_alone(&self) -> bool {
         self.gossip
             .members()
-            .all(|member| member.peer == self.parts.me)
+            .all(|member| member.peer == self.context.me)
     }
 
     /// Stores where members are, so that a restart finds them without being told.
@@ -377,7 +377,7 @@ impl Driver {
         let others = self
             .gossip
             .members()
-            .filter(|member| member.peer != self.parts.me);
+            .filter(|member| member.peer != self.context.me);
         let addrs: Vec<SocketAddr> = others
             .filter_map(|member| member.addrs.first().copied())
             .take(MAX_REMEMBERED)
@@ -387,8 +387,8 @@ impl Driver {
             return;
         }
         self.joining.remembered.clone_from(&addrs);
-        let data = self.parts.data.clone();
-        self.parts.tasks.spawn_blocking(move || {
+        let data = self.context.data.clone();
+        self.context.tasks.spawn_blocking(move || {
             if let Err(error) = remembered::save(&data, &addrs) {
                 warn!(%error, "the cluster's members could not be stored");
             }
@@ -409,8 +409,8 @@ impl Driver {
 
     /// Our own record changed: a restart must begin above it.
     pub(super) fn store_generation(&self, generation: u64) {
-        let path = self.parts.data.join(super::GENERATION_FILE);
-        self.parts.tasks.spawn_blocking(move || {
+        let path = self.context.data.join(super::GENERATION_FILE);
+        self.context.tasks.spawn_blocking(move || {
             if let Err(error) = super::generation::store(&path, generation) {
                 warn!(%error, "the node's generation could not be stored");
             }
@@ -419,10 +419,10 @@ impl Driver {
 }
 
 /// The three messages of a push/pull, from the side that begins.
-async fn exchange(parts: &Parts, link: &Link) -> Result<(), String> {
+async fn exchange(context: &DriverContext, link: &Link) -> Result<(), String> {
     let from = link.peer();
     let (open, opening) = oneshot::channel();
-    parts.report(Report::SyncStart { open }).await;
+    context.report(Report::SyncStart { open }).await;
     let opening = opening.await.map_err(|_| "the node stops".to_owned())?;
     let talk = async {
         let mut talk = link
@@ -431,7 +431,7 @@ async fn exchange(parts: &Parts, link: &Link) -> Result<(), String> {
             .map_err(|error| error.to_string())?;
         let (last, closing) = oneshot::channel();
         let answer = std::mem::take(&mut talk.answer);
-        parts
+        context
             .report(Report::SyncAnswer { from, answer, last })
             .await;
         let closing = closing

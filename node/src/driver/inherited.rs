@@ -29,9 +29,9 @@ impl Driver {
         }
         let version = meta.version;
         let question = for_source(&older, Extent::Validate { meta }, Vec::new());
-        let parts = self.parts.clone();
-        self.parts.spawn(async move {
-            let is_it = match ask(&parts, question).await {
+        let context = self.context.clone();
+        self.context.spawn(async move {
+            let is_it = match ask(&context, question).await {
                 Answer::Same => true,
                 Answer::Other | Answer::Chosen => false,
                 Answer::Failed(failure) => !is_no(&failure),
@@ -40,7 +40,7 @@ impl Driver {
                 let seen = Some((version, Instant::now()));
                 asker.request = Arc::new(GetRequest { seen, ..older });
             }
-            parts.report(Report::Asked(Box::new(asker))).await;
+            context.report(Report::Asked(Box::new(asker))).await;
         });
     }
 

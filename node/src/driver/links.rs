@@ -139,12 +139,12 @@ impl Driver {
     /// Sends a message of the tracker by the best way there is.
     pub(super) fn send_message(&mut self, now: Now, to: PeerId, message: &Message) {
         let bytes = Bytes::from(wire::encode(message));
-        self.parts.stats.messages_sent.add(1);
+        self.context.stats.messages_sent.add(1);
         let fits = bytes.len() <= MAX_PACKET_MESSAGE_BYTES && !message.needs_link();
         self.leave_lost_ways(now, &to);
         if let Some(link) = self.links.open(&to)
             // Whoever was heard elsewhere gets a packet, in both places.
-            && !(fits && self.parts.transport.elsewhere(&to).is_some())
+            && !(fits && self.context.transport.elsewhere(&to).is_some())
         {
             // A closed link reports itself; what was lost with it is asked again.
             let _ = link.try_send(bytes);
@@ -193,7 +193,7 @@ impl Driver {
             && is_lost(link.local_ip(), link.remote())
             && others()
                 .filter(|addr| addr.is_ipv4() != link.remote().is_ipv4())
-                .any(|addr| self.parts.transport.has_way(addr))
+                .any(|addr| self.context.transport.has_way(addr))
     }
 
     /// Sends a sealed packet to wherever the peer was last heard, else to where it says it is.
@@ -204,7 +204,7 @@ impl Driver {
         hint: Option<&[SocketAddr]>,
         bytes: &[u8],
     ) {
-        let transport = &self.parts.transport;
+        let transport = &self.context.transport;
         let heard = transport.places_of(to);
         // A host whose cable was pulled loses its IPv6 address, and with it the way to whom it heard by that.
         if transport.send_packet(kind, heard.into_iter().flatten(), bytes) {
@@ -229,14 +229,14 @@ impl Driver {
             return;
         }
         let addrs = self.addrs_of(&peer.peer, peer.addr);
-        let (parts, expect) = (self.parts.clone(), peer.peer);
-        self.parts.spawn(async move {
-            let result = parts
+        let (context, expect) = (self.context.clone(), peer.peer);
+        self.context.spawn(async move {
+            let result = context
                 .transport
                 .connect(&addrs, Some(expect))
                 .await
                 .map(drop);
-            parts
+            context
                 .report(Report::Dialed {
                     peer: expect,
                     result: result.map_err(|error| error.to_string()),
@@ -247,7 +247,7 @@ impl Driver {
 
     /// Every address that a peer might be reached at, the likeliest first.
     pub(super) fn addrs_of(&self, peer: &PeerId, hint: Option<SocketAddr>) -> Vec<SocketAddr> {
-        let heard = self.parts.transport.places_of(peer);
+        let heard = self.context.transport.places_of(peer);
         let said = self
             .gossip
             .member(peer)
@@ -308,7 +308,7 @@ impl Driver {
     /// A link to a process that died without a word swallows what its successor asks for, until the silence is noticed.
     /// Packets would go astray in the same way, to where it was heard last.
     pub(super) fn follow(&mut self, now: Now, member: &Member) {
-        let transport = &self.parts.transport;
+        let transport = &self.context.transport;
         transport.set_told_addrs(&member.peer, &member.addrs);
         if let Some(link) = self.links.outlived(now, member) {
             info!(peer = %member.peer.short(), addrs = ?member.addrs, "the peer began anew elsewhere; closing its link");
@@ -330,7 +330,7 @@ impl Driver {
     pub(super) fn close_idle_links(&mut self, now: Now) {
         for peer in self.links.idle(now) {
             info!(peer = %peer.short(), "closing an idle link");
-            self.parts.transport.close(&peer, Close::Unwanted);
+            self.context.transport.close(&peer, Close::Unwanted);
         }
     }
 }

@@ -8,6 +8,7 @@ mod access;
 mod activity;
 mod audit;
 mod content_proof;
+mod context;
 mod credentials;
 mod cutter;
 mod direct;
@@ -22,7 +23,6 @@ mod inherited;
 mod links;
 mod outputs;
 mod parked;
-mod parts;
 mod peers;
 mod pump;
 mod reading;
@@ -49,12 +49,12 @@ use tokio::time::sleep_until;
 use tracing::debug;
 
 pub(crate) use activity::Activity;
+pub(crate) use context::{DriverContext, Limits};
 pub(crate) use downloads::Asker;
 pub use faults::Fault;
 pub(crate) use faults::Faults;
 pub(crate) use generation::next as next_generation;
 pub(crate) use gossip_io::{JOIN_PATIENCE, REMEMBERED_PATIENCE};
-pub(crate) use parts::{Limits, Parts};
 pub(crate) use report::Report;
 pub(crate) use stats::Stats;
 pub(crate) use views::AboutMe;
@@ -119,7 +119,7 @@ pub(crate) struct Inputs {
 
 /// The loop's state.
 pub(crate) struct Driver {
-    parts: Parts,
+    context: DriverContext,
     gossip: Gossip,
     tracker: LocalTracker,
     links: Links,
@@ -147,14 +147,14 @@ enum Happening {
 impl Driver {
     /// A driver of two fresh machines. `join_patience`: how long to listen before acting, if anybody is to be joined.
     pub(crate) fn new(
-        parts: Parts,
+        context: DriverContext,
         gossip: Gossip,
         tracker: LocalTracker,
         now: Now,
         join_patience: Option<Duration>,
     ) -> Self {
         Self {
-            parts,
+            context,
             gossip,
             tracker,
             links: Links::default(),
@@ -178,7 +178,7 @@ impl Driver {
         }
         self.check_ready(now);
         self.drain(now);
-        let (leave, stop) = (self.parts.leave.clone(), self.parts.stop.clone());
+        let (leave, stop) = (self.context.leave.clone(), self.context.stop.clone());
         loop {
             let deadline = self.deadline();
             select! {
@@ -265,15 +265,15 @@ impl Driver {
             self.close_idle_links(now);
             self.remember_members();
             self.end_isolations(now);
-            let store = self.parts.store.clone();
-            self.parts.spawn(async move {
+            let store = self.context.store.clone();
+            self.context.spawn(async move {
                 // Large files take long to remove.
                 drop(spawn_blocking(move || store.evict_idle()).await);
             });
             self.drain(now);
         }
         let is_busy = self.tasks.callers() + self.directs > 0 || self.sends.len() > 0;
-        self.parts.activity.set(now, is_busy);
+        self.context.activity.set(now, is_busy);
     }
 
     fn deadline(&self) -> Now {

@@ -25,7 +25,7 @@ impl Driver {
     fn perform_gossip(&mut self, now: Now, output: GossipOutput) {
         match output {
             GossipOutput::Datagram { to, bytes } => {
-                self.parts.stats.gossip_sent.add(bytes.len() as u64);
+                self.context.stats.gossip_sent.add(bytes.len() as u64);
                 self.send_packet(PacketKind::Gossip, &to.peer, Some(&to.addrs), &bytes);
             }
             GossipOutput::Up(member) | GossipOutput::Changed(member) => {
@@ -54,7 +54,7 @@ impl Driver {
             }
             GossipOutput::SyncWith(member) => self.glance_at(&member),
             GossipOutput::Sign { request, bytes } => {
-                let signature = self.parts.identity.sign(&bytes);
+                let signature = self.context.identity.sign(&bytes);
                 self.gossip.handle_signature(now, request, signature);
             }
             GossipOutput::Renewed(member) => self.store_generation(member.generation),
@@ -75,7 +75,7 @@ impl Driver {
             } => self.send_block(now, SendKey { to, task, block }, version),
             Output::StopSend { to, task, block } => self.stop_send(SendKey { to, task, block }),
             Output::StopReceive { from, task, block } => {
-                self.parts.transport.stop_receive(&from, &task, block);
+                self.context.transport.stop_receive(&from, &task, block);
             }
             Output::Keep {
                 task,
@@ -89,12 +89,12 @@ impl Driver {
                 origin,
             } => {
                 if self.parked.take(task, origin, block).is_some() {
-                    self.parts.stats.blocks_dropped.add(1);
+                    self.context.stats.blocks_dropped.add(1);
                 }
             }
             Output::KeepBatch { task, batch } => self.keep_batch(task, batch),
             Output::Sign { request, bytes } => {
-                let signature = self.parts.identity.sign(&bytes);
+                let signature = self.context.identity.sign(&bytes);
                 self.tracker.handle_signature(now, request, signature);
             }
             Output::Publish {

@@ -137,7 +137,7 @@ impl Driver {
         if let Some(forgotten) = forgotten {
             self.tracker.set_isolated(now, forgotten, None);
         }
-        self.parts.transport.refuse(peer, now + span);
+        self.context.transport.refuse(peer, now + span);
     }
 }
 

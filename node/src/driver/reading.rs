@@ -12,7 +12,7 @@ use tracing::debug;
 
 use super::cutter::Cutter;
 use super::source_reads::{CutBlock, ReadEnd, ReadKey};
-use super::{Parts, Report};
+use super::{DriverContext, Report};
 use crate::source::{Confirmed, HeadAt, SourceEvent, SourceRequest};
 
 /// Blocks of one read that may wait for their verdict; the read pauses beyond.
@@ -32,7 +32,7 @@ const LIFE_SIGN_PERIOD: Duration = Duration::from_millis(100);
 /// One answer may not do: a server gives less than it was asked for, or its connection breaks. As long as each brings
 /// something, the next goes on behind its last byte, and nobody else needs to know.
 pub(super) struct Reading<'a> {
-    parts: &'a Parts,
+    context: &'a DriverContext,
     key: ReadKey,
     room: Arc<Semaphore>,
     life: LifeSign,
@@ -60,9 +60,9 @@ enum Ended {
 }
 
 impl<'a> Reading<'a> {
-    pub(super) fn new(parts: &'a Parts, key: ReadKey) -> Self {
+    pub(super) fn new(context: &'a DriverContext, key: ReadKey) -> Self {
         Self {
-            parts,
+            context,
             key,
             room: Arc::new(Semaphore::new(BLOCKS_AHEAD)),
             life: LifeSign {
@@ -80,7 +80,7 @@ impl<'a> Reading<'a> {
             && !meta.single
         {
             let block = BlockIndex(run.start);
-            let begun = self.parts.store.begun(self.key.task, meta.version, block);
+            let begun = self.context.store.begun(self.key.task, meta.version, block);
             self.begun = begun.await.unwrap_or_default();
             request.from = meta.layout.range_of(block).start + self.begun.len() as u64;
         }
@@ -132,7 +132,7 @@ impl<'a> Reading<'a> {
 
     async fn read_answer(&mut self, request: SourceRequest) -> Ended {
         let is_question = matches!(request.extent, Extent::Validate { .. });
-        let mut answer = self.parts.source.read(request);
+        let mut answer = self.context.source.read(request);
         while let Some(event) = answer.next().await {
             match event {
                 SourceEvent::Head(HeadAt {
@@ -188,7 +188,7 @@ impl<'a> Reading<'a> {
     async fn report_choice(&self) {
         let (goes_on, answer) = oneshot::channel();
         let key = self.key;
-        self.parts
+        self.context
             .report(Report::SourceChosen { key, goes_on })
             .await;
         if answer.await.is_err() {
@@ -199,7 +199,7 @@ impl<'a> Reading<'a> {
     /// The version that was asked about is what the source has.
     async fn confirm(&self, freshness: Freshness) {
         let key = self.key;
-        self.parts
+        self.context
             .report(Report::SourceUnchanged { key, freshness })
             .await;
     }
@@ -208,7 +208,7 @@ impl<'a> Reading<'a> {
     async fn plan(&self, head: SourceHead) -> Option<Cutting> {
         let (plan, answer) = oneshot::channel();
         let key = self.key;
-        self.parts
+        self.context
             .report(Report::SourceHead { key, head, plan })
             .await;
         let ReadPlan { meta, run } = answer.await.ok().flatten()?;
@@ -222,8 +222,8 @@ impl<'a> Reading<'a> {
     /// Cuts what came. Whether there is enough.
     async fn cut(&mut self, mut bytes: Bytes) -> bool {
         // The source waits while the disk is behind.
-        self.parts.store.room().await;
-        self.life.show(self.parts, self.key, bytes.len()).await;
+        self.context.store.room().await;
+        self.life.show(self.context, self.key, bytes.len()).await;
         loop {
             let Some(Cutting { cutter, .. }) = &mut self.cutting else {
                 return false;
@@ -252,7 +252,7 @@ impl<'a> Reading<'a> {
         };
         if let Some((block, bytes)) = cutter.begun().filter(|_| !meta.single) {
             let bytes = Bytes::copy_from_slice(bytes);
-            let store = &self.parts.store;
+            let store = &self.context.store;
             store
                 .keep_begun(self.key.task, meta.version, block, bytes)
                 .await;
@@ -264,7 +264,7 @@ impl<'a> Reading<'a> {
         let Ok(room) = Arc::clone(&self.room).acquire_owned().await else {
             return;
         };
-        let bytes = self.parts.faults.on_source(bytes);
+        let bytes = self.context.faults.on_source(bytes);
         let digest = BlockDigest::of(&bytes);
         let cut = CutBlock {
             block,
@@ -273,7 +273,7 @@ impl<'a> Reading<'a> {
             room,
         };
         let key = self.key;
-        self.parts.report(Report::SourceBlock { key, cut }).await;
+        self.context.report(Report::SourceBlock { key, cut }).await;
     }
 }
 
@@ -283,14 +283,14 @@ struct LifeSign {
 }
 
 impl LifeSign {
-    async fn show(&mut self, parts: &Parts, key: ReadKey, more: usize) {
+    async fn show(&mut self, context: &DriverContext, key: ReadKey, more: usize) {
         self.bytes += more as u64;
         if self
             .last
             .is_none_or(|last| last.elapsed() >= LIFE_SIGN_PERIOD)
         {
             self.last = Some(Instant::now());
-            parts
+            context
                 .report(Report::SourceBytes {
                     key,
                     bytes: self.bytes,

@@ -59,24 +59,24 @@ impl Driver {
             return;
         }
         let bytes = body.len() as u64;
-        let of_node = self.parts.limits.download.begin(bytes);
+        let of_node = self.context.limits.download.begin(bytes);
         let of_task = self.tasks.limiter(&header.task).begin(bytes);
-        let has_room = self.parts.store.room().now_or_never().is_some();
+        let has_room = self.context.store.room().now_or_never().is_some();
         if of_node.is_over() && of_task.is_over() && has_room {
             self.admit_block(now, from, header, body, digest);
             return;
         }
-        let parts = self.parts.clone();
-        self.parts.spawn(async move {
+        let context = self.context.clone();
+        self.context.spawn(async move {
             let free = async {
                 tokio::join!(of_node.pass(), of_task.pass());
-                parts.store.room().await;
+                context.store.room().await;
             };
             tokio::pin!(free);
             while timeout(LIFE_SIGN_PERIOD, &mut free).await.is_err() {
-                parts.report(Report::StillFlowing { from, header }).await;
+                context.report(Report::StillFlowing { from, header }).await;
             }
-            parts
+            context
                 .report(Report::Admitted {
                     from,
                     header,
@@ -91,7 +91,7 @@ impl Driver {
     /// Whether the tracker may keep such a block: only those wait for a limit, and use it up.
     fn is_of_use(&self, header: &BlockHeader) -> bool {
         let limiter = self.tasks.limiter(&header.task);
-        if limiter.is_unlimited() && self.parts.limits.download.is_unlimited() {
+        if limiter.is_unlimited() && self.context.limits.download.is_unlimited() {
             return true;
         }
         let Some(task) = self.tracker.task(&header.task) else {

@@ -69,7 +69,7 @@ impl Driver {
                     what: error.to_string(),
                 })?;
         }
-        let freed_bytes = self.parts.store.remove(task);
+        let freed_bytes = self.context.store.remove(task);
         self.forget(now, task);
         Ok(RemoveOutcome {
             task,
@@ -86,12 +86,12 @@ impl Driver {
             Some(entry) if !entry.callers.is_empty() => {}
             Some(_) => {
                 info!(task = %task.short(), "a task was removed from the cluster");
-                self.parts.store.remove(task);
+                self.context.store.remove(task);
                 self.forget(now, task);
             }
             // The store may have a file of it that only a newer release can read.
             None => {
-                self.parts.store.remove(task);
+                self.context.store.remove(task);
             }
         }
     }
@@ -116,7 +116,9 @@ impl Driver {
         let Some(entry) = self.tasks.entries.get_mut(&task) else {
             return;
         };
-        entry.pin.get_or_insert_with(|| self.parts.store.pin(task));
+        entry
+            .pin
+            .get_or_insert_with(|| self.context.store.pin(task));
         let callers: Vec<_> = entry
             .callers
             .values()
@@ -140,7 +142,7 @@ impl Driver {
             used_at_ms,
         } = stored;
         let url = about.url.as_deref().and_then(|url| Url::parse(url).ok());
-        let mut entry = Entry::new(url, self.parts.limits.task);
+        let mut entry = Entry::new(url, self.context.limits.task);
         entry.meta = Some(meta.clone());
         // Blocks follow the mark to the disk: a crash may have come in between.
         entry.complete = complete && meta.layout.blocks() == Some(have.len());

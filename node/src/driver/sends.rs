@@ -7,7 +7,7 @@ use dfnode_tracker::{BlockIndex, TaskId, VersionId};
 use tokio::task::AbortHandle;
 use tracing::{debug, trace};
 
-use super::{Driver, Parts, Report};
+use super::{Driver, DriverContext, Report};
 use crate::store::ReadError;
 use crate::transport::{BlockHeader, Link};
 
@@ -53,15 +53,15 @@ impl Driver {
             return;
         };
         self.links.touch(now, &key.to);
-        let parts = self.parts.clone();
+        let context = self.context.clone();
         // What is being served is not evicted.
-        let in_use = self.parts.store.hold(key.task);
+        let in_use = self.context.store.hold(key.task);
         let turn = self.sends.next;
         self.sends.next += 1;
-        let abort = self.parts.spawn(async move {
+        let abort = self.context.spawn(async move {
             let _in_use = in_use;
-            let sent = upload(&parts, &link, key, version).await;
-            parts.report(Report::Sent { key, turn, sent }).await;
+            let sent = upload(&context, &link, key, version).await;
+            context.report(Report::Sent { key, turn, sent }).await;
         });
         let running = Running { turn, abort };
         if let Some(older) = self.sends.running.insert(key, running) {
@@ -85,10 +85,10 @@ impl Driver {
         self.sends.running.remove(&key);
         self.links.touch(now, &key.to);
         if self.tasks.touch(&key.task) {
-            self.parts.store.touch(key.task);
+            self.context.store.touch(key.task);
         }
         if let Sent::All(bytes) = sent {
-            self.parts.stats.to_peers.add(bytes);
+            self.context.stats.to_peers.add(bytes);
             self.peers.sent(key.to, bytes);
         }
         let SendKey { to, task, block } = key;
@@ -112,21 +112,21 @@ pub(crate) enum Sent {
 }
 
 /// Sends a block.
-async fn upload(parts: &Parts, link: &Link, key: SendKey, version: VersionId) -> Sent {
+async fn upload(context: &DriverContext, link: &Link, key: SendKey, version: VersionId) -> Sent {
     let SendKey { task, block, .. } = key;
-    let body = match parts.store.read(task, version, block).await {
+    let body = match context.store.read(task, version, block).await {
         Ok(bytes) => bytes,
         Err(error) => {
             debug!(task = %task.short(), %block, %error, "a block to upload cannot be read");
             if matches!(error, ReadError::Damaged(_)) {
-                parts.report(Report::Damaged { task, block }).await;
+                context.report(Report::Damaged { task, block }).await;
             }
             return Sent::Unreadable;
         }
     };
-    let body = parts.faults.on_upload(body);
+    let body = context.faults.on_upload(body);
     let bytes = body.len() as u64;
-    parts.limits.upload.take(bytes).await;
+    context.limits.upload.take(bytes).await;
     let Ok(length) = u32::try_from(bytes) else {
         return Sent::Unreadable;
     };

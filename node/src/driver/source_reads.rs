@@ -77,14 +77,14 @@ impl Driver {
             return;
         }
         info!(task = %task.short(), lease = lease.id, extent = ?ExtentName(&lease.extent), "reading the source");
-        self.parts.stats.source_reads.add(1);
+        self.context.stats.source_reads.add(1);
         let limits = vec![
-            self.parts.limits.download.clone(),
+            self.context.limits.download.clone(),
             self.tasks.limiter(&task),
         ];
         let extent = lease.extent.clone();
         let request = for_source(&request, lease.extent, limits);
-        let parts = self.parts.clone();
+        let context = self.context.clone();
         let stop = CancellationToken::new();
         let running = Running {
             _stop: stop.clone().drop_guard(),
@@ -93,12 +93,12 @@ impl Driver {
         };
         // An older read under the same key ends with this.
         self.reads.running.insert(key, running);
-        self.parts.spawn(async move {
-            let mut reading = Reading::new(&parts, key);
+        self.context.spawn(async move {
+            let mut reading = Reading::new(&context, key);
             let end = stop.run_until_cancelled(reading.run(request)).await;
             reading.keep_begun().await;
             if let Some(end) = end {
-                parts.report(Report::SourceEnd { key, end }).await;
+                context.report(Report::SourceEnd { key, end }).await;
             }
         });
     }
@@ -212,7 +212,7 @@ impl Driver {
             // Whoever reads on in another caller's name begins behind it.
             run.start = run.start.max(cut.block.0.saturating_add(1)).min(run.end);
         }
-        self.parts.stats.from_source.add(cut.bytes.len() as u64);
+        self.context.stats.from_source.add(cut.bytes.len() as u64);
         let CutBlock {
             block,
             digest,

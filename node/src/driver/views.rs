@@ -23,12 +23,12 @@ pub(crate) struct AboutMe {
 impl Driver {
     /// The node at a glance.
     pub(super) fn status(&self, now: Now) -> Status {
-        let (parts, about) = (&self.parts, &self.parts.about);
-        let store = parts.store.stats();
+        let (context, about) = (&self.context, &self.context.about);
+        let store = context.store.stats();
         let me = self.gossip.me();
         Status {
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            peer: parts.me.to_string(),
+            peer: context.me.to_string(),
             role: about.role,
             pid: std::process::id(),
             uptime: now - about.began,
@@ -42,21 +42,21 @@ impl Driver {
             peers: count(
                 self.gossip
                     .members()
-                    .filter(|member| member.peer != parts.me)
+                    .filter(|member| member.peer != context.me)
                     .count(),
             ),
             links: count(self.links.len()),
             tasks: count(self.tasks.entries.len()),
             downloads: count(self.tasks.callers()),
             uploads: count(self.sends.len()),
-            idle: parts.activity.idle_for(now),
+            idle: context.activity.idle_for(now),
             cache_bytes: store.used_bytes,
             cache_limit: store.cache_bytes,
             bytes: BytesView {
-                from_peers: parts.stats.from_peers.get(),
-                from_source: parts.stats.from_source.get(),
-                from_cache: parts.stats.from_cache.get(),
-                to_peers: parts.stats.to_peers.get(),
+                from_peers: context.stats.from_peers.get(),
+                from_source: context.stats.from_source.get(),
+                from_cache: context.stats.from_cache.get(),
+                to_peers: context.stats.to_peers.get(),
             },
         }
     }
@@ -72,7 +72,7 @@ impl Driver {
         let peers: BTreeSet<PeerId> = alive
             .chain(self.links.peers())
             .chain(isolated)
-            .filter(|peer| *peer != self.parts.me)
+            .filter(|peer| *peer != self.context.me)
             .collect();
         peers.iter().map(|peer| self.peer_view(now, peer)).collect()
     }
@@ -132,7 +132,7 @@ impl Driver {
             url: entry.url.as_ref().map(storable).unwrap_or_default(),
             version: entry.meta.as_ref().map(|meta| meta.version),
             length: entry.meta.as_ref().and_then(|meta| meta.layout.length()),
-            done: self.parts.store.readable_bytes(task),
+            done: self.context.store.readable_bytes(task),
             complete: entry.complete,
             readers: count(entry.callers.len()),
             peers: count(self.tracker.neighbours(&task)),

@@ -21,7 +21,7 @@ use crate::transport::Transport;
 
 /// Handles to the sockets, the disk and the counters. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct Parts {
+pub(crate) struct DriverContext {
     pub(crate) me: PeerId,
     pub(crate) identity: Identity,
     pub(crate) data: PathBuf,
@@ -56,7 +56,7 @@ pub(crate) struct Limits {
     pub(crate) task: Option<ByteRate>,
 }
 
-impl Parts {
+impl DriverContext {
     /// Runs work beside the loop until it ends or the node stops.
     pub(crate) fn spawn<F>(&self, work: F) -> AbortHandle
     where
