@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use serde::{Deserialize, Serialize};
 
-use crate::words::StatusAddr;
+use crate::value_parsers::StatusAddr;
 
 pub(crate) use get::{EmbeddedArgs, GetArgs, GetOptions, NetrcArgs};
 pub(crate) use node::NodeArgs;
@@ -194,15 +194,15 @@ pub(crate) struct RmArgs {
     /// The URL as it was downloaded, or the id that `dfnode tasks` shows: what was read with headers or certificates
     /// of one's own, and what images are made of, has no URL of its own
     #[arg(value_name = "URL|ID")]
-    pub(crate) what: crate::words::Removed,
+    pub(crate) what: crate::value_parsers::Removed,
 
     /// On every node of the cluster
     #[arg(long)]
     pub(crate) cluster: bool,
 
     /// The query parameters that were named in the download, as in `k1&k2`
-    #[arg(long, value_name = "K1&K2", value_parser = crate::words::filter)]
-    pub(crate) filter: Option<crate::words::Filter>,
+    #[arg(long, value_name = "K1&K2", value_parser = crate::value_parsers::filter)]
+    pub(crate) filter: Option<crate::value_parsers::Filter>,
 
     /// The tag that was given in the download
     #[arg(

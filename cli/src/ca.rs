@@ -12,7 +12,7 @@ use dfnode_proxy::Ca;
 use crate::args::{CaArgs, CaCommand};
 use crate::config::node_folder;
 use crate::exit::{Exit, Failure};
-use crate::say;
+use crate::print;
 use crate::start::make_folder;
 
 /// The name of the certificate among those that a system trusts.
@@ -38,9 +38,9 @@ pub(crate) fn command(command: CaCommand) -> Result<Exit, Failure> {
         CaCommand::Path(args) => {
             let data = folder(&args)?;
             existing(&data)?;
-            say::line(Ca::certificate_path(&data).display())
+            print::line(Ca::certificate_path(&data).display())
         }
-        CaCommand::Print(args) => say::text(existing(&folder(&args)?)?.pem()),
+        CaCommand::Print(args) => print::text(existing(&folder(&args)?)?.pem()),
         CaCommand::Remove(args) => remove(&folder(&args)?),
     }
 }
@@ -79,7 +79,7 @@ fn install(data: &Path) -> Result<Exit, Failure> {
     make_folder(data)?;
     let ca = Ca::load_or_create(data)?;
     let certificate = Ca::certificate_path(data);
-    say::note(format!("the certificate is {}", certificate.display()));
+    print::note(format!("the certificate is {}", certificate.display()));
     let Some((path, update)) = store() else {
         let what =
             "this system keeps its trusted certificates where dfnode does not know; add it by hand";
@@ -103,7 +103,7 @@ fn install(data: &Path) -> Result<Exit, Failure> {
         .and_then(|()| fs::set_permissions(&path, Permissions::from_mode(CERTIFICATE_MODE)))
         .with_context(|| format!("cannot write {}", path.display()))?;
     run(update)?;
-    say::note(
+    print::note(
         "this system's programs trust it now; those that run already may have to be restarted \
          (dockerd and containerd have)",
     );
@@ -123,7 +123,7 @@ fn remove(data: &Path) -> Result<Exit, Failure> {
     }
     for path in [Ca::key_path(data), Ca::certificate_path(data)] {
         match fs::remove_file(&path) {
-            Ok(()) => say::note(format!("removed {}", path.display())),
+            Ok(()) => print::note(format!("removed {}", path.display())),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => {
                 let what = Err::<(), _>(error)
@@ -132,7 +132,7 @@ fn remove(data: &Path) -> Result<Exit, Failure> {
             }
         }
     }
-    say::note("a node that runs keeps its own until it is restarted");
+    print::note("a node that runs keeps its own until it is restarted");
     Ok(Exit::Ok)
 }
 

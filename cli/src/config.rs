@@ -5,7 +5,7 @@
 mod check;
 mod file;
 mod folders;
-mod print;
+mod render;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -23,8 +23,8 @@ use toml::Table;
 
 use crate::args::{LogArgs, LogFormat, NodeArgs};
 use crate::exit::{Exit, Failure};
-use crate::say;
-use crate::words::{Span, StatusAddr};
+use crate::print;
+use crate::value_parsers::{Span, StatusAddr};
 
 pub(crate) use check::certificates;
 use folders::data_folder;
@@ -58,7 +58,7 @@ impl fmt::Display for Origin {
 #[derive(Debug, Clone)]
 pub(crate) struct Settings {
     /// What was said, by whomever; what was not said is empty.
-    pub(crate) said: NodeArgs,
+    pub(crate) values: NodeArgs,
     /// Who said it, by key.
     origins: BTreeMap<String, Origin>,
     /// The file that was read.
@@ -93,13 +93,13 @@ impl Settings {
         for key in typed.keys() {
             origins.insert(key.clone(), origin_of(key, matches));
         }
-        let said: NodeArgs = overlay(from_file, typed)?;
-        let data = match &said.data {
+        let values: NodeArgs = overlay(from_file, typed)?;
+        let data = match &values.data {
             Some(data) => data.clone(),
             None => data_folder()?,
         };
         Ok(Self {
-            said,
+            values,
             origins,
             file,
             data,
@@ -116,7 +116,7 @@ impl Settings {
 pub(crate) fn check_command(settings: &Settings) -> Result<Exit, Failure> {
     let mut faults = check::check(settings);
     match faults.len() {
-        0 => say::line("the configuration is sound"),
+        0 => print::line("the configuration is sound"),
         1 => Err(faults.remove(0)),
         count => {
             let lines: Vec<_> = faults
@@ -131,12 +131,12 @@ pub(crate) fn check_command(settings: &Settings) -> Result<Exit, Failure> {
 
 /// `dfnode config print`.
 pub(crate) fn print_command(settings: &Settings) -> Result<Exit, Failure> {
-    say::text(&print::print(settings, &defaults(settings)?)?)
+    print::text(&render::render(settings, &defaults(settings)?)?)
 }
 
 /// What the configuration file says, if there is one.
 pub(crate) fn read_file(named: Option<&Path>) -> Result<Option<NodeArgs>, Failure> {
-    Ok(file::read(named)?.map(|(_, said)| said))
+    Ok(file::read(named)?.map(|(_, values)| values))
 }
 
 /// What the configuration file says that a command without `--config` goes by, if there is one.
@@ -150,7 +150,7 @@ pub(crate) fn node_folder(typed: Option<&Path>) -> Result<PathBuf, Failure> {
     if let Some(folder) = typed {
         return Ok(folder.to_owned());
     }
-    match read_usual_file()?.and_then(|said| said.data) {
+    match read_usual_file()?.and_then(|values| values.data) {
         Some(folder) => Ok(folder),
         None => Ok(data_folder()?),
     }
@@ -160,7 +160,7 @@ pub(crate) fn node_folder(typed: Option<&Path>) -> Result<PathBuf, Failure> {
 fn defaults(settings: &Settings) -> Result<NodeArgs, Failure> {
     let alone = crate::key::Membership::Alone;
     let silent = Settings {
-        said: NodeArgs::default(),
+        values: NodeArgs::default(),
         ..settings.clone()
     };
     let config = crate::start::node_config(&silent, alone, Role::Daemon)?;
@@ -199,8 +199,8 @@ pub(crate) fn overlay<T: DeserializeOwned>(lower: Table, upper: Table) -> Result
 }
 
 /// What was said, as a table without what was not.
-pub(crate) fn table_of<T: Serialize>(said: &T) -> Result<Table, Failure> {
-    Table::try_from(said).map_err(Failure::from)
+pub(crate) fn table_of<T: Serialize>(values: &T) -> Result<Table, Failure> {
+    Table::try_from(values).map_err(Failure::from)
 }
 
 fn origin_of(key: &str, matches: &ArgMatches) -> Origin {

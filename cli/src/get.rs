@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 use crate::args::{GetArgs, GetOptions};
 use crate::config;
 use crate::exit::{Exit, Failure};
-use crate::say;
+use crate::print;
 use crate::signals;
 
 use node::NodeFinder;
@@ -113,7 +113,7 @@ async fn finish(
         .note()
         .filter(|_| options.quiet != Some(true))
     {
-        say::note(note);
+        print::note(note);
     }
     let printed = told.map_or(Ok(Exit::Ok), |told| print(&session.report, told));
     // Removes what is half written before anything that takes time.
@@ -133,9 +133,9 @@ async fn finish(
 fn print(report: &Report, told: Told) -> Result<Exit, Failure> {
     let object = serde_json::to_string(report)?;
     match told {
-        Told::Stdout => say::line(object),
+        Told::Stdout => print::line(object),
         Told::Stderr => {
-            say::note(object);
+            print::note(object);
             Ok(Exit::Ok)
         }
     }

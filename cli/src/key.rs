@@ -10,7 +10,7 @@ use dfnode_node::cluster_key::{
 use crate::args::{KeyCommand, ShowKeyArgs};
 use crate::config::{Origin, Settings, absolute, node_folder, read_usual_file};
 use crate::exit::{Exit, Failure};
-use crate::say;
+use crate::print;
 
 /// How a node belongs to a cluster.
 #[derive(Debug)]
@@ -26,14 +26,14 @@ pub(crate) enum Membership {
 /// `dfnode key …`.
 pub(crate) fn command(command: KeyCommand) -> Result<Exit, Failure> {
     match command {
-        KeyCommand::New => say::line(Token::generate()),
+        KeyCommand::New => print::line(Token::generate()),
         KeyCommand::Show(args) => show(args),
     }
 }
 
 fn show(args: ShowKeyArgs) -> Result<Exit, Failure> {
     let data = node_folder(args.data.as_deref())?;
-    let in_file = read_usual_file()?.and_then(|said| said.cluster_key);
+    let in_file = read_usual_file()?.and_then(|values| values.cluster_key);
     let found = under(KeyLookup::new(args.cluster_key, &data), in_file)
         .find()
         .map_err(unusable)?;
@@ -45,14 +45,14 @@ fn show(args: ShowKeyArgs) -> Result<Exit, Failure> {
         );
         return Err(Failure::new(Exit::Cluster, anyhow!(what)));
     };
-    say::line(keys.current())
+    print::line(keys.current())
 }
 
 /// How the node that `settings` describe belongs to a cluster; [`Membership::Alone`] where nothing says so.
 pub(crate) fn membership(settings: &Settings) -> Result<Membership, Failure> {
-    let said = &settings.said;
-    if said.open == Some(true) {
-        if said.cluster_key.is_some() {
+    let values = &settings.values;
+    if values.open == Some(true) {
+        if values.cluster_key.is_some() {
             return Err(Failure::usage(
                 "--open is for running without a key, but --cluster-key names one",
             ));
@@ -61,7 +61,7 @@ pub(crate) fn membership(settings: &Settings) -> Result<Membership, Failure> {
     }
     match lookup(settings).find().map_err(unusable)? {
         Some((keys, origin)) => Ok(Membership::Keyed(keys, origin)),
-        None if said.join.is_empty() && said.join_file.is_none() => Ok(Membership::Alone),
+        None if values.join.is_empty() && values.join_file.is_none() => Ok(Membership::Alone),
         None => Err(Failure::new(
             Exit::Cluster,
             anyhow!(nothing_to_join_with(settings)),
@@ -82,11 +82,11 @@ pub(crate) fn membership_of_daemon(
 }
 
 fn lookup(settings: &Settings) -> KeyLookup {
-    let said = settings.said.cluster_key.clone();
+    let values = settings.values.cluster_key.clone();
     if let Origin::File(_) = settings.origin("cluster-key") {
-        return under(KeyLookup::new(None, &settings.data), said);
+        return under(KeyLookup::new(None, &settings.data), values);
     }
-    KeyLookup::new(said, &settings.data)
+    KeyLookup::new(values, &settings.data)
 }
 
 /// What was typed wins over the variable, that over the file that the configuration names.

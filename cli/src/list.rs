@@ -12,17 +12,17 @@ use serde_json::json;
 use crate::args::{DataDirArgs, ListArgs, RmArgs};
 use crate::data_dir::{DataDir, find};
 use crate::exit::{Exit, Failure};
-use crate::say;
-use crate::words::Removed;
+use crate::print;
+use crate::value_parsers::Removed;
 
 /// `dfnode status`.
 pub(crate) async fn status(args: &ListArgs) -> Result<Exit, Failure> {
     let (data_dir, mut client) = node(&args.data_dir).await?;
     let status = client.status().await?;
     if args.json {
-        return say::json(&view::status(&status, &data_dir));
+        return print::json(&view::status(&status, &data_dir));
     }
-    say::text(&view::status_text(&status, &data_dir))
+    print::text(&view::status_text(&status, &data_dir))
 }
 
 /// `dfnode peers`.
@@ -30,9 +30,9 @@ pub(crate) async fn peers(args: &ListArgs) -> Result<Exit, Failure> {
     let (_, mut client) = node(&args.data_dir).await?;
     let peers = client.peers().await?;
     if args.json {
-        return say::json(&peers.iter().map(view::peer).collect::<Vec<_>>());
+        return print::json(&peers.iter().map(view::peer).collect::<Vec<_>>());
     }
-    say::text(&view::peers_text(&peers))
+    print::text(&view::peers_text(&peers))
 }
 
 /// `dfnode tasks`.
@@ -40,9 +40,9 @@ pub(crate) async fn tasks(args: &ListArgs) -> Result<Exit, Failure> {
     let (_, mut client) = node(&args.data_dir).await?;
     let tasks = client.tasks().await?;
     if args.json {
-        return say::json(&tasks.iter().map(view::TaskRow::from).collect::<Vec<_>>());
+        return print::json(&tasks.iter().map(view::TaskRow::from).collect::<Vec<_>>());
     }
-    say::text(&view::tasks_text(&tasks))
+    print::text(&view::tasks_text(&tasks))
 }
 
 /// `dfnode rm`.
@@ -67,7 +67,7 @@ pub(crate) async fn remove(args: RmArgs) -> Result<Exit, Failure> {
         Failure::new(exit, error)
     })?;
     if args.json {
-        return say::json(&json!({
+        return print::json(&json!({
             "task": outcome.task.to_string(),
             "was_here": outcome.was_here,
             "freed_bytes": outcome.freed_bytes,
@@ -84,7 +84,7 @@ pub(crate) async fn remove(args: RmArgs) -> Result<Exit, Failure> {
     } else {
         ""
     };
-    say::line(format!("{freed}{announced}"))
+    print::line(format!("{freed}{announced}"))
 }
 
 fn ids(tasks: &[TaskView]) -> Vec<TaskId> {

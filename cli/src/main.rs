@@ -9,14 +9,14 @@ mod get;
 mod key;
 mod list;
 mod log;
+mod print;
 mod run;
-mod say;
 mod setup;
 mod signals;
 mod start;
 mod text_file;
 mod threads;
-mod words;
+mod value_parsers;
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -41,9 +41,9 @@ fn main() -> ExitCode {
     };
     let exit = match outcome {
         Ok(exit) => exit,
-        Err(failure) if say::is_broken_pipe(&failure) => Exit::Ok,
+        Err(failure) if print::is_broken_pipe(&failure) => Exit::Ok,
         Err(failure) => {
-            say::note(format!("dfnode: {:#}", failure.error));
+            print::note(format!("dfnode: {:#}", failure.error));
             failure.exit
         }
     };
@@ -67,7 +67,7 @@ fn dispatch(cli: Cli, matches: &ArgMatches) -> Result<Exit, Failure> {
     match cli.command {
         Command::Run(args) => {
             let settings = Settings::load(&args, &cli.log, matches)?;
-            let said = &settings.said;
+            let said = &settings.values;
             log::start(
                 said.log_format,
                 said.log_level.as_deref(),

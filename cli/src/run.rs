@@ -136,7 +136,7 @@ fn not_started(error: StartError, settings: &Settings) -> Failure {
         StartError::Bind(BindError::Listen { source, .. }) if source.kind() == io::ErrorKind::AddrInUse
     );
     let error = anyhow!(error);
-    let error = if is_busy && settings.said.listen.is_none() {
+    let error = if is_busy && settings.values.listen.is_none() {
         error.context("another program has the usual port; give the node another with --listen")
     } else {
         error

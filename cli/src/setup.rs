@@ -17,8 +17,8 @@ use crate::args::{Engine, Mode, SetupArgs};
 use crate::ca::is_trusted;
 use crate::config::{node_folder, read_usual_file};
 use crate::exit::{Exit, Failure};
-use crate::say;
-use crate::words::StatusAddr;
+use crate::print;
+use crate::value_parsers::StatusAddr;
 
 use files::Written;
 
@@ -65,17 +65,17 @@ pub(crate) fn command(args: &SetupArgs) -> Result<Exit, Failure> {
     }
     for file in &plan.files {
         match files::write(file)? {
-            Written::New => say::note(format!("wrote {}", file.path.display())),
-            Written::Replaced(backup) => say::note(format!(
+            Written::New => print::note(format!("wrote {}", file.path.display())),
+            Written::Replaced(backup) => print::note(format!(
                 "wrote {}; what was there is in {}",
                 file.path.display(),
                 backup.display()
             )),
-            Written::Same => say::note(format!("{} is as it should be", file.path.display())),
+            Written::Same => print::note(format!("{} is as it should be", file.path.display())),
         }
     }
     for step in plan.by_hand.iter().chain([&plan.then]) {
-        say::note(step);
+        print::note(step);
     }
     Ok(Exit::Ok)
 }
@@ -112,17 +112,17 @@ fn check(args: &SetupArgs, mode: Mode, proxy: SocketAddr) -> Result<(), Failure>
 
 fn show(args: &SetupArgs, plan: &Plan) -> Result<Exit, Failure> {
     for file in &plan.files {
-        say::line(format!("# {}\n{}", file.path.display(), file.text))?;
+        print::line(format!("# {}\n{}", file.path.display(), file.text))?;
     }
     for step in plan.by_hand.iter().chain([&plan.then]) {
-        say::line(step)?;
+        print::line(step)?;
     }
-    say::line(plan.when_down)?;
+    print::line(plan.when_down)?;
     if plan.files.is_empty() {
         return Ok(Exit::Ok);
     }
     let engine = engines::name(args.engine);
-    say::line(format!(
+    print::line(format!(
         "Nothing was changed; `dfnode setup {engine} --write` writes it."
     ))
 }
@@ -135,15 +135,15 @@ fn undo(args: &SetupArgs) -> Result<Exit, Failure> {
             engines::plan(args, mode, usual_proxy()).map_or_else(|_| Vec::new(), |plan| plan.files);
         for file in files {
             if files::undo(&file)? {
-                say::note(format!("took back {}", file.path.display()));
+                print::note(format!("took back {}", file.path.display()));
                 found = true;
             }
         }
     }
     if found {
-        say::note(engines::restart(args.engine));
+        print::note(engines::restart(args.engine));
     } else {
-        say::note("there is nothing of dfnode's to take back");
+        print::note("there is nothing of dfnode's to take back");
     }
     Ok(Exit::Ok)
 }

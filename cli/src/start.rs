@@ -19,7 +19,7 @@ use rustix::io::Errno;
 use crate::config::{FOLDER_MODE, Settings, absolute, certificates};
 use crate::exit::{Exit, Failure};
 use crate::key::Membership;
-use crate::words::StatusAddr;
+use crate::value_parsers::StatusAddr;
 
 /// Makes the node's folder, if it is not there.
 pub(crate) fn make_folder(data: &Path) -> Result<(), Failure> {
@@ -38,7 +38,7 @@ pub(crate) fn node_config(
     membership: Membership,
     role: Role,
 ) -> Result<Config, Failure> {
-    let said = &settings.said;
+    let values = &settings.values;
     let is_alone = matches!(membership, Membership::Alone);
     let keys = match membership {
         Membership::Keyed(keys, _) => keys,
@@ -52,39 +52,41 @@ pub(crate) fn node_config(
         // It dials its peers; on the usual port it would keep a daemon of another user from starting.
         config.listen.set_port(0);
     }
-    set(&mut config.listen, said.listen);
-    config.advertise = said
+    set(&mut config.listen, values.listen);
+    config.advertise = values
         .advertise
         .iter()
         .map(|told| SocketAddr::new(told.ip, told.port.unwrap_or(0)))
         .collect();
-    config.join = said
+    config.join = values
         .join
         .iter()
         .map(|member| member.target.clone())
         .collect();
-    config.join_file.clone_from(&said.join_file);
-    config.mdns = !is_alone && said.no_mdns != Some(true);
-    if let Some(zone) = &said.zone {
+    config.join_file.clone_from(&values.join_file);
+    config.mdns = !is_alone && values.no_mdns != Some(true);
+    if let Some(zone) = &values.zone {
         config.labels.zone =
             Zone::try_new(zone).map_err(|error| Failure::new(Exit::Usage, error))?;
     }
-    set(&mut config.labels.leech, said.leech);
+    set(&mut config.labels.leech, values.leech);
     set(
         &mut config.tracker.source_readers,
-        said.source_concurrency.map(|readers| readers.get().into()),
+        values
+            .source_concurrency
+            .map(|readers| readers.get().into()),
     );
     config.store = store_config(settings)?;
-    config.limits.total = said.total_limit;
-    config.limits.task = said.local_limit;
-    set(&mut config.max_age, said.max_age.map(|span| span.0));
-    if let Some(path) = &said.cacert {
+    config.limits.total = values.total_limit;
+    config.limits.task = values.local_limit;
+    set(&mut config.max_age, values.max_age.map(|span| span.0));
+    if let Some(path) = &values.cacert {
         let pem = certificates(path).map_err(|error| Failure::new(Exit::Usage, error))?;
         config.source.cacert.push(pem);
     }
-    config.source.proxy.clone_from(&said.upstream_proxy);
-    config.source.direct.clone_from(&said.upstream_direct);
-    match said.status {
+    config.source.proxy.clone_from(&values.upstream_proxy);
+    config.source.direct.clone_from(&values.upstream_direct);
+    match values.status {
         Some(StatusAddr::At(address)) => config.status = Some(address),
         Some(StatusAddr::Off) => config.status = None,
         None => {}
@@ -94,20 +96,20 @@ pub(crate) fn node_config(
 
 /// The configuration of the proxy beside that node, unless there shall be none.
 pub(crate) fn proxy_config(settings: &Settings) -> Result<Option<ProxyConfig>, Failure> {
-    let said = &settings.said;
+    let values = &settings.values;
     let mut config = ProxyConfig::new(settings.data.clone());
-    match said.proxy {
+    match values.proxy {
         Some(StatusAddr::Off) => return Ok(None),
         Some(StatusAddr::At(address)) => config.listen = address,
         None => {}
     }
-    config.registries.clone_from(&said.registry);
-    config.rules.clone_from(&said.proxy_rule);
-    set(&mut config.prefetch, said.prefetch);
-    set(&mut config.mirror_upstream, said.mirror_upstream.clone());
-    config.upstream_proxy.clone_from(&said.upstream_proxy);
-    config.upstream_direct.clone_from(&said.upstream_direct);
-    if let Some(path) = &said.cacert {
+    config.registries.clone_from(&values.registry);
+    config.rules.clone_from(&values.proxy_rule);
+    set(&mut config.prefetch, values.prefetch);
+    set(&mut config.mirror_upstream, values.mirror_upstream.clone());
+    config.upstream_proxy.clone_from(&values.upstream_proxy);
+    config.upstream_direct.clone_from(&values.upstream_direct);
+    if let Some(path) = &values.cacert {
         let pem = certificates(path).map_err(|error| Failure::new(Exit::Usage, error))?;
         config.cacert.push(pem);
     }
@@ -135,8 +137,8 @@ pub(crate) fn is_folder_unusable(error: &StartError) -> bool {
         | StartError::Status { .. } => return false,
     };
     // The system's own word: what dfnode refuses has no number.
-    let said = source.raw_os_error();
-    is_full(source.kind()) || said.is_some_and(|said| said != Errno::ACCESS.raw_os_error())
+    let values = source.raw_os_error();
+    is_full(source.kind()) || values.is_some_and(|values| values != Errno::ACCESS.raw_os_error())
 }
 
 fn store_config(settings: &Settings) -> Result<StoreConfig, Failure> {
@@ -148,11 +150,11 @@ fn store_config(settings: &Settings) -> Result<StoreConfig, Failure> {
         .unwrap_or(&data);
     let disk = StoreConfig::for_disk_of(there);
     let mut config = disk.with_context(|| format!("cannot use {}", there.display()))?;
-    if let Some(size) = settings.said.cache_size {
+    if let Some(size) = settings.values.cache_size {
         config.cache_bytes = size.0;
         config.spare_bytes = None;
     }
-    config.idle_ttl = settings.said.cache_ttl.map(|span| span.0);
+    config.idle_ttl = settings.values.cache_ttl.map(|span| span.0);
     Ok(config)
 }
 

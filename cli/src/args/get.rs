@@ -10,14 +10,14 @@ use serde::{Deserialize, Serialize};
 use url::Url;
 
 use crate::exit;
-use crate::words::{self, Endpoint, Filter, Range, Span};
+use crate::value_parsers::{self, Endpoint, Filter, Range, Span};
 
 /// One download.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = exit::HELP)]
 pub(crate) struct GetArgs {
     /// What to download: http://… or https://…
-    #[arg(value_parser = words::source_url)]
+    #[arg(value_parser = value_parsers::source_url)]
     pub(crate) url: Url,
 
     /// Where to put it; `-` is stdout [default: the last part of the URL's path, in the current folder]
@@ -37,7 +37,7 @@ pub(crate) struct GetArgs {
     pub(crate) digest: Option<Digest>,
 
     /// What the file's MD5 must be
-    #[arg(long, value_name = "HEX", conflicts_with = "digest", value_parser = words::md5)]
+    #[arg(long, value_name = "HEX", conflicts_with = "digest", value_parser = value_parsers::md5)]
     pub(crate) md5: Option<Digest>,
 
     /// Where its checksum is published, seen from the file's URL: `SHA256SUMS`, `FILE.sha256` or another URL
@@ -94,7 +94,7 @@ pub(crate) struct GetOptions {
     pub(crate) timeout: Option<Span>,
 
     /// Query parameters that do not select content, as in `token&expires`
-    #[arg(long, value_name = "K1&K2", env = "DFNODE_FILTER", value_parser = words::filter)]
+    #[arg(long, value_name = "K1&K2", env = "DFNODE_FILTER", value_parser = value_parsers::filter)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) filter: Option<Filter>,
 

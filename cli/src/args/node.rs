@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use url::Url;
 
 use super::{GetOptions, LogFormat};
-use crate::words::{Advertised, Endpoint, Span, StatusAddr};
+use crate::value_parsers::{Advertised, Endpoint, Span, StatusAddr};
 
 /// Every setting of a node. Nothing is required; what is left out has the default that `config print` shows.
 #[derive(Debug, Clone, Default, PartialEq, Args, Serialize, Deserialize)]

@@ -24,18 +24,21 @@ const MAX_CERTIFICATES_BYTES: usize = 768 * 1024;
 
 /// Every fault of the settings.
 pub(crate) fn check(settings: &Settings) -> Vec<Failure> {
-    let said = &settings.said;
+    let values = &settings.values;
     let files = [
-        said.cacert
+        values
+            .cacert
             .as_deref()
             .map(|path| certificates(path).map(drop)),
-        said.join_file.as_deref().map(readable),
+        values.join_file.as_deref().map(readable),
         Some(folder(&settings.data)),
-        said.get
+        values
+            .get
             .as_ref()
             .and_then(|get| get.cacert.as_deref())
             .map(|path| certificates(path).map(drop)),
-        said.zone
+        values
+            .zone
             .as_deref()
             .map(|zone| Ok(Zone::try_new(zone).map(drop)?)),
     ];
@@ -44,7 +47,8 @@ pub(crate) fn check(settings: &Settings) -> Vec<Failure> {
         .map(|error| Failure::new(Exit::Usage, error))
         .collect();
     faults.extend(
-        said.log_level
+        values
+            .log_level
             .as_deref()
             .and_then(|level| log::check(level).err()),
     );
@@ -56,9 +60,9 @@ pub(crate) fn check(settings: &Settings) -> Vec<Failure> {
 fn proxy(settings: &Settings) -> Result<(), Failure> {
     let config = proxy_config(&Settings {
         // Its file is looked at by itself.
-        said: NodeArgs {
+        values: NodeArgs {
             cacert: None,
-            ..settings.said.clone()
+            ..settings.values.clone()
         },
         ..settings.clone()
     })?;

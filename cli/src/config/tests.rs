@@ -48,9 +48,9 @@ fn what_is_typed_wins_over_the_file() {
         "zone = 'file'\nleech = true\n",
         &["--zone", "typed", "--log-level", "debug"],
     );
-    assert_eq!(settings.said.zone.as_deref(), Some("typed"));
+    assert_eq!(settings.values.zone.as_deref(), Some("typed"));
     assert_eq!(*settings.origin("zone"), Origin::Flag("--zone".to_owned()));
-    assert_eq!(settings.said.leech, Some(true));
+    assert_eq!(settings.values.leech, Some(true));
     assert!(matches!(settings.origin("leech"), Origin::File(_)));
     assert_eq!(
         *settings.origin("log-level"),
@@ -62,18 +62,23 @@ fn what_is_typed_wins_over_the_file() {
 #[test]
 fn a_list_that_is_typed_replaces_that_of_the_file() {
     let settings = loaded("join = ['a', 'b']", &["--join", "c", "--join", "d"]);
-    let join: Vec<_> = settings.said.join.iter().map(ToString::to_string).collect();
+    let join: Vec<_> = settings
+        .values
+        .join
+        .iter()
+        .map(ToString::to_string)
+        .collect();
     assert_eq!(join, ["c", "d"]);
 }
 
 #[test]
 fn a_switch_can_be_turned_off_again() {
     assert_eq!(
-        loaded("open = true", &["--open=false"]).said.open,
+        loaded("open = true", &["--open=false"]).values.open,
         Some(false)
     );
     assert_eq!(
-        loaded("open = true", &["--no-mdns"]).said.no_mdns,
+        loaded("open = true", &["--no-mdns"]).values.no_mdns,
         Some(true)
     );
 }
@@ -109,10 +114,10 @@ fn every_flag_is_a_key_and_every_key_a_flag() {
         log-format = 'json'
         log-level = 'debug'
         ";
-    let said = file::parse(Path::new("f"), every)
+    let values = file::parse(Path::new("f"), every)
         .map_err(|failure| failure.error)
         .unwrap();
-    let mut in_file: Vec<_> = table_of(&said)
+    let mut in_file: Vec<_> = table_of(&values)
         .map_err(|failure| failure.error)
         .unwrap()
         .keys()
@@ -128,7 +133,7 @@ fn every_flag_is_a_key_and_every_key_a_flag() {
 fn a_flag_of_get_is_a_key_of_its_own_part() {
     let file =
         "[get]\nlocal-limit = '10M'\ntimeout = '5m'\nfilter = 'a&b'\nquiet = true\nlinger = '1m'\n";
-    let get = loaded(file, &[]).said.get.unwrap();
+    let get = loaded(file, &[]).values.get.unwrap();
     assert_eq!(get.timeout.unwrap().0.as_secs(), 300);
     assert_eq!(get.filter.unwrap().0, ["a", "b"]);
 }
@@ -184,7 +189,7 @@ fn what_is_printed_names_every_origin_and_can_be_read_again() {
     let defaults = defaults(&settings)
         .map_err(|failure| failure.error)
         .unwrap();
-    let text = print::print(&settings, &defaults)
+    let text = render::render(&settings, &defaults)
         .map_err(|failure| failure.error)
         .unwrap();
     let line = |start: &str| {
@@ -200,8 +205,8 @@ fn what_is_printed_names_every_origin_and_can_be_read_again() {
     let again = file::parse(Path::new("f"), &text)
         .map_err(|failure| failure.error)
         .unwrap();
-    assert_eq!(again.join, settings.said.join);
-    assert_eq!(again.get, settings.said.get);
+    assert_eq!(again.join, settings.values.join);
+    assert_eq!(again.get, settings.values.get);
 }
 
 #[test]

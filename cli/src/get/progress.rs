@@ -7,7 +7,7 @@ use dfnode_gossip::Now;
 use dfnode_node::get::GetProgress;
 use indicatif::{BinaryBytes, ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-use crate::say;
+use crate::print;
 
 /// Between two lines where there is no terminal.
 const LINE_PERIOD: Duration = Duration::from_secs(10);
@@ -72,8 +72,8 @@ impl Progress {
     pub(super) fn note(&self, what: &str) {
         match self {
             Self::Quiet => {}
-            Self::Bar(bar) => bar.suspend(|| say::note(what)),
-            Self::Lines(_) => say::note(what),
+            Self::Bar(bar) => bar.suspend(|| print::note(what)),
+            Self::Lines(_) => print::note(what),
         }
     }
 
@@ -83,7 +83,7 @@ impl Progress {
             bar.finish_and_clear();
         }
         match (self, line) {
-            (Self::Bar(_) | Self::Lines(_), Some(line)) => say::note(line),
+            (Self::Bar(_) | Self::Lines(_), Some(line)) => print::note(line),
             (Self::Quiet, _) | (_, None) => {}
         }
     }
@@ -117,7 +117,7 @@ impl Lines {
             .length
             .map(|length| format!(" of {}", BinaryBytes(length)))
             .unwrap_or_default();
-        say::note(format!(
+        print::note(format!(
             "{}{whole}, {rate}/s, {}",
             BinaryBytes(progress.done_bytes),
             split(progress)

@@ -12,7 +12,7 @@ use crate::args::{GetArgs, GetOptions};
 use crate::config::certificates;
 use crate::exit::{Exit, Failure};
 use crate::text_file;
-use crate::words::Header;
+use crate::value_parsers::Header;
 
 /// What a node is asked for `args`; `options` are those of `args` laid over those of the file.
 pub(super) fn build(args: &GetArgs, options: &GetOptions) -> Result<GetRequest, Failure> {

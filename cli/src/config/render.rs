@@ -12,15 +12,15 @@ use crate::exit::Failure;
 const VALUE_WIDTH: usize = 44;
 
 /// The text of the resolved settings. Keys of clusters are named by their file and never shown.
-pub(crate) fn print(settings: &Settings, defaults: &NodeArgs) -> Result<String, Failure> {
-    let said = table_of(&settings.said)?;
+pub(crate) fn render(settings: &Settings, defaults: &NodeArgs) -> Result<String, Failure> {
+    let values = table_of(&settings.values)?;
     let defaults = table_of(defaults)?;
     let mut text = String::new();
     if let Some(file) = &settings.file {
         let _ = writeln!(text, "# read from {}", file.display());
     }
     for key in keys() {
-        match said.get(&key).map(|value| (value, settings.origin(&key))) {
+        match values.get(&key).map(|value| (value, settings.origin(&key))) {
             Some((value, origin)) => line(&mut text, &key, value, origin),
             None => match defaults.get(&key) {
                 Some(value) => line(&mut text, &key, value, &Origin::Default),
@@ -30,7 +30,7 @@ pub(crate) fn print(settings: &Settings, defaults: &NodeArgs) -> Result<String, 
             },
         }
     }
-    if let Some(Value::Table(get)) = said.get("get") {
+    if let Some(Value::Table(get)) = values.get("get") {
         part(&mut text, get, settings.origin("get"));
     }
     Ok(text)
