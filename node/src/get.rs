@@ -3,7 +3,7 @@
 //! These are plain values: the same ones serve a program that holds a node in itself and one that asks
 //! a daemon over its socket.
 
-mod afterlife;
+mod background;
 mod content;
 mod download;
 mod error;

@@ -11,7 +11,7 @@ use dfnode_tracker::{TaskId, VersionId};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout_at};
 
-use super::afterlife;
+use super::background;
 use super::download::merge_runs;
 use super::given::{CHUNK_BYTES, Given, read};
 use super::{Download, GetError, GetEvent, GetProgress, Started};
@@ -295,7 +295,7 @@ impl Drop for ByteStream {
         }
         if let Some(download) = self.download.take() {
             let begun = self.file.is_some();
-            afterlife::see_through(download, begun, self.version, self.expected_length);
+            background::finish_in_background(download, begun, self.version, self.expected_length);
         }
     }
 }

@@ -16,7 +16,7 @@ const LATE_AFTERLIFE: Duration = Duration::from_mins(1);
 /// Lets a download go on in the background, as long as it is of this version and this length.
 ///
 /// How it ends is between the node and its log.
-pub(super) fn see_through(
+pub(super) fn finish_in_background(
     mut download: Download,
     has_begun: bool,
     version: Option<VersionId>,
