@@ -1,19 +1,20 @@
-//! What can be tuned.
+//! Gossip configuration.
 
 use std::time::Duration;
 
-/// How the machine behaves. The numbers of SWIM that depend on the cluster's size (transmissions,
-/// patience with a suspect, pace of the push/pulls) are derived from it while it grows. Values that
-/// nothing could work with are replaced by the nearest that work.
+/// Timing and rate limits of the protocol.
+///
+/// SWIM's size-dependent parameters (retransmissions, suspicion timeout, push/pull period) are derived from these as
+/// the cluster grows. Unusable values are clamped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
-    /// How often a random member is probed. Default: 1.5 s. Equal on all nodes, or they detect deaths
-    /// at different times.
+    /// How often a random member is probed. Default: 1.5 s. Should be equal on all nodes, or they detect deaths at
+    /// different times.
     pub probe_period: Duration,
-    /// How long to wait for a probe's answer before others are asked to probe. Default: 500 ms.
-    /// At most half of `probe_period`: the others need the rest of it.
+    /// How long to wait for an ack before probing indirectly. Default: 500 ms. At most half of `probe_period`, because
+    /// the indirect probes need the rest.
     pub probe_rtt: Duration,
-    /// How often news are passed on while there are any. Default: 200 ms.
+    /// How often pending updates are gossiped. Default: 200 ms.
     pub gossip_period: Duration,
     /// How often the node asks for a push/pull, in clusters of up to 32 nodes; above, it grows with
     /// the logarithm of their number. Default: 60 s.
@@ -30,16 +31,15 @@ pub struct Config {
     pub publish_per_second: u32,
     /// Events that this node may publish at once. Default: 20.
     pub publish_burst: u32,
-    /// How long a write of an own slot waits for a newer one to replace it. Default: 200 ms.
+    /// How long a local write is held back so that a newer one can replace it. Default: 200 ms.
     pub coalesce: Duration,
 }
 
-/// Shorter periods than this would keep a node busy with itself.
+/// Lower limit for the periods, to prevent busy loops.
 const SHORTEST_PERIOD: Duration = Duration::from_millis(10);
 
 impl Config {
-    /// The same without values that nothing could work with: no period is shorter than 10 ms, and a
-    /// probe's first half ends before its second.
+    /// Clamps unusable values: periods are at least 10 ms, and the direct probe times out within half a probe period.
     pub(crate) fn workable(self) -> Self {
         let probe_period = self.probe_period.max(SHORTEST_PERIOD);
         Self {

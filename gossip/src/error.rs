@@ -1,9 +1,8 @@
-//! What can be wrong with a peer's bytes, and with a caller's wish.
+//! Protocol violations and publishing errors.
 
 use crate::event::MAX_BODY_BYTES;
 
-/// A peer broke the protocol. The peer is to blame and our state is sound; what could be used of
-/// the message was used.
+/// A peer violated the protocol. Our state is still consistent, and any valid parts of the message were applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Violation {
     /// The bytes do not follow the layout.
@@ -12,18 +11,18 @@ pub enum Violation {
     /// The message is longer than its kind may be.
     #[error("message of {length} bytes, at most {limit} allowed")]
     TooLarge {
-        /// The bytes that came.
+        /// The received length in bytes.
         length: usize,
-        /// The bytes that may come.
+        /// The maximum length in bytes.
         limit: usize,
     },
     /// The peer speaks a version of the protocol that we do not.
     #[error("unknown protocol version {0}")]
     UnknownVersion(u8),
-    /// A message of another kind was due.
+    /// A message of another kind was expected.
     #[error("unexpected message kind {0}")]
     UnexpectedKind(u8),
-    /// The message names another sender than the one that was authenticated, or ourselves.
+    /// The sender named in the message is not the authenticated peer, or is this node.
     #[error("the sender is not who the message says")]
     SenderMismatch,
     /// The peer passed on an event whose signature does not verify; honest peers check first.
@@ -40,10 +39,10 @@ pub enum PublishError {
     /// The body is longer than [`MAX_BODY_BYTES`].
     #[error("an event's body of {length} bytes, at most {MAX_BODY_BYTES} allowed")]
     BodyTooLarge {
-        /// The bytes that were given.
+        /// The body's length in bytes.
         length: usize,
     },
-    /// This node fills as many slots as one node may. Withdraw some.
+    /// This node has reached its slot limit. Withdraw some events first.
     #[error("too many slots of our own")]
     TooManySlots,
     /// Too many events wait for their signature. Try again once some are signed.

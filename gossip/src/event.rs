@@ -1,4 +1,4 @@
-//! What nodes tell each other about tasks and peers.
+//! Gossip events about tasks and peers.
 
 use std::fmt;
 
@@ -6,22 +6,22 @@ use bytes::Bytes;
 
 use crate::PeerId;
 
-/// The most bytes an event's body has: with its keys and a signature it stays below
+/// Maximum length of an event body. With its keys and a signature, an event stays below
 /// [`MAX_ITEM_BYTES`](crate::MAX_ITEM_BYTES).
 pub const MAX_BODY_BYTES: usize = 360;
 
-/// What an event is about.
+/// The type of an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum EventKind {
     /// The origin began to fetch the task.
     DownloadStart,
     /// How much of the task the origin holds.
     Progress,
-    /// How long the task is and what its source said. Signed.
+    /// The task's length and the metadata from its source. Signed.
     Length,
-    /// The task shall be forgotten; beats older claims of anybody about it. Signed.
+    /// Removes the task, and overrides all older claims about it from any origin. Signed.
     FileRemove,
-    /// The origin came back and still holds the task.
+    /// The origin restarted and still holds the task.
     Recover,
     /// Evidence against a peer. Signed.
     Isolate,
@@ -76,16 +76,16 @@ impl fmt::Debug for Subject {
 /// The current content of one last-writer-wins slot (origin, subject, kind).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
-    /// Who says it.
+    /// The node that published the event.
     pub origin: PeerId,
-    /// What it is about.
+    /// The task or peer that the event is about.
     pub subject: Subject,
-    /// What is said.
+    /// The event's type.
     pub kind: EventKind,
     /// Orders the writes of a slot, and a [`EventKind::FileRemove`] against the claims it ends.
     ///
-    /// Counts milliseconds from the origin's generation and never runs backwards; a write is above
-    /// all that its origin had seen of the subject.
+    /// Counts milliseconds from the origin's generation and never runs backwards. A write's clock exceeds every clock
+    /// that its origin has seen for the subject.
     pub clock: u64,
     /// The content, opaque here; at most [`MAX_BODY_BYTES`].
     pub body: Bytes,

@@ -1,4 +1,4 @@
-//! What the fuzz targets run; `docs/fuzzing.md` lists them. Not part of any build that is used.
+//! Fuzz target bodies, listed in `docs/fuzzing.md`. Compiled only for fuzzing and tests.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -26,12 +26,12 @@ mod replay;
 
 use input::Input;
 
-/// What one call may put out: a packet brings a few records or events, and each sets off a few packets.
+/// Maximum outputs per call: a packet carries a few records or events, and each triggers a few packets.
 const MAX_OUTPUTS: usize = 4096;
-/// Timers that may be due one after the other without time passing.
+/// Maximum consecutive timeouts without time advancing.
 const MAX_TIMEOUTS: usize = 64;
 
-/// A packet: what is read is written as it was, or means the same.
+/// Checks that a decoded datagram survives a round trip.
 pub fn datagram(bytes: &[u8]) {
     let Ok(datagram) = Datagram::read(bytes) else {
         assert!(datagram_sender(bytes).is_err());
@@ -62,7 +62,7 @@ pub fn datagram(bytes: &[u8]) {
     }
 }
 
-/// An event: it is kept byte for byte, and its parts are within their bounds.
+/// Checks that a decoded event keeps its raw bytes and respects the size limits.
 pub fn item(bytes: &[u8]) {
     let Ok(item) = Item::read(bytes) else { return };
     assert!(bytes.len() <= MAX_ITEM_BYTES && item.raw == bytes);
@@ -81,7 +81,7 @@ pub fn item(bytes: &[u8]) {
     assert_eq!(read.event, item.event);
 }
 
-/// The three messages of a push/pull: what is read means the same once written again.
+/// Checks that the three push/pull messages survive a round trip.
 pub fn sync(bytes: &[u8]) {
     if let Ok(open) = Open::read(bytes) {
         let again = open.to_bytes();
@@ -120,7 +120,7 @@ fn records(bytes: &[u8]) {
     assert!(seen <= bytes.len());
 }
 
-/// The machine under packets and push/pulls of anybody, while time passes and its node does things.
+/// Drives the state machine with arbitrary packets, push/pulls, timeouts and local calls.
 pub fn machine(bytes: &[u8]) {
     let mut input = Input(bytes);
     let mut bench = Bench::new();
@@ -131,7 +131,7 @@ pub fn machine(bytes: &[u8]) {
     bench.check();
 }
 
-/// A machine and what it said so far.
+/// A state machine and the state implied by its outputs.
 struct Bench {
     gossip: Gossip,
     now: Now,
@@ -139,7 +139,7 @@ struct Bench {
     unsigned: Vec<(crate::SignRequestId, Vec<u8>)>,
 }
 
-/// Members that there are.
+/// Number of distinct members.
 const MEMBERS: u8 = 6;
 
 static KEYS: LazyLock<Vec<SigningKey>> = LazyLock::new(|| {
@@ -151,7 +151,7 @@ fn key(number: u8) -> &'static SigningKey {
     &KEYS[usize::from(number % MEMBERS)]
 }
 
-/// One of a few members, in one of a few lives; number 0 is the machine's own node.
+/// Returns one of a few members in one of a few generations. Number 0 is the local node.
 fn member(number: u8, life: u8) -> Member {
     let number = number % MEMBERS;
     Member {
@@ -178,7 +178,7 @@ impl Bench {
 
     fn step(&mut self, step: u8, input: &mut Input<'_>) {
         let stranger = member(1, 0).peer;
-        // What comes of a fault is the sender's business; here it must only do no harm.
+        // Violations are expected and ignored; they only must not corrupt the state.
         match step % 12 {
             0 => {
                 let packet = input.chunk();
@@ -245,7 +245,7 @@ impl Bench {
         }
     }
 
-    /// A packet for this very machine, from a member, with records of members.
+    /// Builds a SWIM packet with member records, addressed to this node.
     fn swim_packet(&self, input: &mut Input<'_>) -> Vec<u8> {
         let [number, life, incarnation, kind, detail, third] = input.array();
         let message = match kind % 11 {
@@ -286,7 +286,7 @@ impl Bench {
         swim_datagram(&packet)
     }
 
-    /// Does what is due, until nothing is: a driver must never spin.
+    /// Fires timers until none is due, and checks that a driver would not spin.
     fn run_timers(&mut self) {
         let is_due = |gossip: &Gossip, now| gossip.poll_timeout().is_some_and(|due| due <= now);
         let mut rounds = 0;
@@ -342,7 +342,7 @@ impl Bench {
     }
 }
 
-/// Events of one member, signed as they should be.
+/// Builds a datagram with one correctly signed event.
 fn events(input: &mut Input<'_>) -> (PeerId, Vec<u8>) {
     let [sender, origin, withdrawn, clock] = input.array();
     let origin = origin % MEMBERS;

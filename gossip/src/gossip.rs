@@ -1,4 +1,4 @@
-//! The machine: a switchboard between its parts.
+//! The top-level state machine, which connects the other modules.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
@@ -31,17 +31,15 @@ use clock::Clock;
 pub use footprint::Footprint;
 use plan::Plan;
 
-/// Outputs that there is always room for.
+/// Capacity that the output queue keeps when it is empty.
 const USUAL_OUTPUTS: usize = 32;
 
 /// Membership and events of one node.
 ///
-/// Four kinds of methods: those that say what happened or what is wished (`handle_*`, `publish`,
-/// `sync_*` and the like; all take the time), [`poll_output`](Self::poll_output) to be drained after
-/// each of them, [`poll_timeout`](Self::poll_timeout) to be asked then, and getters.
+/// Input methods (`handle_*`, `publish`, `sync_*` and so on) take the current time. After each of them, drain
+/// [`poll_output`](Self::poll_output), then call [`poll_timeout`](Self::poll_timeout).
 ///
-/// A node joins by dialling a member and driving a push/pull with it: nothing is announced by
-/// datagram.
+/// A node joins by dialling a member and running a push/pull with it. It does not announce itself by datagram.
 pub struct Gossip {
     config: Config,
     swim: Swim,
@@ -49,16 +47,16 @@ pub struct Gossip {
     roster: Roster,
     slots: Slots,
     spread: Spread,
-    /// When news are passed on next.
+    /// When the next batch of events is gossiped.
     next_spread: Option<Now>,
     outbox: Outbox,
-    /// Our slots that were written in this life.
+    /// Our slots that were written since the last restart.
     written: BTreeSet<Key>,
-    /// Our slots from an earlier life, and when they are withdrawn unless they are written again.
+    /// Our slots from before the last restart, and when each is withdrawn unless it is written again.
     inherited: BTreeMap<Key, Now>,
     clock: Clock,
     plan: Plan,
-    /// Counts what we learnt that had been true for a while.
+    /// Counts membership changes and events that gossip missed. Shows whether a push/pull was useful.
     learnt: u64,
     rng: Xoshiro256PlusPlus,
     outputs: VecDeque<Output>,
@@ -66,8 +64,9 @@ pub struct Gossip {
 }
 
 impl Gossip {
-    /// A node on its own. `me` needs at least one address that others can use, or they will refuse
-    /// its packets; the first [`MAX_ADDRS`](crate::MAX_ADDRS) such addresses are advertised. Equal seeds and inputs give equal runs.
+    /// Creates a node that knows no members. `me` needs at least one address that others can use, or they will refuse
+    /// its packets; the first [`MAX_ADDRS`](crate::MAX_ADDRS) such addresses are advertised. Equal seeds and inputs
+    /// give equal runs.
     pub fn new(config: Config, mut me: Member, seed: u64, now: Now) -> Self {
         me.addrs = advertised(&me.addrs);
         let config = config.workable();
@@ -92,7 +91,7 @@ impl Gossip {
         }
     }
 
-    /// Our own record as others shall see it.
+    /// The record that this node advertises.
     pub fn me(&self) -> &Member {
         self.swim.me()
     }
@@ -102,7 +101,7 @@ impl Gossip {
         self.roster.iter()
     }
 
-    /// A member that is alive.
+    /// Looks up a live member.
     pub fn member(&self, peer: &PeerId) -> Option<&Member> {
         self.roster.get(peer)
     }
@@ -117,18 +116,17 @@ impl Gossip {
         self.plan.synced()
     }
 
-    /// The next thing to do. Drain it after each call that takes the time.
+    /// Returns the next output. Drain it after each input method.
     pub fn poll_output(&mut self) -> Option<Output> {
         let output = self.outputs.pop_front();
         if output.is_none() {
-            // A burst has passed: its room is not kept for the next one.
+            // Release the capacity that a burst allocated.
             self.outputs.shrink_to(USUAL_OUTPUTS);
         }
         output
     }
 
-    /// When [`handle_timeout`](Self::handle_timeout) is due. Being late does no harm but to
-    /// timeliness.
+    /// When [`handle_timeout`](Self::handle_timeout) is due. Calling it late is safe.
     pub fn poll_timeout(&self) -> Option<Now> {
         if self.left {
             return None;
@@ -143,7 +141,7 @@ impl Gossip {
             .min()
     }
 
-    /// Does what is due.
+    /// Fires the timers that are due.
     pub fn handle_timeout(&mut self, now: Now) {
         if self.left {
             return;
@@ -156,11 +154,11 @@ impl Gossip {
         self.sync_if_due(now);
     }
 
-    /// Takes a datagram from `from`, whose seal the caller has checked.
+    /// Handles a datagram from `from`. The caller must have verified its seal.
     ///
     /// # Errors
     ///
-    /// If something about it is wrong. What was right in it is used all the same.
+    /// If any part of it is invalid. The valid parts are still applied.
     pub fn handle_datagram(
         &mut self,
         now: Now,
@@ -186,7 +184,7 @@ impl Gossip {
         handled
     }
 
-    /// Our addresses changed. The others learn the new ones without losing sight of us.
+    /// Changes our advertised addresses. Other members learn them without marking us down.
     #[expect(
         clippy::needless_pass_by_value,
         reason = "the face that others code against"
@@ -205,15 +203,14 @@ impl Gossip {
         self.settle(now);
     }
 
-    /// Writes one of our slots. Saying again what stands there already does nothing.
+    /// Writes one of our slots. Publishing unchanged content does nothing.
     ///
-    /// It goes out after a moment in which a newer write may replace it, and as the node's rate
-    /// allows. A kind that must be signed goes out as [`Output::Sign`] first, and is in force once
-    /// the signature is there.
+    /// The write is gossiped after the coalescing delay, subject to the rate limit. A signed kind first produces an
+    /// [`Output::Sign`] and takes effect when the signature arrives.
     ///
     /// # Errors
     ///
-    /// If a bound was hit; nothing changed then.
+    /// If a limit is reached or the node has left. Nothing changes in that case.
     pub fn publish(
         &mut self,
         now: Now,
@@ -233,8 +230,7 @@ impl Gossip {
         Ok(())
     }
 
-    /// Takes the signature that an [`Output::Sign`] asked for. One that does not verify, or that
-    /// nobody waits for, is dropped.
+    /// Handles the signature for an [`Output::Sign`]. Invalid and unrequested signatures are dropped.
     pub fn handle_signature(&mut self, now: Now, request: SignRequestId, signature: [u8; 64]) {
         let Some(write) = self.outbox.take_unsigned(request) else {
             return;
@@ -263,8 +259,7 @@ impl Gossip {
         self.settle(now);
     }
 
-    /// Tells the others that we go. Send what [`poll_output`](Self::poll_output) gives; after that
-    /// the machine is silent.
+    /// Announces that this node leaves. Drain [`poll_output`](Self::poll_output) once more; nothing is sent after that.
     pub fn leave(&mut self, now: Now) {
         if self.left {
             return;

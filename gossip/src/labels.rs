@@ -1,27 +1,27 @@
-//! What a member says about itself besides where it is.
+//! Metadata that a member advertises besides its addresses.
 
 use std::fmt;
 
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// The most bytes of text a [`Zone`] holds. It rides in every gossip packet.
+/// Maximum length of a [`Zone`] in bytes. Every SWIM packet carries one.
 pub const MAX_ZONE_BYTES: usize = 15;
 
-/// Where a node stands, as its operator calls it: a rack, a hall, a data centre. May be empty.
+/// The operator's name for a node's location, such as a rack or a data centre. May be empty.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Zone {
     length: u8,
     bytes: [u8; MAX_ZONE_BYTES],
 }
 
-/// Why a text names no zone.
+/// The reason why a zone name is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidZone {
     /// It is longer than [`MAX_ZONE_BYTES`].
     #[error("a zone's name has at most {MAX_ZONE_BYTES} bytes")]
     TooLong,
-    /// It has control characters, which a terminal would obey.
+    /// It has control characters, which a terminal would interpret.
     #[error("a zone's name has no control characters")]
     Control,
 }
@@ -81,10 +81,10 @@ impl<'de> Deserialize<'de> for Zone {
     }
 }
 
-/// What a member tells the others about itself.
+/// Metadata that a member advertises.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Labels {
-    /// Where the node stands. Default: empty.
+    /// The node's location. Default: empty.
     pub zone: Zone,
     /// How much of the work the node takes, in percent of a usual node. Default: 100.
     pub weight: u8,

@@ -8,28 +8,28 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::{Labels, PeerId};
 
-/// The most addresses a member advertises.
+/// Maximum number of addresses that a member advertises.
 pub const MAX_ADDRS: usize = 4;
 
-/// A member: who it is, where it listens, and since when.
+/// A member's identity, addresses, generation and labels.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Member {
-    /// Who it is.
+    /// The member's identity.
     pub peer: PeerId,
     /// Where its UDP port (QUIC and gossip) is reached, best first; 1 to [`MAX_ADDRS`].
     #[serde(deserialize_with = "at_most_max_addrs")]
     pub addrs: Vec<SocketAddr>,
-    /// Which life of the peer this record describes; of two records the higher one wins.
+    /// The version of this record. Of two records the higher one wins.
     ///
-    /// A node starts with max(unix ms, stored + 1) and adds one when its addresses change or when
-    /// it was declared down although it lives.
+    /// A node starts with max(unix ms, stored + 1) and adds one when its addresses change or when it is wrongly
+    /// declared down.
     pub generation: u64,
-    /// What it says about itself.
+    /// The member's advertised metadata.
     pub labels: Labels,
 }
 
 impl Member {
-    /// The same peer, one generation on.
+    /// Returns the same record with the next generation.
     #[must_use]
     pub fn renewed(&self) -> Self {
         Self {
@@ -38,15 +38,13 @@ impl Member {
         }
     }
 
-    /// Whether somebody could talk to this member: it has one to [`MAX_ADDRS`] addresses, and each
-    /// of them names one host and one port.
+    /// Whether the member has one to [`MAX_ADDRS`] addresses, all unicast and with a non-zero port.
     pub fn is_reachable(&self) -> bool {
         (1..=MAX_ADDRS).contains(&self.addrs.len()) && self.addrs.iter().all(is_unicast)
     }
 }
 
-/// The first [`MAX_ADDRS`] of `addrs` that others could use, as others will read them: without what
-/// means something on this host only (the scope of a link-local address).
+/// Returns the first [`MAX_ADDRS`] unicast addresses, without link-local scope ids, which only this host understands.
 pub(crate) fn advertised(addrs: &[SocketAddr]) -> Vec<SocketAddr> {
     let usable = addrs.iter().filter(|addr| is_unicast(addr));
     usable
@@ -55,7 +53,7 @@ pub(crate) fn advertised(addrs: &[SocketAddr]) -> Vec<SocketAddr> {
         .collect()
 }
 
-/// Reads addresses without ever setting room aside for more than there may be.
+/// Deserializes addresses without allocating for more than [`MAX_ADDRS`].
 fn at_most_max_addrs<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<SocketAddr>, D::Error> {
     struct Addrs;
     impl<'de> Visitor<'de> for Addrs {

@@ -1,11 +1,11 @@
-//! Time as it is handed in.
+//! Caller-supplied time.
 
 use std::ops::{Add, Sub};
 use std::time::Duration;
 
 /// A moment on a monotonic clock, in microseconds since an origin of the caller's choice.
 ///
-/// The machines never read a clock: whoever drives them says what time it is.
+/// The state machines never read a clock. Their driver passes the time in.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Now(u64);
 
@@ -29,7 +29,7 @@ impl Now {
 impl Add<Duration> for Now {
     type Output = Self;
 
-    /// Saturates at the end of time.
+    /// Saturates at `u64::MAX` microseconds.
     fn add(self, span: Duration) -> Self {
         let micros = u64::try_from(span.as_micros()).unwrap_or(u64::MAX);
         Self(self.0.saturating_add(micros))

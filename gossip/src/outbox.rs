@@ -1,5 +1,4 @@
-//! Our own writes on their way out: waiting for a signature, for a newer write that replaces them,
-//! and for their share of the node's rate.
+//! Holds local writes while they wait for a signature, the coalescing delay and the rate limit.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -8,14 +7,14 @@ use crate::slots::Key;
 use crate::wire::Unsigned;
 use crate::{Config, Now, SignRequestId};
 
-/// The most writes that wait for their signature.
+/// Maximum number of writes waiting for a signature.
 const MAX_UNSIGNED: usize = 256;
 
 #[derive(Debug)]
 pub(crate) struct Outbox {
     unsigned: BTreeMap<SignRequestId, Unsigned>,
     requests: u64,
-    /// Slots to be spread, and from when on.
+    /// Slots to gossip, each with its earliest send time.
     pending: BTreeMap<Key, Now>,
     by_due: BTreeSet<(Now, Key)>,
     coalesce: Duration,
@@ -58,7 +57,7 @@ impl Outbox {
         self.unsigned.retain(|_, write| Key::of(write) != *key);
     }
 
-    /// Queues a slot. If it waits already it keeps its place: its newest content goes out then.
+    /// Queues a slot. An already queued slot keeps its position and is sent with its newest content.
     pub(crate) fn add(&mut self, now: Now, key: Key) {
         if !self.pending.contains_key(&key) {
             let due = now + self.coalesce;
@@ -78,7 +77,7 @@ impl Outbox {
         Some(key)
     }
 
-    /// Forgets what waits to be spread: there is nobody to hear it.
+    /// Drops the queued slots. Called when no other member is left.
     pub(crate) fn clear(&mut self) {
         self.pending.clear();
         self.by_due.clear();
@@ -94,7 +93,7 @@ impl Outbox {
 #[derive(Debug)]
 struct Rate {
     per_token: Duration,
-    /// How far ahead of now that moment may lie before another token is taken.
+    /// How far in the future `full` may be for a token to be available.
     slack: Duration,
     full: Now,
 }

@@ -1,21 +1,21 @@
-//! What the machine wants done.
+//! Outputs of the state machine.
 
 use bytes::Bytes;
 
 use crate::{Event, EventKind, Member, PeerId, Subject};
 
-/// Names a request for a signature; the answer repeats it.
+/// Identifies a signature request and its response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SignRequestId(pub(crate) u64);
 
-/// Something for the driver to do or to know, in the order in which it came about.
+/// An action or notification for the driver. Outputs are returned in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {
     /// Seal these bytes (at most [`MAX_DATAGRAM_BYTES`](crate::MAX_DATAGRAM_BYTES)) and send them.
     Datagram {
-        /// For whom.
+        /// The recipient.
         to: Member,
-        /// What.
+        /// The payload.
         bytes: Bytes,
     },
     /// A member joined.
@@ -24,28 +24,28 @@ pub enum Output {
     Changed(Member),
     /// A member left or died.
     Down(PeerId),
-    /// Somebody else's slot has a content that is new to us.
+    /// Another node's slot has new content.
     Event(Event),
-    /// A slot is empty: withdrawn, ended by a [`EventKind::FileRemove`], crowded out, or its origin
-    /// has been gone for long.
+    /// A slot is empty: withdrawn, ended by a [`EventKind::FileRemove`], evicted, or its origin has been down for too
+    /// long.
     Removed {
-        /// Who said it.
+        /// The node that published the event.
         origin: PeerId,
-        /// What it was about.
+        /// The event's subject.
         subject: Subject,
-        /// What was said.
+        /// The event's type.
         kind: EventKind,
     },
     /// It is time for a push/pull with this member: open a stream to it and drive `sync_*`.
     ///
-    /// The member may be one that we think is down: that is how two halves find together again.
+    /// The member may be one that we think is down, so that partitions heal.
     SyncWith(Member),
     /// Sign these bytes with the node's key and hand the result to
     /// [`Gossip::handle_signature`](crate::Gossip::handle_signature).
     Sign {
-        /// Which request the answer must name.
+        /// The id to pass back with the signature.
         request: SignRequestId,
-        /// What to sign.
+        /// The bytes to sign.
         bytes: Vec<u8>,
     },
     /// Our own record changed: store its generation.

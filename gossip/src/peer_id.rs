@@ -1,4 +1,4 @@
-//! Who a peer is: its raw ed25519 public key.
+//! Peer identity: a raw ed25519 public key.
 
 use std::fmt;
 use std::str::FromStr;

@@ -1,4 +1,4 @@
-//! The members that are alive, in order, with a digest that follows each change.
+//! The live members in order, with an incrementally updated digest.
 
 use std::collections::BTreeMap;
 
@@ -35,7 +35,7 @@ impl Roster {
         self.members.values()
     }
 
-    /// Puts a member in, in place of an older record. True if there was one.
+    /// Inserts a member. Returns true if it replaced an older record.
     pub(crate) fn put(&mut self, member: Member) -> bool {
         let was_known = self.remove(&member.peer);
         self.toggle(&member);
@@ -43,7 +43,7 @@ impl Roster {
         was_known
     }
 
-    /// Takes a member out. True if it was in.
+    /// Removes a member. Returns true if it was present.
     pub(crate) fn remove(&mut self, peer: &PeerId) -> bool {
         let Some(member) = self.members.remove(peer) else {
             return false;
@@ -64,7 +64,7 @@ impl Roster {
     }
 }
 
-/// The part of the digest that a member belongs to. Keys are random to begin with.
+/// Returns a member's digest bucket. Keys are already uniformly distributed.
 pub(crate) fn bucket(peer: &PeerId) -> usize {
     usize::from(peer.as_bytes()[0]) % MEMBER_BUCKETS
 }

@@ -1,9 +1,8 @@
-//! The event slots: what everybody last said, as far as we know.
+//! The last-writer-wins event store.
 //!
-//! A slot (subject, origin, kind) holds the write with the highest clock; equal clocks are decided
-//! by the bytes, so that all nodes agree. A withdrawn slot stays as a tombstone until nobody can
-//! bring the old content back. Three bounds (per subject, per origin, in total) keep the store
-//! small; where one is reached, the lowest [`Rank`] goes, on all nodes the same.
+//! A slot (subject, origin, kind) holds the write with the highest clock. The raw bytes break ties, so that all nodes
+//! agree. A withdrawn slot stays as a tombstone until no node can resurrect the old content. The store is limited per
+//! subject, per origin and in total. At a limit, every node evicts the slot with the lowest [`Rank`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -20,14 +19,14 @@ use gone::Gone;
 pub(crate) use slot::{Key, ends_with_a_life};
 use slot::{Rank, Slot, is_claim, is_removal, is_tombstone};
 
-/// The most slots that are kept.
+/// Maximum number of slots.
 pub const MAX_SLOTS: usize = 65_536;
-/// The most slots of one origin.
+/// Maximum number of slots per origin.
 pub const MAX_SLOTS_PER_ORIGIN: usize = 2_048;
-/// The most slots about one subject.
+/// Maximum number of slots per subject.
 pub const MAX_SLOTS_PER_SUBJECT: usize = 256;
 
-/// What a change of the store means to whoever watches it.
+/// An observable change to the store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Change {
     Written(Event),
@@ -40,7 +39,7 @@ pub(crate) struct Slots {
     by_key: BTreeMap<Key, Slot>,
     ranks: BTreeSet<Rank>,
     by_origin: BTreeMap<PeerId, BTreeSet<Rank>>,
-    /// Tombstones by the moment they are forgotten.
+    /// Tombstones by expiry time.
     expiries: BTreeSet<(Now, Key)>,
     gone: Gone,
     digest: Digest<EVENT_BUCKETS>,
@@ -62,7 +61,7 @@ impl Slots {
         }
     }
 
-    /// What changed since the last call.
+    /// Takes the changes since the last call.
     pub(crate) fn take_changes(&mut self) -> Vec<Change> {
         std::mem::take(&mut self.changes)
     }
@@ -72,7 +71,7 @@ impl Slots {
         self.by_key.len()
     }
 
-    /// Origins that are gone.
+    /// Number of absent origins being tracked.
     pub(crate) fn gone(&self) -> usize {
         self.gone.len()
     }
@@ -86,7 +85,7 @@ impl Slots {
             .filter_map(|(_, slot)| slot.event.as_ref())
     }
 
-    /// The item in a slot as it came, tombstones included.
+    /// The item in a slot as received, tombstones included.
     pub(crate) fn raw(&self, key: &Key) -> Option<&Bytes> {
         self.by_key.get(key).map(|slot| &slot.raw)
     }
@@ -108,7 +107,7 @@ impl Slots {
         })
     }
 
-    /// The highest clock among what is known about `subject`.
+    /// The highest clock of any slot about `subject`.
     pub(crate) fn clock_of(&self, subject: &Subject) -> u64 {
         self.about(subject)
             .map(|(_, slot)| slot.clock)
@@ -116,8 +115,8 @@ impl Slots {
             .unwrap_or(0)
     }
 
-    /// Whether `item`, written `age` ago, is news to us. Asked before its signature is checked,
-    /// because most items that arrive are not.
+    /// Whether `item`, written `age` ago, is new to us. Checked before the signature, because most items are
+    /// duplicates.
     pub(crate) fn wants(&self, item: &Item, age: Duration) -> bool {
         let key = Key::of(&item.event);
         let beats_present = self
@@ -129,8 +128,7 @@ impl Slots {
         beats_present && is_remembered && is_alive && !self.is_removed(item)
     }
 
-    /// Puts a genuine item that the store [wants](Self::wants) into its slot. False if the store is
-    /// full of better ones.
+    /// Stores a verified item that the store [wants](Self::wants). Returns false if it is full of higher-ranked items.
     pub(crate) fn write(&mut self, now: Now, item: Item, age: Duration) -> bool {
         let key = Key::of(&item.event);
         let forget =
@@ -157,19 +155,19 @@ impl Slots {
         true
     }
 
-    /// An origin came (back) up: its slots stay.
+    /// Cancels the expiry of an origin's slots because it is up.
     pub(crate) fn origin_up(&mut self, origin: &PeerId) {
         self.gone.is_back(origin);
     }
 
-    /// An origin is down, or unknown: unless it comes up, its slots are dropped in a while.
+    /// Schedules the expiry of the slots of an origin that is down or unknown.
     pub(crate) fn origin_down(&mut self, now: Now, origin: &PeerId) {
         if self.by_origin.contains_key(origin) {
             self.gone.went(now, *origin);
         }
     }
 
-    /// Forgets what is due.
+    /// Drops expired tombstones and the expired slots of absent origins.
     pub(crate) fn expire(&mut self, now: Now) {
         while let Some((due, key)) = self.expiries.first().copied()
             && due <= now
@@ -191,8 +189,8 @@ impl Slots {
         &self.digest
     }
 
-    /// The items of some buckets with their age, bucket by bucket: what is cut off then leaves some of them equal, and
-    /// the next time it is about the others.
+    /// Returns the items in `buckets` with their age, ordered by bucket. A truncated exchange therefore completes some
+    /// buckets, and the next exchange continues with the rest.
     pub(crate) fn in_buckets(
         &self,
         now: Now,
@@ -218,7 +216,7 @@ impl Slots {
             .take_while(move |(key, _)| key.subject == subject)
     }
 
-    /// Whether somebody removed the task after what `item` claims of it.
+    /// Whether a removal of the task supersedes `item`.
     fn is_removed(&self, item: &Item) -> bool {
         is_claim(item.event.kind)
             && self
@@ -237,8 +235,7 @@ impl Slots {
         }
     }
 
-    /// Drops the origin's slots, and remembers not to take them back from those who still hold
-    /// them.
+    /// Drops the origin's slots and refuses them from nodes that still hold them.
     fn drop_origin(&mut self, now: Now, origin: &PeerId) {
         let lost: Vec<Key> = self
             .by_origin

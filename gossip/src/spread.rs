@@ -1,8 +1,7 @@
-//! News on their way: which items are passed on, how often, and in which order.
+//! The broadcast queue decides which items are relayed, how often, and in which order.
 //!
-//! As in memberlist, each node passes each item on a number of times that grows with the logarithm
-//! of the cluster's size. foca has such a queue too, but no bound on it, and membership news take
-//! its place in the packets.
+//! As in memberlist, each node passes each item on a number of times that grows with the logarithm of the cluster's
+//! size. foca has such a queue too, but it is unbounded, and membership updates crowd it out of the packets.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -11,10 +10,9 @@ use bytes::Bytes;
 
 use crate::slots::Key;
 
-/// The most items that wait; above it, claims of others are no longer passed on. The push/pulls
-/// carry them instead.
+/// Queue length at which other nodes' claims are no longer relayed. Push/pulls carry them instead.
 pub const MAX_BACKLOG: usize = 512;
-/// The most items that wait at all: room for removals, lengths, accusations and what is our own.
+/// Hard limit of the queue. The headroom is for removals, lengths, accusations and our own writes.
 const MAX_BACKLOG_URGENT: usize = 2 * MAX_BACKLOG;
 
 #[derive(Debug)]
@@ -25,7 +23,7 @@ struct Rumor {
     urgent: bool,
 }
 
-/// The backlog.
+/// Items waiting to be gossiped.
 #[derive(Debug, Default)]
 pub(crate) struct Spread {
     rumors: BTreeMap<Key, Rumor>,
@@ -45,7 +43,7 @@ impl Spread {
         self.rumors.clear();
     }
 
-    /// Queues an item to be sent `times` times, in place of what waits for the same slot.
+    /// Queues an item to be sent `times` times, replacing any queued item for the same slot.
     pub(crate) fn add(&mut self, key: Key, item: Bytes, times: u8, urgent: bool) {
         let room = if urgent {
             MAX_BACKLOG_URGENT
@@ -68,7 +66,7 @@ impl Spread {
         }
     }
 
-    /// Drops what waits for this slot.
+    /// Drops the queued item for this slot.
     pub(crate) fn cancel(&mut self, key: &Key) {
         self.rumors.remove(key);
     }

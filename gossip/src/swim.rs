@@ -1,8 +1,8 @@
-//! SWIM, as foca does it, behind the contract of a pure machine.
+//! Wraps foca's SWIM implementation as a sans-IO state machine.
 //!
-//! foca's timers are relative and its callbacks immediate; here they become absolute deadlines and
-//! a queue. Events do not travel in foca's packets: its custom broadcasts starve behind membership
-//! updates, have no cap, and wait behind the slowest item (see `docs/protocol-gossip.md`).
+//! foca's timers are relative and its callbacks immediate; here they become absolute deadlines and a queue. Events do
+//! not travel in foca's packets: its custom broadcasts starve behind membership updates, have no cap, and wait behind
+//! the slowest item (see `docs/protocol-gossip.md`).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -35,16 +35,16 @@ use register::Register;
 use timers::Timers;
 use worries::Worries;
 
-/// How often our own record may be renewed because another life of ours was seen.
+/// Minimum interval between renewals caused by seeing another generation of our own record.
 const CATCH_UP_PERIOD: Duration = Duration::from_secs(1);
-/// A timer this late means that the whole process slept: what it learnt before is worth little.
+/// A timer this late means that the process was suspended, so its suspicions are stale.
 const OVERSLEPT: Duration = Duration::from_secs(2);
-/// News that there is always room for. Joining brings some for each member at once, and that room is not kept.
+/// Capacity that the output queues keep. A join produces outputs for every member; that extra capacity is released.
 const USUAL_NEWS: usize = 32;
-/// How often the register of known peers may be counted anew once it is full.
+/// Minimum interval between rebuilds of the set of known peers while it is full.
 const RECOUNT_PERIOD: Duration = Duration::from_mins(1);
 
-/// What SWIM wants done, or found out.
+/// An action or notification from SWIM.
 #[derive(Debug)]
 pub(crate) enum News {
     Send {
@@ -54,17 +54,17 @@ pub(crate) enum News {
     Up(Member),
     Changed(Member),
     Down(PeerId),
-    /// We were taken for dead and came back as somebody newer.
+    /// We were declared down and rejoined with a newer generation.
     Rejoined(Member),
-    /// A verdict on somebody is overdue: ask around.
+    /// The outcome of a suspicion is overdue and should be fetched by push/pull.
     Unsure,
-    /// We lost everybody, so we must have been cut off; whoever finds us finds somebody newer.
+    /// All members went down, so we assumed a partition and moved to a newer generation.
     Renewed(Member),
 }
 
 type SwimFoca = Foca<Identity, Codec, Xoshiro256PlusPlus, NoCustomBroadcast>;
 
-/// One node's share of SWIM.
+/// One node's SWIM state.
 pub(crate) struct Swim {
     foca: SwimFoca,
     runtime: AccumulatingRuntime<Identity>,
@@ -73,12 +73,12 @@ pub(crate) struct Swim {
     worries: Worries,
     awareness: Awareness,
     config: Config,
-    /// The cluster's size that foca's configuration is for.
+    /// The cluster size that foca is configured for.
     paced_for: usize,
     news: VecDeque<News>,
-    /// Marks foca's timers of this life.
+    /// The token of foca's current timers.
     token: Option<TimerToken>,
-    /// Everybody that we knew when we lost sight of all.
+    /// The members that we knew when the last of them went down.
     lost: BTreeMap<PeerId, Member>,
     is_cut_off: bool,
     seeds: Xoshiro256PlusPlus,
@@ -132,7 +132,7 @@ impl Swim {
             .min()
     }
 
-    /// Takes a packet from `from`, whom the caller has authenticated.
+    /// Handles a packet from `from`, which the caller has authenticated.
     pub(crate) fn handle_packet(
         &mut self,
         now: Now,
@@ -161,7 +161,7 @@ impl Swim {
         handled.map_err(|error| violation_of(&error))
     }
 
-    /// Does what is due.
+    /// Fires the timers that are due.
     pub(crate) fn handle_timeout(&mut self, now: Now) {
         while let Some((due, timer)) = self.timers.pop_due(now) {
             self.handle_timer(now, now - due, timer);
@@ -179,7 +179,7 @@ impl Swim {
                 ..
             } => {
                 if !self.is_suspect(member_id, *incarnation) {
-                    // The suspect has cleared itself; foca would tell it that it is dead all the same.
+                    // The suspicion was refuted, but foca would still tell the member that it is down.
                     return;
                 }
                 if late > OVERSLEPT {
@@ -206,7 +206,7 @@ impl Swim {
         self.drain(now);
     }
 
-    /// All that we know of others, the dead included.
+    /// The records of all other members, including dead ones.
     pub(crate) fn known(&self) -> impl Iterator<Item = Record> {
         self.records().map(identity::to_record)
     }
@@ -220,7 +220,7 @@ impl Swim {
             .cloned()
     }
 
-    /// The members that we lost sight of. A former life of our own is none of them.
+    /// The members that are down, excluding our own earlier generations.
     pub(crate) fn down(&self) -> impl Iterator<Item = &Member> {
         let me = self.me().peer;
         self.records()
@@ -242,11 +242,11 @@ impl Swim {
         self.after(now);
     }
 
-    /// Tells the others that we go, and falls silent.
+    /// Announces that this node leaves and stops all timers.
     pub(crate) fn leave(&mut self, now: Now) {
         self.register().leave();
         let _infallible = self.foca.leave_cluster(&mut self.runtime);
-        // A second round: nothing else will repeat these words.
+        // Gossip a second round, because we will not retransmit the announcement.
         let _infallible = self.foca.gossip(&mut self.runtime);
         self.drain(now);
         self.timers = Timers::default();
@@ -260,7 +260,7 @@ impl Swim {
         self.worry(now);
         self.catch_up(now);
         self.start_over_if_cut_off();
-        // A new identity is not connected until foca looks around.
+        // An empty update makes foca re-evaluate whether a new identity is connected.
         let _infallible = self
             .foca
             .apply_many(std::iter::empty(), false, &mut self.runtime);
@@ -284,7 +284,7 @@ impl Swim {
             self.note(notification);
         }
         while let Some((to, packet)) = self.runtime.to_send() {
-            // Whoever asks us to probe a third party names its addresses; strangers we leave alone.
+            // The requester of an indirect probe supplies the target's addresses, so send only to known peers.
             let known = self.register().knows(&to.peer);
             if known && to.peer != self.me().peer {
                 self.news.push_back(News::Send {
@@ -324,8 +324,8 @@ impl Swim {
         }
     }
 
-    /// The cluster remembers a newer life of ours, say from before our disk was lost or our clock
-    /// stepped back. It would ignore us forever, so we step ahead of it.
+    /// Moves our generation past a newer one that the cluster remembers, for example after a lost disk or a clock step.
+    /// Otherwise the cluster would ignore us forever.
     fn catch_up(&mut self, now: Now) {
         let Some(newest) = self.register().newer_life() else {
             return;
@@ -353,12 +353,12 @@ impl Swim {
         self.news.push_back(News::Rejoined(me));
     }
 
-    /// Follows the cluster's size.
+    /// Reconfigures foca when the cluster's size changes.
     fn adapt(&mut self) {
         let size = self.size();
         if self.paced_for != size {
             self.paced_for = size;
-            // Only what may change at run time differs.
+            // Only settings that foca allows to change at run time differ.
             let _infallible = self.foca.set_config(foca_config(&self.config, size));
         }
     }

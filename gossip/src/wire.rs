@@ -1,9 +1,8 @@
-//! The only place where bytes of the network are made and read.
+//! All encoding and decoding of gossip messages.
 //!
-//! Every message is version ‖ kind ‖ length ‖ body. The length is big-endian and counts the body
-//! alone: two bytes in datagrams and event items, four in push/pull messages. Bodies are bincode
-//! (little-endian, variable-length integers), read under a limit and to their last byte.
-//! `docs/protocol-gossip.md` shows the layout byte by byte.
+//! Every message is version ‖ kind ‖ length ‖ body. The length is big-endian and counts the body alone: two bytes in
+//! datagrams and event items, four in push/pull messages. Bodies are bincode (little-endian, variable-length integers),
+//! read under a limit and to their last byte. `docs/protocol-gossip.md` shows the layout byte by byte.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -33,11 +32,11 @@ pub(crate) const SHORT_FRAME: usize = 4;
 /// Bytes before the body of a message with a four-byte length.
 const LONG_FRAME: usize = 6;
 
-/// A message taken apart.
+/// A parsed frame.
 struct Frame<'a> {
     kind: u8,
     body: &'a [u8],
-    /// What follows it.
+    /// The bytes after the frame.
     rest: &'a [u8],
 }
 
@@ -103,9 +102,9 @@ fn encode<T: Serialize>(value: &T) -> Vec<u8> {
         .expect("our own types always encode into memory")
 }
 
-/// Reads one value from the front and says how many bytes it took.
+/// Reads one value from the front and returns it with its encoded length.
 ///
-/// Whatever lengths the bytes claim, no more than `LIMIT` bytes are read or set aside.
+/// Whatever lengths the bytes claim, no more than `LIMIT` bytes are read or allocated.
 fn decode_front<T: DeserializeOwned, const LIMIT: usize>(
     bytes: &[u8],
     what: &'static str,
@@ -114,7 +113,7 @@ fn decode_front<T: DeserializeOwned, const LIMIT: usize>(
     bincode::serde::decode_from_slice(bytes, config).map_err(|_| Violation::Malformed(what))
 }
 
-/// Reads one value that fills `bytes`: bincode itself would not mind trailing bytes.
+/// Reads one value that fills `bytes`: bincode itself ignores trailing bytes.
 fn decode<T: DeserializeOwned, const LIMIT: usize>(
     bytes: &[u8],
     what: &'static str,

@@ -1,4 +1,4 @@
-//! Many hosts, one file, nothing goes wrong: one copy leaves the source and nobody waits long.
+//! Fault-free flash crowds: the source sends one copy and all hosts finish quickly.
 
 use crate::trial::{cases, holds};
 

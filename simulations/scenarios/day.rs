@@ -1,4 +1,4 @@
-//! A day in small: tasks, joins, deaths and caches that forget, and then everything is as it was.
+//! A short soak test with tasks, churn and evictions, after which all state must return to its baseline.
 //!
 //! A test binary of its own with one test, because it counts the heap of the whole process.
 

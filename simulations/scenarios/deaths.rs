@@ -1,4 +1,4 @@
-//! Hosts die, coordinators die, sources vanish: whoever lives still ends, and the source is hardly asked again.
+//! Hosts, coordinators and sources fail. The survivors must finish with few extra source reads.
 
 use std::time::Duration;
 
@@ -66,7 +66,7 @@ fn views_that_differ_cost_little() {
         ..seeded(crowd(20, FILE, faults))
     };
     let trial = Trial::of("views_that_differ_cost_little", &scenario);
-    // Two nodes that know only each other rightly read for themselves until they hear of the rest.
+    // Two nodes that know only each other are expected to read the source until they learn of the rest.
     trial.all_finish(1.3);
 }
 

@@ -1,4 +1,4 @@
-//! Hosts that alter what they relay.
+//! Hosts that corrupt the blocks they relay.
 
 use dfnode_simulations::{Fault, Membership, Scenario, crowd};
 

@@ -1,4 +1,4 @@
-//! Worlds in which the production machines must do as promised. Each failure names the seed that replays it.
+//! Scenario tests of the production state machines. Each failure prints the seed that replays it.
 
 mod crowds;
 mod deaths;

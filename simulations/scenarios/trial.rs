@@ -1,10 +1,10 @@
-//! One run of a world, with what must hold whatever happens in it, and how to run it again when it does not.
+//! Runs a scenario, checks the invariants and prints a replay command on failure.
 
 use std::fmt::Display;
 
 use dfnode_simulations::{Case, Report, Scenario, catalogue, run, soundness};
 
-/// A scenario's name and seed, and what came of it.
+/// A scenario's name, seed and report.
 pub(crate) struct Trial {
     name: &'static str,
     seed: u64,
@@ -19,7 +19,7 @@ pub(crate) fn seed(usual: u64) -> u64 {
         .unwrap_or(usual)
 }
 
-/// Runs a case of the catalogue, at the seed that the catalogue gives it or `DFNODE_SEED`; all of it must hold.
+/// Runs and checks a catalogue case with its default seed or `DFNODE_SEED`.
 pub(crate) fn holds(name: &str) -> Report {
     let case: Option<Case> = catalogue().into_iter().find(|case| case.name == name);
     let case = case.unwrap_or_else(|| panic!("the catalogue has no scenario `{name}`"));
@@ -34,7 +34,7 @@ pub(crate) fn holds(name: &str) -> Report {
     report
 }
 
-/// Makes a test of each case of the catalogue that is named.
+/// Defines a test for each named catalogue case.
 macro_rules! cases {
     ($($test:ident => $name:literal),* $(,)?) => {
         $(
@@ -48,7 +48,7 @@ macro_rules! cases {
 pub(crate) use cases;
 
 impl Trial {
-    /// Runs a scenario; what holds in every world is checked at once.
+    /// Runs a scenario and checks the common invariants.
     pub(crate) fn of(name: &'static str, scenario: &Scenario) -> Self {
         let trial = Self {
             name,
@@ -60,7 +60,7 @@ impl Trial {
         trial
     }
 
-    /// Fails with the way to run the same world again.
+    /// Asserts a condition and prints the replay command on failure.
     pub(crate) fn check(&self, holds: bool, what: impl Display) {
         assert!(
             holds,
@@ -69,7 +69,7 @@ impl Trial {
         );
     }
 
-    /// Everybody who lives has the file, and the source gave at most so many copies.
+    /// Asserts that all survivors have the file and that the source sent at most `copies` copies.
     pub(crate) fn all_finish(&self, copies: f64) {
         let report = &self.report;
         let why: Vec<_> = report

@@ -1,4 +1,4 @@
-//! Hosts in several places: about one copy crosses each border, whoever dies.
+//! Hosts in several zones: about one copy enters each zone, even when hosts die.
 
 use std::time::Duration;
 

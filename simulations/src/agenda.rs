@@ -1,14 +1,14 @@
-//! What happens when; of what happens at the same time, what was planned first.
+//! The event queue, ordered by time and then by insertion.
 //!
-//! A calendar: near plans wait in the drawers of a ring, unsorted, and only those of the open drawer are put in order. Ten
-//! thousand hosts have a million plans at a time, of which one heap would turn over twenty for each that is taken.
+//! This is a calendar queue: near events wait unsorted in a ring of buckets, and only the current bucket is sorted. Ten
+//! thousand hosts have a million pending events, so a single heap would move twenty entries per pop.
 
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
 
-/// A drawer holds what happens within 64 µs, …
+/// Each bucket covers 64 µs.
 const DRAWER_BITS: u32 = 6;
-/// … and there are drawers for the next second.
+/// The ring covers about one second.
 const DRAWERS: u64 = 1 << 14;
 
 #[derive(Debug)]
@@ -39,24 +39,24 @@ impl<T> PartialOrd for Due<T> {
 }
 
 impl<T> Ord for Due<T> {
-    /// The heap gives the greatest first: that is the earliest.
+    /// Reversed, so that the max-heap returns the earliest event.
     fn cmp(&self, other: &Self) -> Ordering {
         (other.time, other.sequence).cmp(&(self.time, self.sequence))
     }
 }
 
-/// The plans of a world, by virtual µs.
+/// Pending events, keyed by virtual time in µs.
 #[derive(Debug)]
 pub(crate) struct Agenda<T> {
     sequence: u64,
-    /// The number of the drawer that is open.
+    /// The number of the current bucket.
     open: u64,
-    /// What it held, and what was planned for then since.
+    /// The events of the current bucket.
     now: BinaryHeap<Due<T>>,
     drawers: Vec<Vec<Due<T>>>,
-    /// How many plans lie in drawers.
+    /// Number of events in the ring.
     near: usize,
-    /// What comes after the last drawer.
+    /// Events beyond the last bucket.
     far: BinaryHeap<Due<T>>,
 }
 
@@ -100,7 +100,7 @@ impl<T> Agenda<T> {
         &mut self.drawers[at]
     }
 
-    /// Gives back the room that a busier time took.
+    /// Releases unused capacity.
     pub(crate) fn shrink(&mut self) {
         self.now.shrink_to_fit();
         self.far.shrink_to_fit();
@@ -137,7 +137,7 @@ mod tests {
     use super::*;
     use crate::rng::Rng;
 
-    /// Takes plans in their order whatever their distance: at once, within a drawer, in other drawers, and far beyond.
+    /// Covers immediate events and events in the current bucket, in later buckets and beyond the ring.
     #[test]
     fn plans_come_by_time_and_then_in_the_order_of_planning() {
         let (mut agenda, mut rng) = (Agenda::default(), Rng::new(1));

@@ -1,29 +1,29 @@
-//! A scenario with a name, and what must come of it.
+//! Named scenarios with pass criteria.
 
 use crate::report::Report;
 use crate::scenario::Scenario;
 
-/// Outputs that one input may set off in a machine beyond a few for each node of the world.
+/// Outputs that one input may trigger, in addition to a few per node.
 const BURST: usize = 400;
 
-/// A scenario, and what must come of it.
+/// A scenario and its pass criteria.
 #[derive(Debug, Clone)]
 pub struct Case {
     /// Names the case in tests and on the command line.
     pub name: &'static str,
-    /// What happens.
+    /// The scenario to run.
     pub scenario: Scenario,
-    /// Copies that may leave the source.
+    /// Maximum copies sent by the source.
     pub copies: f64,
-    /// Requests that the source may get, where they matter.
+    /// Maximum requests to the source.
     pub requests: Option<u64>,
-    /// Copies that may cross the border into any zone.
+    /// Maximum copies entering any one zone.
     pub into_zone: Option<f64>,
-    /// The 99th percentile of the survivors' times, in bounds, where it matters.
+    /// Maximum 99th percentile of the survivors' times, as a multiple of the lower bound.
     pub p99: Option<f64>,
-    /// Virtual seconds from the first start to the last end, where they matter.
+    /// Maximum virtual seconds from the first start to the last finish.
     pub seconds: Option<f64>,
-    /// Whether every liar must be isolated by somebody.
+    /// Whether every liar must be isolated by at least one node.
     pub catches_liars: bool,
 }
 
@@ -76,14 +76,14 @@ impl Case {
         }
     }
 
-    /// The same case with other chance.
+    /// Returns the same case with another seed.
     #[must_use]
     pub fn with_seed(mut self, seed: u64) -> Self {
         self.scenario.seed = seed;
         self
     }
 
-    /// What a run of it did that it must not do, in words; empty if all is well.
+    /// Describes each criterion that the run failed. Empty if it passed.
     pub fn judge(&self, report: &Report) -> Vec<String> {
         let mut problems = soundness(&self.scenario, report);
         let mut check = |holds: bool, problem: String| {
@@ -136,7 +136,7 @@ impl Case {
     }
 }
 
-/// What holds in every world, whatever happens in it.
+/// Checks the invariants common to all scenarios and describes each violation.
 pub fn soundness(scenario: &Scenario, report: &Report) -> Vec<String> {
     let mut problems = report.violations.clone();
     if report.wrong_blocks > 0 {

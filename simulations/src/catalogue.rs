@@ -1,23 +1,23 @@
-//! The scenarios that every change must pass, by name: what happens in each, and what must come of it.
+//! The named scenarios that every change must pass, with their pass criteria.
 //!
-//! Tests run them at fixed seeds, the program's `sweep` at as many as one likes.
+//! Tests run them with fixed seeds. The `sweep` command runs them over a range of seeds.
 
 use std::time::Duration;
 
 use crate::case::Case;
 use crate::scenario::{Fault, Membership, Scenario, SourceKind, When, Zones};
 
-/// What a run without faults may take from the source.
+/// Copies that a fault-free run may read from the source.
 const ONE_COPY: f64 = 1.0;
 
 fn millis(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-/// In crowds of so many messages are only measured: to encode them takes a fifth of the time and changes nothing.
+/// From this many nodes up, messages are only measured. Encoding takes a fifth of the time and changes no result.
 const MANY: usize = 1000;
 
-/// A crowd that knows each other from the start and hears of deaths after ten seconds: hosts and source of 100 Mbit/s.
+/// A crowd with full initial membership, 10 s failure detection, and 100 Mbit/s hosts and source.
 pub fn crowd(nodes: usize, file_bytes: u64, faults: Vec<Fault>) -> Scenario {
     Scenario {
         nodes,
@@ -87,7 +87,7 @@ fn small_crowds() -> Vec<Case> {
         Case::new("spread-60s", ONE_COPY, spread(60)).within(1.2),
         Case::new("one-block", ONE_COPY, crowd(30, 10_000, Vec::new())).in_seconds(0.5),
         Case::new("one-piece", ONE_COPY, crowd(30, 3_000_000, Vec::new())),
-        // Everybody waits for what the weak one reads, and it for as long as its link takes.
+        // All hosts wait for the blocks that the slow host reads, at the speed of its link.
         Case::new(
             "one-weak-of-eight",
             ONE_COPY,
@@ -101,7 +101,7 @@ fn small_crowds() -> Vec<Case> {
             ),
         )
         .within(1.25),
-        // All come while the coordinator still asks its ranks, and are told of the version unasked.
+        // All hosts register while the coordinator is still querying its ranks, so it must push the version to them.
         Case::new("one-piece-at-once", ONE_COPY, at_once).in_seconds(0.3),
         Case::new("empty", 0.0, crowd(5, 0, Vec::new())).in_seconds(0.5),
     ]
@@ -118,7 +118,7 @@ fn deaths() -> Vec<Case> {
     };
     let mut cases = vec![
         Case::new("tenth-dies", 1.03, fast(vec![crash(800, 0.1)])).within(1.9),
-        // Of so few hosts half may well be all who hold a block.
+        // With so few hosts, the dead half may include every holder of a block.
         Case::new("half-dies", 1.15, fast(vec![crash(800, 0.5)])).within(2.7),
         Case::new(
             "tenth-dies-with-gossip",
@@ -146,7 +146,7 @@ fn deaths() -> Vec<Case> {
             ),
         ),
     ];
-    // Each side takes the other for dead, and finds it again before the end.
+    // Each side declares the other dead, and the partition heals before the download ends.
     for (name, share, copies) in [("three-cut-off", 0.15, 1.4), ("halves-cut-off", 0.5, 1.1)] {
         let (at, until) = (millis(800), millis(3000));
         let scenario = Scenario {
@@ -157,7 +157,7 @@ fn deaths() -> Vec<Case> {
         };
         cases.push(Case::new(name, copies, scenario).within(2.3));
     }
-    // Over before anybody is taken for dead: all links stand, and what was sent by them arrives late.
+    // The partition heals before it is detected. Links stay up, and their messages arrive late.
     let unnoticed = Fault::Partition {
         share: 0.3,
         at: millis(500),
@@ -208,9 +208,9 @@ fn sources() -> Vec<Case> {
         Case::new("far-source", ONE_COPY, from_far(1, 0, Vec::new()))
             .with_requests(2)
             .within(1.02),
-        // The first has a lease on everything when the others come.
+        // The first node has a lease on everything when the others start.
         Case::new("far-source-of-6", 1.01, from_far(6, 6, Vec::new())).with_requests(12),
-        // The source sends nothing more to one reader: another is asked for the same, and nobody waits for long.
+        // The source stalls for one reader. Its range must soon be leased to another.
         Case::new("reader-cut-off", 1.05, from_far(4, 0, cut_off)).in_seconds(40.0),
         Case::new(
             "no-ranges",
@@ -231,7 +231,7 @@ fn sources() -> Vec<Case> {
     ]
 }
 
-/// The same hosts, dealt out to zones whose borders carry so many Mbit/s.
+/// Distributes the hosts over `count` zones with trunks of `trunk_mbit` Mbit/s.
 fn dealt_out(count: usize, trunk_mbit: u64, scenario: Scenario) -> Scenario {
     Scenario {
         zones: Some(Zones {
@@ -272,7 +272,7 @@ fn zones() -> Vec<Case> {
             dealt_out(5, 100, few(5, Vec::new())),
         )
         .into_zone(1.01),
-        // Worse than what large files take behind trunks as thin; docs/simulation.md has the figures.
+        // Large files do better over equally slow trunks; see docs/simulation.md.
         Case::new(
             "zones-thin",
             ONE_COPY,
@@ -290,7 +290,7 @@ fn zones() -> Vec<Case> {
             1.2,
             dealt_out(4, 100, few(40, vec![crash(0.5)])),
         ),
-        // What crosses each border is a tenth of what the zone's hosts can do.
+        // Each trunk has a tenth of the total bandwidth of its zone's hosts.
         Case::new(
             "zones-of-100",
             ONE_COPY,
@@ -308,7 +308,7 @@ fn zones() -> Vec<Case> {
     ]
 }
 
-/// What is promised of 200 MB, hosts of 200 Mbit/s and a source of 4 Gbit/s.
+/// Cases with 200 MB, hosts of 200 Mbit/s and a source of 4 Gbit/s.
 fn large() -> Vec<Case> {
     let crash = |at, share| Fault::Crash {
         at: millis(at),
@@ -343,12 +343,12 @@ fn large() -> Vec<Case> {
         let when = When::OnTwo;
         usual(nodes, vec![Fault::SourceGone { when }])
     };
-    // It is gossip that tells the others of a liar: without, each finds out for himself.
+    // Gossip spreads the accusations. Without it, each node must detect the liar itself.
     let lies = |nodes| Scenario {
         membership: Membership::Gossip,
         ..usual(nodes, vec![Fault::Liars { share: 0.01 }])
     };
-    // Long enough that each side takes the other for dead, and finds it again before the end.
+    // Lasts until each side has declared the other dead, and heals before the download ends.
     let parted = |nodes, at| Scenario {
         membership: Membership::Told {
             detection: Duration::from_secs(2),

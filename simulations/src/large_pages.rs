@@ -1,18 +1,18 @@
-//! Memory in large pages.
+//! Enables huge pages.
 //!
-//! Each event of a great world looks at another host, and the processor finds few of so many small pages by heart: with
-//! large ones three thousand hosts get further by a quarter to a half in the same time.
+//! In a large simulation each event touches a different host, so small pages cause many TLB misses. Huge pages make a
+//! run with 3,000 hosts 25 to 50 % faster.
 
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
-/// The allocator reads its settings before `main`, from here alone: large pages, and none given back to be cleared anew.
+/// Use huge pages and never purge them. The allocator reads these from the environment before `main`.
 const SETTINGS: [(&str, &str); 2] = [
     ("MIMALLOC_ALLOW_LARGE_OS_PAGES", "1"),
     ("MIMALLOC_PURGE_DELAY", "-1"),
 ];
 
-/// Starts this program anew with large pages, unless somebody has decided on them. Without them it is only slower.
+/// Re-executes the program with huge pages, unless either variable is already set. Failure only costs speed.
 pub(crate) fn ask_for() {
     if SETTINGS
         .iter()

@@ -1,7 +1,7 @@
-//! A world with a virtual clock, shaped links and faults, in which the production machines run.
+//! A discrete-event simulator that runs the production state machines with shaped links and injected faults.
 //!
-//! Nothing here knows how a swarm works: nodes are `Gossip` and `LocalTracker` exactly as a real node owns them; the
-//! world only carries what they send and tells them the time. Equal seeds give equal runs, to the last event.
+//! It contains no swarm logic. Each node is a `Gossip` and a `LocalTracker`, as in a real node, and the simulator only
+//! delivers their messages and advances the clock. Runs are deterministic for a given seed.
 
 mod agenda;
 mod case;

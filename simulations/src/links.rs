@@ -1,22 +1,22 @@
-//! Links that share fairly: max-min, found by passing changes on from port to port.
+//! Approximates max-min fair bandwidth sharing by propagating changes from port to port.
 //!
-//! A transfer crosses a port of its sender and one of its receiver, between zones the trunks of both, and where all hosts
-//! share a machine, that of its processors. Each port has a
-//! *level*: the rate that it would give a transfer which nothing else holds back. A transfer runs at the lowest level on its
-//! way. When one begins or ends, the levels of its ports are found anew, and those of the ports that this changes something
-//! for, and so on until the changes are slight: local, and near the true max-min rates.
+//! A transfer crosses a port of its sender and one of its receiver, between zones the trunks of both, and where all
+//! hosts share a machine, that of its processors. Each port has a *level*: the rate that it would give a transfer which
+//! nothing else holds back. A transfer runs at the lowest level on its path. When one begins or ends, the levels of its
+//! ports are recomputed, then those of the affected ports, until the changes are negligible. This stays local and comes
+//! close to the true max-min rates.
 
 use std::collections::VecDeque;
 
-/// One host's place in the network; the source is one too.
+/// The index of a host. The source is a host too.
 pub(crate) type Host = usize;
-/// Names a transfer; never used twice.
+/// A unique transfer id.
 pub(crate) type FlowId = u64;
 type Port = usize;
-/// One zone's place.
+/// The index of a zone.
 pub(crate) type ZoneIndex = usize;
 
-/// A change of a level by less than this share is not passed on.
+/// Relative level changes below this are not propagated.
 const SLIGHT: f64 = 0.01;
 /// Ports that one change may reach at most.
 const MAX_REACH: usize = 48;
@@ -32,15 +32,15 @@ struct PortState {
 #[derive(Debug)]
 struct Flow {
     id: FlowId,
-    /// Its way: up from its sender, out of one zone and into the other if they differ, through the machine that all share,
-    /// and down to its receiver.
+    /// The path: the sender's uplink, both trunks if the zones differ, the shared machine if any, and the receiver's
+    /// downlink.
     ports: [Port; 5],
     hops: usize,
     bytes: f64,
     left: f64,
     rate: f64,
     updated: u64,
-    /// When the world was last told to look whether it is over.
+    /// The time of the scheduled completion check.
     told: u64,
 }
 
@@ -68,33 +68,33 @@ impl Flow {
     }
 }
 
-/// What an announced end of a transfer turned out to be.
+/// The result of a completion check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Due {
     /// The transfer is done.
     Done,
-    /// It became slower: look again then.
+    /// The transfer slowed down. Check again at this time.
     Later(u64),
-    /// The transfer is gone, or another look is due earlier.
+    /// The transfer is gone, or the check was rescheduled.
     Stale,
 }
 
 #[derive(Debug)]
 struct HostPorts {
-    /// Up and down.
+    /// Uplink and downlink.
     ports: [Port; 2],
-    /// None for what stands outside of all zones.
+    /// `None` for a host outside all zones.
     zone: Option<ZoneIndex>,
 }
 
-/// Every host's two directions, those of every zone, and what runs over them.
+/// The ports of all hosts and zones, and the flows that cross them.
 #[derive(Debug, Default)]
 pub(crate) struct Links {
     ports: Vec<PortState>,
     hosts: Vec<HostPorts>,
-    /// Out of each zone, and into it.
+    /// Each zone's outbound and inbound port.
     trunks: Vec<[Port; 2]>,
-    /// What everything runs through, if all hosts share a machine.
+    /// The port that every flow crosses if all hosts share a machine.
     machine: Option<Port>,
     flows: Vec<Option<Flow>>,
     free: Vec<u32>,
@@ -122,14 +122,14 @@ impl Links {
         self.hosts.len() - 1
     }
 
-    /// A zone, whose border is crossed at this rate each way.
+    /// Adds a zone whose trunk has this rate each way.
     pub(crate) fn add_zone(&mut self, bytes_per_sec: f64) -> ZoneIndex {
         let trunk = [self.add_port(bytes_per_sec), self.add_port(bytes_per_sec)];
         self.trunks.push(trunk);
         self.trunks.len() - 1
     }
 
-    /// Lets everything run through one machine, which carries so much in all.
+    /// Routes every flow through one shared port with this rate.
     pub(crate) fn share_machine(&mut self, bytes_per_sec: f64) {
         self.machine = Some(self.add_port(bytes_per_sec));
     }
@@ -143,7 +143,7 @@ impl Links {
         self.hosts[host].zone
     }
 
-    /// The ports that a transfer crosses, and how many these are.
+    /// Returns the ports that a transfer crosses and their number.
     fn way(&self, from: Host, to: Host) -> ([Port; 5], usize) {
         let (from, to) = (&self.hosts[from], &self.hosts[to]);
         let mut way = [from.ports[0]; 5];
@@ -164,7 +164,7 @@ impl Links {
         (way, hops + 1)
     }
 
-    /// Gives a host this share of its rates, before anything runs.
+    /// Scales a host's rates by `share`. Call it before any flow starts.
     pub(crate) fn slow(&mut self, host: Host, share: f64) {
         for port in self.hosts[host].ports {
             let state = &mut self.ports[port];
@@ -173,7 +173,7 @@ impl Links {
         }
     }
 
-    /// Starts a transfer. `changed` receives the flows to look at, and when.
+    /// Starts a transfer. `changed` receives the completion checks to schedule.
     pub(crate) fn start(
         &mut self,
         now: u64,
@@ -231,7 +231,7 @@ impl Links {
         flow.bytes - flow.left
     }
 
-    /// The moment for which a look at a transfer was announced has come.
+    /// Runs a scheduled completion check.
     pub(crate) fn look(&mut self, now: u64, id: FlowId) -> Due {
         let Some(slot) = self.slot(id) else {
             return Due::Stale;
@@ -269,7 +269,7 @@ impl Links {
         }
     }
 
-    /// The rate that everything else on its way leaves a transfer.
+    /// The lowest level on the flow's path, ignoring the port `but`.
     fn limit(&self, flow: &Flow, but: Port) -> f64 {
         flow.ports()
             .iter()
@@ -278,7 +278,8 @@ impl Links {
             .fold(f64::INFINITY, f64::min)
     }
 
-    /// Finds the level at which a port's transfers fill it: each takes the level, or less where something else limits it.
+    /// Finds the level at which a port's transfers fill it: each takes the level, or less where something else limits
+    /// it.
     fn level_of(&self, port: Port) -> f64 {
         let state = &self.ports[port];
         let mut left = state.bytes_per_sec;
@@ -299,7 +300,7 @@ impl Links {
             left -= limit;
             open -= 1;
         }
-        // Nothing fills it: a further transfer, or the fastest of these, could have what is left.
+        // The port is not saturated, so a new transfer or the fastest one could use the remainder.
         left + limits.last().copied().unwrap_or(0.0)
     }
 
@@ -333,7 +334,7 @@ impl Links {
                     continue;
                 }
                 for other in &ports[..hops] {
-                    // A port that gave less than this one's level before and after sees no change.
+                    // A port is unaffected if its level is below both the old and the new level of this one.
                     if *other != port && level.min(before) < self.ports[*other].level {
                         self.queue(*other);
                     }
@@ -347,7 +348,7 @@ impl Links {
 mod tests {
     use super::*;
 
-    /// Starts flows between hosts of the given capacities, and tells their rates.
+    /// Starts flows between hosts of the given capacities, and returns their rates.
     fn rates(capacities: &[(f64, f64)], flows: &[(Host, Host)]) -> Vec<f64> {
         let mut links = Links::default();
         for (up, down) in capacities {
@@ -408,7 +409,7 @@ mod tests {
 
     #[test]
     fn a_change_is_passed_on_along_a_chain() {
-        // 0 → 1 is held to 10 by host 1; so 0 → 2 has 50, which leaves 3 → 2 with 40.
+        // Host 1 limits 0 → 1 to 10, which leaves up to 50 for 0 → 2. That flow shares host 2 with 3 → 2.
         let hosts = [(60.0, 0.0), (0.0, 10.0), (0.0, 90.0), (90.0, 0.0)];
         let found = rates(&hosts, &[(3, 2), (0, 2), (0, 1)]);
         assert!(near(&found, &[45.0, 45.0, 10.0]), "{found:?}");

@@ -1,4 +1,4 @@
-//! Runs scenarios and prints what came of them.
+//! Runs scenarios and prints their results.
 #![expect(
     clippy::print_stdout,
     clippy::print_stderr,
@@ -17,7 +17,7 @@ use crate::command::flash_crowd::FlashCrowd;
 use crate::command::growth::Growth;
 use crate::command::sweep::{Run, Sweep};
 
-/// Counts the heap: whether a day's memory returns to its start is a figure of the report.
+/// Counts allocations for the leak check of `day`.
 #[global_allocator]
 static HEAP: Cap<MiMalloc> = Cap::new(MiMalloc, usize::MAX);
 
@@ -34,13 +34,13 @@ struct Args {
 enum Command {
     /// Every host wants one file from one source at the same time.
     FlashCrowd(Box<FlashCrowd>),
-    /// Flash crowds of several sizes: what becomes of time, source and control as they grow.
+    /// Measure how time, source load and control traffic scale with the size of a flash crowd.
     Growth(Growth),
-    /// A day with joins, deaths and many tasks, and the quiet after it: does everything return to its start?
+    /// Simulate a day of tasks, churn and evictions, then check that all state returns to its baseline.
     Day(ADay),
-    /// One scenario of the catalogue, judged; without a name, lists them.
+    /// Run and check one scenario of the catalogue, or list them all if no name is given.
     Run(Run),
-    /// The catalogue over many seeds.
+    /// Run the catalogue over many seeds.
     Sweep(Sweep),
 }
 

@@ -1,4 +1,4 @@
-//! One host of the world: the machines of a node, and what stands for its store and its reads.
+//! A simulated host: a node's state machines, with models of its store and source reads.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,14 +8,14 @@ use ed25519_dalek::SigningKey;
 
 use crate::links::FlowId;
 
-/// Stands for the bytes of a block: which content of the source they are from, and whether a liar altered them.
+/// Models a block's bytes by their source revision and whether a liar corrupted them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Bytes {
     pub(crate) revision: u64,
     pub(crate) genuine: bool,
 }
 
-/// A read of the source under way.
+/// A source read in progress.
 #[derive(Debug)]
 pub(crate) struct SourceRead {
     /// The block that comes next.
@@ -23,12 +23,12 @@ pub(crate) struct SourceRead {
     /// The first block that is wanted: a source without ranges sends those before it too.
     pub(crate) from: u32,
     pub(crate) end: u32,
-    /// The content that the answer is from.
+    /// The source revision that the response serves.
     pub(crate) revision: u64,
     pub(crate) flow: Option<FlowId>,
 }
 
-/// How a node's wish for the file ended.
+/// The result of a node's download.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum End {
     Complete { at: u64 },
@@ -43,10 +43,10 @@ pub(crate) struct SimNode {
     pub(crate) gossip: Option<Gossip>,
     pub(crate) alive: bool,
     pub(crate) liar: bool,
-    /// Whether anybody has isolated it.
+    /// Whether any node has isolated it.
     pub(crate) isolated: bool,
     pub(crate) slow: bool,
-    /// Whether the source sends it nothing any more.
+    /// Whether the source has stalled for this node.
     pub(crate) is_cut_off: bool,
     pub(crate) started: Option<u64>,
     pub(crate) end: Option<End>,
@@ -56,7 +56,7 @@ pub(crate) struct SimNode {
     pub(crate) receiving: BTreeMap<FlowId, (PeerId, BlockIndex)>,
     /// Blocks whose bytes wait for the machine's verdict.
     pub(crate) parked: BTreeMap<(BlockIndex, Origin), Bytes>,
-    /// Blocks that the machine took for good.
+    /// Blocks that the tracker accepted.
     pub(crate) kept: BTreeMap<BlockIndex, Bytes>,
     pub(crate) links: BTreeSet<PeerId>,
     pub(crate) dialling: BTreeSet<PeerId>,
@@ -77,7 +77,7 @@ impl SimNode {
             .min()
     }
 
-    /// Whether somebody still waits for the end of this node's wish.
+    /// Whether the node is alive and its download has not ended.
     pub(crate) const fn is_waited_for(&self) -> bool {
         self.alive && self.end.is_none()
     }

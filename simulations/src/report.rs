@@ -1,30 +1,30 @@
-//! What came of a world.
+//! Simulation results.
 
 use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-/// One node's end.
+/// One node's result.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Outcome {
-    /// Seconds from its own start to its last block, if it got there.
+    /// Seconds from its own start to its last block, if it finished.
     pub seconds: Option<f64>,
     /// Why its download failed, if it did.
     pub failed: Option<String>,
     /// Whether it was killed.
     pub died: bool,
-    /// Whether it altered what it relayed.
+    /// Whether it corrupted the blocks it relayed.
     pub liar: bool,
-    /// Whether its link is slow: its time is its own.
+    /// Whether its link is slow, which excludes it from the percentiles.
     pub slow: bool,
 }
 
-/// How far the blocks had spread at one moment.
+/// The block distribution at one time.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Moment {
     /// Virtual seconds from the first start.
     pub seconds: f64,
-    /// Hosts that lived.
+    /// Live hosts.
     pub live: u32,
     /// How many of them held each block.
     pub holders: Vec<u32>,
@@ -33,28 +33,28 @@ pub struct Moment {
 /// Messages of one kind.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 pub struct Traffic {
-    /// How many.
+    /// Number of messages.
     pub messages: u64,
-    /// Their bytes, with what the transport adds.
+    /// Their bytes, including transport overhead.
     pub bytes: u64,
 }
 
-/// The figures of one run.
+/// The results of one run.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Report {
-    /// The shortest possible time, seconds.
+    /// The lower bound on the download time, in seconds.
     pub bound_s: f64,
-    /// Median of the survivors' own times, in bounds.
+    /// Median download time of the survivors, as a multiple of the bound.
     pub p50: f64,
-    /// 99th percentile, in bounds.
+    /// 99th percentile, as a multiple of the bound.
     pub p99: f64,
-    /// The last one, in bounds.
+    /// The longest time, as a multiple of the bound.
     pub max: f64,
-    /// Body bytes that left the source for honest nodes, in files.
+    /// Body bytes that left the source for honest nodes, as a multiple of the file size.
     pub copies: f64,
     /// Requests to the source, over all nodes.
     pub source_requests: u64,
-    /// Body bytes that crossed the border into each zone, in files; from the source or from other zones, of use or not.
+    /// Copies of the file that entered each zone from the source or other zones, including wasted bytes.
     pub copies_into_zone: Vec<f64>,
     /// Task messages sent per node, bytes.
     pub control_bytes_per_node: u64,
@@ -74,18 +74,18 @@ pub struct Report {
     pub wrong_blocks: u64,
     /// Isolations of peers, over all nodes.
     pub isolations: u64,
-    /// Hosts that altered what they relayed.
+    /// Hosts that corrupted the blocks they relayed.
     pub liars: usize,
-    /// How many of them somebody has isolated.
+    /// Liars that at least one node isolated.
     pub liars_isolated: usize,
     /// The most outputs that one input set off in a machine.
     pub longest_burst: usize,
-    /// What no correct machine may do, in words: empty in every world.
+    /// Descriptions of invariant violations. Must be empty in every scenario.
     pub violations: Vec<String>,
-    /// What happened, if the scenario asks for it: µs from the first start, and words.
+    /// Log lines, if enabled. Each begins with the µs since the first start.
     #[serde(skip)]
     pub log: Vec<String>,
-    /// How the blocks spread, if the scenario asks for it.
+    /// Samples of the block distribution, if enabled.
     #[serde(skip)]
     pub moments: Vec<Moment>,
     /// Virtual seconds until the last finished.
@@ -94,19 +94,19 @@ pub struct Report {
     pub events: u64,
     /// Equal for equal runs.
     pub trace_hash: String,
-    /// Node by node.
+    /// Per-node results.
     #[serde(skip)]
     pub outcomes: Vec<Outcome>,
 }
 
 impl Report {
-    /// Those whose times count: honest survivors with links of the usual rate.
+    /// The nodes included in the percentiles: honest survivors with links of the usual rate.
     fn counted(&self) -> impl Iterator<Item = &Outcome> {
         let counts = |one: &&Outcome| !one.died && !one.liar && !one.slow;
         self.outcomes.iter().filter(counts)
     }
 
-    /// The times of which the percentiles are made, in bounds, the shortest first; and how many hosts could have had one.
+    /// Returns the sorted finish times as multiples of the bound, and the number of eligible hosts.
     pub fn times(&self) -> (Vec<f64>, usize) {
         let ends = self.counted().filter_map(|one| one.seconds);
         let mut times: Vec<f64> = ends.map(|seconds| seconds / self.bound_s).collect();

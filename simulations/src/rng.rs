@@ -1,6 +1,6 @@
-//! Chance from a seed: equal seeds, equal worlds.
+//! A seeded random number generator.
 
-/// `SplitMix64`: uniform, fast, and good enough to draw lots with.
+/// `SplitMix64`: uniform, fast, and good enough for simulation.
 #[derive(Debug)]
 pub(crate) struct Rng(u64);
 
@@ -23,14 +23,14 @@ impl Rng {
         if end == 0 { 0 } else { number % end }
     }
 
-    /// A share of 1, evenly.
+    /// A uniform number from 0 up to 1.
     pub(crate) const fn share(&mut self) -> f64 {
         #[expect(clippy::cast_precision_loss, reason = "53 bits are kept")]
         let share = (self.draw() >> 11) as f64 / (1_u64 << 53) as f64;
         share
     }
 
-    /// A number between two others, small ones as likely as great ones: each doubling has the same share.
+    /// A log-uniform number between `least` and `most`.
     pub(crate) fn between(&mut self, least: u64, most: u64) -> u64 {
         #[expect(
             clippy::cast_precision_loss,

@@ -1,4 +1,4 @@
-//! What is to happen in a world.
+//! Simulation parameters.
 
 use std::time::Duration;
 
@@ -7,15 +7,15 @@ use std::time::Duration;
 pub enum Membership {
     /// By the production gossip machine, packet by packet.
     Gossip,
-    /// Everybody knows everybody from the start, and hears of deaths after this time: the shortcut for large worlds.
+    /// Every node knows all others from the start and learns of deaths after a fixed delay. A shortcut for large runs.
     Told {
-        /// From a death until all know of it.
+        /// The failure detection delay.
         detection: Duration,
     },
-    /// The shortcut for ten thousand nodes: each knows the task's first coordinators and a few others by chance, and hears
+    /// The shortcut for ten thousand nodes: each knows the task's first coordinators and a few random peers, and hears
     /// of deaths among these.
     Sampled {
-        /// From a death until those who know the dead hear of it.
+        /// The failure detection delay.
         detection: Duration,
         /// How many others each node knows.
         known: usize,
@@ -23,7 +23,7 @@ pub enum Membership {
 }
 
 impl Membership {
-    /// From a death until it is known, where no gossip tells of it.
+    /// The fixed failure detection delay, or `None` with real gossip.
     pub(crate) const fn detection(self) -> Option<Duration> {
         match self {
             Self::Gossip => None,
@@ -35,7 +35,7 @@ impl Membership {
 /// When a fault strikes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum When {
-    /// So long after the first start.
+    /// This long after the first start.
     At(Duration),
     /// As soon as every block has left the source.
     Read,
@@ -43,80 +43,80 @@ pub enum When {
     OnTwo,
 }
 
-/// Something that goes wrong.
+/// An injected fault.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Fault {
-    /// This share of the hosts dies at once.
+    /// A fraction of the hosts crashes at once.
     Crash {
         /// When, from the first start.
         at: Duration,
-        /// How many, of 1.
+        /// The fraction of hosts affected.
         share: f64,
     },
-    /// Whoever acts as the task's coordinator then dies.
+    /// The task's acting coordinator crashes.
     CoordinatorDies {
         /// When, from the first start.
         at: Duration,
     },
-    /// One of those who read the source then dies.
+    /// One node that is reading the source crashes.
     ReaderDies {
         /// When, from the first start.
         at: Duration,
     },
-    /// The source sends nothing any more to one of those who read it then; it lives, and its requests stay open.
+    /// The source stalls for one reader. The node stays alive and its requests stay open.
     ReaderCutOff {
         /// When, from the first start.
         at: Duration,
     },
-    /// The source answers nothing any more.
+    /// The source becomes unavailable.
     SourceGone {
-        /// When.
+        /// The trigger.
         when: When,
     },
-    /// The source has other content from then on; answers under way end as they began.
+    /// The source's content changes. Responses in progress still serve the old content.
     SourceChanges {
         /// When, from the first start.
         at: Duration,
     },
-    /// This share of the hosts relays altered blocks.
+    /// A fraction of the hosts relays corrupted blocks.
     Liars {
-        /// How many, of 1.
+        /// The fraction of hosts affected.
         share: f64,
     },
-    /// This share of the hosts has slow links, and is no part of the percentiles.
+    /// A fraction of the hosts has slow links and is excluded from the percentiles.
     Slow {
-        /// How many, of 1.
+        /// The fraction of hosts affected.
         share: f64,
-        /// What is left of their rates, of 1.
+        /// The factor applied to their rates.
         rate: f64,
     },
-    /// This share of the hosts and the rest do not know of each other until then. Only with [`Membership::Told`].
+    /// A fraction of the hosts and the rest initially do not know each other. Requires [`Membership::Told`].
     Split {
-        /// How many, of 1.
+        /// The fraction of hosts affected.
         share: f64,
-        /// From the first start.
+        /// When the split ends, from the first start.
         until: Duration,
     },
-    /// Nothing passes between this share of the hosts and the rest for a while, and what was under way is lost; all
-    /// reach the source. Not with [`Membership::Sampled`].
+    /// A fraction of the hosts is partitioned from the rest, and transfers in flight are lost. Both sides reach the
+    /// source. Not supported with [`Membership::Sampled`].
     Partition {
-        /// How many, of 1.
+        /// The fraction of hosts affected.
         share: f64,
-        /// From the first start.
+        /// When the partition begins, from the first start.
         at: Duration,
-        /// From the first start.
+        /// When it heals, from the first start.
         until: Duration,
     },
 }
 
-/// What kind of source it is.
+/// The source's capabilities.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SourceKind {
-    /// Whether it can be read in parts.
+    /// Whether it supports range requests.
     pub ranges: bool,
-    /// Whether it tells the length before the end.
+    /// Whether it reports the length in advance.
     pub tells_length: bool,
-    /// Whether it names its versions by a strong validator.
+    /// Whether it sends a strong validator.
     pub validator: bool,
 }
 
@@ -130,25 +130,25 @@ impl Default for SourceKind {
     }
 }
 
-/// How hosts are dealt out to zones, and what lies between these.
+/// The zones and the trunks between them.
 ///
-/// The source stands outside of all: what a host reads from it crosses the border of the host's zone as well.
+/// The source is outside all zones, so source reads also cross the reader's trunk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Zones {
-    /// How many; the hosts are dealt out one by one.
+    /// Number of zones. Hosts are assigned round-robin.
     pub count: usize,
     /// Bits per second across each zone's border, each way.
     pub trunk_bits_per_sec: u64,
-    /// One way, between hosts of different zones.
+    /// One-way latency between hosts of different zones.
     pub latency: Duration,
-    /// Whether members are told of each other's zones: if not, nobody can keep to his own.
+    /// Whether members advertise their zone. Without labels, nodes cannot prefer their own zone.
     pub labelled: bool,
 }
 
 /// A flash crowd: every host wants one file from one source.
 #[derive(Debug, Clone)]
 pub struct Scenario {
-    /// Hosts.
+    /// Number of hosts.
     pub nodes: usize,
     /// Bytes of the file.
     pub file_bytes: u64,
@@ -156,33 +156,33 @@ pub struct Scenario {
     pub host_bits_per_sec: u64,
     /// Bits per second of the source.
     pub source_bits_per_sec: u64,
-    /// Bits per second that all hosts and the source get through together, if they share one machine's processors.
+    /// Total bits per second of all hosts and the source, if they share one machine's processors.
     pub machine_bits_per_sec: Option<u64>,
-    /// What kind of source it is.
+    /// The source's capabilities.
     pub source: SourceKind,
-    /// The zones that hosts are in, if there is more than one place.
+    /// The zones, if there is more than one.
     pub zones: Option<Zones>,
     /// Starts are spread evenly at random over this time.
     pub spread: Duration,
-    /// One way.
+    /// One-way latency.
     pub latency: Duration,
-    /// From a request to the source's first byte.
+    /// The source's time to first byte.
     pub first_byte: Duration,
-    /// Chance's seed.
+    /// The random seed.
     pub seed: u64,
-    /// Uploads, and downloads, that a host has under way at once, if not the production default.
+    /// Concurrent uploads, and downloads, per host. `None` uses the production default.
     pub slots: Option<usize>,
-    /// This share of gossip's packets is lost.
+    /// Fraction of gossip packets that are lost.
     pub gossip_loss: f64,
-    /// Whether messages travel as bytes, encoded and decoded, or as they are: only their lengths are then computed.
+    /// Whether messages are encoded and decoded. Otherwise only their lengths are computed.
     pub codec: bool,
-    /// Whether to write down what coordinators and readers of the source say and do.
+    /// Whether to log coordinator messages and source reads.
     pub log: bool,
-    /// Whether to write down, a few hundred times, who holds what: the picture of the blocks is made of it.
+    /// Whether to take a few hundred samples of the block distribution for the heat map.
     pub moments: bool,
     /// How nodes learn of each other.
     pub membership: Membership,
-    /// What goes wrong.
+    /// The faults to inject.
     pub faults: Vec<Fault>,
 }
 
@@ -211,18 +211,18 @@ impl Default for Scenario {
     }
 }
 
-/// A world ends after so much of its time whatever is still going on, …
+/// The minimum limit on a run's virtual time.
 const LEAST_LIMIT: Duration = Duration::from_mins(10);
-/// … or after so many bounds, if that is longer: twice what a host with a tenth of the others' link takes alone.
+/// The time limit as a multiple of the bound: twice what a host with a tenth of the bandwidth needs.
 const LIMIT_IN_BOUNDS: f64 = 20.0;
 
 impl Scenario {
-    /// When the world ends whatever is still going on, from the first start on.
+    /// The run's time limit, from the first start.
     pub(crate) fn limit(&self) -> Duration {
         LEAST_LIMIT.max(Duration::from_secs_f64(LIMIT_IN_BOUNDS * self.bound_secs()))
     }
 
-    /// The shortest time in which anybody could serve all: seconds.
+    /// The lower bound on the time to serve all hosts, in seconds.
     ///
     /// max{F/us, F/d, N·F/(us + Σu), F/t}: the source must send each byte once, each host must receive all of it, all
     /// uplinks together must carry N copies, and one copy must cross the border into each zone.

@@ -1,4 +1,4 @@
-//! Ed25519 once for each signature, however many nodes check it: the answer is the same for all.
+//! Caches Ed25519 verification results, which are the same for every node.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -6,14 +6,14 @@ use std::collections::BTreeMap;
 use dfnode_gossip::PeerId;
 use dfnode_tracker::verify_signature;
 
-/// Answers that are remembered; a file has far fewer batches.
+/// Cache capacity. A file has far fewer batches.
 const MAX_REMEMBERED: usize = 1 << 20;
 
 thread_local! {
     static REMEMBERED: RefCell<BTreeMap<[u8; 32], bool>> = const { RefCell::new(BTreeMap::new()) };
 }
 
-/// What the production check says.
+/// The production signature check, memoized.
 pub(crate) fn verify(signer: &PeerId, bytes: &[u8], signature: &[u8]) -> bool {
     let mut hasher = blake3::Hasher::new();
     hasher.update(signer.as_bytes());
@@ -30,7 +30,7 @@ pub(crate) fn verify(signer: &PeerId, bytes: &[u8], signature: &[u8]) -> bool {
     })
 }
 
-/// Forgets all answers: where memory is counted they are no machine's.
+/// Clears the cache, so that heap measurements exclude it.
 pub(crate) fn forget() {
     REMEMBERED.with_borrow_mut(BTreeMap::clear);
 }

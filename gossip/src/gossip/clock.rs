@@ -1,13 +1,12 @@
-//! The clock of our writes.
+//! The hybrid logical clock that orders our writes.
 
 use crate::Now;
 use crate::wire::MAX_CLOCK;
 
-/// How far a machine's clock may have been ahead: two centuries, for one that starts before our time.
+/// How far ahead our clock may have been before a restart. Two centuries covers hosts that boot with a date long past.
 const MAX_AHEAD_MS: u64 = 200 * 365 * 24 * 3600 * 1000;
 
-/// Counts milliseconds from our generation, which is about the time of day, and steps ahead of
-/// whatever it must be later than.
+/// Counts milliseconds from our generation (roughly Unix time) and jumps ahead of any timestamp that it must follow.
 #[derive(Debug)]
 pub(super) struct Clock {
     generation: u64,
@@ -24,14 +23,14 @@ impl Clock {
         }
     }
 
-    /// Whether an earlier life's clock may have come so far.
+    /// Whether our clock could plausibly have reached `seen` before a restart.
     pub(super) fn could_have_shown(&self, now: Now, seen: u64) -> bool {
         let elapsed = u64::try_from((now - self.started).as_millis()).unwrap_or(u64::MAX);
         let ours = self.generation.saturating_add(elapsed).max(self.last);
         seen <= ours.saturating_add(MAX_AHEAD_MS)
     }
 
-    /// A time later than all given out before, and than `seen`.
+    /// Returns a timestamp later than `seen` and all earlier results.
     pub(super) fn tick(&mut self, now: Now, seen: u64) -> u64 {
         let elapsed = u64::try_from((now - self.started).as_millis()).unwrap_or(u64::MAX);
         self.last = self

@@ -1,4 +1,4 @@
-//! Events: taking them in, writing our own, passing them on.
+//! Receiving, publishing and relaying events.
 
 use std::time::Duration;
 
@@ -11,20 +11,19 @@ use crate::swim::transmissions;
 use crate::wire::{EVENTS_ROOM, Item, Unsigned, events_datagram, split_items};
 use crate::{EventKind, MAX_BODY_BYTES, Member, Now, Output, PublishError, Subject, Violation};
 
-/// To how many members news are passed on at a time.
+/// Number of members that each gossip round sends to.
 const FANOUT: usize = 3;
-/// How long a first piece of news waits for others to join it in the packet.
+/// How long the first pending event waits for others to share its packet.
 const GATHER: Duration = Duration::from_millis(50);
-/// An item older than this is no news: it was learnt by push/pull and travels by push/pull. (Gossip
-/// does not say how old an item is, so passing old tombstones on would make them young again.)
+/// Older items spread by push/pull only. Datagrams carry no age, so relaying an old tombstone would reset its expiry.
 const MAX_RELAY_AGE: Duration = Duration::from_mins(10);
-/// An item this old that we have not heard of was missed by gossip.
+/// An unknown item of at least this age counts as missed by gossip.
 const UNHEARD: Duration = Duration::from_secs(5);
-/// How long a node that came back has to repeat the claims of its earlier life.
+/// How long a restarted node has to republish its events from before the restart.
 const INHERITED: Duration = Duration::from_mins(1);
 
 impl Gossip {
-    /// Takes the items of a datagram; returns the first fault among them.
+    /// Applies the items of a datagram and returns the first violation.
     pub(super) fn take_items(&mut self, now: Now, items: &[u8]) -> Result<(), Violation> {
         let mut verdict = Ok(());
         for item in split_items(items) {
@@ -34,7 +33,7 @@ impl Gossip {
         verdict
     }
 
-    /// Takes one item, written `age` ago; with `relay` it is passed on.
+    /// Applies one item written `age` ago, and gossips it if `relay` is set.
     pub(super) fn take_item(
         &mut self,
         now: Now,
@@ -73,25 +72,24 @@ impl Gossip {
         Ok(())
     }
 
-    /// Decides about a write under our own name that we did not make in this life. False if it must
-    /// not stand.
+    /// Whether to accept a write that names us as its origin but was not made since the last restart.
     fn may_inherit(&mut self, now: Now, key: &Key, item: &Item) -> bool {
         if !self.clock.could_have_shown(now, item.event.clock) {
-            // No clock of ours can have been so wrong. Followed, it would leave no time for what we say later.
+            // The timestamp is implausible. Adopting it could exhaust the clock's range and block our later writes.
             return false;
         }
         if self.written.contains(key) && !key.kind.is_signed() {
-            // Our clock was behind that of our earlier life. What we say now counts.
+            // Our clock was further ahead before the restart. Rewrite the current content so that it wins.
             self.clock.tick(now, item.event.clock);
             let content = self.slots.event(key).map(|own| own.body.clone());
-            // Nothing to sign, so nothing can be full.
+            // Only signed kinds can fail here.
             let _infallible = self.rewrite(now, key, content);
             return false;
         }
         true
     }
 
-    /// Ends the claims of an earlier life that were not made again.
+    /// Withdraws events from before the last restart that were not republished in time.
     pub(super) fn withdraw_inherited(&mut self, now: Now) {
         let due: Vec<Key> = self
             .inherited
@@ -105,7 +103,7 @@ impl Gossip {
         }
     }
 
-    /// Checks a wish to publish, and names its slot.
+    /// Validates a publish request and returns its slot's key.
     pub(super) fn admit_own(
         &self,
         subject: Subject,
@@ -130,7 +128,7 @@ impl Gossip {
         Ok(key)
     }
 
-    /// Writes a slot of ours, or asks for the signature to do so. No content empties it.
+    /// Writes one of our slots, requesting a signature first if needed. `None` empties the slot.
     pub(super) fn rewrite(
         &mut self,
         now: Now,
@@ -159,12 +157,12 @@ impl Gossip {
 
     pub(super) fn empty_own(&mut self, now: Now, key: &Key) {
         if self.slots.is_filled(key) && self.rewrite(now, key, None).is_err() {
-            // Too many writes wait for a signature: again later.
+            // Too many writes are waiting for a signature. Retry later.
             self.inherited.insert(*key, now + INHERITED);
         }
     }
 
-    /// Puts a write of ours in force.
+    /// Stores a local write and queues it for gossip.
     pub(super) fn commit(&mut self, now: Now, item: Item) {
         let key = Key::of(&item.event);
         if !self.slots.wants(&item, Duration::ZERO) || !self.slots.write(now, item, Duration::ZERO)
@@ -184,7 +182,7 @@ impl Gossip {
         }
     }
 
-    /// Tells the driver what changed in the slots; it knows of our own writes already.
+    /// Reports slot changes to the driver, except for its own writes.
     pub(super) fn tell_changes(&mut self) {
         let me = self.me().peer;
         for change in self.slots.take_changes() {
@@ -202,7 +200,7 @@ impl Gossip {
         self.spread.cancel(&key);
         if key.origin == self.me().peer {
             if self.slots.raw(&key).is_some() {
-                // We emptied it ourselves, and its tombstone stands there.
+                // We withdrew it ourselves, so the slot holds our tombstone.
                 return;
             }
             self.written.remove(&key);
@@ -227,7 +225,7 @@ impl Gossip {
         self.next_spread.get_or_insert(now + GATHER);
     }
 
-    /// Passes news on, apart from SWIM's packets: there they would wait behind membership news.
+    /// Gossips pending events in their own datagrams. In SWIM packets they would queue behind membership updates.
     pub(super) fn spread_if_due(&mut self, now: Now) {
         if self.next_spread.is_none_or(|due| now < due) {
             return;

@@ -1,10 +1,9 @@
-//! How much a machine remembers.
+//! Sizes of the retained state.
 
 use super::Gossip;
 
-/// What a gossip machine remembers and waits for, beside its living members. All of it returns to zero in a cluster
-/// in which nothing is published and nobody comes or goes, within the longest of the times in
-/// [`Config`](crate::Config).
+/// Sizes of the state retained besides the live members. All of them return to zero in a cluster in which nothing is
+/// published and nobody comes or goes, within the longest of the times in [`Config`](crate::Config).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Footprint {
     /// Event slots, those withdrawn included; at most [`MAX_SLOTS`](crate::MAX_SLOTS).
@@ -13,13 +12,13 @@ pub struct Footprint {
     pub gone: usize,
     /// Members that are remembered to be down; at most [`MAX_MEMBERS`](crate::MAX_MEMBERS).
     pub down: usize,
-    /// News on their way: items passed on, own writes that wait, outputs. The first of them at most twice
+    /// Queued broadcasts, local writes and outputs. Broadcasts are limited to twice
     /// [`MAX_BACKLOG`](crate::MAX_BACKLOG).
     pub waiting: usize,
 }
 
 impl Gossip {
-    /// How much this machine remembers.
+    /// Returns the sizes of the retained state.
     pub fn footprint(&self) -> Footprint {
         Footprint {
             slots: self.slots.len(),

@@ -1,4 +1,4 @@
-//! What follows from what SWIM finds out.
+//! Handles SWIM's membership changes.
 
 use rand::seq::IteratorRandom;
 
@@ -8,7 +8,7 @@ use crate::swim::News;
 use crate::{Member, Now, Output, PeerId};
 
 impl Gossip {
-    /// Carries what the parts found out to where it belongs. Ends every call that changes anything.
+    /// Processes pending SWIM outputs, slot changes and local writes. Runs at the end of every mutating call.
     pub(super) fn settle(&mut self, now: Now) {
         while let Some(news) = self.swim.poll_news() {
             self.note(now, news);
@@ -20,13 +20,13 @@ impl Gossip {
     fn note(&mut self, now: Now, news: News) {
         match news {
             News::Send { to, bytes } => {
-                // Others may be wrong about where a member is.
+                // Prefer our own record, because other members may have wrong addresses.
                 let to = self.roster.get(&to.peer).cloned().unwrap_or(to);
                 self.outputs.push_back(Output::Datagram { to, bytes });
             }
             News::Up(member) => self.up(now, member),
             News::Changed(member) => {
-                // One that was down is reported as up right after.
+                // If the member was down, an `Up` follows immediately.
                 if self.roster.get(&member.peer).is_some() {
                     self.up(now, member);
                 }
@@ -61,7 +61,7 @@ impl Gossip {
         self.slots.origin_down(now, peer);
         self.outputs.push_back(Output::Down(*peer));
         if self.roster.is_empty() {
-            // Whoever comes next learns all by push/pull.
+            // The next member that we meet learns everything by push/pull.
             self.spread.clear();
             self.outbox.clear();
             self.next_spread = None;
@@ -86,8 +86,7 @@ impl Gossip {
         }
     }
 
-    /// Anybody alive; if there is nobody, one that we think is down: perhaps it is us who are cut
-    /// off.
+    /// Picks a live member. If there is none, picks one that is down, because we may be the partitioned node.
     fn random_partner(&mut self) -> Option<Member> {
         let alive = self.roster.iter().choose(&mut self.rng);
         alive

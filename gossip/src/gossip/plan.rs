@@ -1,4 +1,4 @@
-//! When to ask for a push/pull, and with whom.
+//! Schedules push/pulls and chooses their partner.
 
 use std::time::Duration;
 
@@ -6,17 +6,17 @@ use rand::RngExt;
 
 use crate::{Now, PeerId};
 
-/// The pace while nobody else is alive, and until the first push/pull succeeded.
+/// The intervals while no other member is alive, and until the first push/pull succeeded.
 const ALONE: Duration = Duration::from_secs(10);
 const UNSYNCED: Duration = Duration::from_secs(2);
 /// The first pause between push/pulls; each is twice as long as the one before, up to the full
 /// period. While many join at once, the first partners know little more than we do.
 const FIRST_PAUSE: Duration = Duration::from_secs(2);
-/// The pause after a push/pull that brought something that gossip should have brought.
+/// The pause after a push/pull that delivered updates missed by gossip.
 const PAUSE_AFTER_NEWS: Duration = Duration::from_secs(5);
-/// When a message did not hold all there was.
+/// The pause after a truncated message.
 const CONTINUE: Duration = Duration::from_secs(1);
-/// Up to this size of the cluster the pace is the configured one.
+/// Up to this cluster size, the configured period applies unscaled.
 const FULL_PACE_SIZE: usize = 32;
 
 #[derive(Debug)]
@@ -28,7 +28,7 @@ pub(super) struct Plan {
     contact: Option<PeerId>,
 }
 
-/// What a plan depends on.
+/// Inputs to the schedule.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Situation {
     /// Members alive, ourselves included.
@@ -55,31 +55,31 @@ impl Plan {
         self.next
     }
 
-    /// Somebody is there: do not wait for long.
+    /// Brings the first push/pull forward once a member is known.
     pub(super) fn met_somebody(&mut self, now: Now) {
         if !self.synced {
             self.next = self.next.min(now + UNSYNCED);
         }
     }
 
-    /// Remembers who told us what we are about to learn.
+    /// Records the sender of the message being processed.
     pub(super) fn in_contact_with(&mut self, peer: PeerId) {
         self.contact = Some(peer);
     }
 
-    /// There is something to ask.
+    /// Schedules a push/pull immediately.
     pub(super) fn ask(&mut self, now: Now) {
         self.next = self.next.min(now);
     }
 
-    /// We were taken for dead: tell at once that we are not, and first the one who thought so.
+    /// Schedules an immediate push/pull with the peer that reported us dead.
     pub(super) fn rejoined(&mut self, now: Now) {
         self.next = now;
         self.partner = self.contact;
     }
 
-    /// A push/pull with `peer` was done; `more` if it could not hold all, `news` if it brought
-    /// something that gossip should have brought. One that brings nothing more is not repeated at once.
+    /// Records a completed push/pull with `peer`. `more` means that it was truncated, `news` that it delivered updates
+    /// missed by gossip. A truncated exchange is continued early only if it made progress.
     pub(super) fn done(&mut self, now: Now, peer: PeerId, more: bool, news: bool) {
         if more && news {
             self.next = self.next.min(now + CONTINUE);
@@ -93,7 +93,7 @@ impl Plan {
         self.synced = true;
     }
 
-    /// Whether it is time. Plans the next time if so.
+    /// Returns whether a push/pull is due, and if so schedules the next one.
     pub(super) fn take_due(
         &mut self,
         now: Now,
@@ -112,19 +112,18 @@ impl Plan {
         } else {
             UNSYNCED
         };
-        // Nodes that started together shall not go on together.
+        // Jitter keeps nodes that started together from running in lockstep.
         self.next = now + period.mul_f64(rng.random_range(0.75..1.25));
         true
     }
 
-    /// With whom to begin, if it matters.
+    /// Takes the preferred partner, if any.
     pub(super) fn take_partner(&mut self) -> Option<PeerId> {
         self.partner.take()
     }
 }
 
-/// How much slower a cluster of `size` goes: the work of keeping up grows with the size, the need
-/// for it does not.
+/// The period's multiplier for a cluster of `size`. Push/pulls cost more in a large cluster but are no more urgent.
 fn stretch(size: usize) -> u32 {
     if size <= FULL_PACE_SIZE {
         return 1;

@@ -1,12 +1,11 @@
-//! The push/pull: what makes events certain, members complete, and a join a join.
+//! Push/pull anti-entropy: repairs missed events and membership updates, and implements joining.
 //!
-//! Initiator                                Acceptor
-//! [`sync_open`](Gossip::sync_open)         → [`sync_answer`](Gossip::sync_answer)
-//! [`sync_finish`](Gossip::sync_finish)     ← its answer
-//! its last message                         → [`sync_close`](Gossip::sync_close)
+//! The initiator calls [`sync_open`](Gossip::sync_open), the acceptor [`sync_answer`](Gossip::sync_answer), the
+//! initiator [`sync_finish`](Gossip::sync_finish) and the acceptor [`sync_close`](Gossip::sync_close). Each call takes
+//! the message returned by the previous one.
 //!
-//! Only buckets whose hashes differ travel. What the initiator brings is new to the cluster and
-//! passed on by gossip; what it takes home is not.
+//! Only buckets whose hashes differ are sent. The acceptor gossips what it learns, because that is new to the cluster.
+//! The initiator does not.
 
 use super::Gossip;
 use crate::roster::bucket;
@@ -16,7 +15,7 @@ use crate::wire::{
 use crate::{Member, Now, PeerId, Violation};
 
 impl Gossip {
-    /// The first message of a push/pull, for the one who dialled.
+    /// Returns the initiator's first push/pull message.
     #[expect(
         unused_variables,
         reason = "as all calls of the contract, it may come to need the time"
@@ -30,9 +29,9 @@ impl Gossip {
         open.to_bytes()
     }
 
-    /// What we know, in 16 bytes: two members with equal glances have nothing to tell each other.
+    /// Returns a 16-byte hash of our state. Members with equal hashes have nothing to exchange.
     ///
-    /// A glance fits in a packet, so members at rest need no connection for their push/pulls.
+    /// The hash fits in a datagram, so idle members can compare state without connecting.
     pub fn glance(&self) -> [u8; 16] {
         let mut hasher = blake3::Hasher::new();
         for hash in self
@@ -48,7 +47,7 @@ impl Gossip {
         glance
     }
 
-    /// A member's glance equals ours: as good as a push/pull that brought nothing.
+    /// Records that a member's state hash equals ours, which makes a push/pull unnecessary.
     pub fn saw_the_same(&mut self, from: PeerId) {
         self.plan.in_contact_with(from);
     }
@@ -57,7 +56,7 @@ impl Gossip {
     ///
     /// # Errors
     ///
-    /// If the message is wrong; nothing changed then.
+    /// If the message is invalid. Nothing changes in that case.
     pub fn sync_answer(
         &mut self,
         now: Now,
@@ -81,11 +80,11 @@ impl Gossip {
         Ok(answer.to_bytes())
     }
 
-    /// Takes the answer of `from`, and gives our last message.
+    /// Applies the response from `from` and returns the final message.
     ///
     /// # Errors
     ///
-    /// If the answer is wrong. What was right in it is used all the same.
+    /// If the response is invalid. Its valid parts are still applied.
     pub fn sync_finish(
         &mut self,
         now: Now,
@@ -96,7 +95,7 @@ impl Gossip {
         self.check_partner(from, &answer.me)?;
         let load = self.load(now, answer.members_differ, answer.events_differ);
         self.take_load(now, answer.me, &answer.load, false)?;
-        // We may have learnt that we were taken for dead: then this is our new record.
+        // If the response declared us dead, this carries our renewed record.
         let last = Last {
             me: self.me().clone(),
             load,
@@ -104,11 +103,11 @@ impl Gossip {
         Ok(last.to_bytes())
     }
 
-    /// Takes the last message of `from`.
+    /// Applies the final message from `from`.
     ///
     /// # Errors
     ///
-    /// If it is wrong. What was right in it is used all the same.
+    /// If the message is invalid. Its valid parts are still applied.
     pub fn sync_close(&mut self, now: Now, from: PeerId, last: &[u8]) -> Result<(), Violation> {
         let last = Last::read(last)?;
         self.check_partner(from, &last.me)?;
@@ -123,7 +122,7 @@ impl Gossip {
         }
     }
 
-    /// Our side of the buckets that differ.
+    /// Packs our contents of the buckets that differ.
     fn load(&self, now: Now, members_differ: Buckets, events_differ: Buckets) -> Load {
         let mut packer = Packer::default();
         let is_due = |record: &Record| members_differ.contains(bucket(&record.member.peer));
@@ -179,7 +178,7 @@ mod tests {
     use crate::wire::Unsigned;
     use crate::{Config, EventKind, Labels, Subject};
 
-    /// Origins, and what each says: some 5 MB in all.
+    /// Number of origins and of events per origin: about 5 MB in total.
     const ORIGINS: u8 = 40;
     const EACH: u32 = 1000;
 

@@ -66,7 +66,7 @@ fn drain(gossip: &mut Gossip) -> Vec<Output> {
     std::iter::from_fn(|| gossip.poll_output()).collect()
 }
 
-/// Runs `gossip` alone until `end` and returns what it wanted.
+/// Runs `gossip` alone until `end` and returns its outputs.
 fn run(gossip: &mut Gossip, end: Now) -> Vec<Output> {
     let mut outputs = drain(gossip);
     while let Some(due) = gossip.poll_timeout().filter(|due| *due <= end) {
@@ -449,7 +449,7 @@ fn nobody_pushes_and_pulls_with_a_former_life_of_its_own() {
     let packet = [head.to_bytes(), vec![0, 1], former.to_bytes()].concat();
     one.handle_datagram(at(0), peer(2), &swim_datagram(&packet))
         .unwrap();
-    // Who told it falls silent, so that none but the dead are left.
+    // The sender goes silent, so only dead members remain.
     let partners: Vec<PeerId> = run(&mut one, at(3_600_000))
         .into_iter()
         .filter_map(|output| match output {

@@ -1,12 +1,11 @@
-//! Origins that are not among us: how long their slots are kept, and what is refused afterwards.
+//! Tracks absent origins. Their slots are kept for a while, then dropped and refused.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::{MAX_MEMBERS, Now, PeerId};
 
-/// How long the slots of an origin that is gone are refused after they were dropped. Until then
-/// every node has dropped them, and nobody can hand them out again.
+/// How long dropped slots are refused. By then every node has dropped them, so none can reintroduce them.
 const REFUSE: Duration = Duration::from_hours(1);
 
 #[derive(Debug)]
@@ -49,7 +48,7 @@ impl Gone {
         self.forget(origin);
     }
 
-    /// Starts the time after which the origin's slots are dropped, unless it runs already.
+    /// Starts the expiry timer for the origin's slots, unless it is already running.
     pub(super) fn went(&mut self, now: Now, origin: PeerId) {
         if !matches!(self.absences.get(&origin), Some(Absence::Kept(_))) {
             let until = now + self.keep;

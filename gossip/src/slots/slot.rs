@@ -8,7 +8,7 @@ use crate::slots::Change;
 use crate::wire::{EVENT_BUCKETS, Item, KindCode, Unsigned, short_hash};
 use crate::{Event, EventKind, Now, PeerId, Subject};
 
-/// Names a slot. Ordered so that all about a subject stands together.
+/// Identifies a slot. The ordering keeps the slots of one subject adjacent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Key {
     pub(crate) subject: Subject,
@@ -33,24 +33,24 @@ impl Key {
         }
     }
 
-    /// The part of the digest that the slot belongs to. Both keys are random to begin with.
+    /// Returns the slot's digest bucket. Subject and origin are already uniformly distributed.
     pub(super) fn bucket(&self) -> usize {
         let mixed = self.subject.as_bytes()[31] ^ self.origin.as_bytes()[31];
         usize::from(mixed) % EVENT_BUCKETS
     }
 }
 
-/// What is worth keeping when room is scarce, least first.
+/// Retention priority in a full store, lowest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Worth {
-    /// A tombstone: without it a node that missed the withdrawal may believe in the slot again.
+    /// A tombstone: without it a node that missed the withdrawal may resurrect the slot.
     Withdrawn,
     Filled,
     /// A removal: without it removed tasks come back.
     Removal,
 }
 
-/// The order in which slots go when room is scarce.
+/// Eviction order: the lowest rank is evicted first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Rank {
     worth: Worth,
@@ -76,20 +76,20 @@ impl Rank {
     }
 }
 
-/// What a slot holds. There may be many, so it keeps nothing twice.
+/// A slot's content. There can be many slots, so `raw` and `event` share one buffer.
 #[derive(Debug)]
 pub(super) struct Slot {
-    /// The item as it came.
+    /// The item as received.
     pub(super) raw: Bytes,
     pub(super) clock: u64,
     worth: Worth,
     /// The item as an event, unless it was withdrawn or is of a kind that we do not know.
     pub(super) event: Option<Event>,
     pub(super) hash: u32,
-    /// When a tombstone is forgotten.
+    /// When a tombstone expires.
     pub(super) forget: Option<Now>,
     learnt: Now,
-    /// How old it was then.
+    /// The item's age when it was received.
     aged: Duration,
 }
 
@@ -126,12 +126,12 @@ impl Slot {
         self.worth != Worth::Withdrawn
     }
 
-    /// Whether this slot removes its subject. Such a slot means something without its origin.
+    /// Whether this slot removes its subject. Such a slot outlives its origin.
     pub(super) fn is_removal(&self) -> bool {
         self.worth == Worth::Removal
     }
 
-    /// What it means that this slot's content is no more.
+    /// The change to report when this slot's content is dropped.
     pub(super) fn emptied(&self, key: Key) -> Option<Change> {
         let kind = self.event.as_ref()?.kind;
         Some(Change::Emptied { key, kind })
@@ -143,13 +143,15 @@ pub(super) fn is_tombstone(write: &Unsigned) -> bool {
     write.content.is_none() || is_removal(write)
 }
 
-/// Whether the write removes its subject. Such a write means something without its origin.
+/// Whether the write removes its subject. Such a write outlives its origin.
 pub(super) fn is_removal(write: &Unsigned) -> bool {
     write.kind.known() == Some(EventKind::FileRemove) && write.content.is_some()
 }
 
-/// Whether it told of what a life of its origin had or judged. One that began anew has forgotten both, and would accuse
-/// for as long as it lives: it says it again, or withdraws it. A removal is an order, and holds without who gave it.
+/// Whether events of this kind must be republished or withdrawn after their origin restarts.
+///
+/// A restarted node has forgotten its claims and accusations, which would otherwise last as long as it runs. Removals
+/// stay valid regardless of their origin.
 pub(crate) fn ends_with_a_life(kind: KindCode) -> bool {
     is_claim(kind) || kind.known() == Some(EventKind::Isolate)
 }

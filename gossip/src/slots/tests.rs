@@ -20,7 +20,7 @@ fn subject(number: u64) -> Subject {
     Subject::from_bytes(*blake3::hash(&number.to_be_bytes()).as_bytes())
 }
 
-/// An item of a store that takes signatures for granted.
+/// Builds an item with a dummy signature, which the store does not check.
 fn item(origin: u64, about: u64, kind: EventKind, clock: u64, content: Option<&[u8]>) -> Item {
     let write = Unsigned {
         origin: peer(origin),
@@ -218,7 +218,7 @@ fn the_store_as_a_whole_is_bounded() {
     assert_eq!((count(&slots, 99), count(&slots, 100)), (0, 1));
 }
 
-/// A few writers, subjects, clocks and contents, so that many writes meet.
+/// A few writers, subjects, clocks and contents, so that many writes conflict.
 fn writes() -> impl Strategy<Value = Vec<Item>> {
     let kinds = prop_oneof![
         4 => Just(EventKind::Progress),
@@ -238,7 +238,7 @@ fn writes() -> impl Strategy<Value = Vec<Item>> {
 proptest! {
     #[test]
     fn the_order_of_arrival_does_not_matter(writes in writes(), seed: u64) {
-        // What a removal ends depends on what came after it, not on when it came.
+        // A removal's effect depends on clocks, not on the order of arrival.
         let mut shuffled = writes.clone();
         shuffled.sort_by_key(|item| blake3::hash(&[&seed.to_le_bytes()[..], &item.raw].concat()).as_bytes()[0]);
         let mut one = slots();
@@ -249,7 +249,7 @@ proptest! {
         for item in &shuffled {
             offer(&mut other, at(0), item);
         }
-        // Two push/pulls, there and back, as in life.
+        // Two push/pulls, as real nodes would do.
         for _ in 0..2 {
             exchange(&mut one, &mut other);
         }

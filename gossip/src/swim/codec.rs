@@ -1,4 +1,4 @@
-//! How foca's packets become bytes and back.
+//! Encodes and decodes foca's packets.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -13,7 +13,7 @@ pub(super) struct Codec {
     register: Arc<Mutex<Register>>,
 }
 
-/// Why foca's packet was not written or not read.
+/// An error encoding or decoding a foca packet.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum CodecError {
     #[error("the packet is full")]
@@ -31,8 +31,8 @@ impl Codec {
         self.register.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The identity that `dst` means: ours if it names this life of ours, one of our address if it
-    /// names another, a stranger otherwise.
+    /// Resolves `dst` to our identity if it names our current record. Otherwise returns a placeholder, which has our
+    /// key only if `dst` names another generation of ours.
     fn receiver(&self, dst: &Dst) -> Identity {
         let register = self.register();
         let me = register.me();
@@ -47,7 +47,7 @@ impl Codec {
     }
 }
 
-/// An identity that is never a member's own: members have addresses.
+/// A placeholder identity. It has no addresses, so it never equals a member's.
 fn nobody(peer: crate::PeerId) -> Identity {
     Identity::new(Member {
         peer,
@@ -98,7 +98,7 @@ impl foca::Codec<Identity> for Codec {
         let (record, used) = Record::from_front(buf.chunk())?;
         buf.advance(used);
         let mut register = self.register();
-        // foca wants a member for each that the packet announced; that we live is no news to it.
+        // foca expects a member for every record. Replace a filtered record with "we are alive", which it ignores.
         let no_news = register.me().clone();
         Ok(register
             .vet(record)

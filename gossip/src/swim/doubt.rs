@@ -1,9 +1,9 @@
-//! Who is really down, when nodes disagree.
+//! Reconciles conflicting views of which members are down.
 //!
-//! To foca down is final, and whoever was wrongly declared down must come back as somebody newer.
-//! That is sound where gossip decides, within a second and with the accused listening. Where views
-//! that grew apart meet again it would bring down everybody at once, so here an accusation from a
-//! push/pull makes a suspect, an answer to it revives, and who lost sight of all starts over.
+//! foca treats down as final: a member wrongly declared down must rejoin with a newer generation. That works for
+//! gossip, which reaches the member within a second. When a partition heals, it would take down all members at once.
+//! Therefore a down record from a push/pull only raises a suspicion, a refutation revives the member, and a node that
+//! has lost all members resets its state.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,11 +17,11 @@ use crate::wire::{Record, Standing};
 use crate::{Now, PeerId};
 
 impl Swim {
-    /// Takes over what another node knows. With `tell`, what is new is passed on by gossip.
+    /// Merges another node's records, and gossips the new ones if `tell` is set.
     ///
-    /// What others call down and we have never met is left out: else the dead would be remembered
-    /// for as long as two nodes forget them at different times. What others call down and we see
-    /// alive becomes a suspect: perhaps the other one was cut off. If it lives it will say so.
+    /// Down records of unknown members are skipped; otherwise nodes that forget the dead at different times would keep
+    /// reintroducing them. A down record of a member that we see alive becomes a suspicion, because the other node may
+    /// have been partitioned. A live member refutes it.
     pub(crate) fn apply(&mut self, now: Now, records: Vec<Record>, tell: bool) {
         if self.left {
             return;
@@ -60,7 +60,7 @@ impl Swim {
         self.after(now);
     }
 
-    /// Takes from `dead` those that we see alive, as suspects unless we believe it.
+    /// Takes the members that we see alive from `dead`. They become suspects unless we accept that they are down.
     fn turn_into_suspects(
         &self,
         dead: &mut BTreeMap<PeerId, foca::Member<Identity>>,
@@ -88,8 +88,8 @@ impl Swim {
             .collect()
     }
 
-    /// Whether a claim that somebody is down is believed although we see it alive: it is about a
-    /// newer life, or what we were waiting for.
+    /// Whether to accept a down record of a member that we see alive. We do if it is about another generation or
+    /// resolves an overdue suspicion.
     fn believes(&self, claim: &foca::Member<Identity>, ours: &foca::Member<Identity>) -> bool {
         let awaited = || {
             ours.state() == State::Suspect
@@ -99,7 +99,7 @@ impl Swim {
         claim.id() != ours.id() || awaited()
     }
 
-    /// Remembers whom others suspect.
+    /// Tracks the suspicions raised by other members.
     pub(super) fn worry(&mut self, now: Now) {
         let suspicions = self.register().take_suspicions();
         if suspicions.is_empty() {
@@ -111,7 +111,7 @@ impl Swim {
         }
     }
 
-    /// Looks after suspicions that should have ended.
+    /// Requests a push/pull for suspicions whose outcome is overdue.
     pub(super) fn ask_about_worries(&mut self, now: Now) {
         while let Some(worry) = self.worries.pop_due(now) {
             if self.is_suspect(&worry.id, worry.incarnation) {
@@ -121,7 +121,7 @@ impl Swim {
         }
     }
 
-    /// foca leaves it to the one who raised a suspicion to end it; here that is us.
+    /// Starts the timers for suspicions that we raised. In foca, only the node that raised a suspicion times it out.
     fn await_answers(&mut self, now: Now, accused: &BTreeSet<PeerId>) {
         let Some(token) = self.token else { return };
         if accused.is_empty() {
@@ -145,8 +145,7 @@ impl Swim {
         }
     }
 
-    /// Takes back that somebody is down who has answered since. foca would not: to it, down is
-    /// final.
+    /// Revives down members that have since refuted the suspicion. foca itself treats down as final.
     pub(super) fn revive(&mut self, now: Now) {
         let proofs = self.register().take_proofs();
         for proof in proofs {
@@ -160,9 +159,8 @@ impl Swim {
         self.drain(now);
     }
 
-    /// Forgets whom we declared down once nobody is left. More likely than that all others died is
-    /// that we were cut off, and then our judgement, handed out at reunion, would bring down the
-    /// whole cluster.
+    /// Resets the membership state when no live member is left. We were probably partitioned, and our down records
+    /// would take down the whole cluster when the partition heals.
     pub(super) fn start_over_if_cut_off(&mut self) {
         if !std::mem::take(&mut self.is_cut_off) || self.foca.num_members() > 0 || self.left {
             return;

@@ -1,4 +1,4 @@
-//! How foca sees a member.
+//! Adapts members to foca's identity trait.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -10,8 +10,8 @@ use crate::{Member, PeerId};
 
 /// A member as foca's identity.
 ///
-/// foca copies identities freely, so it copies a pointer; and it searches all members for a key at
-/// every turn, so the key stands in place.
+/// The record is behind an `Arc` because foca clones identities often. The key is inline because foca often scans all
+/// members for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Identity {
     key: PeerId,

@@ -1,4 +1,4 @@
-//! How fast SWIM runs: by the cluster's size, and by how well we are ourselves.
+//! Scales SWIM's timing with the cluster's size and this node's health.
 
 use std::num::{NonZeroU8, NonZeroUsize};
 use std::time::Duration;
@@ -9,17 +9,16 @@ use super::identity::Identity;
 use crate::wire::MAX_SWIM_BYTES;
 use crate::{Config, Now};
 
-/// How many members news go to, and how many are asked to probe for us.
+/// Number of gossip targets per round, and of indirect probes.
 const FANOUT: NonZeroUsize = NonZeroUsize::new(3).expect("three");
-/// How many of the dead are tried at a time.
+/// Number of down members retried per round.
 const RECONNECTS: NonZeroUsize = NonZeroUsize::new(2).expect("two");
-/// Transmissions of each piece of news by each node, per decimal digit of the cluster's size.
+/// Transmissions of each update by each node, per decimal digit of the cluster's size.
 const TRANSMISSIONS_PER_DIGIT: usize = 4;
-/// A suspect's time to clear itself, per decimal digit of the cluster's size and probe period.
+/// The suspicion timeout in probe periods, per decimal digit of the cluster's size.
 const PATIENCE: f64 = 8.0 / 3.0;
 
-/// How often each node passes a piece of news on in a cluster of `size`:
-/// 4·⌈log10(size + 1)⌉.
+/// How often each node transmits an update in a cluster of `size`: 4·⌈log10(size + 1)⌉.
 pub(crate) fn transmissions(size: usize) -> u8 {
     let mut digits = 1;
     let mut reach: usize = 10;
@@ -30,9 +29,9 @@ pub(crate) fn transmissions(size: usize) -> u8 {
     u8::try_from(TRANSMISSIONS_PER_DIGIT * digits).unwrap_or(u8::MAX)
 }
 
-/// How long a suspect may take to clear itself in a cluster of `size`.
+/// The suspicion timeout in a cluster of `size`.
 ///
-/// Counted in tenths of a second, so that not every member that joins changes it.
+/// Rounded up to tenths of a second, so that it does not change with every join.
 pub(super) fn suspicion(config: &Config, size: usize) -> Duration {
     let size = u32::try_from(size).unwrap_or(u32::MAX);
     let digits = f64::from(size).log10().max(1.0);
@@ -51,7 +50,7 @@ pub(super) fn foca_config(config: &Config, size: usize) -> foca::Config {
         remove_down_after: Some(config.remember_down),
         max_packet_size: NonZeroUsize::new(MAX_SWIM_BYTES).unwrap_or(NonZeroUsize::MIN),
         notify_down_members: true,
-        // The push/pulls do its work, reliably and for less.
+        // Push/pulls do the same job reliably and more cheaply.
         periodic_announce: None,
         periodic_announce_to_down_members: Some(PeriodicParams {
             frequency: config.reconnect_period,
@@ -64,11 +63,10 @@ pub(super) fn foca_config(config: &Config, size: usize) -> foca::Config {
     }
 }
 
-/// How well this node itself is doing.
+/// Local health awareness, as in Lifeguard.
 ///
-/// A node whose timers fire late, or whom others suspect, should doubt itself before it doubts
-/// others: it probes and judges more slowly until it is well again (Lifeguard's local health
-/// awareness).
+/// A node whose timers fire late or that is suspected may itself be at fault. It lengthens its probe and suspicion
+/// timeouts until it recovers.
 #[derive(Debug, Default)]
 pub(super) struct Awareness {
     /// Zero is healthy.
@@ -77,12 +75,11 @@ pub(super) struct Awareness {
 }
 
 impl Awareness {
-    /// The highest score; all waits are at most this much plus one times as long.
+    /// The highest score. Timeouts are multiplied by the score plus one.
     const MAX_SCORE: u32 = 2;
-    /// A timer this late counts against us.
+    /// A timer this late raises the score.
     const LATE: Duration = Duration::from_secs(1);
-    /// Time without incident that takes one from the score, and time after one incident during
-    /// which others do not add to it: they have the same cause.
+    /// Time without incident that lowers the score by one. Incidents less than a quarter of this apart count once.
     const RECOVERY: Duration = Duration::from_secs(10);
 
     pub(super) fn timer_was_late(&mut self, now: Now, late: Duration) {
@@ -97,7 +94,7 @@ impl Awareness {
         self.worsen(now);
     }
 
-    /// How long to wait in place of `after`.
+    /// Scales the delay `after` by the health score.
     pub(super) fn stretch(&self, timer: &Timer<Identity>, after: Duration) -> Duration {
         match timer {
             Timer::ProbeRandomMember(_)

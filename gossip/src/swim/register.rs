@@ -1,4 +1,4 @@
-//! What the codec must know to judge the records that pass through it.
+//! State shared with the codec to filter incoming records and rewrite outgoing ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,20 +8,20 @@ use super::identity::{Identity, from_record};
 use crate::wire::{Record, Standing};
 use crate::{MAX_MEMBERS, PeerId};
 
-/// Ourselves, and everybody we have met.
+/// Our own identity and all known peers.
 pub(super) struct Register {
     me: Identity,
     leaving: bool,
     known: BTreeSet<PeerId>,
-    /// Those that were alive and went down, and the incarnation in which they did.
+    /// Members that went down, with their incarnation at that time.
     down: BTreeMap<PeerId, (Identity, Incarnation)>,
-    /// Records that prove that one of them lives.
+    /// Records which prove that a down member is alive.
     proofs: Vec<foca::Member<Identity>>,
-    /// Whom others suspect.
+    /// Suspicions raised by other members.
     suspicions: Vec<(Identity, Incarnation)>,
-    /// Somebody suspects us.
+    /// Whether another member suspects us.
     suspected: bool,
-    /// The highest generation of another life of ours that was seen.
+    /// The highest generation seen in a record of ours other than the current one.
     other_life: Option<u64>,
 }
 
@@ -51,7 +51,7 @@ impl Register {
         self.leaving = true;
     }
 
-    /// Whether `peer` was met before, or is ourselves.
+    /// Whether `peer` is known or is this node.
     pub(super) fn knows(&self, peer: &PeerId) -> bool {
         *peer == self.me.peer || self.known.contains(peer)
     }
@@ -72,7 +72,7 @@ impl Register {
         self.down.remove(peer);
     }
 
-    /// Forgets everybody.
+    /// Forgets all peers.
     pub(super) fn forget_all(&mut self) {
         self.known.clear();
         self.down.clear();
@@ -88,8 +88,7 @@ impl Register {
         self.down.remove(peer);
     }
 
-    /// Members that we think are down and that live: they answered a suspicion after the one that
-    /// brought them down.
+    /// Takes the down members that were seen alive with a higher incarnation.
     pub(super) fn take_proofs(&mut self) -> Vec<foca::Member<Identity>> {
         std::mem::take(&mut self.proofs)
     }
@@ -106,20 +105,20 @@ impl Register {
         std::mem::take(&mut self.suspected)
     }
 
-    /// Whom others were said to suspect, and in which incarnation.
+    /// Takes the suspicions received from other members.
     pub(super) fn take_suspicions(&mut self) -> Vec<(Identity, Incarnation)> {
         std::mem::take(&mut self.suspicions)
     }
 
-    /// The generation of another life of ours, if the cluster would prefer it to this one.
+    /// The generation of another record of ours, if the cluster could prefer it to the current one.
     pub(super) fn newer_life(&mut self) -> Option<u64> {
         self.other_life
             .take_if(|other| *other < self.me.generation)
             .map_or(self.other_life, |_older| None)
     }
 
-    /// What foca may be told of a record that came in: nothing of our other lives, which it would
-    /// declare down and so confuse the others, and nobody new when the cluster is full.
+    /// Filters an incoming record. Drops our other generations, because foca would declare them down and confuse other
+    /// members. Drops unknown peers when the cluster is full.
     pub(super) fn vet(&mut self, record: Record) -> Option<foca::Member<Identity>> {
         if record.member.peer != self.me.peer {
             let known = self
@@ -152,22 +151,22 @@ impl Register {
                 })
     }
 
-    /// What others shall read when foca speaks of `record`.
+    /// Rewrites an outgoing record.
     ///
-    /// When our record changes, foca announces that the old one is down, and others would drop us
-    /// until they hear of the new one. They hear of the new one instead.
+    /// When our record changes, foca announces that the old one is down, and other members would drop us until they
+    /// receive the new one. We send the new one instead.
     pub(super) fn word(&self, record: Record) -> Record {
         if record.member.peer != self.me.peer {
             return record;
         }
         if self.leaving {
-            // Nothing proves life after this.
+            // The highest incarnation cannot be refuted.
             return Record {
                 incarnation: Incarnation::MAX,
                 ..record
             };
         }
-        // foca renews by itself before it says so: then the record that goes down is still ours.
+        // foca renews its identity before it notifies us, so the down record may still be our current one.
         let renewing = record.standing == Standing::Down && record.member == *self.me.member();
         let me = self.me.member();
         Record {

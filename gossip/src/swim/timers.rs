@@ -7,13 +7,13 @@ use foca::Timer;
 use super::identity::Identity;
 use crate::{Now, PeerId};
 
-/// When, what first among equals, and in which order they were set.
+/// Deadline, priority among equal deadlines, and insertion order.
 type Key = (Now, u8, u64);
 
 #[derive(Default)]
 pub(super) struct Timers {
     queue: BTreeMap<Key, Timer<Identity>>,
-    /// The one pending removal of each dead peer; an older life's would remove nothing.
+    /// The one pending removal of each dead peer; one for an older generation would remove nothing.
     removals: BTreeMap<PeerId, Key>,
     set: u64,
 }
@@ -47,7 +47,7 @@ impl Timers {
     }
 }
 
-/// foca takes the end of a probe for a mistake unless its second half came first.
+/// Orders timers with equal deadlines. foca reports an error if a probe cycle ends before its indirect probe.
 fn rank(timer: &Timer<Identity>) -> u8 {
     match timer {
         Timer::SendIndirectProbe { .. } => 0,

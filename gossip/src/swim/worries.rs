@@ -1,7 +1,7 @@
-//! Suspicions that we heard of, and of which we should have heard the end by now.
+//! Tracks other members' suspicions to detect a missed outcome.
 //!
-//! foca leaves it to the one who raised a suspicion to end it. A node that misses the end, which
-//! happens where packets are lost, would hold the suspect for alive until it probes it itself.
+//! In foca, only the node that raised a suspicion times it out. A node that loses the packets with the outcome would
+//! consider the suspect alive until it probes the suspect itself.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,9 +11,9 @@ use foca::Incarnation;
 use super::identity::Identity;
 use crate::{Now, PeerId};
 
-/// How long the end of a suspicion takes to get around, at most as a rule.
+/// Typical upper bound on the time for a suspicion's outcome to spread.
 const SPREADING: Duration = Duration::from_millis(1500);
-/// How long to wait before somebody else is asked.
+/// Delay before asking another member.
 const ASK_AGAIN: Duration = Duration::from_secs(3);
 
 /// A suspicion.
@@ -32,7 +32,7 @@ pub(super) struct Worries {
 }
 
 impl Worries {
-    /// Somebody suspects `id`, and will have come to a verdict after `patience`.
+    /// Records that another member suspects `id` and will decide after `timeout`.
     pub(super) fn heard(
         &mut self,
         now: Now,
@@ -52,7 +52,7 @@ impl Worries {
         }
     }
 
-    /// A suspicion whose end is overdue; the caller drops it or [asks](Self::asked).
+    /// A suspicion whose outcome is overdue; the caller drops it or [asks](Self::asked).
     pub(super) fn pop_due(&mut self, now: Now) -> Option<Worry> {
         let (due, peer) = *self.by_due.first()?;
         if due > now {
@@ -62,7 +62,7 @@ impl Worries {
         self.by_peer.remove(&peer)
     }
 
-    /// Somebody will be asked about this one.
+    /// Marks a suspicion as overdue and schedules a retry.
     pub(super) fn asked(&mut self, now: Now, worry: Worry) {
         self.put(Worry {
             due: now + ASK_AGAIN,
@@ -71,7 +71,7 @@ impl Worries {
         });
     }
 
-    /// Whether the end of this suspicion is overdue, so that the next verdict may be believed.
+    /// Whether this suspicion's outcome is overdue, so that the next down record is accepted.
     pub(super) fn is_overdue(&self, id: &Identity, incarnation: Incarnation) -> bool {
         self.by_peer.get(&id.peer).is_some_and(|worry| {
             worry.overdue && worry.id == *id && worry.incarnation == incarnation

@@ -1,4 +1,4 @@
-//! What travels in one UDP packet, before the node seals it.
+//! The payload of one UDP packet, before the node seals it.
 
 use super::{Frame, Header, SHORT_FRAME, short_frame, split_short};
 use crate::{MAX_DATAGRAM_BYTES, PeerId, Violation};
@@ -6,15 +6,15 @@ use crate::{MAX_DATAGRAM_BYTES, PeerId, Violation};
 const KIND_SWIM: u8 = 1;
 const KIND_EVENTS: u8 = 2;
 
-/// The sender's key stands before the events.
+/// The sender's key precedes the events.
 const SENDER_BYTES: usize = 32;
 
-/// The most bytes of a SWIM packet.
+/// Maximum length of a SWIM packet.
 pub(crate) const MAX_SWIM_BYTES: usize = MAX_DATAGRAM_BYTES - SHORT_FRAME;
-/// The most bytes of items in a datagram.
+/// Maximum length of items in a datagram.
 pub(crate) const EVENTS_ROOM: usize = MAX_DATAGRAM_BYTES - SHORT_FRAME - SENDER_BYTES;
 
-/// A datagram taken apart.
+/// A parsed datagram.
 pub(crate) enum Datagram<'a> {
     /// A packet of the membership protocol: a [`Header`], member records.
     Swim(&'a [u8]),
@@ -61,11 +61,11 @@ impl<'a> Datagram<'a> {
     }
 }
 
-/// Who says it sent this datagram: for a node whose seal carries only a part of the sender's key.
+/// Returns the sender that a datagram claims. The seal carries only part of the sender's key.
 ///
 /// # Errors
 ///
-/// If the bytes are no datagram of ours.
+/// If the bytes are not a valid gossip datagram.
 pub fn datagram_sender(bytes: &[u8]) -> Result<PeerId, Violation> {
     match Datagram::read(bytes)? {
         Datagram::Swim(packet) => Ok(Header::from_front(packet)?.0.src.peer),

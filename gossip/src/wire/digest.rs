@@ -1,22 +1,22 @@
-//! Hashes of parts of what a node knows, so that only the parts that differ must travel.
+//! Bucketed hashes of a node's state, so that only differing buckets are sent.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::Violation;
 
-/// Into how many parts the members are hashed. More than for events: of a thousand members a few
-/// are usually new, and should not bring many others along.
+/// Number of member buckets. It is higher than for events, because a few of a thousand members are usually new and each
+/// causes its whole bucket to be sent.
 pub(crate) const MEMBER_BUCKETS: usize = 256;
-/// Into how many parts the event slots are hashed.
+/// Number of event buckets.
 pub(crate) const EVENT_BUCKETS: usize = 64;
 /// Bytes of one bucket's hash.
 const HASH_BYTES: usize = 4;
 
-/// One hash a bucket: the XOR over what lies in it, so that it follows each change at once.
+/// One hash per bucket: the XOR of its entries' hashes, which allows incremental updates.
 pub(crate) type Digest<const BUCKETS: usize> = [u32; BUCKETS];
 
-/// A hash of `bytes` for a [`Digest`]. It is no protection: who wants to lie just lies.
+/// A hash of `bytes` for a [`Digest`]. It does not protect against malicious peers.
 pub(crate) fn short_hash(bytes: &[u8]) -> u32 {
     let mut hash = [0; HASH_BYTES];
     hash.copy_from_slice(&blake3::hash(bytes).as_bytes()[..HASH_BYTES]);
@@ -28,11 +28,11 @@ pub(crate) fn short_hash(bytes: &[u8]) -> u32 {
 pub(crate) struct Buckets([u64; 4]);
 
 impl Buckets {
-    /// All there are.
+    /// All buckets.
     #[cfg(test)]
     pub(crate) const ALL: Self = Self([u64::MAX; 4]);
 
-    /// Those in which two digests differ.
+    /// The buckets in which two digests differ.
     pub(crate) fn differing<const BUCKETS: usize>(
         ours: &Digest<BUCKETS>,
         theirs: &Digest<BUCKETS>,

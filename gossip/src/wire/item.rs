@@ -1,4 +1,4 @@
-//! One event as it is passed on, byte for byte as its origin made it.
+//! The wire form of an event. It is relayed exactly as its origin encoded it.
 
 use bytes::Bytes;
 use ed25519_dalek::{Signature, VerifyingKey};
@@ -7,12 +7,12 @@ use serde::{Deserialize, Serialize};
 use super::{Frame, SHORT_FRAME, VERSION, decode, encode, short_frame, split_short};
 use crate::{Event, EventKind, MAX_BODY_BYTES, MAX_ITEM_BYTES, PeerId, Subject, Violation};
 
-/// What a signature is for, so that it fits nothing else.
+/// Domain separator for event signatures.
 const SIGNED_FOR: &[u8] = b"dfnode gossip event";
 const SIGNATURE_BYTES: usize = 64;
 /// Kinds from here on carry a signature, whether we know them or not.
 const FIRST_SIGNED: u8 = 0x80;
-/// No honest clock comes near; it leaves room to count on.
+/// The highest valid clock. It is far above any honest value and leaves headroom for increments.
 pub(crate) const MAX_CLOCK: u64 = 1 << 62;
 
 /// The kind of an event on the wire. Kinds that we do not know are stored and passed on.
@@ -58,7 +58,7 @@ struct Body {
     origin: [u8; 32],
     subject: [u8; 32],
     clock: u64,
-    /// Nothing when the slot was withdrawn.
+    /// `None` when the slot was withdrawn.
     content: Option<Bytes>,
 }
 
@@ -93,7 +93,7 @@ impl Unsigned {
         })
     }
 
-    /// What the origin signs.
+    /// The bytes that the origin signs.
     pub(crate) fn bytes_to_sign(&self) -> Vec<u8> {
         bytes_to_sign(self.kind, &self.body())
     }
@@ -104,7 +104,7 @@ impl Unsigned {
         Item { event: self, raw }
     }
 
-    /// The item of a kind that needs one.
+    /// The item of a kind that needs a signature.
     pub(crate) fn finish_signed(self, signature: &[u8; SIGNATURE_BYTES]) -> Item {
         let mut body = self.body();
         body.extend(signature);
@@ -117,7 +117,7 @@ fn bytes_to_sign(kind: KindCode, body: &[u8]) -> Vec<u8> {
     [SIGNED_FOR, &[VERSION, kind.0], body].concat()
 }
 
-/// An event and the bytes it came in.
+/// An event and its encoding.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Item {
     pub(crate) event: Unsigned,
@@ -152,7 +152,7 @@ impl Item {
             return Err(Violation::Malformed("event field"));
         }
         let raw = Bytes::copy_from_slice(bytes);
-        // The content ends the unsigned part; sharing it with the item halves what is kept.
+        // The content is at the end of the unsigned part. Sharing the item's buffer halves the memory use.
         let end = SHORT_FRAME + unsigned.len();
         let event = Unsigned {
             origin: PeerId::from_bytes(origin),
@@ -193,8 +193,7 @@ fn unsigned_part(kind: KindCode, body: &[u8]) -> Result<&[u8], Violation> {
         .ok_or(Violation::Malformed("event signature"))
 }
 
-/// Cuts items that stand one after the other apart, without reading them; the first that cannot be
-/// cut out ends the walk with an error.
+/// Splits concatenated items without decoding them. Ends with an error at the first malformed frame.
 pub(crate) fn split_items(mut bytes: &[u8]) -> impl Iterator<Item = Result<&[u8], Violation>> {
     std::iter::from_fn(move || {
         if bytes.is_empty() {

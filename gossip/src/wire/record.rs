@@ -1,11 +1,11 @@
-//! What is said about a member.
+//! Member records.
 
 use serde::{Deserialize, Serialize};
 
 use super::{decode_front, encode, short_hash};
 use crate::{MAX_DATAGRAM_BYTES, Member, Violation};
 
-/// How a member is doing.
+/// A member's SWIM state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Standing {
     Alive,
@@ -26,7 +26,7 @@ impl Record {
         encode(self)
     }
 
-    /// Reads a record from the front of `bytes` and says how many bytes it took.
+    /// Reads a record from the front of `bytes` and returns it with its encoded length.
     pub(crate) fn from_front(bytes: &[u8]) -> Result<(Self, usize), Violation> {
         let (record, used) = decode_front::<Self, MAX_DATAGRAM_BYTES>(bytes, "member record")?;
         check_member(&record.member)?;
@@ -34,7 +34,7 @@ impl Record {
     }
 }
 
-/// What serde cannot check: that somebody could talk to the member.
+/// Checks that the member's addresses are usable, which serde does not.
 pub(super) fn check_member(member: &Member) -> Result<(), Violation> {
     if member.is_reachable() {
         Ok(())
@@ -43,7 +43,7 @@ pub(super) fn check_member(member: &Member) -> Result<(), Violation> {
     }
 }
 
-/// A hash of the whole record: equal on all nodes that know the same of a member.
+/// A hash of the whole record, equal on all nodes that hold the same record.
 pub(crate) fn member_hash(member: &Member) -> u32 {
     short_hash(&encode(member))
 }

@@ -1,4 +1,4 @@
-//! The head of a SWIM packet.
+//! The header of a SWIM packet.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,12 +6,12 @@ use super::record::{check_member, member_hash};
 use super::{decode_front, encode};
 use crate::{MAX_DATAGRAM_BYTES, Member, PeerId, Violation};
 
-/// For whom a packet is, short: the receiver knows itself.
+/// A packet's destination, abbreviated because the receiver knows its own record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Dst {
     /// The first bytes of the receiver's [`PeerId`].
     peer: [u8; 8],
-    /// The first bytes of a hash of its whole record: tells one life of it from another.
+    /// The first bytes of a hash of its whole record, to distinguish generations.
     life: [u8; 4],
 }
 
@@ -23,7 +23,7 @@ impl Dst {
         }
     }
 
-    /// Whether the packet is for this peer, in whatever life.
+    /// Whether the packet is for this peer, in any generation.
     pub(crate) fn names(&self, peer: &PeerId) -> bool {
         self.peer == first_bytes(peer)
     }
@@ -42,7 +42,7 @@ fn first_bytes(peer: &PeerId) -> [u8; 8] {
     first
 }
 
-/// What a SWIM packet asks or answers.
+/// The type of a SWIM packet.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Message {
     Ping(u8),
@@ -76,7 +76,7 @@ impl Message {
     }
 }
 
-/// From whom, for whom, what.
+/// A packet's sender, destination and message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Header {
     pub(crate) src: Member,
@@ -90,7 +90,7 @@ impl Header {
         encode(self)
     }
 
-    /// Reads a head from the front of `bytes` and says how many bytes it took.
+    /// Reads a header from the front of `bytes` and returns it with its encoded length.
     pub(crate) fn from_front(bytes: &[u8]) -> Result<(Self, usize), Violation> {
         let (header, used) = decode_front::<Self, MAX_DATAGRAM_BYTES>(bytes, "packet header")?;
         check_member(&header.src)?;

@@ -17,12 +17,12 @@ const KIND_OPEN: u8 = 0x10;
 const KIND_ANSWER: u8 = 0x11;
 const KIND_LAST: u8 = 0x12;
 
-/// What a message holds besides members and events, generously.
+/// A generous bound on a message's size without members and events.
 const OVERHEAD: usize = 1024;
-/// The most bytes of member records in a message.
+/// Maximum length of member records in a message.
 const MEMBERS_ROOM: usize = MAX_SYNC_BYTES * 3 / 4;
 
-/// The initiator's first message: what it has, hashed.
+/// The initiator's first message: its digests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Open {
     pub(crate) me: Member,
@@ -30,7 +30,7 @@ pub(crate) struct Open {
     pub(crate) events: Digest<EVENT_BUCKETS>,
 }
 
-/// The acceptor's answer: which buckets differ, and its side of them.
+/// The acceptor's response: which buckets differ, and its contents of them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Answer {
     pub(crate) me: Member,
@@ -39,22 +39,21 @@ pub(crate) struct Answer {
     pub(crate) load: Load,
 }
 
-/// The initiator's last message: its side of the buckets that differ.
+/// The initiator's last message: its contents of the buckets that differ.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Last {
     pub(crate) me: Member,
     pub(crate) load: Load,
 }
 
-/// Members and events on their way. Both stay packed, so that reading them takes no memory that
-/// the sender could multiply.
+/// The members and events in a message. Both stay encoded, so that a sender cannot amplify our memory use.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Load {
     /// [`Record`]s one after the other.
     pub(crate) members: Bytes,
     /// Age in seconds (4 bytes, big-endian) and item, one after the other.
     pub(crate) items: Bytes,
-    /// There was more than fits: come again.
+    /// Whether the message was truncated and another push/pull is needed.
     pub(crate) more: bool,
 }
 
@@ -181,7 +180,7 @@ impl Packer {
     }
 }
 
-/// Walks over packed member records; the first one that cannot be read ends the walk with an error.
+/// Iterates over packed member records. Ends with an error at the first invalid one.
 pub(crate) fn split_records(mut bytes: &[u8]) -> impl Iterator<Item = Result<Record, Violation>> {
     std::iter::from_fn(move || {
         if bytes.is_empty() {
@@ -200,7 +199,7 @@ pub(crate) fn split_records(mut bytes: &[u8]) -> impl Iterator<Item = Result<Rec
     })
 }
 
-/// Walks over packed items; the first one that cannot be cut out ends the walk with an error.
+/// Iterates over packed items. Ends with an error at the first malformed frame.
 pub(crate) fn split_aged_items(
     mut bytes: &[u8],
 ) -> impl Iterator<Item = Result<AgedItem<'_>, Violation>> {

@@ -403,7 +403,7 @@ fn a_load_stops_at_the_size_of_a_message() {
     assert_eq!(Last::read(&bytes), Ok(last));
 }
 
-/// Reads `bytes` as what its kind says, to the last field.
+/// Fully decodes `bytes` according to its kind byte.
 fn read_any(bytes: &[u8]) -> Result<(), Violation> {
     match bytes.get(1) {
         Some(0x10) => Open::read(bytes).map(drop),

@@ -4,12 +4,12 @@ use std::time::Duration;
 use crate::world::World;
 use crate::{SEED, secs};
 
-/// What every packet costs besides: 48 bytes of IPv6 and UDP headers, 65 of the seal.
+/// Overhead per packet: 48 bytes of IPv6 and UDP headers, 65 of the seal.
 const AROUND: u64 = 113;
-/// What a push/pull message costs besides: QUIC packets, acknowledgements, streams.
+/// Overhead per push/pull message: QUIC packets, acknowledgements, streams.
 const AROUND_SYNC: u64 = 300;
 
-/// What a node at rest sends on the wire, on the average of all.
+/// The average traffic that an idle node sends.
 struct Cost {
     /// Bytes a second.
     datagrams: u64,
@@ -38,7 +38,7 @@ impl Cost {
     }
 }
 
-/// Counts for a minute what the nodes of a world send.
+/// Measures the nodes' traffic for one minute.
 fn at_rest(world: &mut World) -> Cost {
     let sent = |world: &World| {
         let each = world.nodes.iter().map(|node| {
@@ -94,18 +94,18 @@ fn an_idle_node_sends_at_most_700_bytes_a_second() {
     }
 }
 
-/// What a node costs some minutes after all have met in the way of `meet`.
+/// Measures idle traffic a few minutes after `meet` has formed the cluster.
 fn at_rest_after(meet: impl FnOnce(&mut World)) -> Cost {
     let mut world = World::new(SEED).with_addrs(narrow);
     meet(&mut world);
-    // News of the joins is told on for a while. The push/pulls, a twentieth of the cost, take a
-    // quarter of an hour to find their pace; that is not waited for.
+    // Wait for the gossip about joins to end. Push/pulls (5 % of the traffic) take 15 minutes to reach their full
+    // period; the test does not wait for that.
     world.run(Duration::from_mins(3));
     assert!(world.is_complete());
     at_rest(&mut world)
 }
 
-/// Which is why the others need not join where thousands are counted.
+/// Justifies skipping the joins in measurements with thousands of nodes.
 #[test]
 fn an_idle_node_sends_as_much_however_it_met_the_others() {
     let joined = at_rest_after(|world| world.cluster(100, secs(10)));

@@ -194,7 +194,7 @@ fn who_starts_anew_and_does_not_repeat_a_claim_loses_it() {
     }
     world.run(secs(5));
     world.kill(4);
-    // A clock that went back: what the new life says must count all the same.
+    // The clock stepped back. Events published after the restart must still win.
     world.restart(4, 7);
     world.publish(4, subject(1), EventKind::Recover, b"still");
     world.publish(4, subject(1), EventKind::Progress, b"new");
@@ -272,7 +272,7 @@ fn a_node_with_much_to_say_is_held_to_its_rate_and_loses_nothing() {
 fn a_thousand_events_reach_everybody_although_the_backlog_is_bounded() {
     let mut world = World::new(SEED);
     world.cluster(20, secs(1));
-    // Alone, nobody limits them; the push/pull brings them in all at once.
+    // A lone node is not rate-limited, and the push/pull delivers all its events at once.
     let rich = world.start();
     for number in 0..1000 {
         world.publish(rich, subject(number), EventKind::Progress, b"all");

@@ -7,11 +7,11 @@
 
 use std::time::Duration;
 
-/// What a node costs on the wire.
+/// Traffic per node.
 mod cost;
-/// How events reach everybody, and what ends them.
+/// Event delivery and expiry.
 mod events;
-/// Who knows whom: joins, crashes, partitions, returns.
+/// Joins, crashes, partitions and restarts.
 mod membership;
 mod world;
 

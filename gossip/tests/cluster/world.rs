@@ -1,5 +1,5 @@
-//! A cluster of gossip machines under a virtual clock: every packet has a latency, some are lost,
-//! nothing else is left to chance. Streams (the push/pulls) are reliable and as slow as datagrams.
+//! A cluster of gossip machines under a virtual clock: every packet has a latency, some are lost, nothing else is
+//! random. Streams (the push/pulls) are reliable and as slow as datagrams.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
@@ -16,7 +16,7 @@ use rand::{Rng, RngExt, SeedableRng};
 /// A node of the world, by the order of its first start.
 pub(crate) type Index = usize;
 
-/// What the driver of a node would have seen.
+/// The outputs that a node's driver has observed.
 #[derive(Debug, Default)]
 pub(crate) struct Seen {
     pub(crate) ups: BTreeMap<PeerId, u32>,
@@ -58,7 +58,7 @@ pub(crate) struct World {
     pub(crate) nodes: Vec<Node>,
     pub(crate) loss: f64,
     config: Config,
-    /// What is under way, by arrival.
+    /// Messages in flight, by arrival time.
     air: BTreeMap<(Now, u64), Parcel>,
     /// When nodes want to be woken.
     wakes: BTreeSet<(Now, Index)>,
@@ -134,11 +134,10 @@ impl World {
         }
     }
 
-    /// Starts `count` nodes that know each other already, as if all remembered who there was.
+    /// Starts `count` nodes that already know each other.
     ///
-    /// In a [`cluster`](Self::cluster) that forms, each member is news to each other one. To tell
-    /// them on is most of the work there is, too much for thousands; here only the first is news.
-    /// The nodes tick in step, which averages do not show.
+    /// A forming [`cluster`](Self::cluster) gossips every join to every member, which is too slow for thousands of
+    /// nodes. Here only the first node gossips the joins. The nodes run in lockstep, which does not affect averages.
     pub(crate) fn acquainted(&mut self, count: usize) {
         let first = self.start();
         for _ in 1..count {
@@ -147,13 +146,12 @@ impl World {
         }
         for other in first + 1..first + count {
             self.ask(other, first);
-            // Thousands of notes of thousands of members take half a gigabyte.
+            // With thousands of nodes, these records would take half a gigabyte.
             self.nodes[other].seen = Seen::default();
         }
     }
 
-    /// Has `from` learn at once what `to` knows. The last message of the push/pull is lost: it would
-    /// be passed on as news.
+    /// Copies the state of `to` into `from`. Drops the final push/pull message, whose contents would be gossiped.
     fn ask(&mut self, from: Index, to: Index) {
         let now = self.now;
         let (asking, asked) = (self.peer(from), self.peer(to));
@@ -166,7 +164,7 @@ impl World {
         self.after(from);
     }
 
-    /// Starts a node anew that was killed, with the key it had.
+    /// Restarts a killed node with the same key.
     pub(crate) fn restart(&mut self, index: Index, generation: u64) {
         let key = self.nodes[index].key.clone();
         self.nodes[index].gossip = self.machine(index, &key, generation);
@@ -265,7 +263,7 @@ impl World {
             .is_some()
     }
 
-    /// Whether everybody alive sees exactly those alive.
+    /// Whether every live node sees exactly the live nodes.
     pub(crate) fn is_complete(&self) -> bool {
         let alive: BTreeSet<PeerId> = self.alive().map(|index| self.peer(index)).collect();
         self.alive().all(|index| {
@@ -282,7 +280,7 @@ impl World {
         self.nodes[index].gossip.events(subject).next().is_some()
     }
 
-    /// A fingerprint of all that was ever delivered.
+    /// A hash of all delivered messages.
     pub(crate) fn trace(&self) -> u64 {
         self.trace
     }
@@ -293,7 +291,7 @@ impl World {
         self.now = end;
     }
 
-    /// Runs until `done`, at most for `limit`; says how long it took.
+    /// Runs until `done`, at most for `limit`; returns how long it took.
     pub(crate) fn run_until(
         &mut self,
         limit: Duration,
@@ -359,7 +357,7 @@ impl World {
         }
     }
 
-    /// Does what the machine wants done, and looks when it wants to be woken.
+    /// Performs a node's outputs and schedules its next timeout.
     fn after(&mut self, index: Index) {
         let mut outputs = VecDeque::new();
         loop {

@@ -1,4 +1,4 @@
-//! `day`: a cluster's whole day, and whether everything returns to its start.
+//! `day`: simulates a day of a cluster and checks for leaks.
 
 use std::time::Duration;
 
@@ -6,16 +6,16 @@ use dfnode_simulations::{Day, DayReport, Rest, live};
 
 use super::progress::Line;
 
-/// Tasks start, nodes come and go, caches forget; after a long quiet all must be as it was.
+/// Simulate a day of tasks, churn and evictions, then check that all state returns to its baseline.
 #[derive(clap::Args)]
 pub(crate) struct ADay {
-    /// Nodes, about, at any time.
+    /// Approximate number of live nodes.
     #[arg(long, default_value_t = 300)]
     nodes: usize,
     /// Hours in which tasks start and nodes come and go.
     #[arg(long, default_value_t = 24.0)]
     hours: f64,
-    /// Different tasks.
+    /// Number of distinct tasks.
     #[arg(long, default_value_t = 1000)]
     tasks: u64,
     /// Equal seeds give equal runs.
@@ -24,10 +24,10 @@ pub(crate) struct ADay {
     /// How long a node stays, on average.
     #[arg(long, default_value = "6h", value_parser = humantime::parse_duration)]
     stay: Duration,
-    /// How long a cache keeps what nobody uses.
+    /// How long a cache keeps unused tasks.
     #[arg(long, default_value = "2h", value_parser = humantime::parse_duration)]
     cache_ttl: Duration,
-    /// How long gossip remembers the dead and what was withdrawn; the quiet lasts longer than that.
+    /// How long gossip remembers dead members and tombstones. The final idle period is longer than this.
     #[arg(long, default_value = "24h", value_parser = humantime::parse_duration)]
     remember: Duration,
     /// Print one JSON object.
@@ -81,7 +81,7 @@ impl ADay {
     }
 }
 
-/// The figures of a quiet moment, by name.
+/// Returns a snapshot's counters by name.
 fn figures(rest: &Rest) -> anyhow::Result<Vec<(String, u64)>> {
     let object = serde_json::to_value(rest)?;
     let fields = object.as_object().into_iter().flatten();

@@ -1,4 +1,4 @@
-//! `flash-crowd`: one world whose every number stands on the command line.
+//! `flash-crowd`: runs one scenario defined on the command line.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use super::table;
     reason = "each is a flag of the command line"
 )]
 pub(crate) struct FlashCrowd {
-    /// Hosts.
+    /// Number of hosts.
     #[arg(long, default_value_t = 200)]
     nodes: usize,
     #[command(flatten)]
@@ -30,13 +30,13 @@ pub(crate) struct FlashCrowd {
     /// Equal seeds give equal runs.
     #[arg(long, default_value_t = 7)]
     seed: u64,
-    /// Find members by the production gossip, packet by packet, instead of telling each of all the others.
+    /// Discover members through the production gossip protocol instead of starting with full membership.
     #[arg(long)]
     gossip: bool,
-    /// This share of the hosts dies …
+    /// Fraction of hosts that crash.
     #[arg(long, default_value_t = 0.0)]
     crash: f64,
-    /// … so long after the start.
+    /// Time of the crash, from the start.
     #[arg(long, default_value = "1s", value_parser = humantime::parse_duration)]
     crash_at: Duration,
     /// The source vanishes after this time.
@@ -51,46 +51,46 @@ pub(crate) struct FlashCrowd {
     /// The source has new content after this time.
     #[arg(long, value_parser = humantime::parse_duration)]
     changes: Vec<Duration>,
-    /// This share of the hosts does not know the rest …
+    /// Fraction of hosts that initially do not know the rest.
     #[arg(long, default_value_t = 0.0)]
     split: f64,
-    /// … for this time.
+    /// Duration of the split.
     #[arg(long, default_value = "1s", value_parser = humantime::parse_duration)]
     split_for: Duration,
-    /// Nothing passes between this share of the hosts and the rest …
+    /// Fraction of hosts that are partitioned from the rest.
     #[arg(long, default_value_t = 0.0)]
     partition: f64,
-    /// … from this time …
+    /// Time at which the partition begins.
     #[arg(long, default_value = "1s", value_parser = humantime::parse_duration)]
     partition_at: Duration,
-    /// … until this.
+    /// Time at which the partition heals.
     #[arg(long, default_value = "5s", value_parser = humantime::parse_duration)]
     partition_until: Duration,
-    /// The source cannot be read in parts.
+    /// The source does not support range requests.
     #[arg(long)]
     no_ranges: bool,
-    /// The source does not tell the length before the end.
+    /// The source does not report the length in advance.
     #[arg(long)]
     no_length: bool,
-    /// The source names its versions by nothing.
+    /// The source sends no validator.
     #[arg(long)]
     no_validator: bool,
-    /// This share of the hosts alters what it relays.
+    /// Fraction of hosts that corrupt the blocks they relay.
     #[arg(long, default_value_t = 0.0)]
     liars: f64,
-    /// This share of the hosts has a tenth of the rate.
+    /// Fraction of hosts with a tenth of the bandwidth.
     #[arg(long, default_value_t = 0.0)]
     slow: f64,
-    /// This share of gossip's packets is lost.
+    /// Fraction of gossip packets that are lost.
     #[arg(long, default_value_t = 0.0)]
     gossip_loss: f64,
-    /// Print the messages of each kind.
+    /// Print message counts and bytes by kind.
     #[arg(long)]
     traffic: bool,
-    /// Print what coordinators and readers of the source say and do.
+    /// Print a log of coordinator messages and source reads.
     #[arg(long)]
     log: bool,
-    /// Draw pictures into this folder, as SVG and PNG: when the hosts finished, and how the blocks spread.
+    /// Write SVG and PNG plots of finish times and block distribution to this directory.
     #[arg(long)]
     plot: Option<PathBuf>,
     /// Print one JSON object.
@@ -167,7 +167,7 @@ impl FlashCrowd {
 
     fn scenario(&self) -> Scenario {
         let crowd = self.setting.crowd(self.nodes, self.seed);
-        // Gossip is never a shortcut, but messages may go unencoded with it.
+        // `--gossip` overrides sampled membership, but messages may still skip encoding.
         let membership = if self.gossip {
             Membership::Gossip
         } else {

@@ -1,4 +1,4 @@
-//! `growth`: one crowd after the other, each greater than the one before.
+//! `growth`: runs flash crowds of increasing size.
 
 use std::ops::Range;
 use std::path::PathBuf;
@@ -11,18 +11,18 @@ use super::progress::Line;
 use super::seeds;
 use super::setting::Setting;
 
-/// Flash crowds of several sizes: what becomes of time, source and control as they grow.
+/// Measure how time, source load and control traffic scale with the size of a flash crowd.
 #[derive(clap::Args)]
 pub(crate) struct Growth {
-    /// Hosts of each crowd.
+    /// Number of hosts in each crowd.
     #[arg(long, value_delimiter = ',', default_value = "10,30,100,300,1000")]
     nodes: Vec<usize>,
     #[command(flatten)]
     setting: Setting,
-    /// The seeds, such as 1..3 (both included): each is another run of every size.
+    /// Inclusive range of seeds, such as 1..3. Every size runs once per seed.
     #[arg(long, default_value = "1..3", value_parser = seeds::parse)]
     seeds: Range<u64>,
-    /// Draw pictures into this folder, as SVG and PNG: time, copies and control, and finish for the greatest crowd.
+    /// Write SVG and PNG plots to this directory: time, copies, control traffic and the largest crowd's finish times.
     #[arg(long)]
     plot: Option<PathBuf>,
     /// Print one JSON object.
@@ -30,7 +30,7 @@ pub(crate) struct Growth {
     json: bool,
 }
 
-/// All that was run, for programs.
+/// The JSON output.
 #[derive(Serialize)]
 struct Table<'a> {
     runs: Vec<Row<'a>>,
@@ -105,7 +105,7 @@ fn print(crowds: &[Crowd]) {
     }
 }
 
-/// No figure is worth anything of a run in which something went wrong.
+/// Fails if any run broke an invariant or did not finish, because its results would be meaningless.
 fn judge(crowds: &[Crowd]) -> anyhow::Result<()> {
     for Crowd { scenario, report } in crowds {
         let (nodes, seed) = (scenario.nodes, scenario.seed);

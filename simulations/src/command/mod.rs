@@ -1,4 +1,4 @@
-//! The words of the command line.
+//! The subcommands.
 
 pub(crate) mod day;
 pub(crate) mod flash_crowd;

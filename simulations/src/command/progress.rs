@@ -1,15 +1,15 @@
-//! A line on stderr for those who wait for a long run.
+//! A progress line on stderr.
 
 use std::fmt::Display;
 use std::io::IsTerminal as _;
 use std::time::{Duration, Instant};
 
-/// Where a line replaces the one before it.
+/// On a terminal, each line overwrites the previous one.
 const ON_A_TERMINAL: Pace = Pace {
     first: Duration::from_secs(1),
     every: Duration::from_secs(1),
 };
-/// Where each line stays: short runs say nothing.
+/// In a log, lines accumulate, so short runs print none.
 const IN_A_LOG: Pace = Pace {
     first: Duration::from_secs(5),
     every: Duration::from_secs(10),
@@ -20,12 +20,12 @@ struct Pace {
     every: Duration,
 }
 
-/// Tells how far one run is.
+/// Prints the progress of one run.
 pub(super) struct Line {
     run: String,
     terminal: bool,
     began: Instant,
-    /// The next line is due so long after the beginning.
+    /// When the next line is due, relative to `began`.
     due: Duration,
     shown: bool,
 }
@@ -39,7 +39,7 @@ fn now() -> Instant {
 }
 
 impl Line {
-    /// `run` says which run it is, where there are several.
+    /// `run` is a prefix that identifies the run.
     pub(super) fn of(run: String) -> Self {
         let terminal = std::io::stderr().is_terminal();
         let pace = if terminal { ON_A_TERMINAL } else { IN_A_LOG };
@@ -74,7 +74,7 @@ impl Line {
 }
 
 impl Drop for Line {
-    /// Leaves the terminal as it was.
+    /// Clears the progress line.
     fn drop(&mut self) {
         if self.terminal && self.shown {
             eprint!("\r\x1b[K");

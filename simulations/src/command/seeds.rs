@@ -1,4 +1,4 @@
-//! Ranges of seeds as people write them.
+//! Parses seed ranges.
 
 use std::ops::Range;
 

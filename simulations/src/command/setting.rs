@@ -1,4 +1,4 @@
-//! What every host of a crowd finds, whatever then happens to it.
+//! File and network options shared by `flash-crowd` and `growth`.
 
 use std::time::Duration;
 
@@ -8,9 +8,9 @@ use super::size;
 
 /// More hosts than this are simulated with shortcuts unless the command line says otherwise.
 const MANY: usize = 3_000;
-/// A trunk that holds nobody up.
+/// A trunk rate that is never the bottleneck.
 const UNLIMITED_MBIT: u64 = 1_000_000;
-/// Others that each of many hosts knows.
+/// Default number of peers that each host knows with sampled membership.
 const USUALLY_KNOWN: usize = 64;
 
 #[derive(clap::Args)]
@@ -24,39 +24,39 @@ pub(super) struct Setting {
     /// Link of the source, Mbit/s.
     #[arg(long, default_value_t = 4000)]
     source_mbit: u64,
-    /// What all hosts get through together, Mbit/s, as in a lab whose processors they share; as much as they like if not
-    /// given. The bound does not know of it.
+    /// Total throughput of all hosts in Mbit/s, as in a lab with shared processors. Unlimited by default. The lower
+    /// bound ignores it.
     #[arg(long)]
     machine_mbit: Option<u64>,
     /// Delay between any two hosts, one way.
     #[arg(long, default_value = "250us", value_parser = humantime::parse_duration)]
     latency: Duration,
-    /// From a request to the source's first byte.
+    /// The source's time to first byte.
     #[arg(long, default_value = "20ms", value_parser = humantime::parse_duration)]
     first_byte: Duration,
-    /// Deal the hosts out to so many zones; the source stands outside of all.
+    /// Number of zones. The source is outside all of them.
     #[arg(long, default_value_t = 1)]
     zones: usize,
-    /// What crosses the border of each zone, Mbit/s each way; as much as one likes if not given.
+    /// Bandwidth of each zone's trunk, Mbit/s each way. Unlimited by default.
     #[arg(long)]
     trunk_mbit: Option<u64>,
     /// Delay between hosts of different zones, one way.
     #[arg(long, default_value = "1ms", value_parser = humantime::parse_duration)]
     zone_latency: Duration,
-    /// Tell nobody who is in which zone.
+    /// Do not give the hosts zone labels.
     #[arg(long)]
     zone_blind: bool,
-    /// Shortcuts for very large worlds: each host knows the task's coordinators and so many others, and messages are not
-    /// encoded. 0 for none; 64 by default above 3,000 hosts.
+    /// Shortcuts for very large runs: each host knows the task's coordinators and this many others, and messages are
+    /// not encoded. 0 for none; 64 by default above 3,000 hosts.
     #[arg(long)]
     sampled: Option<usize>,
-    /// Uploads, and downloads, that a host has under way at once; the production default if not given.
+    /// Concurrent uploads, and downloads, per host. Defaults to the production value.
     #[arg(long)]
     slots: Option<usize>,
 }
 
 impl Setting {
-    /// So many hosts that all want the file at once, and nothing goes wrong.
+    /// Builds a fault-free scenario in which all hosts start at once.
     pub(super) fn crowd(&self, nodes: usize, seed: u64) -> Scenario {
         let detection = Duration::from_secs(10);
         let usual = if nodes > MANY { USUALLY_KNOWN } else { 0 };

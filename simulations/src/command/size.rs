@@ -1,4 +1,4 @@
-//! Sizes as people write them.
+//! Parses sizes with units.
 
 /// Reads `200MB`, `1.5GiB` or a bare number of bytes.
 pub(super) fn parse(text: &str) -> Result<u64, String> {

@@ -1,4 +1,4 @@
-//! The catalogue: one case, or all of them over many seeds.
+//! `run` and `sweep`: run one catalogue case, or all of them over many seeds.
 
 use std::io::IsTerminal as _;
 use std::ops::Range;
@@ -9,10 +9,10 @@ use dfnode_simulations::{Case, Report, catalogue, run};
 
 use super::{seeds, table};
 
-/// One scenario of the catalogue.
+/// Run one scenario of the catalogue.
 #[derive(clap::Args)]
 pub(crate) struct Run {
-    /// Which; without one, all are listed.
+    /// The scenario's name. Omit it to list all scenarios.
     name: Option<String>,
     /// Equal seeds give equal runs.
     #[arg(long, default_value_t = 7)]
@@ -20,10 +20,10 @@ pub(crate) struct Run {
     /// Print one JSON object.
     #[arg(long)]
     json: bool,
-    /// Print the messages of each kind.
+    /// Print message counts and bytes by kind.
     #[arg(long)]
     traffic: bool,
-    /// Print what coordinators and readers of the source say and do.
+    /// Print a log of coordinator messages and source reads.
     #[arg(long)]
     log: bool,
 }
@@ -57,7 +57,7 @@ impl Run {
     }
 }
 
-/// The catalogue over many seeds.
+/// Run the catalogue over many seeds.
 #[derive(clap::Args)]
 pub(crate) struct Sweep {
     /// The seeds, such as 1..20 (both included).
@@ -66,10 +66,10 @@ pub(crate) struct Sweep {
     /// Only scenarios whose name contains this.
     #[arg(long, default_value = "")]
     only: String,
-    /// Only scenarios of at most so many hosts.
+    /// Only scenarios of at most this many hosts.
     #[arg(long, default_value_t = 100)]
     nodes: usize,
-    /// Runs at once.
+    /// Number of parallel runs.
     #[arg(long, default_value_t = 2)]
     jobs: usize,
 }
@@ -129,7 +129,7 @@ fn next(todo: &Mutex<Vec<Case>>) -> Option<Case> {
     todo.lock().ok()?.pop()
 }
 
-/// One line for a case, and one for each of its failures with the way to see it again.
+/// Prints a case's summary, and each failure with its replay command.
 fn summarise(name: &str, done: &[Line]) {
     let of_case: Vec<&Line> = done.iter().filter(|line| line.case.name == name).collect();
     let worst = |of: fn(&Report) -> f64| {

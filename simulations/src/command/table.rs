@@ -1,4 +1,4 @@
-//! A report as people read it.
+//! Prints a report as text.
 
 use dfnode_simulations::Report;
 

@@ -1,4 +1,4 @@
-//! Local callers: what they want, how they wait, and how they leave.
+//! Simulated callers that request, wait for and cancel downloads.
 
 use std::time::Duration;
 
@@ -7,17 +7,17 @@ use dfnode_tracker::{Part, TaskEvent, TaskId, Tracker as _, Wish};
 use super::host::Wishing;
 use super::{Cluster, Happening};
 
-/// This share of the wishes is for a part …
+/// Fraction of requests that ask for a byte range.
 const PARTS: f64 = 0.15;
-/// … and this share is given up …
+/// Fraction of requests that are cancelled.
 const CANCELS: f64 = 0.1;
-/// … after so long, µs.
+/// Minimum and maximum delay before a cancellation, in µs.
 const PATIENCE_US: (u64, u64) = (1_000, 5_000_000);
-/// Who waits longer than this waits in vain.
+/// A request that takes longer than this is a violation.
 const TOO_LONG: Duration = Duration::from_mins(2);
 
 impl Cluster {
-    /// Somebody wants a task, or a part of it.
+    /// Requests a task, or a range of it, on a random node.
     pub(super) fn wants(&mut self, task: usize) {
         let (now, clock) = (self.now, self.clock());
         let Some(host) = self.somebody(|life| life.ready) else {
@@ -80,7 +80,7 @@ impl Cluster {
         wanted.then_some((first, Some(last)))
     }
 
-    /// News of a task for whoever waits for it.
+    /// Handles a task event from the tracker.
     pub(super) fn task_news(&mut self, host: usize, task: TaskId, event: TaskEvent) {
         match event {
             TaskEvent::Meta(meta) => {
@@ -107,7 +107,7 @@ impl Cluster {
         }
     }
 
-    /// The machine says that it has everything: it must be so.
+    /// Checks that a task reported as complete is fully stored, and completes the request.
     fn completes(&mut self, host: usize, task: TaskId) {
         if !self.holds(host, task, None) {
             self.violation(&format!("host {host} says it is complete and is not"));
@@ -115,7 +115,7 @@ impl Cluster {
         self.gets(host, task);
     }
 
-    /// Whoever wants a part has it once its blocks are here and current.
+    /// Completes a range request once its blocks are stored and current.
     pub(super) fn look_at_part(&mut self, host: usize, task: TaskId) {
         let wishing = self.alive(host).and_then(|life| life.wishes.get(&task));
         let Some((part, true)) = wishing.map(|wishing| (wishing.part, wishing.current)) else {
@@ -148,7 +148,7 @@ impl Cluster {
         }
     }
 
-    /// The caller leaves; whoever calls this drains the machines.
+    /// Ends the request. The state machines must be drained afterwards.
     fn leaves_task(&mut self, host: usize, task: TaskId) {
         let (now, clock) = (self.now, self.clock());
         let Some(life) = self.alive(host) else { return };
@@ -164,7 +164,7 @@ impl Cluster {
             .is_some_and(|wishing| wishing.number == wish)
     }
 
-    /// A caller loses patience.
+    /// Cancels a request if it is still pending.
     pub(super) fn cancels(&mut self, host: usize, task: TaskId, wish: u64) {
         if self.still_wants(host, &task, wish) {
             self.facts.cancelled += 1;
@@ -174,7 +174,7 @@ impl Cluster {
         }
     }
 
-    /// By now a wish must have come true, or somebody must have said why it did not.
+    /// Reports a violation if the request has neither completed nor failed.
     pub(super) fn overdue(&mut self, host: usize, task: TaskId, wish: u64) {
         if self.still_wants(host, &task, wish) {
             self.violation(&format!("host {host} waits in vain for {}", task.short()));

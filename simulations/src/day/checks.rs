@@ -1,18 +1,18 @@
-//! What holds all day long, and what must have returned to its start at the end.
+//! Invariants checked during the day, and leak checks at its end.
 
 use dfnode_gossip::{MAX_BACKLOG, MAX_SLOTS};
 
 use super::{Cluster, Rest};
 
-/// Violations that a report keeps; the first ones tell the most.
+/// Maximum violations per report. The first ones are the most useful.
 const MAX_VIOLATIONS: usize = 20;
-/// The heap at the end may be so much larger than at the start, in percent: what has grown keeps some of its room.
+/// Allowed heap growth in percent, because collections keep some of their capacity.
 const HEAP_PERCENT: usize = 10;
-/// Copies of a file that one round of wishes may cost its source: deaths and cancellations cost some of one.
+/// Maximum source copies per round of requests. Crashes and cancellations cause partial rereads.
 const MOST_COPIES: f64 = 3.0;
 
 impl Cluster {
-    /// Notes what no correct machine may do.
+    /// Records an invariant violation.
     pub(super) fn violation(&mut self, what: &str) {
         if self.facts.violations.len() < MAX_VIOLATIONS {
             self.facts
@@ -21,7 +21,7 @@ impl Cluster {
         }
     }
 
-    /// The queues of a node are bounded.
+    /// Checks that a node's queues are within their limits.
     pub(super) fn check_queues(&mut self, host: usize) {
         let Some(life) = self.alive(host) else { return };
         let (gossip, burst) = (life.gossip.footprint(), life.tracker.footprint().waiting);
@@ -39,7 +39,7 @@ impl Cluster {
         }
     }
 
-    /// After the quiet everything is as it was.
+    /// Checks that all state has returned to its baseline after the idle period.
     pub(super) fn check_the_end(&mut self, start: &Rest, end: &Rest) {
         let counts = |rest: &Rest| Rest {
             living: 0,
@@ -70,7 +70,7 @@ impl Cluster {
         }
     }
 
-    /// Copies that each task cost its source for each round of wishes.
+    /// Source copies per round of requests, for each task.
     pub(super) fn copies(&self) -> impl Iterator<Item = (usize, f64)> + '_ {
         let asked = self
             .tasks

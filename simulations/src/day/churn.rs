@@ -1,4 +1,4 @@
-//! Nodes come and go.
+//! Node arrivals, departures and restarts.
 
 use std::time::Duration;
 
@@ -11,20 +11,20 @@ use crate::world::micros;
 const FOUNDING: Duration = Duration::from_secs(30);
 /// A node that has not found the cluster tries again after this time.
 const JOIN_AGAIN: Duration = Duration::from_secs(2);
-/// This share of those who go is killed; the others say farewell.
+/// Fraction of departures that are crashes. The rest are graceful.
 const KILLED: f64 = 0.5;
-/// This share of those who go comes back …
+/// Fraction of departed nodes that return.
 const RETURNING: f64 = 0.7;
-/// … of whom this share has lost its disk.
+/// Fraction of returning nodes that have lost their disk.
 const DISK_LOST: f64 = 0.2;
 /// How long a node is away at least, and at most.
 const SHORTEST_ABSENCE: Duration = Duration::from_secs(5);
 pub(super) const LONGEST_ABSENCE: Duration = Duration::from_mins(15);
-/// QUIC gives a silent peer up after its idle time-out.
+/// QUIC's idle timeout.
 const LINK_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Cluster {
-    /// The first nodes: one serves alone, the others join.
+    /// Schedules the initial nodes. The first starts alone, and the others join it.
     pub(super) fn found(&mut self) {
         let nodes = self.day.nodes as u64;
         for number in 0..nodes {
@@ -35,7 +35,7 @@ impl Cluster {
         self.at(micros(self.day.morning()) + first, Happening::Churn);
     }
 
-    /// Numbers of the hosts that live.
+    /// Indices of the running hosts.
     pub(super) fn living(&self) -> impl Iterator<Item = usize> + '_ {
         (0..)
             .zip(&self.hosts)
@@ -43,7 +43,7 @@ impl Cluster {
             .map(|(number, _)| number)
     }
 
-    /// One of those who live, by lot.
+    /// Picks a random running host that matches the predicate.
     pub(super) fn somebody(&mut self, suits: impl Fn(&Life) -> bool) -> Option<usize> {
         let suitable: Vec<usize> = (0..)
             .zip(&self.hosts)
@@ -54,13 +54,13 @@ impl Cluster {
         suitable.get(at).copied()
     }
 
-    /// So long, in µs, until the next node goes: each goes about once in its stay.
+    /// Draws the time to the next departure in µs. Each node departs about once per `stay`.
     fn next_departure(&mut self) -> u64 {
         let mean = micros(self.day.stay) / self.day.nodes.max(1) as u64;
         self.rng.below(2 * mean)
     }
 
-    /// A node goes, and it or another one comes in a while.
+    /// Stops a node and schedules its restart or replacement.
     pub(super) fn churn(&mut self) {
         let next = self.now + self.next_departure();
         if next < micros(self.day.evening()) {
@@ -96,7 +96,7 @@ impl Cluster {
         self.dies(host, LATENCY);
     }
 
-    /// A life ends; those who hold links to it notice after a while.
+    /// Stops a node. Its linked peers detect that after `noticed`.
     fn dies(&mut self, host: usize, noticed: Duration) {
         self.note("die", host, 0);
         let Some(life) = self.hosts[host].life.take() else {
@@ -127,7 +127,7 @@ impl Cluster {
         }
     }
 
-    /// A node that nobody knows.
+    /// Starts a new node.
     pub(super) fn arrival(&mut self) {
         let number = self.hosts.len();
         let host = Host::new(self.day.seed, number);
@@ -151,7 +151,7 @@ impl Cluster {
         host.begin(&self.day, number, now, seeds);
         let life = host.lives;
         self.note("begin", number, life);
-        // A stateless reset ends the links of the life before.
+        // A stateless reset closes the links from before the restart.
         let everybody: Vec<usize> = self.living().collect();
         for other in everybody {
             self.link_broke(other, number);
@@ -167,7 +167,7 @@ impl Cluster {
         self.drain(number);
     }
 
-    /// A node looks for its cluster until it has found it.
+    /// Tries to join the cluster, and retries until that succeeds.
     pub(super) fn joins(&mut self, host: usize, life: u64) {
         let is_over = self.hosts[host].lives != life;
         let Some(joining) = self.alive(host) else {

@@ -1,4 +1,4 @@
-//! A host of the day: its key and its disk, which outlive it, and the machines of its present life.
+//! A simulated host: its persistent key and disk, and its running process.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -11,35 +11,35 @@ use super::plan::Day;
 use super::store::Store;
 use crate::signatures;
 
-/// Generations count from here: a node's is the time of day in ms.
+/// The Unix time in ms at which the simulation starts. Generations are derived from it.
 const EPOCH_MS: u64 = 1_764_000_000_000;
 
-/// A local caller's wish.
+/// A caller's pending request.
 #[derive(Debug)]
 pub(super) struct Wishing {
     pub(super) number: u64,
     pub(super) part: Option<Part>,
     pub(super) since: u64,
-    /// Whether what is here is what the source has.
+    /// Whether the stored version matches the source.
     pub(super) current: bool,
 }
 
-/// A read of a source under way.
+/// A source read in progress.
 #[derive(Debug)]
 pub(super) struct Read {
-    /// The version that was asked for, and whether its blocks are.
+    /// The requested version, and whether its blocks are requested too.
     pub(super) named: Option<(Meta, bool)>,
     pub(super) next: u32,
     pub(super) end: u32,
 }
 
-/// One life of a node.
+/// The state of a running node, which a restart discards.
 pub(super) struct Life {
     pub(super) tracker: LocalTracker,
     pub(super) gossip: Gossip,
     pub(super) ready: bool,
     pub(super) timer: Option<u64>,
-    /// Links that are up, and when a word last went over each.
+    /// Open links, each with the time of its last activity.
     pub(super) links: BTreeMap<PeerId, u64>,
     pub(super) dialling: BTreeSet<PeerId>,
     pub(super) reads: BTreeMap<(TaskId, u64), Read>,
@@ -61,7 +61,7 @@ impl Life {
 pub(super) struct Host {
     pub(super) key: SigningKey,
     pub(super) peer: PeerId,
-    /// Lives so far.
+    /// How often the node has started.
     pub(super) lives: u64,
     pub(super) life: Option<Box<Life>>,
     pub(super) store: Store,
@@ -80,7 +80,7 @@ impl Host {
         }
     }
 
-    /// Begins a life: fresh machines, and what the disk has kept.
+    /// Starts the node with fresh state machines and restores the stored tasks.
     pub(super) fn begin(&mut self, day: &Day, number: usize, now: u64, seeds: [u64; 2]) {
         let clock = Now::from_micros(now);
         let [_, _, high, low] = u32::try_from(number).unwrap_or(0).to_be_bytes();

@@ -1,4 +1,4 @@
-//! What the machines of a node want done, and when they want to be asked again.
+//! Performs the state machines' outputs and schedules their timers.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use ed25519_dalek::Signer as _;
 
 use super::{Cluster, Happening};
 
-/// How often a node looks for idle links and for what its cache should forget.
+/// How often a node closes idle links and evicts from its cache.
 const HOUSEKEEPING: Duration = Duration::from_secs(30);
 
 impl Cluster {
@@ -25,7 +25,7 @@ impl Cluster {
         true
     }
 
-    /// Drains both machines: what one says may make the other speak.
+    /// Drains both state machines. An output of one may trigger outputs of the other.
     pub(super) fn drain(&mut self, host: usize) {
         let mut burst = 0;
         while self.perform_next(host) {
@@ -117,7 +117,7 @@ impl Cluster {
         let clock = self.clock();
         let Some(life) = self.alive(host) else { return };
         if life.timer != Some(clock.as_micros()) {
-            // An earlier deadline came up in the meantime and has been served, or the life is another.
+            // The timer is stale: an earlier deadline replaced it, or the node restarted.
             return;
         }
         life.timer = None;

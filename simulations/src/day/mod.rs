@@ -1,8 +1,8 @@
-//! A whole day of a cluster, and the quiet after it: what comes must also go.
+//! A soak simulation: a day of cluster activity, then an idle period in which all state must be released.
 //!
-//! A world of its own beside the flash crowd's. There one file on shaped links is a matter of milliseconds; here a
-//! thousand tasks, joins, deaths and caches that forget are a matter of hours, so a block takes as long as its bytes at
-//! one rate, and links share nothing. The machines are the production ones in both.
+//! The flash crowd simulation models one file on shaped links to the millisecond. This one covers hours of tasks, churn
+//! and evictions, so blocks move at a fixed rate and do not compete for bandwidth. Both run the production state
+//! machines.
 
 mod callers;
 mod checks;
@@ -31,25 +31,25 @@ use crate::agenda::Agenda;
 use crate::rng::Rng;
 use crate::world::micros;
 
-/// The cluster forms and comes to rest before the first task.
+/// Time for the cluster to form before the first task.
 ///
-/// Then come a few tasks, and a first quiet: maps that were never used take less than those that were emptied, and
-/// it is what grows from day to day that is looked for.
+/// Warm-up tasks and an idle period follow before the baseline is taken. Emptied maps use more memory than unused ones,
+/// and only growth from day to day is a leak.
 const SETTLING: Duration = Duration::from_mins(15);
-/// How long the tasks before the first quiet take to start.
+/// The period over which the warm-up tasks start.
 const WARM_UP: Duration = Duration::from_mins(15);
-/// One way.
+/// One-way latency.
 const LATENCY: Duration = Duration::from_micros(500);
-/// This share of gossip's packets is lost.
+/// Fraction of gossip packets that are lost.
 const GOSSIP_LOSS: f64 = 0.01;
-/// Whoever watches is shown how far the day is after so many events.
+/// Number of events between progress reports.
 const EVENTS_A_LOOK: u64 = 65_536;
-/// Between the longest of the times that machines remember something, and the last look.
+/// Margin between the longest retention time and the final snapshot.
 const MARGIN: Duration = Duration::from_mins(20);
-/// How long gossip refuses what an origin that is gone once said, after it kept that for a while.
+/// How long gossip keeps and then refuses the events of an absent origin, in total.
 const REFUSED: Duration = Duration::from_mins(65);
 
-/// A block on its way: from, to, task and block.
+/// A block in flight: from, to, task and block.
 type Transfer = (usize, usize, TaskId, BlockIndex);
 
 #[derive(Debug)]
@@ -125,7 +125,7 @@ enum Happening {
     },
 }
 
-/// Everything that lives through the day.
+/// The simulation's state.
 struct Cluster {
     day: Day,
     now: u64,
@@ -141,9 +141,9 @@ struct Cluster {
     trace: blake3::Hasher,
 }
 
-/// Lives a day to its end, and shows now and then how far it is.
+/// Simulates a day and periodically reports progress to `show`.
 ///
-/// `heap` tells how many bytes of the heap are taken. It is asked at three moments and nothing depends on its answer.
+/// `heap` returns the allocated bytes. It is called three times and does not influence the simulated nodes.
 pub fn live(day: &Day, heap: fn() -> usize, show: &mut dyn FnMut(&DayProgress)) -> DayReport {
     let mut cluster = Cluster::new(day.clone());
     cluster.found();
@@ -160,7 +160,7 @@ pub fn live(day: &Day, heap: fn() -> usize, show: &mut dyn FnMut(&DayProgress)) 
 }
 
 impl Day {
-    /// How long everything takes to be forgotten: the last absent node comes, then caches forget, and then gossip does.
+    /// Time for all state to expire: the last absent node returns, then caches expire, then gossip state does.
     fn quiet(&self) -> Duration {
         churn::LONGEST_ABSENCE + self.cache_ttl + self.remember.max(REFUSED) + MARGIN
     }
@@ -214,7 +214,7 @@ impl Cluster {
         self.hosts.get_mut(host)?.life.as_deref_mut()
     }
 
-    /// A number never used before.
+    /// Returns a unique id.
     const fn number(&mut self) -> u64 {
         self.next_number += 1;
         self.next_number
@@ -273,7 +273,7 @@ impl Cluster {
         }
     }
 
-    /// Makes a run's trace: two runs with the same trace went the same way.
+    /// Adds an entry to the trace hash, which identifies the run.
     fn note(&mut self, what: &str, host: usize, number: u64) {
         self.trace.update(what.as_bytes());
         self.trace.update(&self.now.to_le_bytes());

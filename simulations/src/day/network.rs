@@ -10,7 +10,7 @@ use ed25519_dalek::Signer as _;
 use super::{Cluster, GOSSIP_LOSS, Happening, LATENCY};
 use crate::world::micros;
 
-/// A link without a word for this long is closed.
+/// A link that is idle for this long is closed.
 const LINK_IDLE: Duration = Duration::from_mins(2);
 
 impl Cluster {
@@ -63,7 +63,7 @@ impl Cluster {
         self.drain(to);
     }
 
-    /// A glance, and where two members differ a push/pull, in one step.
+    /// Compares state hashes and runs a push/pull if they differ, all in one step.
     pub(super) fn sync(&mut self, from: usize, to: usize) {
         let (one, other) = (self.hosts[from].peer, self.hosts[to].peer);
         if from == to || self.hosts[from].life.is_none() || self.hosts[to].life.is_none() {
@@ -158,7 +158,7 @@ impl Cluster {
         }
     }
 
-    /// Closes, at both ends, what carried no word for long.
+    /// Closes idle links at both ends.
     pub(super) fn close_idle_links(&mut self, host: usize) {
         let (now, me) = (self.now, self.hosts[host].peer);
         let Some(life) = self.alive(host) else { return };

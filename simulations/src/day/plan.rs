@@ -1,28 +1,28 @@
-//! What is to happen on a day, and what came of it.
+//! Parameters and results of the day simulation.
 
 use std::fmt;
 use std::time::Duration;
 
 use serde::Serialize;
 
-/// A cluster's day: tasks start, nodes come and go, caches forget; then all is quiet.
+/// Parameters of a simulated day of tasks, churn and evictions, followed by an idle period.
 #[derive(Debug, Clone)]
 pub struct Day {
-    /// Nodes, about, at any time.
+    /// Approximate number of live nodes.
     pub nodes: usize,
     /// How long tasks start and nodes come and go.
     pub length: Duration,
-    /// Different tasks.
+    /// Number of distinct tasks.
     pub tasks: u64,
-    /// Chance's seed.
+    /// The random seed.
     pub seed: u64,
     /// How long a node stays, on average.
     pub stay: Duration,
-    /// How long a cache keeps what nobody uses.
+    /// How long a cache keeps unused tasks.
     pub cache_ttl: Duration,
-    /// Bytes that a cache holds; beyond, what was not used for longest goes.
+    /// Cache capacity in bytes. The least recently used tasks are evicted first.
     pub cache_bytes: u64,
-    /// How long gossip remembers the dead and what was withdrawn. A node's default is 24 h.
+    /// How long gossip remembers dead members and tombstones. A node's default is 24 h.
     pub remember: Duration,
 }
 
@@ -41,12 +41,12 @@ impl Default for Day {
     }
 }
 
-/// What the machines of all living nodes have on their hands at a quiet moment.
+/// Resources in use at one time, summed over all live nodes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 pub struct Rest {
-    /// Nodes that live.
+    /// Live nodes.
     pub living: usize,
-    /// Members that nodes know too many or too few of.
+    /// Missing or stale entries in the nodes' member lists.
     pub wrong_members: usize,
     /// Members that are remembered to be down.
     pub down: usize,
@@ -66,85 +66,85 @@ pub struct Rest {
     pub registrants: usize,
     /// Leases in tables.
     pub leases: usize,
-    /// Tasks of which gossip's holders are remembered.
+    /// Tasks with holders known from gossip.
     pub announced: usize,
     /// Peers accused or isolated.
     pub accused: usize,
     /// Slots of gossip's event index, tombstones included.
     pub slots: usize,
-    /// Origins that are gone and not forgotten.
+    /// Absent origins that are still tracked.
     pub gone: usize,
-    /// Outputs, news and writes that wait.
+    /// Queued outputs, broadcasts and writes.
     pub waiting: usize,
     /// Trackers that wait for a deadline.
     pub timers: usize,
     /// Links between nodes, as each end counts them.
     pub links: usize,
-    /// Bytes of the heap, all nodes together and the world with them.
+    /// Heap bytes of all nodes and the simulator.
     pub heap_bytes: usize,
 }
 
-/// What came of a day.
+/// The results of a simulated day.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct DayReport {
-    /// Before the day, the cluster at rest.
+    /// The idle baseline before the day.
     pub start: Rest,
-    /// When the last task had started and the last node had come.
+    /// The state at the end of the active period.
     pub evening: Rest,
-    /// After the quiet.
+    /// The state after the idle period.
     pub end: Rest,
-    /// Virtual seconds, the quiet included.
+    /// Virtual seconds, including the idle periods.
     pub virtual_s: f64,
-    /// Wishes for a task or a part of it.
+    /// Requests for a task or a range of it.
     pub wishes: u64,
-    /// Of these, got.
+    /// Requests that completed.
     pub got: u64,
-    /// Told why not.
+    /// Requests that failed with an error.
     pub failed: u64,
-    /// Given up by the caller.
+    /// Requests that the caller cancelled.
     pub cancelled: u64,
-    /// Lost with their node.
+    /// Requests whose node stopped.
     pub died: u64,
-    /// The longest that a wish took, seconds.
+    /// Duration of the slowest request in seconds.
     pub slowest_s: f64,
     /// Nodes that crashed.
     pub crashes: u64,
-    /// Nodes that said farewell.
+    /// Nodes that left gracefully.
     pub farewells: u64,
     /// Nodes that came back.
     pub returns: u64,
-    /// Nodes that nobody had known.
+    /// New nodes that joined.
     pub newcomers: u64,
-    /// Tasks that caches forgot.
+    /// Tasks evicted from caches.
     pub evictions: u64,
-    /// Copies that left the sources for each round of wishes, on average.
+    /// Average source copies per round of requests.
     pub copies: f64,
-    /// The most for one task.
+    /// The highest copies per round of any task.
     pub most_copies: f64,
     /// The most outputs that one input set off.
     pub longest_burst: usize,
-    /// The most that waited in one gossip machine.
+    /// The longest backlog of any gossip machine.
     pub most_waiting: usize,
     /// The most slots in one gossip machine.
     pub most_slots: usize,
-    /// Things that happened.
+    /// Simulation events processed.
     pub events: u64,
-    /// What no correct machine may do, in words.
+    /// Descriptions of invariant violations.
     pub violations: Vec<String>,
     /// Equal for equal runs.
     pub trace_hash: String,
 }
 
-/// How far a day is.
+/// Progress of a simulated day.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct DayProgress {
-    /// Virtual time.
+    /// Elapsed virtual time.
     pub passed: Duration,
-    /// Virtual time in all.
+    /// Total virtual time.
     pub of: Duration,
-    /// Wishes that came true.
+    /// Completed requests.
     pub got: u64,
-    /// Nodes that live.
+    /// Live nodes.
     pub living: usize,
 }
 

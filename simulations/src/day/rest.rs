@@ -1,4 +1,4 @@
-//! A look at all machines at a quiet moment.
+//! Resource snapshots and the final report.
 
 use std::time::Duration;
 
@@ -31,7 +31,7 @@ impl Rest {
 
 impl Cluster {
     pub(super) fn rest(&mut self, heap: fn() -> usize) -> Rest {
-        // What the world itself keeps room for is no machine's.
+        // Release the simulator's own spare memory, so that it does not count as a leak.
         signatures::forget();
         self.agenda.shrink();
         let mut rest = Rest {

@@ -9,17 +9,17 @@ use dfnode_tracker::{
 use super::host::Read;
 use super::{Cluster, Happening};
 
-/// From a request to the first byte.
+/// Time to first byte.
 const FIRST_BYTE: Duration = Duration::from_millis(20);
 /// Bytes per second of each read, and of each transfer between nodes.
 const RATE: u64 = 12_500_000;
 
-/// How long so many bytes take.
+/// The time to transfer `bytes`.
 pub(super) const fn lasts(bytes: u64) -> Duration {
     Duration::from_micros(bytes * 1_000_000 / RATE)
 }
 
-/// What the bytes of a block hash to.
+/// The digest of a simulated block.
 pub(super) fn digest(task: &TaskId, block: BlockIndex) -> BlockDigest {
     let mut content = task.as_bytes().to_vec();
     content.extend_from_slice(&block.0.to_le_bytes());

@@ -1,4 +1,4 @@
-//! What stands for a node's cache: which blocks it keeps, and what it forgets when.
+//! A model of a node's cache and its eviction.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use dfnode_tracker::{BlockIndex, BlockSet, Meta, SignedBatch, TaskId};
 
 use super::super::world::micros;
 
-/// What is kept of one task.
+/// The stored state of one task.
 #[derive(Debug)]
 pub(super) struct Stored {
     pub(super) meta: Meta,
@@ -32,7 +32,7 @@ impl Store {
         self.tasks.get(task)
     }
 
-    /// Makes a place for a version, unless there is one.
+    /// Creates the task's entry unless it exists.
     pub(super) fn reserve(&mut self, now: u64, task: TaskId, meta: Meta) {
         self.tasks.entry(task).or_insert(Stored {
             meta,
@@ -43,7 +43,7 @@ impl Store {
         });
     }
 
-    /// Keeps a block; `false` if it is here already or has no place.
+    /// Stores a block. Returns `false` if it is a duplicate or the task has no entry.
     pub(super) fn keep(&mut self, now: u64, task: &TaskId, block: BlockIndex) -> bool {
         let Some(stored) = self.tasks.get_mut(task) else {
             return false;
@@ -69,7 +69,7 @@ impl Store {
         }
     }
 
-    /// Forgets what was not used for `ttl`, and beyond `bytes` what was not used for longest; never what is `pinned`.
+    /// Evicts tasks unused for `ttl`, and the least recently used ones while above `bytes`. Skips `pinned` tasks.
     pub(super) fn evict(
         &mut self,
         now: u64,

@@ -1,4 +1,4 @@
-//! The tasks of a day: how large, when, wanted by how many.
+//! Generates the day's tasks: their sizes, start times and demand.
 
 use std::time::Duration;
 
@@ -11,13 +11,13 @@ use crate::world::micros;
 const FILE_BYTES: (u64, u64) = (4_000, 32_000_000);
 /// The fewest and the most nodes that want a task at a time.
 const CROWD: (u64, u64) = (2, 36);
-/// Those who want a task come within this time.
+/// Range of the period over which a round's requests arrive.
 const SPREAD_US: (u64, u64) = (1_000, 20_000_000);
-/// This share of the tasks is wanted again …
+/// Fraction of tasks that get a second round of requests.
 const AGAIN: f64 = 0.25;
-/// … so much later, …
+/// Minimum delay before the second round.
 const AGAIN_AFTER: Duration = Duration::from_mins(30);
-/// … and at most so much later still.
+/// Maximum random delay added to that minimum.
 const AGAIN_WITHIN: Duration = Duration::from_mins(330);
 
 /// A task of the day.
@@ -26,9 +26,9 @@ pub(super) struct Planned {
     pub(super) id: TaskId,
     pub(super) bytes: u64,
     pub(super) layout: Layout,
-    /// How many want it at a time.
+    /// Requests per round.
     pub(super) crowd: u64,
-    /// Times that a crowd came.
+    /// Rounds so far.
     pub(super) rounds: u32,
     /// Body bytes that left the source.
     pub(super) read_bytes: u64,
@@ -63,7 +63,7 @@ impl Planned {
     }
 }
 
-/// What is counted on the way.
+/// Counters for the report.
 #[derive(Debug, Default)]
 pub(super) struct Facts {
     pub(super) events: u64,
@@ -85,7 +85,7 @@ pub(super) struct Facts {
 }
 
 impl Cluster {
-    /// Puts so many tasks on the agenda, to start in this time.
+    /// Schedules `count` tasks to start within `length` after `begin`.
     pub(super) fn plan_tasks(&mut self, begin: Duration, length: Duration, count: u64) {
         let (begin, length) = (micros(begin), micros(length));
         for _ in 0..count {
@@ -107,7 +107,7 @@ impl Cluster {
         }
     }
 
-    /// A crowd comes for a task.
+    /// Schedules one round of requests for a task.
     pub(super) fn round(&mut self, task: usize) {
         self.tasks[task].rounds += 1;
         let within = self.rng.between(SPREAD_US.0, SPREAD_US.1);

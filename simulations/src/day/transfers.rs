@@ -1,4 +1,4 @@
-//! Blocks between nodes.
+//! Block transfers between nodes.
 
 use dfnode_gossip::PeerId;
 use dfnode_tracker::{BlockIndex, Origin, PieceReport, TaskId, Tracker as _, VersionId};
@@ -73,7 +73,7 @@ impl Cluster {
         self.drain(from);
     }
 
-    /// A machine takes a block for good: it must have come, be the source's, and be new.
+    /// Stores a block and checks that it was received, matches the source and is new.
     pub(super) fn keep(&mut self, host: usize, task: TaskId, block: BlockIndex, origin: Origin) {
         let now = self.now;
         let parked = self

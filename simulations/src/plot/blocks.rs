@@ -1,4 +1,4 @@
-//! How the blocks spread: which share of the live hosts held each of them, from moment to moment.
+//! A heat map of the fraction of live hosts that hold each block over time.
 
 use std::path::Path;
 
@@ -12,9 +12,9 @@ use super::{Crowd, PlotError, shades, words};
 use crate::report::Moment;
 
 const NAME: &str = "blocks";
-/// Rows that a map has at most; where there are more blocks, neighbours share one.
+/// Maximum number of rows. With more blocks, adjacent ones share a row.
 const MOST_ROWS: usize = 200;
-/// Room for the scale of shades.
+/// Width reserved for the colour scale.
 const SCALE: u32 = 230;
 
 pub(super) fn draw(crowd: &Crowd, dir: &Path) -> Result<(), PlotError> {
@@ -50,7 +50,7 @@ pub(super) fn draw(crowd: &Crowd, dir: &Path) -> Result<(), PlotError> {
             let (low, high) = (first as f64, last as f64);
             let row = row(moments, first, last);
             plane.draw_series(row.iter().map(|(from, share)| {
-                // Up to the end: what comes later is painted over it, and no seam can show.
+                // Extend each tile to the end and paint later ones over it, to avoid seams.
                 chart::tile((*from, low), (end, high), shades::of(*share))
             }))?;
         }
@@ -58,7 +58,7 @@ pub(super) fn draw(crowd: &Crowd, dir: &Path) -> Result<(), PlotError> {
     })
 }
 
-/// The shares of a row of blocks: since when, and how great; equal shades in one.
+/// Returns a row's (start time, fraction) runs, merging samples of equal colour.
 fn row(moments: &[Moment], first: usize, last: usize) -> Vec<(f64, f64)> {
     let mut runs: Vec<(f64, f64)> = Vec::new();
     for moment in moments {
@@ -74,7 +74,7 @@ fn row(moments: &[Moment], first: usize, last: usize) -> Vec<(f64, f64)> {
     runs
 }
 
-/// The scale of shades, right of the map.
+/// Draws the colour scale to the right of the map.
 fn scale(canvas: &Canvas<'_>) -> Drawn {
     const STEPS: i32 = 50;
     let left = i32::try_from(SIZE.0 - SCALE).unwrap_or(0) + 50;

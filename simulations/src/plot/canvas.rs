@@ -1,4 +1,4 @@
-//! One picture: drawn as an SVG, and rendered from that to a PNG, so that both always show the same.
+//! Draws a plot as SVG and renders the PNG from it, so that both match.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -13,12 +13,12 @@ use resvg::usvg::{self, fontdb};
 
 use super::PlotError;
 
-/// Points of a picture. Twice as many as it is looked at with: coordinates are rounded to whole ones.
+/// Size in pixels. It is twice the display size, because coordinates are rounded to integers.
 pub(super) const SIZE: (u32, u32) = (1600, 1000);
-/// What every machine has under this name, and the font that comes with this program where PNGs are made.
+/// A generic family that every SVG viewer has. For PNGs it maps to the bundled font.
 pub(super) const FONT: &str = "sans-serif";
 
-/// Comes with the program: a PNG must not depend on the fonts of the machine that makes it.
+/// The font is bundled so that PNGs do not depend on the installed fonts.
 const LETTERS: &[u8] = include_bytes!("../../fonts/DejaVuSans-latin.ttf");
 const FAMILY: &str = "DejaVu Sans";
 

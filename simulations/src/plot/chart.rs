@@ -1,4 +1,4 @@
-//! What all charts have in common: a title, two axes, lines and their names.
+//! Common chart elements: title, axes, lines and legend.
 
 use std::ops::Range;
 
@@ -16,7 +16,7 @@ use super::canvas::{Canvas, DrawError, Drawn, FONT, SIZE};
 pub(super) const INK: RGBColor = RGBColor(38, 38, 44);
 pub(super) const FAINT: RGBColor = RGBColor(105, 105, 115);
 const GRID: RGBColor = RGBColor(226, 226, 230);
-/// Told apart also by those who see no red or no green.
+/// Blue and orange are distinguishable with red-green colour blindness.
 pub(super) const BLUE: RGBColor = RGBColor(31, 98, 178);
 pub(super) const ORANGE: RGBColor = RGBColor(222, 110, 20);
 
@@ -24,13 +24,13 @@ const TITLE: f64 = 52.0;
 const LABEL: f64 = 36.0;
 const LEFT: i32 = 60;
 const TOP: u32 = 160;
-/// Beyond the last tick of the x axis.
+/// The margin after the last tick of the x axis.
 pub(super) const RIGHT: u32 = 70;
 
 /// A plane with both axes.
 pub(super) type Plane<'a, 'b, X, Y> = ChartContext<'a, SVGBackend<'b>, Cartesian2d<X, Y>>;
 
-/// The words around a chart.
+/// A chart's titles and labels.
 pub(super) struct Frame<'a> {
     pub(super) title: &'a str,
     pub(super) below_title: &'a str,
@@ -38,11 +38,11 @@ pub(super) struct Frame<'a> {
     pub(super) y: &'a str,
     pub(super) x_label: &'a dyn Fn(&f64) -> String,
     pub(super) y_label: &'a dyn Fn(&f64) -> String,
-    /// Room for something else on the right.
+    /// The right margin.
     pub(super) right: u32,
 }
 
-/// Letters of the usual size.
+/// The text style for labels.
 pub(super) fn letters(color: RGBColor, at: Pos) -> TextStyle<'static> {
     sized(LABEL, color, at)
 }
@@ -52,7 +52,7 @@ fn sized(size: f64, color: RGBColor, at: Pos) -> TextStyle<'static> {
     font.color(&color).pos(at)
 }
 
-/// Words begin at their point.
+/// Anchors text at its left centre.
 pub(super) const fn left_of_words() -> Pos {
     Pos {
         h_pos: HPos::Left,
@@ -60,7 +60,7 @@ pub(super) const fn left_of_words() -> Pos {
     }
 }
 
-/// Words begin above their point.
+/// Anchors text at its bottom left.
 pub(super) const fn below_words() -> Pos {
     Pos {
         h_pos: HPos::Left,
@@ -69,7 +69,7 @@ pub(super) const fn below_words() -> Pos {
 }
 
 impl Frame<'_> {
-    /// Draws the frame, and returns the plane for what comes into it.
+    /// Draws the frame and returns the plotting area.
     pub(super) fn draw<'a, 'b, X, Y>(
         &self,
         canvas: &'a Canvas<'b>,
@@ -143,7 +143,7 @@ where
     Ok(())
 }
 
-/// Draws a line of dashes between two points: what is to be compared with.
+/// Draws a dashed reference line between two points.
 pub(super) fn mark<X, Y>(plane: &mut Plane<'_, '_, X, Y>, from: (f64, f64), to: (f64, f64)) -> Drawn
 where
     X: Ranged<ValueType = f64>,
@@ -154,7 +154,7 @@ where
     Ok(())
 }
 
-/// Draws the lines' names, in the upper right corner of the plane, side by side.
+/// Draws a one-row legend in the upper right corner.
 pub(super) fn names(canvas: &Canvas<'_>, names: &[(&str, RGBColor)]) -> Drawn {
     const STEP: i32 = 230;
     let right = i32::try_from(SIZE.0 - RIGHT).unwrap_or(0);
@@ -173,7 +173,7 @@ pub(super) fn names(canvas: &Canvas<'_>, names: &[(&str, RGBColor)]) -> Drawn {
     Ok(())
 }
 
-/// The range of all that is to be seen, with a share of it as room at both ends.
+/// Returns the range of `values`, padded at both ends by the fraction `room`.
 pub(super) fn around(values: impl Iterator<Item = f64>, room: f64) -> Range<f64> {
     let (low, high) = values.fold((f64::INFINITY, f64::NEG_INFINITY), |(low, high), value| {
         (low.min(value), high.max(value))

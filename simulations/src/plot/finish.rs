@@ -1,4 +1,4 @@
-//! When the hosts of a crowd finished: what share of them had the file after how long.
+//! Plots the cumulative distribution of finish times.
 
 use std::path::Path;
 
@@ -9,7 +9,7 @@ use super::chart::{self, BLUE, FAINT, Frame, INK, RIGHT};
 use super::{Crowd, PlotError, canvas, words};
 
 const NAME: &str = "finish";
-/// Percent; leaves room for words above the curve.
+/// The top of the y axis in percent, with space for labels above the curve.
 const TOP: f64 = 108.0;
 
 pub(super) fn draw(crowd: &Crowd, dir: &Path) -> Result<(), PlotError> {
@@ -55,7 +55,7 @@ pub(super) fn draw(crowd: &Crowd, dir: &Path) -> Result<(), PlotError> {
             let point = (time, at * 100.0);
             chart::dots(&mut plane, &[point], BLUE)?;
             let words = format!("{name}: {time:.3}");
-            // A curve that only rises leaves the room above and left of it free.
+            // The curve only rises, so the space to its upper left is free.
             let style = chart::letters(INK, Pos::new(HPos::Right, VPos::Bottom));
             let point = (time - beside, point.1 + 0.5);
             plane.draw_series([Text::new(words, point, style)])?;

@@ -1,4 +1,4 @@
-//! What becomes of a crowd's figures as it grows.
+//! Plots metrics against the number of hosts.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -11,13 +11,13 @@ use plotters::style::RGBColor;
 use super::chart::{self, BLUE, FAINT, Frame, ORANGE, RIGHT};
 use super::{Crowd, PlotError, canvas, words};
 
-/// One figure of many crowds.
+/// One metric across many runs.
 struct Series {
     name: &'static str,
     color: RGBColor,
-    /// By number of hosts, of each crowd.
+    /// One (hosts, value) point per run.
     dots: Vec<(f64, f64)>,
-    /// Through the means of those of one size.
+    /// The mean for each number of hosts.
     line: Vec<(f64, f64)>,
 }
 
@@ -54,14 +54,14 @@ const fn float(number: usize) -> f64 {
     number as f64
 }
 
-/// A picture of figures over the number of hosts.
+/// A plot of metrics against the number of hosts.
 struct Picture<'a> {
     name: &'static str,
     title: &'a str,
     y: &'a str,
     y_label: &'a dyn Fn(&f64) -> String,
     shown: Range<f64>,
-    /// What the figures are to be compared with, and its name.
+    /// A reference value and its label.
     mark: Option<(f64, &'a str)>,
     series: Vec<Series>,
 }
@@ -75,7 +75,7 @@ impl Picture<'_> {
         else {
             return Err(PlotError::Nothing { picture: self.name });
         };
-        // A little more than there is, on a scale of powers.
+        // Pad the logarithmic axis at both ends.
         let (from, to) = (float(*first) / 1.25, float(*last) * 1.25);
         let ticks = sizes.iter().copied().map(float).collect();
         let frame = Frame {

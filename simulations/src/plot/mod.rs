@@ -1,4 +1,4 @@
-//! Pictures of what came of worlds, each as an SVG and, the very same drawing, as a PNG.
+//! Plots of simulation results, each written as SVG and PNG.
 
 mod blocks;
 mod canvas;
@@ -16,61 +16,63 @@ use plotters::drawing::DrawingAreaErrorKind;
 use crate::report::Report;
 use crate::scenario::Scenario;
 
-/// A scenario and what came of it.
+/// A scenario and its report.
 #[derive(Debug, Clone)]
 pub struct Crowd {
-    /// What was to happen.
+    /// The scenario that ran.
     pub scenario: Scenario,
-    /// What happened.
+    /// Its results.
     pub report: Report,
 }
 
-/// Why there is no picture. Pictures written before it are whole, and stay.
+/// A plot could not be made. Plots written earlier are complete and are kept.
 #[derive(Debug, thiserror::Error)]
 pub enum PlotError {
-    /// There was nothing to draw: nobody finished, or the scenario did not ask for its moments.
+    /// There is no data: no host finished, or the scenario did not enable sampling.
     #[error("nothing to draw in {picture}")]
     Nothing {
-        /// The picture.
+        /// The plot's name.
         picture: &'static str,
     },
-    /// The drawing went wrong: a mistake in this program.
+    /// Drawing failed. This is a bug.
     #[error("cannot draw")]
     Draw(#[from] DrawingAreaErrorKind<io::Error>),
-    /// The drawing cannot be turned into a PNG: a mistake in this program.
+    /// Rendering the PNG failed. This is a bug.
     #[error("cannot render: {0}")]
     Render(String),
-    /// The picture cannot be stored.
+    /// The plot could not be written.
     #[error("cannot write {path}")]
     Write {
-        /// Where it should have been.
+        /// The destination.
         path: PathBuf,
-        /// Why it is not there.
+        /// The underlying error.
         #[source]
         source: io::Error,
     },
 }
 
-/// Draws when the hosts of a crowd finished, and how the blocks spread among them, into the folder `dir`.
+/// Plots finish times and block distribution into `dir`.
 ///
-/// The scenario must have asked for its moments.
+/// The scenario must have enabled sampling.
 ///
 /// # Errors
-/// If there is nothing to draw, or the folder cannot be written.
+///
+/// If there is nothing to draw, or `dir` cannot be written.
 pub fn plot_crowd(crowd: &Crowd, dir: &Path) -> Result<(), PlotError> {
     finish::draw(crowd, dir)?;
     blocks::draw(crowd, dir)
 }
 
-/// Draws what becomes of time, source and control as crowds grow, and when the hosts of the greatest one finished.
+/// Plots time, source copies and control traffic by crowd size, and the finish times of the largest crowd.
 ///
-/// Crowds of one size, with several seeds, are averaged.
+/// Runs of the same size are averaged.
 ///
 /// # Errors
-/// If there is nothing to draw, or the folder cannot be written.
+///
+/// If there is nothing to draw, or `dir` cannot be written.
 pub fn plot_growth(crowds: &[Crowd], dir: &Path) -> Result<(), PlotError> {
     growth::draw(crowds, dir)?;
-    // Of several with as many hosts, the first.
+    // On a tie, use the first.
     let greatest = crowds.iter().rev().max_by_key(|crowd| crowd.scenario.nodes);
     greatest.map_or(Ok(()), |crowd| finish::draw(crowd, dir))
 }

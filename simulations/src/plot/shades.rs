@@ -1,8 +1,8 @@
-//! The colours of a share, from nobody to everybody.
+//! The heat map's colour scale.
 
 use plotters::style::RGBColor;
 
-/// Pale to dark, as even to the eye as few colours can be; also without colours, the darker is the more.
+/// Light to dark, roughly perceptually uniform, and readable in greyscale.
 const STOPS: [RGBColor; 6] = [
     RGBColor(247, 247, 243),
     RGBColor(199, 233, 180),
@@ -11,10 +11,10 @@ const STOPS: [RGBColor; 6] = [
     RGBColor(34, 84, 162),
     RGBColor(8, 29, 88),
 ];
-/// Different shades. Neighbours in one shade are one rectangle, which keeps a picture small.
+/// Number of shades. Adjacent cells of one shade merge into one rectangle, which keeps the file small.
 const SHADES: f64 = 50.0;
 
-/// The shade of a share of 1.
+/// The colour for a fraction between 0 and 1.
 pub(super) fn of(share: f64) -> RGBColor {
     let share = (share.clamp(0.0, 1.0) * SHADES).round() / SHADES;
     let mut place = share * 5.0;

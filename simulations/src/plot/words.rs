@@ -1,8 +1,8 @@
-//! Numbers as people read them in a picture.
+//! Formats numbers for plot labels.
 
 use crate::scenario::Scenario;
 
-/// `1,000`.
+/// Formats with thousands separators, as in `1,000`.
 pub(super) fn count(number: usize) -> String {
     let digits = number.to_string();
     let mut grouped = String::new();
@@ -15,7 +15,7 @@ pub(super) fn count(number: usize) -> String {
     grouped
 }
 
-/// A number without zeros at its end, in the unit whose name it gets.
+/// Formats a number in the largest unit that fits, without trailing zeros.
 fn in_units(number: u64, units: [(u64, &str); 3]) -> String {
     let [.., smallest] = units;
     let (unit, name) = units
@@ -45,7 +45,7 @@ fn rate(bits_per_sec: u64) -> String {
     )
 }
 
-/// What a picture is of, but for the number of hosts.
+/// Describes the scenario's file size and rates.
 pub(super) fn setting(scenario: &Scenario) -> String {
     format!(
         "{} to hosts of {} from a source of {}",

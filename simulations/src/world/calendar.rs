@@ -1,4 +1,4 @@
-//! How a world begins: its nodes, their starts and the faults to come.
+//! Creates the nodes and schedules their starts and the faults.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -13,9 +13,9 @@ use crate::node::SimNode;
 use crate::scenario::{Fault, Membership};
 use crate::signatures;
 
-/// With a sampled membership, every node knows so many of those who would be the task's coordinators one after the other.
+/// With sampled membership, every node knows this many of the task's top-ranked coordinators.
 const COORDINATORS_KNOWN: usize = 16;
-/// With gossip, the cluster lives for so long before the first start.
+/// With gossip, the cluster runs for this long before the first start.
 const SETTLING: Duration = Duration::from_secs(6);
 
 impl World {
@@ -80,7 +80,7 @@ impl World {
         });
     }
 
-    /// What a node says about itself.
+    /// The labels that a node advertises.
     fn labels(&self, number: usize) -> Labels {
         let zones = self.scenario.zones.filter(|zones| zones.labelled);
         let zone =
@@ -91,7 +91,7 @@ impl World {
         }
     }
 
-    /// Puts starts and faults on the calendar, and makes nodes known to each other.
+    /// Schedules starts and faults, and introduces the nodes to each other.
     pub(super) fn prepare(&mut self) {
         let settle = match self.scenario.membership {
             Membership::Gossip => {
@@ -132,7 +132,7 @@ impl World {
         }
     }
 
-    /// Makes nodes known to each other; those on the two sides of a split only to their own side, if `split`.
+    /// Introduces all live nodes to each other. With `split`, nodes learn only of their own side.
     pub(super) fn introduce_all(&mut self, split: bool) {
         let now = self.clock();
         let members: Vec<(bool, Member)> = (0..)
@@ -177,7 +177,7 @@ impl World {
         }
     }
 
-    /// Chooses the side of a split that the fewer nodes are on.
+    /// Chooses the nodes on the far side of a split.
     fn choose_sides(&mut self) {
         for fault in self.scenario.faults.clone() {
             if let Fault::Split { share, .. } = fault {

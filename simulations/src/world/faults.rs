@@ -1,4 +1,4 @@
-//! What goes wrong in a world.
+//! Fault injection.
 
 use std::time::Duration;
 
@@ -8,11 +8,11 @@ use super::{Cargo, Happening, World, micros};
 use crate::links::FlowId;
 use crate::scenario::{Fault, When};
 
-/// QUIC gives a silent peer up after its idle time-out.
+/// QUIC's idle timeout.
 pub(super) const LINK_IDLE: Duration = Duration::from_secs(10);
 
 impl World {
-    /// Puts the faults on the calendar.
+    /// Schedules the faults.
     pub(super) fn prepare_faults(&mut self) {
         for fault in self.scenario.faults.clone() {
             match fault {
@@ -54,7 +54,7 @@ impl World {
         self.at(self.first_start + micros(after), what);
     }
 
-    /// A block has reached a further node: faults may have waited for that.
+    /// Counts a new holder of `block` and triggers any fault that waits for it.
     pub(super) fn spread_to(&mut self, block: BlockIndex) {
         let count = self.spread.entry(block).or_default();
         *count += 1;

@@ -1,4 +1,4 @@
-//! The figures of a world that came to its end.
+//! Builds the report of a finished run.
 
 use std::time::Duration;
 

@@ -1,22 +1,22 @@
-//! What holds in every world, whatever goes wrong in it.
+//! Invariants that hold in every scenario, regardless of faults.
 
 use dfnode_tracker::{BlockIndex, Origin, VersionId};
 
 use super::World;
 use crate::node::{End, SimNode};
 
-/// Violations that a report keeps; the first ones tell the most.
+/// Maximum violations per report. The first ones are the most useful.
 const MAX_VIOLATIONS: usize = 20;
 
 impl World {
-    /// Notes what no correct machine may do.
+    /// Records an invariant violation.
     pub(super) fn violation(&mut self, what: &str) {
         if self.violations.len() < MAX_VIOLATIONS {
             self.violations.push(format!("{} µs: {what}", self.now));
         }
     }
 
-    /// A machine takes a block for good: it must be the source's, of the version named, and new.
+    /// Stores a block and checks that it was received and matches the named version of the source.
     pub(super) fn keep(
         &mut self,
         node: usize,
@@ -36,7 +36,7 @@ impl World {
         }
     }
 
-    /// A machine says that it has everything: it must be so, and all of one content.
+    /// Checks that a node which reports completion has every block, all of one revision.
     pub(super) fn completes(&mut self, node: usize) {
         let known = &self.nodes[node];
         let blocks = self.layout.blocks().unwrap_or(0);
@@ -52,7 +52,7 @@ impl World {
         }
     }
 
-    /// When all is over: nobody waits, and nothing is held for transfers that ended.
+    /// Checks that no download is pending and that no transfer has leaked resources.
     pub(super) fn check_the_end(&mut self) {
         for index in 0..self.nodes.len() {
             let node = &self.nodes[index];
@@ -77,7 +77,7 @@ impl World {
         }
     }
 
-    /// Ends a node's wish, once.
+    /// Records the result of a node's download. The first result wins.
     pub(super) fn ends(&mut self, node: usize, end: End) {
         self.note(
             match end {

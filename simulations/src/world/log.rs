@@ -1,4 +1,4 @@
-//! Messages between coordinators and registrants, as a reader of a log wants them.
+//! Formats messages between coordinators and registrants for the log.
 
 use std::ops::Range;
 

@@ -1,4 +1,4 @@
-//! What the machines of a node want done.
+//! Performs the state machines' outputs.
 
 use std::time::Duration;
 
@@ -154,7 +154,7 @@ impl World {
             return;
         };
         if node.timer != Some(now.as_micros()) {
-            // An earlier deadline came up in the meantime and has been served.
+            // The timer is stale: an earlier deadline replaced it.
             return;
         }
         node.timer = None;

@@ -1,4 +1,4 @@
-//! The event loop of a world: carries messages, blocks and time between the machines.
+//! The flash crowd's event loop, which delivers messages, blocks and timeouts to the state machines.
 
 mod calendar;
 mod faults;
@@ -30,14 +30,14 @@ use crate::report::{Report, Traffic};
 use crate::rng::Rng;
 use crate::scenario::{Scenario, When};
 
-/// After the last end the world goes on for so long: what was begun must come to rest.
+/// How long the run continues after the last download ends, so that pending work can finish.
 const AFTERMATH: Duration = Duration::from_secs(3);
-/// A world in which more happens than this is caught in a circle.
+/// A run that exceeds this is considered livelocked.
 const MAX_EVENTS_PER_NODE: u64 = 1_000_000;
-/// Whoever watches is shown how far the world is after so many events: some ten times a second.
+/// Number of events between progress reports, which gives about ten reports a second.
 const EVENTS_A_LOOK: u64 = 8_192;
 
-/// A message on its way.
+/// A message in flight.
 #[derive(Debug)]
 enum Parcel {
     Bytes(Packet),
@@ -118,7 +118,7 @@ struct World {
     now: u64,
     agenda: Agenda<Happening>,
     nodes: Vec<SimNode>,
-    /// Who is who: asked for each message, so hashed.
+    /// Node indices by peer id. A hash map, because every message needs a lookup.
     index: HashMap<PeerId, usize>,
     links: Links,
     cargo: BTreeMap<FlowId, Cargo>,
@@ -134,11 +134,11 @@ struct World {
     source_gone_when: Option<When>,
     /// The nodes on the far side of a split or partition.
     beyond: BTreeSet<usize>,
-    /// Whether nothing passes between the two sides.
+    /// Whether the partition is active.
     parted: bool,
-    /// What was sent to the other side by links that stand: QUIC sends it again until it arrives.
+    /// Messages sent across the partition on open links. QUIC retransmits them until they arrive.
     held: Vec<(usize, usize, Message)>,
-    /// On how many nodes each block has been, and how many blocks were on one and on two.
+    /// How many nodes have held each block, and how many blocks have reached one and two nodes.
     spread: BTreeMap<BlockIndex, u32>,
     on_one: u32,
     on_two: u32,
@@ -155,24 +155,24 @@ struct World {
     isolations: u64,
     wrong_blocks: u64,
     first_start: u64,
-    /// Whether somebody ended or died since it was last looked at.
+    /// Whether a node finished or died since the last completion check.
     may_be_over: bool,
 }
 
 /// Runs a scenario to its end.
 ///
 /// # Panics
-/// If the scenario's file cannot be cut into blocks.
+///
+/// If the scenario's file cannot be split into blocks.
 pub fn run(scenario: &Scenario) -> Report {
     run_watched(scenario, &mut |_| {})
 }
 
-/// Runs a scenario to its end, and shows now and then how far it is.
-///
-/// What is shown depends on the scenario alone and `show` cannot reach into the world: watched or not, it is one run.
+/// Runs a scenario and periodically reports progress to `show`, which cannot affect the run.
 ///
 /// # Panics
-/// If the scenario's file cannot be cut into blocks.
+///
+/// If the scenario's file cannot be split into blocks.
 pub fn run_watched(scenario: &Scenario, show: &mut dyn FnMut(&Progress)) -> Report {
     let mut world = World::new(scenario.clone());
     world.prepare();
@@ -284,7 +284,7 @@ impl World {
         self.look_last();
     }
 
-    /// Whether nobody waits any more. Looked at where somebody's end or death may have made it so.
+    /// Whether all honest survivors are done. Checked only after a node finishes or dies.
     fn is_over(&self) -> bool {
         self.now > self.first_start
             && self
@@ -332,7 +332,7 @@ impl World {
         }
     }
 
-    /// Writes down what happens now, if somebody wants to read it.
+    /// Appends a log line if logging is enabled.
     fn log(&mut self, what: impl std::fmt::Display) {
         if self.scenario.log {
             let line = format!("{:>12} {what}", self.now.saturating_sub(self.first_start));

@@ -1,7 +1,6 @@
-//! Looks at who holds what, from moment to moment.
+//! Samples the block distribution over time.
 //!
-//! A look is no event: it happens between two of them and changes nothing, so that a run that is looked at and one
-//! that is not are the same run.
+//! Samples are taken between events and change no state, so sampling does not affect the run.
 
 use std::time::Duration;
 
@@ -9,15 +8,15 @@ use super::{World, micros};
 use crate::report::Moment;
 use crate::scenario::Scenario;
 
-/// Looks within the shortest possible time; a good run takes little longer.
+/// Samples per lower bound of the download time. A good run takes only slightly longer than the bound.
 const LOOKS_A_BOUND: f64 = 200.0;
-/// Moments that are kept. A run that takes longer is looked at half as often, and again.
+/// Maximum number of samples. The sampling rate halves whenever this is reached.
 const MOST: usize = 400;
 
-/// The moments so far, and the next one.
+/// The samples so far and the sampling schedule.
 #[derive(Debug)]
 pub(super) struct Watch {
-    /// µs from the first start to the next look, and from one to the following.
+    /// The next sample's time since the first start, and the interval, both in µs.
     next: u64,
     every: u64,
     over: bool,
@@ -39,7 +38,7 @@ impl Watch {
         self.moments
     }
 
-    /// Keeps every second moment, and looks half as often from now on.
+    /// Drops every second sample and halves the sampling rate.
     fn thin_out(&mut self) {
         let mut keep = false;
         self.moments.retain(|_| {
@@ -51,7 +50,7 @@ impl Watch {
 }
 
 impl World {
-    /// Looks at all moments that are due before something happens at `time`.
+    /// Takes all samples that are due before the event at `time`.
     pub(super) fn look_until(&mut self, time: u64) {
         while let Some(watch) = &self.watch
             && !watch.over
@@ -68,7 +67,7 @@ impl World {
         }
     }
 
-    /// Looks once more, when all is over, and then never again.
+    /// Takes the final sample and stops sampling.
     pub(super) fn look_last(&mut self) {
         if self.watch.as_ref().is_none_or(|watch| watch.over) {
             return;

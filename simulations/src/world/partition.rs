@@ -1,4 +1,4 @@
-//! Two sides of a network between which nothing passes for a while.
+//! Temporary network partitions.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use super::{Cargo, Happening, Parcel, World};
 use crate::links::FlowId;
 
 impl World {
-    /// Whether anything passes from one node to the other.
+    /// Whether one node can reach the other.
     pub(super) fn reaches(&self, one: usize, other: usize) -> bool {
         !self.parted || self.beyond.contains(&one) == self.beyond.contains(&other)
     }
@@ -44,7 +44,7 @@ impl World {
         }
     }
 
-    /// Each side takes the other for dead, unless they met again before that.
+    /// Makes each side declare the other dead, unless the partition has healed.
     pub(super) fn told_of_parting(&mut self) {
         if !self.parted {
             return;

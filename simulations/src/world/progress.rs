@@ -1,4 +1,4 @@
-//! How far a world is, for those who wait for its end.
+//! Progress reporting.
 
 use std::fmt;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::World;
 use crate::node::End;
 
-/// How far a run is.
+/// The progress of a run.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Progress {
     /// Virtual seconds from the first start.

@@ -1,4 +1,4 @@
-//! The source of a world, and reads of it.
+//! The simulated source and its reads.
 
 use dfnode_tracker::{
     BlockIndex, Extent, Lease, Meta, Origin, SourceFailure, SourceHead, Validators, VersionId,
@@ -95,7 +95,7 @@ impl World {
         }
     }
 
-    /// The content that a version is of, as far as anybody read it.
+    /// The source revision of a version, if any node has read it.
     pub(super) fn revision_of(&self, version: &VersionId) -> Option<u64> {
         self.revisions.get(version).copied()
     }

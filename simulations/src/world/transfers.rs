@@ -1,4 +1,4 @@
-//! Blocks on their way between nodes.
+//! Block transfers between nodes.
 
 use dfnode_gossip::PeerId;
 use dfnode_tracker::{BlockDigest, BlockIndex, Origin, PieceReport, Tracker as _, VersionId};
@@ -54,7 +54,7 @@ impl World {
         range.end - range.start
     }
 
-    /// What the bytes of a block hash to; a liar's hash to something else, and so do those of other content.
+    /// The digest of a simulated block. It differs for corrupted blocks and between revisions.
     pub(super) fn digest(block: BlockIndex, bytes: Bytes) -> BlockDigest {
         let mut content = block.0.to_le_bytes().to_vec();
         content.extend_from_slice(&bytes.revision.to_le_bytes());
@@ -146,7 +146,7 @@ impl World {
         }
     }
 
-    /// Bytes trickle in and out all the time, and each shows that its sender lives, or its taker.
+    /// Reports progress on all active transfers, which shows the tracker that those peers are alive.
     pub(super) fn show_flows(&mut self, node: usize) {
         let (now, task) = (self.clock(), self.task);
         let SimNode {

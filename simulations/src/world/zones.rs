@@ -1,4 +1,4 @@
-//! Which zone each host is in, and what crosses the borders.
+//! Zone assignment and accounting of traffic between zones.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use super::{Cargo, World};
 use crate::links::ZoneIndex;
 
 impl World {
-    /// Deals the hosts out to the scenario's zones; the source stays outside.
+    /// Assigns hosts to zones round-robin. The source stays outside.
     pub(super) fn deal_out(&mut self) {
         let Some(zones) = self.scenario.zones else {
             return;
@@ -22,7 +22,7 @@ impl World {
         }
     }
 
-    /// One way between two hosts.
+    /// One-way latency between two hosts.
     pub(super) fn latency(&self, one: usize, other: usize) -> Duration {
         match self.scenario.zones {
             Some(zones) if self.links.zone_of(one) != self.links.zone_of(other) => zones.latency,
@@ -30,7 +30,7 @@ impl World {
         }
     }
 
-    /// What a transfer carried counts as crossing if it went from one zone into another, whatever became of it.
+    /// Counts the bytes that a transfer carried into a zone, even if it was aborted.
     pub(super) fn note_crossing(&mut self, cargo: Cargo, carried: f64) {
         let (from, to) = match cargo {
             Cargo::Block { from, to, .. } => (from, to),
@@ -42,14 +42,14 @@ impl World {
         }
     }
 
-    /// Copies of the file that crossed the border into each zone. None can have it without one.
+    /// Returns the copies that entered each zone, and checks that a zone with the file received at least one.
     pub(super) fn copies_into_zones(&mut self) -> Vec<f64> {
         #[expect(clippy::cast_precision_loss, reason = "bytes far below 2^53")]
         let file = self.scenario.file_bytes.max(1) as f64;
         let copies: Vec<f64> = self.into_zone.iter().map(|bytes| bytes / file).collect();
         for (zone, copies) in copies.iter().enumerate() {
             let complete = self.in_zone(zone).any(|node| self.has_all(node));
-            // A byte is lost to rounding here and there.
+            // Allow for rounding errors.
             if complete && *copies < 1.0 - 1e-6 {
                 self.violation(&format!("zone {zone} has the file from {copies} copies"));
             }

@@ -1,9 +1,8 @@
-//! Every variant that gossip can say, byte for byte: what commit 1520573 says is frozen.
+//! Pins the encoding of every variant. The format is frozen as of commit 1520573.
 //!
-//! A released node takes bytes that it cannot read for a fault of their sender, and a datagram or push/pull of an unknown
-//! kind as well. So members and packets get no further field or variant. Something new about a task or a peer is said by
-//! an event of a new kind: released nodes store it, pass it on, and hand it out in push/pulls. Kinds from 0x80 on carry
-//! their origin's signature, which released nodes check too.
+//! Released nodes treat undecodable bytes and unknown datagram or push/pull kinds as violations, so members and packets
+//! must not gain fields or variants. Add an event kind instead: released nodes store it, relay it and include it in
+//! push/pulls. Kinds from 0x80 up carry their origin's signature, which released nodes also verify.
 
 use std::iter::successors;
 
