@@ -9,8 +9,8 @@ use bytes::Bytes;
 use ed25519_dalek::{Signer, SigningKey};
 
 use crate::wire::{
-    Answer, Datagram, Dst, Header, Item, Last, Load, MAX_CLOCK, Message, Open, Record, Standing,
-    Unsigned, events_datagram, split_aged_items, split_items, split_records, swim_datagram,
+    Answer, Datagram, Dst, Header, Item, Last, MAX_CLOCK, MemberState, Message, Open, Payload,
+    Record, Unsigned, events_datagram, split_aged_items, split_items, split_records, swim_datagram,
 };
 use crate::{
     Config, EventKind, Gossip, Labels, MAX_ADDRS, MAX_BODY_BYTES, MAX_DATAGRAM_BYTES,
@@ -102,7 +102,7 @@ pub fn sync(bytes: &[u8]) {
     }
 }
 
-fn load(load: &Load) {
+fn load(load: &Payload) {
     records(&load.members);
     for aged in split_aged_items(&load.items).map_while(Result::ok) {
         item(aged.item);
@@ -152,15 +152,15 @@ fn key(number: u8) -> &'static SigningKey {
 }
 
 /// Returns one of a few members in one of a few generations. Number 0 is the local node.
-fn member(number: u8, life: u8) -> Member {
+fn member(number: u8, generation: u8) -> Member {
     let number = number % MEMBERS;
     Member {
         peer: PeerId::from_bytes(key(number).verifying_key().to_bytes()),
         addrs: vec![SocketAddr::from((
-            [10, 0, life % 2, number + 1],
+            [10, 0, generation % 2, number + 1],
             65_000 + u16::from(number),
         ))],
-        generation: 1_000 + u64::from(life % 8),
+        generation: 1_000 + u64::from(generation % 8),
         labels: Labels::default(),
     }
 }
@@ -232,8 +232,8 @@ impl Bench {
                 }
             }
             10 => {
-                let life = input.byte().unwrap_or_default();
-                self.gossip.set_addrs(self.now, member(0, life).addrs);
+                let generation = input.byte().unwrap_or_default();
+                self.gossip.set_addrs(self.now, member(0, generation).addrs);
             }
             _ => {
                 let [leave, number] = input.array();
@@ -247,14 +247,14 @@ impl Bench {
 
     /// Builds a SWIM packet with member records, addressed to this node.
     fn swim_packet(&self, input: &mut Input<'_>) -> Vec<u8> {
-        let [number, life, incarnation, kind, detail, third] = input.array();
+        let [number, generation, incarnation, kind, detail, third] = input.array();
         let message = match kind % 11 {
             0 => Message::Ping(detail),
             1 => Message::Ack(detail),
-            2 => Message::PingReq(member(third, life), detail),
-            3 => Message::IndirectPing(member(third, life), detail),
-            4 => Message::IndirectAck(member(third, life), detail),
-            5 => Message::ForwardedAck(member(third, life), detail),
+            2 => Message::PingReq(member(third, generation), detail),
+            3 => Message::IndirectPing(member(third, generation), detail),
+            4 => Message::IndirectAck(member(third, generation), detail),
+            5 => Message::ForwardedAck(member(third, generation), detail),
             6 => Message::Announce,
             7 => Message::Feed,
             8 => Message::Gossip,
@@ -262,7 +262,7 @@ impl Bench {
             _ => Message::TurnUndead,
         };
         let header = Header {
-            src: member(number, life),
+            src: member(number, generation),
             src_incarnation: u16::from(incarnation),
             dst: Dst::of(self.gossip.me()),
             message,
@@ -271,14 +271,14 @@ impl Bench {
         let count = input.byte().unwrap_or_default() % 5;
         packet.extend([0, count]);
         for _ in 0..count {
-            let [number, life, incarnation, standing] = input.array();
+            let [number, generation, incarnation, state] = input.array();
             let record = Record {
-                member: member(number, life),
+                member: member(number, generation),
                 incarnation: u16::from(incarnation),
-                standing: match standing % 3 {
-                    0 => Standing::Alive,
-                    1 => Standing::Suspect,
-                    _ => Standing::Down,
+                state: match state % 3 {
+                    0 => MemberState::Alive,
+                    1 => MemberState::Suspect,
+                    _ => MemberState::Down,
                 },
             };
             packet.extend(record.to_bytes());

@@ -8,11 +8,11 @@ use bytes::Bytes;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{Rng, SeedableRng};
 
+use crate::broadcast::BroadcastQueue;
 use crate::member::advertised;
 use crate::outbox::Outbox;
 use crate::roster::Roster;
 use crate::slots::{Key, Slots};
-use crate::spread::Spread;
 use crate::swim::Swim;
 use crate::wire::Datagram;
 use crate::{
@@ -24,15 +24,15 @@ mod clock;
 mod events;
 mod footprint;
 mod membership;
-mod plan;
+mod schedule;
 mod sync;
 
 use clock::Clock;
 pub use footprint::Footprint;
-use plan::Plan;
+use schedule::SyncSchedule;
 
 /// Capacity that the output queue keeps when it is empty.
-const USUAL_OUTPUTS: usize = 32;
+const RETAINED_OUTPUTS: usize = 32;
 
 /// Membership and events of one node.
 ///
@@ -46,16 +46,16 @@ pub struct Gossip {
     /// The members that are alive, without ourselves.
     roster: Roster,
     slots: Slots,
-    spread: Spread,
+    broadcasts: BroadcastQueue,
     /// When the next batch of events is gossiped.
-    next_spread: Option<Now>,
+    next_broadcast: Option<Now>,
     outbox: Outbox,
     /// Our slots that were written since the last restart.
     written: BTreeSet<Key>,
     /// Our slots from before the last restart, and when each is withdrawn unless it is written again.
     inherited: BTreeMap<Key, Now>,
     clock: Clock,
-    plan: Plan,
+    schedule: SyncSchedule,
     /// Counts membership changes and events that gossip missed. Shows whether a push/pull was useful.
     learnt: u64,
     rng: Xoshiro256PlusPlus,
@@ -76,13 +76,13 @@ impl Gossip {
             swim: Swim::new(config.clone(), me, rng.next_u64()),
             roster: Roster::new(),
             slots: Slots::new(config.keep_slots_of_down, config.keep_tombstones),
-            spread: Spread::default(),
-            next_spread: None,
+            broadcasts: BroadcastQueue::default(),
+            next_broadcast: None,
             outbox: Outbox::new(&config, now),
             written: BTreeSet::new(),
             inherited: BTreeMap::new(),
             clock,
-            plan: Plan::new(now),
+            schedule: SyncSchedule::new(now),
             learnt: 0,
             rng,
             outputs: VecDeque::new(),
@@ -113,7 +113,7 @@ impl Gossip {
 
     /// Whether at least one push/pull was done.
     pub fn synced(&self) -> bool {
-        self.plan.synced()
+        self.schedule.synced()
     }
 
     /// Returns the next output. Drain it after each input method.
@@ -121,7 +121,7 @@ impl Gossip {
         let output = self.outputs.pop_front();
         if output.is_none() {
             // Release the capacity that a burst allocated.
-            self.outputs.shrink_to(USUAL_OUTPUTS);
+            self.outputs.shrink_to(RETAINED_OUTPUTS);
         }
         output
     }
@@ -133,11 +133,11 @@ impl Gossip {
         }
         let inherited = self.inherited.values().copied();
         inherited
-            .chain([self.plan.next()])
+            .chain([self.schedule.next()])
             .chain(self.swim.poll_timeout())
             .chain(self.slots.poll_timeout())
             .chain(self.outbox.poll_timeout())
-            .chain(self.next_spread)
+            .chain(self.next_broadcast)
             .min()
     }
 
@@ -150,7 +150,7 @@ impl Gossip {
         self.slots.expire(now);
         self.withdraw_inherited(now);
         self.settle(now);
-        self.spread_if_due(now);
+        self.broadcast_if_due(now);
         self.sync_if_due(now);
     }
 
@@ -170,14 +170,14 @@ impl Gossip {
         }
         let handled = match Datagram::read(bytes)? {
             Datagram::Swim(packet) => {
-                self.plan.in_contact_with(from);
+                self.schedule.in_contact_with(from);
                 self.swim.handle_packet(now, from, packet)
             }
             Datagram::Events { sender, items } => {
                 if sender != from || from == self.me().peer {
                     return Err(Violation::SenderMismatch);
                 }
-                self.take_items(now, items)
+                self.apply_items(now, items)
             }
         };
         self.settle(now);
@@ -219,8 +219,8 @@ impl Gossip {
         body: Bytes,
     ) -> Result<(), PublishError> {
         let key = self.admit_own(subject, kind, &body)?;
-        let is_said = |event: &Event| event.body == body && self.written.contains(&key);
-        if self.slots.event(&key).is_some_and(is_said) {
+        let is_unchanged = |event: &Event| event.body == body && self.written.contains(&key);
+        if self.slots.event(&key).is_some_and(is_unchanged) {
             return Ok(());
         }
         self.rewrite(now, &key, Some(body))?;

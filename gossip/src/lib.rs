@@ -8,6 +8,7 @@
 //! `slots` stores the latest events, `broadcast` relays them, and `outbox` rate-limits our own. `wire` does all
 //! encoding. `gossip` only connects these modules. `docs/protocol-gossip.md` describes the wire format and the rules.
 
+mod broadcast;
 mod config;
 mod error;
 mod event;
@@ -22,10 +23,10 @@ mod output;
 mod peer_id;
 mod roster;
 mod slots;
-mod spread;
 mod swim;
 mod wire;
 
+pub use broadcast::MAX_BACKLOG;
 pub use config::Config;
 pub use error::{PublishError, Violation};
 pub use event::{Event, EventKind, MAX_BODY_BYTES, Subject};
@@ -36,7 +37,6 @@ pub use now::Now;
 pub use output::{Output, SignRequestId};
 pub use peer_id::{ParsePeerIdError, PeerId};
 pub use slots::{MAX_SLOTS, MAX_SLOTS_PER_ORIGIN, MAX_SLOTS_PER_SUBJECT};
-pub use spread::MAX_BACKLOG;
 pub use wire::datagram_sender;
 
 /// Maximum length of an [`Output::Datagram`]. With the seal and the headers of IPv6 and UDP it stays below the 1280

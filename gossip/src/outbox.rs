@@ -18,7 +18,7 @@ pub(crate) struct Outbox {
     pending: BTreeMap<Key, Now>,
     by_due: BTreeSet<(Now, Key)>,
     coalesce: Duration,
-    rate: Rate,
+    rate: TokenBucket,
 }
 
 impl Outbox {
@@ -29,7 +29,7 @@ impl Outbox {
             pending: BTreeMap::new(),
             by_due: BTreeSet::new(),
             coalesce: config.coalesce,
-            rate: Rate::new(config.publish_per_second, config.publish_burst, now),
+            rate: TokenBucket::new(config.publish_per_second, config.publish_burst, now),
         }
     }
 
@@ -91,14 +91,14 @@ impl Outbox {
 
 /// A token bucket, kept as the moment at which it will be full again.
 #[derive(Debug)]
-struct Rate {
+struct TokenBucket {
     per_token: Duration,
     /// How far in the future `full` may be for a token to be available.
     slack: Duration,
     full: Now,
 }
 
-impl Rate {
+impl TokenBucket {
     fn new(per_second: u32, burst: u32, now: Now) -> Self {
         let per_token = Duration::from_secs(1) / per_second.max(1);
         let slack = per_token * burst.saturating_sub(1);
@@ -131,7 +131,7 @@ mod tests {
     #[test]
     fn a_burst_passes_at_once_and_then_the_rate_holds() {
         let mut now = Now::from_micros(0);
-        let mut rate = Rate::new(5, 20, now);
+        let mut rate = TokenBucket::new(5, 20, now);
         let burst = (0..100).filter(|_| rate.take(now)).count();
         assert_eq!(burst, 20);
         let mut taken = 0;

@@ -12,11 +12,11 @@ use bytes::Bytes;
 use crate::wire::{Buckets, Digest, EVENT_BUCKETS, Item};
 use crate::{Event, EventKind, Now, PeerId, Subject};
 
-mod gone;
+mod absent;
 mod slot;
 
-use gone::Gone;
-pub(crate) use slot::{Key, ends_with_a_life};
+use absent::AbsentOrigins;
+pub(crate) use slot::{Key, expires_on_restart};
 use slot::{Rank, Slot, is_claim, is_removal, is_tombstone};
 
 /// Maximum number of slots.
@@ -41,7 +41,7 @@ pub(crate) struct Slots {
     by_origin: BTreeMap<PeerId, BTreeSet<Rank>>,
     /// Tombstones by expiry time.
     expiries: BTreeSet<(Now, Key)>,
-    gone: Gone,
+    gone: AbsentOrigins,
     digest: Digest<EVENT_BUCKETS>,
     keep_tombstones: Duration,
     changes: Vec<Change>,
@@ -54,7 +54,7 @@ impl Slots {
             ranks: BTreeSet::new(),
             by_origin: BTreeMap::new(),
             expiries: BTreeSet::new(),
-            gone: Gone::new(keep_slots_of_down),
+            gone: AbsentOrigins::new(keep_slots_of_down),
             digest: [0; EVENT_BUCKETS],
             keep_tombstones,
             changes: Vec::new(),
@@ -157,13 +157,13 @@ impl Slots {
 
     /// Cancels the expiry of an origin's slots because it is up.
     pub(crate) fn origin_up(&mut self, origin: &PeerId) {
-        self.gone.is_back(origin);
+        self.gone.mark_present(origin);
     }
 
     /// Schedules the expiry of the slots of an origin that is down or unknown.
     pub(crate) fn origin_down(&mut self, now: Now, origin: &PeerId) {
         if self.by_origin.contains_key(origin) {
-            self.gone.went(now, *origin);
+            self.gone.mark_absent(now, *origin);
         }
     }
 

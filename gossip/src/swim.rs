@@ -16,37 +16,37 @@ use foca::{
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{Rng, SeedableRng};
 
-use crate::wire::{Header, Record, Standing, swim_datagram};
+use crate::wire::{Header, MemberState, Record, swim_datagram};
 use crate::{Config, Member, Now, PeerId, Violation};
 
 mod codec;
-mod doubt;
+mod filter;
 mod identity;
-mod pace;
-mod register;
+mod reconcile;
+mod suspicions;
 mod timers;
-mod worries;
+mod timing;
 
 use codec::Codec;
+use filter::RecordFilter;
 use identity::Identity;
-pub(crate) use pace::transmissions;
-use pace::{Awareness, foca_config};
-use register::Register;
+use suspicions::Suspicions;
 use timers::Timers;
-use worries::Worries;
+pub(crate) use timing::transmissions;
+use timing::{LocalHealth, foca_config};
 
 /// Minimum interval between renewals caused by seeing another generation of our own record.
 const CATCH_UP_PERIOD: Duration = Duration::from_secs(1);
 /// A timer this late means that the process was suspended, so its suspicions are stale.
-const OVERSLEPT: Duration = Duration::from_secs(2);
+const SUSPEND_THRESHOLD: Duration = Duration::from_secs(2);
 /// Capacity that the output queues keep. A join produces outputs for every member; that extra capacity is released.
-const USUAL_NEWS: usize = 32;
+const RETAINED_OUTPUTS: usize = 32;
 /// Minimum interval between rebuilds of the set of known peers while it is full.
 const RECOUNT_PERIOD: Duration = Duration::from_mins(1);
 
 /// An action or notification from SWIM.
 #[derive(Debug)]
-pub(crate) enum News {
+pub(crate) enum SwimOutput {
     Send {
         to: Member,
         bytes: Bytes,
@@ -57,7 +57,7 @@ pub(crate) enum News {
     /// We were declared down and rejoined with a newer generation.
     Rejoined(Member),
     /// The outcome of a suspicion is overdue and should be fetched by push/pull.
-    Unsure,
+    SuspicionOverdue,
     /// All members went down, so we assumed a partition and moved to a newer generation.
     Renewed(Member),
 }
@@ -68,14 +68,14 @@ type SwimFoca = Foca<Identity, Codec, Xoshiro256PlusPlus, NoCustomBroadcast>;
 pub(crate) struct Swim {
     foca: SwimFoca,
     runtime: AccumulatingRuntime<Identity>,
-    register: Arc<Mutex<Register>>,
+    filter: Arc<Mutex<RecordFilter>>,
     timers: Timers,
-    worries: Worries,
-    awareness: Awareness,
+    suspicions: Suspicions,
+    health: LocalHealth,
     config: Config,
     /// The cluster size that foca is configured for.
-    paced_for: usize,
-    news: VecDeque<News>,
+    configured_size: usize,
+    news: VecDeque<SwimOutput>,
     /// The token of foca's current timers.
     token: Option<TimerToken>,
     /// The members that we knew when the last of them went down.
@@ -90,17 +90,17 @@ pub(crate) struct Swim {
 impl Swim {
     pub(crate) fn new(config: Config, me: Member, seed: u64) -> Self {
         let me = Identity::new(me);
-        let register = Arc::new(Mutex::new(Register::new(me.clone())));
+        let filter = Arc::new(Mutex::new(RecordFilter::new(me.clone())));
         let mut seeds = Xoshiro256PlusPlus::seed_from_u64(seed);
         Self {
-            foca: new_foca(&config, me, &mut seeds, &register),
+            foca: new_foca(&config, me, &mut seeds, &filter),
             runtime: AccumulatingRuntime::new(),
-            register,
+            filter,
             timers: Timers::default(),
-            worries: Worries::default(),
-            awareness: Awareness::default(),
+            suspicions: Suspicions::default(),
+            health: LocalHealth::default(),
             config,
-            paced_for: 1,
+            configured_size: 1,
             news: VecDeque::new(),
             token: None,
             lost: BTreeMap::new(),
@@ -116,10 +116,10 @@ impl Swim {
         self.foca.identity()
     }
 
-    pub(crate) fn poll_news(&mut self) -> Option<News> {
+    pub(crate) fn poll_output(&mut self) -> Option<SwimOutput> {
         let news = self.news.pop_front();
         if news.is_none() {
-            self.news.shrink_to(USUAL_NEWS);
+            self.news.shrink_to(RETAINED_OUTPUTS);
         }
         news
     }
@@ -128,7 +128,7 @@ impl Swim {
         self.timers
             .next()
             .into_iter()
-            .chain(self.worries.next())
+            .chain(self.suspicions.next())
             .min()
     }
 
@@ -147,13 +147,13 @@ impl Swim {
             return Err(Violation::SenderMismatch);
         }
         self.recount_if_full(now);
-        if !self.register().admit(&from) {
+        if !self.filter().admit(&from) {
             return Err(Violation::TooManyMembers);
         }
-        self.register().vet(Record {
+        self.filter().incoming(Record {
             member: header.src,
             incarnation: header.src_incarnation,
-            standing: Standing::Alive,
+            state: MemberState::Alive,
         });
         self.revive(now);
         let handled = self.foca.handle_data(packet, &mut self.runtime);
@@ -166,12 +166,12 @@ impl Swim {
         while let Some((due, timer)) = self.timers.pop_due(now) {
             self.handle_timer(now, now - due, timer);
         }
-        self.ask_about_worries(now);
+        self.check_overdue_suspicions(now);
         self.after(now);
     }
 
     fn handle_timer(&mut self, now: Now, late: Duration, timer: Timer<Identity>) {
-        self.awareness.timer_was_late(now, late);
+        self.health.timer_was_late(now, late);
         let forgotten = match &timer {
             Timer::ChangeSuspectToDown {
                 member_id,
@@ -182,9 +182,9 @@ impl Swim {
                     // The suspicion was refuted, but foca would still tell the member that it is down.
                     return;
                 }
-                if late > OVERSLEPT {
-                    let patience = pace::suspicion(&self.config, self.size());
-                    self.timers.add(now + patience, timer);
+                if late > SUSPEND_THRESHOLD {
+                    let timeout = timing::suspicion_timeout(&self.config, self.size());
+                    self.timers.add(now + timeout, timer);
                     return;
                 }
                 None
@@ -201,7 +201,7 @@ impl Swim {
         if let Some(peer) = forgotten
             && !self.records().any(|record| record.id().peer == peer)
         {
-            self.register().forget(&peer);
+            self.filter().forget(&peer);
         }
         self.drain(now);
     }
@@ -236,7 +236,7 @@ impl Swim {
             return;
         }
         let me = Identity::new(me);
-        self.register().set_me(me.clone());
+        self.filter().set_me(me.clone());
         // Fails only for an equal identity, and a newer one is never equal.
         let _infallible = self.foca.change_identity(me, &mut self.runtime);
         self.after(now);
@@ -244,20 +244,20 @@ impl Swim {
 
     /// Announces that this node leaves and stops all timers.
     pub(crate) fn leave(&mut self, now: Now) {
-        self.register().leave();
+        self.filter().leave();
         let _infallible = self.foca.leave_cluster(&mut self.runtime);
         // Gossip a second round, because we will not retransmit the announcement.
         let _infallible = self.foca.gossip(&mut self.runtime);
         self.drain(now);
         self.timers = Timers::default();
-        self.worries = Worries::default();
+        self.suspicions = Suspicions::default();
         self.left = true;
     }
 
     fn after(&mut self, now: Now) {
         self.drain(now);
         self.revive(now);
-        self.worry(now);
+        self.track_suspicions(now);
         self.catch_up(now);
         self.start_over_if_cut_off();
         // An empty update makes foca re-evaluate whether a new identity is connected.
@@ -269,15 +269,15 @@ impl Swim {
     }
 
     fn drain(&mut self, now: Now) {
-        if self.register().take_suspected() {
-            self.awareness.was_suspected(now);
+        if self.filter().take_suspected() {
+            self.health.was_suspected(now);
         }
         let burst = self.runtime.backlog();
         while let Some((after, timer)) = self.runtime.to_schedule() {
             if let Timer::ProbeRandomMember(token) = timer {
                 self.token = Some(token);
             }
-            let after = self.awareness.stretch(&timer, after);
+            let after = self.health.stretch(&timer, after);
             self.timers.add(now + after, timer);
         }
         while let Some(notification) = self.runtime.to_notify() {
@@ -285,15 +285,15 @@ impl Swim {
         }
         while let Some((to, packet)) = self.runtime.to_send() {
             // The requester of an indirect probe supplies the target's addresses, so send only to known peers.
-            let known = self.register().knows(&to.peer);
+            let known = self.filter().knows(&to.peer);
             if known && to.peer != self.me().peer {
-                self.news.push_back(News::Send {
+                self.news.push_back(SwimOutput::Send {
                     to: to.member().clone(),
                     bytes: swim_datagram(&packet).into(),
                 });
             }
         }
-        if burst > USUAL_NEWS {
+        if burst > RETAINED_OUTPUTS {
             self.runtime = AccumulatingRuntime::new();
         }
     }
@@ -302,21 +302,23 @@ impl Swim {
         match notification {
             OwnedNotification::MemberUp(id) => {
                 self.lost.remove(&id.peer);
-                self.register().came_up(&id.peer);
-                self.news.push_back(News::Up(id.member().clone()));
+                self.filter().came_up(&id.peer);
+                self.news.push_back(SwimOutput::Up(id.member().clone()));
             }
             OwnedNotification::MemberDown(id) => {
                 let incarnation = self.incarnation(&id);
-                self.news.push_back(News::Down(id.peer));
-                self.register().went_down(id, incarnation);
+                self.news.push_back(SwimOutput::Down(id.peer));
+                self.filter().went_down(id, incarnation);
             }
             OwnedNotification::Rename(_, id) => {
-                self.register().came_up(&id.peer);
-                self.news.push_back(News::Changed(id.member().clone()));
+                self.filter().came_up(&id.peer);
+                self.news
+                    .push_back(SwimOutput::Changed(id.member().clone()));
             }
             OwnedNotification::Rejoin(id) => {
-                self.register().set_me(id.clone());
-                self.news.push_back(News::Rejoined(id.member().clone()));
+                self.filter().set_me(id.clone());
+                self.news
+                    .push_back(SwimOutput::Rejoined(id.member().clone()));
             }
             OwnedNotification::Idle => self.is_cut_off = true,
             OwnedNotification::Active => self.is_cut_off = false,
@@ -327,7 +329,7 @@ impl Swim {
     /// Moves our generation past a newer one that the cluster remembers, for example after a lost disk or a clock step.
     /// Otherwise the cluster would ignore us forever.
     fn catch_up(&mut self, now: Now) {
-        let Some(newest) = self.register().newer_life() else {
+        let Some(newest) = self.filter().newer_generation() else {
             return;
         };
         if self
@@ -345,19 +347,19 @@ impl Swim {
         if me.generation <= newest {
             return;
         }
-        self.register().set_me(Identity::new(me.clone()));
+        self.filter().set_me(Identity::new(me.clone()));
         let _infallible = self
             .foca
             .change_identity(Identity::new(me.clone()), &mut self.runtime);
         self.drain(now);
-        self.news.push_back(News::Rejoined(me));
+        self.news.push_back(SwimOutput::Rejoined(me));
     }
 
     /// Reconfigures foca when the cluster's size changes.
     fn adapt(&mut self) {
         let size = self.size();
-        if self.paced_for != size {
-            self.paced_for = size;
+        if self.configured_size != size {
+            self.configured_size = size;
             // Only settings that foca allows to change at run time differ.
             let _infallible = self.foca.set_config(foca_config(&self.config, size));
         }
@@ -367,10 +369,10 @@ impl Swim {
         let due = self
             .recounted
             .is_none_or(|last| now - last >= RECOUNT_PERIOD);
-        if due && self.register().is_full() {
+        if due && self.filter().is_full() {
             self.recounted = Some(now);
             let known = self.records().map(|record| record.id().peer).collect();
-            self.register().recount(known);
+            self.filter().recount(known);
         }
     }
 
@@ -395,8 +397,8 @@ impl Swim {
         self.foca.num_members() + 1
     }
 
-    fn register(&self) -> MutexGuard<'_, Register> {
-        self.register.lock().unwrap_or_else(PoisonError::into_inner)
+    fn filter(&self) -> MutexGuard<'_, RecordFilter> {
+        self.filter.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -404,14 +406,14 @@ fn new_foca(
     config: &Config,
     me: Identity,
     seeds: &mut Xoshiro256PlusPlus,
-    register: &Arc<Mutex<Register>>,
+    filter: &Arc<Mutex<RecordFilter>>,
 ) -> SwimFoca {
     let rng = Xoshiro256PlusPlus::seed_from_u64(seeds.next_u64());
     Foca::new(
         me,
         foca_config(config, 1),
         rng,
-        Codec::new(Arc::clone(register)),
+        Codec::new(Arc::clone(filter)),
     )
 }
 

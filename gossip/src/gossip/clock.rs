@@ -24,7 +24,7 @@ impl Clock {
     }
 
     /// Whether our clock could plausibly have reached `seen` before a restart.
-    pub(super) fn could_have_shown(&self, now: Now, seen: u64) -> bool {
+    pub(super) fn is_plausible(&self, now: Now, seen: u64) -> bool {
         let elapsed = u64::try_from((now - self.started).as_millis()).unwrap_or(u64::MAX);
         let ours = self.generation.saturating_add(elapsed).max(self.last);
         seen <= ours.saturating_add(MAX_AHEAD_MS)
@@ -60,8 +60,8 @@ mod tests {
     fn a_clock_that_ours_cannot_have_been_is_not_followed() {
         let mut clock = Clock::new(1_764_000_000_000, Now::from_micros(0));
         let now = Now::from_micros(1);
-        assert!(clock.could_have_shown(now, 1_764_000_000_000 + 100 * 365 * 24 * 3_600_000));
-        assert!(!clock.could_have_shown(now, MAX_CLOCK));
+        assert!(clock.is_plausible(now, 1_764_000_000_000 + 100 * 365 * 24 * 3_600_000));
+        assert!(!clock.is_plausible(now, MAX_CLOCK));
         assert!(clock.tick(now, 0) < MAX_CLOCK);
     }
 }

@@ -6,35 +6,35 @@ use bytes::Bytes;
 use rand::seq::IteratorRandom;
 
 use super::Gossip;
-use crate::slots::{Change, Key, MAX_SLOTS_PER_ORIGIN, ends_with_a_life};
+use crate::slots::{Change, Key, MAX_SLOTS_PER_ORIGIN, expires_on_restart};
 use crate::swim::transmissions;
-use crate::wire::{EVENTS_ROOM, Item, Unsigned, events_datagram, split_items};
+use crate::wire::{Item, MAX_EVENTS_BYTES, Unsigned, events_datagram, split_items};
 use crate::{EventKind, MAX_BODY_BYTES, Member, Now, Output, PublishError, Subject, Violation};
 
 /// Number of members that each gossip round sends to.
 const FANOUT: usize = 3;
 /// How long the first pending event waits for others to share its packet.
-const GATHER: Duration = Duration::from_millis(50);
+const BATCH_DELAY: Duration = Duration::from_millis(50);
 /// Older items spread by push/pull only. Datagrams carry no age, so relaying an old tombstone would reset its expiry.
 const MAX_RELAY_AGE: Duration = Duration::from_mins(10);
 /// An unknown item of at least this age counts as missed by gossip.
-const UNHEARD: Duration = Duration::from_secs(5);
+const MISSED_AGE: Duration = Duration::from_secs(5);
 /// How long a restarted node has to republish its events from before the restart.
-const INHERITED: Duration = Duration::from_mins(1);
+const REPUBLISH_TIMEOUT: Duration = Duration::from_mins(1);
 
 impl Gossip {
     /// Applies the items of a datagram and returns the first violation.
-    pub(super) fn take_items(&mut self, now: Now, items: &[u8]) -> Result<(), Violation> {
+    pub(super) fn apply_items(&mut self, now: Now, items: &[u8]) -> Result<(), Violation> {
         let mut verdict = Ok(());
         for item in split_items(items) {
-            let taken = item.and_then(|item| self.take_item(now, item, Duration::ZERO, true));
+            let taken = item.and_then(|item| self.apply_item(now, item, Duration::ZERO, true));
             verdict = verdict.and(taken);
         }
         verdict
     }
 
     /// Applies one item written `age` ago, and gossips it if `relay` is set.
-    pub(super) fn take_item(
+    pub(super) fn apply_item(
         &mut self,
         now: Now,
         item: &[u8],
@@ -57,24 +57,24 @@ impl Gossip {
         if !self.slots.write(now, item, age) {
             return Ok(());
         }
-        if is_own && claims && ends_with_a_life(key.kind) && !self.written.contains(&key) {
-            self.inherited.insert(key, now + INHERITED);
+        if is_own && claims && expires_on_restart(key.kind) && !self.written.contains(&key) {
+            self.inherited.insert(key, now + REPUBLISH_TIMEOUT);
         }
-        self.learnt += u64::from(age >= UNHEARD);
-        self.tell_changes();
+        self.learnt += u64::from(age >= MISSED_AGE);
+        self.report_changes();
         if key.origin != self.me().peer && self.roster.get(&key.origin).is_none() {
             self.slots.origin_down(now, &key.origin);
         }
         if relay && age < MAX_RELAY_AGE {
             let urgent = key.kind.known().is_some_and(EventKind::is_signed);
-            self.pass_on(now, key, raw, urgent);
+            self.queue_broadcast(now, key, raw, urgent);
         }
         Ok(())
     }
 
     /// Whether to accept a write that names us as its origin but was not made since the last restart.
     fn may_inherit(&mut self, now: Now, key: &Key, item: &Item) -> bool {
-        if !self.clock.could_have_shown(now, item.event.clock) {
+        if !self.clock.is_plausible(now, item.event.clock) {
             // The timestamp is implausible. Adopting it could exhaust the clock's range and block our later writes.
             return false;
         }
@@ -158,7 +158,7 @@ impl Gossip {
     pub(super) fn empty_own(&mut self, now: Now, key: &Key) {
         if self.slots.is_filled(key) && self.rewrite(now, key, None).is_err() {
             // Too many writes are waiting for a signature. Retry later.
-            self.inherited.insert(*key, now + INHERITED);
+            self.inherited.insert(*key, now + REPUBLISH_TIMEOUT);
         }
     }
 
@@ -177,13 +177,13 @@ impl Gossip {
     pub(super) fn flush_outbox(&mut self, now: Now) {
         while let Some(key) = self.outbox.pop_due(now) {
             if let Some(raw) = self.slots.raw(&key).cloned() {
-                self.pass_on(now, key, raw, true);
+                self.queue_broadcast(now, key, raw, true);
             }
         }
     }
 
     /// Reports slot changes to the driver, except for its own writes.
-    pub(super) fn tell_changes(&mut self) {
+    pub(super) fn report_changes(&mut self) {
         let me = self.me().peer;
         for change in self.slots.take_changes() {
             match change {
@@ -191,13 +191,13 @@ impl Gossip {
                     self.outputs.push_back(Output::Event(event));
                 }
                 Change::Written(_) => {}
-                Change::Emptied { key, kind } => self.tell_emptied(key, kind),
+                Change::Emptied { key, kind } => self.report_emptied(key, kind),
             }
         }
     }
 
-    fn tell_emptied(&mut self, key: Key, kind: EventKind) {
-        self.spread.cancel(&key);
+    fn report_emptied(&mut self, key: Key, kind: EventKind) {
+        self.broadcasts.cancel(&key);
         if key.origin == self.me().peer {
             if self.slots.raw(&key).is_some() {
                 // We withdrew it ourselves, so the slot holds our tombstone.
@@ -216,18 +216,18 @@ impl Gossip {
         });
     }
 
-    fn pass_on(&mut self, now: Now, key: Key, raw: Bytes, urgent: bool) {
+    fn queue_broadcast(&mut self, now: Now, key: Key, raw: Bytes, urgent: bool) {
         if self.roster.is_empty() {
             return;
         }
         let times = transmissions(self.roster.len() + 1);
-        self.spread.add(key, raw, times, urgent);
-        self.next_spread.get_or_insert(now + GATHER);
+        self.broadcasts.add(key, raw, times, urgent);
+        self.next_broadcast.get_or_insert(now + BATCH_DELAY);
     }
 
     /// Gossips pending events in their own datagrams. In SWIM packets they would queue behind membership updates.
-    pub(super) fn spread_if_due(&mut self, now: Now) {
-        if self.next_spread.is_none_or(|due| now < due) {
+    pub(super) fn broadcast_if_due(&mut self, now: Now) {
+        if self.next_broadcast.is_none_or(|due| now < due) {
             return;
         }
         let sender = self.me().peer;
@@ -239,13 +239,14 @@ impl Gossip {
             .cloned()
             .collect();
         for to in targets {
-            if self.spread.is_empty() {
+            if self.broadcasts.is_empty() {
                 break;
             }
-            let items = self.spread.fill(EVENTS_ROOM);
+            let items = self.broadcasts.fill(MAX_EVENTS_BYTES);
             let bytes = events_datagram(&sender, &items).into();
             self.outputs.push_back(Output::Datagram { to, bytes });
         }
-        self.next_spread = (!self.spread.is_empty()).then(|| now + self.config.gossip_period);
+        self.next_broadcast =
+            (!self.broadcasts.is_empty()).then(|| now + self.config.gossip_period);
     }
 }

@@ -24,7 +24,7 @@ impl Gossip {
             slots: self.slots.len(),
             gone: self.slots.gone(),
             down: self.swim.down().count(),
-            waiting: self.spread.len() + self.outbox.len() + self.outputs.len(),
+            waiting: self.broadcasts.len() + self.outbox.len() + self.outputs.len(),
         }
     }
 }

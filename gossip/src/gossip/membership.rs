@@ -3,47 +3,47 @@
 use rand::seq::IteratorRandom;
 
 use super::Gossip;
-use super::plan::Situation;
-use crate::swim::News;
+use super::schedule::ScheduleInputs;
+use crate::swim::SwimOutput;
 use crate::{Member, Now, Output, PeerId};
 
 impl Gossip {
     /// Processes pending SWIM outputs, slot changes and local writes. Runs at the end of every mutating call.
     pub(super) fn settle(&mut self, now: Now) {
-        while let Some(news) = self.swim.poll_news() {
+        while let Some(news) = self.swim.poll_output() {
             self.note(now, news);
         }
-        self.tell_changes();
+        self.report_changes();
         self.flush_outbox(now);
     }
 
-    fn note(&mut self, now: Now, news: News) {
+    fn note(&mut self, now: Now, news: SwimOutput) {
         match news {
-            News::Send { to, bytes } => {
+            SwimOutput::Send { to, bytes } => {
                 // Prefer our own record, because other members may have wrong addresses.
                 let to = self.roster.get(&to.peer).cloned().unwrap_or(to);
                 self.outputs.push_back(Output::Datagram { to, bytes });
             }
-            News::Up(member) => self.up(now, member),
-            News::Changed(member) => {
+            SwimOutput::Up(member) => self.up(now, member),
+            SwimOutput::Changed(member) => {
                 // If the member was down, an `Up` follows immediately.
                 if self.roster.get(&member.peer).is_some() {
                     self.up(now, member);
                 }
             }
-            News::Down(peer) => self.down(now, &peer),
-            News::Rejoined(me) => {
-                self.plan.rejoined(now);
+            SwimOutput::Down(peer) => self.down(now, &peer),
+            SwimOutput::Rejoined(me) => {
+                self.schedule.rejoined(now);
                 self.outputs.push_back(Output::Renewed(me));
             }
-            News::Unsure => self.plan.ask(now),
-            News::Renewed(me) => self.outputs.push_back(Output::Renewed(me)),
+            SwimOutput::SuspicionOverdue => self.schedule.ask(now),
+            SwimOutput::Renewed(me) => self.outputs.push_back(Output::Renewed(me)),
         }
     }
 
     fn up(&mut self, now: Now, member: Member) {
         self.slots.origin_up(&member.peer);
-        self.plan.met_somebody(now);
+        self.schedule.member_up(now);
         self.learnt += 1;
         let was_known = self.roster.put(member.clone());
         self.outputs.push_back(if was_known {
@@ -62,22 +62,22 @@ impl Gossip {
         self.outputs.push_back(Output::Down(*peer));
         if self.roster.is_empty() {
             // The next member that we meet learns everything by push/pull.
-            self.spread.clear();
+            self.broadcasts.clear();
             self.outbox.clear();
-            self.next_spread = None;
+            self.next_broadcast = None;
         }
     }
 
     pub(super) fn sync_if_due(&mut self, now: Now) {
-        let situation = Situation {
+        let inputs = ScheduleInputs {
             size: self.roster.len() + 1,
             period: self.config.sync_period,
         };
-        if !self.plan.take_due(now, situation, &mut self.rng) {
+        if !self.schedule.take_due(now, inputs, &mut self.rng) {
             return;
         }
         let preferred = self
-            .plan
+            .schedule
             .take_partner()
             .filter(|peer| *peer != self.me().peer)
             .and_then(|peer| self.swim.find(&peer));

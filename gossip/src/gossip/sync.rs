@@ -10,7 +10,8 @@
 use super::Gossip;
 use crate::roster::bucket;
 use crate::wire::{
-    Answer, Buckets, Last, Load, Open, Packer, Record, Standing, split_aged_items, split_records,
+    Answer, Buckets, Last, MemberState, Open, Packer, Payload, Record, split_aged_items,
+    split_records,
 };
 use crate::{Member, Now, PeerId, Violation};
 
@@ -49,7 +50,7 @@ impl Gossip {
 
     /// Records that a member's state hash equals ours, which makes a push/pull unnecessary.
     pub fn saw_the_same(&mut self, from: PeerId) {
-        self.plan.in_contact_with(from);
+        self.schedule.in_contact_with(from);
     }
 
     /// Answers a push/pull that `from` opened.
@@ -68,7 +69,7 @@ impl Gossip {
         let members_differ = Buckets::differing(&self.roster.digest_with(self.me()), &open.members);
         let events_differ = Buckets::differing(self.slots.digest(), &open.events);
         let load = self.load(now, members_differ, events_differ);
-        self.plan.in_contact_with(from);
+        self.schedule.in_contact_with(from);
         self.swim.apply(now, vec![alive(open.me)], true);
         self.settle(now);
         let answer = Answer {
@@ -94,7 +95,7 @@ impl Gossip {
         let answer = Answer::read(answer)?;
         self.check_partner(from, &answer.me)?;
         let load = self.load(now, answer.members_differ, answer.events_differ);
-        self.take_load(now, answer.me, &answer.load, false)?;
+        self.apply_payload(now, answer.me, &answer.load, false)?;
         // If the response declared us dead, this carries our renewed record.
         let last = Last {
             me: self.me().clone(),
@@ -111,7 +112,7 @@ impl Gossip {
     pub fn sync_close(&mut self, now: Now, from: PeerId, last: &[u8]) -> Result<(), Violation> {
         let last = Last::read(last)?;
         self.check_partner(from, &last.me)?;
-        self.take_load(now, last.me, &last.load, true)
+        self.apply_payload(now, last.me, &last.load, true)
     }
 
     fn check_partner(&self, from: PeerId, partner: &Member) -> Result<(), Violation> {
@@ -123,7 +124,7 @@ impl Gossip {
     }
 
     /// Packs our contents of the buckets that differ.
-    fn load(&self, now: Now, members_differ: Buckets, events_differ: Buckets) -> Load {
+    fn load(&self, now: Now, members_differ: Buckets, events_differ: Buckets) -> Payload {
         let mut packer = Packer::default();
         let is_due = |record: &Record| members_differ.contains(bucket(&record.member.peer));
         self.swim
@@ -136,12 +137,12 @@ impl Gossip {
         packer.finish()
     }
 
-    fn take_load(
+    fn apply_payload(
         &mut self,
         now: Now,
         partner: Member,
-        load: &Load,
-        tell: bool,
+        load: &Payload,
+        relay: bool,
     ) -> Result<(), Violation> {
         let from = partner.peer;
         let learnt = self.learnt;
@@ -151,14 +152,15 @@ impl Gossip {
             let taken = record.map(|record| records.push(record));
             verdict = verdict.and(taken);
         }
-        self.plan.in_contact_with(from);
-        self.swim.apply(now, records, tell);
+        self.schedule.in_contact_with(from);
+        self.swim.apply(now, records, relay);
         self.settle(now);
         for aged in split_aged_items(&load.items) {
-            let taken = aged.and_then(|aged| self.take_item(now, aged.item, aged.age, tell));
+            let taken = aged.and_then(|aged| self.apply_item(now, aged.item, aged.age, relay));
             verdict = verdict.and(taken);
         }
-        self.plan.done(now, from, load.more, self.learnt != learnt);
+        self.schedule
+            .done(now, from, load.more, self.learnt != learnt);
         self.settle(now);
         verdict
     }
@@ -168,7 +170,7 @@ fn alive(member: Member) -> Record {
     Record {
         member,
         incarnation: 0,
-        standing: Standing::Alive,
+        state: MemberState::Alive,
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::*;
 use crate::wire::{
-    self, Dst, Header, Item, Last, Packer, Record, Standing, Unsigned, events_datagram,
+    self, Dst, Header, Item, Last, MemberState, Packer, Record, Unsigned, events_datagram,
     swim_datagram,
 };
 use crate::{Labels, MAX_BODY_BYTES, MAX_MEMBERS, MAX_SLOTS_PER_ORIGIN};
@@ -350,7 +350,7 @@ fn a_flood_of_members_stops_at_the_bound() {
         Record {
             member: member(peer),
             incarnation: 0,
-            standing: Standing::Alive,
+            state: MemberState::Alive,
         }
     };
     let flood: u64 = 1000 + u64::try_from(MAX_MEMBERS).unwrap();
@@ -438,7 +438,7 @@ fn nobody_pushes_and_pulls_with_a_former_life_of_its_own() {
             ..member(peer(1))
         },
         incarnation: 0,
-        standing: Standing::Down,
+        state: MemberState::Down,
     };
     let head = Header {
         src: member(peer(2)),

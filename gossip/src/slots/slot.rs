@@ -42,7 +42,7 @@ impl Key {
 
 /// Retention priority in a full store, lowest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Worth {
+enum Priority {
     /// A tombstone: without it a node that missed the withdrawal may resurrect the slot.
     Withdrawn,
     Filled,
@@ -53,7 +53,7 @@ enum Worth {
 /// Eviction order: the lowest rank is evicted first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Rank {
-    worth: Worth,
+    priority: Priority,
     clock: u64,
     key: Key,
 }
@@ -61,7 +61,7 @@ pub(super) struct Rank {
 impl Rank {
     pub(super) fn new(key: &Key, slot: &Slot) -> Self {
         Self {
-            worth: slot.worth,
+            priority: slot.priority,
             clock: slot.clock,
             key: *key,
         }
@@ -72,7 +72,7 @@ impl Rank {
     }
 
     pub(super) fn is_withdrawn(&self) -> bool {
-        self.worth == Worth::Withdrawn
+        self.priority == Priority::Withdrawn
     }
 }
 
@@ -82,7 +82,7 @@ pub(super) struct Slot {
     /// The item as received.
     pub(super) raw: Bytes,
     pub(super) clock: u64,
-    worth: Worth,
+    priority: Priority,
     /// The item as an event, unless it was withdrawn or is of a kind that we do not know.
     pub(super) event: Option<Event>,
     pub(super) hash: u32,
@@ -95,17 +95,17 @@ pub(super) struct Slot {
 
 impl Slot {
     pub(super) fn new(item: Item, now: Now, aged: Duration, forget: Option<Now>) -> Self {
-        let worth = if is_removal(&item.event) {
-            Worth::Removal
+        let priority = if is_removal(&item.event) {
+            Priority::Removal
         } else if item.event.content.is_some() {
-            Worth::Filled
+            Priority::Filled
         } else {
-            Worth::Withdrawn
+            Priority::Withdrawn
         };
         Self {
             hash: short_hash(&item.raw),
             clock: item.event.clock,
-            worth,
+            priority,
             raw: item.raw,
             event: item.event.into_event(),
             forget,
@@ -123,12 +123,12 @@ impl Slot {
     }
 
     pub(super) fn is_filled(&self) -> bool {
-        self.worth != Worth::Withdrawn
+        self.priority != Priority::Withdrawn
     }
 
     /// Whether this slot removes its subject. Such a slot outlives its origin.
     pub(super) fn is_removal(&self) -> bool {
-        self.worth == Worth::Removal
+        self.priority == Priority::Removal
     }
 
     /// The change to report when this slot's content is dropped.
@@ -152,7 +152,7 @@ pub(super) fn is_removal(write: &Unsigned) -> bool {
 ///
 /// A restarted node has forgotten its claims and accusations, which would otherwise last as long as it runs. Removals
 /// stay valid regardless of their origin.
-pub(crate) fn ends_with_a_life(kind: KindCode) -> bool {
+pub(crate) fn expires_on_restart(kind: KindCode) -> bool {
     is_claim(kind) || kind.known() == Some(EventKind::Isolate)
 }
 

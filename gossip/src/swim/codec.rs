@@ -4,13 +4,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::{Buf, BufMut};
 
+use super::filter::RecordFilter;
 use super::identity::{Identity, to_record};
-use super::register::Register;
 use crate::wire::{Dst, Header, Message, Record};
 use crate::{Labels, Member, Violation};
 
 pub(super) struct Codec {
-    register: Arc<Mutex<Register>>,
+    filter: Arc<Mutex<RecordFilter>>,
 }
 
 /// An error encoding or decoding a foca packet.
@@ -23,32 +23,32 @@ pub(super) enum CodecError {
 }
 
 impl Codec {
-    pub(super) fn new(register: Arc<Mutex<Register>>) -> Self {
-        Self { register }
+    pub(super) fn new(filter: Arc<Mutex<RecordFilter>>) -> Self {
+        Self { filter }
     }
 
-    fn register(&self) -> MutexGuard<'_, Register> {
-        self.register.lock().unwrap_or_else(PoisonError::into_inner)
+    fn filter(&self) -> MutexGuard<'_, RecordFilter> {
+        self.filter.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Resolves `dst` to our identity if it names our current record. Otherwise returns a placeholder, which has our
     /// key only if `dst` names another generation of ours.
     fn receiver(&self, dst: &Dst) -> Identity {
-        let register = self.register();
-        let me = register.me();
+        let filter = self.filter();
+        let me = filter.me();
         if !dst.names(&me.peer) {
-            return nobody(dst.stand_in());
+            return placeholder(dst.stand_in());
         }
         if *dst == Dst::of(me.member()) {
             me.clone()
         } else {
-            nobody(me.peer)
+            placeholder(me.peer)
         }
     }
 }
 
 /// A placeholder identity. It has no addresses, so it never equals a member's.
-fn nobody(peer: crate::PeerId) -> Identity {
+fn placeholder(peer: crate::PeerId) -> Identity {
     Identity::new(Member {
         peer,
         addrs: Vec::new(),
@@ -90,18 +90,18 @@ impl foca::Codec<Identity> for Codec {
         member: &foca::Member<Identity>,
         buf: impl BufMut,
     ) -> Result<(), CodecError> {
-        let record = self.register().word(to_record(member));
+        let record = self.filter().outgoing(to_record(member));
         put(buf, &record.to_bytes())
     }
 
     fn decode_member(&mut self, mut buf: impl Buf) -> Result<foca::Member<Identity>, CodecError> {
         let (record, used) = Record::from_front(buf.chunk())?;
         buf.advance(used);
-        let mut register = self.register();
+        let mut filter = self.filter();
         // foca expects a member for every record. Replace a filtered record with "we are alive", which it ignores.
-        let no_news = register.me().clone();
-        Ok(register
-            .vet(record)
+        let no_news = filter.me().clone();
+        Ok(filter
+            .incoming(record)
             .unwrap_or_else(|| foca::Member::alive(no_news)))
     }
 }

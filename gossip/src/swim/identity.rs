@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use foca::State;
 
-use crate::wire::{Record, Standing};
+use crate::wire::{MemberState, Record};
 use crate::{Member, PeerId};
 
 /// A member as foca's identity.
@@ -64,19 +64,19 @@ pub(crate) fn to_record(member: &foca::Member<Identity>) -> Record {
     Record {
         member: member.id().member().clone(),
         incarnation: member.incarnation(),
-        standing: match member.state() {
-            State::Alive => Standing::Alive,
-            State::Suspect => Standing::Suspect,
-            State::Down => Standing::Down,
+        state: match member.state() {
+            State::Alive => MemberState::Alive,
+            State::Suspect => MemberState::Suspect,
+            State::Down => MemberState::Down,
         },
     }
 }
 
 pub(crate) fn from_record(record: Record) -> foca::Member<Identity> {
-    let state = match record.standing {
-        Standing::Alive => State::Alive,
-        Standing::Suspect => State::Suspect,
-        Standing::Down => State::Down,
+    let state = match record.state {
+        MemberState::Alive => State::Alive,
+        MemberState::Suspect => State::Suspect,
+        MemberState::Down => State::Down,
     };
     foca::Member::new(Identity::new(record.member), record.incarnation, state)
 }

@@ -12,7 +12,7 @@ const SENDER_BYTES: usize = 32;
 /// Maximum length of a SWIM packet.
 pub(crate) const MAX_SWIM_BYTES: usize = MAX_DATAGRAM_BYTES - SHORT_FRAME;
 /// Maximum length of items in a datagram.
-pub(crate) const EVENTS_ROOM: usize = MAX_DATAGRAM_BYTES - SHORT_FRAME - SENDER_BYTES;
+pub(crate) const MAX_EVENTS_BYTES: usize = MAX_DATAGRAM_BYTES - SHORT_FRAME - SENDER_BYTES;
 
 /// A parsed datagram.
 pub(crate) enum Datagram<'a> {

@@ -8,7 +8,7 @@ use super::{Frame, SHORT_FRAME, VERSION, decode, encode, short_frame, split_shor
 use crate::{Event, EventKind, MAX_BODY_BYTES, MAX_ITEM_BYTES, PeerId, Subject, Violation};
 
 /// Domain separator for event signatures.
-const SIGNED_FOR: &[u8] = b"dfnode gossip event";
+const SIGNATURE_DOMAIN: &[u8] = b"dfnode gossip event";
 const SIGNATURE_BYTES: usize = 64;
 /// Kinds from here on carry a signature, whether we know them or not.
 const FIRST_SIGNED: u8 = 0x80;
@@ -114,7 +114,7 @@ impl Unsigned {
 }
 
 fn bytes_to_sign(kind: KindCode, body: &[u8]) -> Vec<u8> {
-    [SIGNED_FOR, &[VERSION, kind.0], body].concat()
+    [SIGNATURE_DOMAIN, &[VERSION, kind.0], body].concat()
 }
 
 /// An event and its encoding.

@@ -7,7 +7,7 @@ use crate::{MAX_DATAGRAM_BYTES, Member, Violation};
 
 /// A member's SWIM state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Standing {
+pub(crate) enum MemberState {
     Alive,
     Suspect,
     Down,
@@ -18,7 +18,7 @@ pub(crate) enum Standing {
 pub(crate) struct Record {
     pub(crate) member: Member,
     pub(crate) incarnation: u16,
-    pub(crate) standing: Standing,
+    pub(crate) state: MemberState,
 }
 
 impl Record {

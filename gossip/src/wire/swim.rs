@@ -12,14 +12,14 @@ pub(crate) struct Dst {
     /// The first bytes of the receiver's [`PeerId`].
     peer: [u8; 8],
     /// The first bytes of a hash of its whole record, to distinguish generations.
-    life: [u8; 4],
+    record_hash: [u8; 4],
 }
 
 impl Dst {
     pub(crate) fn of(member: &Member) -> Self {
         Self {
             peer: first_bytes(&member.peer),
-            life: member_hash(member).to_be_bytes(),
+            record_hash: member_hash(member).to_be_bytes(),
         }
     }
 

@@ -20,7 +20,7 @@ const KIND_LAST: u8 = 0x12;
 /// A generous bound on a message's size without members and events.
 const OVERHEAD: usize = 1024;
 /// Maximum length of member records in a message.
-const MEMBERS_ROOM: usize = MAX_SYNC_BYTES * 3 / 4;
+const MAX_MEMBERS_BYTES: usize = MAX_SYNC_BYTES * 3 / 4;
 
 /// The initiator's first message: its digests.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,19 +36,19 @@ pub(crate) struct Answer {
     pub(crate) me: Member,
     pub(crate) members_differ: Buckets,
     pub(crate) events_differ: Buckets,
-    pub(crate) load: Load,
+    pub(crate) load: Payload,
 }
 
 /// The initiator's last message: its contents of the buckets that differ.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Last {
     pub(crate) me: Member,
-    pub(crate) load: Load,
+    pub(crate) load: Payload,
 }
 
 /// The members and events in a message. Both stay encoded, so that a sender cannot amplify our memory use.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Load {
+pub(crate) struct Payload {
     /// [`Record`]s one after the other.
     pub(crate) members: Bytes,
     /// Age in seconds (4 bytes, big-endian) and item, one after the other.
@@ -140,7 +140,7 @@ pub(crate) struct AgedItem<'a> {
     pub(crate) item: &'a [u8],
 }
 
-/// Fills a [`Load`] up to the size of a message.
+/// Fills a [`Payload`] up to the size of a message.
 #[derive(Default)]
 pub(crate) struct Packer {
     members: Vec<u8>,
@@ -151,7 +151,7 @@ pub(crate) struct Packer {
 impl Packer {
     pub(crate) fn add_member(&mut self, record: &Record) {
         let bytes = record.to_bytes();
-        if self.members.len() + bytes.len() > MEMBERS_ROOM {
+        if self.members.len() + bytes.len() > MAX_MEMBERS_BYTES {
             self.more = true;
         } else {
             self.members.extend(bytes);
@@ -171,8 +171,8 @@ impl Packer {
         }
     }
 
-    pub(crate) fn finish(self) -> Load {
-        Load {
+    pub(crate) fn finish(self) -> Payload {
+        Payload {
             members: self.members.into(),
             items: self.items.into(),
             more: self.more,
@@ -230,4 +230,4 @@ fn split_aged_item(bytes: &[u8]) -> Result<(AgedItem<'_>, &[u8]), Violation> {
     Ok((AgedItem { age, item }, rest))
 }
 
-const _: () = assert!(MEMBERS_ROOM + OVERHEAD + SHORT_FRAME + MAX_ITEM_BYTES < MAX_SYNC_BYTES);
+const _: () = assert!(MAX_MEMBERS_BYTES + OVERHEAD + SHORT_FRAME + MAX_ITEM_BYTES < MAX_SYNC_BYTES);

@@ -80,7 +80,7 @@ fn swim_packet() -> Vec<u8> {
     let record = Record {
         member: member(3),
         incarnation: 1,
-        standing: Standing::Suspect,
+        state: MemberState::Suspect,
     };
     let mut packet = header(Message::Gossip).to_bytes();
     packet.extend([0, 1]);
@@ -88,12 +88,12 @@ fn swim_packet() -> Vec<u8> {
     packet
 }
 
-fn load() -> Load {
+fn load() -> Payload {
     let mut packer = Packer::default();
     packer.add_member(&Record {
         member: member(3),
         incarnation: 0,
-        standing: Standing::Down,
+        state: MemberState::Down,
     });
     packer.add_item(
         Duration::from_mins(5),
@@ -161,7 +161,7 @@ fn specimens() -> BTreeMap<&'static str, Vec<u8>> {
             "sync_last",
             Last {
                 me: member(1),
-                load: Load {
+                load: Payload {
                     more: true,
                     ..load()
                 },
@@ -210,8 +210,8 @@ fn golden_bytes_are_read_back() {
     assert_eq!(head, header(Message::Gossip));
     let (record, rest) = Record::from_front(&packet[used + 2..]).unwrap();
     assert_eq!(
-        (record.standing, used + 2 + rest),
-        (Standing::Suspect, packet.len())
+        (record.state, used + 2 + rest),
+        (MemberState::Suspect, packet.len())
     );
 
     let withdrawn = Item::read(&golden("event_withdrawn")).unwrap();
@@ -300,7 +300,7 @@ fn a_member_that_nobody_could_reach_is_refused() {
         let record = Record {
             member: Member { addrs, ..member(1) },
             incarnation: 0,
-            standing: Standing::Alive,
+            state: MemberState::Alive,
         };
         assert!(Record::from_front(&record.to_bytes()).is_err());
     }
@@ -379,7 +379,7 @@ fn a_load_stops_at_the_size_of_a_message() {
     let record = Record {
         member: biggest_member(),
         incarnation: 9,
-        standing: Standing::Alive,
+        state: MemberState::Alive,
     };
     for _ in 0..crate::MAX_MEMBERS {
         packer.add_member(&record);
@@ -415,7 +415,7 @@ fn read_any(bytes: &[u8]) -> Result<(), Violation> {
     }
 }
 
-fn read_load(load: &Load) -> Result<(), Violation> {
+fn read_load(load: &Payload) -> Result<(), Violation> {
     split_records(&load.members).try_for_each(|record| record.map(drop))?;
     split_aged_items(&load.items).try_for_each(|aged| Item::read(aged?.item).map(drop))
 }

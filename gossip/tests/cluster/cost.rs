@@ -5,9 +5,9 @@ use crate::world::World;
 use crate::{SEED, secs};
 
 /// Overhead per packet: 48 bytes of IPv6 and UDP headers, 65 of the seal.
-const AROUND: u64 = 113;
+const PACKET_OVERHEAD: u64 = 113;
 /// Overhead per push/pull message: QUIC packets, acknowledgements, streams.
-const AROUND_SYNC: u64 = 300;
+const SYNC_OVERHEAD: u64 = 300;
 
 /// The average traffic that an idle node sends.
 struct Cost {
@@ -39,13 +39,13 @@ impl Cost {
 }
 
 /// Measures the nodes' traffic for one minute.
-fn at_rest(world: &mut World) -> Cost {
+fn idle_cost(world: &mut World) -> Cost {
     let sent = |world: &World| {
         let each = world.nodes.iter().map(|node| {
             let seen = &node.seen;
             (
-                seen.datagrams * AROUND + seen.datagram_bytes,
-                seen.sync_bytes + u64::from(seen.syncs) * AROUND_SYNC,
+                seen.datagrams * PACKET_OVERHEAD + seen.datagram_bytes,
+                seen.sync_bytes + u64::from(seen.syncs) * SYNC_OVERHEAD,
                 seen.datagrams,
             )
         });
@@ -88,28 +88,28 @@ fn an_idle_node_sends_at_most_700_bytes_a_second() {
         let mut world = World::new(SEED).with_addrs(addrs);
         world.cluster(100, secs(10));
         world.run(secs(60));
-        let cost = at_rest(&mut world);
+        let cost = idle_cost(&mut world);
         println!("{name}: {cost}");
         assert!(cost.bytes_a_second() <= 700);
     }
 }
 
 /// Measures idle traffic a few minutes after `meet` has formed the cluster.
-fn at_rest_after(meet: impl FnOnce(&mut World)) -> Cost {
+fn idle_cost_after(meet: impl FnOnce(&mut World)) -> Cost {
     let mut world = World::new(SEED).with_addrs(narrow);
     meet(&mut world);
     // Wait for the gossip about joins to end. Push/pulls (5 % of the traffic) take 15 minutes to reach their full
     // period; the test does not wait for that.
     world.run(Duration::from_mins(3));
     assert!(world.is_complete());
-    at_rest(&mut world)
+    idle_cost(&mut world)
 }
 
 /// Justifies skipping the joins in measurements with thousands of nodes.
 #[test]
 fn an_idle_node_sends_as_much_however_it_met_the_others() {
-    let joined = at_rest_after(|world| world.cluster(100, secs(10)));
-    let acquainted = at_rest_after(|world| world.acquainted(100));
+    let joined = idle_cost_after(|world| world.cluster(100, secs(10)));
+    let acquainted = idle_cost_after(|world| world.acquainted(100));
     println!("joined: {joined}\nacquainted: {acquainted}");
     let (joined, acquainted) = (joined.bytes_a_second(), acquainted.bytes_a_second());
     assert!(joined.abs_diff(acquainted) * 20 <= joined, "over 5 % apart");
@@ -126,7 +126,7 @@ fn an_idle_node_sends_as_much_however_many_there_are() {
     };
     let mut costs = Vec::new();
     for nodes in sizes {
-        let cost = at_rest_after(|world| world.acquainted(*nodes));
+        let cost = idle_cost_after(|world| world.acquainted(*nodes));
         println!("{nodes} nodes: {cost}");
         costs.push(cost.bytes_a_second());
     }

@@ -47,7 +47,7 @@ enum Message {
     Last(Vec<u8>),
 }
 
-struct Parcel {
+struct Envelope {
     from: Index,
     to: Index,
     message: Message,
@@ -59,7 +59,7 @@ pub(crate) struct World {
     pub(crate) loss: f64,
     config: Config,
     /// Messages in flight, by arrival time.
-    air: BTreeMap<(Now, u64), Parcel>,
+    in_flight: BTreeMap<(Now, u64), Envelope>,
     /// When nodes want to be woken.
     wakes: BTreeSet<(Now, Index)>,
     sent: u64,
@@ -80,7 +80,7 @@ impl World {
             nodes: Vec::new(),
             loss: 0.0,
             config: Config::default(),
-            air: BTreeMap::new(),
+            in_flight: BTreeMap::new(),
             wakes: BTreeSet::new(),
             sent: 0,
             rng: Xoshiro256PlusPlus::seed_from_u64(seed),
@@ -308,7 +308,7 @@ impl World {
     }
 
     fn step(&mut self, end: Now) -> bool {
-        let arrival = self.air.keys().next().copied();
+        let arrival = self.in_flight.keys().next().copied();
         let wake = self.wakes.first().copied();
         let (at, index) = match (arrival, wake) {
             (Some((at, _)), Some((wake, _))) if at <= wake => (at, None),
@@ -324,13 +324,13 @@ impl World {
             let now = self.now;
             self.nodes[index].gossip.handle_timeout(now);
             self.after(index);
-        } else if let Some((_, parcel)) = self.air.pop_first() {
-            self.deliver(parcel);
+        } else if let Some((_, envelope)) = self.in_flight.pop_first() {
+            self.deliver(envelope);
         }
         true
     }
 
-    fn deliver(&mut self, Parcel { from, to, message }: Parcel) {
+    fn deliver(&mut self, Envelope { from, to, message }: Envelope) {
         if !self.nodes[to].alive || self.asleep.contains(&to) || self.is_cut(from, to) {
             return;
         }
@@ -430,9 +430,9 @@ impl World {
         }
         let latency = Duration::from_micros(self.rng.random_range(300..1500));
         self.sent += 1;
-        self.air.insert(
+        self.in_flight.insert(
             (self.now + latency, self.sent),
-            Parcel { from, to, message },
+            Envelope { from, to, message },
         );
     }
 

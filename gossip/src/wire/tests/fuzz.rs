@@ -109,7 +109,7 @@ proptest! {
     fn records_survive_the_journey(peer: [u8; 32], generation: u64, incarnation: u16, weight: u8, leech: bool) {
         let labels = Labels { zone: Zone::default(), weight, leech };
         let member = Member { peer: PeerId::from_bytes(peer), generation, labels, ..member(1) };
-        let record = Record { member, incarnation, standing: Standing::Alive };
+        let record = Record { member, incarnation, state: MemberState::Alive };
         let bytes = record.to_bytes();
         prop_assert_eq!(Record::from_front(&bytes), Ok((record, bytes.len())));
     }

@@ -24,11 +24,11 @@ fn next_message(message: &Message) -> Option<Message> {
     }
 }
 
-fn next_standing(standing: Standing) -> Option<Standing> {
-    match standing {
-        Standing::Alive => Some(Standing::Suspect),
-        Standing::Suspect => Some(Standing::Down),
-        Standing::Down => None,
+fn next_state(state: MemberState) -> Option<MemberState> {
+    match state {
+        MemberState::Alive => Some(MemberState::Suspect),
+        MemberState::Suspect => Some(MemberState::Down),
+        MemberState::Down => None,
     }
 }
 
@@ -43,11 +43,11 @@ fn next_event(kind: EventKind) -> Option<EventKind> {
     }
 }
 
-fn record(member: Member, standing: Standing) -> Vec<u8> {
+fn record(member: Member, state: MemberState) -> Vec<u8> {
     let record = Record {
         member,
         incarnation: 300,
-        standing,
+        state,
     };
     let bytes = record.to_bytes();
     assert_eq!(Record::from_front(&bytes), Ok((record, bytes.len())));
@@ -73,8 +73,8 @@ fn each_variant_keeps_its_released_bytes() {
         assert_eq!(Header::from_front(&bytes), Ok((header, bytes.len())));
         bytes
     });
-    let standings = successors(Some(Standing::Alive), |last| next_standing(*last))
-        .map(|standing| record(member(3), standing));
+    let states = successors(Some(MemberState::Alive), |last| next_state(*last))
+        .map(|state| record(member(3), state));
     let events = successors(Some(EventKind::DownloadStart), |last| next_event(*last)).map(event);
     let lines = |what: &str, all: Vec<Vec<u8>>| -> String {
         let line = |(number, bytes): (usize, Vec<u8>)| {
@@ -85,8 +85,8 @@ fn each_variant_keeps_its_released_bytes() {
     };
     let said = [
         lines("message", messages.collect()),
-        lines("standing", standings.collect()),
-        lines("member", vec![record(biggest_member(), Standing::Alive)]),
+        lines("standing", states.collect()),
+        lines("member", vec![record(biggest_member(), MemberState::Alive)]),
         lines("event", events.collect()),
     ];
     assert_eq!(said.concat(), include_str!("variants.hex"));

@@ -7,8 +7,8 @@ use rand::RngExt;
 use crate::{Now, PeerId};
 
 /// The intervals while no other member is alive, and until the first push/pull succeeded.
-const ALONE: Duration = Duration::from_secs(10);
-const UNSYNCED: Duration = Duration::from_secs(2);
+const ALONE_PERIOD: Duration = Duration::from_secs(10);
+const UNSYNCED_PERIOD: Duration = Duration::from_secs(2);
 /// The first pause between push/pulls; each is twice as long as the one before, up to the full
 /// period. While many join at once, the first partners know little more than we do.
 const FIRST_PAUSE: Duration = Duration::from_secs(2);
@@ -20,7 +20,7 @@ const CONTINUE: Duration = Duration::from_secs(1);
 const FULL_PACE_SIZE: usize = 32;
 
 #[derive(Debug)]
-pub(super) struct Plan {
+pub(super) struct SyncSchedule {
     next: Now,
     pause: Duration,
     synced: bool,
@@ -30,16 +30,16 @@ pub(super) struct Plan {
 
 /// Inputs to the schedule.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Situation {
+pub(super) struct ScheduleInputs {
     /// Members alive, ourselves included.
     pub(super) size: usize,
     pub(super) period: Duration,
 }
 
-impl Plan {
+impl SyncSchedule {
     pub(super) fn new(now: Now) -> Self {
         Self {
-            next: now + ALONE,
+            next: now + ALONE_PERIOD,
             pause: FIRST_PAUSE,
             synced: false,
             partner: None,
@@ -56,9 +56,9 @@ impl Plan {
     }
 
     /// Brings the first push/pull forward once a member is known.
-    pub(super) fn met_somebody(&mut self, now: Now) {
+    pub(super) fn member_up(&mut self, now: Now) {
         if !self.synced {
-            self.next = self.next.min(now + UNSYNCED);
+            self.next = self.next.min(now + UNSYNCED_PERIOD);
         }
     }
 
@@ -97,20 +97,20 @@ impl Plan {
     pub(super) fn take_due(
         &mut self,
         now: Now,
-        situation: Situation,
+        inputs: ScheduleInputs,
         rng: &mut impl RngExt,
     ) -> bool {
         if now < self.next {
             return false;
         }
-        let period = if situation.size <= 1 {
-            ALONE
+        let period = if inputs.size <= 1 {
+            ALONE_PERIOD
         } else if self.synced {
-            let full = situation.period * stretch(situation.size);
+            let full = inputs.period * stretch(inputs.size);
             self.pause = (self.pause * 2).min(full);
             self.pause
         } else {
-            UNSYNCED
+            UNSYNCED_PERIOD
         };
         // Jitter keeps nodes that started together from running in lockstep.
         self.next = now + period.mul_f64(rng.random_range(0.75..1.25));

@@ -17,13 +17,13 @@ enum Absence {
 }
 
 #[derive(Debug)]
-pub(super) struct Gone {
+pub(super) struct AbsentOrigins {
     absences: BTreeMap<PeerId, Absence>,
     due: BTreeSet<(Now, PeerId)>,
     keep: Duration,
 }
 
-impl Gone {
+impl AbsentOrigins {
     pub(super) fn new(keep: Duration) -> Self {
         Self {
             absences: BTreeMap::new(),
@@ -44,12 +44,12 @@ impl Gone {
         }
     }
 
-    pub(super) fn is_back(&mut self, origin: &PeerId) {
+    pub(super) fn mark_present(&mut self, origin: &PeerId) {
         self.forget(origin);
     }
 
     /// Starts the expiry timer for the origin's slots, unless it is already running.
-    pub(super) fn went(&mut self, now: Now, origin: PeerId) {
+    pub(super) fn mark_absent(&mut self, now: Now, origin: PeerId) {
         if !matches!(self.absences.get(&origin), Some(Absence::Kept(_))) {
             let until = now + self.keep;
             self.set(origin, Absence::Kept(until), until);

@@ -25,12 +25,12 @@ struct Rumor {
 
 /// Items waiting to be gossiped.
 #[derive(Debug, Default)]
-pub(crate) struct Spread {
+pub(crate) struct BroadcastQueue {
     rumors: BTreeMap<Key, Rumor>,
     added: u64,
 }
 
-impl Spread {
+impl BroadcastQueue {
     pub(crate) fn len(&self) -> usize {
         self.rumors.len()
     }
@@ -131,55 +131,55 @@ mod tests {
 
     #[test]
     fn an_item_is_sent_as_often_as_asked_and_then_no_more() {
-        let mut spread = Spread::default();
-        spread.add(key(1), item(1), 3, false);
+        let mut broadcasts = BroadcastQueue::default();
+        broadcasts.add(key(1), item(1), 3, false);
         for _ in 0..3 {
-            assert_eq!(spread.fill(1000), item(1));
+            assert_eq!(broadcasts.fill(1000), item(1));
         }
-        assert!(spread.is_empty());
-        assert!(spread.fill(1000).is_empty());
+        assert!(broadcasts.is_empty());
+        assert!(broadcasts.fill(1000).is_empty());
     }
 
     #[test]
     fn a_newer_write_replaces_the_one_that_waits() {
-        let mut spread = Spread::default();
-        spread.add(key(1), item(1), 3, false);
-        spread.add(key(1), item(2), 3, false);
-        assert_eq!(spread.fill(1000), item(2));
+        let mut broadcasts = BroadcastQueue::default();
+        broadcasts.add(key(1), item(1), 3, false);
+        broadcasts.add(key(1), item(2), 3, false);
+        assert_eq!(broadcasts.fill(1000), item(2));
     }
 
     #[test]
     fn urgent_items_go_first_and_the_least_sent_before_others() {
-        let mut spread = Spread::default();
-        spread.add(key(1), item(1), 3, false);
-        assert_eq!(spread.fill(100), item(1));
-        spread.add(key(2), item(2), 3, false);
-        spread.add(key(3), item(3), 1, true);
-        assert_eq!(spread.fill(100), item(3));
-        assert_eq!(spread.fill(100), item(2));
-        assert_eq!(spread.fill(250).len(), 200);
+        let mut broadcasts = BroadcastQueue::default();
+        broadcasts.add(key(1), item(1), 3, false);
+        assert_eq!(broadcasts.fill(100), item(1));
+        broadcasts.add(key(2), item(2), 3, false);
+        broadcasts.add(key(3), item(3), 1, true);
+        assert_eq!(broadcasts.fill(100), item(3));
+        assert_eq!(broadcasts.fill(100), item(2));
+        assert_eq!(broadcasts.fill(250).len(), 200);
     }
 
     #[test]
     fn a_full_backlog_takes_only_what_is_urgent() {
-        let mut spread = Spread::default();
+        let mut broadcasts = BroadcastQueue::default();
         for number in 0..MAX_BACKLOG {
             let mut wide = key(0);
             wide.subject =
                 Subject::from_bytes(std::array::from_fn(|at| number.to_le_bytes()[at % 8]));
-            spread.add(wide, item(0), 1, false);
+            broadcasts.add(wide, item(0), 1, false);
         }
-        spread.add(key(1), item(1), 1, false);
-        assert_eq!(spread.rumors.len(), MAX_BACKLOG);
-        spread.add(key(2), item(2), 1, true);
-        assert_eq!(spread.fill(100), item(2));
+        broadcasts.add(key(1), item(1), 1, false);
+        assert_eq!(broadcasts.rumors.len(), MAX_BACKLOG);
+        broadcasts.add(key(2), item(2), 1, true);
+        assert_eq!(broadcasts.fill(100), item(2));
     }
 
     #[test]
     fn an_item_that_does_not_fit_lets_smaller_ones_pass() {
-        let mut spread = Spread::default();
-        spread.add(key(1), Bytes::from(vec![1; 90]), 4, false);
-        spread.add(key(2), item(2), 4, false);
-        assert_eq!(spread.fill(99).len(), 90);
+        let mut broadcasts = BroadcastQueue::default();
+        broadcasts.add(key(1), Bytes::from(vec![1; 90]), 4, false);
+        broadcasts.add(key(2), item(2), 4, false);
+        assert_eq!(broadcasts.fill(99).len(), 90);
     }
 }

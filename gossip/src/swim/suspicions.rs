@@ -12,13 +12,13 @@ use super::identity::Identity;
 use crate::{Now, PeerId};
 
 /// Typical upper bound on the time for a suspicion's outcome to spread.
-const SPREADING: Duration = Duration::from_millis(1500);
+const PROPAGATION_TIME: Duration = Duration::from_millis(1500);
 /// Delay before asking another member.
-const ASK_AGAIN: Duration = Duration::from_secs(3);
+const RETRY_DELAY: Duration = Duration::from_secs(3);
 
 /// A suspicion.
 #[derive(Clone, Debug)]
-pub(super) struct Worry {
+pub(super) struct Suspicion {
     pub(super) id: Identity,
     pub(super) incarnation: Incarnation,
     due: Now,
@@ -26,24 +26,25 @@ pub(super) struct Worry {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Worries {
-    by_peer: BTreeMap<PeerId, Worry>,
+pub(super) struct Suspicions {
+    by_peer: BTreeMap<PeerId, Suspicion>,
     by_due: BTreeSet<(Now, PeerId)>,
 }
 
-impl Worries {
+impl Suspicions {
     /// Records that another member suspects `id` and will decide after `timeout`.
     pub(super) fn heard(
         &mut self,
         now: Now,
         id: Identity,
         incarnation: Incarnation,
-        patience: Duration,
+        timeout: Duration,
     ) {
-        let same = |worry: &Worry| worry.id == id && worry.incarnation == incarnation;
+        let same =
+            |suspicion: &Suspicion| suspicion.id == id && suspicion.incarnation == incarnation;
         if !self.by_peer.get(&id.peer).is_some_and(same) {
-            let due = now + patience + SPREADING;
-            self.put(Worry {
+            let due = now + timeout + PROPAGATION_TIME;
+            self.put(Suspicion {
                 id,
                 incarnation,
                 due,
@@ -53,7 +54,7 @@ impl Worries {
     }
 
     /// A suspicion whose outcome is overdue; the caller drops it or [asks](Self::asked).
-    pub(super) fn pop_due(&mut self, now: Now) -> Option<Worry> {
+    pub(super) fn pop_due(&mut self, now: Now) -> Option<Suspicion> {
         let (due, peer) = *self.by_due.first()?;
         if due > now {
             return None;
@@ -63,18 +64,18 @@ impl Worries {
     }
 
     /// Marks a suspicion as overdue and schedules a retry.
-    pub(super) fn asked(&mut self, now: Now, worry: Worry) {
-        self.put(Worry {
-            due: now + ASK_AGAIN,
+    pub(super) fn asked(&mut self, now: Now, suspicion: Suspicion) {
+        self.put(Suspicion {
+            due: now + RETRY_DELAY,
             overdue: true,
-            ..worry
+            ..suspicion
         });
     }
 
     /// Whether this suspicion's outcome is overdue, so that the next down record is accepted.
     pub(super) fn is_overdue(&self, id: &Identity, incarnation: Incarnation) -> bool {
-        self.by_peer.get(&id.peer).is_some_and(|worry| {
-            worry.overdue && worry.id == *id && worry.incarnation == incarnation
+        self.by_peer.get(&id.peer).is_some_and(|suspicion| {
+            suspicion.overdue && suspicion.id == *id && suspicion.incarnation == incarnation
         })
     }
 
@@ -82,10 +83,10 @@ impl Worries {
         self.by_due.first().map(|(due, _)| *due)
     }
 
-    fn put(&mut self, worry: Worry) {
-        let due = worry.due;
-        let peer = worry.id.peer;
-        if let Some(before) = self.by_peer.insert(peer, worry) {
+    fn put(&mut self, suspicion: Suspicion) {
+        let due = suspicion.due;
+        let peer = suspicion.id.peer;
+        if let Some(before) = self.by_peer.insert(peer, suspicion) {
             self.by_due.remove(&(before.due, peer));
         }
         self.by_due.insert((due, peer));

@@ -10,19 +10,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use foca::{Incarnation, State, Timer};
 
 use super::identity::Identity;
+use super::suspicions::Suspicions;
 use super::timers::Timers;
-use super::worries::Worries;
-use super::{News, Swim, new_foca, pace};
-use crate::wire::{Record, Standing};
+use super::{Swim, SwimOutput, new_foca, timing};
+use crate::wire::{MemberState, Record};
 use crate::{Now, PeerId};
 
 impl Swim {
-    /// Merges another node's records, and gossips the new ones if `tell` is set.
+    /// Merges another node's records, and gossips the new ones if `relay` is set.
     ///
     /// Down records of unknown members are skipped; otherwise nodes that forget the dead at different times would keep
     /// reintroducing them. A down record of a member that we see alive becomes a suspicion, because the other node may
     /// have been partitioned. A live member refutes it.
-    pub(crate) fn apply(&mut self, now: Now, records: Vec<Record>, tell: bool) {
+    pub(crate) fn apply(&mut self, now: Now, records: Vec<Record>, relay: bool) {
         if self.left {
             return;
         }
@@ -31,10 +31,10 @@ impl Swim {
         let mut contested = BTreeMap::new();
         for record in records {
             let vetted = {
-                let mut register = self.register();
-                let known = register.knows(&record.member.peer);
-                let usable = known || record.standing != Standing::Down;
-                usable.then(|| register.vet(record)).flatten()
+                let mut filter = self.filter();
+                let known = filter.knows(&record.member.peer);
+                let usable = known || record.state != MemberState::Down;
+                usable.then(|| filter.incoming(record)).flatten()
             };
             match vetted {
                 Some(dead)
@@ -50,13 +50,13 @@ impl Swim {
         // Only a broken codec could fail here, and ours cannot.
         let _infallible = self
             .foca
-            .apply_many(usable.into_iter(), tell, &mut self.runtime);
+            .apply_many(usable.into_iter(), relay, &mut self.runtime);
         let accused: BTreeSet<PeerId> = suspects.iter().map(|suspect| suspect.id().peer).collect();
         let _infallible = self
             .foca
             .apply_many(suspects.into_iter(), true, &mut self.runtime);
         self.drain(now);
-        self.await_answers(now, &accused);
+        self.start_suspicion_timers(now, &accused);
         self.after(now);
     }
 
@@ -94,40 +94,40 @@ impl Swim {
         let awaited = || {
             ours.state() == State::Suspect
                 && claim.incarnation() >= ours.incarnation()
-                && self.worries.is_overdue(ours.id(), ours.incarnation())
+                && self.suspicions.is_overdue(ours.id(), ours.incarnation())
         };
         claim.id() != ours.id() || awaited()
     }
 
     /// Tracks the suspicions raised by other members.
-    pub(super) fn worry(&mut self, now: Now) {
-        let suspicions = self.register().take_suspicions();
+    pub(super) fn track_suspicions(&mut self, now: Now) {
+        let suspicions = self.filter().take_suspicions();
         if suspicions.is_empty() {
             return;
         }
-        let patience = pace::suspicion(&self.config, self.size());
+        let timeout = timing::suspicion_timeout(&self.config, self.size());
         for (id, incarnation) in suspicions {
-            self.worries.heard(now, id, incarnation, patience);
+            self.suspicions.heard(now, id, incarnation, timeout);
         }
     }
 
     /// Requests a push/pull for suspicions whose outcome is overdue.
-    pub(super) fn ask_about_worries(&mut self, now: Now) {
-        while let Some(worry) = self.worries.pop_due(now) {
-            if self.is_suspect(&worry.id, worry.incarnation) {
-                self.news.push_back(News::Unsure);
-                self.worries.asked(now, worry);
+    pub(super) fn check_overdue_suspicions(&mut self, now: Now) {
+        while let Some(suspicion) = self.suspicions.pop_due(now) {
+            if self.is_suspect(&suspicion.id, suspicion.incarnation) {
+                self.news.push_back(SwimOutput::SuspicionOverdue);
+                self.suspicions.asked(now, suspicion);
             }
         }
     }
 
     /// Starts the timers for suspicions that we raised. In foca, only the node that raised a suspicion times it out.
-    fn await_answers(&mut self, now: Now, accused: &BTreeSet<PeerId>) {
+    fn start_suspicion_timers(&mut self, now: Now, accused: &BTreeSet<PeerId>) {
         let Some(token) = self.token else { return };
         if accused.is_empty() {
             return;
         }
-        let patience = pace::suspicion(&self.config, self.size());
+        let timeout = timing::suspicion_timeout(&self.config, self.size());
         let waiting: Vec<_> = self
             .records()
             .filter(|record| {
@@ -141,13 +141,13 @@ impl Swim {
             .collect();
         for timer in waiting {
             self.timers
-                .add(now + self.awareness.stretch(&timer, patience), timer);
+                .add(now + self.health.stretch(&timer, timeout), timer);
         }
     }
 
     /// Revives down members that have since refuted the suspicion. foca itself treats down as final.
     pub(super) fn revive(&mut self, now: Now) {
-        let proofs = self.register().take_proofs();
+        let proofs = self.filter().take_proofs();
         for proof in proofs {
             let _infallible = self
                 .foca
@@ -171,13 +171,13 @@ impl Swim {
         self.lost = known.collect();
         let me = self.me().renewed();
         let id = Identity::new(me.clone());
-        self.register().forget_all();
-        self.register().set_me(id.clone());
-        self.foca = new_foca(&self.config, id, &mut self.seeds, &self.register);
+        self.filter().forget_all();
+        self.filter().set_me(id.clone());
+        self.foca = new_foca(&self.config, id, &mut self.seeds, &self.filter);
         self.timers = Timers::default();
-        self.worries = Worries::default();
+        self.suspicions = Suspicions::default();
         self.token = None;
-        self.paced_for = 1;
-        self.news.push_back(News::Renewed(me));
+        self.configured_size = 1;
+        self.news.push_back(SwimOutput::Renewed(me));
     }
 }

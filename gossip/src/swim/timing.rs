@@ -16,7 +16,7 @@ const RECONNECTS: NonZeroUsize = NonZeroUsize::new(2).expect("two");
 /// Transmissions of each update by each node, per decimal digit of the cluster's size.
 const TRANSMISSIONS_PER_DIGIT: usize = 4;
 /// The suspicion timeout in probe periods, per decimal digit of the cluster's size.
-const PATIENCE: f64 = 8.0 / 3.0;
+const SUSPICION_MULTIPLIER: f64 = 8.0 / 3.0;
 
 /// How often each node transmits an update in a cluster of `size`: 4·⌈log10(size + 1)⌉.
 pub(crate) fn transmissions(size: usize) -> u8 {
@@ -32,10 +32,10 @@ pub(crate) fn transmissions(size: usize) -> u8 {
 /// The suspicion timeout in a cluster of `size`.
 ///
 /// Rounded up to tenths of a second, so that it does not change with every join.
-pub(super) fn suspicion(config: &Config, size: usize) -> Duration {
+pub(super) fn suspicion_timeout(config: &Config, size: usize) -> Duration {
     let size = u32::try_from(size).unwrap_or(u32::MAX);
     let digits = f64::from(size).log10().max(1.0);
-    let tenths = (config.probe_period.as_secs_f64() * PATIENCE * digits * 10.0).ceil();
+    let tenths = (config.probe_period.as_secs_f64() * SUSPICION_MULTIPLIER * digits * 10.0).ceil();
     Duration::from_secs_f64(tenths / 10.0)
 }
 
@@ -46,7 +46,7 @@ pub(super) fn foca_config(config: &Config, size: usize) -> foca::Config {
         probe_rtt: config.probe_rtt,
         num_indirect_probes: FANOUT,
         max_transmissions: NonZeroU8::new(transmissions(size)).unwrap_or(NonZeroU8::MIN),
-        suspect_to_down_after: suspicion(config, size),
+        suspect_to_down_after: suspicion_timeout(config, size),
         remove_down_after: Some(config.remember_down),
         max_packet_size: NonZeroUsize::new(MAX_SWIM_BYTES).unwrap_or(NonZeroUsize::MIN),
         notify_down_members: true,
@@ -68,13 +68,13 @@ pub(super) fn foca_config(config: &Config, size: usize) -> foca::Config {
 /// A node whose timers fire late or that is suspected may itself be at fault. It lengthens its probe and suspicion
 /// timeouts until it recovers.
 #[derive(Debug, Default)]
-pub(super) struct Awareness {
+pub(super) struct LocalHealth {
     /// Zero is healthy.
     score: u32,
     changed: Now,
 }
 
-impl Awareness {
+impl LocalHealth {
     /// The highest score. Timeouts are multiplied by the score plus one.
     const MAX_SCORE: u32 = 2;
     /// A timer this late raises the score.
@@ -148,35 +148,35 @@ mod tests {
     #[test]
     fn patience_grows_with_the_logarithm_of_the_size() {
         let config = Config::default();
-        assert_eq!(suspicion(&config, 1), Duration::from_secs(4));
-        assert_eq!(suspicion(&config, 10), Duration::from_secs(4));
-        assert_eq!(suspicion(&config, 100), Duration::from_secs(8));
-        assert_eq!(suspicion(&config, 10_000), Duration::from_secs(16));
+        assert_eq!(suspicion_timeout(&config, 1), Duration::from_secs(4));
+        assert_eq!(suspicion_timeout(&config, 10), Duration::from_secs(4));
+        assert_eq!(suspicion_timeout(&config, 100), Duration::from_secs(8));
+        assert_eq!(suspicion_timeout(&config, 10_000), Duration::from_secs(16));
     }
 
     #[test]
     fn a_node_that_is_unwell_waits_longer_and_recovers() {
-        let mut awareness = Awareness::default();
+        let mut health = LocalHealth::default();
         let second = Duration::from_secs(1);
-        let wait = |awareness: &Awareness| awareness.stretch(&Timer::ProbeRandomMember(0), second);
+        let wait = |health: &LocalHealth| health.stretch(&Timer::ProbeRandomMember(0), second);
         let at = |seconds: u64| Now::from_micros(seconds * 1_000_000);
-        assert_eq!(wait(&awareness), second);
-        awareness.timer_was_late(at(1), 2 * second);
-        awareness.timer_was_late(at(2), 2 * second);
-        assert_eq!(wait(&awareness), 2 * second, "one cause counts once");
-        awareness.was_suspected(at(9));
-        awareness.was_suspected(at(15));
-        assert_eq!(wait(&awareness), 3 * second, "the score is bounded");
-        awareness.timer_was_late(at(25), Duration::ZERO);
-        awareness.timer_was_late(at(35), Duration::ZERO);
-        assert_eq!(wait(&awareness), second);
+        assert_eq!(wait(&health), second);
+        health.timer_was_late(at(1), 2 * second);
+        health.timer_was_late(at(2), 2 * second);
+        assert_eq!(wait(&health), 2 * second, "one cause counts once");
+        health.was_suspected(at(9));
+        health.was_suspected(at(15));
+        assert_eq!(wait(&health), 3 * second, "the score is bounded");
+        health.timer_was_late(at(25), Duration::ZERO);
+        health.timer_was_late(at(35), Duration::ZERO);
+        assert_eq!(wait(&health), second);
         assert_eq!(
-            awareness.stretch(&Timer::RemoveDown(nobody()), second),
+            health.stretch(&Timer::RemoveDown(placeholder()), second),
             second
         );
     }
 
-    fn nobody() -> Identity {
+    fn placeholder() -> Identity {
         Identity::new(crate::Member {
             peer: crate::PeerId::from_bytes([0; 32]),
             addrs: Vec::new(),

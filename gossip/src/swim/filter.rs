@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use foca::{Incarnation, State};
 
 use super::identity::{Identity, from_record};
-use crate::wire::{Record, Standing};
+use crate::wire::{MemberState, Record};
 use crate::{MAX_MEMBERS, PeerId};
 
 /// Our own identity and all known peers.
-pub(super) struct Register {
+pub(super) struct RecordFilter {
     me: Identity,
     leaving: bool,
     known: BTreeSet<PeerId>,
@@ -22,10 +22,10 @@ pub(super) struct Register {
     /// Whether another member suspects us.
     suspected: bool,
     /// The highest generation seen in a record of ours other than the current one.
-    other_life: Option<u64>,
+    other_generation: Option<u64>,
 }
 
-impl Register {
+impl RecordFilter {
     pub(super) fn new(me: Identity) -> Self {
         Self {
             me,
@@ -35,7 +35,7 @@ impl Register {
             proofs: Vec::new(),
             suspicions: Vec::new(),
             suspected: false,
-            other_life: None,
+            other_generation: None,
         }
     }
 
@@ -111,15 +111,15 @@ impl Register {
     }
 
     /// The generation of another record of ours, if the cluster could prefer it to the current one.
-    pub(super) fn newer_life(&mut self) -> Option<u64> {
-        self.other_life
+    pub(super) fn newer_generation(&mut self) -> Option<u64> {
+        self.other_generation
             .take_if(|other| *other < self.me.generation)
-            .map_or(self.other_life, |_older| None)
+            .map_or(self.other_generation, |_older| None)
     }
 
     /// Filters an incoming record. Drops our other generations, because foca would declare them down and confuse other
     /// members. Drops unknown peers when the cluster is full.
-    pub(super) fn vet(&mut self, record: Record) -> Option<foca::Member<Identity>> {
+    pub(super) fn incoming(&mut self, record: Record) -> Option<foca::Member<Identity>> {
         if record.member.peer != self.me.peer {
             let known = self
                 .admit(&record.member.peer)
@@ -129,19 +129,19 @@ impl Register {
                     .push((known.id().clone(), known.incarnation()));
             }
             self.proofs
-                .extend(self.proves_life(&known).then(|| known.clone()));
+                .extend(self.proves_alive(&known).then(|| known.clone()));
             return Some(known);
         }
         if record.member == *self.me.member() {
-            self.suspected |= record.standing == Standing::Suspect;
+            self.suspected |= record.state == MemberState::Suspect;
             return Some(from_record(record));
         }
         let other = record.member.generation;
-        self.other_life = self.other_life.max(Some(other));
+        self.other_generation = self.other_generation.max(Some(other));
         None
     }
 
-    fn proves_life(&self, record: &foca::Member<Identity>) -> bool {
+    fn proves_alive(&self, record: &foca::Member<Identity>) -> bool {
         record.state() != State::Down
             && self
                 .down
@@ -155,7 +155,7 @@ impl Register {
     ///
     /// When our record changes, foca announces that the old one is down, and other members would drop us until they
     /// receive the new one. We send the new one instead.
-    pub(super) fn word(&self, record: Record) -> Record {
+    pub(super) fn outgoing(&self, record: Record) -> Record {
         if record.member.peer != self.me.peer {
             return record;
         }
@@ -167,12 +167,12 @@ impl Register {
             };
         }
         // foca renews its identity before it notifies us, so the down record may still be our current one.
-        let renewing = record.standing == Standing::Down && record.member == *self.me.member();
+        let renewing = record.state == MemberState::Down && record.member == *self.me.member();
         let me = self.me.member();
         Record {
             member: if renewing { me.renewed() } else { me.clone() },
             incarnation: 0,
-            standing: Standing::Alive,
+            state: MemberState::Alive,
         }
     }
 }
