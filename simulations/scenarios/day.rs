@@ -6,13 +6,13 @@ use std::alloc::System;
 use std::time::Duration;
 
 use cap::Cap;
-use dfnode_simulations::{Day, DayReport, live};
+use dfnode_simulations::{Day, DayReport, run_day};
 
 #[global_allocator]
 static HEAP: Cap<System> = Cap::new(System, usize::MAX);
 
-fn lives(day: &Day) -> DayReport {
-    live(day, || HEAP.allocated(), &mut |_| {})
+fn simulate(day: &Day) -> DayReport {
+    run_day(day, || HEAP.allocated(), &mut |_| {})
 }
 
 #[test]
@@ -31,7 +31,7 @@ fn after_an_hour_of_joins_deaths_and_tasks_everything_returns_to_its_start() {
         remember: Duration::from_mins(20),
         ..Day::default()
     };
-    let report = lives(&day);
+    let report = simulate(&day);
     assert!(
         report.violations.is_empty(),
         "{report:#?}\nreplay: DFNODE_SEED={seed} cargo test -p dfnode-simulations --test day"
@@ -44,7 +44,7 @@ fn after_an_hour_of_joins_deaths_and_tasks_everything_returns_to_its_start() {
         tasks: 5,
         ..day
     };
-    let (once, again) = (lives(&small), lives(&small));
+    let (once, again) = (simulate(&small), simulate(&small));
     assert_eq!(
         once.trace_hash, again.trace_hash,
         "seed {seed}: the same day twice"

@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-use dfnode_simulations::{Case, Report, Scenario, catalogue, run, soundness};
+use dfnode_simulations::{Case, Report, Scenario, catalogue, check_invariants, run};
 
 /// A scenario's name, seed and report.
 pub(crate) struct Trial {
@@ -55,7 +55,7 @@ impl Trial {
             seed: scenario.seed,
             report: run(scenario),
         };
-        let problems = soundness(scenario, &trial.report);
+        let problems = check_invariants(scenario, &trial.report);
         trial.check(problems.is_empty(), format_args!("{problems:#?}"));
         trial
     }

@@ -85,7 +85,7 @@ impl Case {
 
     /// Describes each criterion that the run failed. Empty if it passed.
     pub fn judge(&self, report: &Report) -> Vec<String> {
-        let mut problems = soundness(&self.scenario, report);
+        let mut problems = check_invariants(&self.scenario, report);
         let mut check = |holds: bool, problem: String| {
             if !holds {
                 problems.push(problem);
@@ -137,7 +137,7 @@ impl Case {
 }
 
 /// Checks the invariants common to all scenarios and describes each violation.
-pub fn soundness(scenario: &Scenario, report: &Report) -> Vec<String> {
+pub fn check_invariants(scenario: &Scenario, report: &Report) -> Vec<String> {
     let mut problems = report.violations.clone();
     if report.wrong_blocks > 0 {
         problems.push(format!("{} wrong blocks are kept", report.wrong_blocks));

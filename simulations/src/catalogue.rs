@@ -232,7 +232,7 @@ fn sources() -> Vec<Case> {
 }
 
 /// Distributes the hosts over `count` zones with trunks of `trunk_mbit` Mbit/s.
-fn dealt_out(count: usize, trunk_mbit: u64, scenario: Scenario) -> Scenario {
+fn with_zones(count: usize, trunk_mbit: u64, scenario: Scenario) -> Scenario {
     Scenario {
         zones: Some(Zones {
             count,
@@ -262,46 +262,46 @@ fn zones() -> Vec<Case> {
         Case::new(
             "zones-of-40",
             ONE_COPY,
-            dealt_out(4, 100, few(40, Vec::new())),
+            with_zones(4, 100, few(40, Vec::new())),
         )
         .into_zone(1.1),
-        Case::new("zones-with-gossip", ONE_COPY, dealt_out(4, 100, by_gossip)).into_zone(1.1),
+        Case::new("zones-with-gossip", ONE_COPY, with_zones(4, 100, by_gossip)).into_zone(1.1),
         Case::new(
             "each-its-own-zone",
             ONE_COPY,
-            dealt_out(5, 100, few(5, Vec::new())),
+            with_zones(5, 100, few(5, Vec::new())),
         )
         .into_zone(1.01),
         // Large files do better over equally slow trunks; see docs/simulation.md.
         Case::new(
             "zones-thin",
             ONE_COPY,
-            dealt_out(4, 10, few(40, Vec::new())),
+            with_zones(4, 10, few(40, Vec::new())),
         )
         .into_zone(1.25)
         .within(1.75),
         Case::new(
             "zones-readers-die",
             1.1,
-            dealt_out(4, 100, few(40, readers_die.to_vec())),
+            with_zones(4, 100, few(40, readers_die.to_vec())),
         ),
         Case::new(
             "zones-half-dies",
             1.2,
-            dealt_out(4, 100, few(40, vec![crash(0.5)])),
+            with_zones(4, 100, few(40, vec![crash(0.5)])),
         ),
         // Each trunk has a tenth of the total bandwidth of its zone's hosts.
         Case::new(
             "zones-of-100",
             ONE_COPY,
-            dealt_out(4, 500, usual(100, Vec::new())),
+            with_zones(4, 500, usual(100, Vec::new())),
         )
         .into_zone(1.1)
         .within(1.1),
         Case::new(
             "zones-of-1000",
             ONE_COPY,
-            dealt_out(4, 5000, usual(1000, Vec::new())),
+            with_zones(4, 5000, usual(1000, Vec::new())),
         )
         .into_zone(1.1)
         .within(1.1),
@@ -349,7 +349,7 @@ fn large() -> Vec<Case> {
         ..usual(nodes, vec![Fault::Liars { share: 0.01 }])
     };
     // Lasts until each side has declared the other dead, and heals before the download ends.
-    let parted = |nodes, at| Scenario {
+    let partitioned = |nodes, at| Scenario {
         membership: Membership::Told {
             detection: Duration::from_secs(2),
         },
@@ -382,8 +382,8 @@ fn large() -> Vec<Case> {
         Case::new("liars-of-100", ONE_COPY, lies(100))
             .within(1.1)
             .catching_liars(),
-        Case::new("partition-of-100", 1.1, parted(100, 4000)).within(1.25),
-        Case::new("partition-while-read-of-100", 2.0, parted(100, 1000)).within(1.3),
+        Case::new("partition-of-100", 1.1, partitioned(100, 4000)).within(1.25),
+        Case::new("partition-while-read-of-100", 2.0, partitioned(100, 1000)).within(1.3),
         Case::new("crowd-300", ONE_COPY, usual(300, Vec::new())).within(1.05),
         Case::new("crowd-300-sampled", ONE_COPY, sampled).within(1.05),
         Case::new("crowd-1000", ONE_COPY, usual(1000, Vec::new())).within(1.06),
@@ -399,8 +399,8 @@ fn large() -> Vec<Case> {
         Case::new("slow", ONE_COPY, slow(1000)).within(1.15),
         Case::new("source-gone", ONE_COPY, gone(1000)).within(1.08),
         Case::new("gossip-loss", ONE_COPY, lossy(1000)).within(1.08),
-        Case::new("partition", 1.1, parted(1000, 4000)).within(1.3),
-        Case::new("partition-while-read", 2.0, parted(1000, 1000)).within(1.3),
+        Case::new("partition", 1.1, partitioned(1000, 4000)).within(1.3),
+        Case::new("partition-while-read", 2.0, partitioned(1000, 1000)).within(1.3),
         Case::new("liars", ONE_COPY, lies(1000))
             .within(1.15)
             .catching_liars(),

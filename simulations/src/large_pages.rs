@@ -13,7 +13,7 @@ const SETTINGS: [(&str, &str); 2] = [
 ];
 
 /// Re-executes the program with huge pages, unless either variable is already set. Failure only costs speed.
-pub(crate) fn ask_for() {
+pub(crate) fn enable() {
     if SETTINGS
         .iter()
         .any(|(name, _)| std::env::var_os(name).is_some())

@@ -3,10 +3,10 @@
 //! It contains no swarm logic. Each node is a `Gossip` and a `LocalTracker`, as in a real node, and the simulator only
 //! delivers their messages and advances the clock. Runs are deterministic for a given seed.
 
-mod agenda;
 mod case;
 mod catalogue;
 mod day;
+mod event_queue;
 mod links;
 mod node;
 mod plot;
@@ -16,10 +16,10 @@ mod scenario;
 mod signatures;
 mod world;
 
-pub use case::{Case, soundness};
+pub use case::{Case, check_invariants};
 pub use catalogue::{catalogue, crowd, usual};
-pub use day::{Day, DayProgress, DayReport, Rest, live};
+pub use day::{Day, DayProgress, DayReport, Snapshot, run_day};
 pub use plot::{Crowd, PlotError, plot_crowd, plot_growth};
-pub use report::{Moment, Outcome, Report, Traffic};
+pub use report::{Outcome, Report, Sample, Traffic};
 pub use scenario::{Fault, Membership, Scenario, SourceKind, When, Zones};
-pub use world::{Progress, run, run_watched};
+pub use world::{Progress, run, run_with_progress};

@@ -41,7 +41,7 @@ struct Flow {
     rate: f64,
     updated: u64,
     /// The time of the scheduled completion check.
-    told: u64,
+    check_at: u64,
 }
 
 impl Flow {
@@ -135,7 +135,7 @@ impl Links {
     }
 
     /// Puts a host into a zone, before anything runs.
-    pub(crate) fn settle_in(&mut self, host: Host, zone: ZoneIndex) {
+    pub(crate) fn set_zone(&mut self, host: Host, zone: ZoneIndex) {
         self.hosts[host].zone = Some(zone);
     }
 
@@ -144,24 +144,24 @@ impl Links {
     }
 
     /// Returns the ports that a transfer crosses and their number.
-    fn way(&self, from: Host, to: Host) -> ([Port; 5], usize) {
+    fn path(&self, from: Host, to: Host) -> ([Port; 5], usize) {
         let (from, to) = (&self.hosts[from], &self.hosts[to]);
-        let mut way = [from.ports[0]; 5];
+        let mut path = [from.ports[0]; 5];
         let mut hops = 1;
         if from.zone != to.zone {
             let out = from.zone.map(|zone| self.trunks[zone][0]);
             let into = to.zone.map(|zone| self.trunks[zone][1]);
             for port in [out, into].into_iter().flatten() {
-                way[hops] = port;
+                path[hops] = port;
                 hops += 1;
             }
         }
         if let Some(machine) = self.machine {
-            way[hops] = machine;
+            path[hops] = machine;
             hops += 1;
         }
-        way[hops] = to.ports[1];
-        (way, hops + 1)
+        path[hops] = to.ports[1];
+        (path, hops + 1)
     }
 
     /// Scales a host's rates by `share`. Call it before any flow starts.
@@ -188,7 +188,7 @@ impl Links {
         });
         self.next = self.next.wrapping_add(1);
         let id = u64::from(self.next) << 32 | u64::from(slot);
-        let (ports, hops) = self.way(from, to);
+        let (ports, hops) = self.path(from, to);
         #[expect(clippy::cast_precision_loss, reason = "a block is a few MiB")]
         let left = bytes as f64;
         let flow = Flow {
@@ -199,7 +199,7 @@ impl Links {
             left,
             rate: 0.0,
             updated: now,
-            told: u64::MAX,
+            check_at: u64::MAX,
         };
         for port in flow.ports() {
             self.ports[*port].flows.push(slot);
@@ -239,14 +239,14 @@ impl Links {
         let Some(flow) = &mut self.flows[slot as usize] else {
             return Due::Stale;
         };
-        if flow.told != now {
+        if flow.check_at != now {
             return Due::Stale;
         }
         let end = flow.end();
         if end <= now {
             return Due::Done;
         }
-        flow.told = end;
+        flow.check_at = end;
         Due::Later(end)
     }
 
@@ -325,8 +325,8 @@ impl Links {
                     flow.settle(now);
                     flow.rate = rate;
                     let end = flow.end();
-                    if end < flow.told {
-                        flow.told = end;
+                    if end < flow.check_at {
+                        flow.check_at = end;
                         changed.push((flow.id, end));
                     }
                 }

@@ -12,7 +12,7 @@ use cap::Cap;
 use clap::{Parser, Subcommand};
 use mimalloc::MiMalloc;
 
-use crate::command::day::ADay;
+use crate::command::day::DayArgs;
 use crate::command::flash_crowd::FlashCrowd;
 use crate::command::growth::Growth;
 use crate::command::sweep::{Run, Sweep};
@@ -37,7 +37,7 @@ enum Command {
     /// Measure how time, source load and control traffic scale with the size of a flash crowd.
     Growth(Growth),
     /// Simulate a day of tasks, churn and evictions, then check that all state returns to its baseline.
-    Day(ADay),
+    Day(DayArgs),
     /// Run and check one scenario of the catalogue, or list them all if no name is given.
     Run(Run),
     /// Run the catalogue over many seeds.
@@ -46,7 +46,7 @@ enum Command {
 
 fn main() -> anyhow::Result<()> {
     let args = Args::parse();
-    large_pages::ask_for();
+    large_pages::enable();
     match args.command {
         Command::FlashCrowd(command) => command.run(),
         Command::Growth(command) => command.run(),

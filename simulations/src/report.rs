@@ -21,7 +21,7 @@ pub struct Outcome {
 
 /// The block distribution at one time.
 #[derive(Debug, Clone, PartialEq, Serialize)]
-pub struct Moment {
+pub struct Sample {
     /// Virtual seconds from the first start.
     pub seconds: f64,
     /// Live hosts.
@@ -87,7 +87,7 @@ pub struct Report {
     pub log: Vec<String>,
     /// Samples of the block distribution, if enabled.
     #[serde(skip)]
-    pub moments: Vec<Moment>,
+    pub samples: Vec<Sample>,
     /// Virtual seconds until the last finished.
     pub virtual_s: f64,
     /// Events handled.

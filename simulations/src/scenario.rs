@@ -179,7 +179,7 @@ pub struct Scenario {
     /// Whether to log coordinator messages and source reads.
     pub log: bool,
     /// Whether to take a few hundred samples of the block distribution for the heat map.
-    pub moments: bool,
+    pub samples: bool,
     /// How nodes learn of each other.
     pub membership: Membership,
     /// The faults to inject.
@@ -204,7 +204,7 @@ impl Default for Scenario {
             gossip_loss: 0.0,
             codec: true,
             log: false,
-            moments: false,
+            samples: false,
             membership: Membership::Gossip,
             faults: Vec::new(),
         }

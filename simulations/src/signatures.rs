@@ -7,10 +7,10 @@ use dfnode_gossip::PeerId;
 use dfnode_tracker::verify_signature;
 
 /// Cache capacity. A file has far fewer batches.
-const MAX_REMEMBERED: usize = 1 << 20;
+const MAX_CACHED: usize = 1 << 20;
 
 thread_local! {
-    static REMEMBERED: RefCell<BTreeMap<[u8; 32], bool>> = const { RefCell::new(BTreeMap::new()) };
+    static CACHE: RefCell<BTreeMap<[u8; 32], bool>> = const { RefCell::new(BTreeMap::new()) };
 }
 
 /// The production signature check, memoized.
@@ -20,11 +20,11 @@ pub(crate) fn verify(signer: &PeerId, bytes: &[u8], signature: &[u8]) -> bool {
     hasher.update(signature);
     hasher.update(bytes);
     let question = *hasher.finalize().as_bytes();
-    REMEMBERED.with_borrow_mut(|remembered| {
-        if remembered.len() >= MAX_REMEMBERED {
-            remembered.clear();
+    CACHE.with_borrow_mut(|cache| {
+        if cache.len() >= MAX_CACHED {
+            cache.clear();
         }
-        *remembered
+        *cache
             .entry(question)
             .or_insert_with(|| verify_signature(signer, bytes, signature))
     })
@@ -32,5 +32,5 @@ pub(crate) fn verify(signer: &PeerId, bytes: &[u8], signature: &[u8]) -> bool {
 
 /// Clears the cache, so that heap measurements exclude it.
 pub(crate) fn forget() {
-    REMEMBERED.with_borrow_mut(BTreeMap::clear);
+    CACHE.with_borrow_mut(BTreeMap::clear);
 }

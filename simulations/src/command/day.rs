@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use dfnode_simulations::{Day, DayReport, Rest, live};
+use dfnode_simulations::{Day, DayReport, Snapshot, run_day};
 
 use super::progress::Line;
 
 /// Simulate a day of tasks, churn and evictions, then check that all state returns to its baseline.
 #[derive(clap::Args)]
-pub(crate) struct ADay {
+pub(crate) struct DayArgs {
     /// Approximate number of live nodes.
     #[arg(long, default_value_t = 300)]
     nodes: usize,
@@ -35,7 +35,7 @@ pub(crate) struct ADay {
     json: bool,
 }
 
-impl ADay {
+impl DayArgs {
     pub(crate) fn run(self, heap: fn() -> usize) -> anyhow::Result<()> {
         let day = Day {
             nodes: self.nodes,
@@ -49,7 +49,7 @@ impl ADay {
         };
         let report = {
             let mut line = Line::of(String::new());
-            live(&day, heap, &mut |progress| line.show(progress))
+            run_day(&day, heap, &mut |progress| line.show(progress))
         };
         if self.json {
             println!("{}", serde_json::to_string(&report)?);
@@ -82,8 +82,8 @@ impl ADay {
 }
 
 /// Returns a snapshot's counters by name.
-fn figures(rest: &Rest) -> anyhow::Result<Vec<(String, u64)>> {
-    let object = serde_json::to_value(rest)?;
+fn figures(snapshot: &Snapshot) -> anyhow::Result<Vec<(String, u64)>> {
+    let object = serde_json::to_value(snapshot)?;
     let fields = object.as_object().into_iter().flatten();
     Ok(fields
         .map(|(name, value)| (name.clone(), value.as_u64().unwrap_or(0)))

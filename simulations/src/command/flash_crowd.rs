@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use dfnode_simulations::{
-    Crowd, Fault, Membership, Scenario, SourceKind, When, plot_crowd, run_watched,
+    Crowd, Fault, Membership, Scenario, SourceKind, When, plot_crowd, run_with_progress,
 };
 
 use super::progress::Line;
@@ -103,7 +103,7 @@ impl FlashCrowd {
         let scenario = self.scenario();
         let report = {
             let mut line = Line::of(String::new());
-            run_watched(&scenario, &mut |progress| line.show(progress))
+            run_with_progress(&scenario, &mut |progress| line.show(progress))
         };
         let crowd = Crowd { scenario, report };
         if self.json {
@@ -183,7 +183,7 @@ impl FlashCrowd {
             membership,
             gossip_loss: self.gossip_loss,
             log: self.log,
-            moments: self.plot.is_some(),
+            samples: self.plot.is_some(),
             faults: self.faults(),
             ..crowd
         }

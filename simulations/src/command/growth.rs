@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::path::PathBuf;
 
 use anyhow::Context as _;
-use dfnode_simulations::{Crowd, Report, plot_growth, run_watched, soundness};
+use dfnode_simulations::{Crowd, Report, check_invariants, plot_growth, run_with_progress};
 use serde::Serialize;
 
 use super::progress::Line;
@@ -77,7 +77,7 @@ impl Growth {
                 let name = format!("N = {nodes}, seed {seed}");
                 eprintln!("{name} …");
                 let mut line = Line::of(format!("{name}: "));
-                let report = run_watched(&scenario, &mut |progress| line.show(progress));
+                let report = run_with_progress(&scenario, &mut |progress| line.show(progress));
                 crowds.push(Crowd { scenario, report });
             }
         }
@@ -109,7 +109,7 @@ fn print(crowds: &[Crowd]) {
 fn judge(crowds: &[Crowd]) -> anyhow::Result<()> {
     for Crowd { scenario, report } in crowds {
         let (nodes, seed) = (scenario.nodes, scenario.seed);
-        let problems = soundness(scenario, report);
+        let problems = check_invariants(scenario, report);
         anyhow::ensure!(
             problems.is_empty(),
             "N = {nodes}, seed {seed}: {}",

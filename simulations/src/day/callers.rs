@@ -4,35 +4,38 @@ use std::time::Duration;
 
 use dfnode_tracker::{Part, TaskEvent, TaskId, Tracker as _, Wish};
 
-use super::host::Wishing;
-use super::{Cluster, Happening};
+use super::host::Request;
+use super::{Cluster, Event};
 
 /// Fraction of requests that ask for a byte range.
 const PARTS: f64 = 0.15;
 /// Fraction of requests that are cancelled.
 const CANCELS: f64 = 0.1;
 /// Minimum and maximum delay before a cancellation, in µs.
-const PATIENCE_US: (u64, u64) = (1_000, 5_000_000);
+const CANCEL_AFTER_US: (u64, u64) = (1_000, 5_000_000);
 /// A request that takes longer than this is a violation.
-const TOO_LONG: Duration = Duration::from_mins(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_mins(2);
 
 impl Cluster {
     /// Requests a task, or a range of it, on a random node.
     pub(super) fn wants(&mut self, task: usize) {
         let (now, clock) = (self.now, self.clock());
-        let Some(host) = self.somebody(|life| life.ready) else {
+        let Some(host) = self.random_host(|process| process.ready) else {
             return;
         };
         let (part, id, number) = (self.part_of(task), self.tasks[task].id, self.number());
         let cancels = self.rng.share() < CANCELS;
-        let patience = Duration::from_micros(self.rng.between(PATIENCE_US.0, PATIENCE_US.1));
-        let Some(life) = self.alive(host) else { return };
-        if life.wishes.contains_key(&id) {
+        let cancel_after =
+            Duration::from_micros(self.rng.between(CANCEL_AFTER_US.0, CANCEL_AFTER_US.1));
+        let Some(process) = self.alive(host) else {
+            return;
+        };
+        if process.wishes.contains_key(&id) {
             return;
         }
-        life.wishes.insert(
+        process.wishes.insert(
             id,
-            Wishing {
+            Request {
                 number,
                 part,
                 since: now,
@@ -47,13 +50,13 @@ impl Cluster {
             max_age: Duration::from_mins(1),
             part,
         };
-        life.tracker.register(clock, id, wish);
-        self.facts.wishes += 1;
+        process.tracker.register(clock, id, wish);
+        self.counters.wishes += 1;
         self.note("wish", host, number);
         let wish = number;
         self.later(
-            TOO_LONG,
-            Happening::Overdue {
+            REQUEST_TIMEOUT,
+            Event::Overdue {
                 host,
                 task: id,
                 wish,
@@ -61,8 +64,8 @@ impl Cluster {
         );
         if cancels {
             self.later(
-                patience,
-                Happening::Cancels {
+                cancel_after,
+                Event::Cancels {
                     host,
                     task: id,
                     wish,
@@ -81,18 +84,20 @@ impl Cluster {
     }
 
     /// Handles a task event from the tracker.
-    pub(super) fn task_news(&mut self, host: usize, task: TaskId, event: TaskEvent) {
+    pub(super) fn handle_task_event(&mut self, host: usize, task: TaskId, event: TaskEvent) {
         match event {
             TaskEvent::Meta(meta) => {
                 let now = self.now;
                 self.hosts[host].store.reserve(now, task, meta);
             }
             TaskEvent::Current => {
-                let wishing = self.alive(host).and_then(|life| life.wishes.get_mut(&task));
-                if let Some(wishing) = wishing {
-                    wishing.current = true;
+                let request = self
+                    .alive(host)
+                    .and_then(|process| process.wishes.get_mut(&task));
+                if let Some(request) = request {
+                    request.current = true;
                 }
-                self.look_at_part(host, task);
+                self.check_part(host, task);
             }
             TaskEvent::Restarted => {
                 self.violation(&format!("host {host} begins anew: no source changed"));
@@ -100,7 +105,7 @@ impl Cluster {
             TaskEvent::Complete => self.completes(host, task),
             TaskEvent::Alone | TaskEvent::NotAlone => {}
             TaskEvent::Failed(failure) => {
-                self.facts.failed += 1;
+                self.counters.failed += 1;
                 self.violation(&format!("host {host} fails: {failure}"));
                 self.leaves_task(host, task);
             }
@@ -116,9 +121,11 @@ impl Cluster {
     }
 
     /// Completes a range request once its blocks are stored and current.
-    pub(super) fn look_at_part(&mut self, host: usize, task: TaskId) {
-        let wishing = self.alive(host).and_then(|life| life.wishes.get(&task));
-        let Some((part, true)) = wishing.map(|wishing| (wishing.part, wishing.current)) else {
+    pub(super) fn check_part(&mut self, host: usize, task: TaskId) {
+        let request = self
+            .alive(host)
+            .and_then(|process| process.wishes.get(&task));
+        let Some((part, true)) = request.map(|request| (request.part, request.current)) else {
             return;
         };
         if part.is_some() && self.holds(host, task, part) {
@@ -138,11 +145,11 @@ impl Cluster {
         let now = self.now;
         let since = self
             .alive(host)
-            .and_then(|life| life.wishes.get(&task))
-            .map(|wishing| wishing.since);
+            .and_then(|process| process.wishes.get(&task))
+            .map(|request| request.since);
         if let Some(since) = since {
-            self.facts.got += 1;
-            self.facts.slowest_us = self.facts.slowest_us.max(now - since);
+            self.counters.got += 1;
+            self.counters.slowest_us = self.counters.slowest_us.max(now - since);
             self.note("got", host, now - since);
             self.leaves_task(host, task);
         }
@@ -151,23 +158,25 @@ impl Cluster {
     /// Ends the request. The state machines must be drained afterwards.
     fn leaves_task(&mut self, host: usize, task: TaskId) {
         let (now, clock) = (self.now, self.clock());
-        let Some(life) = self.alive(host) else { return };
-        if life.wishes.remove(&task).is_some() {
-            life.tracker.service_down(clock, &task);
+        let Some(process) = self.alive(host) else {
+            return;
+        };
+        if process.wishes.remove(&task).is_some() {
+            process.tracker.service_down(clock, &task);
             self.hosts[host].store.touch(now, &task);
         }
     }
 
     fn still_wants(&mut self, host: usize, task: &TaskId, wish: u64) -> bool {
         self.alive(host)
-            .and_then(|life| life.wishes.get(task))
-            .is_some_and(|wishing| wishing.number == wish)
+            .and_then(|process| process.wishes.get(task))
+            .is_some_and(|request| request.number == wish)
     }
 
     /// Cancels a request if it is still pending.
     pub(super) fn cancels(&mut self, host: usize, task: TaskId, wish: u64) {
         if self.still_wants(host, &task, wish) {
-            self.facts.cancelled += 1;
+            self.counters.cancelled += 1;
             self.note("cancel", host, wish);
             self.leaves_task(host, task);
             self.drain(host);

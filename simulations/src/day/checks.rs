@@ -2,7 +2,7 @@
 
 use dfnode_gossip::{MAX_BACKLOG, MAX_SLOTS};
 
-use super::{Cluster, Rest};
+use super::{Cluster, Snapshot};
 
 /// Maximum violations per report. The first ones are the most useful.
 const MAX_VIOLATIONS: usize = 20;
@@ -14,8 +14,8 @@ const MOST_COPIES: f64 = 3.0;
 impl Cluster {
     /// Records an invariant violation.
     pub(super) fn violation(&mut self, what: &str) {
-        if self.facts.violations.len() < MAX_VIOLATIONS {
-            self.facts
+        if self.counters.violations.len() < MAX_VIOLATIONS {
+            self.counters
                 .violations
                 .push(format!("{} µs: {what}", self.now));
         }
@@ -23,10 +23,15 @@ impl Cluster {
 
     /// Checks that a node's queues are within their limits.
     pub(super) fn check_queues(&mut self, host: usize) {
-        let Some(life) = self.alive(host) else { return };
-        let (gossip, burst) = (life.gossip.footprint(), life.tracker.footprint().waiting);
-        self.facts.most_waiting = self.facts.most_waiting.max(gossip.waiting);
-        self.facts.most_slots = self.facts.most_slots.max(gossip.slots);
+        let Some(process) = self.alive(host) else {
+            return;
+        };
+        let (gossip, burst) = (
+            process.gossip.footprint(),
+            process.tracker.footprint().waiting,
+        );
+        self.counters.most_waiting = self.counters.most_waiting.max(gossip.waiting);
+        self.counters.most_slots = self.counters.most_slots.max(gossip.slots);
         if gossip.waiting > 3 * MAX_BACKLOG || gossip.slots > MAX_SLOTS {
             self.violation(&format!(
                 "host {host} has more on its hands than it may: {gossip:?}"
@@ -40,11 +45,11 @@ impl Cluster {
     }
 
     /// Checks that all state has returned to its baseline after the idle period.
-    pub(super) fn check_the_end(&mut self, start: &Rest, end: &Rest) {
-        let counts = |rest: &Rest| Rest {
+    pub(super) fn check_the_end(&mut self, start: &Snapshot, end: &Snapshot) {
+        let counts = |snapshot: &Snapshot| Snapshot {
             living: 0,
             heap_bytes: 0,
-            ..*rest
+            ..*snapshot
         };
         if counts(end) != counts(start) {
             self.violation(&format!(

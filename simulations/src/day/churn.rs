@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-use super::host::{Host, Life};
+use super::host::{Host, Process};
 use super::store::Store;
-use super::{Cluster, Happening, LATENCY};
+use super::{Cluster, Event, LATENCY};
 use crate::world::micros;
 
 /// The first nodes start within this time.
-const FOUNDING: Duration = Duration::from_secs(30);
+const BOOTSTRAP: Duration = Duration::from_secs(30);
 /// A node that has not found the cluster tries again after this time.
-const JOIN_AGAIN: Duration = Duration::from_secs(2);
+const JOIN_RETRY: Duration = Duration::from_secs(2);
 /// Fraction of departures that are crashes. The rest are graceful.
 const KILLED: f64 = 0.5;
 /// Fraction of departed nodes that return.
@@ -25,29 +25,29 @@ const LINK_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Cluster {
     /// Schedules the initial nodes. The first starts alone, and the others join it.
-    pub(super) fn found(&mut self) {
+    pub(super) fn bootstrap(&mut self) {
         let nodes = self.day.nodes as u64;
         for number in 0..nodes {
-            let time = micros(FOUNDING) * number / nodes;
-            self.at(time, Happening::Arrival);
+            let time = micros(BOOTSTRAP) * number / nodes;
+            self.at(time, Event::Arrival);
         }
         let first = self.next_departure();
-        self.at(micros(self.day.morning()) + first, Happening::Churn);
+        self.at(micros(self.day.morning()) + first, Event::Churn);
     }
 
     /// Indices of the running hosts.
     pub(super) fn living(&self) -> impl Iterator<Item = usize> + '_ {
         (0..)
             .zip(&self.hosts)
-            .filter(|(_, host)| host.life.is_some())
+            .filter(|(_, host)| host.process.is_some())
             .map(|(number, _)| number)
     }
 
     /// Picks a random running host that matches the predicate.
-    pub(super) fn somebody(&mut self, suits: impl Fn(&Life) -> bool) -> Option<usize> {
+    pub(super) fn random_host(&mut self, suits: impl Fn(&Process) -> bool) -> Option<usize> {
         let suitable: Vec<usize> = (0..)
             .zip(&self.hosts)
-            .filter(|(_, host)| host.life.as_deref().is_some_and(&suits))
+            .filter(|(_, host)| host.process.as_deref().is_some_and(&suits))
             .map(|(number, _)| number)
             .collect();
         let at = usize::try_from(self.rng.below(suitable.len() as u64)).ok()?;
@@ -64,33 +64,33 @@ impl Cluster {
     pub(super) fn churn(&mut self) {
         let next = self.now + self.next_departure();
         if next < micros(self.day.evening()) {
-            self.at(next, Happening::Churn);
+            self.at(next, Event::Churn);
         }
-        let Some(host) = self.somebody(|life| life.ready) else {
+        let Some(host) = self.random_host(|process| process.ready) else {
             return;
         };
         if self.rng.share() < KILLED {
-            self.facts.crashes += 1;
+            self.counters.crashes += 1;
             self.dies(host, LINK_TIMEOUT);
         } else {
-            self.facts.farewells += 1;
-            self.says_farewell(host);
+            self.counters.farewells += 1;
+            self.leave_gracefully(host);
         }
         let least = micros(SHORTEST_ABSENCE);
         let away = Duration::from_micros(self.rng.between(least, micros(LONGEST_ABSENCE)));
         if self.rng.share() < RETURNING {
-            self.later(away, Happening::Returns { host });
+            self.later(away, Event::Returns { host });
         } else {
             self.hosts[host].store = Store::default();
-            self.facts.newcomers += 1;
-            self.later(away, Happening::Arrival);
+            self.counters.newcomers += 1;
+            self.later(away, Event::Arrival);
         }
     }
 
-    fn says_farewell(&mut self, host: usize) {
+    fn leave_gracefully(&mut self, host: usize) {
         let clock = self.clock();
-        if let Some(life) = self.alive(host) {
-            life.gossip.leave(clock);
+        if let Some(process) = self.alive(host) {
+            process.gossip.leave(clock);
         }
         self.drain(host);
         self.dies(host, LATENCY);
@@ -99,10 +99,10 @@ impl Cluster {
     /// Stops a node. Its linked peers detect that after `noticed`.
     fn dies(&mut self, host: usize, noticed: Duration) {
         self.note("die", host, 0);
-        let Some(life) = self.hosts[host].life.take() else {
+        let Some(process) = self.hosts[host].process.take() else {
             return;
         };
-        self.facts.died += life.wishes.len() as u64;
+        self.counters.died += process.wishes.len() as u64;
         self.transfers
             .retain(|(from, to, ..), _| *from != host && *to != host);
         let peer = self.hosts[host].peer;
@@ -110,16 +110,16 @@ impl Cluster {
             .zip(&self.hosts)
             .filter(|(_, other)| {
                 other
-                    .life
+                    .process
                     .as_ref()
-                    .is_some_and(|life| life.links.contains_key(&peer))
+                    .is_some_and(|process| process.links.contains_key(&peer))
             })
             .map(|(number, _)| number)
             .collect();
         for other in linked {
             self.later(
                 noticed,
-                Happening::LinkBroke {
+                Event::LinkBroke {
                     host: other,
                     peer: host,
                 },
@@ -137,7 +137,7 @@ impl Cluster {
     }
 
     pub(super) fn returns(&mut self, host: usize) {
-        self.facts.returns += 1;
+        self.counters.returns += 1;
         if self.rng.share() < DISK_LOST {
             self.hosts[host].store = Store::default();
         }
@@ -149,8 +149,8 @@ impl Cluster {
         let (now, clock) = (self.now, self.clock());
         let host = &mut self.hosts[number];
         host.begin(&self.day, number, now, seeds);
-        let life = host.lives;
-        self.note("begin", number, life);
+        let boot = host.boots;
+        self.note("begin", number, boot);
         // A stateless reset closes the links from before the restart.
         let everybody: Vec<usize> = self.living().collect();
         for other in everybody {
@@ -162,23 +162,23 @@ impl Cluster {
             first.ready = true;
             first.tracker.set_ready(clock);
         }
-        self.at(now, Happening::Housekeeping { host: number, life });
-        self.at(now, Happening::Joins { host: number, life });
+        self.at(now, Event::Housekeeping { host: number, boot });
+        self.at(now, Event::Joins { host: number, boot });
         self.drain(number);
     }
 
     /// Tries to join the cluster, and retries until that succeeds.
-    pub(super) fn joins(&mut self, host: usize, life: u64) {
-        let is_over = self.hosts[host].lives != life;
+    pub(super) fn joins(&mut self, host: usize, boot: u64) {
+        let is_over = self.hosts[host].boots != boot;
         let Some(joining) = self.alive(host) else {
             return;
         };
         if is_over || joining.ready {
             return;
         }
-        if let Some(to) = self.somebody(|life| life.ready) {
-            self.later(LATENCY, Happening::Sync { from: host, to });
+        if let Some(to) = self.random_host(|process| process.ready) {
+            self.later(LATENCY, Event::Sync { from: host, to });
         }
-        self.later(JOIN_AGAIN, Happening::Joins { host, life });
+        self.later(JOIN_RETRY, Event::Joins { host, boot });
     }
 }

@@ -16,7 +16,7 @@ const EPOCH_MS: u64 = 1_764_000_000_000;
 
 /// A caller's pending request.
 #[derive(Debug)]
-pub(super) struct Wishing {
+pub(super) struct Request {
     pub(super) number: u64,
     pub(super) part: Option<Part>,
     pub(super) since: u64,
@@ -34,7 +34,7 @@ pub(super) struct Read {
 }
 
 /// The state of a running node, which a restart discards.
-pub(super) struct Life {
+pub(super) struct Process {
     pub(super) tracker: LocalTracker,
     pub(super) gossip: Gossip,
     pub(super) ready: bool,
@@ -45,10 +45,10 @@ pub(super) struct Life {
     pub(super) reads: BTreeMap<(TaskId, u64), Read>,
     /// Blocks whose bytes wait for the machine's verdict, and what they hash to.
     pub(super) parked: BTreeMap<(TaskId, BlockIndex, Origin), BlockDigest>,
-    pub(super) wishes: BTreeMap<TaskId, Wishing>,
+    pub(super) wishes: BTreeMap<TaskId, Request>,
 }
 
-impl Life {
+impl Process {
     /// The earliest deadline of its machines.
     pub(super) fn deadline(&self) -> Option<Now> {
         [self.tracker.poll_timeout(), self.gossip.poll_timeout()]
@@ -62,8 +62,8 @@ pub(super) struct Host {
     pub(super) key: SigningKey,
     pub(super) peer: PeerId,
     /// How often the node has started.
-    pub(super) lives: u64,
-    pub(super) life: Option<Box<Life>>,
+    pub(super) boots: u64,
+    pub(super) process: Option<Box<Process>>,
     pub(super) store: Store,
 }
 
@@ -74,8 +74,8 @@ impl Host {
         Self {
             peer: PeerId::from_bytes(*key.verifying_key().as_bytes()),
             key,
-            lives: 0,
-            life: None,
+            boots: 0,
+            process: None,
             store: Store::default(),
         }
     }
@@ -111,8 +111,8 @@ impl Host {
                 batches,
             );
         }
-        self.lives += 1;
-        self.life = Some(Box::new(Life {
+        self.boots += 1;
+        self.process = Some(Box::new(Process {
             gossip: Gossip::new(gossip, member, seeds[1], clock),
             tracker,
             ready: false,

@@ -5,19 +5,19 @@ use std::time::Duration;
 use dfnode_tracker::Output;
 use ed25519_dalek::Signer as _;
 
-use super::{Cluster, Happening};
+use super::{Cluster, Event};
 
 /// How often a node closes idle links and evicts from its cache.
 const HOUSEKEEPING: Duration = Duration::from_secs(30);
 
 impl Cluster {
     fn perform_next(&mut self, host: usize) -> bool {
-        let Some(life) = self.alive(host) else {
+        let Some(process) = self.alive(host) else {
             return false;
         };
-        if let Some(output) = life.gossip.poll_output() {
+        if let Some(output) = process.gossip.poll_output() {
             self.perform_gossip(host, output);
-        } else if let Some(output) = life.tracker.poll_output() {
+        } else if let Some(output) = process.tracker.poll_output() {
             self.perform(host, output);
         } else {
             return false;
@@ -31,15 +31,17 @@ impl Cluster {
         while self.perform_next(host) {
             burst += 1;
         }
-        self.facts.longest_burst = self.facts.longest_burst.max(burst);
+        self.counters.longest_burst = self.counters.longest_burst.max(burst);
         let now = self.now;
-        let Some(life) = self.alive(host) else { return };
-        let Some(due) = life.deadline().map(|at| at.as_micros().max(now)) else {
+        let Some(process) = self.alive(host) else {
             return;
         };
-        if life.timer.is_none_or(|at| at > due) {
-            life.timer = Some(due);
-            self.at(due, Happening::Timer { host });
+        let Some(due) = process.deadline().map(|at| at.as_micros().max(now)) else {
+            return;
+        };
+        if process.timer.is_none_or(|at| at > due) {
+            process.timer = Some(due);
+            self.at(due, Event::Timer { host });
         }
     }
 
@@ -50,8 +52,8 @@ impl Cluster {
             Output::Connect { peer } => self.connect(host, peer.peer),
             Output::ReadSource { task, lease } => self.read_source(host, task, lease),
             Output::StopSource { task, lease } => {
-                if let Some(life) = self.alive(host) {
-                    life.reads.remove(&(task, lease));
+                if let Some(process) = self.alive(host) {
+                    process.reads.remove(&(task, lease));
                 }
             }
             Output::SendBlock {
@@ -77,15 +79,15 @@ impl Cluster {
                 block,
                 origin,
             } => {
-                if let Some(life) = self.alive(host) {
-                    life.parked.remove(&(task, block, origin));
+                if let Some(process) = self.alive(host) {
+                    process.parked.remove(&(task, block, origin));
                 }
             }
             Output::KeepBatch { task, batch } => self.hosts[host].store.keep_batch(&task, batch),
             Output::Sign { request, bytes } => {
                 let signature = self.hosts[host].key.sign(&bytes).to_bytes();
-                if let Some(life) = self.alive(host) {
-                    life.tracker.handle_signature(clock, request, signature);
+                if let Some(process) = self.alive(host) {
+                    process.tracker.handle_signature(clock, request, signature);
                 }
             }
             Output::Publish {
@@ -93,19 +95,19 @@ impl Cluster {
                 kind,
                 body,
             } => {
-                let life = self.alive(host);
+                let process = self.alive(host);
                 if let Some(Err(error)) =
-                    life.map(|life| life.gossip.publish(clock, subject, kind, body))
+                    process.map(|process| process.gossip.publish(clock, subject, kind, body))
                 {
                     self.violation(&format!("host {host} cannot publish: {error}"));
                 }
             }
             Output::Withdraw { subject, kind } => {
-                if let Some(life) = self.alive(host) {
-                    life.gossip.withdraw(clock, subject, kind);
+                if let Some(process) = self.alive(host) {
+                    process.gossip.withdraw(clock, subject, kind);
                 }
             }
-            Output::Task { task, event } => self.task_news(host, task, event),
+            Output::Task { task, event } => self.handle_task_event(host, task, event),
             Output::Blame { reason, .. } => {
                 let why = reason.as_str();
                 self.violation(&format!("host {host} blames an honest one: {why}"));
@@ -115,38 +117,40 @@ impl Cluster {
 
     pub(super) fn timer(&mut self, host: usize) {
         let clock = self.clock();
-        let Some(life) = self.alive(host) else { return };
-        if life.timer != Some(clock.as_micros()) {
+        let Some(process) = self.alive(host) else {
+            return;
+        };
+        if process.timer != Some(clock.as_micros()) {
             // The timer is stale: an earlier deadline replaced it, or the node restarted.
             return;
         }
-        life.timer = None;
-        if life.gossip.poll_timeout().is_some_and(|at| at <= clock) {
-            life.gossip.handle_timeout(clock);
+        process.timer = None;
+        if process.gossip.poll_timeout().is_some_and(|at| at <= clock) {
+            process.gossip.handle_timeout(clock);
         }
-        if life.tracker.poll_timeout().is_some_and(|at| at <= clock) {
-            life.tracker.handle_timeout(clock);
+        if process.tracker.poll_timeout().is_some_and(|at| at <= clock) {
+            process.tracker.handle_timeout(clock);
         }
         self.drain(host);
     }
 
-    pub(super) fn housekeeping(&mut self, host: usize, life: u64) {
+    pub(super) fn housekeeping(&mut self, host: usize, boot: u64) {
         let (now, clock) = (self.now, self.clock());
-        if self.hosts[host].lives != life || self.hosts[host].life.is_none() {
+        if self.hosts[host].boots != boot || self.hosts[host].process.is_none() {
             return;
         }
-        self.later(HOUSEKEEPING, Happening::Housekeeping { host, life });
+        self.later(HOUSEKEEPING, Event::Housekeeping { host, boot });
         self.close_idle_links(host);
         let kept = &mut self.hosts[host];
-        let Some(life) = kept.life.as_deref_mut() else {
+        let Some(process) = kept.process.as_deref_mut() else {
             return;
         };
-        let pinned = |task: &_| life.wishes.contains_key(task);
+        let pinned = |task: &_| process.wishes.contains_key(task);
         let (ttl, bytes) = (self.day.cache_ttl, self.day.cache_bytes);
         let evicted = kept.store.evict(now, ttl, bytes, pinned);
-        self.facts.evictions += evicted.len() as u64;
+        self.counters.evictions += evicted.len() as u64;
         for task in evicted {
-            life.tracker.forget(clock, &task);
+            process.tracker.forget(clock, &task);
         }
         self.check_queues(host);
         self.drain(host);

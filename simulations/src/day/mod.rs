@@ -11,7 +11,7 @@ mod host;
 mod machines;
 mod network;
 mod plan;
-mod rest;
+mod snapshot;
 mod source;
 mod store;
 mod tasks;
@@ -24,10 +24,10 @@ use bytes::Bytes;
 use dfnode_gossip::{Now, PeerId};
 use dfnode_tracker::{BlockIndex, TaskId, VersionId};
 
-use self::host::{Host, Life};
-pub use self::plan::{Day, DayProgress, DayReport, Rest};
-use self::tasks::{Facts, Planned};
-use crate::agenda::Agenda;
+use self::host::{Host, Process};
+pub use self::plan::{Day, DayProgress, DayReport, Snapshot};
+use self::tasks::{Counters, Planned};
+use crate::event_queue::EventQueue;
 use crate::rng::Rng;
 use crate::world::micros;
 
@@ -43,7 +43,7 @@ const LATENCY: Duration = Duration::from_micros(500);
 /// Fraction of gossip packets that are lost.
 const GOSSIP_LOSS: f64 = 0.01;
 /// Number of events between progress reports.
-const EVENTS_A_LOOK: u64 = 65_536;
+const EVENTS_PER_PROGRESS: u64 = 65_536;
 /// Margin between the longest retention time and the final snapshot.
 const MARGIN: Duration = Duration::from_mins(20);
 /// How long gossip keeps and then refuses the events of an absent origin, in total.
@@ -53,7 +53,7 @@ const REFUSED: Duration = Duration::from_mins(65);
 type Transfer = (usize, usize, TaskId, BlockIndex);
 
 #[derive(Debug)]
-enum Happening {
+enum Event {
     Timer {
         host: usize,
     },
@@ -69,7 +69,7 @@ enum Happening {
     },
     Joins {
         host: usize,
-        life: u64,
+        boot: u64,
     },
     Sync {
         from: usize,
@@ -121,7 +121,7 @@ enum Happening {
     },
     Housekeeping {
         host: usize,
-        life: u64,
+        boot: u64,
     },
 }
 
@@ -129,7 +129,7 @@ enum Happening {
 struct Cluster {
     day: Day,
     now: u64,
-    agenda: Agenda<Happening>,
+    queue: EventQueue<Event>,
     rng: Rng,
     hosts: Vec<Host>,
     index: BTreeMap<PeerId, usize>,
@@ -137,24 +137,24 @@ struct Cluster {
     by_id: BTreeMap<TaskId, usize>,
     transfers: BTreeMap<Transfer, u64>,
     next_number: u64,
-    facts: Facts,
+    counters: Counters,
     trace: blake3::Hasher,
 }
 
 /// Simulates a day and periodically reports progress to `show`.
 ///
 /// `heap` returns the allocated bytes. It is called three times and does not influence the simulated nodes.
-pub fn live(day: &Day, heap: fn() -> usize, show: &mut dyn FnMut(&DayProgress)) -> DayReport {
+pub fn run_day(day: &Day, heap: fn() -> usize, show: &mut dyn FnMut(&DayProgress)) -> DayReport {
     let mut cluster = Cluster::new(day.clone());
-    cluster.found();
+    cluster.bootstrap();
     cluster.plan_tasks(SETTLING, WARM_UP, day.nodes as u64);
     cluster.plan_tasks(day.morning(), day.length, day.tasks);
-    cluster.live_until(day.morning(), show);
-    let start = cluster.rest(heap);
-    cluster.live_until(day.evening(), show);
-    let evening = cluster.rest(heap);
-    cluster.live_until(day.whole(), show);
-    let end = cluster.rest(heap);
+    cluster.run_until(day.morning(), show);
+    let start = cluster.snapshot(heap);
+    cluster.run_until(day.evening(), show);
+    let evening = cluster.snapshot(heap);
+    cluster.run_until(day.whole(), show);
+    let end = cluster.snapshot(heap);
     cluster.check_the_end(&start, &end);
     cluster.report([start, evening, end])
 }
@@ -184,7 +184,7 @@ impl Cluster {
     fn new(day: Day) -> Self {
         Self {
             now: 0,
-            agenda: Agenda::default(),
+            queue: EventQueue::default(),
             rng: Rng::new(day.seed),
             hosts: Vec::new(),
             index: BTreeMap::new(),
@@ -192,17 +192,17 @@ impl Cluster {
             by_id: BTreeMap::new(),
             transfers: BTreeMap::new(),
             next_number: 0,
-            facts: Facts::default(),
+            counters: Counters::default(),
             trace: blake3::Hasher::new(),
             day,
         }
     }
 
-    fn at(&mut self, time: u64, what: Happening) {
-        self.agenda.put(time, what);
+    fn at(&mut self, time: u64, what: Event) {
+        self.queue.put(time, what);
     }
 
-    fn later(&mut self, after: Duration, what: Happening) {
+    fn later(&mut self, after: Duration, what: Event) {
         self.at(self.now + micros(after), what);
     }
 
@@ -210,8 +210,8 @@ impl Cluster {
         Now::from_micros(self.now)
     }
 
-    fn alive(&mut self, host: usize) -> Option<&mut Life> {
-        self.hosts.get_mut(host)?.life.as_deref_mut()
+    fn alive(&mut self, host: usize) -> Option<&mut Process> {
+        self.hosts.get_mut(host)?.process.as_deref_mut()
     }
 
     /// Returns a unique id.
@@ -220,17 +220,17 @@ impl Cluster {
         self.next_number
     }
 
-    fn live_until(&mut self, until: Duration, show: &mut dyn FnMut(&DayProgress)) {
+    fn run_until(&mut self, until: Duration, show: &mut dyn FnMut(&DayProgress)) {
         let until = micros(until);
-        while let Some((time, what)) = self.agenda.take() {
+        while let Some((time, what)) = self.queue.take() {
             if time > until {
-                self.agenda.put(time, what);
+                self.queue.put(time, what);
                 break;
             }
             self.now = time;
-            self.facts.events += 1;
-            self.happen(what);
-            if self.facts.events.is_multiple_of(EVENTS_A_LOOK) {
+            self.counters.events += 1;
+            self.dispatch(what);
+            if self.counters.events.is_multiple_of(EVENTS_PER_PROGRESS) {
                 show(&self.progress());
             }
         }
@@ -241,35 +241,35 @@ impl Cluster {
         DayProgress {
             passed: Duration::from_micros(self.now),
             of: self.day.whole(),
-            got: self.facts.got,
+            got: self.counters.got,
             living: self.living().count(),
         }
     }
 
-    fn happen(&mut self, what: Happening) {
+    fn dispatch(&mut self, what: Event) {
         match what {
-            Happening::Timer { host } => self.timer(host),
-            Happening::Message { from, to, bytes } => self.message(from, to, &bytes),
-            Happening::Gossip { from, to, bytes } => self.gossip(from, to, &bytes),
-            Happening::Joins { host, life } => self.joins(host, life),
-            Happening::Sync { from, to } => self.sync(from, to),
-            Happening::Linked { one, other } => self.linked(one, other),
-            Happening::LinkBroke { host, peer } => self.link_broke(host, peer),
-            Happening::FirstByte { host, task, lease } => self.first_byte(host, task, lease),
-            Happening::SourceBlock { host, task, lease } => self.source_block(host, task, lease),
-            Happening::Arrives {
+            Event::Timer { host } => self.timer(host),
+            Event::Message { from, to, bytes } => self.message(from, to, &bytes),
+            Event::Gossip { from, to, bytes } => self.gossip(from, to, &bytes),
+            Event::Joins { host, boot } => self.joins(host, boot),
+            Event::Sync { from, to } => self.sync(from, to),
+            Event::Linked { one, other } => self.linked(one, other),
+            Event::LinkBroke { host, peer } => self.link_broke(host, peer),
+            Event::FirstByte { host, task, lease } => self.first_byte(host, task, lease),
+            Event::SourceBlock { host, task, lease } => self.source_block(host, task, lease),
+            Event::Arrives {
                 transfer,
                 number,
                 version,
             } => self.arrives(transfer, number, version),
-            Happening::Round { task } => self.round(task),
-            Happening::Wants { task } => self.wants(task),
-            Happening::Cancels { host, task, wish } => self.cancels(host, task, wish),
-            Happening::Overdue { host, task, wish } => self.overdue(host, task, wish),
-            Happening::Churn => self.churn(),
-            Happening::Arrival => self.arrival(),
-            Happening::Returns { host } => self.returns(host),
-            Happening::Housekeeping { host, life } => self.housekeeping(host, life),
+            Event::Round { task } => self.round(task),
+            Event::Wants { task } => self.wants(task),
+            Event::Cancels { host, task, wish } => self.cancels(host, task, wish),
+            Event::Overdue { host, task, wish } => self.overdue(host, task, wish),
+            Event::Churn => self.churn(),
+            Event::Arrival => self.arrival(),
+            Event::Returns { host } => self.returns(host),
+            Event::Housekeeping { host, boot } => self.housekeeping(host, boot),
         }
     }
 

@@ -7,7 +7,7 @@ use dfnode_gossip::{Output as GossipOutput, PeerId};
 use dfnode_tracker::{LinkState, MemberChange, Message, wire};
 use ed25519_dalek::Signer as _;
 
-use super::{Cluster, GOSSIP_LOSS, Happening, LATENCY};
+use super::{Cluster, Event, GOSSIP_LOSS, LATENCY};
 use crate::world::micros;
 
 /// A link that is idle for this long is closed.
@@ -19,13 +19,16 @@ impl Cluster {
         let Some(to_host) = self.index.get(&to).copied() else {
             return;
         };
-        if let Some(word) = self.alive(from).and_then(|life| life.links.get_mut(&to)) {
-            *word = now;
+        if let Some(last_active) = self
+            .alive(from)
+            .and_then(|process| process.links.get_mut(&to))
+        {
+            *last_active = now;
         }
         let bytes = Bytes::from(wire::encode(message));
         self.later(
             LATENCY,
-            Happening::Message {
+            Event::Message {
                 from,
                 to: to_host,
                 bytes,
@@ -38,15 +41,17 @@ impl Cluster {
         let Ok(Some(message)) = wire::decode(bytes) else {
             return self.violation(&format!("host {from} sends what is no message"));
         };
-        let Some(life) = self.alive(to) else { return };
-        let word = life.links.get_mut(&peer);
-        if message.needs_link() && word.is_none() {
+        let Some(process) = self.alive(to) else {
+            return;
+        };
+        let last_active = process.links.get_mut(&peer);
+        if message.needs_link() && last_active.is_none() {
             return;
         }
-        if let Some(word) = word {
-            *word = now;
+        if let Some(last_active) = last_active {
+            *last_active = now;
         }
-        if let Err(violation) = life.tracker.handle_message(clock, peer, message) {
+        if let Err(violation) = process.tracker.handle_message(clock, peer, message) {
             self.violation(&format!("host {to} is told by host {from}: {violation}"));
         }
         self.drain(to);
@@ -54,8 +59,10 @@ impl Cluster {
 
     pub(super) fn gossip(&mut self, from: usize, to: usize, bytes: &Bytes) {
         let (clock, peer) = (self.clock(), self.hosts[from].peer);
-        let Some(life) = self.alive(to) else { return };
-        if let Err(violation) = life.gossip.handle_datagram(clock, peer, bytes) {
+        let Some(process) = self.alive(to) else {
+            return;
+        };
+        if let Err(violation) = process.gossip.handle_datagram(clock, peer, bytes) {
             self.violation(&format!(
                 "host {to} hears gossip of host {from}: {violation}"
             ));
@@ -66,38 +73,38 @@ impl Cluster {
     /// Compares state hashes and runs a push/pull if they differ, all in one step.
     pub(super) fn sync(&mut self, from: usize, to: usize) {
         let (one, other) = (self.hosts[from].peer, self.hosts[to].peer);
-        if from == to || self.hosts[from].life.is_none() || self.hosts[to].life.is_none() {
+        if from == to || self.hosts[from].process.is_none() || self.hosts[to].process.is_none() {
             return;
         }
-        if !self.sees_the_same([from, to], [one, other])
+        if !self.state_hashes_match([from, to], [one, other])
             && self.push_pull([from, to], [one, other]).is_none()
         {
             self.violation(&format!("a push/pull of hosts {from} and {to} breaks off"));
         }
         let clock = self.clock();
-        if let Some(life) = self.alive(from)
-            && life.gossip.synced()
-            && !std::mem::replace(&mut life.ready, true)
+        if let Some(process) = self.alive(from)
+            && process.gossip.synced()
+            && !std::mem::replace(&mut process.ready, true)
         {
-            life.tracker.set_ready(clock);
+            process.tracker.set_ready(clock);
         }
         self.drain(from);
         self.drain(to);
     }
 
-    fn sees_the_same(&mut self, [from, to]: [usize; 2], [one, other]: [PeerId; 2]) -> bool {
+    fn state_hashes_match(&mut self, [from, to]: [usize; 2], [one, other]: [PeerId; 2]) -> bool {
         let Some(partner) = self.alive(to) else {
             return false;
         };
         let glance = partner.gossip.glance();
-        let Some(life) = self.alive(from) else {
+        let Some(process) = self.alive(from) else {
             return false;
         };
-        let is_member = life.gossip.member(&other).is_some();
-        if !life.gossip.synced() || !is_member || life.gossip.glance() != glance {
+        let is_member = process.gossip.member(&other).is_some();
+        if !process.gossip.synced() || !is_member || process.gossip.glance() != glance {
             return false;
         }
-        life.gossip.saw_the_same(other);
+        process.gossip.saw_the_same(other);
         if let Some(partner) = self.alive(to) {
             partner.gossip.saw_the_same(one);
         }
@@ -122,27 +129,29 @@ impl Cluster {
         };
         if self
             .alive(host)
-            .is_some_and(|life| life.dialling.insert(peer))
+            .is_some_and(|process| process.dialling.insert(peer))
         {
             // One and a half round trips of QUIC, one of admission.
-            self.later(LATENCY * 5, Happening::Linked { one: host, other });
+            self.later(LATENCY * 5, Event::Linked { one: host, other });
         }
     }
 
     pub(super) fn linked(&mut self, one: usize, other: usize) {
         let (now, clock) = (self.now, self.clock());
         let (a, b) = (self.hosts[one].peer, self.hosts[other].peer);
-        let answers = self.hosts[other].life.is_some();
-        let Some(life) = self.alive(one) else { return };
-        life.dialling.remove(&b);
+        let answers = self.hosts[other].process.is_some();
+        let Some(process) = self.alive(one) else {
+            return;
+        };
+        process.dialling.remove(&b);
         if !answers {
-            life.tracker.handle_link(clock, b, LinkState::Down);
+            process.tracker.handle_link(clock, b, LinkState::Down);
             return self.drain(one);
         }
         for (here, peer) in [(one, b), (other, a)] {
-            if let Some(life) = self.alive(here) {
-                life.links.insert(peer, now);
-                life.tracker.handle_link(clock, peer, LinkState::Up);
+            if let Some(process) = self.alive(here) {
+                process.links.insert(peer, now);
+                process.tracker.handle_link(clock, peer, LinkState::Up);
             }
         }
         self.drain(one);
@@ -151,9 +160,11 @@ impl Cluster {
 
     pub(super) fn link_broke(&mut self, host: usize, peer: usize) {
         let (clock, gone) = (self.clock(), self.hosts[peer].peer);
-        let Some(life) = self.alive(host) else { return };
-        if life.links.remove(&gone).is_some() {
-            life.tracker.handle_link(clock, gone, LinkState::Down);
+        let Some(process) = self.alive(host) else {
+            return;
+        };
+        if process.links.remove(&gone).is_some() {
+            process.tracker.handle_link(clock, gone, LinkState::Down);
             self.drain(host);
         }
     }
@@ -161,25 +172,27 @@ impl Cluster {
     /// Closes idle links at both ends.
     pub(super) fn close_idle_links(&mut self, host: usize) {
         let (now, me) = (self.now, self.hosts[host].peer);
-        let Some(life) = self.alive(host) else { return };
-        let idle: Vec<PeerId> = life
+        let Some(process) = self.alive(host) else {
+            return;
+        };
+        let idle: Vec<PeerId> = process
             .links
             .iter()
-            .filter(|(_, word)| now - **word > micros(LINK_IDLE))
+            .filter(|(_, last_active)| now - **last_active > micros(LINK_IDLE))
             .map(|(peer, _)| *peer)
             .collect();
         for peer in idle {
             let other = self.index[&peer];
-            let is_idle = |word: &u64| now - *word > micros(LINK_IDLE);
+            let is_idle = |last_active: &u64| now - *last_active > micros(LINK_IDLE);
             let agrees = self
                 .alive(other)
-                .and_then(|life| life.links.get(&me))
+                .and_then(|process| process.links.get(&me))
                 .is_none_or(is_idle);
             if agrees {
                 self.link_broke(host, other);
                 self.later(
                     LATENCY,
-                    Happening::LinkBroke {
+                    Event::LinkBroke {
                         host: other,
                         peer: host,
                     },
@@ -196,7 +209,7 @@ impl Cluster {
                 if let Some(to) = self.index.get(&to.peer).copied().filter(|_| !lost) {
                     self.later(
                         LATENCY,
-                        Happening::Gossip {
+                        Event::Gossip {
                             from: host,
                             to,
                             bytes,
@@ -206,13 +219,13 @@ impl Cluster {
             }
             GossipOutput::SyncWith(member) => {
                 if let Some(to) = self.index.get(&member.peer).copied() {
-                    self.later(LATENCY, Happening::Sync { from: host, to });
+                    self.later(LATENCY, Event::Sync { from: host, to });
                 }
             }
             GossipOutput::Sign { request, bytes } => {
                 let signature = self.hosts[host].key.sign(&bytes).to_bytes();
-                if let Some(life) = self.alive(host) {
-                    life.gossip.handle_signature(clock, request, signature);
+                if let Some(process) = self.alive(host) {
+                    process.gossip.handle_signature(clock, request, signature);
                 }
             }
             GossipOutput::Up(member) | GossipOutput::Changed(member) => {
@@ -220,8 +233,8 @@ impl Cluster {
             }
             GossipOutput::Down(peer) => self.member(host, &MemberChange::Down(peer)),
             GossipOutput::Event(event) => {
-                if let Some(life) = self.alive(host) {
-                    life.tracker.handle_event(clock, &event);
+                if let Some(process) = self.alive(host) {
+                    process.tracker.handle_event(clock, &event);
                 }
             }
             GossipOutput::Removed {
@@ -229,8 +242,8 @@ impl Cluster {
                 subject,
                 kind,
             } => {
-                if let Some(life) = self.alive(host) {
-                    life.tracker.handle_removed(&origin, &subject, kind);
+                if let Some(process) = self.alive(host) {
+                    process.tracker.handle_removed(&origin, &subject, kind);
                 }
             }
             GossipOutput::Renewed(_) => {}
@@ -239,8 +252,8 @@ impl Cluster {
 
     fn member(&mut self, host: usize, change: &MemberChange) {
         let clock = self.clock();
-        if let Some(life) = self.alive(host) {
-            life.tracker.handle_member(clock, change);
+        if let Some(process) = self.alive(host) {
+            process.tracker.handle_member(clock, change);
         }
     }
 }

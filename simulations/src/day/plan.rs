@@ -43,7 +43,7 @@ impl Default for Day {
 
 /// Resources in use at one time, summed over all live nodes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
-pub struct Rest {
+pub struct Snapshot {
     /// Live nodes.
     pub living: usize,
     /// Missing or stale entries in the nodes' member lists.
@@ -88,11 +88,11 @@ pub struct Rest {
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct DayReport {
     /// The idle baseline before the day.
-    pub start: Rest,
+    pub start: Snapshot,
     /// The state at the end of the active period.
-    pub evening: Rest,
+    pub evening: Snapshot,
     /// The state after the idle period.
-    pub end: Rest,
+    pub end: Snapshot,
     /// Virtual seconds, including the idle periods.
     pub virtual_s: f64,
     /// Requests for a task or a range of it.

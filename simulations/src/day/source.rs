@@ -7,7 +7,7 @@ use dfnode_tracker::{
 };
 
 use super::host::Read;
-use super::{Cluster, Happening};
+use super::{Cluster, Event};
 
 /// Time to first byte.
 const FIRST_BYTE: Duration = Duration::from_millis(20);
@@ -15,7 +15,7 @@ const FIRST_BYTE: Duration = Duration::from_millis(20);
 const RATE: u64 = 12_500_000;
 
 /// The time to transfer `bytes`.
-pub(super) const fn lasts(bytes: u64) -> Duration {
+pub(super) const fn transfer_time(bytes: u64) -> Duration {
     Duration::from_micros(bytes * 1_000_000 / RATE)
 }
 
@@ -54,35 +54,42 @@ impl Cluster {
             end: 0,
         };
         let lease = lease.id;
-        if let Some(life) = self.alive(host) {
-            life.reads.insert((task, lease), read);
-            self.later(FIRST_BYTE, Happening::FirstByte { host, task, lease });
+        if let Some(process) = self.alive(host) {
+            process.reads.insert((task, lease), read);
+            self.later(FIRST_BYTE, Event::FirstByte { host, task, lease });
         }
     }
 
     pub(super) fn first_byte(&mut self, host: usize, task: TaskId, lease: u64) {
         let (clock, head) = (self.clock(), self.head(&task));
-        let Some(life) = self.alive(host) else { return };
-        let Some(read) = life.reads.get_mut(&(task, lease)) else {
+        let Some(process) = self.alive(host) else {
+            return;
+        };
+        let Some(read) = process.reads.get_mut(&(task, lease)) else {
             return;
         };
         if matches!(read.named, Some((_, false))) {
             return self.end_read(host, task, lease);
         }
-        match life.tracker.handle_source_head(clock, &task, lease, &head) {
+        match process
+            .tracker
+            .handle_source_head(clock, &task, lease, &head)
+        {
             Some(plan) => {
                 (read.next, read.end) = (plan.run.start, plan.run.end);
                 self.read_on(host, task, lease);
             }
-            None => drop(life.reads.remove(&(task, lease))),
+            None => drop(process.reads.remove(&(task, lease))),
         }
         self.drain(host);
     }
 
     fn read_on(&mut self, host: usize, task: TaskId, lease: u64) {
         let planned = self.by_id[&task];
-        let Some(life) = self.alive(host) else { return };
-        let Some(read) = life.reads.get(&(task, lease)) else {
+        let Some(process) = self.alive(host) else {
+            return;
+        };
+        let Some(read) = process.reads.get(&(task, lease)) else {
             return;
         };
         let (next, end) = (read.next, read.end);
@@ -90,21 +97,28 @@ impl Cluster {
             return self.end_read(host, task, lease);
         }
         let bytes = self.tasks[planned].block_bytes(BlockIndex(next));
-        self.later(lasts(bytes), Happening::SourceBlock { host, task, lease });
+        self.later(
+            transfer_time(bytes),
+            Event::SourceBlock { host, task, lease },
+        );
     }
 
     pub(super) fn source_block(&mut self, host: usize, task: TaskId, lease: u64) {
         let (clock, planned) = (self.clock(), self.by_id[&task]);
-        let Some(life) = self.alive(host) else { return };
-        let Some(read) = life.reads.get_mut(&(task, lease)) else {
+        let Some(process) = self.alive(host) else {
+            return;
+        };
+        let Some(read) = process.reads.get_mut(&(task, lease)) else {
             return;
         };
         let block = BlockIndex(read.next);
         read.next += 1;
         let digest = digest(&task, block);
-        life.parked
+        process
+            .parked
             .insert((task, block, Origin::Source(lease)), digest);
-        life.tracker
+        process
+            .tracker
             .handle_source_block(clock, &task, lease, block, digest);
         self.tasks[planned].read_bytes += self.tasks[planned].block_bytes(block);
         self.note("read", host, u64::from(block.0));
@@ -114,9 +128,10 @@ impl Cluster {
 
     fn end_read(&mut self, host: usize, task: TaskId, lease: u64) {
         let clock = self.clock();
-        if let Some(life) = self.alive(host) {
-            life.reads.remove(&(task, lease));
-            life.tracker
+        if let Some(process) = self.alive(host) {
+            process.reads.remove(&(task, lease));
+            process
+                .tracker
                 .handle_source_end(clock, &task, lease, Ok(None));
         }
         self.drain(host);

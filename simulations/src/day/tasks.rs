@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dfnode_tracker::{BlockIndex, Layout, Part, TaskId};
 
-use super::{Cluster, Happening};
+use super::{Cluster, Event};
 use crate::world::micros;
 
 /// The smallest and the largest file.
@@ -65,7 +65,7 @@ impl Planned {
 
 /// Counters for the report.
 #[derive(Debug, Default)]
-pub(super) struct Facts {
+pub(super) struct Counters {
     pub(super) events: u64,
     pub(super) wishes: u64,
     pub(super) got: u64,
@@ -98,11 +98,11 @@ impl Cluster {
             self.by_id.insert(planned.id, task);
             self.tasks.push(planned);
             let first = begin + self.rng.below(length);
-            self.at(first, Happening::Round { task });
+            self.at(first, Event::Round { task });
             let again = self.rng.share() < AGAIN;
             let pause = micros(AGAIN_AFTER) + self.rng.below(micros(AGAIN_WITHIN));
             if again && first + pause < begin + length {
-                self.at(first + pause, Happening::Round { task });
+                self.at(first + pause, Event::Round { task });
             }
         }
     }
@@ -113,7 +113,7 @@ impl Cluster {
         let within = self.rng.between(SPREAD_US.0, SPREAD_US.1);
         for _ in 0..self.tasks[task].crowd {
             let wait = Duration::from_micros(self.rng.below(within));
-            self.later(wait, Happening::Wants { task });
+            self.later(wait, Event::Wants { task });
         }
     }
 }

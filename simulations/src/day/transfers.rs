@@ -3,8 +3,8 @@
 use dfnode_gossip::PeerId;
 use dfnode_tracker::{BlockIndex, Origin, PieceReport, TaskId, Tracker as _, VersionId};
 
-use super::source::{digest, lasts};
-use super::{Cluster, Happening, LATENCY, Transfer};
+use super::source::{digest, transfer_time};
+use super::{Cluster, Event, LATENCY, Transfer};
 
 impl Cluster {
     pub(super) fn send_block(
@@ -26,18 +26,18 @@ impl Cluster {
         let Some(to) = self.index.get(&to).copied() else {
             return;
         };
-        if self.hosts[to].life.is_none() {
+        if self.hosts[to].process.is_none() {
             return;
         }
         let (transfer, number) = ((from, to, task, block), self.number());
         self.transfers.insert(transfer, number);
         let bytes = self.tasks[self.by_id[&task]].block_bytes(block);
-        let arrives = Happening::Arrives {
+        let arrives = Event::Arrives {
             transfer,
             number,
             version,
         };
-        self.later(LATENCY + lasts(bytes), arrives);
+        self.later(LATENCY + transfer_time(bytes), arrives);
     }
 
     pub(super) fn arrives(&mut self, transfer: Transfer, number: u64, version: VersionId) {
@@ -47,28 +47,30 @@ impl Cluster {
         self.transfers.remove(&transfer);
         let (from, to, task, block) = transfer;
         let (now, clock) = (self.now, self.clock());
-        let (giver, taker) = (self.hosts[from].peer, self.hosts[to].peer);
+        let (sender, receiver) = (self.hosts[from].peer, self.hosts[to].peer);
         let digest = digest(&task, block);
         self.note("block", to, u64::from(block.0));
-        if let Some(life) = self.alive(to) {
-            if let Some(word) = life.links.get_mut(&giver) {
-                *word = now;
+        if let Some(process) = self.alive(to) {
+            if let Some(last_active) = process.links.get_mut(&sender) {
+                *last_active = now;
             }
-            life.parked
-                .insert((task, block, Origin::Peer(giver)), digest);
+            process
+                .parked
+                .insert((task, block, Origin::Peer(sender)), digest);
             let report = PieceReport {
-                from: giver,
+                from: sender,
                 task,
                 version,
                 block,
                 digest,
             };
-            life.tracker.report_piece(clock, report);
+            process.tracker.report_piece(clock, report);
         }
         self.drain(to);
-        if let Some(life) = self.alive(from) {
-            life.tracker
-                .handle_block_sent(clock, taker, &task, block, true);
+        if let Some(process) = self.alive(from) {
+            process
+                .tracker
+                .handle_block_sent(clock, receiver, &task, block, true);
         }
         self.drain(from);
     }
@@ -78,13 +80,13 @@ impl Cluster {
         let now = self.now;
         let parked = self
             .alive(host)
-            .and_then(|life| life.parked.remove(&(task, block, origin)));
+            .and_then(|process| process.parked.remove(&(task, block, origin)));
         if parked != Some(digest(&task, block)) {
             self.violation(&format!("host {host} keeps a block that never came"));
         }
         let signed = self
             .alive(host)
-            .and_then(|life| life.tracker.digest(&task, block));
+            .and_then(|process| process.tracker.digest(&task, block));
         let unverified = matches!(origin, Origin::Peer(_)) && signed != parked;
         if unverified {
             self.violation(&format!("host {host} keeps a block that nobody signed"));
@@ -94,6 +96,6 @@ impl Cluster {
                 "host {host} keeps a block twice or without a place"
             ));
         }
-        self.look_at_part(host, task);
+        self.check_part(host, task);
     }
 }

@@ -8,8 +8,8 @@ use plotters::style::text_anchor::{HPos, Pos, VPos};
 
 use super::canvas::{self, Canvas, Drawn, SIZE};
 use super::chart::{self, FAINT, Frame, INK};
-use super::{Crowd, PlotError, shades, words};
-use crate::report::Moment;
+use super::{Crowd, PlotError, labels, shades};
+use crate::report::Sample;
 
 const NAME: &str = "blocks";
 /// Maximum number of rows. With more blocks, adjacent ones share a row.
@@ -19,15 +19,15 @@ const SCALE: u32 = 230;
 
 pub(super) fn draw(crowd: &Crowd, dir: &Path) -> Result<(), PlotError> {
     let (report, scenario) = (&crowd.report, &crowd.scenario);
-    let moments = &report.moments;
-    let blocks = moments.first().map_or(0, |moment| moment.holders.len());
-    let Some(end) = moments.last().map(|moment| moment.seconds) else {
+    let samples = &report.samples;
+    let blocks = samples.first().map_or(0, |sample| sample.holders.len());
+    let Some(end) = samples.last().map(|sample| sample.seconds) else {
         return Err(PlotError::Nothing { picture: NAME });
     };
     let below = format!(
         "{}, {} hosts, seed {}",
-        words::setting(scenario),
-        words::count(scenario.nodes),
+        labels::setting(scenario),
+        labels::count(scenario.nodes),
         scenario.seed
     );
     let frame = Frame {
@@ -48,7 +48,7 @@ pub(super) fn draw(crowd: &Crowd, dir: &Path) -> Result<(), PlotError> {
             let last = (first + rows).min(blocks);
             #[expect(clippy::cast_precision_loss, reason = "numbers of blocks")]
             let (low, high) = (first as f64, last as f64);
-            let row = row(moments, first, last);
+            let row = row(samples, first, last);
             plane.draw_series(row.iter().map(|(from, share)| {
                 // Extend each tile to the end and paint later ones over it, to avoid seams.
                 chart::tile((*from, low), (end, high), shades::of(*share))
@@ -59,16 +59,16 @@ pub(super) fn draw(crowd: &Crowd, dir: &Path) -> Result<(), PlotError> {
 }
 
 /// Returns a row's (start time, fraction) runs, merging samples of equal colour.
-fn row(moments: &[Moment], first: usize, last: usize) -> Vec<(f64, f64)> {
+fn row(samples: &[Sample], first: usize, last: usize) -> Vec<(f64, f64)> {
     let mut runs: Vec<(f64, f64)> = Vec::new();
-    for moment in moments {
-        let holders: u32 = moment.holders[first..last].iter().sum();
+    for sample in samples {
+        let holders: u32 = sample.holders[first..last].iter().sum();
         #[expect(clippy::cast_precision_loss, reason = "numbers of blocks")]
-        let all = f64::from(moment.live.max(1)) * (last - first) as f64;
+        let all = f64::from(sample.live.max(1)) * (last - first) as f64;
         let share = f64::from(holders) / all;
         let same = |(_, before): &(f64, f64)| shades::of(*before) == shades::of(share);
         if !runs.last().is_some_and(same) {
-            runs.push((moment.seconds, share));
+            runs.push((sample.seconds, share));
         }
     }
     runs
@@ -89,10 +89,10 @@ fn scale(canvas: &Canvas<'_>) -> Drawn {
     canvas.draw(&Rectangle::new([(left, top), (left + 40, bottom)], border))?;
     for percent in [0, 25, 50, 75, 100] {
         let y = bottom - STEPS * step * percent / 100;
-        let style = chart::letters(INK, chart::left_of_words());
+        let style = chart::label_style(INK, chart::anchor_left());
         canvas.draw(&Text::new(format!("{percent} %"), (left + 52, y), style))?;
     }
-    let above = chart::letters(INK, Pos::new(HPos::Left, VPos::Bottom));
+    let above = chart::label_style(INK, Pos::new(HPos::Left, VPos::Bottom));
     canvas.draw(&Text::new("live hosts", (left, top - 62), above.clone()))?;
     canvas.draw(&Text::new("that hold it", (left, top - 22), above))
 }
@@ -100,21 +100,21 @@ fn scale(canvas: &Canvas<'_>) -> Drawn {
 #[cfg(test)]
 mod tests {
     use super::row;
-    use crate::report::Moment;
+    use crate::report::Sample;
 
     #[test]
     fn equal_moments_make_one_rectangle() {
-        let moment = |seconds, holders: u32| Moment {
+        let sample = |seconds, holders: u32| Sample {
             seconds,
             live: 4,
             holders: vec![holders, holders],
         };
-        let moments = [
-            moment(0.0, 0),
-            moment(1.0, 0),
-            moment(2.0, 2),
-            moment(3.0, 4),
+        let samples = [
+            sample(0.0, 0),
+            sample(1.0, 0),
+            sample(2.0, 2),
+            sample(3.0, 4),
         ];
-        assert_eq!(row(&moments, 0, 2), [(0.0, 0.0), (2.0, 0.5), (3.0, 1.0)]);
+        assert_eq!(row(&samples, 0, 2), [(0.0, 0.0), (2.0, 0.5), (3.0, 1.0)]);
     }
 }

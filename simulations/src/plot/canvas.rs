@@ -19,7 +19,7 @@ pub(super) const SIZE: (u32, u32) = (1600, 1000);
 pub(super) const FONT: &str = "sans-serif";
 
 /// The font is bundled so that PNGs do not depend on the installed fonts.
-const LETTERS: &[u8] = include_bytes!("../../fonts/DejaVuSans-latin.ttf");
+const FONT_DATA: &[u8] = include_bytes!("../../fonts/DejaVuSans-latin.ttf");
 const FAMILY: &str = "DejaVu Sans";
 
 pub(super) type Canvas<'a> = DrawingArea<SVGBackend<'a>, Shift>;
@@ -54,7 +54,7 @@ pub(super) fn write(
 
 fn render(svg: &str) -> Result<Vec<u8>, String> {
     let mut fonts = fontdb::Database::new();
-    fonts.load_font_data(LETTERS.to_vec());
+    fonts.load_font_data(FONT_DATA.to_vec());
     fonts.set_sans_serif_family(FAMILY);
     let options = usvg::Options {
         fontdb: Arc::new(fonts),

@@ -43,7 +43,7 @@ pub(super) struct Frame<'a> {
 }
 
 /// The text style for labels.
-pub(super) fn letters(color: RGBColor, at: Pos) -> TextStyle<'static> {
+pub(super) fn label_style(color: RGBColor, at: Pos) -> TextStyle<'static> {
     sized(LABEL, color, at)
 }
 
@@ -53,7 +53,7 @@ fn sized(size: f64, color: RGBColor, at: Pos) -> TextStyle<'static> {
 }
 
 /// Anchors text at its left centre.
-pub(super) const fn left_of_words() -> Pos {
+pub(super) const fn anchor_left() -> Pos {
     Pos {
         h_pos: HPos::Left,
         v_pos: VPos::Center,
@@ -61,7 +61,7 @@ pub(super) const fn left_of_words() -> Pos {
 }
 
 /// Anchors text at its bottom left.
-pub(super) const fn below_words() -> Pos {
+pub(super) const fn anchor_bottom_left() -> Pos {
     Pos {
         h_pos: HPos::Left,
         v_pos: VPos::Bottom,
@@ -84,7 +84,11 @@ impl Frame<'_> {
     {
         let at = Pos::new(HPos::Left, VPos::Top);
         canvas.draw(&Text::new(self.title, (LEFT, 34), sized(TITLE, INK, at)))?;
-        canvas.draw(&Text::new(self.below_title, (LEFT, 98), letters(FAINT, at)))?;
+        canvas.draw(&Text::new(
+            self.below_title,
+            (LEFT, 98),
+            label_style(FAINT, at),
+        ))?;
         let mut chart = ChartBuilder::on(canvas)
             .margin_top(TOP)
             .margin_right(self.right)
@@ -166,7 +170,7 @@ pub(super) fn names(canvas: &Canvas<'_>, names: &[(&str, RGBColor)]) -> Drawn {
         canvas.draw(&Text::new(
             (*name).to_owned(),
             (x + 78, y),
-            letters(INK, left_of_words()),
+            label_style(INK, anchor_left()),
         ))?;
         x += STEP;
     }

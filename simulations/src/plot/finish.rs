@@ -6,7 +6,7 @@ use plotters::element::Text;
 use plotters::style::text_anchor::{HPos, Pos, VPos};
 
 use super::chart::{self, BLUE, FAINT, Frame, INK, RIGHT};
-use super::{Crowd, PlotError, canvas, words};
+use super::{Crowd, PlotError, canvas, labels};
 
 const NAME: &str = "finish";
 /// The top of the y axis in percent, with space for labels above the curve.
@@ -21,8 +21,8 @@ pub(super) fn draw(crowd: &Crowd, dir: &Path) -> Result<(), PlotError> {
     let (report, scenario) = (&crowd.report, &crowd.scenario);
     let below = format!(
         "{}, {} hosts, seed {}",
-        words::setting(scenario),
-        words::count(scenario.nodes),
+        labels::setting(scenario),
+        labels::count(scenario.nodes),
         scenario.seed
     );
     let frame = Frame {
@@ -42,7 +42,7 @@ pub(super) fn draw(crowd: &Crowd, dir: &Path) -> Result<(), PlotError> {
         let mut plane = frame.draw(canvas, shown.clone(), 0.0..TOP)?;
         chart::mark(&mut plane, (1.0, 0.0), (1.0, TOP))?;
         let beside = (shown.end - shown.start) * 0.015;
-        let faint = chart::letters(FAINT, chart::left_of_words());
+        let faint = chart::label_style(FAINT, chart::anchor_left());
         let bound = "the bound: nobody could be faster";
         plane.draw_series([Text::new(bound, (1.0 + beside, 4.0), faint)])?;
         let from = [(shown.start, 0.0)].into_iter();
@@ -56,7 +56,7 @@ pub(super) fn draw(crowd: &Crowd, dir: &Path) -> Result<(), PlotError> {
             chart::dots(&mut plane, &[point], BLUE)?;
             let words = format!("{name}: {time:.3}");
             // The curve only rises, so the space to its upper left is free.
-            let style = chart::letters(INK, Pos::new(HPos::Right, VPos::Bottom));
+            let style = chart::label_style(INK, Pos::new(HPos::Right, VPos::Bottom));
             let point = (time - beside, point.1 + 0.5);
             plane.draw_series([Text::new(words, point, style)])?;
         }

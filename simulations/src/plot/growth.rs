@@ -9,7 +9,7 @@ use plotters::element::Text;
 use plotters::style::RGBColor;
 
 use super::chart::{self, BLUE, FAINT, Frame, ORANGE, RIGHT};
-use super::{Crowd, PlotError, canvas, words};
+use super::{Crowd, PlotError, canvas, labels};
 
 /// One metric across many runs.
 struct Series {
@@ -80,7 +80,7 @@ impl Picture<'_> {
         let ticks = sizes.iter().copied().map(float).collect();
         let frame = Frame {
             title: self.title,
-            below_title: &words::setting(&crowd.scenario),
+            below_title: &labels::setting(&crowd.scenario),
             x: "hosts that want the file at once",
             y: self.y,
             x_label: &|number| hosts(*number),
@@ -92,7 +92,7 @@ impl Picture<'_> {
             let mut plane = frame.draw(canvas, hosts, self.shown)?;
             if let Some((y, name)) = self.mark {
                 chart::mark(&mut plane, (from, y), (to, y))?;
-                let style = chart::letters(FAINT, chart::below_words());
+                let style = chart::label_style(FAINT, chart::anchor_bottom_left());
                 plane.draw_series([Text::new(name.to_owned(), (from * 1.03, y), style)])?;
             }
             for series in &self.series {
@@ -115,7 +115,7 @@ fn hosts(number: f64) -> String {
         reason = "a number of hosts, made a float for the chart"
     )]
     let number = number.round() as usize;
-    words::count(number)
+    labels::count(number)
 }
 
 pub(super) fn draw(crowds: &[Crowd], dir: &Path) -> Result<(), PlotError> {

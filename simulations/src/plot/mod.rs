@@ -5,8 +5,8 @@ mod canvas;
 mod chart;
 mod finish;
 mod growth;
+mod labels;
 mod shades;
-mod words;
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -4,11 +4,11 @@ use super::{Crowd, PlotError, plot_crowd, plot_growth};
 use crate::scenario::Scenario;
 use crate::world::run;
 
-fn small(nodes: usize, moments: bool) -> Crowd {
+fn small(nodes: usize, samples: bool) -> Crowd {
     let scenario = Scenario {
         nodes,
         file_bytes: 4_000_000,
-        moments,
+        samples,
         ..Scenario::default()
     };
     let report = run(&scenario);
@@ -45,9 +45,9 @@ fn crowds_that_grow_have_their_pictures() {
 fn asking_for_pictures_changes_nothing_of_the_run() {
     let (plain, watched) = (small(6, false).report, small(6, true).report);
     assert_eq!(plain.trace_hash, watched.trace_hash);
-    assert!(plain.moments.is_empty());
+    assert!(plain.samples.is_empty());
     let unwatched = crate::Report {
-        moments: Vec::new(),
+        samples: Vec::new(),
         ..watched
     };
     assert_eq!(plain, unwatched, "but for the moments, all is the same");
@@ -56,13 +56,13 @@ fn asking_for_pictures_changes_nothing_of_the_run() {
 #[test]
 fn moments_go_from_nobody_to_everybody() {
     let report = small(6, true).report;
-    let (first, last) = (&report.moments[0], report.moments.last().unwrap());
+    let (first, last) = (&report.samples[0], report.samples.last().unwrap());
     assert!(first.holders.iter().all(|holders| *holders == 0));
     assert!(last.holders.iter().all(|holders| *holders == 6));
-    assert!((100..=400).contains(&report.moments.len()));
+    assert!((100..=400).contains(&report.samples.len()));
     assert!(
         report
-            .moments
+            .samples
             .is_sorted_by(|one, next| one.seconds <= next.seconds)
     );
 }

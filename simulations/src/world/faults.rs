@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dfnode_tracker::{BlockIndex, MemberChange, SourceFailure};
 
-use super::{Cargo, Happening, World, micros};
+use super::{Event, Payload, World, micros};
 use crate::links::FlowId;
 use crate::scenario::{Fault, When};
 
@@ -18,17 +18,17 @@ impl World {
             match fault {
                 Fault::Crash { at, share } => {
                     for node in self.some(share) {
-                        self.after_start(at, Happening::Dies { node });
+                        self.after_start(at, Event::Dies { node });
                     }
                 }
-                Fault::CoordinatorDies { at } => self.after_start(at, Happening::CoordinatorDies),
-                Fault::ReaderDies { at } => self.after_start(at, Happening::ReaderDies),
-                Fault::ReaderCutOff { at } => self.after_start(at, Happening::ReaderCutOff),
+                Fault::CoordinatorDies { at } => self.after_start(at, Event::CoordinatorDies),
+                Fault::ReaderDies { at } => self.after_start(at, Event::ReaderDies),
+                Fault::ReaderCutOff { at } => self.after_start(at, Event::ReaderCutOff),
                 Fault::SourceGone { when: When::At(at) } => {
-                    self.after_start(at, Happening::SourceGone);
+                    self.after_start(at, Event::SourceGone);
                 }
                 Fault::SourceGone { when } => self.source_gone_when = Some(when),
-                Fault::SourceChanges { at } => self.after_start(at, Happening::SourceChanges),
+                Fault::SourceChanges { at } => self.after_start(at, Event::SourceChanges),
                 Fault::Liars { share } => {
                     for node in self.some(share) {
                         self.nodes[node].liar = true;
@@ -40,17 +40,17 @@ impl World {
                         self.links.slow(node, rate);
                     }
                 }
-                Fault::Split { until, .. } => self.after_start(until, Happening::Healed),
+                Fault::Split { until, .. } => self.after_start(until, Event::SplitHeals),
                 Fault::Partition { share, at, until } => {
-                    self.beyond = self.some(share).into_iter().collect();
-                    self.after_start(at, Happening::Parts);
-                    self.after_start(until, Happening::Mends);
+                    self.far_side = self.some(share).into_iter().collect();
+                    self.after_start(at, Event::PartitionStarts);
+                    self.after_start(until, Event::PartitionHeals);
                 }
             }
         }
     }
 
-    fn after_start(&mut self, after: Duration, what: Happening) {
+    fn after_start(&mut self, after: Duration, what: Event) {
         self.at(self.first_start + micros(after), what);
     }
 
@@ -71,7 +71,7 @@ impl World {
         };
         if due {
             self.source_gone_when = None;
-            self.later(Duration::ZERO, Happening::SourceGone);
+            self.later(Duration::ZERO, Event::SourceGone);
         }
     }
 
@@ -105,11 +105,11 @@ impl World {
         self.nodes[node].alive = false;
         self.may_be_over = true;
         let flows: Vec<FlowId> = self
-            .cargo
+            .payload
             .iter()
-            .filter(|(_, cargo)| match cargo {
-                Cargo::Block { from, to, .. } => *from == node || *to == node,
-                Cargo::Source { node: reader, .. } => *reader == node,
+            .filter(|(_, payload)| match payload {
+                Payload::Block { from, to, .. } => *from == node || *to == node,
+                Payload::Source { node: reader, .. } => *reader == node,
             })
             .map(|(flow, _)| *flow)
             .collect();
@@ -117,14 +117,14 @@ impl World {
             self.stop_flow(flow);
         }
         if let Some(detection) = self.scenario.membership.detection() {
-            self.later(detection, Happening::Told { node });
+            self.later(detection, Event::Told { node });
         }
         for other in 0..self.nodes.len() {
             let peer = self.nodes[node].member.peer;
             if self.nodes[other].links.contains(&peer) {
                 self.later(
                     LINK_IDLE,
-                    Happening::LinkBroke {
+                    Event::LinkBroke {
                         node: other,
                         peer: node,
                     },
@@ -133,7 +133,7 @@ impl World {
         }
     }
 
-    pub(super) fn told_of_death(&mut self, node: usize) {
+    pub(super) fn detect_death(&mut self, node: usize) {
         let (now, peer) = (self.clock(), self.nodes[node].member.peer);
         for other in 0..self.nodes.len() {
             if self.nodes[other].alive {
@@ -149,11 +149,11 @@ impl World {
         self.note("gone", 0, 0);
         self.source_alive = false;
         let reads: Vec<(FlowId, usize, u64)> = self
-            .cargo
+            .payload
             .iter()
-            .filter_map(|(flow, cargo)| match cargo {
-                Cargo::Source { node, lease } => Some((*flow, *node, *lease)),
-                Cargo::Block { .. } => None,
+            .filter_map(|(flow, payload)| match payload {
+                Payload::Source { node, lease } => Some((*flow, *node, *lease)),
+                Payload::Block { .. } => None,
             })
             .collect();
         for (flow, node, lease) in reads {

@@ -6,7 +6,7 @@ use dfnode_gossip::{Gossip, PeerId};
 use dfnode_tracker::{BlameReason, Output, TaskEvent, Tracker as _, Wish};
 use ed25519_dalek::Signer as _;
 
-use super::{Happening, World};
+use super::{Event, World};
 use crate::node::End;
 
 impl World {
@@ -34,7 +34,7 @@ impl World {
             let due = deadline.as_micros().max(self.now);
             if self.nodes[index].timer.is_none_or(|at| at > due) {
                 self.nodes[index].timer = Some(due);
-                self.at(due, Happening::Timer { node: index });
+                self.at(due, Event::Timer { node: index });
             }
         }
     }
@@ -92,12 +92,12 @@ impl World {
                     gossip.withdraw(now, subject, kind);
                 }
             }
-            Output::Task { event, .. } => self.task_news(index, event),
+            Output::Task { event, .. } => self.handle_task_event(index, event),
             Output::Blame { peer, reason } => self.blamed(index, &peer, reason),
         }
     }
 
-    fn task_news(&mut self, index: usize, event: TaskEvent) {
+    fn handle_task_event(&mut self, index: usize, event: TaskEvent) {
         match event {
             TaskEvent::Meta(_) | TaskEvent::Current | TaskEvent::Alone | TaskEvent::NotAlone => {}
             TaskEvent::Restarted => {

@@ -1,15 +1,15 @@
 //! The flash crowd's event loop, which delivers messages, blocks and timeouts to the state machines.
 
-mod calendar;
 mod faults;
-mod figures;
 mod invariants;
 mod log;
 mod machines;
-mod moments;
 mod network;
 mod partition;
 mod progress;
+mod results;
+mod sampling;
+mod setup;
 mod source;
 mod transfers;
 mod zones;
@@ -21,9 +21,9 @@ use bytes::Bytes as Packet;
 use dfnode_gossip::{Now, PeerId};
 use dfnode_tracker::{BlockIndex, Layout, Message, Meta, TaskId, VersionId};
 
-use self::moments::Watch;
 pub use self::progress::Progress;
-use crate::agenda::Agenda;
+use self::sampling::Sampler;
+use crate::event_queue::EventQueue;
 use crate::links::{self, FlowId, Links};
 use crate::node::{Bytes, SimNode};
 use crate::report::{Report, Traffic};
@@ -31,28 +31,28 @@ use crate::rng::Rng;
 use crate::scenario::{Scenario, When};
 
 /// How long the run continues after the last download ends, so that pending work can finish.
-const AFTERMATH: Duration = Duration::from_secs(3);
+const DRAIN_TIME: Duration = Duration::from_secs(3);
 /// A run that exceeds this is considered livelocked.
 const MAX_EVENTS_PER_NODE: u64 = 1_000_000;
 /// Number of events between progress reports, which gives about ten reports a second.
-const EVENTS_A_LOOK: u64 = 8_192;
+const EVENTS_PER_PROGRESS: u64 = 8_192;
 
 /// A message in flight.
 #[derive(Debug)]
-enum Parcel {
+enum Envelope {
     Bytes(Packet),
-    AsItIs(Box<Message>),
+    Unencoded(Box<Message>),
 }
 
 #[derive(Debug)]
-enum Happening {
+enum Event {
     Timer {
         node: usize,
     },
     Message {
         from: usize,
         to: usize,
-        parcel: Parcel,
+        envelope: Envelope,
     },
     Gossip {
         from: usize,
@@ -92,14 +92,14 @@ enum Happening {
     ReaderCutOff,
     SourceGone,
     SourceChanges,
-    Healed,
-    Parts,
-    ToldOfParting,
-    Mends,
+    SplitHeals,
+    PartitionStarts,
+    PartitionDetected,
+    PartitionHeals,
 }
 
 #[derive(Debug, Clone, Copy)]
-enum Cargo {
+enum Payload {
     Block {
         from: usize,
         to: usize,
@@ -116,12 +116,12 @@ enum Cargo {
 struct World {
     scenario: Scenario,
     now: u64,
-    agenda: Agenda<Happening>,
+    queue: EventQueue<Event>,
     nodes: Vec<SimNode>,
     /// Node indices by peer id. A hash map, because every message needs a lookup.
     index: HashMap<PeerId, usize>,
     links: Links,
-    cargo: BTreeMap<FlowId, Cargo>,
+    payload: BTreeMap<FlowId, Payload>,
     source_host: usize,
     /// Bytes that crossed the border into each zone.
     into_zone: Vec<f64>,
@@ -133,9 +133,9 @@ struct World {
     revisions: BTreeMap<VersionId, u64>,
     source_gone_when: Option<When>,
     /// The nodes on the far side of a split or partition.
-    beyond: BTreeSet<usize>,
+    far_side: BTreeSet<usize>,
     /// Whether the partition is active.
-    parted: bool,
+    partitioned: bool,
     /// Messages sent across the partition on open links. QUIC retransmits them until they arrive.
     held: Vec<(usize, usize, Message)>,
     /// How many nodes have held each block, and how many blocks have reached one and two nodes.
@@ -145,7 +145,7 @@ struct World {
     traffic: BTreeMap<&'static str, Traffic>,
     violations: Vec<String>,
     log: Vec<String>,
-    watch: Option<Watch>,
+    sampler: Option<Sampler>,
     longest_burst: usize,
     task: TaskId,
     layout: Layout,
@@ -165,7 +165,7 @@ struct World {
 ///
 /// If the scenario's file cannot be split into blocks.
 pub fn run(scenario: &Scenario) -> Report {
-    run_watched(scenario, &mut |_| {})
+    run_with_progress(scenario, &mut |_| {})
 }
 
 /// Runs a scenario and periodically reports progress to `show`, which cannot affect the run.
@@ -173,10 +173,10 @@ pub fn run(scenario: &Scenario) -> Report {
 /// # Panics
 ///
 /// If the scenario's file cannot be split into blocks.
-pub fn run_watched(scenario: &Scenario, show: &mut dyn FnMut(&Progress)) -> Report {
+pub fn run_with_progress(scenario: &Scenario, show: &mut dyn FnMut(&Progress)) -> Report {
     let mut world = World::new(scenario.clone());
     world.prepare();
-    world.live(show);
+    world.run(show);
     world.check_the_end();
     world.report()
 }
@@ -194,11 +194,11 @@ impl World {
         };
         let mut world = Self {
             now: 0,
-            agenda: Agenda::default(),
+            queue: EventQueue::default(),
             nodes: Vec::new(),
             index: HashMap::new(),
             links: Links::default(),
-            cargo: BTreeMap::new(),
+            payload: BTreeMap::new(),
             source_host: 0,
             into_zone: Vec::new(),
             source_alive: true,
@@ -206,8 +206,8 @@ impl World {
             revision: 0,
             revisions: BTreeMap::new(),
             source_gone_when: None,
-            beyond: BTreeSet::new(),
-            parted: false,
+            far_side: BTreeSet::new(),
+            partitioned: false,
             held: Vec::new(),
             spread: BTreeMap::new(),
             on_one: 0,
@@ -215,7 +215,7 @@ impl World {
             traffic: BTreeMap::new(),
             violations: Vec::new(),
             log: Vec::new(),
-            watch: scenario.moments.then(|| Watch::of(&scenario)),
+            sampler: scenario.samples.then(|| Sampler::of(&scenario)),
             longest_burst: 0,
             task: TaskId::from_bytes(*blake3::hash(&scenario.seed.to_le_bytes()).as_bytes()),
             layout,
@@ -241,7 +241,7 @@ impl World {
             #[expect(clippy::cast_precision_loss, reason = "rates far below 2^53")]
             world.links.share_machine(bits as f64 / 8.0);
         }
-        world.deal_out();
+        world.assign_zones();
         world
     }
 
@@ -249,22 +249,22 @@ impl World {
         self.rng.draw()
     }
 
-    fn at(&mut self, time: u64, what: Happening) {
-        self.agenda.put(time, what);
+    fn at(&mut self, time: u64, what: Event) {
+        self.queue.put(time, what);
     }
 
-    fn later(&mut self, after: Duration, what: Happening) {
+    fn later(&mut self, after: Duration, what: Event) {
         self.at(self.now + micros(after), what);
     }
 
-    fn live(&mut self, show: &mut dyn FnMut(&Progress)) {
+    fn run(&mut self, show: &mut dyn FnMut(&Progress)) {
         let mut limit = self.first_start + micros(self.scenario.limit());
         let mut over = false;
-        while let Some((time, what)) = self.agenda.take() {
+        while let Some((time, what)) = self.queue.take() {
             if !over && std::mem::take(&mut self.may_be_over) && self.is_over() {
                 over = true;
-                limit = limit.min(self.now + micros(AFTERMATH));
-                self.look_last();
+                limit = limit.min(self.now + micros(DRAIN_TIME));
+                self.sample_last();
             }
             if time > limit {
                 break;
@@ -273,15 +273,15 @@ impl World {
                 self.violation("the world does not come to rest");
                 break;
             }
-            self.look_until(time);
+            self.sample_until(time);
             self.now = time;
             self.events += 1;
-            self.happen(what);
-            if self.events.is_multiple_of(EVENTS_A_LOOK) {
+            self.dispatch(what);
+            if self.events.is_multiple_of(EVENTS_PER_PROGRESS) {
                 show(&self.progress());
             }
         }
-        self.look_last();
+        self.sample_last();
     }
 
     /// Whether all honest survivors are done. Checked only after a node finishes or dies.
@@ -293,11 +293,11 @@ impl World {
                 .all(|node| node.liar || !node.is_waited_for())
     }
 
-    fn happen(&mut self, what: Happening) {
+    fn dispatch(&mut self, what: Event) {
         match what {
-            Happening::Timer { node } => self.timer(node),
-            Happening::Message { from, to, parcel } => self.message(from, to, parcel),
-            Happening::Gossip { from, to, bytes } if self.reaches(from, to) => {
+            Event::Timer { node } => self.timer(node),
+            Event::Message { from, to, envelope } => self.message(from, to, envelope),
+            Event::Gossip { from, to, bytes } if self.reaches(from, to) => {
                 let (now, peer) = (self.clock(), self.nodes[from].member.peer);
                 if let Some(gossip) = self.alive(to).and_then(|node| node.gossip.as_mut()) {
                     let sound = gossip.handle_datagram(now, peer, &bytes).is_ok();
@@ -307,28 +307,28 @@ impl World {
                     }
                 }
             }
-            Happening::Gossip { .. } => {}
-            Happening::Sync { from, to } => self.sync(from, to),
-            Happening::Linked { one, other } => self.linked(one, other),
-            Happening::LinkBroke { node, peer } => self.link_broke(node, peer),
-            Happening::FirstByte { node, lease } => self.first_byte(node, lease),
-            Happening::FlowEnds { flow } => match self.links.look(self.now, flow) {
+            Event::Gossip { .. } => {}
+            Event::Sync { from, to } => self.sync(from, to),
+            Event::Linked { one, other } => self.linked(one, other),
+            Event::LinkBroke { node, peer } => self.link_broke(node, peer),
+            Event::FirstByte { node, lease } => self.first_byte(node, lease),
+            Event::FlowEnds { flow } => match self.links.look(self.now, flow) {
                 links::Due::Done => self.flow_ends(flow),
-                links::Due::Later(end) => self.at(end, Happening::FlowEnds { flow }),
+                links::Due::Later(end) => self.at(end, Event::FlowEnds { flow }),
                 links::Due::Stale => {}
             },
-            Happening::Starts { node } => self.starts(node),
-            Happening::Dies { node } => self.dies(node),
-            Happening::Told { node } => self.told_of_death(node),
-            Happening::CoordinatorDies => self.coordinator_dies(),
-            Happening::ReaderDies => self.reader_dies(),
-            Happening::ReaderCutOff => self.cut_off_reader(),
-            Happening::SourceGone => self.source_gone(),
-            Happening::SourceChanges => self.source_changes(),
-            Happening::Healed => self.introduce_all(false),
-            Happening::Parts => self.parts(),
-            Happening::ToldOfParting => self.told_of_parting(),
-            Happening::Mends => self.mends(),
+            Event::Starts { node } => self.starts(node),
+            Event::Dies { node } => self.dies(node),
+            Event::Told { node } => self.detect_death(node),
+            Event::CoordinatorDies => self.coordinator_dies(),
+            Event::ReaderDies => self.reader_dies(),
+            Event::ReaderCutOff => self.cut_off_reader(),
+            Event::SourceGone => self.source_gone(),
+            Event::SourceChanges => self.source_changes(),
+            Event::SplitHeals => self.introduce_all(false),
+            Event::PartitionStarts => self.start_partition(),
+            Event::PartitionDetected => self.detect_partition(),
+            Event::PartitionHeals => self.heal_partition(),
         }
     }
 

@@ -5,17 +5,17 @@ use dfnode_gossip::{Output as GossipOutput, PeerId};
 use dfnode_tracker::{LinkState, MemberChange, Message, wire};
 use ed25519_dalek::Signer as _;
 
-use super::{Happening, Parcel, World, log};
+use super::{Envelope, Event, World, log};
 
 /// Bytes that a sealed packet or a QUIC frame adds to a control message, about.
 const CONTROL_OVERHEAD: u64 = 40;
 
 impl World {
-    pub(super) fn message(&mut self, from: usize, to: usize, parcel: Parcel) {
+    pub(super) fn message(&mut self, from: usize, to: usize, envelope: Envelope) {
         let (now, peer) = (self.clock(), self.nodes[from].member.peer);
-        let message = match parcel {
-            Parcel::AsItIs(message) => *message,
-            Parcel::Bytes(bytes) => {
+        let message = match envelope {
+            Envelope::Unencoded(message) => *message,
+            Envelope::Bytes(bytes) => {
                 let Ok(Some(message)) = wire::decode(&bytes) else {
                     return self.violation(&format!("node {from} sends what is no message"));
                 };
@@ -125,13 +125,13 @@ impl World {
             return;
         };
         let name = message.name();
-        let (parcel, length) = if self.scenario.codec {
+        let (envelope, length) = if self.scenario.codec {
             let bytes = Packet::from(wire::encode(&message));
             let length = bytes.len();
-            (Parcel::Bytes(bytes), length)
+            (Envelope::Bytes(bytes), length)
         } else {
             let length = wire::encoded_len(&message);
-            (Parcel::AsItIs(Box::new(message)), length)
+            (Envelope::Unencoded(Box::new(message)), length)
         };
         let size = length as u64 + CONTROL_OVERHEAD;
         self.nodes[index].control_bytes += size;
@@ -140,10 +140,10 @@ impl World {
         traffic.bytes += size;
         self.later(
             self.latency(index, to),
-            Happening::Message {
+            Event::Message {
                 from: index,
                 to,
-                parcel,
+                envelope,
             },
         );
     }
@@ -156,7 +156,7 @@ impl World {
             // One and a half round trips of QUIC, one of admission.
             self.later(
                 self.latency(index, other) * 5,
-                Happening::Linked { one: index, other },
+                Event::Linked { one: index, other },
             );
         }
     }
@@ -177,7 +177,7 @@ impl World {
                 if let Some(to) = self.index.get(&to.peer).copied() {
                     self.later(
                         self.latency(index, to),
-                        Happening::Gossip {
+                        Event::Gossip {
                             from: index,
                             to,
                             bytes,
@@ -197,7 +197,7 @@ impl World {
             GossipOutput::SyncWith(member) => {
                 if let Some(to) = self.index.get(&member.peer).copied() {
                     let wait = self.latency(index, to);
-                    self.later(wait, Happening::Sync { from: index, to });
+                    self.later(wait, Event::Sync { from: index, to });
                 }
             }
             GossipOutput::Sign { request, bytes } => {

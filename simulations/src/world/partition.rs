@@ -5,24 +5,24 @@ use std::time::Duration;
 use dfnode_tracker::MemberChange;
 
 use super::faults::LINK_IDLE;
-use super::{Cargo, Happening, Parcel, World};
+use super::{Envelope, Event, Payload, World};
 use crate::links::FlowId;
 
 impl World {
     /// Whether one node can reach the other.
     pub(super) fn reaches(&self, one: usize, other: usize) -> bool {
-        !self.parted || self.beyond.contains(&one) == self.beyond.contains(&other)
+        !self.partitioned || self.far_side.contains(&one) == self.far_side.contains(&other)
     }
 
-    pub(super) fn parts(&mut self) {
-        self.note("part", 0, self.beyond.len() as u64);
-        self.parted = true;
+    pub(super) fn start_partition(&mut self) {
+        self.note("part", 0, self.far_side.len() as u64);
+        self.partitioned = true;
         let across: Vec<FlowId> = self
-            .cargo
+            .payload
             .iter()
-            .filter(|(_, cargo)| match cargo {
-                Cargo::Block { from, to, .. } => !self.reaches(*from, *to),
-                Cargo::Source { .. } => false,
+            .filter(|(_, payload)| match payload {
+                Payload::Block { from, to, .. } => !self.reaches(*from, *to),
+                Payload::Source { .. } => false,
             })
             .map(|(flow, _)| *flow)
             .collect();
@@ -36,17 +36,17 @@ impl World {
                 .filter(|peer| !self.reaches(node, *peer))
                 .collect();
             for peer in linked {
-                self.later(LINK_IDLE, Happening::LinkBroke { node, peer });
+                self.later(LINK_IDLE, Event::LinkBroke { node, peer });
             }
         }
         if let Some(detection) = self.scenario.membership.detection() {
-            self.later(detection, Happening::ToldOfParting);
+            self.later(detection, Event::PartitionDetected);
         }
     }
 
     /// Makes each side declare the other dead, unless the partition has healed.
-    pub(super) fn told_of_parting(&mut self) {
-        if !self.parted {
+    pub(super) fn detect_partition(&mut self) {
+        if !self.partitioned {
             return;
         }
         let now = self.clock();
@@ -65,12 +65,12 @@ impl World {
         }
     }
 
-    pub(super) fn mends(&mut self) {
+    pub(super) fn heal_partition(&mut self) {
         self.note("mend", 0, 0);
-        self.parted = false;
+        self.partitioned = false;
         for (from, to, message) in std::mem::take(&mut self.held) {
-            let parcel = Parcel::AsItIs(Box::new(message));
-            self.later(Duration::ZERO, Happening::Message { from, to, parcel });
+            let envelope = Envelope::Unencoded(Box::new(message));
+            self.later(Duration::ZERO, Event::Message { from, to, envelope });
         }
         if self.scenario.membership.detection().is_some() {
             self.introduce_all(false);

@@ -4,7 +4,7 @@ use dfnode_tracker::{
     BlockIndex, Extent, Lease, Meta, Origin, SourceFailure, SourceHead, Validators, VersionId,
 };
 
-use super::{Cargo, Happening, World, log};
+use super::{Event, Payload, World, log};
 use crate::node::{Bytes, SourceRead};
 
 impl World {
@@ -51,7 +51,7 @@ impl World {
         };
         self.asked.insert((index, id), named);
         let node = index;
-        self.later(wait, Happening::FirstByte { node, lease: id });
+        self.later(wait, Event::FirstByte { node, lease: id });
     }
 
     pub(super) fn first_byte(&mut self, index: usize, lease: u64) {
@@ -111,8 +111,8 @@ impl World {
             let length = (read.end > blocks).then_some(self.scenario.file_bytes);
             return self.end_read(index, lease, Ok(length));
         }
-        let cargo = Cargo::Source { node: index, lease };
-        let flow = self.start_flow(self.source_host, index, self.block_bytes(block), cargo);
+        let payload = Payload::Source { node: index, lease };
+        let flow = self.start_flow(self.source_host, index, self.block_bytes(block), payload);
         if let Some(read) = self.nodes[index].reads.get_mut(&lease) {
             read.flow = Some(flow);
         }

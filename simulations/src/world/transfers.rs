@@ -3,7 +3,7 @@
 use dfnode_gossip::PeerId;
 use dfnode_tracker::{BlockDigest, BlockIndex, Origin, PieceReport, Tracker as _, VersionId};
 
-use super::{Cargo, Happening, World};
+use super::{Event, Payload, World};
 use crate::links::FlowId;
 use crate::node::{Bytes, SimNode};
 
@@ -13,11 +13,11 @@ impl World {
         from: usize,
         to: usize,
         bytes: u64,
-        cargo: Cargo,
+        payload: Payload,
     ) -> FlowId {
         let mut changed = Vec::new();
         let flow = self.links.start(self.now, from, to, bytes, &mut changed);
-        self.cargo.insert(flow, cargo);
+        self.payload.insert(flow, payload);
         self.reschedule(changed);
         flow
     }
@@ -25,13 +25,13 @@ impl World {
     pub(super) fn stop_flow(&mut self, flow: FlowId) {
         let mut changed = Vec::new();
         let carried = self.links.end(self.now, flow, &mut changed);
-        let cargo = self.cargo.remove(&flow);
-        if let Some(cargo) = cargo {
-            self.note_crossing(cargo, carried);
+        let payload = self.payload.remove(&flow);
+        if let Some(payload) = payload {
+            self.note_crossing(payload, carried);
         }
-        if let Some(Cargo::Block {
+        if let Some(Payload::Block {
             from, to, block, ..
-        }) = cargo
+        }) = payload
         {
             self.nodes[to].receiving.remove(&flow);
             let sent = (self.nodes[to].member.peer, block);
@@ -45,7 +45,7 @@ impl World {
 
     fn reschedule(&mut self, changed: Vec<(FlowId, u64)>) {
         for (flow, end) in changed {
-            self.at(end, Happening::FlowEnds { flow });
+            self.at(end, Event::FlowEnds { flow });
         }
     }
 
@@ -69,7 +69,7 @@ impl World {
         version: VersionId,
         block: BlockIndex,
     ) {
-        let Some(taker) = self.index.get(&to).copied() else {
+        let Some(receiver) = self.index.get(&to).copied() else {
             return;
         };
         let Some(mut bytes) = self.nodes[from].kept.get(&block).copied() else {
@@ -83,35 +83,35 @@ impl World {
             ));
         }
         bytes.genuine &= !self.nodes[from].liar;
-        if self.nodes[taker].alive && self.reaches(from, taker) {
-            let cargo = Cargo::Block {
+        if self.nodes[receiver].alive && self.reaches(from, receiver) {
+            let payload = Payload::Block {
                 from,
-                to: taker,
+                to: receiver,
                 block,
                 version,
                 bytes,
             };
-            let flow = self.start_flow(from, taker, self.block_bytes(block), cargo);
+            let flow = self.start_flow(from, receiver, self.block_bytes(block), payload);
             self.nodes[from].sending.insert((to, block), flow);
-            let giver = self.nodes[from].member.peer;
-            self.nodes[taker].receiving.insert(flow, (giver, block));
+            let sender = self.nodes[from].member.peer;
+            self.nodes[receiver].receiving.insert(flow, (sender, block));
         }
     }
 
     pub(super) fn flow_ends(&mut self, flow: FlowId) {
-        let Some(cargo) = self.cargo.get(&flow).copied() else {
+        let Some(payload) = self.payload.get(&flow).copied() else {
             return;
         };
         self.stop_flow(flow);
-        match cargo {
-            Cargo::Block {
+        match payload {
+            Payload::Block {
                 from,
                 to,
                 block,
                 version,
                 bytes,
             } => self.block_arrives(from, to, block, version, bytes),
-            Cargo::Source { node, lease } => self.source_block(node, lease),
+            Payload::Source { node, lease } => self.source_block(node, lease),
         }
     }
 
@@ -124,14 +124,14 @@ impl World {
         bytes: Bytes,
     ) {
         let (now, task) = (self.clock(), self.task);
-        let (giver, taker) = (self.nodes[from].member.peer, self.nodes[to].member.peer);
+        let (sender, receiver) = (self.nodes[from].member.peer, self.nodes[to].member.peer);
         self.note("block", to, u64::from(block.0));
         let node = &mut self.nodes[to];
-        node.parked.insert((block, Origin::Peer(giver)), bytes);
+        node.parked.insert((block, Origin::Peer(sender)), bytes);
         node.tracker.report_piece(
             now,
             PieceReport {
-                from: giver,
+                from: sender,
                 task,
                 version,
                 block,
@@ -141,7 +141,7 @@ impl World {
         self.drain(to);
         if let Some(node) = self.alive(from) {
             node.tracker
-                .handle_block_sent(now, taker, &task, block, true);
+                .handle_block_sent(now, receiver, &task, block, true);
             self.drain(from);
         }
     }

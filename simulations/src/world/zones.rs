@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use super::{Cargo, World};
+use super::{Payload, World};
 use crate::links::ZoneIndex;
 
 impl World {
     /// Assigns hosts to zones round-robin. The source stays outside.
-    pub(super) fn deal_out(&mut self) {
+    pub(super) fn assign_zones(&mut self) {
         let Some(zones) = self.scenario.zones else {
             return;
         };
@@ -18,7 +18,7 @@ impl World {
         }
         self.into_zone = vec![0.0; zones.count];
         for node in 0..self.nodes.len() {
-            self.links.settle_in(node, node % zones.count);
+            self.links.set_zone(node, node % zones.count);
         }
     }
 
@@ -31,10 +31,10 @@ impl World {
     }
 
     /// Counts the bytes that a transfer carried into a zone, even if it was aborted.
-    pub(super) fn note_crossing(&mut self, cargo: Cargo, carried: f64) {
-        let (from, to) = match cargo {
-            Cargo::Block { from, to, .. } => (from, to),
-            Cargo::Source { node, .. } => (self.source_host, node),
+    pub(super) fn note_crossing(&mut self, payload: Payload, carried: f64) {
+        let (from, to) = match payload {
+            Payload::Block { from, to, .. } => (from, to),
+            Payload::Source { node, .. } => (self.source_host, node),
         };
         let into = self.links.zone_of(to);
         if let Some(into) = into.filter(|_| self.links.zone_of(from) != into) {

@@ -8,7 +8,7 @@ use dfnode_gossip::{Gossip, Labels, Member, Now, PeerId, Zone};
 use dfnode_tracker::{Config, LocalTracker, MemberChange, best_coordinators};
 use ed25519_dalek::SigningKey;
 
-use super::{Happening, World, micros};
+use super::{Event, World, micros};
 use crate::node::SimNode;
 use crate::scenario::{Fault, Membership};
 use crate::signatures;
@@ -99,14 +99,14 @@ impl World {
                     let delay = Duration::from_millis(node as u64 * 2000 / self.nodes.len() as u64);
                     self.later(
                         delay,
-                        Happening::Sync {
+                        Event::Sync {
                             from: node,
                             to: node / 2,
                         },
                     );
                     self.later(
                         delay + Duration::from_secs(2),
-                        Happening::Sync { from: node, to: 0 },
+                        Event::Sync { from: node, to: 0 },
                     );
                 }
                 SETTLING
@@ -124,7 +124,7 @@ impl World {
         self.first_start = micros(settle);
         for node in 0..self.nodes.len() {
             let spread = self.draw() % micros(self.scenario.spread).max(1);
-            self.at(self.first_start + spread, Happening::Starts { node });
+            self.at(self.first_start + spread, Event::Starts { node });
         }
         self.prepare_faults();
         for node in 0..self.nodes.len() {
@@ -138,10 +138,10 @@ impl World {
         let members: Vec<(bool, Member)> = (0..)
             .zip(&self.nodes)
             .filter(|(_, node)| node.alive)
-            .map(|(number, node)| (self.beyond.contains(&number), node.member.clone()))
+            .map(|(number, node)| (self.far_side.contains(&number), node.member.clone()))
             .collect();
         for index in 0..self.nodes.len() {
-            let side = self.beyond.contains(&index);
+            let side = self.far_side.contains(&index);
             let known = members.iter().filter(|(other, _)| !split || *other == side);
             let node = &mut self.nodes[index];
             for (_, member) in known.filter(|_| node.alive) {
@@ -181,7 +181,7 @@ impl World {
     fn choose_sides(&mut self) {
         for fault in self.scenario.faults.clone() {
             if let Fault::Split { share, .. } = fault {
-                self.beyond = self.some(share).into_iter().collect();
+                self.far_side = self.some(share).into_iter().collect();
             }
         }
     }

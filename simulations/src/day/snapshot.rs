@@ -2,18 +2,18 @@
 
 use std::time::Duration;
 
-use super::host::Life;
-use super::{Cluster, DayReport, Rest};
+use super::host::Process;
+use super::{Cluster, DayReport, Snapshot};
 use crate::signatures;
 
-impl Rest {
-    fn count(&mut self, life: &Life) {
-        let (tracker, gossip) = (&life.tracker, &life.gossip);
+impl Snapshot {
+    fn count(&mut self, process: &Process) {
+        let (tracker, gossip) = (&process.tracker, &process.gossip);
         let (load, memory) = (tracker.footprint(), gossip.footprint());
         self.down += memory.down;
         self.uploads += tracker.uploads();
         self.downloads += tracker.downloads();
-        self.reads += life.reads.len() + life.parked.len() + life.wishes.len();
+        self.reads += process.reads.len() + process.parked.len() + process.wishes.len();
         self.tasks += load.tasks;
         self.neighbours += tracker.tasks().map(|task| task.neighbours).sum::<usize>();
         self.tables += load.tables;
@@ -25,63 +25,63 @@ impl Rest {
         self.gone += memory.gone;
         self.waiting += load.waiting + memory.waiting;
         self.timers += usize::from(tracker.poll_timeout().is_some());
-        self.links += life.links.len() + life.dialling.len();
+        self.links += process.links.len() + process.dialling.len();
     }
 }
 
 impl Cluster {
-    pub(super) fn rest(&mut self, heap: fn() -> usize) -> Rest {
+    pub(super) fn snapshot(&mut self, heap: fn() -> usize) -> Snapshot {
         // Release the simulator's own spare memory, so that it does not count as a leak.
         signatures::forget();
-        self.agenda.shrink();
-        let mut rest = Rest {
+        self.queue.shrink();
+        let mut snapshot = Snapshot {
             living: self.living().count(),
             heap_bytes: heap(),
-            ..Rest::default()
+            ..Snapshot::default()
         };
-        for life in self.hosts.iter().filter_map(|host| host.life.as_deref()) {
-            rest.count(life);
-            let is_wrong = |peer| self.hosts[self.index[peer]].life.is_none();
-            let known = life.gossip.members().count() + 1;
-            let wrong = life
+        for process in self.hosts.iter().filter_map(|host| host.process.as_deref()) {
+            snapshot.count(process);
+            let is_wrong = |peer| self.hosts[self.index[peer]].process.is_none();
+            let known = process.gossip.members().count() + 1;
+            let wrong = process
                 .gossip
                 .members()
                 .filter(|member| is_wrong(&member.peer));
-            rest.wrong_members += known.abs_diff(rest.living) + wrong.count();
+            snapshot.wrong_members += known.abs_diff(snapshot.living) + wrong.count();
         }
-        rest
+        snapshot
     }
 
-    pub(super) fn report(mut self, [start, evening, end]: [Rest; 3]) -> DayReport {
-        self.note("end", 0, self.facts.events);
+    pub(super) fn report(mut self, [start, evening, end]: [Snapshot; 3]) -> DayReport {
+        self.note("end", 0, self.counters.events);
         let copies: Vec<f64> = self.copies().map(|(_, copies)| copies).collect();
         #[expect(clippy::cast_precision_loss, reason = "a few thousand tasks")]
         let tasks = copies.len().max(1) as f64;
         let seconds = |micros| Duration::from_micros(micros).as_secs_f64();
-        let facts = self.facts;
+        let counters = self.counters;
         DayReport {
             start,
             evening,
             end,
             virtual_s: seconds(self.now),
-            wishes: facts.wishes,
-            got: facts.got,
-            failed: facts.failed,
-            cancelled: facts.cancelled,
-            died: facts.died,
-            slowest_s: seconds(facts.slowest_us),
-            crashes: facts.crashes,
-            farewells: facts.farewells,
-            returns: facts.returns,
-            newcomers: facts.newcomers,
-            evictions: facts.evictions,
+            wishes: counters.wishes,
+            got: counters.got,
+            failed: counters.failed,
+            cancelled: counters.cancelled,
+            died: counters.died,
+            slowest_s: seconds(counters.slowest_us),
+            crashes: counters.crashes,
+            farewells: counters.farewells,
+            returns: counters.returns,
+            newcomers: counters.newcomers,
+            evictions: counters.evictions,
             copies: copies.iter().sum::<f64>() / tasks,
             most_copies: copies.iter().copied().fold(0.0, f64::max),
-            longest_burst: facts.longest_burst,
-            most_waiting: facts.most_waiting,
-            most_slots: facts.most_slots,
-            events: facts.events,
-            violations: facts.violations,
+            longest_burst: counters.longest_burst,
+            most_waiting: counters.most_waiting,
+            most_slots: counters.most_slots,
+            events: counters.events,
+            violations: counters.violations,
             trace_hash: self.trace.finalize().to_hex()[..16].to_owned(),
         }
     }

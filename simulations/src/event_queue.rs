@@ -7,9 +7,9 @@ use std::cmp::Ordering;
 use std::collections::BinaryHeap;
 
 /// Each bucket covers 64 µs.
-const DRAWER_BITS: u32 = 6;
+const BUCKET_BITS: u32 = 6;
 /// The ring covers about one second.
-const DRAWERS: u64 = 1 << 14;
+const BUCKETS: u64 = 1 << 14;
 
 #[derive(Debug)]
 struct Due<T> {
@@ -19,8 +19,8 @@ struct Due<T> {
 }
 
 impl<T> Due<T> {
-    const fn drawer(&self) -> u64 {
-        self.time >> DRAWER_BITS
+    const fn bucket(&self) -> u64 {
+        self.time >> BUCKET_BITS
     }
 }
 
@@ -47,85 +47,85 @@ impl<T> Ord for Due<T> {
 
 /// Pending events, keyed by virtual time in µs.
 #[derive(Debug)]
-pub(crate) struct Agenda<T> {
+pub(crate) struct EventQueue<T> {
     sequence: u64,
     /// The number of the current bucket.
     open: u64,
     /// The events of the current bucket.
     now: BinaryHeap<Due<T>>,
-    drawers: Vec<Vec<Due<T>>>,
+    buckets: Vec<Vec<Due<T>>>,
     /// Number of events in the ring.
     near: usize,
     /// Events beyond the last bucket.
     far: BinaryHeap<Due<T>>,
 }
 
-impl<T> Default for Agenda<T> {
+impl<T> Default for EventQueue<T> {
     fn default() -> Self {
         Self {
             sequence: 0,
             open: 0,
             now: BinaryHeap::new(),
-            drawers: (0..DRAWERS).map(|_| Vec::new()).collect(),
+            buckets: (0..BUCKETS).map(|_| Vec::new()).collect(),
             near: 0,
             far: BinaryHeap::new(),
         }
     }
 }
 
-impl<T> Agenda<T> {
+impl<T> EventQueue<T> {
     pub(crate) fn put(&mut self, time: u64, what: T) {
         self.sequence += 1;
-        self.lay(Due {
+        self.insert(Due {
             time,
             sequence: self.sequence,
             what,
         });
     }
 
-    fn lay(&mut self, due: Due<T>) {
-        let drawer = due.drawer();
-        if drawer <= self.open {
+    fn insert(&mut self, due: Due<T>) {
+        let bucket = due.bucket();
+        if bucket <= self.open {
             self.now.push(due);
-        } else if drawer < self.open + DRAWERS {
-            self.drawer(drawer).push(due);
+        } else if bucket < self.open + BUCKETS {
+            self.bucket(bucket).push(due);
             self.near += 1;
         } else {
             self.far.push(due);
         }
     }
 
-    fn drawer(&mut self, number: u64) -> &mut Vec<Due<T>> {
-        let at = (number % DRAWERS) as usize;
-        &mut self.drawers[at]
+    fn bucket(&mut self, number: u64) -> &mut Vec<Due<T>> {
+        let at = (number % BUCKETS) as usize;
+        &mut self.buckets[at]
     }
 
     /// Releases unused capacity.
     pub(crate) fn shrink(&mut self) {
         self.now.shrink_to_fit();
         self.far.shrink_to_fit();
-        for drawer in &mut self.drawers {
-            drawer.shrink_to_fit();
+        for bucket in &mut self.buckets {
+            bucket.shrink_to_fit();
         }
     }
 
     pub(crate) fn take(&mut self) -> Option<(u64, T)> {
         while self.now.is_empty() {
             if self.near == 0 {
-                self.open = self.far.peek()?.drawer();
+                self.open = self.far.peek()?.bucket();
             } else {
                 self.open += 1;
             }
             let open = self.open;
-            let mut due = std::mem::take(self.drawer(open));
+            let mut due = std::mem::take(self.bucket(open));
             self.near -= due.len();
             self.now.extend(due.drain(..));
-            *self.drawer(open) = due;
-            let is_near = |due: &Due<T>| due.drawer() < open + DRAWERS;
+            *self.bucket(open) = due;
+            let is_near = |due: &Due<T>| due.bucket() < open + BUCKETS;
             while self.far.peek().is_some_and(is_near)
                 && let Some(due) = self.far.pop()
             {
-                self.lay(due);
+                self.insert(due);
             }
         }
         self.now.pop().map(|due| (due.time, due.what))
@@ -140,7 +140,7 @@ mod tests {
     /// Covers immediate events and events in the current bucket, in later buckets and beyond the ring.
     #[test]
     fn plans_come_by_time_and_then_in_the_order_of_planning() {
-        let (mut agenda, mut rng) = (Agenda::default(), Rng::new(1));
+        let (mut queue, mut rng) = (EventQueue::default(), Rng::new(1));
         let mut planned: Vec<(u64, u64)> = Vec::new();
         let (mut now, mut number) = (0, 0);
         let mut taken = Vec::new();
@@ -149,18 +149,18 @@ mod tests {
                 for _ in 0..rng.draw() % 4 {
                     let reach = [1, 40, 5_000, 900_000, 40_000_000][(rng.draw() % 5) as usize];
                     let time = now + rng.draw() % reach;
-                    agenda.put(time, number);
+                    queue.put(time, number);
                     planned.push((time, number));
                     number += 1;
                 }
             }
-            if let Some((time, what)) = agenda.take() {
+            if let Some((time, what)) = queue.take() {
                 assert!(time >= now, "time goes on");
                 now = time;
                 taken.push((time, what));
             }
         }
-        while let Some(due) = agenda.take() {
+        while let Some(due) = queue.take() {
             taken.push(due);
         }
         planned.sort_unstable();
