@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn an_item_is_sent_as_often_as_asked_and_then_no_more() {
+    fn items_are_sent_the_requested_number_of_times() {
         let mut broadcasts = BroadcastQueue::default();
         broadcasts.add(key(1), item(1), 3, false);
         for _ in 0..3 {
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn urgent_items_go_first_and_the_least_sent_before_others() {
+    fn urgent_items_go_first_then_the_least_sent() {
         let mut broadcasts = BroadcastQueue::default();
         broadcasts.add(key(1), item(1), 3, false);
         assert_eq!(broadcasts.fill(100), item(1));
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn an_item_that_does_not_fit_lets_smaller_ones_pass() {
+    fn oversized_items_do_not_block_smaller_ones() {
         let mut broadcasts = BroadcastQueue::default();
         broadcasts.add(key(1), Bytes::from(vec![1; 90]), 4, false);
         broadcasts.add(key(2), item(2), 4, false);

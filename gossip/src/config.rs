@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_runs_without_a_pause() {
+    fn zero_periods_are_clamped() {
         let zero = Duration::ZERO;
         let config = Config {
             probe_period: zero,

@@ -118,7 +118,7 @@ mod tests {
         assert_eq!(Zone::try_new("0123456789abcdef"), Err(InvalidZone::TooLong));
     }
     #[test]
-    fn a_zone_says_nothing_to_a_terminal_not_even_one_from_the_wire() {
+    fn zone_names_reject_control_characters() {
         use serde::de::IntoDeserializer as _;
         use serde::de::value::{Error, StrDeserializer};
 

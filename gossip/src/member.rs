@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_advertised_is_what_others_will_read() {
+    fn only_usable_addresses_are_advertised() {
         let addrs = [
             "[fe80::1%3]:9",
             "0.0.0.0:9",
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_renewed_member_is_the_same_peer_one_generation_on() {
+    fn renewal_only_increments_the_generation() {
         let old = member(&["10.0.0.1:1"]);
         let new = old.renewed();
         assert_eq!((new.peer, new.generation), (old.peer, 8));

@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_burst_passes_at_once_and_then_the_rate_holds() {
+    fn the_rate_limit_applies_after_a_burst() {
         let mut now = Now::from_micros(0);
         let mut rate = TokenBucket::new(5, 20, now);
         let burst = (0..100).filter(|_| rate.take(now)).count();

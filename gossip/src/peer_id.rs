@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_text_form_goes_both_ways() {
+    fn the_text_form_round_trips() {
         let peer = PeerId::from_bytes(std::array::from_fn(|i| u8::try_from(i * 8).unwrap()));
         assert_eq!(peer.to_string().len(), 64);
         assert_eq!(peer.to_string().parse(), Ok(peer));
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn text_that_is_no_key_is_refused() {
+    fn invalid_peer_ids_are_rejected() {
         for text in ["", "00", &"g".repeat(64), &"é".repeat(32), &"0".repeat(66)] {
             assert_eq!(text.parse::<PeerId>(), Err(ParsePeerIdError), "{text}");
         }

@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn the_digest_depends_on_who_is_in_not_on_how_it_came() {
+    fn the_digest_depends_only_on_current_members() {
         let mut one = Roster::new();
         assert!(!one.put(member(1, 1)));
         assert!(!one.put(member(2, 1)));

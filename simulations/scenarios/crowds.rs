@@ -3,7 +3,7 @@
 use crate::trial::{cases, holds};
 
 cases! {
-    a_lone_node_downloads_as_fast_as_its_link => "lone",
+    a_lone_node_downloads_at_link_speed => "lone",
     two_nodes_take_one_copy => "two",
     eight_nodes_take_one_copy => "eight",
     eight_nodes_take_a_small_file => "eight-5mb",
@@ -13,17 +13,17 @@ cases! {
     starts_within_ten_seconds_take_one_copy => "spread-10s",
     starts_within_a_minute_take_one_copy => "spread-60s",
     a_weak_host_of_eight_holds_nobody_up => "one-weak-of-eight",
-    weak_hosts_of_a_hundred_hold_nobody_up => "slow-of-100",
-    a_file_of_one_block_is_read_once => "one-block",
-    a_file_of_one_piece_is_read_once => "one-piece",
-    a_small_file_is_there_at_once_for_all_who_start_together => "one-piece-at-once",
+    slow_hosts_do_not_delay_a_hundred_others => "slow-of-100",
+    a_one_block_file_is_read_once => "one-block",
+    a_one_piece_file_is_read_once => "one-piece",
+    simultaneous_downloads_of_a_small_file_finish_quickly => "one-piece-at-once",
     an_empty_file_is_complete_at_once => "empty",
     ten_nodes_come_near_the_bound => "crowd-10",
     a_hundred_nodes_come_near_the_bound => "crowd-100",
-    a_source_slower_than_a_host_is_the_bound => "source-100-of-100",
-    a_source_as_fast_as_a_host_is_nearly_the_bound => "source-200-of-100",
+    a_slow_source_sets_the_bound => "source-100-of-100",
+    a_source_at_host_speed_nears_the_bound => "source-200-of-100",
     gossip_that_loses_a_fifth_holds_nobody_up => "gossip-loses-a-fifth",
-    a_source_twice_as_fast_as_a_host_is_used_well => "source-400-of-100",
+    a_source_at_double_speed_nears_the_bound => "source-400-of-100",
 }
 
 #[test]

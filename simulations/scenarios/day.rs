@@ -16,7 +16,7 @@ fn simulate(day: &Day) -> DayReport {
 }
 
 #[test]
-fn after_an_hour_of_joins_deaths_and_tasks_everything_returns_to_its_start() {
+fn an_hour_of_churn_leaks_nothing() {
     let seed = std::env::var("DFNODE_SEED")
         .ok()
         .and_then(|seed| seed.parse().ok())

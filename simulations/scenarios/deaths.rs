@@ -23,15 +23,15 @@ cases! {
     a_reader_dies_early => "reader-dies-300ms",
     a_reader_dies_later => "reader-dies-900ms",
     the_source_vanishes_after_its_last_block => "source-gone-read",
-    the_source_vanishes_when_all_is_on_two => "source-gone-on-two",
-    three_of_twenty_are_cut_off_for_a_while => "three-cut-off",
+    the_source_vanishes_after_blocks_are_replicated => "source-gone-on-two",
+    three_of_twenty_are_partitioned => "three-cut-off",
     two_halves_are_cut_off_for_a_while => "halves-cut-off",
     a_third_is_cut_off_and_nobody_notices => "cut-off-unnoticed",
-    a_tenth_of_a_hundred_dies_at_half_time => "crash-10-of-100",
+    ten_of_a_hundred_die_halfway => "crash-10-of-100",
     half_of_a_hundred_die_at_half_time => "crash-50-of-100",
     half_of_a_thousand_die_at_half_time => "crash-50",
-    the_source_of_a_hundred_vanishes_when_all_is_on_two => "source-gone-of-100",
-    a_tenth_of_a_hundred_dies_while_the_source_is_read => "crash-while-read-of-100",
+    a_hundred_hosts_lose_the_source_after_replication => "source-gone-of-100",
+    ten_of_a_hundred_die_during_source_reads => "crash-while-read-of-100",
 }
 
 #[test]

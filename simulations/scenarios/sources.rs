@@ -65,7 +65,7 @@ fn a_source_without_a_validator_is_read_once() {
 }
 
 #[test]
-fn a_stream_whose_reader_dies_begins_anew() {
+fn a_stream_restarts_when_its_reader_dies() {
     let source = SourceKind {
         tells_length: false,
         ranges: false,
@@ -73,7 +73,7 @@ fn a_stream_whose_reader_dies_begins_anew() {
     };
     let at = Duration::from_millis(800);
     let trial = Trial::of(
-        "a_stream_whose_reader_dies_begins_anew",
+        "a_stream_restarts_when_its_reader_dies",
         &from(source, vec![Fault::ReaderDies { at }]),
     );
     trial.all_finish(2.0);

@@ -10,14 +10,14 @@ cases! {
     forty_hosts_in_four_zones => "zones-of-40",
     forty_hosts_in_four_zones_with_gossip => "zones-with-gossip",
     every_host_in_a_zone_of_its_own => "each-its-own-zone",
-    borders_as_thin_as_a_tenth_of_a_host => "zones-thin",
-    those_who_read_for_their_zones_die => "zones-readers-die",
+    zones_finish_over_slow_trunks => "zones-thin",
+    zones_survive_the_death_of_their_readers => "zones-readers-die",
     half_of_all_zones_dies => "zones-half-dies",
     a_hundred_hosts_in_four_zones => "zones-of-100",
 }
 
 #[test]
-fn hosts_that_know_of_no_zones_keep_to_none() {
+fn unlabelled_hosts_ignore_zones() {
     let blind = Scenario {
         zones: Some(Zones {
             count: 4,
@@ -29,7 +29,7 @@ fn hosts_that_know_of_no_zones_keep_to_none() {
         seed: seed(7),
         ..usual(40, Vec::new())
     };
-    let trial = Trial::of("hosts_that_know_of_no_zones_keep_to_none", &blind);
+    let trial = Trial::of("unlabelled_hosts_ignore_zones", &blind);
     trial.all_finish(1.0);
     let into = &trial.report.copies_into_zone;
     trial.check(

@@ -139,7 +139,7 @@ mod tests {
 
     /// Covers immediate events and events in the current bucket, in later buckets and beyond the ring.
     #[test]
-    fn plans_come_by_time_and_then_in_the_order_of_planning() {
+    fn events_are_ordered_by_time_then_insertion() {
         let (mut queue, mut rng) = (EventQueue::default(), Rng::new(1));
         let mut planned: Vec<(u64, u64)> = Vec::new();
         let (mut now, mut number) = (0, 0);

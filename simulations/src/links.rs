@@ -379,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn what_one_transfer_cannot_use_another_gets() {
+    fn unused_bandwidth_goes_to_other_transfers() {
         let hosts = [(90.0, 90.0), (30.0, 30.0), (90.0, 90.0)];
         let found = rates(&hosts, &[(0, 1), (0, 2)]);
         assert!(near(&found, &[30.0, 60.0]), "{found:?}");
@@ -393,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_shared_machine_carries_is_shared_alike() {
+    fn a_shared_machine_divides_bandwidth_equally() {
         let mut links = Links::default();
         for _ in 0..4 {
             links.add_host(100.0, 100.0);

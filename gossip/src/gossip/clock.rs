@@ -57,7 +57,7 @@ mod tests {
         assert_eq!(clock.tick(Now::from_micros(6_000_000), 0), 9002);
     }
     #[test]
-    fn a_clock_that_ours_cannot_have_been_is_not_followed() {
+    fn implausible_timestamps_are_rejected() {
         let mut clock = Clock::new(1_764_000_000_000, Now::from_micros(0));
         let now = Now::from_micros(1);
         assert!(clock.is_plausible(now, 1_764_000_000_000 + 100 * 365 * 24 * 3_600_000));

@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn what_one_message_cannot_hold_is_learnt_by_a_few() {
+    fn large_state_syncs_in_a_few_rounds() {
         let now = Now::from_micros(1);
         let (mut knows, mut late) = (node(1), node(2));
         for origin in 100..100 + ORIGINS {

@@ -128,7 +128,7 @@ fn a_push_pull_makes_two_strangers_members() {
 }
 
 #[test]
-fn a_datagram_is_taken_only_from_the_one_it_names() {
+fn datagrams_with_a_mismatched_sender_are_rejected() {
     let (mut one, mut two) = pair();
     let ping = datagrams(&run(&mut one, at(1500))).pop().unwrap();
     assert_eq!(
@@ -153,7 +153,7 @@ fn a_datagram_is_taken_only_from_the_one_it_names() {
 }
 
 #[test]
-fn a_push_pull_is_taken_only_from_the_one_it_names() {
+fn push_pulls_with_a_mismatched_sender_are_rejected() {
     let (mut one, mut two) = (node(1), node(2));
     let open = one.sync_open(at(0));
     assert_eq!(
@@ -168,7 +168,7 @@ fn a_push_pull_is_taken_only_from_the_one_it_names() {
 }
 
 #[test]
-fn a_forged_event_is_blamed_on_the_sender_and_goes_no_further() {
+fn forged_events_are_rejected_and_not_relayed() {
     let (mut one, mut two) = pair();
     drop(one.sync_open(at(0)));
     let unsigned = write(1, EventKind::Length);
@@ -193,7 +193,7 @@ fn a_forged_event_is_blamed_on_the_sender_and_goes_no_further() {
 }
 
 #[test]
-fn events_of_unknown_kinds_are_passed_on_and_handed_out_but_not_told() {
+fn unknown_event_kinds_are_relayed_but_not_reported() {
     let (_, mut two) = pair();
     let mut raw = write(1, EventKind::Progress).finish().raw.to_vec();
     raw[1] = 0x2a;
@@ -217,7 +217,7 @@ fn events_of_unknown_kinds_are_passed_on_and_handed_out_but_not_told() {
 }
 
 #[test]
-fn a_signed_kind_is_in_force_once_its_signature_is_there() {
+fn signed_kinds_take_effect_once_signed() {
     let (mut one, _) = pair();
     one.publish(
         at(0),
@@ -253,7 +253,7 @@ fn a_signature_that_does_not_verify_publishes_nothing() {
 }
 
 #[test]
-fn a_write_that_is_withdrawn_before_it_is_signed_never_comes_into_force() {
+fn withdrawal_cancels_a_write_awaiting_its_signature() {
     let (mut one, _) = pair();
     one.publish(at(0), subject(1), EventKind::Length, Bytes::new())
         .unwrap();
@@ -267,7 +267,7 @@ fn a_write_that_is_withdrawn_before_it_is_signed_never_comes_into_force() {
 }
 
 #[test]
-fn what_cannot_be_published_changes_nothing() {
+fn publishing_beyond_a_limit_fails() {
     let mut one = node(1);
     let too_long = Bytes::from(vec![0; MAX_BODY_BYTES + 1]);
     let length = too_long.len();
@@ -294,7 +294,7 @@ fn what_cannot_be_published_changes_nothing() {
 }
 
 #[test]
-fn to_say_the_same_again_costs_nothing() {
+fn republishing_unchanged_content_does_nothing() {
     let (mut one, _) = pair();
     let body = Bytes::from_static(b"all");
     one.publish(at(0), subject(1), EventKind::Progress, body.clone())
@@ -310,7 +310,7 @@ fn to_say_the_same_again_costs_nothing() {
 }
 
 #[test]
-fn an_address_with_a_scope_of_this_host_confuses_nobody() {
+fn link_local_scope_ids_are_not_advertised() {
     let scoped = Member {
         addrs: vec!["[fe80::1%7]:65000".parse().unwrap()],
         ..member(peer(1))
@@ -324,7 +324,7 @@ fn an_address_with_a_scope_of_this_host_confuses_nobody() {
 }
 
 #[test]
-fn who_left_is_silent() {
+fn a_node_sends_nothing_after_leaving() {
     let (mut one, mut two) = pair();
     one.leave(at(10));
     let goodbye = datagrams(&drain(&mut one));
@@ -379,7 +379,7 @@ fn sync_open_only(one: &mut Gossip, other: &mut Gossip) {
 }
 
 #[test]
-fn garbage_in_the_middle_of_a_life_does_no_harm() {
+fn corrupt_messages_leave_the_node_working() {
     let rounds = 20_000;
     let (mut one, mut two) = pair();
     let mut rng = Xoshiro256PlusPlus::seed_from_u64(0xF0CA);
@@ -430,7 +430,7 @@ fn damaged(rng: &mut Xoshiro256PlusPlus, specimen: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn nobody_pushes_and_pulls_with_a_former_life_of_its_own() {
+fn a_node_never_syncs_with_itself() {
     let mut one = node(1);
     let former = Record {
         member: Member {

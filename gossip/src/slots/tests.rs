@@ -64,7 +64,7 @@ fn the_write_with_the_higher_clock_stays() {
 }
 
 #[test]
-fn a_removal_ends_what_was_claimed_before_it_and_refuses_it_later() {
+fn a_removal_drops_and_refuses_older_claims() {
     let mut slots = slots();
     offer(&mut slots, at(0), &progress(1, 1, 5));
     offer(&mut slots, at(0), &progress(2, 1, 9));
@@ -102,7 +102,7 @@ fn accusations_are_not_ended_by_a_removal() {
 }
 
 #[test]
-fn tombstones_are_forgotten_in_time_and_not_taken_back_from_the_late() {
+fn expired_tombstones_are_dropped_and_refused() {
     let mut slots = slots();
     let gone = item(1, 1, EventKind::Progress, 6, None);
     offer(&mut slots, at(0), &progress(1, 1, 5));
@@ -128,7 +128,7 @@ fn tombstones_are_forgotten_in_time_and_not_taken_back_from_the_late() {
 }
 
 #[test]
-fn a_slot_written_anew_after_its_withdrawal_outlives_the_tombstone() {
+fn a_rewritten_slot_outlives_its_tombstone() {
     let mut slots = slots();
     offer(&mut slots, at(0), &item(1, 1, EventKind::Progress, 6, None));
     offer(&mut slots, at(0), &progress(1, 1, 7));
@@ -138,7 +138,7 @@ fn a_slot_written_anew_after_its_withdrawal_outlives_the_tombstone() {
 }
 
 #[test]
-fn slots_of_the_gone_are_dropped_and_refused_until_they_are_back() {
+fn slots_of_absent_origins_are_dropped_and_refused() {
     let mut slots = slots();
     offer(&mut slots, at(0), &progress(1, 1, 5));
     offer(
@@ -163,7 +163,7 @@ fn slots_of_the_gone_are_dropped_and_refused_until_they_are_back() {
 }
 
 #[test]
-fn an_origin_that_comes_back_in_time_keeps_its_slots() {
+fn an_origin_returning_in_time_keeps_its_slots() {
     let mut slots = slots();
     offer(&mut slots, at(0), &progress(1, 1, 5));
     slots.origin_down(at(10), &peer(1));
@@ -173,7 +173,7 @@ fn an_origin_that_comes_back_in_time_keeps_its_slots() {
 }
 
 #[test]
-fn no_origin_fills_more_than_its_share_and_the_newest_stay() {
+fn the_origin_limit_evicts_the_oldest_slots() {
     let mut slots = slots();
     let share = u64::try_from(MAX_SLOTS_PER_ORIGIN).unwrap();
     for number in 0..share + 10 {
@@ -188,7 +188,7 @@ fn no_origin_fills_more_than_its_share_and_the_newest_stay() {
 }
 
 #[test]
-fn no_subject_has_more_than_its_share_and_removals_go_last() {
+fn the_subject_limit_evicts_removals_last() {
     let mut slots = slots();
     offer(
         &mut slots,

@@ -128,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn news_are_passed_on_four_times_per_digit_of_the_size() {
+    fn transmissions_grow_logarithmically_with_cluster_size() {
         let expected = [
             (1, 4),
             (9, 4),
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn patience_grows_with_the_logarithm_of_the_size() {
+    fn the_suspicion_timeout_grows_logarithmically() {
         let config = Config::default();
         assert_eq!(suspicion_timeout(&config, 1), Duration::from_secs(4));
         assert_eq!(suspicion_timeout(&config, 10), Duration::from_secs(4));
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_is_unwell_waits_longer_and_recovers() {
+    fn an_unhealthy_node_waits_longer_and_recovers() {
         let mut health = LocalHealth::default();
         let second = Duration::from_secs(1);
         let wait = |health: &LocalHealth| health.stretch(&Timer::ProbeRandomMember(0), second);

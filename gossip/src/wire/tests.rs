@@ -191,7 +191,7 @@ fn golden(name: &str) -> Vec<u8> {
 }
 
 #[test]
-fn the_bytes_on_the_wire_are_those_of_the_golden_files() {
+fn encodings_match_the_golden_files() {
     for (name, bytes) in specimens() {
         let hex = bytes
             .iter()
@@ -242,7 +242,7 @@ fn golden_bytes_are_read_back() {
 }
 
 #[test]
-fn a_message_with_a_byte_too_many_or_too_few_is_refused() {
+fn truncated_and_padded_messages_are_rejected() {
     for (name, bytes) in specimens() {
         let longer = [bytes.clone(), vec![0]].concat();
         assert!(read_any(&longer).is_err(), "{name} with a byte more");
@@ -256,7 +256,7 @@ fn a_message_with_a_byte_too_many_or_too_few_is_refused() {
 }
 
 #[test]
-fn a_body_that_is_longer_than_its_value_is_refused() {
+fn trailing_bytes_in_a_body_are_rejected() {
     let mut body = bincode::serde::encode_to_vec(
         Last {
             me: member(1),
@@ -273,7 +273,7 @@ fn a_body_that_is_longer_than_its_value_is_refused() {
 }
 
 #[test]
-fn other_versions_and_kinds_are_told_apart_from_garbage() {
+fn unknown_versions_and_kinds_have_distinct_errors() {
     for (name, mut bytes) in specimens() {
         bytes[0] = 2;
         assert_eq!(
@@ -319,7 +319,7 @@ fn a_signature_covers_every_byte_of_the_event() {
 }
 
 #[test]
-fn an_unsigned_kind_cannot_be_turned_into_a_signed_one() {
+fn unsigned_events_cannot_pass_as_signed() {
     let mut bytes = write(EventKind::Progress, Some(&[0; 64]))
         .finish()
         .raw
@@ -341,7 +341,7 @@ fn events_of_unknown_kinds_keep_their_bytes() {
 }
 
 #[test]
-fn the_biggest_event_fits_into_its_bound_and_a_bigger_body_is_refused() {
+fn event_size_limits_are_enforced() {
     let mut write = write(EventKind::Length, None);
     write.clock = MAX_CLOCK;
     write.content = Some(vec![0xff; MAX_BODY_BYTES].into());
@@ -362,7 +362,7 @@ fn the_biggest_event_fits_into_its_bound_and_a_bigger_body_is_refused() {
 }
 
 #[test]
-fn the_biggest_head_leaves_room_for_the_idle_budget() {
+fn the_largest_header_fits_the_idle_budget() {
     let header = Header {
         src: biggest_member(),
         src_incarnation: u16::MAX,
@@ -374,7 +374,7 @@ fn the_biggest_head_leaves_room_for_the_idle_budget() {
 }
 
 #[test]
-fn a_load_stops_at_the_size_of_a_message() {
+fn payloads_are_truncated_at_the_message_limit() {
     let mut packer = Packer::default();
     let record = Record {
         member: biggest_member(),

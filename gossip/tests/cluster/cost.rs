@@ -80,7 +80,7 @@ fn wide(_: usize) -> Vec<String> {
 }
 
 #[test]
-fn an_idle_node_sends_at_most_700_bytes_a_second() {
+fn idle_traffic_stays_within_700_bytes_per_second() {
     for (name, addrs) in [
         ("one address", narrow as fn(usize) -> Vec<String>),
         ("four", wide),
@@ -107,7 +107,7 @@ fn idle_cost_after(meet: impl FnOnce(&mut World)) -> Cost {
 
 /// Justifies skipping the joins in measurements with thousands of nodes.
 #[test]
-fn an_idle_node_sends_as_much_however_it_met_the_others() {
+fn idle_traffic_is_independent_of_how_nodes_joined() {
     let joined = idle_cost_after(|world| world.cluster(100, secs(10)));
     let acquainted = idle_cost_after(|world| world.acquainted(100));
     println!("joined: {joined}\nacquainted: {acquainted}");
@@ -117,7 +117,7 @@ fn an_idle_node_sends_as_much_however_it_met_the_others() {
 
 /// `DFNODE_FULL=1` counts up to three thousand nodes.
 #[test]
-fn an_idle_node_sends_as_much_however_many_there_are() {
+fn idle_traffic_is_independent_of_cluster_size() {
     let is_full = std::env::var("DFNODE_FULL").as_deref() == Ok("1");
     let sizes: &[usize] = if is_full {
         &[100, 1000, 3000]

@@ -25,7 +25,7 @@ fn an_event_reaches_all_within_two_seconds() {
 }
 
 #[test]
-fn a_late_joiner_learns_all_events_by_one_push_pull() {
+fn one_push_pull_gives_a_joiner_all_events() {
     let mut world = World::new(SEED);
     world.cluster(10, secs(1));
     world.run(secs(5));
@@ -46,7 +46,7 @@ fn a_late_joiner_learns_all_events_by_one_push_pull() {
 }
 
 #[test]
-fn a_withdrawn_event_is_gone_everywhere_and_stays_gone() {
+fn a_withdrawn_event_stays_gone_everywhere() {
     let mut world = World::new(SEED);
     world.cluster(20, secs(1));
     world.run(secs(10));
@@ -75,7 +75,7 @@ fn a_withdrawn_event_is_gone_everywhere_and_stays_gone() {
 }
 
 #[test]
-fn a_removal_ends_older_claims_but_not_newer_ones() {
+fn a_removal_ends_only_older_claims() {
     let mut world = World::new(SEED);
     world.cluster(20, secs(1));
     world.run(secs(10));
@@ -124,7 +124,7 @@ fn a_removal_ends_older_claims_but_not_newer_ones() {
 }
 
 #[test]
-fn what_the_dead_said_is_forgotten_after_minutes_everywhere_for_good() {
+fn events_of_dead_members_expire_everywhere() {
     let mut world = World::new(SEED);
     world.cluster(10, secs(1));
     world.run(secs(10));
@@ -162,7 +162,7 @@ fn what_the_dead_said_is_forgotten_after_minutes_everywhere_for_good() {
 }
 
 #[test]
-fn who_was_parted_for_long_is_heard_again_with_all_that_it_holds() {
+fn events_return_after_a_long_partition() {
     let mut world = World::new(SEED);
     world.cluster(10, secs(1));
     world.run(secs(10));
@@ -181,7 +181,7 @@ fn who_was_parted_for_long_is_heard_again_with_all_that_it_holds() {
 }
 
 #[test]
-fn who_starts_anew_and_does_not_repeat_a_claim_loses_it() {
+fn claims_not_republished_after_a_restart_expire() {
     let mut world = World::new(SEED);
     world.cluster(10, secs(1));
     world.run(secs(10));
@@ -225,7 +225,7 @@ fn who_starts_anew_and_does_not_repeat_a_claim_loses_it() {
 }
 
 #[test]
-fn an_event_is_quick_although_everybody_joins_at_once() {
+fn mass_joins_do_not_delay_events() {
     let mut world = World::new(SEED);
     world.cluster(100, secs(5));
     world.run(secs(20));
@@ -240,7 +240,7 @@ fn an_event_is_quick_although_everybody_joins_at_once() {
 }
 
 #[test]
-fn a_node_with_much_to_say_is_held_to_its_rate_and_loses_nothing() {
+fn rate_limiting_loses_no_events() {
     let mut world = World::new(SEED);
     world.cluster(10, secs(1));
     world.run(secs(10));
@@ -269,7 +269,7 @@ fn a_node_with_much_to_say_is_held_to_its_rate_and_loses_nothing() {
 }
 
 #[test]
-fn a_thousand_events_reach_everybody_although_the_backlog_is_bounded() {
+fn events_beyond_the_backlog_limit_reach_all_nodes() {
     let mut world = World::new(SEED);
     world.cluster(20, secs(1));
     // A lone node is not rate-limited, and the push/pull delivers all its events at once.
@@ -288,7 +288,7 @@ fn a_thousand_events_reach_everybody_although_the_backlog_is_bounded() {
 }
 
 #[test]
-fn lost_packets_delay_an_event_but_never_lose_it() {
+fn events_survive_packet_loss() {
     let mut world = World::new(SEED);
     world.loss = 0.2;
     world.cluster(50, secs(5));

@@ -4,7 +4,7 @@ use crate::world::{World, subject};
 use crate::{SEED, secs};
 
 #[test]
-fn twenty_nodes_that_start_together_know_each_other_within_five_seconds() {
+fn twenty_nodes_converge_within_five_seconds() {
     for seed in 0..5 {
         let mut world = World::new(SEED + seed);
         world.cluster(20, secs(1));
@@ -15,7 +15,7 @@ fn twenty_nodes_that_start_together_know_each_other_within_five_seconds() {
 }
 
 #[test]
-fn a_crash_among_twenty_is_known_to_all_within_fifteen_seconds() {
+fn a_crash_is_detected_within_fifteen_seconds() {
     for seed in 0..5 {
         let mut world = World::new(SEED + seed);
         world.cluster(20, secs(1));
@@ -34,7 +34,7 @@ fn a_crash_among_twenty_is_known_to_all_within_fifteen_seconds() {
 }
 
 #[test]
-fn who_leaves_is_known_to_be_gone_within_two_seconds() {
+fn a_leave_is_detected_within_two_seconds() {
     let mut world = World::new(SEED);
     world.cluster(20, secs(1));
     world.run(secs(10));
@@ -44,7 +44,7 @@ fn who_leaves_is_known_to_be_gone_within_two_seconds() {
 }
 
 #[test]
-fn halves_that_were_parted_find_together_again() {
+fn partitioned_halves_merge_again() {
     let mut world = World::new(SEED);
     world.cluster(20, secs(1));
     world.run(secs(10));
@@ -72,7 +72,7 @@ fn halves_that_were_parted_find_together_again() {
 }
 
 #[test]
-fn one_who_was_cut_off_comes_back_without_disturbing_the_others() {
+fn a_partitioned_node_rejoins_without_disturbing_others() {
     let mut world = World::new(SEED);
     world.cluster(20, secs(1));
     world.run(secs(10));
@@ -96,7 +96,7 @@ fn one_who_was_cut_off_comes_back_without_disturbing_the_others() {
 }
 
 #[test]
-fn two_lone_nodes_that_were_parted_find_together_again() {
+fn two_partitioned_nodes_reconnect() {
     let mut world = World::new(SEED);
     world.cluster(2, secs(1));
     world.run(secs(10));
@@ -108,7 +108,7 @@ fn two_lone_nodes_that_were_parted_find_together_again() {
 }
 
 #[test]
-fn losing_one_packet_in_twenty_makes_nobody_dead() {
+fn five_percent_loss_causes_no_false_deaths() {
     let mut world = World::new(SEED);
     world.loss = 0.05;
     world.cluster(100, secs(10));
@@ -136,7 +136,7 @@ fn equal_seeds_give_equal_runs() {
 }
 
 #[test]
-fn a_node_that_slept_takes_nobody_for_dead_and_comes_back() {
+fn a_suspended_node_rejoins_without_false_deaths() {
     let mut world = World::new(SEED);
     world.cluster(20, secs(1));
     world.run(secs(10));
@@ -155,7 +155,7 @@ fn a_node_that_slept_takes_nobody_for_dead_and_comes_back() {
 }
 
 #[test]
-fn a_node_that_starts_anew_is_one_member_of_a_higher_generation() {
+fn a_restart_replaces_the_member_record() {
     let mut world = World::new(SEED);
     world.cluster(10, secs(1));
     world.run(secs(10));
@@ -180,7 +180,7 @@ fn a_node_that_starts_anew_is_one_member_of_a_higher_generation() {
 }
 
 #[test]
-fn a_node_whose_clock_stepped_back_is_heard_all_the_same() {
+fn a_node_rejoins_after_its_clock_steps_back() {
     let mut world = World::new(SEED);
     world.cluster(10, secs(1));
     world.run(secs(10));
@@ -195,7 +195,7 @@ fn a_node_whose_clock_stepped_back_is_heard_all_the_same() {
 }
 
 #[test]
-fn new_addresses_reach_all_and_nobody_loses_sight() {
+fn address_changes_spread_without_false_deaths() {
     let mut world = World::new(SEED);
     world.cluster(20, secs(1));
     world.run(secs(10));
@@ -221,7 +221,7 @@ fn new_addresses_reach_all_and_nobody_loses_sight() {
 }
 
 #[test]
-fn a_hundred_nodes_join_through_one_although_one_packet_in_twenty_is_lost() {
+fn a_hundred_nodes_join_despite_packet_loss() {
     let mut world = World::new(SEED);
     world.loss = 0.05;
     world.cluster(100, secs(5));
@@ -231,7 +231,7 @@ fn a_hundred_nodes_join_through_one_although_one_packet_in_twenty_is_lost() {
 }
 
 #[test]
-fn one_packet_in_five_lost_brings_down_next_to_nobody() {
+fn twenty_percent_loss_causes_few_false_deaths() {
     let mut world = World::new(SEED);
     world.loss = 0.2;
     world.cluster(50, secs(5));
@@ -261,7 +261,7 @@ fn nobody_is_ever_blamed_among_honest_nodes() {
 }
 
 #[test]
-fn who_missed_the_verdict_on_a_suspect_asks_for_it() {
+fn a_missed_suspicion_outcome_is_fetched() {
     let mut world = World::new(SEED);
     world.cluster(20, secs(1));
     world.run(secs(10));

@@ -20,7 +20,7 @@ mod tests {
     use super::parse;
 
     #[test]
-    fn both_ends_are_seeds() {
+    fn seed_ranges_are_inclusive() {
         assert_eq!(parse("1..3"), Ok(1..4));
         assert_eq!(parse("7..7"), Ok(7..8));
         assert!(parse("3..1").is_err());

@@ -103,7 +103,7 @@ mod tests {
     use crate::report::Sample;
 
     #[test]
-    fn equal_moments_make_one_rectangle() {
+    fn equal_samples_make_one_rectangle() {
         let sample = |seconds, holders: u32| Sample {
             seconds,
             live: 4,

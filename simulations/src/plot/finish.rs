@@ -84,7 +84,7 @@ mod tests {
     use super::{quantile, steps};
 
     #[test]
-    fn who_never_finishes_keeps_the_curve_below_all() {
+    fn unfinished_hosts_keep_the_curve_below_100_percent() {
         let steps = steps(&[1.0, 1.5], 4);
         assert_eq!(steps, [(1.0, 0.0), (1.0, 25.0), (1.5, 25.0), (1.5, 50.0)]);
         assert_eq!(quantile(&steps, 50.0), Some(1.5));

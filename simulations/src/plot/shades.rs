@@ -48,7 +48,7 @@ mod tests {
     use super::{STOPS, of};
 
     #[test]
-    fn nobody_is_the_palest_shade_and_everybody_the_darkest() {
+    fn shades_run_from_light_to_dark() {
         assert_eq!(of(0.0), STOPS[0]);
         assert_eq!(of(1.0), STOPS[5]);
         assert_eq!(of(7.0), STOPS[5], "more than everybody is everybody");

@@ -42,7 +42,7 @@ fn crowds_that_grow_have_their_pictures() {
 }
 
 #[test]
-fn asking_for_pictures_changes_nothing_of_the_run() {
+fn sampling_does_not_change_the_run() {
     let (plain, watched) = (small(6, false).report, small(6, true).report);
     assert_eq!(plain.trace_hash, watched.trace_hash);
     assert!(plain.samples.is_empty());
@@ -54,7 +54,7 @@ fn asking_for_pictures_changes_nothing_of_the_run() {
 }
 
 #[test]
-fn moments_go_from_nobody_to_everybody() {
+fn samples_cover_the_whole_run() {
     let report = small(6, true).report;
     let (first, last) = (&report.samples[0], report.samples.last().unwrap());
     assert!(first.holders.iter().all(|holders| *holders == 0));
@@ -68,7 +68,7 @@ fn moments_go_from_nobody_to_everybody() {
 }
 
 #[test]
-fn a_run_without_moments_has_no_map_of_blocks() {
+fn the_block_map_requires_samples() {
     let dir = tempfile::tempdir().unwrap();
     let error = plot_crowd(&small(2, false), dir.path()).unwrap_err();
     assert!(matches!(error, PlotError::Nothing { picture: "blocks" }));

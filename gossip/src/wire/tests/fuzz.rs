@@ -88,7 +88,7 @@ proptest! {
     }
 
     #[test]
-    fn events_survive_the_journey(
+    fn events_round_trip(
         origin: [u8; 32],
         subject: [u8; 32],
         clock in 0..=MAX_CLOCK,
@@ -106,7 +106,7 @@ proptest! {
     }
 
     #[test]
-    fn records_survive_the_journey(peer: [u8; 32], generation: u64, incarnation: u16, weight: u8, leech: bool) {
+    fn records_round_trip(peer: [u8; 32], generation: u64, incarnation: u16, weight: u8, leech: bool) {
         let labels = Labels { zone: Zone::default(), weight, leech };
         let member = Member { peer: PeerId::from_bytes(peer), generation, labels, ..member(1) };
         let record = Record { member, incarnation, state: MemberState::Alive };
