@@ -23,13 +23,13 @@ pub enum Violation {
     #[error("unexpected message kind {0}")]
     UnexpectedKind(u8),
     /// The sender named in the message is not the authenticated peer, or is this node.
-    #[error("the sender is not who the message says")]
+    #[error("the message names the wrong sender")]
     SenderMismatch,
     /// The peer passed on an event whose signature does not verify; honest peers check first.
     #[error("an event's signature does not verify")]
     BadSignature,
     /// The cluster is full: the sender is unknown and there is no room for one more member.
-    #[error("no room for another member")]
+    #[error("the member limit is reached")]
     TooManyMembers,
 }
 
@@ -43,7 +43,7 @@ pub enum PublishError {
         length: usize,
     },
     /// This node has reached its slot limit. Withdraw some events first.
-    #[error("too many slots of our own")]
+    #[error("this node has reached its event slot limit")]
     TooManySlots,
     /// Too many events wait for their signature. Try again once some are signed.
     #[error("too many events wait for a signature")]

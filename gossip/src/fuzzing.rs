@@ -335,7 +335,7 @@ impl Bench {
         assert!(members.len() <= MAX_MEMBERS && !members.contains(&me.peer));
         assert!(
             members.iter().eq(&self.up),
-            "who is up was told otherwise: {members:?} {:?}",
+            "members differ from the Up and Down outputs: {members:?} {:?}",
             self.up
         );
         let _ = self.gossip.glance();

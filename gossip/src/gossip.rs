@@ -187,7 +187,7 @@ impl Gossip {
     /// Changes our advertised addresses. Other members learn them without marking us down.
     #[expect(
         clippy::needless_pass_by_value,
-        reason = "the face that others code against"
+        reason = "keeps the public signature stable"
     )]
     pub fn set_addrs(&mut self, now: Now, addrs: Vec<SocketAddr>) {
         let addrs = advertised(&addrs);

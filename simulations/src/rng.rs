@@ -36,7 +36,7 @@ impl Rng {
             clippy::cast_precision_loss,
             clippy::cast_possible_truncation,
             clippy::cast_sign_loss,
-            reason = "a size drawn by lot, far below 2^53"
+            reason = "a random size, far below 2^53"
         )]
         let drawn = (least as f64 * (most as f64 / least as f64).powf(self.share())) as u64;
         drawn.clamp(least, most)

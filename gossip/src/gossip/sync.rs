@@ -17,10 +17,7 @@ use crate::{Member, Now, PeerId, Violation};
 
 impl Gossip {
     /// Returns the initiator's first push/pull message.
-    #[expect(
-        unused_variables,
-        reason = "as all calls of the contract, it may come to need the time"
-    )]
+    #[expect(unused_variables, reason = "every input method takes the time")]
     pub fn sync_open(&mut self, now: Now) -> Vec<u8> {
         let open = Open {
             me: self.me().clone(),

@@ -370,7 +370,10 @@ fn a_flood_of_members_stops_at_the_bound() {
     sync_open_only(&mut stranger, &mut two);
     assert_eq!(two.member(&peer(3)), None);
     sync(at(20), &mut one, &mut two);
-    assert!(two.member(&peer(1)).is_some(), "who is known is heard");
+    assert!(
+        two.member(&peer(1)).is_some(),
+        "known members are still accepted"
+    );
 }
 
 fn sync_open_only(one: &mut Gossip, other: &mut Gossip) {
@@ -416,7 +419,7 @@ fn corrupt_messages_leave_the_node_working() {
     sync(now, &mut fresh, &mut two);
     assert!(
         two.member(&peer(9)).is_some(),
-        "it is as open to the honest as before"
+        "honest nodes can still join"
     );
 }
 

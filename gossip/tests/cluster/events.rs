@@ -105,7 +105,7 @@ fn a_removal_ends_only_older_claims() {
     };
     assert!(
         world.run_until(secs(90), only_removal).is_some(),
-        "who held it while parted"
+        "the partitioned holder applies the removal"
     );
     let told = (world.peer(7), subject(1), EventKind::Progress);
     assert!(

@@ -103,15 +103,15 @@ fn print(report: &DayReport) -> anyhow::Result<()> {
         println!("{name:>14} {start:>12} {evening:>12} {end:>12}");
     }
     println!(
-        "{} wishes: {} came true (the slowest in {:.2} s), {} failed, {} were given up, {} died with their node",
+        "{} requests: {} completed (the slowest in {:.2} s), {} failed, {} were cancelled, {} died with their node",
         report.wishes, report.got, report.slowest_s, report.failed, report.cancelled, report.died
     );
     println!(
-        "{} crashes, {} farewells, {} returns, {} newcomers, {} evictions",
+        "{} crashes, {} graceful leaves, {} returns, {} newcomers, {} evictions",
         report.crashes, report.farewells, report.returns, report.newcomers, report.evictions
     );
     println!(
-        "{:.3} copies a round, {:.3} at most; {} outputs at once, {} news waiting and {} slots at most in one node",
+        "{:.3} copies a round, {:.3} at most; {} outputs at once, {} updates queued and {} slots at most in one node",
         report.copies,
         report.most_copies,
         report.longest_burst,

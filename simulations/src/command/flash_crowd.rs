@@ -115,7 +115,7 @@ impl FlashCrowd {
             table::print_traffic(&crowd.report);
         }
         if let Some(dir) = &self.plot {
-            plot_crowd(&crowd, dir).context("no pictures")?;
+            plot_crowd(&crowd, dir).context("cannot create the plots")?;
         }
         Ok(())
     }

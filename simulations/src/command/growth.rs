@@ -61,7 +61,7 @@ impl Growth {
             print(&crowds);
         }
         if let Some(dir) = &self.plot {
-            plot_growth(&crowds, dir).context("no pictures")?;
+            plot_growth(&crowds, dir).context("cannot create the plots")?;
         }
         judge(&crowds)
     }

@@ -32,7 +32,7 @@ pub(super) struct Line {
 
 #[expect(
     clippy::disallowed_methods,
-    reason = "people wait in real time; the world is told nothing of it"
+    reason = "progress output uses real time, which the simulation never sees"
 )]
 fn now() -> Instant {
     Instant::now()

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 /// Reads `1..20`, both included.
 pub(super) fn parse(text: &str) -> Result<Range<u64>, String> {
-    let wrong = || format!("`{text}` is no range of seeds, such as 1..20");
+    let wrong = || format!("`{text}` is not a range of seeds, such as 1..20");
     let (first, last) = text.split_once("..").ok_or_else(wrong)?;
     let number = |text: &str| text.trim_start_matches('=').parse().map_err(|_| wrong());
     let (first, last): (u64, u64) = (number(first)?, number(last)?);

@@ -16,13 +16,13 @@ pub(super) fn parse(text: &str) -> Result<u64, String> {
         "GiB" => 1 << 30,
         other => {
             return Err(format!(
-                "`{other}` is no unit: use B, kB, MB, GB, KiB, MiB or GiB"
+                "`{other}` is not a unit: use B, kB, MB, GB, KiB, MiB or GiB"
             ));
         }
     };
     let number: f64 = number
         .parse()
-        .map_err(|_| format!("`{text}` is no size, such as 200MB"))?;
+        .map_err(|_| format!("`{text}` is not a size, such as 200MB"))?;
     #[expect(
         clippy::cast_possible_truncation,
         clippy::cast_sign_loss,

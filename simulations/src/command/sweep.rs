@@ -120,7 +120,7 @@ impl Sweep {
             summarise(case.name, &done);
         }
         let bad = done.iter().filter(|line| !line.problems.is_empty()).count();
-        anyhow::ensure!(bad == 0, "{bad} of {runs} runs did what they must not do");
+        anyhow::ensure!(bad == 0, "{bad} of {runs} runs failed");
         Ok(())
     }
 }

@@ -100,7 +100,9 @@ impl Cluster {
                 self.check_part(host, task);
             }
             TaskEvent::Restarted => {
-                self.violation(&format!("host {host} begins anew: no source changed"));
+                self.violation(&format!(
+                    "host {host} restarts a task although its source is unchanged"
+                ));
             }
             TaskEvent::Complete => self.completes(host, task),
             TaskEvent::Alone | TaskEvent::NotAlone => {}
@@ -186,7 +188,10 @@ impl Cluster {
     /// Reports a violation if the request has neither completed nor failed.
     pub(super) fn overdue(&mut self, host: usize, task: TaskId, wish: u64) {
         if self.still_wants(host, &task, wish) {
-            self.violation(&format!("host {host} waits in vain for {}", task.short()));
+            self.violation(&format!(
+                "host {host} timed out waiting for {}",
+                task.short()
+            ));
             self.leaves_task(host, task);
             self.drain(host);
         }

@@ -34,7 +34,7 @@ impl Cluster {
         self.counters.most_slots = self.counters.most_slots.max(gossip.slots);
         if gossip.waiting > 3 * MAX_BACKLOG || gossip.slots > MAX_SLOTS {
             self.violation(&format!(
-                "host {host} has more on its hands than it may: {gossip:?}"
+                "host {host} exceeds its gossip limits: {gossip:?}"
             ));
         }
         if burst > MAX_BACKLOG {
@@ -53,7 +53,7 @@ impl Cluster {
         };
         if counts(end) != counts(start) {
             self.violation(&format!(
-                "not all returned to its start: {start:?}, {end:?}"
+                "state did not return to its baseline: {start:?}, {end:?}"
             ));
         }
         if end.living != start.living {

@@ -110,7 +110,7 @@ impl Cluster {
             Output::Task { task, event } => self.handle_task_event(host, task, event),
             Output::Blame { reason, .. } => {
                 let why = reason.as_str();
-                self.violation(&format!("host {host} blames an honest one: {why}"));
+                self.violation(&format!("host {host} blames an honest peer: {why}"));
             }
         }
     }

@@ -39,7 +39,7 @@ impl Cluster {
     pub(super) fn message(&mut self, from: usize, to: usize, bytes: &Bytes) {
         let (now, clock, peer) = (self.now, self.clock(), self.hosts[from].peer);
         let Ok(Some(message)) = wire::decode(bytes) else {
-            return self.violation(&format!("host {from} sends what is no message"));
+            return self.violation(&format!("host {from} sends an undecodable message"));
         };
         let Some(process) = self.alive(to) else {
             return;
@@ -52,7 +52,9 @@ impl Cluster {
             *last_active = now;
         }
         if let Err(violation) = process.tracker.handle_message(clock, peer, message) {
-            self.violation(&format!("host {to} is told by host {from}: {violation}"));
+            self.violation(&format!(
+                "host {to} rejects a message from host {from}: {violation}"
+            ));
         }
         self.drain(to);
     }
@@ -64,7 +66,7 @@ impl Cluster {
         };
         if let Err(violation) = process.gossip.handle_datagram(clock, peer, bytes) {
             self.violation(&format!(
-                "host {to} hears gossip of host {from}: {violation}"
+                "host {to} rejects gossip from host {from}: {violation}"
             ));
         }
         self.drain(to);

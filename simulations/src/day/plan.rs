@@ -153,7 +153,7 @@ impl fmt::Display for DayProgress {
         let hours = |time: Duration| time.as_secs_f64() / 3600.0;
         write!(
             f,
-            "{:.2} of {:.2} virtual hours, {} wishes came true, {} nodes live",
+            "{:.2} of {:.2} virtual hours, {} requests completed, {} nodes live",
             hours(self.passed),
             hours(self.of),
             self.got,

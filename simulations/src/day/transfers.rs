@@ -93,7 +93,7 @@ impl Cluster {
         }
         if !self.hosts[host].store.keep(now, &task, block) {
             self.violation(&format!(
-                "host {host} keeps a block twice or without a place"
+                "host {host} keeps a block twice or without a store entry"
             ));
         }
         self.check_part(host, task);

@@ -61,7 +61,7 @@ fn render(svg: &str) -> Result<Vec<u8>, String> {
         ..usvg::Options::default()
     };
     let tree = usvg::Tree::from_str(svg, &options).map_err(|error| error.to_string())?;
-    let mut pixels = Pixmap::new(SIZE.0, SIZE.1).ok_or("a picture without points")?;
+    let mut pixels = Pixmap::new(SIZE.0, SIZE.1).ok_or("the image size is zero")?;
     resvg::render(&tree, Transform::identity(), &mut pixels.as_mut());
     pixels.encode_png().map_err(|error| error.to_string())
 }

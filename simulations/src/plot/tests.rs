@@ -50,7 +50,7 @@ fn sampling_does_not_change_the_run() {
         samples: Vec::new(),
         ..watched
     };
-    assert_eq!(plain, unwatched, "but for the moments, all is the same");
+    assert_eq!(plain, unwatched, "only the samples differ");
 }
 
 #[test]

@@ -67,7 +67,7 @@ impl World {
             } else if !self.nodes.iter().any(SimNode::is_waited_for) {
                 if uploads + downloads > 0 {
                     self.violation(&format!(
-                        "node {index} holds {uploads} uploads and {downloads} downloads for nothing"
+                        "node {index} holds {uploads} uploads and {downloads} downloads after the run"
                     ));
                 }
                 if parked > 0 {

@@ -270,7 +270,7 @@ impl World {
                 break;
             }
             if self.events >= MAX_EVENTS_PER_NODE * self.nodes.len() as u64 {
-                self.violation("the world does not come to rest");
+                self.violation("the run exceeds its event limit");
                 break;
             }
             self.sample_until(time);

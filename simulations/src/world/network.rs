@@ -17,7 +17,7 @@ impl World {
             Envelope::Unencoded(message) => *message,
             Envelope::Bytes(bytes) => {
                 let Ok(Some(message)) = wire::decode(&bytes) else {
-                    return self.violation(&format!("node {from} sends what is no message"));
+                    return self.violation(&format!("node {from} sends an undecodable message"));
                 };
                 message
             }
@@ -42,7 +42,9 @@ impl World {
         let result = node.tracker.handle_message(now, peer, message);
         self.drain(to);
         if let Err(violation) = result {
-            self.violation(&format!("node {to} is told by node {from}: {violation}"));
+            self.violation(&format!(
+                "node {to} rejects a message from node {from}: {violation}"
+            ));
         }
     }
 
