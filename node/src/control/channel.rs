@@ -1,4 +1,4 @@
-//! Frames over a local socket, with a file beside a frame where one belongs to it.
+//! Frames over a Unix socket, each with an optional file descriptor.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice, IoSliceMut};
@@ -15,10 +15,10 @@ use tokio::net::UnixStream;
 
 use super::wire::{HEADER_BYTES, Header, VERSION};
 
-/// Bytes asked of the kernel at a time.
+/// The size of one read from the socket.
 const READ_BYTES: usize = 16 * 1024;
 
-/// Files taken at a time: a frame carries at most one.
+/// File descriptors accepted per read. A frame carries at most one.
 const FILES_PER_READ: usize = 1;
 
 /// Files that may wait for their frames; further ones are closed.
@@ -30,7 +30,7 @@ pub enum FrameError {
     /// The other side hung up in the middle of a frame, or the socket broke.
     #[error("the connection broke")]
     Io(#[from] io::Error),
-    /// The other side is of another version. Nothing of what it said was read.
+    /// The other side uses another protocol version. The frame's body was not read.
     #[error(
         "the other side speaks version {theirs} of the control protocol, this program version {VERSION}"
     )]
@@ -38,7 +38,7 @@ pub enum FrameError {
         /// The version that it speaks.
         theirs: u8,
     },
-    /// The frame is longer than any frame may be.
+    /// The frame exceeds the size limit.
     #[error("a frame of {0} bytes")]
     TooLong(u32),
 }
@@ -53,7 +53,7 @@ pub(super) struct Channel {
 }
 
 impl Channel {
-    /// An end that closes whatever file it is sent.
+    /// Creates a channel that closes any file descriptor it receives.
     pub(super) const fn new(stream: UnixStream) -> Self {
         Self {
             stream,
@@ -63,7 +63,7 @@ impl Channel {
         }
     }
 
-    /// An end that keeps the files it is sent for [`Self::take_file`].
+    /// Creates a channel that keeps received file descriptors for [`Self::take_file`].
     pub(super) const fn taking_files(stream: UnixStream) -> Self {
         Self {
             stream,
@@ -92,14 +92,14 @@ impl Channel {
         }
     }
 
-    /// Resolves when the other side hung up, or said something when it was not its turn.
+    /// Resolves when the other side disconnects or sends data out of turn.
     ///
     /// # Cancel safety
     ///
     /// Dropping the future loses nothing.
     pub(super) async fn hung_up(&mut self) {
         if self.buffer.is_empty() {
-            // Bytes, an end and an error all mean the same here.
+            // Data, end of stream and an error all count as a disconnect.
             let _ = self.fill().await;
         }
     }
@@ -154,7 +154,7 @@ impl Channel {
     }
 }
 
-/// Takes the first frame's body out of what came; `None` while it is not whole.
+/// Removes the first frame from `buffer` and returns its body, or `None` if the frame is incomplete.
 pub(super) fn split_frame(
     buffer: &mut Vec<u8>,
     max_bytes: usize,
@@ -196,7 +196,7 @@ fn send(socket: BorrowedFd<'_>, bytes: &[u8], file: Option<BorrowedFd<'_>>) -> i
     )?)
 }
 
-/// Without room for files the kernel closes those that come.
+/// Receives data without an ancillary buffer, so the kernel closes any attached file descriptors.
 fn receive(socket: BorrowedFd<'_>, buffer: &mut Vec<u8>) -> io::Result<usize> {
     let mut bytes = [0; READ_BYTES];
     let mut none = RecvAncillaryBuffer::default();

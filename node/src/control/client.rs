@@ -1,4 +1,4 @@
-//! A caller's end: asks a daemon on this host.
+//! The client side of the control socket.
 
 use std::fs::File;
 use std::io;
@@ -20,34 +20,34 @@ use crate::get::{
     Started, Status, TaskView,
 };
 
-/// A node that says nothing for so long, not even that it has nothing to say, is taken for dead.
+/// A node that sends nothing for this long, not even a keep-alive, is considered dead.
 const PATIENCE: Duration = Duration::from_secs(15);
 
-/// Between two tries to get into a node's full queue of callers.
+/// The delay between connection attempts while the node's listen backlog is full.
 const RETRY_CONNECT: Duration = Duration::from_millis(10);
 
-/// Why a node could not be asked. It tells nothing about the request itself.
+/// A failure to communicate with the node, as opposed to a failure of the requested operation.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
-    /// Nobody listens there.
+    /// No node listens on the socket.
     #[error("no node listens there")]
     Absent,
     /// The socket cannot be opened.
     #[error("cannot reach the node")]
     Connect(#[source] io::Error),
-    /// The node is of another version.
+    /// The node uses another protocol version or sent an oversized frame.
     #[error(transparent)]
     Frame(FrameError),
     /// The node died, or hung up.
     #[error("the node hung up")]
     Gone,
-    /// The node says nothing.
+    /// The node did not respond in time.
     #[error("the node does not answer")]
     Silent,
-    /// The node takes no such request from this caller.
+    /// The node refused the request.
     #[error("{0}")]
     Refused(String),
-    /// The node's answer makes no sense.
+    /// The response is malformed or unexpected.
     #[error("the node gave an answer that makes no sense")]
     Nonsense,
     /// The request does not fit a frame.
@@ -81,19 +81,19 @@ pub struct Client {
     channel: Channel,
 }
 
-/// A download that a daemon does. Dropping it leaves the download.
+/// A download that runs in a daemon. Dropping it detaches this caller.
 #[derive(Debug)]
 pub struct RemoteDownload {
     channel: Channel,
     ended: bool,
-    /// Events that came.
+    /// The number of events received.
     events: u64,
-    /// How many of them the node knows to be handled, if it wants to know.
+    /// The number of events acknowledged, or `None` if the node did not ask for acknowledgements.
     told_handled: Option<u64>,
 }
 
 impl Client {
-    /// Connects to the node whose socket lies at `path`.
+    /// Connects to the node whose socket is at `path`.
     ///
     /// # Errors
     ///
@@ -105,7 +105,7 @@ impl Client {
         })
     }
 
-    /// The node at a glance.
+    /// Returns the node's status.
     ///
     /// # Errors
     ///
@@ -144,11 +144,11 @@ impl Client {
         Ok(tasks)
     }
 
-    /// Makes the node forget a task.
+    /// Removes a task from the node.
     ///
     /// # Errors
     ///
-    /// [`ClientError`] if the node could not be asked; inside, its own answer.
+    /// [`ClientError`] if the node could not be asked. The inner result is the node's response.
     pub async fn remove(
         &mut self,
         request: RemoveRequest,
@@ -217,13 +217,13 @@ impl RemoteDownload {
         Some(event)
     }
 
-    /// Tells the node that every event that came is handled.
+    /// Acknowledges all events received so far.
     async fn tell_handled(&mut self) {
         if self.told_handled.is_none_or(|told| told == self.events) {
             return;
         }
         if let Some(frame) = encode(&Request::Handled(self.events), MAX_HANDLED_BYTES) {
-            // A node that hung up may have told the end before that, which is still to be read.
+            // The node may have sent its final event before it disconnected, so go on reading after an error.
             let _ = timeout(PATIENCE, self.channel.write(&frame, None)).await;
         }
         self.told_handled = Some(self.events);
@@ -272,7 +272,7 @@ impl RemoteDownload {
     }
 }
 
-/// Connects without ever blocking: a node that is stopped leaves its queue of callers full.
+/// Connects without blocking, because the listen backlog of a suspended node stays full.
 async fn connect(path: &Path) -> io::Result<UnixStream> {
     let dial = async {
         loop {

@@ -1,4 +1,4 @@
-//! Fuzz target for the socket on the host.
+//! Fuzz target for the control socket.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -7,10 +7,10 @@ use super::channel::{FrameError, split_frame};
 use super::wire::{HEADER_BYTES, MAX_REPLY_BYTES, Reply, Request, VERSION, decode, encode};
 use crate::fuzzing::input::Input;
 
-/// The longest frame that the target believes in; small, so that the bound is met.
+/// The frame size limit, small enough for fuzz inputs to reach it.
 const MAX_BYTES: usize = 1024;
 
-/// Frames and what they say: no byte is lost between frames, and a request or reply means the same once written again.
+/// Checks that framing loses no bytes and that requests and responses round-trip.
 pub fn control(bytes: &[u8]) {
     let mut input = Input(bytes);
     let (mut buffer, mut taken, mut came) = (Vec::new(), 0, 0);

@@ -1,4 +1,4 @@
-//! The socket file itself: made so that nobody ever sees it half made, and removed when the node stops.
+//! The socket file: created atomically, and removed when the node stops.
 
 use std::fs::{self, Permissions};
 use std::io;
@@ -11,12 +11,12 @@ use tokio::net::UnixListener;
 
 use crate::disk::is_full;
 
-/// Who on this host may ask a node.
+/// The local users who may connect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Guests {
-    /// Every user; what for is judged by who asks.
+    /// Every user. Each request is authorized by the caller's user id.
     Everybody,
-    /// The user that the node runs as, and root: a download is nobody else's node.
+    /// Only the node's user and root. Used by a node that runs for a single download.
     Owner,
 }
 
@@ -29,24 +29,24 @@ impl Guests {
     }
 }
 
-/// The longest path that the kernel takes for a socket, its final zero not counted.
+/// The longest socket path that the kernel accepts, excluding the terminating NUL.
 const MAX_SOCKET_PATH: usize = 107;
 
-/// Why there is no socket.
+/// Why the socket could not be created.
 #[derive(Debug, thiserror::Error)]
 pub enum ListenError {
-    /// The folder is missing, or not ours to write to.
+    /// The folder is missing or not writable.
     #[error("cannot make the control socket {path}")]
     Io {
-        /// Where it was to be.
+        /// The socket's path.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying error.
         #[source]
         source: io::Error,
     },
 }
 
-/// A socket that callers can find. Dropping it removes the file.
+/// A listening control socket. Dropping it removes the file.
 #[derive(Debug)]
 pub struct ControlListener {
     pub(super) inner: UnixListener,
@@ -55,9 +55,9 @@ pub struct ControlListener {
 }
 
 impl ControlListener {
-    /// Makes the socket at `path` for `guests`, in place of whatever lies there.
+    /// Creates the socket at `path`, replacing any existing file.
     ///
-    /// The caller holds the folder's lock, so what lies there belongs to a process that is gone.
+    /// The caller must hold the folder's lock, which guarantees that an existing file is stale.
     ///
     /// # Errors
     ///
@@ -68,12 +68,12 @@ impl ControlListener {
             source,
         };
         let draft = path.with_extension(format!("sock.{}", std::process::id()));
-        // Left by a process that had our id and died in between.
+        // A crashed process with the same process id may have left this file.
         let _ = fs::remove_file(&draft);
         let bind = || with_short_path(&draft, |short| UnixListener::bind(short));
         let inner = match bind() {
             Err(error) if is_full(error.kind()) => {
-                // What the last process left may be all the room that there is.
+                // On a full disk, removing the stale socket may free just enough space.
                 let _ = fs::remove_file(path);
                 bind().map_err(failed)?
             }
@@ -92,7 +92,7 @@ impl ControlListener {
         })
     }
 
-    /// Where it lies.
+    /// The socket's path.
     pub fn path(&self) -> &Path {
         &self.path
     }
@@ -100,15 +100,15 @@ impl ControlListener {
 
 impl Drop for ControlListener {
     fn drop(&mut self) {
-        // What lies there now may be the socket of the node that took over.
+        // Another node may have replaced the socket with its own.
         if self.file.is_some() && identity(&self.path) == self.file {
-            // Gone already is as good.
+            // The file may already be gone.
             let _ = fs::remove_file(&self.path);
         }
     }
 }
 
-/// What tells one file from another of the same name.
+/// Returns the device and inode numbers of the file at `path`.
 fn identity(path: &Path) -> Option<(u64, u64)> {
     fs::symlink_metadata(path)
         .ok()

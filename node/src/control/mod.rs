@@ -1,12 +1,12 @@
-//! The door of a node for programs on its host: a socket in the node's folder.
+//! The control socket: a Unix socket in the node's folder through which local programs use the node.
 //!
-//! Anybody on the host may connect; the kernel says who it is, and each request is judged by that. A
-//! request is one frame and so is an answer, but a download is answered by a frame for each event, the
-//! first of which carries the cache's file itself: the caller copies from it and writes the output with
-//! its own rights, and no payload crosses the socket. Meanwhile the caller says how many events it is done with: the node
-//! compares cached bytes with their digests only shortly before they are copied, so that they are read from the disk once.
+//! Any local user may connect. Each request is authorized by the user id that the kernel reports. Requests and
+//! responses are one frame each, except that a download gets one frame per event. The first of these carries a
+//! descriptor of the cache file. The caller copies from it and writes the output with its own permissions, so no
+//! payload crosses the socket. The caller acknowledges the events that it has handled. This lets the node verify cached
+//! bytes just before they are copied, so they are read from disk only once.
 //!
-//! One request at a time on a connection; a caller that hangs up ends its request.
+//! A connection carries one request at a time. Disconnecting cancels the request.
 
 mod channel;
 mod client;
@@ -36,10 +36,10 @@ use crate::get::{
 /// The name of the socket in a node's folder.
 pub const SOCKET_NAME: &str = "dfnode.sock";
 
-/// What a node does for programs on its host.
+/// The operations that a node offers to local callers.
 ///
-/// Who may ask for what is judged before these are called, but for the content of a download, which
-/// depends on the caller.
+/// The server authorizes a request before it calls these methods. The implementation must still check that the caller
+/// may read the content of a download.
 pub trait Service: Clone + Send + Sync + 'static {
     /// Begins a download, or joins the one under way.
     fn get(
@@ -48,16 +48,16 @@ pub trait Service: Clone + Send + Sync + 'static {
         request: GetRequest,
     ) -> impl Future<Output = Result<Download, GetError>> + Send;
 
-    /// The node at a glance.
+    /// Returns the node's status.
     fn status(&self) -> impl Future<Output = Status> + Send;
 
     /// Every peer it knows.
     fn peers(&self) -> impl Future<Output = Vec<PeerView>> + Send;
 
-    /// Every task it stores anything of. The caller sees those that [`TaskView::owners`] lets it see.
+    /// Returns all fully or partly stored tasks. The server filters them by [`TaskView::owners`].
     fn tasks(&self) -> impl Future<Output = Vec<TaskView>> + Send;
 
-    /// Forgets a task.
+    /// Removes a task.
     fn remove(
         &self,
         caller: Caller,

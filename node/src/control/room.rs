@@ -1,4 +1,4 @@
-//! What there is only so much of for local callers, and what of it each user has.
+//! Total and per-user limits on the connections and downloads of local callers.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -8,19 +8,19 @@ use tokio::sync::Notify;
 
 use crate::get::Caller;
 
-/// So many places, and how many users have which.
+/// A semaphore that also limits the permits of each user.
 #[derive(Debug)]
 pub(super) struct Room {
     places: usize,
-    /// For one user whom nothing is kept from the others by, so that no one locks them out.
+    /// The limit for an untrusted user, so that no user can lock out the others.
     places_per_user: usize,
-    /// By user id.
+    /// Permits in use, by user id.
     taken: Mutex<BTreeMap<u32, usize>>,
     freed: Notify,
 }
 
 impl Room {
-    /// An empty one.
+    /// Creates a limiter with all permits available.
     pub(super) fn new(places: usize, places_per_user: usize) -> Arc<Self> {
         Arc::new(Self {
             places,
@@ -34,7 +34,7 @@ impl Room {
         self.taken.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A place for `caller`, unless all are taken, or all that this user may have; whoever is trusted may have any.
+    /// Takes a permit unless a limit is reached. Trusted callers are exempt from the per-user limit.
     pub(super) fn take(
         self: &Arc<Self>,
         caller: Caller,
@@ -53,7 +53,7 @@ impl Room {
         })
     }
 
-    /// The same, as soon as there is one.
+    /// Waits for a permit.
     pub(super) async fn wait(
         self: &Arc<Self>,
         caller: Caller,
@@ -61,7 +61,7 @@ impl Room {
     ) -> ConnectionPermit {
         loop {
             let mut freed = pin!(self.freed.notified());
-            // From here on nobody leaves unnoticed.
+            // Register before checking, so that no release is missed.
             freed.as_mut().enable();
             if let Some(place) = self.take(caller, is_trusted) {
                 return place;
@@ -71,7 +71,7 @@ impl Room {
     }
 }
 
-/// A place, free again when dropped.
+/// A permit that is released on drop.
 #[derive(Debug)]
 pub(super) struct ConnectionPermit {
     room: Arc<Room>,

@@ -1,4 +1,4 @@
-//! The node's end: takes callers in, and judges what each may ask.
+//! The server side of the control socket: accepts callers and authorizes their requests.
 
 use std::io;
 use std::os::fd::AsFd;
@@ -22,42 +22,43 @@ use super::wire::{
 };
 use crate::get::{Caller, Download, GetEvent, GetRequest, RemoveError, RemoveRequest, TaskView};
 
-/// Connections in all.
+/// The limit on connections of all users together.
 const MAX_CONNECTIONS: usize = 4096;
 
-/// Connections of one user other than root.
+/// The limit on connections of one user, except root and the node's user.
 const MAX_CONNECTIONS_PER_USER: usize = 2048;
 
-/// Downloads at once over all connections; further ones wait.
+/// The limit on concurrent downloads. Further ones wait.
 const MAX_DOWNLOADS: usize = 1024;
 
-/// Downloads at once of one user other than root.
+/// The limit on concurrent downloads of one user, except root and the node's user.
 pub(super) const MAX_DOWNLOADS_PER_USER: usize = 256;
 
-/// A caller that asks nothing for so long is sent away.
+/// A caller that sends no request for this long is disconnected.
 const REQUEST_PATIENCE: Duration = Duration::from_secs(10);
 
-/// A caller that takes nothing for so long (a stopped process) is sent away; it resumes with a new request.
+/// A caller that reads nothing for this long, such as a suspended process, is disconnected. It can resume with a new
+/// request.
 const WRITE_PATIENCE: Duration = Duration::from_mins(1);
 
-/// How often a caller hears that the node lives while there is nothing else to hear.
+/// How often a waiting caller gets a keep-alive.
 const SIGN_OF_LIFE: Duration = Duration::from_secs(3);
 
-/// How soon to look again whether a slow caller has caught up.
+/// How often to check whether a slow caller has caught up.
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
 
-/// Events that may wait for a caller while it handles another: it finds the next bytes compared, and still in memory.
+/// Events sent ahead of the one that the caller is handling, so that its next bytes are verified and still in memory.
 const EVENTS_AHEAD: u64 = 1;
 
-/// How long callers may take to hear that the node stops.
+/// How long shutdown waits for open connections to finish.
 const FAREWELL: Duration = Duration::from_secs(2);
 
-/// Between two tries to take a caller in when the system has no room.
+/// The delay after a failed accept, for example when the process is out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Serves callers until `stop`; then waits a moment for those being served.
+/// Serves callers until `stop` is cancelled, then waits briefly for open connections.
 ///
-/// `owner` is the user that the node runs as: beside root the only one who may stop it.
+/// `owner` is the user that the node runs as. Only this user and root may stop the node.
 pub async fn serve<S: Service>(
     listener: ControlListener,
     owner: Caller,
@@ -89,7 +90,7 @@ pub async fn serve<S: Service>(
     let _ = timeout(FAREWELL, tasks.wait()).await;
 }
 
-/// Who is in, and who may do what.
+/// The limits and access rules that all connections share.
 #[derive(Debug, Clone)]
 pub(super) struct Door {
     owner: Caller,
@@ -99,7 +100,7 @@ pub(super) struct Door {
 }
 
 impl Door {
-    /// The door of a node that runs as `owner`.
+    /// Creates the state for a node that runs as `owner`.
     pub(super) fn of(owner: Caller) -> Self {
         Self {
             owner,
@@ -109,7 +110,7 @@ impl Door {
         }
     }
 
-    /// Lets a caller in unless there are too many.
+    /// Admits a caller unless a connection limit is reached.
     fn admit(&self, stream: UnixStream) -> io::Result<Option<Guest>> {
         let caller = Caller {
             uid: stream.peer_cred()?.uid(),
@@ -121,7 +122,7 @@ impl Door {
         Ok(guest)
     }
 
-    /// The same for one whose id is known.
+    /// Like [`Self::admit`], for a caller whose user id is known.
     pub(super) fn let_in(&self, named: Caller, stream: UnixStream) -> Option<Guest> {
         let connection = self.connections.take(named, self.is_trusted(named))?;
         Some(Guest {
@@ -138,18 +139,18 @@ impl Door {
     }
 }
 
-/// A caller that was let in.
+/// The connection of an admitted caller.
 #[derive(Debug)]
 pub(super) struct Guest {
     caller: Caller,
-    /// As whom the kernel named it.
+    /// The user that the kernel reported. Limits count against this user.
     named: Caller,
     door: Door,
     channel: Channel,
     _connection: ConnectionPermit,
 }
 
-/// The caller broke the protocol, hung up or fell silent: nothing more to do for it.
+/// The caller violated the protocol, disconnected or timed out.
 #[derive(Debug)]
 struct Left;
 
@@ -197,7 +198,7 @@ impl Guest {
             }
             Request::Remove(request) => self.remove(service, request).await,
             Request::Shutdown => self.shutdown(service).await,
-            // The last of a download that ended meanwhile.
+            // A late acknowledgement for a download that has ended.
             Request::Handled(_) => Ok(()),
         }
     }
@@ -236,7 +237,7 @@ impl Guest {
         self.caller.is_root() || owners.is_none_or(|owners| owners.contains(&self.caller.uid))
     }
 
-    /// Waits until the node has time for one more download. The caller hears meanwhile that the node lives.
+    /// Waits for a download permit, sending keep-alives meanwhile.
     async fn wait_for_turn(&mut self) -> Result<ConnectionPermit, Left> {
         let downloads = Arc::clone(&self.door.downloads);
         let mut turn = pin!(downloads.wait(self.named, self.is_trusted()));
@@ -267,14 +268,14 @@ impl Guest {
         }
     }
 
-    /// Passes on what happens to a download until it ends; leaves it when the caller hangs up.
+    /// Forwards a download's events until it ends or the caller disconnects.
     async fn relay(&mut self, mut download: Download) -> Result<(), Left> {
         let mut told: u64 = 0;
         let mut handled: Option<u64> = None;
         loop {
             let is_behind = match handled {
                 Some(handled) => told > handled.saturating_add(EVENTS_AHEAD),
-                // A program of an older release never says.
+                // Callers of older releases send no acknowledgements.
                 None => self.channel.is_behind(),
             };
             download.hold(is_behind);
@@ -300,7 +301,7 @@ impl Guest {
         }
     }
 
-    /// Waits until the caller says how many events it is done with. Whatever else it does ends the download.
+    /// Reads the number of events that the caller has handled. Any other input ends the download.
     ///
     /// # Cancel safety
     ///

@@ -1,7 +1,7 @@
-//! Callers whom the kernel cannot name.
+//! Callers whose user id is not mapped into the node's user namespace.
 //!
-//! In a user namespace, as in a rootless container, every user from outside has the same id: that of nobody. What one of them
-//! may see, another may not.
+//! In a user namespace, such as a rootless container, all unmapped users appear with the overflow id (`nobody`). They
+//! must not see each other's private tasks, so each connection gets a synthetic id.
 
 use std::fs;
 use std::ops::Range;
@@ -9,23 +9,23 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use crate::get::Caller;
 
-/// Says whom the kernel means by nobody.
+/// Holds the id that the kernel reports for unmapped users.
 const NOBODY: &str = "/proc/sys/kernel/overflowuid";
-/// Says which users this process can tell apart.
+/// Lists the user ids that are mapped into this namespace.
 const KNOWN_USERS: &str = "/proc/self/uid_map";
 /// Ids that no system gives to users.
 const IDS: Range<u32> = 0xF000_0000..0xFFFF_0000;
 
-/// Tells such callers apart.
+/// Assigns synthetic ids to unmapped callers.
 #[derive(Debug)]
 pub(super) struct Strangers {
-    /// The id that all of them have, if there can be any.
+    /// The overflow id, or `None` if all users are mapped.
     nobody: Option<u32>,
     next: AtomicU32,
 }
 
 impl Strangers {
-    /// Those of the namespace that this process is in.
+    /// Reads the mapping of this process's user namespace.
     pub(super) fn here() -> Self {
         let read = |path| fs::read_to_string(path).unwrap_or_default();
         Self::of(&read(KNOWN_USERS), &read(NOBODY))
@@ -40,7 +40,7 @@ impl Strangers {
         }
     }
 
-    /// The caller; a stranger is another one on each connection.
+    /// Returns a mapped caller unchanged, and a new synthetic id for an unmapped one.
     pub(super) fn tell_apart(&self, caller: Caller) -> Caller {
         if self.nobody != Some(caller.uid) {
             return caller;

@@ -1,4 +1,4 @@
-//! The socket with a node that is made up.
+//! Tests of the control socket against a fake node.
 
 mod pace;
 mod rights;
@@ -111,7 +111,7 @@ fn request(path: &str) -> GetRequest {
     GetRequest::new(format!("http://source/{path}").parse().unwrap())
 }
 
-/// A served socket, the folder that it lies in, and what its node was asked.
+/// A running server, its folder, and the downloads requested from it.
 struct House {
     folder: TempDir,
     node: FakeNode,
@@ -166,13 +166,13 @@ impl House {
         CacheFile(Arc::new(std::fs::File::open(path).unwrap()))
     }
 
-    /// Sends bytes as a caller who follows no protocol; what comes back, as long as it comes.
+    /// Sends raw bytes and returns everything that the server sends back.
     async fn shout(&self, bytes: &[u8]) -> Vec<u8> {
         let mut stream = UnixStream::connect(self.socket()).await.unwrap();
         stream.write_all(bytes).await.unwrap();
         stream.shutdown().await.unwrap();
         let mut answer = Vec::new();
-        // A node that hangs up on us while we talk is fine.
+        // The server may reset the connection.
         let _ = stream.read_to_end(&mut answer).await;
         answer
     }
@@ -297,7 +297,7 @@ async fn a_node_that_dies_while_it_is_asked_is_gone() {
     let dies = async {
         let (stream, _) = listener.inner.accept().await.unwrap();
         stream.readable().await.unwrap();
-        // What was asked is not read: the kernel calls that a reset.
+        // Closing with unread data makes the kernel report a reset.
         drop(stream);
     };
     let ask = async { Client::connect(&path).await.unwrap().status().await };

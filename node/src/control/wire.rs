@@ -1,4 +1,4 @@
-//! What the two sides of the socket say to each other.
+//! The messages of the control protocol.
 //!
 //! A frame is one byte of version, four bytes of length (little endian) and that many bytes of JSON.
 
@@ -17,16 +17,16 @@ pub(super) const VERSION: u8 = 1;
 /// Version and length.
 pub(super) const HEADER_BYTES: usize = 5;
 
-/// The longest request: one with a bundle of certificates.
+/// The request size limit, large enough for a certificate bundle.
 pub(super) const MAX_REQUEST_BYTES: usize = 2 * 1024 * 1024;
 
-/// The longest answer: a list of half a million tasks.
+/// The response size limit, large enough to list half a million tasks.
 pub(super) const MAX_REPLY_BYTES: usize = 256 * 1024 * 1024;
 
 /// The longest frame that a caller may send during its download: a [`Request::Handled`].
 pub(super) const MAX_HANDLED_BYTES: usize = 64;
 
-/// What a caller asks.
+/// A message from a caller to the node.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Request {
@@ -36,12 +36,12 @@ pub(super) enum Request {
     Tasks,
     Remove(RemoveRequest),
     Shutdown,
-    /// No question: during a download, the number of its events that the caller is done with. Callers send it only to a node
-    /// that asked for it in [`News::Started`], because an older one takes it for a hang-up.
+    /// Acknowledges this many events of the current download, and gets no response. Callers send it only if
+    /// [`News::Started`] asked for it, because an older node treats it as a disconnect.
     Handled(u64),
 }
 
-/// What a node answers.
+/// A message from the node to a caller.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Reply {
@@ -52,11 +52,11 @@ pub(super) enum Reply {
     Tasks(Vec<TaskView>),
     Removed(Result<RemoveOutcome, RemoveError>),
     Stopping,
-    /// The request is not one, or not for this caller.
+    /// The request is malformed or not allowed for this caller.
     Refused(String),
 }
 
-/// What happens to a download.
+/// An event of a download.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum News {
@@ -74,11 +74,11 @@ pub(super) enum News {
     Restarted,
     Done(GetSummary),
     Failed(GetError),
-    /// Nothing new, but the node lives.
+    /// A keep-alive.
     Waiting,
 }
 
-/// What the first bytes of a frame tell.
+/// The header of a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Header {
     pub(super) version: u8,
@@ -95,7 +95,7 @@ impl Header {
     }
 }
 
-/// The whole frame of `message`; `None` if it is too long for one.
+/// Encodes `message` as a frame. Returns `None` if the body exceeds `max_bytes`.
 pub(super) fn encode<T: Serialize>(message: &T, max_bytes: usize) -> Option<Vec<u8>> {
     let mut frame = vec![VERSION, 0, 0, 0, 0];
     serde_json::to_writer(&mut frame, message).ok()?;
@@ -107,7 +107,7 @@ pub(super) fn encode<T: Serialize>(message: &T, max_bytes: usize) -> Option<Vec<
     Some(frame)
 }
 
-/// What the body of a frame says.
+/// Decodes the body of a frame.
 pub(super) fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, serde_json::Error> {
     serde_json::from_slice(body)
 }

@@ -1,6 +1,6 @@
-//! Which address to try next, and when.
+//! Decides which address to dial next, and when.
 //!
-//! Pure: it is told the time and what became of each try.
+//! This module does no I/O. The caller supplies the time and the outcome of each dial.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -8,28 +8,28 @@ use std::time::Duration;
 
 use dfnode_gossip::{MAX_MEMBERS, Now};
 
-/// Addresses kept; when full, one that failed makes room for a new one, and without such the new one is dropped.
+/// The limit on known addresses. At the limit, a new address replaces one that has failed, or else is dropped.
 pub(super) const MAX_ADDRS: usize = MAX_MEMBERS;
-/// Between two tries, whatever the addresses.
+/// The minimum delay between any two dials.
 const SPACING: Duration = Duration::from_millis(100);
-/// Between two tries of a node that has found others: a name may stand for thousands of them, and two halves of
-/// a cluster still find each other in the end.
+/// The delay between dials once the node has joined. It is long because a name may resolve to thousands of addresses.
+/// Dialling continues so that a partitioned cluster eventually merges.
 const SPACING_IN_COMPANY: Duration = Duration::from_mins(1);
-/// Up to so many addresses are just dialled: that takes a second.
+/// Up to this many addresses are dialled without pings, which takes one second.
 const FEW: usize = 10;
-/// Addresses pinged at a time, every [`SPACING`]. Linux keeps 1,024 unanswered neighbours, each for three seconds, and
-/// refuses further ones to all programs of the host.
+/// Addresses pinged per [`SPACING`]. Linux keeps 1,024 unresolved neighbour entries for three seconds each, and a full
+/// table affects every program on the host.
 const PINGS: usize = 32;
-/// Before all are pinged again; doubles each time, up to [`MAX_BACKOFF`].
+/// The initial delay between rounds of pings. It doubles up to [`MAX_BACKOFF`].
 const FIRST_PING_PAUSE: Duration = Duration::from_secs(5);
-/// Before an address is tried again; doubles each time.
+/// The initial delay before an address is retried. It doubles with each failure.
 const FIRST_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_BACKOFF: Duration = Duration::from_mins(1);
-/// The same for mDNS, which also shows those who have nothing to do with us.
+/// The initial backoff for mDNS addresses. It is longer because mDNS also finds unrelated nodes.
 const FIRST_MDNS_BACKOFF: Duration = Duration::from_secs(20);
 const MAX_MDNS_BACKOFF: Duration = Duration::from_mins(10);
 
-/// How an address was found. In this order they are tried.
+/// How an address was found, in order of preference.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum FoundBy {
     /// A member of the last run.
@@ -45,36 +45,36 @@ pub enum FoundBy {
 /// An address worth dialling.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Candidate {
-    /// Where.
+    /// The address.
     pub addr: SocketAddr,
-    /// Who says so.
+    /// How the address was found.
     pub found_by: FoundBy,
 }
 
-/// What became of a try.
+/// The outcome of a dial.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tried {
-    /// A member is there, linked now or known before.
+    /// The address belongs to a member, whether newly linked or already known.
     Member,
-    /// This node itself is there: never again.
+    /// The address is this node's own and is never retried.
     Myself,
-    /// Nobody of ours is there.
+    /// No member was reached.
     Failed,
 }
 
 #[derive(Debug)]
 pub(crate) struct Candidates {
     places: BTreeMap<SocketAddr, AddressEntry>,
-    /// When the first place is due.
+    /// When the earliest address is due.
     due: Option<Now>,
     alone: bool,
     last_try: Option<Now>,
     pings: Pings,
-    /// Spreads the retries of nodes that lost each other at the same moment.
+    /// Random state for jitter, so that nodes that lost each other do not retry in step.
     chance: u64,
 }
 
-/// Who is to be pinged. That finds the living among thousands of addresses within seconds, where dials take minutes.
+/// The ping schedule. Pings find live nodes among thousands of addresses in seconds; dials would take minutes.
 #[derive(Debug)]
 struct Pings {
     waiting: VecDeque<SocketAddr>,
@@ -115,7 +115,7 @@ impl Candidates {
         }
     }
 
-    /// An address was found, perhaps again. Whether there is room for it.
+    /// Adds an address unless it is known. Returns `false` if it was dropped because the table is full.
     pub(crate) fn found(&mut self, now: Now, addr: SocketAddr, found_by: FoundBy) -> bool {
         if let Some(place) = self.places.get_mut(&addr) {
             place.found_by = place.found_by.min(found_by);
@@ -138,7 +138,7 @@ impl Candidates {
         true
     }
 
-    /// Whether the node has no other member; when it becomes so, every address is worth another try.
+    /// Records whether the node has no other member. When it loses the last one, former members are dialled again.
     pub(crate) fn set_alone(&mut self, now: Now, alone: bool) {
         if alone && !self.alone {
             for place in self.places.values_mut() {
@@ -155,7 +155,7 @@ impl Candidates {
         self.alone = alone;
     }
 
-    /// What became of the try of `addr`.
+    /// Records the outcome of dialling `addr`.
     pub(crate) fn tried(&mut self, now: Now, addr: SocketAddr, tried: Tried) {
         let jitter = self.jitter();
         let Some(place) = self.places.get_mut(&addr) else {
@@ -197,7 +197,7 @@ impl Candidates {
         Some(candidate)
     }
 
-    /// The addresses to ping now. Whoever answers is worth a dial.
+    /// Returns the addresses to ping now. The caller should dial those that respond.
     pub(crate) fn pings(&mut self, now: Now) -> Vec<SocketAddr> {
         if self.pings_due().is_none_or(|due| due > now) {
             return Vec::new();
@@ -215,7 +215,7 @@ impl Candidates {
         self.pings.waiting.drain(..count).filter(is_due).collect()
     }
 
-    /// When `next` or `pings` is worth another call; `None` if only after news.
+    /// Returns when to call `next` or `pings` again, or `None` if nothing is scheduled.
     pub(crate) fn poll_timeout(&self) -> Option<Now> {
         let dial = self
             .due
@@ -247,7 +247,7 @@ impl Candidates {
         self.pings.waiting = told.map(|(addr, _)| *addr).collect();
     }
 
-    /// Keeps when the first place is due: there may be thousands, and the loop asks each time that it turns.
+    /// Caches the earliest due time, because the event loop asks on every turn and there may be thousands of addresses.
     fn note_due(&mut self) {
         let waiting = self
             .places
@@ -313,7 +313,7 @@ mod tests {
         Now::from_micros(0) + Duration::from_secs_f64(seconds)
     }
 
-    /// Every try fails; returns when each was made.
+    /// Fails every dial and returns the time and address of each.
     fn tries(candidates: &mut Candidates, until: Now) -> Vec<(Now, SocketAddr)> {
         let mut tries = Vec::new();
         let mut now = at(0.0);

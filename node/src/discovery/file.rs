@@ -8,14 +8,14 @@ use super::candidates::MAX_ADDRS;
 use super::join::JoinTarget;
 use crate::private_file;
 
-/// Room for [`MAX_ADDRS`] long addresses.
+/// Large enough for [`MAX_ADDRS`] long addresses.
 const MAX_FILE_BYTES: u64 = 1024 * 1024;
 
 /// A file with targets.
 #[derive(Debug)]
 pub(crate) struct JoinFile {
     path: PathBuf,
-    /// What the file looked like when it was read.
+    /// The file's modification time and length when it was last read.
     seen: Option<(SystemTime, u64)>,
 }
 
@@ -45,7 +45,7 @@ fn look(path: &Path) -> Option<(SystemTime, u64)> {
     Some((metadata.modified().ok()?, metadata.len()))
 }
 
-/// Empty lines and what follows a `#` are skipped; a line that is no target is told and skipped.
+/// Parses one target per line. Skips empty lines and `#` comments, and logs and skips invalid lines.
 fn parse(path: &Path, text: &str) -> BTreeSet<JoinTarget> {
     text.lines()
         .map(|line| line.split('#').next().unwrap_or_default().trim())
@@ -57,7 +57,7 @@ fn parse(path: &Path, text: &str) -> BTreeSet<JoinTarget> {
                 })
                 .ok()
         })
-        // One more than there is room for, so that the log tells of it.
+        // Take one more than the limit, so that the overflow is logged.
         .take(MAX_ADDRS + 1)
         .collect()
 }

@@ -10,7 +10,7 @@ use super::candidates::MAX_ADDRS;
 use crate::outbound::lookup;
 use crate::transport::DEFAULT_PORT;
 
-/// Where a member may be: an address, or a name with any number of them.
+/// An address or host name at which to look for members.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct JoinTarget {
     host: Host,
@@ -23,13 +23,13 @@ enum Host {
     Name(String),
 }
 
-/// The text names no place to join.
+/// The text is not a valid join target.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("`{0}` is neither HOST, HOST:PORT, an IP address nor [IPV6]:PORT")]
 pub struct ParseTargetError(String);
 
 impl JoinTarget {
-    /// The address, if no name server is needed for it.
+    /// Returns the address if the target is an IP literal.
     pub fn addr(&self) -> Option<SocketAddr> {
         match &self.host {
             Host::Ip(ip) => Some(SocketAddr::new(*ip, self.port)),
@@ -37,7 +37,7 @@ impl JoinTarget {
         }
     }
 
-    /// All addresses behind it.
+    /// Resolves the target to its addresses.
     pub(crate) async fn resolve(&self) -> io::Result<BTreeSet<SocketAddr>> {
         let name = match &self.host {
             Host::Ip(ip) => return Ok([SocketAddr::new(*ip, self.port)].into()),
@@ -47,7 +47,7 @@ impl JoinTarget {
         let addrs = tokio::time::timeout(lookup::time_limit(), lookup)
             .await
             .map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
-        // One more than there is room for, so that the log tells of it.
+        // Take one more than the limit, so that the overflow is logged.
         Ok(addrs.take(MAX_ADDRS + 1).collect())
     }
 }

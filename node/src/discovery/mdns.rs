@@ -1,7 +1,7 @@
-//! Members on the local network, by libp2p's mDNS.
+//! Finds members on the local network with libp2p's mDNS.
 //!
-//! No Swarm is needed for it: the behaviour is told our addresses and polled by hand. Whether somebody found
-//! belongs to this cluster (or is dfnode at all) shows only when it is dialled.
+//! The behaviour is polled directly, without a `Swarm`. Only dialling a discovered node shows whether it runs dfnode
+//! and belongs to this cluster.
 
 use std::collections::BTreeSet;
 use std::future::poll_fn;
@@ -16,16 +16,16 @@ use libp2p::swarm::{NetworkBehaviour, ToSwarm};
 use libp2p::{Multiaddr, PeerId};
 use tokio::sync::mpsc;
 
-/// Found addresses that may wait to be looked at; more are dropped, and found again later.
+/// The queue limit for discovered addresses. Further ones are dropped and rediscovered later.
 const MAX_WAITING: usize = 64;
-/// Nodes that libp2p remembers. Anybody on the network can name any number, so above this it starts anew.
+/// mDNS restarts when libp2p remembers more nodes than this, because any host can announce an unlimited number.
 const MAX_REMEMBERED: usize = 1024;
-/// How often our own addresses are looked at.
+/// How often the announced addresses are refreshed.
 const REFRESH: Duration = Duration::from_mins(1);
 /// How long after a failure mDNS is tried again.
 const RETRY: Duration = Duration::from_mins(5);
 
-/// Gives our own addresses.
+/// Returns this node's addresses.
 pub(crate) type Advertised = Box<dyn Fn() -> Vec<SocketAddr> + Send + Sync>;
 
 /// Announces this node and finds others, until the receiver is dropped.
@@ -62,7 +62,7 @@ impl Announcer {
         }
     }
 
-    /// Ends when nobody listens or libp2p remembers too much.
+    /// Runs until the receiver is dropped or libp2p exceeds [`MAX_REMEMBERED`].
     async fn run(mut self, advertised: &Advertised, found: &mpsc::Sender<SocketAddr>) {
         let mut refresh = tokio::time::interval(REFRESH);
         while self.behaviour.discovered_nodes().len() <= MAX_REMEMBERED {
@@ -96,7 +96,7 @@ impl Announcer {
     fn tell(&self, nodes: Vec<(PeerId, Multiaddr)>, found: &mpsc::Sender<SocketAddr>) {
         let others = nodes.into_iter().filter(|(peer, _)| *peer != self.me);
         for addr in others.filter_map(|(_, addr)| socket_addr(&addr)) {
-            // If too many wait, this one is found again after its record expired.
+            // If the queue is full, the address is rediscovered after its record expires.
             let _ = found.try_send(addr);
         }
     }
@@ -108,7 +108,7 @@ fn multiaddr(addr: SocketAddr) -> Multiaddr {
         .with(Protocol::QuicV1)
 }
 
-/// The address of a QUIC node; others are none of ours.
+/// Extracts the socket address from a QUIC address. dfnode announces no other kind.
 fn socket_addr(addr: &Multiaddr) -> Option<SocketAddr> {
     let mut parts = addr.iter();
     let host = parts.next()?;

@@ -1,7 +1,7 @@
-//! Where other members may be: told, remembered, or found on the network.
+//! Finds addresses of members in the configuration, in the last run's member list, and by mDNS.
 //!
-//! Addresses are only proposed here. The node dials them, says what became of it, and the rest of the cluster is
-//! learnt from whoever answers.
+//! This module only proposes addresses. The node dials them, reports the outcome, and learns the rest of the cluster
+//! from any member that responds.
 
 mod candidates;
 mod file;
@@ -26,23 +26,23 @@ use self::file::JoinFile;
 pub use self::join::{JoinTarget, ParseTargetError};
 use crate::ambient::{self, Clock};
 
-/// How often names are looked up again while the node is alone, and the join file is looked at.
+/// How often the join file is checked and, while the node is alone, names are resolved.
 const LOOK_AGAIN: Duration = Duration::from_secs(5);
-/// How often names are looked up in company.
+/// How often names are resolved once the node has joined.
 const LOOK_AGAIN_IN_COMPANY: Duration = Duration::from_mins(5);
-/// Names looked up at a time: each holds a thread, and the disk needs some as well.
+/// The limit on concurrent lookups. Each occupies a blocking thread, which disk I/O needs too.
 const MAX_LOOKUPS: usize = 32;
 
-/// What to do next to find a member.
+/// The next step in the search for a member.
 #[derive(Debug)]
 pub enum Search {
-    /// Dial an address, and say what became of it with [`Discovery::tried`].
+    /// Dial an address and report the outcome with [`Discovery::tried`].
     Dial(Candidate),
-    /// Ask these addresses, which may be dead, for a sign of life.
+    /// Ping these addresses to find out which are alive.
     Ping(Vec<SocketAddr>),
 }
 
-/// Where to look.
+/// The ways to find members.
 #[derive(Default)]
 pub struct DiscoveryConfig {
     /// `--join`.
@@ -55,11 +55,11 @@ pub struct DiscoveryConfig {
     pub mdns: Option<MdnsConfig>,
 }
 
-/// What mDNS announces.
+/// The identity and addresses that mDNS announces.
 pub struct MdnsConfig {
     /// The node's libp2p name.
     pub me: libp2p::PeerId,
-    /// Gives its addresses, asked again and again.
+    /// Returns the node's addresses. Called periodically.
     pub advertised: Box<dyn Fn() -> Vec<SocketAddr> + Send + Sync>,
 }
 
@@ -73,7 +73,7 @@ pub struct Discovery {
     file_targets: BTreeSet<JoinTarget>,
     lookups: JoinSet<Vec<(SocketAddr, FoundBy)>>,
     lookup_permits: Arc<Semaphore>,
-    /// The log says so once.
+    /// Whether the warning about too many addresses has been logged.
     is_full: bool,
     looked_up: Option<Instant>,
     ticks: tokio::time::Interval,
@@ -81,7 +81,7 @@ pub struct Discovery {
 }
 
 impl Discovery {
-    /// Starts to look. Needs a tokio runtime.
+    /// Starts discovery. Requires a tokio runtime.
     pub fn start(config: DiscoveryConfig) -> Self {
         let DiscoveryConfig {
             join,
@@ -111,7 +111,7 @@ impl Discovery {
         }
     }
 
-    /// The next step towards a member.
+    /// Waits until a dial or a round of pings is due.
     ///
     /// # Cancel safety
     ///
@@ -142,12 +142,12 @@ impl Discovery {
         }
     }
 
-    /// Says what became of a candidate. A member's address need not be dialled: it is [`Tried::Member`].
+    /// Records the outcome for a candidate. Report a known member's address as [`Tried::Member`] without dialling it.
     pub fn tried(&mut self, candidate: Candidate, tried: Tried) {
         self.candidates.tried(Clock::now(), candidate.addr, tried);
     }
 
-    /// Says whether this node knows no other member. At the start it does not.
+    /// Records whether this node has no other member. A node starts alone.
     pub fn set_alone(&mut self, alone: bool) {
         if alone && !self.alone {
             self.looked_up = None;
@@ -156,7 +156,7 @@ impl Discovery {
         self.candidates.set_alone(Clock::now(), alone);
     }
 
-    /// Whether there is anywhere to look beside mDNS.
+    /// Whether `--join` or `--join-file` was given.
     pub fn has_targets(&self) -> bool {
         !self.targets.is_empty() || self.file.is_some()
     }

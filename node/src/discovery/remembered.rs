@@ -1,4 +1,4 @@
-//! The members of the last run, so that a restart needs neither `--join` nor luck.
+//! Saves member addresses, so that a restarted node can rejoin without `--join` or mDNS.
 
 use std::io;
 use std::net::SocketAddr;
@@ -36,11 +36,11 @@ pub fn load(data: &Path) -> Vec<SocketAddr> {
         .collect()
 }
 
-/// Remembers the first [`MAX_REMEMBERED`] of `addrs`. Blocks on the disk.
+/// Saves the first [`MAX_REMEMBERED`] of `addrs`. Blocking.
 ///
 /// # Errors
 ///
-/// If the file cannot be written; the former one is then as it was.
+/// If the file cannot be written. The previous file is then unchanged.
 pub fn save(data: &Path, addrs: &[SocketAddr]) -> io::Result<()> {
     let lines = addrs.iter().take(MAX_REMEMBERED).map(ToString::to_string);
     let text: Vec<String> = std::iter::once(HEADER.to_owned()).chain(lines).collect();

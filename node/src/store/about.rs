@@ -1,30 +1,29 @@
-//! What the store remembers of a task besides its bytes.
+//! Metadata about the origin of a task.
 
 use std::collections::BTreeSet;
 
 use dfnode_tracker::Digest;
 
-/// Authorities that are remembered for a task.
+/// The limit on authorities per task.
 const MAX_AUTHORITIES: usize = 64;
 
-/// Where a task came from and who vouched for it. Kept in the index, so it outlives the process; how a further field
-/// gets there: see `record`.
+/// The origin of a task, persisted in the index. See the `record` module for how to add a field.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct About {
-    /// The URL that it was first asked by, if it may be kept.
+    /// The URL of the first request, if it may be stored.
     pub url: Option<String>,
-    /// The digest that the whole was checked against or is to be.
+    /// The expected digest of the whole file.
     pub digest: Option<Digest>,
-    /// Whether the source gave it to a request that carried credentials.
+    /// Whether the request to the source carried credentials.
     pub credentialed: bool,
-    /// Each `scheme://host:port` that it was read from or proved under.
+    /// Each `scheme://host:port` that served the content or proved that it holds it.
     pub authorities: BTreeSet<String>,
     /// When the source last confirmed the version, in milliseconds since 1970.
     pub validated_at_ms: u64,
 }
 
 impl About {
-    /// Adds what `newer` knows; what is known already stays.
+    /// Adds the information in `newer`, keeping an existing URL or digest.
     pub(super) fn merge(&mut self, newer: Self) {
         self.url = self.url.take().or(newer.url);
         self.digest = self.digest.take().or(newer.digest);
@@ -33,7 +32,7 @@ impl About {
         self.validated_at_ms = self.validated_at_ms.max(newer.validated_at_ms);
     }
 
-    /// Forgets the authorities that are too many. Who is forgotten proves itself again.
+    /// Drops authorities beyond the limit. A dropped authority has to repeat its content proof.
     pub(super) fn bound(&mut self) {
         while self.authorities.len() > MAX_AUTHORITIES {
             self.authorities.pop_first();

@@ -1,6 +1,6 @@
-//! Makes durable what was written, a moment behind.
+//! The background thread that makes written blocks durable.
 //!
-//! Sync first, then the index: what the index names is on disk. Nobody who gets or gives blocks waits for it.
+//! Files are synced before the index is updated, so every indexed block is on disk. Transfers never wait for a commit.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -17,24 +17,24 @@ use super::index::Changes;
 use super::inner::Inner;
 use super::progress::WriteFailure;
 
-/// How long a written block may be without being durable.
+/// The longest delay between a write and the start of its commit.
 const MAX_BEHIND: Duration = Duration::from_secs(1);
-/// How many written bytes may be without being durable before a commit is due at once.
+/// This many uncommitted bytes trigger a commit at once.
 const MAX_BEHIND_BYTES: u64 = 64 * 1024 * 1024;
-/// How long to wait after the index refused a commit.
+/// The retry delay after a failed commit.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// What the next commit has to do.
+/// Collects the work for the next commit.
 pub(super) struct Committer {
     work: Mutex<Work>,
     wake: Condvar,
-    /// The last request for a commit that is served.
+    /// The number of the last commit request that was completed.
     served: watch::Sender<u64>,
 }
 
 #[derive(Default)]
 struct Work {
-    /// By generation: a late write of a removed version must not hide its successor.
+    /// Keyed by generation, so that a late write to a removed version cannot displace its successor.
     dirty: BTreeMap<u64, Arc<Entry>>,
     doomed: Vec<TaskId>,
     bytes: u64,
@@ -66,7 +66,7 @@ impl Committer {
         self.work.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Something of a task changed, `bytes` of it in its file.
+    /// Marks a task as changed, with `bytes` newly written to its file.
     pub(super) fn touch(&self, entry: &Arc<Entry>, bytes: u64) {
         let mut work = self.lock();
         let is_news = work.dirty.is_empty();
@@ -79,13 +79,13 @@ impl Committer {
         }
     }
 
-    /// The index is to forget a task. What is touched from now on is not forgotten.
+    /// Schedules the removal of a task from the index. Changes made after this call are kept.
     pub(super) fn doom(&self, task: TaskId) {
         self.lock().doomed.push(task);
         self.wake.notify_one();
     }
 
-    /// Asks for a commit; served once the returned watch reaches the returned number.
+    /// Requests a commit. It is complete once the returned watch reaches the returned number.
     pub(super) fn ask(&self) -> (u64, watch::Receiver<u64>) {
         let mut work = self.lock();
         work.asked += 1;
@@ -93,7 +93,7 @@ impl Committer {
         (work.asked, self.served.subscribe())
     }
 
-    /// The last commit is made, then the thread ends.
+    /// Makes the thread exit after a final commit.
     pub(super) fn stop(&self) {
         self.lock().stop = true;
         self.wake.notify_one();
@@ -123,7 +123,8 @@ impl Committer {
         )
     }
 
-    /// Takes up again what a failed commit left, and waits a moment; asks end only when it succeeds.
+    /// Requeues the work of a failed commit and waits for the retry. Commit requests stay pending until one succeeds.
+    /// Returns `false` if the store is stopping.
     fn postpone(&self, left: Work) -> bool {
         let mut work = self.lock();
         let newer = std::mem::take(&mut work.doomed);
@@ -144,7 +145,7 @@ impl Committer {
     }
 }
 
-/// Commits until it is stopped. One thread.
+/// Runs the committer thread until it is stopped.
 pub(super) fn run(inner: &Inner) {
     loop {
         let work = inner.committer.wait();
@@ -171,7 +172,7 @@ fn commit(inner: &Inner, work: &Work) -> Result<(), ()> {
         };
         match sync(&snapshot) {
             Ok(()) => taken.push((entry, snapshot)),
-            // After a failed sync nobody knows what of the file is on disk: none of it is believed.
+            // After a failed sync, the file's content on disk is unknown.
             Err(error) => {
                 warn!(task = %entry.task, %error, "the disk of the cache failed to sync; the task is dropped");
                 inner.fail(entry, WriteFailure::Io(error.to_string()));

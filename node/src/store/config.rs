@@ -1,4 +1,4 @@
-//! How much the store may keep.
+//! The store's limits.
 
 use std::io;
 use std::path::Path;
@@ -6,28 +6,28 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// The part of a disk that the cache takes if nothing is said.
+/// By default the cache may use the disk size divided by this.
 const DEFAULT_SHARE: u64 = 10;
-/// What is left free on a disk in any case, unless it is small.
+/// The free space to leave on a disk, unless the disk is small.
 const DEFAULT_FLOOR_BYTES: u64 = 1 << 30;
-/// The part of a small disk that is left free.
+/// On a small disk, the free space to leave is the disk size divided by this.
 const FLOOR_SHARE: u64 = 50;
 
-/// How much the store may keep.
+/// The store's limits.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct StoreConfig {
-    /// The most bytes that the store's own tasks may take. Default: 10 GiB; a node sets a tenth of the disk.
+    /// The quota for all tasks together. Default: 10 GiB; a node sets a tenth of the disk.
     pub cache_bytes: u64,
-    /// If set, `cache_bytes` bounds only what stays. A file in use may be beyond it where the disk has, besides the file,
-    /// place for a client's copy of it and so many bytes: a file without a place is read by each node for itself, as many
-    /// copies. Default: `None`; a node that was not told how much to keep sets a tenth of the disk.
+    /// If set, files in use may exceed `cache_bytes`, provided that the disk has space for the file, a caller's copy of
+    /// it, and this many more bytes. Otherwise every node would read a large file from the source on its own. Default:
+    /// `None`; a node without a configured cache size sets a tenth of the disk.
     pub spare_bytes: Option<u64>,
-    /// Bytes of the disk that are left to others, whatever `cache_bytes` says. Default: 1 GiB.
+    /// The free space to leave on the disk, regardless of `cache_bytes`. Default: 1 GiB.
     pub free_floor_bytes: u64,
-    /// How long what nobody uses is kept; `None` for as long as there is room. Default: `None`.
+    /// How long an unused task is kept. With `None` it stays until its space is needed. Default: `None`.
     pub idle_ttl: Option<Duration>,
-    /// Threads that write. Default: 2; a file takes one writer at a time.
+    /// The number of writer threads. Only one writes to a given file at a time. Default: 2.
     pub writers: usize,
 }
 
@@ -44,10 +44,10 @@ impl Default for StoreConfig {
 }
 
 impl StoreConfig {
-    /// A tenth of the disk that `folder` lies on for what stays, and a floor that suits its size.
+    /// Derives the limits from the size of the disk that holds `folder`. The quota is a tenth of it.
     ///
     /// # Errors
-    /// If the disk does not tell its size.
+    /// If the disk size cannot be queried.
     pub fn for_disk_of(folder: &Path) -> io::Result<Self> {
         let (total, _free) = disk_bytes(folder)?;
         Ok(Self {
@@ -59,10 +59,10 @@ impl StoreConfig {
     }
 }
 
-/// The size of the disk that `folder` lies on, and what of it this user may still fill.
+/// Returns the size of the disk that holds `folder`, and the free space available to this user.
 ///
 /// # Errors
-/// If the folder is not there or the disk does not tell.
+/// If the folder is missing or `statvfs` fails.
 pub fn disk_bytes(folder: &Path) -> io::Result<(u64, u64)> {
     let disk = rustix::fs::statvfs(folder)?;
     Ok((

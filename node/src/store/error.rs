@@ -1,4 +1,4 @@
-//! What can go wrong in the store, one type per operation.
+//! The store's errors, one type per operation.
 
 use std::io;
 use std::path::PathBuf;
@@ -15,17 +15,17 @@ pub enum OpenError {
     InUse {
         /// The folder.
         path: PathBuf,
-        /// Who, as it wrote itself down.
+        /// The holder, as recorded in the lock file.
         pid: String,
     },
-    /// A process on another host has it open, by a network's file system. This host cannot ask it.
+    /// A process on another host has it open over a network file system. Its socket is unreachable from this host.
     #[error(
         "{path} is in use by dfnode on another host (process {pid}); choose another --data for this one"
     )]
     InUseElsewhere {
         /// The folder.
         path: PathBuf,
-        /// Who, as it wrote itself down.
+        /// The holder, as recorded in the lock file.
         pid: String,
     },
     /// The folder cannot be made, read or written.
@@ -33,47 +33,47 @@ pub enum OpenError {
     Folder {
         /// The folder or a file in it.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         #[source]
         source: io::Error,
     },
-    /// The index can be neither read nor made anew.
+    /// The index can be neither read nor recreated.
     #[error("cannot make the index of the cache in {path}: {why}")]
     Index {
-        /// The file.
+        /// The cache folder.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         why: String,
     },
 }
 
-/// Why there is no place for a task. The store holds nothing of it.
+/// Why space could not be reserved. A task that was new is not stored.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReserveError {
-    /// It is larger than what the cache may hold, less what is in use.
+    /// The task exceeds the quota that tasks in use leave over.
     #[error(
         "no room in the cache for {}: {} of {} hold what is in use (see --cache-size)",
         ByteSize(*need_bytes), ByteSize(*held_bytes), ByteSize(*cache_bytes)
     )]
     NoRoom {
-        /// What the task needs.
+        /// The bytes requested.
         need_bytes: u64,
-        /// What cannot be evicted.
+        /// The bytes that cannot be evicted.
         held_bytes: u64,
-        /// What the cache may hold.
+        /// The quota.
         cache_bytes: u64,
     },
-    /// The disk has too little left, even after evicting what may be evicted.
+    /// The disk has too little free space, even after eviction.
     #[error(
         "no space on the disk of the cache for {}: {} are free, of which {} stay untouched",
         ByteSize(*need_bytes), ByteSize(*free_bytes), ByteSize(*floor_bytes)
     )]
     DiskFull {
-        /// What the task needs.
+        /// The bytes requested.
         need_bytes: u64,
-        /// What is free.
+        /// The free space on the disk.
         free_bytes: u64,
-        /// What must stay free.
+        /// The space that must stay free.
         floor_bytes: u64,
     },
     /// It is larger than any file that this process may write.
@@ -82,23 +82,23 @@ pub enum ReserveError {
         ByteSize(*need_bytes), ByteSize(*limit_bytes)
     )]
     TooLarge {
-        /// What the task needs.
+        /// The bytes requested.
         need_bytes: u64,
-        /// What a file may have.
+        /// The process's file size limit.
         limit_bytes: u64,
     },
     /// The file could not be made.
     #[error("cannot make a file in the cache: {why}")]
     Io {
-        /// Why.
+        /// The underlying error.
         why: String,
     },
-    /// The task was removed or restarted before its place was ready.
+    /// The task was removed or restarted before its reservation completed.
     #[error("the task was removed before its place in the cache was ready")]
     Gone,
 }
 
-/// Why a block or batch was not taken. Nothing changed.
+/// Why a block or batch was rejected. Nothing changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum PutError {
     /// Nothing is reserved for the task, or it is for another version, or it failed.

@@ -1,4 +1,4 @@
-//! Fuzz target for what the index on disk says.
+//! Fuzz target for index records.
 
 use dfnode_tracker::{Holds, MAX_BLOCKS, SignedBatch, TaskId};
 
@@ -6,10 +6,9 @@ use super::index::indexed;
 use super::record::{BegunRecord, Kind, Record, TaskRecord, Unreadable, frame, framed, unframe};
 use crate::fuzzing::input::Input;
 
-/// Records: none is believed whose check fails, one that is read means the same once written again, and a task's blocks
-/// lie within its version.
+/// Checks that bad checksums are rejected, records round-trip, and a task's blocks are within its version's bounds.
 pub fn record(bytes: &[u8]) {
-    // Eight bytes of a hash do not come about by chance.
+    // Random input does not match an eight-byte checksum.
     assert_eq!(unframe::<TaskRecord>(bytes), Err(Unreadable::Damaged));
     assert_eq!(unframe::<Holds>(bytes), Err(Unreadable::Damaged));
     assert_eq!(unframe::<SignedBatch>(bytes), Err(Unreadable::Damaged));

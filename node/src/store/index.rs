@@ -1,4 +1,4 @@
-//! What is on disk, as far as it is believed: the one place that names redb.
+//! The persistent index of tasks and their durable blocks. Only this module uses redb.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -20,7 +20,7 @@ use super::record::{BegunBlock, BegunRecord, TaskRecord, Unreadable, frame, unfr
 use crate::private_file;
 
 const INDEX_FILE: &str = "index.redb";
-/// Where a damaged index is kept, for whoever wants to know what happened.
+/// A damaged index is kept under this name for diagnosis.
 const ASIDE_FILE: &str = "index.damaged";
 /// Memory that the index may use for its pages.
 const PAGE_CACHE_BYTES: usize = 16 * 1024 * 1024;
@@ -28,21 +28,21 @@ const PAGE_CACHE_BYTES: usize = 16 * 1024 * 1024;
 const TASKS: TableDefinition<'_, &[u8; 32], &[u8]> = TableDefinition::new("tasks");
 const HAVE: TableDefinition<'_, &[u8; 32], &[u8]> = TableDefinition::new("have");
 const BATCHES: TableDefinition<'_, (&[u8; 32], u64), &[u8]> = TableDefinition::new("batches");
-/// Made by the first commit: an index without it can be read on a full disk.
+/// Created by the first commit rather than on open, so that an index without this table opens on a full disk.
 const BEGUN: TableDefinition<'_, &[u8; 32], &[u8]> = TableDefinition::new("begun");
 
-/// The index on disk. Used by one thread at a time: it is never on the way of a block.
+/// The index on disk. One thread uses it at a time, which suffices because it is off the hot path of transfers.
 pub(super) struct Index {
     path: PathBuf,
     slot: Mutex<Slot>,
 }
 
-/// Where the open database is.
+/// Holds the open database.
 #[derive(Default)]
 struct Slot {
-    /// Absent after an error of the disk: the next use opens it again.
+    /// `None` after a disk error. The next use reopens the database.
     database: Option<Database>,
-    /// Whether it is to stay absent.
+    /// Whether the store is closed, which prevents reopening.
     is_closed: bool,
 }
 
@@ -56,7 +56,7 @@ impl Slot {
     }
 }
 
-/// What the index believes of a task.
+/// A task as loaded from the index.
 pub(super) struct Indexed {
     pub(super) task: TaskId,
     pub(super) record: TaskRecord,
@@ -67,24 +67,24 @@ pub(super) struct Indexed {
     pub(super) next_batch: u64,
 }
 
-/// What an index holds when it is opened.
+/// The contents of the index when it is opened.
 #[derive(Default)]
 pub(super) struct Loaded {
     pub(super) tasks: Vec<Indexed>,
     /// Tasks that a newer release stored, in records that this one cannot read.
     pub(super) newer: Vec<TaskId>,
-    /// Tasks of which there are records that are of no use.
+    /// Tasks with damaged or orphaned records.
     pub(super) remains: Vec<TaskId>,
 }
 
-/// What one commit changes. Removals come first.
+/// The changes of one commit. Removals are applied first.
 #[derive(Default)]
 pub(super) struct Changes {
     pub(super) removed: Vec<TaskId>,
     pub(super) tasks: Vec<TaskChange>,
 }
 
-/// A task as it is to be believed from now on.
+/// The new state of a task.
 pub(super) struct TaskChange {
     pub(super) task: TaskId,
     pub(super) record: TaskRecord,
@@ -95,19 +95,19 @@ pub(super) struct TaskChange {
     pub(super) batches: Vec<SignedBatch>,
 }
 
-/// Why the index did not do what it was asked. It is as before.
+/// Why an operation failed. The index is unchanged.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum IndexError {
     /// The database's own error.
     #[error("{0}")]
     Database(#[source] Box<redb::Error>),
-    /// The database's code met something that it did not expect.
+    /// redb panicked, which indicates a damaged file.
     #[error("the file is damaged")]
     Panicked,
     /// Its store is closed.
     #[error("the store is closed")]
     Closed,
-    /// A record is larger than any may be.
+    /// A record exceeds the size limit.
     #[error("a record is too large")]
     TooLarge,
 }
@@ -119,7 +119,7 @@ impl<E: Into<redb::Error>> From<E> for IndexError {
 }
 
 impl IndexError {
-    /// That the disk is full, and how, if it is that.
+    /// Returns the I/O error kind if the cause is a full disk.
     pub(super) fn no_room(&self) -> Option<io::ErrorKind> {
         let Self::Database(error) = self else {
             return None;
@@ -130,7 +130,7 @@ impl IndexError {
         Some(error.kind()).filter(|kind| is_full(*kind))
     }
 
-    /// Whether it is the file's content that is wrong, and not the way to it.
+    /// Whether the file is corrupt, as opposed to inaccessible.
     fn is_damage(&self) -> bool {
         let Self::Database(error) = self else {
             return !matches!(self, Self::Closed);
@@ -141,7 +141,7 @@ impl IndexError {
                 io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof
             );
         }
-        // Of what it was that failed before, nothing is known.
+        // `PreviousIo` does not reveal the original cause.
         !matches!(
             error.as_ref(),
             redb::Error::PreviousIo | redb::Error::DatabaseAlreadyOpen
@@ -150,7 +150,8 @@ impl IndexError {
 }
 
 impl Index {
-    /// Opens the index in `folder`. A damaged one is put aside and begun anew, empty; one that the disk cannot read stays.
+    /// Opens the index in `folder`. A damaged index is moved aside and replaced by an empty one. An I/O error leaves
+    /// the file untouched.
     pub(super) fn open(folder: &Path) -> Result<(Self, Loaded), IndexError> {
         let path = folder.join(INDEX_FILE);
         let open = || -> Result<_, IndexError> {
@@ -158,13 +159,13 @@ impl Index {
             let loaded = guarded(|| load(&database))?;
             Ok((database, loaded))
         };
-        // A disk may fail once, and the database is of no use after that.
+        // Retry once, because a single transient I/O error makes the database handle unusable.
         let (database, loaded) = match open().or_else(|_| open()) {
             Ok(loaded) => loaded,
             Err(error) if !error.is_damage() => return Err(error),
             Err(error) => {
                 warn!(index = %path.display(), %error, "the index of the cache is damaged; the cache starts empty");
-                // Both may fail if there was no file; then opening says so.
+                // Both fail if there is no file. Opening reports any remaining problem.
                 let _ = fs::rename(&path, folder.join(ASIDE_FILE));
                 let _ = fs::remove_file(&path);
                 (open_database(&path)?, Loaded::default())
@@ -182,7 +183,7 @@ impl Index {
         ))
     }
 
-    /// Lets go of the file, whoever else still holds the index.
+    /// Closes the database even if references to the index remain.
     pub(super) fn close(&self) {
         let closed = Slot {
             database: None,
@@ -208,7 +209,7 @@ impl Index {
         })
     }
 
-    /// Makes `changes` durable, all or none.
+    /// Commits `changes` atomically and durably.
     pub(super) fn apply(&self, changes: &Changes) -> Result<(), IndexError> {
         let mut slot = self.lock();
         let database = slot.take(&self.path)?;
@@ -222,7 +223,7 @@ impl Index {
     }
 }
 
-/// Runs what reads a file that may hold anything: the database may panic on what it cannot be.
+/// Runs `work` and turns a panic into an error, because redb can panic on a corrupt file.
 fn guarded<T>(work: impl FnOnce() -> Result<T, IndexError>) -> Result<T, IndexError> {
     catch_unwind(AssertUnwindSafe(work)).unwrap_or(Err(IndexError::Panicked))
 }
@@ -244,7 +245,7 @@ fn open_database(path: &Path) -> Result<Database, IndexError> {
     })
 }
 
-/// Nothing is written where nothing is missing: a full disk can be read.
+/// Checks for the tables without writing, so that the index opens on a full disk.
 fn has_tables(database: &Database) -> bool {
     database.begin_read().is_ok_and(|transaction| {
         transaction.open_table(TASKS).is_ok()
@@ -343,7 +344,7 @@ fn load(database: &Database) -> Result<Loaded, IndexError> {
     Ok(loaded)
 }
 
-/// The begun blocks of each task. A record that is damaged costs the beginning of a few blocks.
+/// Loads each task's partial blocks. Damaged records are skipped, which loses only those blocks.
 fn load_begun(transaction: &ReadTransaction) -> Result<BTreeMap<TaskId, BegunRecord>, IndexError> {
     let table = match transaction.open_table(BEGUN) {
         Err(TableError::TableDoesNotExist(_)) => return Ok(BTreeMap::new()),
@@ -360,7 +361,7 @@ fn load_begun(transaction: &ReadTransaction) -> Result<BTreeMap<TaskId, BegunRec
 }
 
 impl Indexed {
-    /// The begun blocks that can lie in this task's file.
+    /// Returns the partial blocks that belong to this task's file, fit its layout and are not yet complete.
     fn believed(&self, begun: BegunRecord) -> Vec<BegunBlock> {
         if begun.generation != self.record.generation {
             return Vec::new();
@@ -378,7 +379,7 @@ impl Indexed {
 /// A signed batch and the number that it was stored under.
 pub(super) type Numbered = (u64, Result<SignedBatch, Unreadable>);
 
-/// Puts a task together from its records. One of a newer version makes the whole task unreadable.
+/// Assembles a task from its records. Any record of a newer version makes the whole task unreadable.
 pub(super) fn indexed(
     task: TaskId,
     record: &[u8],
@@ -406,7 +407,7 @@ pub(super) fn indexed(
         Some((number, _)) => number.checked_add(1).ok_or(Unreadable::Damaged)?,
         None => 0,
     };
-    // A lost batch costs trust in its blocks only: whoever restores asks for their digests again.
+    // A damaged batch affects only its own blocks, whose digests are requested again after the restore.
     let batches = batches
         .into_iter()
         .filter_map(|(_, batch)| batch.ok())

@@ -1,6 +1,6 @@
-//! What the store's threads share: the tasks, the room they take, and who is in use.
+//! State shared by the store's threads: tasks, reservations and pins.
 //!
-//! Lock order: the rack before a task's state, never the other way; neither is held over disk work.
+//! Lock order: the catalog first, then a task's state. Neither lock is held during disk I/O.
 
 use std::fs;
 use std::io;
@@ -35,7 +35,7 @@ pub(super) struct Inner {
     pub(super) written_bytes: AtomicU64,
     pub(super) evicted_tasks: AtomicU64,
     rack: Mutex<Rack>,
-    /// One reservation decides at a time, or two would both take the last room.
+    /// Serializes reservations, so that two cannot claim the same free space.
     admission: Mutex<()>,
     events: mpsc::UnboundedSender<StoreEvent>,
 }
@@ -70,7 +70,7 @@ impl Inner {
         self.folder.join(format!("{task}.{generation:x}"))
     }
 
-    /// The places that are not ready yet.
+    /// Returns a watch for each pending reservation.
     pub(super) fn openings(&self) -> Vec<watch::Receiver<Opening>> {
         let rack = self.rack();
         let watches = rack.entries().map(|entry| entry.opened.subscribe());
@@ -87,7 +87,7 @@ impl Inner {
         self.entry(task).filter(|entry| entry.version == version)
     }
 
-    /// The task's entry for a version; `true` if it is new and its place is to be made ready.
+    /// Finds or creates the entry for a version. The flag is `true` if the entry is new and needs [`Self::open`].
     pub(super) fn enter(&self, task: TaskId, meta: &Meta, about: About) -> (Arc<Entry>, bool) {
         if let Some(entry) = self.version(task, meta.version) {
             entry.refresh(meta, about);
@@ -103,7 +103,7 @@ impl Inner {
         (entry, true)
     }
 
-    /// Makes the place of a new entry ready. Blocking.
+    /// Reserves space for a new entry and creates its file. Blocking.
     pub(super) fn open(&self, entry: &Arc<Entry>, part: Option<u64>) {
         let made = self.admit(entry, part).and_then(|()| {
             entry.create_file().map_err(|error| ReserveError::Io {
@@ -128,7 +128,7 @@ impl Inner {
         }
     }
 
-    /// Makes room for all of a task, or at least for `part` bytes more of it. Blocking.
+    /// Reserves space for the whole task or, failing that, for `part` more bytes. Blocking.
     pub(super) fn admit(&self, entry: &Entry, part: Option<u64>) -> Result<(), ReserveError> {
         let rest = entry.whole_bytes().saturating_sub(entry.charge());
         let all = self.make_room(entry, rest);
@@ -144,7 +144,7 @@ impl Inner {
         Ok(())
     }
 
-    /// Makes room for `need` bytes more of a task.
+    /// Reserves `need` more bytes for a task, evicting others as necessary.
     fn make_room(&self, entry: &Entry, need: u64) -> Result<(), ReserveError> {
         let _one_at_a_time = self
             .admission
@@ -155,14 +155,14 @@ impl Inner {
             let room = self.rack().judge(&self.config, entry, need, free);
             match room {
                 Room::Enough => return Ok(()),
-                // Should somebody have come to use it meanwhile, another is looked for.
+                // If the task was pinned meanwhile, the next iteration picks another.
                 Room::Evict(task) => drop(self.evict(task)),
                 Room::None(error) => return Err(error),
             }
         }
     }
 
-    /// Whether a task of so many bytes would find place. Blocking.
+    /// Whether a task of this size would fit. Blocking.
     pub(super) fn has_place(&self, task: Option<TaskId>, bytes: u64) -> bool {
         let free = self.free_bytes();
         self.rack().has_place(&self.config, task, bytes, free)
@@ -172,8 +172,8 @@ impl Inner {
         super::disk_bytes(&self.folder).map_or(u64::MAX, |(_, free)| free)
     }
 
-    /// Streams grow without having told how far, and what was in use may be more than what may stay: what is beyond the
-    /// quota goes, least used first.
+    /// Evicts tasks beyond the quota, least recently used first. Growing streams and files that were in use can push
+    /// the store over its quota.
     pub(super) fn enforce_quota(&self) {
         let corrected = self.rack().follow_clock();
         for entry in corrected {
@@ -195,7 +195,7 @@ impl Inner {
         }
     }
 
-    /// Evicts what nobody used since `unix_ms` and nobody uses now.
+    /// Evicts unpinned tasks that were last used before `unix_ms`.
     pub(super) fn evict_unused_since(&self, unix_ms: u64) {
         let stale = self.rack().unused_since(unix_ms);
         for task in stale {
@@ -203,13 +203,13 @@ impl Inner {
         }
     }
 
-    /// Evicts the least used task, if there is one that may go.
+    /// Evicts the least recently used evictable task. Returns whether it did.
     pub(super) fn evict_one(&self) -> bool {
         let victim = self.rack().least_used();
         victim.is_some_and(|one| self.evict(one.task))
     }
 
-    /// Evicts a task, unless somebody uses it by now.
+    /// Evicts a task unless it has been pinned meanwhile.
     fn evict(&self, task: TaskId) -> bool {
         if let Some(freed_bytes) = self.remove_newer(task) {
             self.evicted_tasks.fetch_add(1, Ordering::Relaxed);
@@ -232,7 +232,7 @@ impl Inner {
     }
 
     fn tell(&self, event: StoreEvent) {
-        // Nobody listens any more when the node is stopping.
+        // The receiver is gone during shutdown.
         let _ = self.events.send(event);
     }
 
@@ -271,21 +271,21 @@ impl Inner {
         charge
     }
 
-    /// What is off the rack goes from the disk and out of the index.
+    /// Deletes the file and records of a task that has left the catalog.
     fn take_away(&self, entry: &Entry, why: ReserveError) {
         self.queue.count_waiting(0, entry.remove(why));
         unlink(&entry.path);
         self.committer.doom(entry.task);
     }
 
-    /// A block is in its file.
+    /// Accounts for a written block and schedules its commit.
     pub(super) fn written(&self, entry: &Arc<Entry>, bytes: u64) {
         self.queue.count_waiting(0, bytes);
         self.written_bytes.fetch_add(bytes, Ordering::Relaxed);
         self.committer.touch(entry, bytes);
     }
 
-    /// The rest of a task cannot be written. What is written stays, and a new reservation goes on from it.
+    /// Stops writing a task. Written blocks are kept, and a new reservation resumes from them.
     pub(super) fn fail(&self, entry: &Entry, failure: WriteFailure) {
         warn!(task = %entry.task, %failure, "a task can no longer be written to the cache");
         self.queue.count_waiting(0, entry.fail(failure.clone()));
@@ -295,7 +295,8 @@ impl Inner {
         });
     }
 
-    /// What signers said of a task's blocks. Blocking. An index that cannot be read does not say that nobody signed.
+    /// Returns a task's signed digests. Blocking. An unreadable index is an error, because an empty set of digests
+    /// would accept every block.
     pub(super) fn digests(&self, entry: &Entry) -> Result<Arc<Digests>, ReadError> {
         if let Some(digests) = entry.digests() {
             return Ok(digests);
@@ -307,9 +308,9 @@ impl Inner {
         Ok(entry.keep_digests(stored))
     }
 
-    /// Compares what of `range` may have changed with its digests; returns what did, which is dropped. Blocking.
+    /// Verifies the unverified blocks in `range`, then drops and returns the damaged ones. Blocking.
     ///
-    /// `touches`: nothing has changed if the file was touched no more often than that.
+    /// Does nothing if the number of external modifications still equals `touches`.
     pub(super) fn audit(
         &self,
         entry: &Arc<Entry>,
@@ -335,7 +336,7 @@ impl Inner {
         Ok(damaged)
     }
 
-    /// A block's bytes from the file, compared with its digest if they are in doubt; `None` if damaged. Blocking.
+    /// Reads a block, verifying it if necessary. Returns `None` if it is damaged. Blocking.
     pub(super) fn read(
         &self,
         entry: &Entry,
@@ -366,7 +367,7 @@ impl Inner {
         Ok(is_sound.then_some(bytes))
     }
 
-    /// Drops a block that is not believed any more.
+    /// Drops an untrusted block.
     pub(super) fn discard(&self, entry: &Arc<Entry>, block: BlockIndex) {
         self.queue.count_waiting(0, entry.discard(block));
         self.committer.touch(entry, 0);
@@ -383,7 +384,7 @@ impl Inner {
         }
     }
 
-    /// Closes the files among these that nobody needs: a file can be closed only once it is synced.
+    /// Closes the files of unpinned entries. Runs after a commit, because a file stays open until it is synced.
     pub(super) fn close_unpinned(&self, entries: &[&Arc<Entry>]) {
         let rack = self.rack();
         let is_pinned = |entry: &&&Arc<Entry>| rack.is_pinned(entry.task);
@@ -394,7 +395,7 @@ impl Inner {
         }
     }
 
-    /// The task was used now.
+    /// Updates the task's last-use time.
     pub(super) fn touch(&self, task: TaskId) {
         let entry = self.rack().touch(task);
         if let Some(entry) = entry {
@@ -402,7 +403,7 @@ impl Inner {
         }
     }
 
-    /// A task's file was read. Keeps the number of files bounded that reads opened and nobody closed.
+    /// Records a read and periodically closes idle files, which bounds the number of open files.
     pub(super) fn note_read(&self, task: TaskId) {
         let idle = self.rack().note_read(task);
         for entry in idle {

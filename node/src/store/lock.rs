@@ -1,6 +1,6 @@
-//! One process at a time.
+//! The lock that gives one process exclusive use of the cache folder.
 //!
-//! On a network's file system the lock holds on all hosts, and the socket beside it leads nowhere from others than the node's.
+//! On a network file system the lock applies to all hosts, but the control socket works only on the node's own host.
 
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -13,17 +13,17 @@ use crate::disk::is_full;
 use crate::private_file;
 
 pub(super) const LOCK_FILE: &str = "lock";
-/// Tells this run of this kernel from all others.
+/// Uniquely identifies the running kernel.
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
-/// Holds a folder for this process; the kernel lets go of it however the process ends.
+/// An exclusive lock on a folder. The kernel releases it even if the process crashes.
 #[derive(Debug)]
 pub(super) struct FolderLock {
     _file: File,
 }
 
 impl FolderLock {
-    /// Takes the folder, or says who has it.
+    /// Locks the folder, or returns an error that names the holder.
     pub(super) fn take(folder: &Path) -> Result<Self, OpenError> {
         let path = folder.join(LOCK_FILE);
         let failed = |source: io::Error| OpenError::Folder {
@@ -35,14 +35,14 @@ impl FolderLock {
             Ok(()) => {}
             Err(rustix::io::Errno::WOULDBLOCK) => {
                 let mut holder = String::new();
-                // Who holds it is a courtesy; that it is held is what counts.
+                // The holder's name only improves the error message.
                 let _ = file.read_to_string(&mut holder);
                 return Err(in_use(folder, &holder));
             }
             Err(errno) => return Err(failed(errno.into())),
         }
         match sign(&path) {
-            // Others then learn that it is held, and not by whom.
+            // The lock works without the holder's name.
             Err(error) if is_full(error.kind()) => {}
             written => written.map_err(failed)?,
         }
@@ -50,12 +50,12 @@ impl FolderLock {
     }
 }
 
-/// Writes down who holds the lock: the process, its host, and the run of that.
+/// Records the holder's process id, host name and boot id.
 fn sign(path: &Path) -> io::Result<()> {
     let host = rustix::system::uname();
     let host = host.nodename().to_string_lossy();
     let text = format!("{} on {host}\n{}", std::process::id(), boot_id());
-    // Closed, for only then other hosts see it.
+    // Write through a second descriptor, because other hosts see the data only after a close.
     private_file::write_in_place(&private_file::open(path)?, text.as_bytes())
 }
 

@@ -1,9 +1,9 @@
-//! Blocks on disk: what a node keeps, gives, and believes after a crash.
+//! The crash-safe block cache on disk.
 //!
-//! One file per version of a task, written out of order. A block that is [`put`](Store::put) can be read at
-//! once, from memory; writers bring it into the file a moment later, and at most a second or 64 MiB behind
-//! them a commit syncs the file and names the block in the index. After a crash only the index is believed:
-//! what it names is on disk, what it does not name never was.
+//! Each version of a task has one file, written out of order. After [`put`](Store::put), a block can be read from
+//! memory at once. Writer threads copy it into the file. At most one second or 64 MiB later, a commit syncs the file
+//! and records the block in the index. After a crash the index is authoritative: blocks that it lists are on disk, and
+//! all others count as missing.
 //!
 //! Every method may be called from an event loop: disk work happens on the store's threads or on the
 //! runtime's blocking ones. [`Store::open`], [`Store::open_file`] and [`Store::remove`] make a few short
@@ -59,11 +59,11 @@ use self::lock::FolderLock;
 use self::writer::{Job, Part};
 use crate::ambient::{self, Clock};
 
-/// Bytes that may wait in memory to be written before [`Store::room`] asks to pause.
+/// [`Store::room`] waits while this many bytes are queued for writing.
 const MAX_WAITING_BYTES: u64 = 64 * 1024 * 1024;
-/// A handle to the store; clones are cheap and mean the same.
+/// A cheaply cloneable handle to the store.
 ///
-/// When the last one is dropped the store writes and commits what it has, then lets go of the folder.
+/// Dropping the last handle writes and commits all pending data, then unlocks the folder.
 #[derive(Debug, Clone)]
 pub struct Store(Arc<Threads>);
 
@@ -71,7 +71,7 @@ struct Threads {
     inner: Arc<Inner>,
     writers: Mutex<Vec<JoinHandle<()>>>,
     committer: Mutex<Option<JoinHandle<()>>>,
-    /// Let go last, when nothing is written any more.
+    /// Released last, after all writes have ended.
     _lock: FolderLock,
 }
 
@@ -84,11 +84,11 @@ impl std::fmt::Debug for Threads {
 }
 
 impl Store {
-    /// Opens the store in `folder`, and makes it if it is not there.
+    /// Opens the store in `folder`, creating it if necessary.
     ///
     /// # Errors
-    /// If another process has it open or the folder cannot be used. A damaged index is no error: the store
-    /// then begins anew, empty.
+    /// If another process has it open or the folder cannot be used. If the index is damaged, the store starts empty
+    /// instead of failing.
     pub fn open(folder: &Path, config: StoreConfig) -> Result<Opened, OpenError> {
         let (events, received) = mpsc::unbounded_channel();
         let (inner, lock, tasks) = reopen::reopen(folder, config, events)?;
@@ -120,17 +120,17 @@ impl Store {
         &self.0.inner
     }
 
-    /// Makes a place for a version of a task.
+    /// Reserves space and creates the file for a version of a task.
     ///
-    /// Blocks may be put as soon as this returns; they wait in memory for their file. The work goes on
-    /// whether or not the future is polled. Called again for the same version it takes over a length that
-    /// became known, and lets writing go on after a failure; for another version, it first drops the older
-    /// one, file and records. [`pin`](Self::pin) the task first, or it may be evicted before its first use.
+    /// Blocks may be put as soon as this returns; they wait in memory for the file. The work proceeds even if the
+    /// future is not polled. Another call for the same version adopts a newly known length and resumes writing after a
+    /// failure. A call for another version first removes the older one. [`pin`](Self::pin) the task first, or it may be
+    /// evicted before its first use.
     ///
     /// Must be called within a tokio runtime.
     ///
     /// # Errors
-    /// If there is no room, even after evicting what is not in use. The store then holds nothing of the task.
+    /// If space is insufficient even after evicting unused tasks. A task that was new is then not stored.
     pub fn reserve(
         &self,
         task: TaskId,
@@ -140,8 +140,8 @@ impl Store {
         self.reserve_part(task, meta, about, None)
     }
 
-    /// The same for who wants only so many bytes more than are here: where there is no room for all of the version, room
-    /// for these is enough. What is here stays if there is none either.
+    /// Like [`Self::reserve`], but settles for `part` more bytes if the whole version does not fit. Stored blocks are
+    /// kept even if that fails too.
     pub(crate) fn reserve_part(
         &self,
         task: TaskId,
@@ -173,19 +173,19 @@ impl Store {
         }
     }
 
-    /// Whether there is room for parts of a task alone: whoever wants more of it has to reserve that.
+    /// Whether space is reserved only for parts of a task, so that further parts need another reservation.
     pub(crate) fn is_part(&self, task: TaskId) -> bool {
         self.inner()
             .entry(task)
             .is_some_and(|entry| entry.is_part())
     }
 
-    /// For downloads that do without the cache, because it had no place.
+    /// Returns a factory of free-space watches, for downloads that bypass a full cache.
     pub(crate) fn places(&self) -> RoomWatches {
         RoomWatches(Arc::downgrade(self.inner()))
     }
 
-    /// Keeps a verified block; it can be read from here on. Never waits: see [`room`](Self::room).
+    /// Stores a verified block, which is readable at once. Never waits; [`room`](Self::room) provides backpressure.
     ///
     /// A block that is there already is replaced, and [`Progress::epoch`] grows.
     ///
@@ -212,13 +212,12 @@ impl Store {
         Ok(())
     }
 
-    /// Keeps the beginning of a block that has not come whole, so that a later read of the source can go on behind it,
-    /// also after a crash of the process.
+    /// Stores a partial block, so that a later read of the source can resume after it, even following a crash.
     ///
-    /// `bytes` are all that came of the block, from its start on; they replace what was kept of it before. They lie in
-    /// the block's own place, take no further room, and go with the block's arrival or the task's removal. Returns when
-    /// they are in the file; the index names them up to a second later. Nothing is kept, without an error, of a block
-    /// that is here already, of a version whose length is unknown, and where the disk refuses.
+    /// `bytes` start at the beginning of the block and replace any earlier partial data. They need no extra space, and
+    /// are dropped when the whole block arrives or the task is removed. Returns once they are in the file; the index
+    /// follows within a second. Silently does nothing if the block is already stored, the version's length is unknown,
+    /// or the write fails.
     pub async fn keep_begun(
         &self,
         task: TaskId,
@@ -241,14 +240,14 @@ impl Store {
             block,
             part: Part::Beginning { bytes, _done: done },
         }]);
-        // Ends with an error, always: the writer drops its side.
+        // The writer signals completion by dropping the sender.
         let _ = written.await;
     }
 
-    /// What [`keep_begun`](Self::keep_begun) kept of a block, compared with its hash. `None` if that is nothing, or has
-    /// changed on disk, or if the block is here as a whole.
+    /// Returns the partial block stored by [`keep_begun`](Self::keep_begun). Returns `None` if there is none, it fails
+    /// its hash check, or the whole block is stored.
     ///
-    /// The bytes are as the source gave them: no digest was known for them.
+    /// The bytes came from the source and were not checked against a signed digest.
     pub async fn begun(
         &self,
         task: TaskId,
@@ -261,7 +260,7 @@ impl Store {
         bytes.ok().flatten()
     }
 
-    /// Returns when the writers keep up. Whoever feeds the store awaits this before it fetches more.
+    /// Waits until the write queue is below its limit. Producers await this before they fetch more.
     pub async fn room(&self) {
         // The sender lives as long as the store does.
         let _ = self
@@ -286,11 +285,11 @@ impl Store {
         Ok(())
     }
 
-    /// The bytes of a block, from memory or from disk.
+    /// Reads a block from memory or disk.
     ///
     /// # Errors
-    /// [`ReadError::Absent`] if it is not here, [`ReadError::Damaged`] if an earlier process wrote other bytes
-    /// or its file became too short (it is then dropped), [`ReadError::Io`] if the disk fails.
+    /// [`ReadError::Absent`] if it is not stored, [`ReadError::Damaged`] if it is truncated or fails verification (it
+    /// is then dropped), [`ReadError::Io`] if the disk fails.
     pub async fn read(
         &self,
         task: TaskId,
@@ -300,7 +299,7 @@ impl Store {
         self.read_checked(task, version, block, None).await
     }
 
-    /// As [`read`](Self::read), and the bytes are those of `digest`.
+    /// Like [`read`](Self::read), but checks bytes read from disk against `digest`.
     ///
     /// # Errors
     /// As [`read`](Self::read); other bytes are [`ReadError::Damaged`], and the block is dropped.
@@ -341,12 +340,11 @@ impl Store {
         }
     }
 
-    /// Compares with their signed digests the blocks that reach into `range` of the file and may have changed on
-    /// disk: those of an earlier process, all of a file that somebody else touched, and all of one that was last
-    /// compared an hour ago. Returns those that did; they are dropped.
+    /// Verifies the blocks that overlap `range` and may have changed on disk, then drops and returns the damaged ones.
+    /// A block needs verification after a restart, after an external modification of its file, and every hour.
     ///
-    /// To be called before bytes are handed to a reader by descriptor. Costs two system calls if nothing is in
-    /// doubt; else every block in doubt is read and hashed, once.
+    /// Call this before handing bytes to a reader by descriptor. It costs two system calls, plus one read and hash of
+    /// each unverified block.
     ///
     /// # Errors
     /// If the task is not here or the disk fails.
@@ -358,14 +356,14 @@ impl Store {
         self.audit_since(task, range, None).await
     }
 
-    /// How often somebody else was found to have touched a task's file, for [`Self::audit_since`].
+    /// The number of external modifications detected in a task's file, for [`Self::audit_since`].
     pub(crate) fn touches(&self, task: TaskId) -> u64 {
         let entry = self.inner().entry(task);
         entry.map_or(0, |entry| entry.touches())
     }
 
-    /// [`Self::audit`], also for a reader to whom all of `range` was given piece by piece, each compared right before, since
-    /// the file had been touched `touches` times. However long that took, nothing is compared unless it was touched again.
+    /// Like [`Self::audit`], but does nothing while [`Self::touches`] still equals `touches`. This spares a slow reader
+    /// a second pass over a `range` that was audited part by part.
     ///
     /// # Errors
     /// As [`Self::audit`].
@@ -386,14 +384,14 @@ impl Store {
         audited.map_err(io::Error::other)?
     }
 
-    /// Drops a block that is not believed any more. It may be put again.
+    /// Drops an untrusted block. It may be put again.
     pub fn discard(&self, task: TaskId, block: BlockIndex) {
         if let Some(entry) = self.inner().entry(task) {
             self.inner().discard(&entry, block);
         }
     }
 
-    /// Tells which blocks of a task are in its file, for those who read by descriptor.
+    /// Watches which blocks of a task are in its file, for readers that use a descriptor.
     pub fn progress(&self, task: TaskId) -> Option<watch::Receiver<Progress>> {
         self.inner()
             .entry(task)
@@ -408,18 +406,18 @@ impl Store {
         runs.map(|run| run.end - run.start).sum()
     }
 
-    /// The task's file, for reading only and with a position of its own: to hash, or to hand to a caller.
+    /// Opens the task's file read-only, with an independent position, for hashing or for a caller.
     ///
     /// It stays readable after the task was removed.
     ///
     /// # Errors
-    /// If the task is not here or its place not ready, or the disk fails.
+    /// If the task is not stored, its reservation is pending, or the disk fails.
     pub fn open_file(&self, task: TaskId) -> Result<File, ReadError> {
         self.open_with_progress(task).map(|(file, _)| file)
     }
 
-    /// The task's file as [`open_file`](Self::open_file) gives it, and what of the task lies in this very file: a task that is
-    /// removed and stored again gets another one.
+    /// Like [`open_file`](Self::open_file), but also returns the progress of that same file. Separate calls could see
+    /// different files if the task is removed and stored again.
     ///
     /// # Errors
     /// As [`open_file`](Self::open_file).
@@ -431,7 +429,7 @@ impl Store {
         if *entry.opened.borrow() != Opening::Ready {
             return Err(ReadError::Absent);
         }
-        // Where somebody took the file away, there is one again.
+        // This recreates the file if it was deleted externally.
         entry.look(Clock::now())?;
         Ok((File::open(&entry.path)?, entry.progress.subscribe()))
     }
@@ -443,7 +441,7 @@ impl Store {
         self.new_pin(task, true)
     }
 
-    /// As [`pin`](Self::pin), but it says nothing of when the task was used: for those who come often.
+    /// Like [`pin`](Self::pin), but does not update the last-use time. Meant for frequent calls.
     pub fn hold(&self, task: TaskId) -> Pin {
         self.new_pin(task, false)
     }
@@ -457,12 +455,12 @@ impl Store {
         }
     }
 
-    /// Counts as a use of the task: the least used is evicted first.
+    /// Updates the task's last-use time. The least recently used task is evicted first.
     pub fn touch(&self, task: TaskId) {
         self.inner().touch(task);
     }
 
-    /// Changes what is remembered of a task.
+    /// Updates a task's origin metadata.
     pub fn update_about(&self, task: TaskId, change: impl FnOnce(&mut About)) {
         if let Some(entry) = self.inner().entry(task) {
             entry.update_about(change);
@@ -470,7 +468,7 @@ impl Store {
         }
     }
 
-    /// Remembers that the whole task was checked.
+    /// Records that the whole file was verified.
     pub fn complete(&self, task: TaskId) {
         if let Some(entry) = self.inner().entry(task) {
             entry.set_complete();
@@ -478,13 +476,12 @@ impl Store {
         }
     }
 
-    /// Removes a task, in use or not; returns the bytes that it took. Who has its file open may read on.
+    /// Removes a task even if it is pinned, and returns the bytes freed. Open descriptors stay readable.
     pub fn remove(&self, task: TaskId) -> u64 {
         self.inner().remove(task)
     }
 
-    /// Evicts what nobody used for [`StoreConfig::idle_ttl`] and nobody uses now, and what is beyond the quota. To be
-    /// called now and then.
+    /// Evicts unpinned tasks that exceed the quota or were idle for [`StoreConfig::idle_ttl`]. Call this periodically.
     pub fn evict_idle(&self) {
         self.inner().enforce_quota();
         if let Some(ttl) = self.inner().config.idle_ttl {
@@ -494,11 +491,11 @@ impl Store {
         }
     }
 
-    /// Returns when everything put so far is on disk and named by the index.
+    /// Waits until everything put so far is on disk and in the index.
     pub async fn flush(&self) {
         let inner = self.inner();
         for mut opened in inner.openings() {
-            // A place that will never be ready has nothing to write.
+            // An abandoned reservation has nothing to write.
             let _ = opened
                 .wait_for(|opening| *opening != Opening::Pending)
                 .await;
@@ -510,10 +507,10 @@ impl Store {
         let _ = served.wait_for(|served| *served >= asked).await;
     }
 
-    /// Writes and commits everything, then lets go of the folder, unless another handle still lives.
+    /// Flushes the store, then unlocks the folder unless another handle exists.
     pub async fn close(self) {
         self.flush().await;
-        // A failure to join is a panic of a store thread, which has been reported as such.
+        // Joining fails only after a panic, which has already been reported.
         let _ = spawn_blocking(move || drop(self)).await;
     }
 
@@ -533,12 +530,12 @@ impl Store {
         rack.entries().map(summary).collect()
     }
 
-    /// What is remembered of a task.
+    /// Returns a task's origin metadata.
     pub fn about(&self, task: TaskId) -> Option<About> {
         self.inner().entry(task).map(|entry| entry.about())
     }
 
-    /// The store in numbers.
+    /// Returns usage statistics.
     pub fn stats(&self) -> StoreStats {
         let inner = self.inner();
         let rack = inner.rack();
@@ -566,7 +563,7 @@ impl Drop for Threads {
         let writers =
             std::mem::take(&mut *self.writers.lock().unwrap_or_else(PoisonError::into_inner));
         for writer in writers {
-            // A panic of a writer has been reported as such; the commit is what matters now.
+            // A writer's panic has already been reported, and the final commit must still run.
             let _ = writer.join();
         }
         self.inner.committer.stop();
@@ -578,7 +575,7 @@ impl Drop for Threads {
         {
             let _ = committer.join();
         }
-        // A pin may outlive the store, the index may not: the next to open it must find it free.
+        // A pin can keep `Inner` alive, but the next `open` needs the index closed.
         self.inner.index.close();
     }
 }
@@ -587,7 +584,7 @@ impl Drop for Threads {
 pub struct Pin {
     inner: Arc<Inner>,
     task: TaskId,
-    /// The task was in use to this end.
+    /// Whether dropping the pin updates the task's last-use time.
     is_use: bool,
 }
 

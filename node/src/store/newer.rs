@@ -1,7 +1,7 @@
 //! Tasks that a newer release stored, and this one cannot read.
 //!
-//! A user who goes back one release keeps his cache: such a task stays as it is, counts as room that is taken, and is
-//! evicted like others. It is replaced only if somebody asks this release for the same task.
+//! The cache survives a downgrade: such a task is left unchanged, counts against the quota and is evicted like any
+//! other. It is replaced only if the same task is requested from this release.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -12,12 +12,12 @@ use std::path::PathBuf;
 /// The unit of the blocks that `stat` counts.
 const DISK_BLOCK_BYTES: u64 = 512;
 
-/// What can be told of such a task: its files.
+/// The files of an unreadable task.
 pub(super) struct NewerTask {
     pub(super) files: BTreeSet<PathBuf>,
-    /// What they take on the disk: a file that did not come whole has holes.
+    /// Their disk usage. Incomplete files are sparse.
     pub(super) bytes: u64,
-    /// When they were last written, in milliseconds since 1970: the use that its record tells of cannot be read.
+    /// Their modification time in milliseconds since 1970. It stands in for the unreadable last-use time.
     pub(super) used_at_ms: u64,
 }
 

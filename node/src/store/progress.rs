@@ -1,21 +1,21 @@
-//! What of a task lies in its file.
+//! The write progress of a task's file.
 
 use std::ops::Range;
 
 use dfnode_tracker::{BlockIndex, BlockSet, Layout, Meta, VersionId};
 
-/// Which blocks of a version can be read through its file by now.
+/// The blocks of a version that can be read from its file.
 ///
-/// Readers by descriptor watch this; the page cache holds what it names, the disk may follow later.
+/// Readers that use a descriptor watch this. The blocks have reached the page cache but may not be durable yet.
 #[derive(Debug, Clone)]
 pub struct Progress {
     /// The version.
     pub version: VersionId,
-    /// Its cut; its length may become known while it is watched.
+    /// The version's layout. Its length may become known later.
     pub layout: Layout,
     /// Blocks in the file.
     pub written: BlockSet,
-    /// Grows when a written block was taken back or replaced: what was read before is not to be believed.
+    /// Incremented when a written block is discarded or replaced, which invalidates earlier reads.
     pub epoch: u32,
     /// Set when the rest cannot be written.
     pub failure: Option<WriteFailure>,
@@ -26,7 +26,7 @@ pub struct Progress {
 /// Why a task's blocks cannot be written.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum WriteFailure {
-    /// The disk is full, though room was reserved: something else filled it.
+    /// Something else filled the disk after the space was reserved.
     #[error("no space left on the disk of the cache")]
     NoSpace,
     /// The disk fails.
@@ -35,7 +35,7 @@ pub enum WriteFailure {
 }
 
 impl Progress {
-    /// Nothing of a version.
+    /// Creates the progress of an empty file.
     pub fn new(meta: &Meta) -> Self {
         Self {
             version: meta.version,
@@ -47,12 +47,12 @@ impl Progress {
         }
     }
 
-    /// The bytes from the start of the file that lie in it without a gap.
+    /// The number of contiguous bytes at the start of the file.
     pub fn watermark(&self) -> u64 {
         self.end_from(0)
     }
 
-    /// Where the bytes end that lie in the file without a gap from `offset` on; `offset` if there are none.
+    /// The end of the contiguous bytes that start at `offset`, or `offset` if there are none.
     pub fn end_from(&self, offset: u64) -> u64 {
         let Some(block) = self.layout.block_at(offset) else {
             return offset;
@@ -66,8 +66,8 @@ impl Progress {
         }
     }
 
-    /// Up to where a written block is known to fill its range: the last one of a stream that goes on may turn
-    /// out to be the end, and shorter.
+    /// The offset up to which written blocks are known to be full. The highest block of an unfinished stream may be
+    /// short.
     fn certain_to(&self) -> u64 {
         match (self.layout.length(), self.written.runs().last()) {
             (None, Some(run)) => self.layout.range_of(BlockIndex(run.end - 1)).start,
@@ -80,7 +80,7 @@ impl Progress {
         self.layout.blocks() == Some(self.written.len())
     }
 
-    /// How many bytes lie in the file.
+    /// The number of bytes written.
     pub(super) fn written_bytes(&self) -> u64 {
         let blocks = u64::from(self.written.len()) * u64::from(self.layout.block_bytes());
         self.layout
@@ -88,7 +88,7 @@ impl Progress {
             .map_or(blocks, |length| blocks.min(length))
     }
 
-    /// What lies in the file, as ranges of bytes, lowest first.
+    /// The written byte ranges, in ascending order.
     pub fn byte_runs(&self) -> Vec<Range<u64>> {
         let limit = self.certain_to();
         self.written

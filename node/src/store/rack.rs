@@ -1,7 +1,7 @@
-//! Every task of the store, and running totals of them: nothing that is asked often walks through all tasks.
+//! The in-memory catalog of tasks. Running totals spare frequent queries a scan of all tasks.
 //!
-//! The totals follow from slots, pins and newer tasks. These change inside [`Rack::change`] alone, which takes a task out
-//! of the totals before the change and puts it back after.
+//! The totals derive from slots, pins and newer tasks. These are modified only inside [`Rack::change`], which subtracts
+//! a task from the totals before the change and adds it back afterwards.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,19 +12,19 @@ use super::entry::{Entry, Unwritten};
 use super::newer::NewerTask;
 use crate::ambient;
 
-/// How far ahead of the clock a use may be: many at once are told apart by numbers that follow each other.
+/// How far a last-use time may be ahead of the clock. Uses within one millisecond get consecutive timestamps.
 const MAX_AHEAD_MS: u64 = 60_000;
-/// Reads between two rounds that close idle files: at most so many are open without being in use.
+/// Idle files are closed after this many reads, which bounds how many stay open.
 const READS_PER_SWEEP: usize = 256;
 
-/// Every task, and the room it has.
+/// All tasks and their reservations.
 pub(super) struct Rack {
     slots: BTreeMap<TaskId, Slot>,
-    /// What this release cannot read. It can only go.
+    /// Tasks that this release cannot read and can only remove.
     newer: BTreeMap<TaskId, NewerTask>,
     pins: BTreeMap<TaskId, u32>,
     used_bytes: u64,
-    /// What may go for others, and of that what is larger than the quota by itself.
+    /// The evictable tasks. `large` is the subset that each exceed the quota on their own.
     evictable: ByUse,
     large: ByUse,
     quota: u64,
@@ -41,18 +41,18 @@ pub(super) struct Rack {
 
 struct Slot {
     entry: Arc<Entry>,
-    /// Its room is not decided yet: it is not evicted.
+    /// Whether space has been reserved. Until then the task cannot be evicted.
     admitted: bool,
 }
 
-/// Tasks by their last use, and the bytes that are counted for them.
+/// Tasks ordered by last use, and their total charge.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct ByUse {
     order: BTreeSet<(u64, TaskId)>,
     bytes: u64,
 }
 
-/// A task that may go for another.
+/// A candidate for eviction.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Candidate {
     pub(super) used_at_ms: u64,
@@ -77,7 +77,7 @@ impl ByUse {
 }
 
 impl Rack {
-    /// An empty one. What is larger than `quota` is counted apart.
+    /// Creates an empty catalog. Tasks larger than `quota` are tracked separately.
     pub(super) fn new(quota: u64) -> Self {
         Self {
             slots: BTreeMap::new(),
@@ -97,7 +97,7 @@ impl Rack {
         }
     }
 
-    /// Changes what is known of one task, and the totals with it.
+    /// Applies a change to one task and updates the totals.
     fn change<T>(&mut self, task: TaskId, change: impl FnOnce(&mut Self) -> T) -> T {
         if let Some((bytes, used_at_ms)) = self.share_of(task) {
             self.used_bytes -= bytes;
@@ -121,7 +121,7 @@ impl Rack {
         changed
     }
 
-    /// The bytes that are counted for a task and, if it may go for others, when it was last used.
+    /// Returns a task's charge and, if it is evictable, its last-use time.
     fn share_of(&self, task: TaskId) -> Option<(u64, Option<u64>)> {
         if let Some(newer) = self.newer.get(&task) {
             return Some((newer.bytes, Some(newer.used_at_ms)));
@@ -137,7 +137,7 @@ impl Rack {
         self.last_use_ms
     }
 
-    /// Puts a new version of a task in, whose room is not decided yet. `make` is told a generation that no other has.
+    /// Inserts a new version that has no reservation yet. `make` receives a unique generation.
     pub(super) fn enter(&mut self, make: impl FnOnce(u64, Arc<Unwritten>) -> Entry) -> Arc<Entry> {
         let entry = Arc::new(make(self.next_generation, Arc::clone(&self.unwritten)));
         entry.set_used_at_ms(self.next_use_ms());
@@ -145,7 +145,7 @@ impl Rack {
         entry
     }
 
-    /// Puts a task back that was here before the store was opened.
+    /// Inserts a task loaded from the index.
     pub(super) fn restore(&mut self, make: impl FnOnce(Arc<Unwritten>) -> Entry) {
         let entry = make(Arc::clone(&self.unwritten));
         self.last_use_ms = self.last_use_ms.max(entry.used_at_ms());
@@ -170,12 +170,12 @@ impl Rack {
         self.change(task, |rack| rack.newer.insert(task, newer));
     }
 
-    /// Takes a task out that this release cannot read.
+    /// Removes a task that this release cannot read.
     pub(super) fn take_newer(&mut self, task: TaskId) -> Option<NewerTask> {
         self.change(task, |rack| rack.newer.remove(&task))
     }
 
-    /// Takes a task out; returns the bytes that were counted for it, too.
+    /// Removes a task and returns it with its charge.
     pub(super) fn take(&mut self, task: TaskId) -> Option<(Arc<Entry>, u64)> {
         let slot = self.change(task, |rack| rack.slots.remove(&task))?;
         self.streams.remove(&task);
@@ -185,7 +185,7 @@ impl Rack {
         Some((slot.entry, charge))
     }
 
-    /// Counts so many bytes for a task from now on.
+    /// Sets the bytes that a task counts against the quota.
     pub(super) fn charge(&mut self, task: TaskId, bytes: u64) {
         self.change(task, |rack| {
             if let Some(slot) = rack.slots.get(&task) {
@@ -194,7 +194,7 @@ impl Rack {
         });
     }
 
-    /// A task has its room, so many bytes of it: it may go for others once nobody uses it.
+    /// Records a reservation of `bytes`. The task is then evictable whenever it is unpinned.
     pub(super) fn admit(&mut self, task: TaskId, bytes: u64) {
         self.change(task, |rack| {
             if let Some(slot) = rack.slots.get_mut(&task) {
@@ -204,7 +204,7 @@ impl Rack {
         });
     }
 
-    /// Counts what the streams have become whose end is not known yet.
+    /// Updates the charges of streams whose length is still unknown.
     pub(super) fn measure_streams(&mut self) {
         for task in std::mem::take(&mut self.streams) {
             let Some(slot) = self.slots.get(&task) else {
@@ -221,7 +221,7 @@ impl Rack {
         }
     }
 
-    /// A task was used now.
+    /// Updates a task's last-use time.
     pub(super) fn touch(&mut self, task: TaskId) -> Option<Arc<Entry>> {
         let now = self.next_use_ms();
         self.set_used_at_ms(task, now);
@@ -236,12 +236,12 @@ impl Rack {
         });
     }
 
-    /// Keeps a task from going for others until it is unpinned as often.
+    /// Protects a task from eviction until the matching `unpin`.
     pub(super) fn pin(&mut self, task: TaskId) {
         self.change(task, |rack| *rack.pins.entry(task).or_insert(0) += 1);
     }
 
-    /// Takes a pin back; `true` if it was the last.
+    /// Releases a pin. Returns whether it was the last.
     pub(super) fn unpin(&mut self, task: TaskId) -> bool {
         self.change(task, |rack| {
             let count = rack.pins.get(&task).copied().unwrap_or_default();
@@ -258,7 +258,7 @@ impl Rack {
         self.pins.contains_key(&task)
     }
 
-    /// Whether a task may go for others.
+    /// Whether a task may be evicted.
     pub(super) fn is_evictable(&self, task: TaskId) -> bool {
         matches!(self.share_of(task), Some((_, Some(_))))
     }
@@ -276,17 +276,17 @@ impl Rack {
         self.used_bytes
     }
 
-    /// What may go for others.
+    /// The total charge of evictable tasks.
     pub(super) const fn evictable_bytes(&self) -> u64 {
         self.evictable.bytes
     }
 
-    /// What may go for others and is not larger than the quota by itself.
+    /// The total charge of evictable tasks that each fit in the quota.
     pub(super) const fn small_evictable_bytes(&self) -> u64 {
         self.evictable.bytes - self.large.bytes
     }
 
-    /// What tasks have room for and have not written.
+    /// The bytes that are reserved but not yet written.
     pub(super) fn unwritten_bytes(&self) -> u64 {
         self.unwritten.bytes()
     }
@@ -295,23 +295,23 @@ impl Rack {
         self.evictable.least_used()
     }
 
-    /// The least used of those that are larger than the quota by themselves.
+    /// The least recently used evictable task that exceeds the quota on its own.
     pub(super) fn least_used_large(&self) -> Option<Candidate> {
         self.large.least_used()
     }
 
-    /// What may go and was not used since `unix_ms`, least used first.
+    /// Evictable tasks last used before `unix_ms`, oldest first.
     pub(super) fn unused_since(&self, unix_ms: u64) -> Vec<TaskId> {
         let order = self.evictable.order.iter();
         let unused = order.take_while(|(used_at_ms, _)| *used_at_ms < unix_ms);
         unused.map(|(_, task)| *task).collect()
     }
 
-    /// Takes back how far the clock was ahead when it was set wrong: nothing would be old until that date comes. Returns the
-    /// tasks whose last use is another one by this.
+    /// Shifts future last-use times back after a clock correction; otherwise those tasks would not age. Returns the
+    /// changed tasks.
     pub(super) fn follow_clock(&mut self) -> Vec<Arc<Entry>> {
         let now = ambient::unix_millis();
-        // No task was used later than that, but for those of a newer release, which are all evictable.
+        // Only tasks of a newer release can have a later time, and they are all in `evictable`.
         let known = self.last_use_ms.max(self.opened_ms);
         let last = self.evictable.order.last();
         let latest = last.map_or(known, |(used_at_ms, _)| known.max(*used_at_ms));
@@ -343,7 +343,8 @@ impl Rack {
         wrong
     }
 
-    /// Notes that a task's file was read, which may have opened it. Now and then returns those of which nobody needs the file.
+    /// Records a read, which may have opened the task's file. Periodically returns the entries whose files can be
+    /// closed.
     pub(super) fn note_read(&mut self, task: TaskId) -> Vec<Arc<Entry>> {
         self.read.insert(task);
         self.reads += 1;
@@ -351,7 +352,7 @@ impl Rack {
             return Vec::new();
         }
         self.reads = 0;
-        // The last pin that goes closes the file, too.
+        // A pinned task's file is closed when its last pin is released.
         let idle = std::mem::take(&mut self.read).into_iter();
         let idle = idle.filter(|task| !self.is_pinned(*task));
         idle.filter_map(|task| self.entry(task).cloned()).collect()

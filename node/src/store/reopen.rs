@@ -1,4 +1,4 @@
-//! Bringing the folder and the index into agreement, whatever the last process left.
+//! Recovery at startup: reconciles the folder with the index.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder, File};
@@ -18,14 +18,14 @@ use super::lock::{FolderLock, LOCK_FILE};
 use super::newer::NewerTask;
 use super::{StoreConfig, StoreEvent, StoredTask};
 
-/// The folder is the node's own: other users read the cache through it alone.
+/// The folder is private. Other users read the cache only through the node.
 const FOLDER_MODE: u32 = 0o700;
-/// To read and to write. With a list of rights, the group's stand for all whom the list names.
+/// Read and write bits for group and others. With an ACL, the group bits cover all named entries.
 const FOR_OTHERS: u32 = 0o066;
 /// Digits of a task's id at the start of its file's name.
 const TASK_DIGITS: usize = 64;
 
-/// Takes the folder and says what in it is believed. Files that the index does not name are removed.
+/// Locks the folder and loads its valid tasks. Removes task files that the index does not list.
 pub(super) fn reopen(
     folder: &Path,
     config: StoreConfig,
@@ -93,7 +93,7 @@ pub(super) fn reopen(
     Ok((inner, lock, tasks))
 }
 
-/// What was private to one caller lies there, too.
+/// Warns if other users can access the folder, because it also holds callers' private downloads.
 fn warn_if_open(folder: &Path) -> io::Result<()> {
     let mode = fs::metadata(folder)?.mode() & 0o7777;
     if mode & FOR_OTHERS != 0 {
@@ -105,8 +105,8 @@ fn warn_if_open(folder: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Removes the file that was written to longest ago, for a node that cannot open the folder without room. `false` if there is
-/// none, or another process has the folder.
+/// Deletes the least recently modified task file, so that a node can start on a full disk. Returns `false` if there is
+/// none or the folder is locked.
 pub(crate) fn give_room(folder: &Path) -> bool {
     let Ok(_lock) = FolderLock::take(folder) else {
         return false;
@@ -119,11 +119,11 @@ pub(crate) fn give_room(folder: &Path) -> bool {
         warn!(path = %file.display(), "the disk is full: removing a file of the cache to start");
         fs::remove_file(file).is_ok()
     });
-    // Until then some file systems do not give the room to others.
+    // Some file systems release the space only after a sync.
     is_gone && File::open(folder).is_ok_and(|folder| rustix::fs::syncfs(folder).is_ok())
 }
 
-/// Removes all that is in the folder, unless another process has it.
+/// Deletes everything but the lock file. Fails if another process holds the lock.
 pub(crate) fn clear(folder: &Path) -> io::Result<()> {
     let _lock = FolderLock::take(folder).map_err(io::Error::other)?;
     for file in fs::read_dir(folder)? {
@@ -135,7 +135,7 @@ pub(crate) fn clear(folder: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Every file that holds a task's bytes, believed or not.
+/// Lists all task files, indexed or not.
 fn task_files(folder: &Path) -> io::Result<BTreeMap<TaskId, BTreeSet<PathBuf>>> {
     let mut files: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
     let mut task = [0; TASK_DIGITS / 2];
@@ -153,7 +153,7 @@ fn task_files(folder: &Path) -> io::Result<BTreeMap<TaskId, BTreeSet<PathBuf>>> 
     Ok(files)
 }
 
-/// Whether the file reaches as far as the blocks that the index names.
+/// Whether the file is long enough for its indexed blocks.
 fn is_long_enough(path: &Path, found: &Indexed) -> bool {
     let layout = found.record.meta.layout;
     let last = found
@@ -162,7 +162,7 @@ fn is_long_enough(path: &Path, found: &Indexed) -> bool {
         .last()
         .map_or(0..0, |run| run.end - 1..run.end);
     let range = layout.range_of_run(&last);
-    // The last block of a stream whose end was not reached may be shorter than its place.
+    // The last block of an unfinished stream may be short.
     let end = if layout.length().is_some() {
         range.end
     } else {
@@ -170,7 +170,7 @@ fn is_long_enough(path: &Path, found: &Indexed) -> bool {
     };
     match fs::symlink_metadata(path) {
         Ok(file) => file.is_file() && file.len() >= end,
-        // A disk that fails to tell may still have it.
+        // After any other error the file may still exist.
         Err(error) => error.kind() != io::ErrorKind::NotFound,
     }
 }

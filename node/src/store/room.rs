@@ -1,4 +1,4 @@
-//! Who gets room, and what is to go for him.
+//! The policy for reserving space and evicting tasks.
 
 use dfnode_tracker::TaskId;
 
@@ -9,17 +9,17 @@ use super::rack::{Candidate, Rack};
 use crate::ambient;
 use crate::disk::largest_file;
 
-/// What nobody used for so long is not part of a crowd any more. Until then what is beyond the quota stays, since who has
-/// all of a file serves those who came later.
+/// How long a task beyond the quota is kept after its last use, so that it can be served to peers that started later.
 const CROWD_MS: u64 = 60_000;
 
 impl Rack {
-    /// What is to go so that of what is not beyond the quota by itself no more than `room` stays.
+    /// Picks a task to evict whose grace period is over: one that exceeds the quota on its own or, if the other
+    /// evictable tasks exceed `room`, the least recently used.
     pub(super) fn beyond(&self, room: u64) -> Option<TaskId> {
         let oldest = ambient::unix_millis().saturating_sub(CROWD_MS);
-        // Who was downloading when the node ended comes back.
+        // The grace period restarts with the node, because interrupted downloads will resume.
         let is_stale = |one: &Candidate| one.used_at_ms.max(self.opened_ms) <= oldest;
-        // What is beyond it by itself does not make others go first.
+        // An oversized task is evicted first, so that it does not push out the others.
         let large = self.least_used_large().filter(is_stale);
         let least = || {
             let is_too_much = self.small_evictable_bytes() > room;
@@ -28,8 +28,8 @@ impl Rack {
         large.or_else(least).map(|one| one.task)
     }
 
-    /// Whether a task of so many bytes would find place while so many are free. One that is here has its room: it only goes
-    /// on if the disk takes the rest of it.
+    /// Whether a task of `bytes` would fit, given `free` disk space. For a fully reserved task, the disk only has to
+    /// hold the unwritten bytes.
     pub(super) fn has_place(
         &self,
         config: &StoreConfig,
@@ -53,7 +53,7 @@ impl Rack {
                 .saturating_add(config.free_floor_bytes)
     }
 
-    /// What so many bytes more lack, even if all that may be evicted is.
+    /// Returns an error if `need` more bytes would not fit even after evicting everything possible.
     fn lack(&self, config: &StoreConfig, need: u64, free: u64) -> Option<ReserveError> {
         let limit = largest_file();
         if need > limit {
@@ -63,7 +63,7 @@ impl Rack {
             });
         }
         let evictable = self.evictable_bytes();
-        // Without evicting in vain: what others fill the disk with is not ours to give.
+        // Check before evicting, because other programs may have filled the disk beyond what eviction can free.
         let is_there = free.saturating_add(evictable) >= self.wanted_free(config, need);
         if self.is_beyond(config, need) && !(is_there && config.spare_bytes.is_some()) {
             return Some(ReserveError::NoRoom {
@@ -79,13 +79,13 @@ impl Rack {
         })
     }
 
-    /// Whether so many bytes more are beyond the quota even if all that may be evicted is.
+    /// Whether `need` more bytes would exceed the quota even after evicting everything possible.
     fn is_beyond(&self, config: &StoreConfig, need: u64) -> bool {
         let held = self.used_bytes() - self.evictable_bytes();
         need > config.cache_bytes.saturating_sub(held)
     }
 
-    /// What must be free on the disk for so many bytes more.
+    /// The free space required to reserve `need` more bytes.
     fn wanted_free(&self, config: &StoreConfig, need: u64) -> u64 {
         let floor = config.free_floor_bytes;
         match self.plenty(config, need) {
@@ -97,8 +97,8 @@ impl Rack {
         }
     }
 
-    /// What must be free for so many bytes more beyond the quota, if that may be: clients' own copies may come to lie on
-    /// the same disk.
+    /// The free space required to exceed the quota, or `None` if that is not allowed. The bytes count twice, because
+    /// callers may write their copies to the same disk.
     fn plenty(&self, config: &StoreConfig, need: u64) -> Option<u64> {
         let spare = config.spare_bytes?.max(config.free_floor_bytes);
         let wanted = self.unwritten_bytes().saturating_add(need);
@@ -117,7 +117,7 @@ impl Rack {
         }
         let quota = config.cache_bytes;
         let wanted_free = self.wanted_free(config, need);
-        // What is beyond the quota in any case is bounded by the disk alone: to evict others for it would be in vain.
+        // If no eviction can bring the task within the quota, only free space limits it.
         let fits = need <= quota.saturating_sub(self.used_bytes()) || self.is_beyond(config, need);
         let mut victim = self.least_used().map(|one| one.task);
         let mut stays = false;
@@ -125,7 +125,7 @@ impl Rack {
             .plenty(config, need)
             .is_some_and(|plenty| free >= plenty)
         {
-            // Nor does what a crowd still takes go then.
+            // With ample free space, tasks in their grace period are kept.
             let held = self.used_bytes() - self.evictable_bytes();
             victim = self.beyond(quota.saturating_sub(held.saturating_add(need)));
             stays = victim.is_none();
@@ -151,7 +151,7 @@ impl Rack {
     }
 }
 
-/// What is to be done about a want of room.
+/// The decision on a request for space.
 pub(super) enum Room {
     Enough,
     Evict(TaskId),

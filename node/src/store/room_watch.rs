@@ -1,4 +1,4 @@
-//! Place in the cache for a download that does without it, because there was none.
+//! Lets a download that bypasses a full cache notice when space becomes available.
 
 use std::sync::Weak;
 use std::time::Duration;
@@ -9,21 +9,22 @@ use tokio::time::Instant;
 
 use super::inner::Inner;
 
-/// How often is looked whether there is place.
+/// How often to check for space.
 const LOOK_PERIOD: Duration = Duration::from_secs(1);
-/// It must be there at so many looks in a row: a disk that somebody fills has place for moments.
+/// This many consecutive checks must succeed, because a disk that is filling up can have space briefly.
 const LOOKS: u32 = 2;
-/// For less it is not worth the while to come back to the cache and the peers.
+/// With fewer bytes left than this, returning to the cache and the peers is not worthwhile.
 pub const WORTH_BYTES: u64 = 16 * 1024 * 1024;
-/// How often in a row one download may come back to the cache without getting so much there.
+/// The limit on consecutive returns to the cache that gain less than [`WORTH_BYTES`].
 const MAX_RETURNS: u32 = 3;
 
-/// Makes watches for place; it keeps no store open.
+/// Creates watches without keeping the store open.
 #[derive(Debug, Clone)]
 pub(crate) struct RoomWatches(pub(super) Weak<Inner>);
 
 impl RoomWatches {
-    /// A watch for a download that came back before. `task`: what it is of, if that is known: the store may still have it.
+    /// Creates a watch that continues the count in `returns`. Pass `task` if it is known, because the store may still
+    /// hold its reservation.
     pub(crate) fn watch(&self, task: Option<TaskId>, returns: Returns) -> RoomWatch {
         RoomWatch {
             places: self.clone(),
@@ -35,16 +36,16 @@ impl RoomWatches {
     }
 }
 
-/// How often a download came back to the cache in vain.
+/// Counts a download's unproductive returns to the cache.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Returns {
     in_vain: u32,
-    /// How far it had come when it lost its place last.
+    /// The download's progress when the count was last reset.
     reached: u64,
 }
 
 impl Returns {
-    /// Its place was lost again, with so many bytes of it here: a return that brought some was not in vain.
+    /// Records that space ran out again at `reached` bytes. Sufficient progress resets the count.
     pub(crate) const fn lost(&mut self, reached: u64) {
         if reached >= self.reached.saturating_add(WORTH_BYTES) {
             *self = Self {
@@ -55,8 +56,8 @@ impl Returns {
     }
 }
 
-/// Looks now and then whether a download that reads the source by itself can come back to the cache and its peers: alone
-/// it costs the source a copy.
+/// Periodically checks whether a download that reads the source directly can return to the cache and its peers, which
+/// saves the source an extra copy.
 #[derive(Debug)]
 pub struct RoomWatch {
     places: RoomWatches,
@@ -67,18 +68,18 @@ pub struct RoomWatch {
 }
 
 impl RoomWatch {
-    /// How often the download came back, once it does so again.
+    /// The download's returns so far, to pass to its next watch.
     pub(crate) const fn returns(&self) -> Returns {
         self.returns
     }
 
-    /// The place was lost again; see `Returns::lost`.
+    /// Records that space ran out again at `reached` bytes.
     pub fn lost(&mut self, reached: u64) {
         self.returns.lost(reached);
     }
 
-    /// Whether the download should come back now: there is place for all `length` bytes of its file, of which `left` are
-    /// still to come. To be asked as often as bytes come.
+    /// Whether the download should return now, because all `length` bytes fit and enough are `left`. Call this whenever
+    /// data arrives; it limits its own rate.
     pub async fn is_there(&mut self, length: u64, left: u64) -> bool {
         let now = Instant::now();
         if now < self.look_at || left < WORTH_BYTES || self.returns.in_vain >= MAX_RETURNS {

@@ -1,25 +1,25 @@
-//! What the store shows of itself.
+//! The listings, events and statistics that the store reports.
 
 use dfnode_tracker::{BlockSet, Meta, SignedBatch, TaskId};
 use tokio::sync::mpsc;
 
 use super::{About, Store, WriteFailure};
 
-/// What [`Store::open`] found.
+/// The result of [`Store::open`].
 #[derive(Debug)]
 pub struct Opened {
     /// The store.
     pub store: Store,
-    /// What it holds.
+    /// The tasks found on disk.
     pub tasks: Vec<StoredTask>,
-    /// What it does of its own accord. At most two events per task that is in it.
+    /// Evictions and write failures, at most two events per stored task.
     pub events: mpsc::UnboundedReceiver<StoreEvent>,
 }
 
 /// A task as it was found on disk.
 #[derive(Debug, Clone)]
 pub struct StoredTask {
-    /// Which.
+    /// The task's id.
     pub task: TaskId,
     /// Its version.
     pub meta: Meta,
@@ -29,25 +29,25 @@ pub struct StoredTask {
     pub have: BlockSet,
     /// The signed digests that came with them.
     pub batches: Vec<SignedBatch>,
-    /// Whether the whole was checked.
+    /// Whether the whole file was verified.
     pub complete: bool,
     /// When it was last used, in milliseconds since 1970.
     pub used_at_ms: u64,
 }
 
-/// What a store does of its own accord.
+/// A change that the store's user did not request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StoreEvent {
-    /// A task had to make room: nothing of it is left.
+    /// A task was evicted completely.
     Evicted {
-        /// Which.
+        /// The task's id.
         task: TaskId,
     },
     /// No further block of a task can be written; what is written stays.
     Failed {
-        /// Which.
+        /// The task's id.
         task: TaskId,
-        /// Why.
+        /// The cause.
         failure: WriteFailure,
     },
 }
@@ -55,7 +55,7 @@ pub enum StoreEvent {
 /// A task in the store, for lists.
 #[derive(Debug, Clone)]
 pub struct TaskSummary {
-    /// Which.
+    /// The task's id.
     pub task: TaskId,
     /// Its version.
     pub meta: Meta,
@@ -65,20 +65,20 @@ pub struct TaskSummary {
     pub blocks: u32,
     /// How many bytes those are.
     pub bytes: u64,
-    /// Whether the whole was checked.
+    /// Whether the whole file was verified.
     pub complete: bool,
-    /// Whether somebody uses it now.
+    /// Whether it is pinned.
     pub pinned: bool,
     /// When it was last used, in milliseconds since 1970.
     pub used_at_ms: u64,
 }
 
-/// The store in numbers.
+/// Usage statistics of the store.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct StoreStats {
     /// Bytes that its tasks take or have reserved.
     pub used_bytes: u64,
-    /// Bytes that they may take.
+    /// The quota.
     pub cache_bytes: u64,
     /// How many tasks it holds.
     pub tasks: usize,

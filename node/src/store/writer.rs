@@ -1,4 +1,4 @@
-//! Blocks on their way from memory into files, by threads that may block.
+//! The write queue and the threads that copy blocks from memory to files.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io::ErrorKind;
@@ -22,11 +22,11 @@ pub(super) struct Job {
     pub(super) part: Part,
 }
 
-/// What of a block is to be written.
+/// The part of a block to write.
 pub(super) enum Part {
     /// All of it; the entry has the bytes.
     Whole,
-    /// Its beginning, which nobody is told of.
+    /// A partial block, which readers do not see.
     Beginning {
         bytes: Bytes,
         /// Dropped when it is done.
@@ -34,7 +34,7 @@ pub(super) enum Part {
     },
 }
 
-/// What is to be written, in order. Its length is bounded by who watches [`WriteQueue::waiting`].
+/// The queue of write jobs. Producers bound its length by watching [`WriteQueue::waiting`].
 pub(super) struct WriteQueue {
     state: Mutex<State>,
     wake: Condvar,
@@ -47,15 +47,15 @@ pub(super) struct WriteQueue {
 struct State {
     jobs: VecDeque<(u64, Job)>,
     in_flight: BTreeSet<u64>,
-    /// Generations of the tasks that are being written: the kernel lets one write to a file at a time, and a second
-    /// thread would only burn time in its queue.
+    /// Generations of the files being written. The kernel serializes writes to one file, so a second thread would only
+    /// contend for its lock.
     busy: BTreeSet<u64>,
     next: u64,
     stop: bool,
 }
 
 impl State {
-    /// The first job of a file that nobody writes to.
+    /// Takes the first job whose file is not being written.
     fn take(&mut self) -> Option<(u64, Job)> {
         let is_free = |(_, job): &(u64, Job)| !self.busy.contains(&job.entry.generation);
         let place = self.jobs.iter().position(is_free)?;
@@ -97,7 +97,7 @@ impl WriteQueue {
         }
     }
 
-    /// The ticket that the next job gets: once the low water is there, everything pushed so far is done.
+    /// The next job's ticket. When the low-water mark reaches it, all jobs pushed so far are done.
     pub(super) fn next_ticket(&self) -> u64 {
         self.lock().next
     }
@@ -141,7 +141,7 @@ impl WriteQueue {
         let mut state = self.lock();
         state.in_flight.remove(&ticket);
         state.busy.remove(&generation);
-        // What else waits for this file, this thread takes next; only the end has to be told.
+        // This thread takes the file's next job itself, so the others need waking only at shutdown.
         if state.stop {
             self.wake.notify_all();
         }
@@ -158,7 +158,7 @@ impl WriteQueue {
 /// Writes until the queue is stopped and empty. One of several threads.
 pub(super) fn run(inner: &Inner) {
     while let Some((ticket, job)) = inner.queue.take() {
-        // Our own writes would hide that somebody else touched the file. What is wrong with it shows below.
+        // Check first, because our write would mask an external modification. The write reports any I/O error.
         let _ = job.entry.look(Clock::now());
         match &job.part {
             Part::Whole => write(inner, &job),

@@ -1,4 +1,4 @@
-//! How connections become links.
+//! Accepts connections and turns them into links.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,11 +14,11 @@ use super::links::{Entered, KEPT, MAX_LINKS};
 use super::{Shared, admission, demux, endpoint};
 use crate::ambient::Clock;
 
-/// How often links are looked after.
+/// How often links are checked for unresponsive peers.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Shared {
-    /// Takes connections and looks after links until the transport stops.
+    /// Accepts connections and checks links until the transport stops.
     pub(super) async fn serve(self: Arc<Self>) {
         let mut sweep = interval(SWEEP_INTERVAL);
         sweep.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -114,7 +114,7 @@ fn refuse(link: &Link, why: Close) -> Close {
     why
 }
 
-/// Waits for the deciding peer's word.
+/// Waits for the deciding peer to send [`KEPT`].
 async fn hear_kept(admitted: &mut Admitted) -> Result<(), Close> {
     let mut word = [0; 1];
     let heard = timeout(ADMISSION_TIMEOUT, admitted.recv.read_exact(&mut word)).await;

@@ -1,4 +1,4 @@
-//! Where others can reach this node.
+//! Chooses the addresses that this node advertises.
 
 use std::cmp::Reverse;
 use std::net::{IpAddr, SocketAddr};
@@ -13,9 +13,9 @@ const INNER_INTERFACES: &[&str] = &[
     "docker", "br-", "veth", "virbr", "cni", "flannel", "cali", "podman", "lxc", "lxd", "kube",
 ];
 
-/// Bridges that container engines and machines' managers set up, with the same address on every host.
+/// Bridges that container engines and VM managers create with the same address on every host.
 const INNER_BRIDGES: &[&str] = &["docker", "podman", "virbr", "lxcbr", "lxdbr", "incusbr"];
-/// A network of Docker's own is called by so much of its id.
+/// Docker names a network's bridge after this many digits of the network's id.
 const DOCKER_ID_DIGITS: usize = 12;
 
 /// The addresses to advertise for a socket bound to `local`, best first.
@@ -32,15 +32,14 @@ pub(crate) fn advertised(local: SocketAddr, private_only: bool) -> Vec<SocketAdd
     choose(&interfaces, local, private_only)
 }
 
-/// Whether this host has the address on a bridge to its own containers and machines, as every other one may for itself.
+/// Whether `ip` is this host's address on a container or VM bridge. Other hosts may use the same address.
 pub(crate) fn is_bridge_address(ip: IpAddr) -> bool {
     let interfaces = if_addrs::get_if_addrs().unwrap_or_default();
     let mut own = interfaces.iter().filter(|interface| interface.ip() == ip);
     own.any(|interface| is_inner_bridge(&interface.name))
 }
 
-/// Kubernetes' `kube-ipvs0` is none: it has the addresses of services, which are the same everywhere. Nor is `br-ex`, by
-/// which a host reaches its network.
+/// Excludes Kubernetes' `kube-ipvs0`, whose service addresses are cluster-wide, and uplinks such as `br-ex`.
 fn is_inner_bridge(name: &str) -> bool {
     let is_id =
         |id: &str| id.len() == DOCKER_ID_DIGITS && id.bytes().all(|byte| byte.is_ascii_hexdigit());
@@ -95,7 +94,7 @@ fn rank(interface: &Interface) -> Option<Rank> {
 
 fn is_link_local(ip: IpAddr) -> bool {
     match ip {
-        // Two hosts on a cable have nothing better.
+        // Two directly connected hosts may have only link-local IPv4 addresses.
         IpAddr::V4(_) => false,
         IpAddr::V6(ip) => ip.is_unicast_link_local(),
     }

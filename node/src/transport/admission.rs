@@ -1,15 +1,15 @@
-//! Proving to each other that both hold the cluster's key, before anything else is said.
+//! Admission: both ends prove that they hold the cluster key before they exchange anything else.
 //!
-//! The dialler opens the first two-way stream and proves itself first:
+//! The dialler opens the first bidirectional stream and sends its proof first:
 //!
 //! ```text
 //! dialler  → version 1 ‖ start 8 ‖ proof under its current key 32 ‖ proof under its previous key 32 (or zeros)
 //! acceptor → version 1 ‖ start 8 ‖ proof under the key that matched 32
 //! ```
 //!
-//! A proof is keyed BLAKE3 of: the TLS session's exporter ‖ role ‖ start ‖ prover ‖ verifier. It is worth
-//! nothing in any other session, so it can be neither replayed nor relayed, and the key never travels. `start`
-//! is drawn at each start of a node and tells a restarted peer from one that dials twice.
+//! A proof is the keyed BLAKE3 of TLS exporter ‖ role ‖ start ‖ prover ‖ verifier. It is bound to the TLS session, so
+//! it cannot be replayed or relayed, and the key is never sent. `start` is random for each start of a node. It
+//! distinguishes a restarted peer from one that dials twice.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ use super::close::Close;
 use super::tls;
 use crate::cluster_key::ClusterKeys;
 
-/// How long both sides together may take, from the handshake's end.
+/// The time limit for the whole exchange, from the end of the TLS handshake.
 pub(crate) const ADMISSION_TIMEOUT: Duration = Duration::from_secs(3);
 
 const VERSION: u8 = 1;
@@ -29,16 +29,16 @@ const EXPORTER_LABEL: &[u8] = b"EXPORTER-dfnode-admission-1";
 pub(super) const HELLO_BYTES: usize = 1 + 8 + 32 + 32;
 pub(super) const ANSWER_BYTES: usize = 1 + 8 + 32;
 
-/// A number drawn at each start of a node.
+/// A random id for each start of a node.
 pub(crate) type StartId = [u8; 8];
 
-/// A connection whose other end holds the cluster's key. There is no other way to get one.
+/// A connection whose peer has proved that it holds the cluster key.
 #[derive(Debug)]
 pub(crate) struct Admitted {
     pub(crate) connection: Connection,
     pub(crate) peer: PeerId,
     pub(crate) peer_start: StartId,
-    /// The stream of the proofs goes on as the control stream.
+    /// The admission stream becomes the control stream.
     pub(crate) send: SendStream,
     pub(crate) recv: RecvStream,
 }
@@ -66,14 +66,14 @@ impl AdmissionError {
     }
 }
 
-/// Who proves to whom.
+/// The side that makes a proof.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Role {
     Dialler = 1,
     Acceptor = 2,
 }
 
-/// What one side brings to the table.
+/// This node's identity and keys.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Me<'a> {
     pub(crate) peer: PeerId,
@@ -81,7 +81,7 @@ pub(crate) struct Me<'a> {
     pub(crate) keys: &'a ClusterKeys,
 }
 
-/// Proves this node to whom it dialled, and has the other prove itself.
+/// Runs admission as the dialler.
 pub(crate) async fn dial(
     me: Me<'_>,
     connection: Connection,
@@ -100,7 +100,7 @@ pub(crate) async fn dial(
     finish(connection.clone(), peer, exchange).await
 }
 
-/// Has a dialler prove itself, and proves this node to it.
+/// Runs admission as the acceptor.
 pub(crate) async fn accept(
     me: Me<'_>,
     connection: Connection,
@@ -144,9 +144,9 @@ async fn finish(
     }
 }
 
-/// The control stream goes before every block.
+/// Gives the control stream priority over blocks.
 fn prefer_control(send: &SendStream) {
-    // Fails only for a stream that is closed, which the next write tells as well.
+    // This fails only on a closed stream, which the next write reports.
     let _ = send.set_priority(super::CONTROL_PRIORITY);
 }
 
@@ -177,7 +177,7 @@ async fn read<const N: usize>(
     Ok(bytes)
 }
 
-/// The stream broke: by the connection's end, or because the peer misuses it.
+/// Classifies a stream error: either the connection ended or the peer violated the protocol.
 fn ended(connection: &Connection) -> AdmissionError {
     connection
         .close_reason()
@@ -247,7 +247,7 @@ fn proof_keys(keys: &ClusterKeys) -> impl Iterator<Item = [u8; 32]> {
     keys.accepted().map(|token| token.derive(PROOF_CONTEXT))
 }
 
-/// Comparing two [`blake3::Hash`] takes the same time wherever they differ.
+/// Returns the proof as a [`blake3::Hash`], which compares in constant time.
 fn proof(
     key: &[u8; 32],
     session: &[u8; 32],

@@ -1,7 +1,7 @@
-//! What comes in, in one line.
+//! The queue of incoming events.
 //!
-//! One bounded queue for everything: whatever a peer sent in an order arrives in that order, a link's blocks
-//! before its end. The blocks in it are bounded in bytes, so little ever stands before a message.
+//! All events share one bounded queue, which preserves their order: a link's blocks come before its `LinkDown`. Queued
+//! blocks are also limited in bytes, so they delay messages only briefly.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -17,19 +17,19 @@ use super::link::Link;
 use super::seal::PacketKind;
 use super::sync_stream::SyncReply;
 
-/// Arrivals that may wait for the node's loop; then links wait, and packets are dropped.
+/// The queue's capacity. When it is full, links wait and packets are dropped.
 const MAX_WAITING: usize = 4096;
-/// The part of the line that packets, which anybody can send fast, must leave free.
+/// The part of the queue that packets may not use, because they have no flow control.
 const KEPT_FROM_PACKETS: usize = MAX_WAITING / 4;
 
-/// Something came.
+/// An event from the network.
 #[derive(Debug)]
 pub enum Arrival {
     /// A sealed packet: whole, authentic, not seen before.
     Packet {
-        /// Which machine it is for.
+        /// The state machine that it is for.
         kind: PacketKind,
-        /// Who sealed it, as far as the cluster key can tell.
+        /// The claimed sender. Any holder of the cluster key can claim any id.
         from: PeerId,
         /// Where it came from.
         addr: SocketAddr,
@@ -38,63 +38,63 @@ pub enum Arrival {
     },
     /// A peer is linked. For each peer, this and `LinkDown` alternate.
     LinkUp(Link),
-    /// A peer's link ended; all that came over it was told before.
+    /// A peer's link ended. All of its events precede this one.
     LinkDown {
-        /// Whose.
+        /// The peer.
         peer: PeerId,
     },
     /// A message on a link.
     Message {
-        /// From whom.
+        /// The sender.
         from: PeerId,
         /// Its bytes.
         bytes: Bytes,
     },
-    /// Bytes of a block come in: told at its first ones, then every 100 ms at most.
+    /// A block is arriving. Reported at its start, then at most every 100 ms.
     Flow {
-        /// From whom.
+        /// The sender.
         from: PeerId,
-        /// Of which block.
+        /// The block's header, as sent by the peer.
         header: BlockHeader,
     },
-    /// A block came in completely. Whether it is the right one is for others to say.
+    /// A complete block arrived. It has not been verified.
     Block {
-        /// From whom.
+        /// The sender.
         from: PeerId,
-        /// Which one it is said to be.
+        /// The block's header, as sent by the peer.
         header: BlockHeader,
         /// Its bytes.
         body: Bytes,
         /// Their digest.
         digest: BlockDigest,
-        /// The memory that they take, free again when this is dropped.
+        /// The block's memory reservation, released on drop.
         room: Room,
     },
     /// A peer opens a push/pull.
     Sync {
-        /// From whom.
+        /// The sender.
         from: PeerId,
-        /// Its first words.
+        /// The first frame.
         open: Bytes,
-        /// Where the answer goes.
+        /// The handle for the response.
         reply: SyncReply,
     },
 }
 
 struct Waiting {
     arrival: Arrival,
-    /// The room that a message takes in memory, free again once the node's loop has it.
+    /// A message's memory reservation, released when the event loop receives it.
     _room: Option<OwnedSemaphorePermit>,
 }
 
-/// A block's part of the memory for blocks that are on their way in.
+/// A block's reservation in the memory budget for incoming blocks.
 #[derive(Debug)]
 pub struct Room {
     _of_all: OwnedSemaphorePermit,
     _of_link: OwnedSemaphorePermit,
 }
 
-/// What the blocks of one link may take of that memory: nobody can take it all.
+/// One link's share of the memory budget, so that no peer can exhaust it.
 #[derive(Debug)]
 pub(crate) struct Share(Arc<Semaphore>);
 
@@ -104,7 +104,7 @@ impl Default for Share {
     }
 }
 
-/// The way in.
+/// The sending side of the queue.
 #[derive(Clone)]
 pub(crate) struct Arrivals {
     line: mpsc::Sender<Waiting>,
@@ -112,7 +112,7 @@ pub(crate) struct Arrivals {
     message_room: Arc<Semaphore>,
 }
 
-/// The way out. When it is dropped, the transport stops.
+/// The receiving side of the event queue. Dropping it stops the transport.
 pub struct Incoming {
     line: mpsc::Receiver<Waiting>,
     _stop: tokio_util::sync::DropGuard,
@@ -120,14 +120,14 @@ pub struct Incoming {
 
 /// Bytes of blocks that may be in flight to the node's loop, over all links.
 const MAX_BLOCK_ROOM_BYTES: usize = 128 * 1024 * 1024;
-/// Those of one link: all the blocks of the largest size that are asked of one peer at a time. Without room here they would
-/// lie in the link's window, and messages behind them.
+/// The budget of one link. It covers all maximum-size blocks requested from one peer at a time; otherwise they would
+/// fill the link's receive window and hold up messages.
 const MAX_LINK_ROOM_BYTES: usize = MAX_BLOCK_ROOM_BYTES / 2;
 /// Bytes of messages and push/pulls that may wait for the node's loop.
 const MAX_MESSAGE_ROOM_BYTES: usize = 64 * 1024 * 1024;
 const ROOM_UNIT_BYTES: u32 = 1024;
 
-/// A new line; the transport stops when its way out is dropped.
+/// Creates the queue. Dropping its receiver stops the transport.
 pub(crate) fn line(stop: tokio_util::sync::DropGuard) -> (Arrivals, Incoming) {
     let (sender, receiver) = mpsc::channel(MAX_WAITING);
     let arrivals = Arrivals {
@@ -143,7 +143,7 @@ pub(crate) fn line(stop: tokio_util::sync::DropGuard) -> (Arrivals, Incoming) {
 }
 
 impl Arrivals {
-    /// Waits for a place. An error means that nobody listens any more.
+    /// Queues an event, waiting for capacity. Fails if the receiver is gone.
     pub(crate) async fn send(&self, arrival: Arrival) -> Result<(), Close> {
         let room = match arrival.message_bytes() {
             0 => None,
@@ -156,10 +156,10 @@ impl Arrivals {
         self.line.send(waiting).await.map_err(|_| Close::Shutdown)
     }
 
-    /// Drops the packet if too much waits already.
+    /// Queues a packet, or drops it if the queue is nearly full.
     pub(crate) fn offer_packet(&self, packet: Arrival) {
         if self.line.capacity() > KEPT_FROM_PACKETS {
-            // Full or closed: then the packet is lost, as packets are.
+            // Packets are unreliable, so dropping one is fine.
             let _ = self.line.try_send(Waiting {
                 arrival: packet,
                 _room: None,
@@ -167,9 +167,9 @@ impl Arrivals {
         }
     }
 
-    /// Room for a block of `length` bytes on the link that has this share.
+    /// Reserves memory for a block of `length` bytes, from the link's `share` and from the total.
     pub(crate) async fn room_for(&self, share: &Share, length: u32) -> Result<Room, Close> {
-        // The share first: who waits for his own stands in nobody's way.
+        // Take the link's share first, so that waiting for it does not block other links.
         let of_link = take(&share.0, length as usize).await?;
         let of_all = take(&self.room, length as usize).await?;
         Ok(Room {
@@ -180,7 +180,7 @@ impl Arrivals {
 }
 
 impl Arrival {
-    /// What it holds in memory that is neither a packet nor a block.
+    /// The bytes that count against the memory budget for messages.
     fn message_bytes(&self) -> usize {
         match self {
             Self::Message { bytes, .. } => bytes.len(),
@@ -209,12 +209,12 @@ async fn take(room: &Arc<Semaphore>, bytes: usize) -> Result<OwnedSemaphorePermi
 }
 
 impl Incoming {
-    /// What came next; `None` once the transport has shut down. Cancel safe.
+    /// Receives the next event, or `None` once the transport has shut down. Cancel safe.
     pub async fn recv(&mut self) -> Option<Arrival> {
         self.line.recv().await.map(|waiting| waiting.arrival)
     }
 
-    /// What came next, if it is there already.
+    /// Returns the next event if one is queued.
     pub fn try_recv(&mut self) -> Option<Arrival> {
         self.line.try_recv().ok().map(|waiting| waiting.arrival)
     }

@@ -1,28 +1,28 @@
-//! What stands before a block on its stream.
+//! The header that precedes a block on its stream.
 
 use dfnode_tracker::{BlockIndex, MAX_BLOCK_BYTES, TaskId, VersionId};
 
 /// Bytes of an encoded header: kind 1 ‖ task 32 ‖ version 32 ‖ block 4 ‖ length 4, little endian.
 pub(crate) const HEADER_BYTES: usize = 1 + 32 + 32 + 4 + 4;
 
-/// The kind of one-way stream that carries a block. Streams of other kinds are refused one by one, so that a
-/// newer node can try them.
+/// The stream kind for blocks. A stream of an unknown kind is refused without closing the link, so newer nodes can try
+/// new kinds.
 pub(crate) const BLOCK_STREAM: u8 = 1;
 
 /// Which block a stream carries, as its sender says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BlockHeader {
-    /// Of which task.
+    /// The task.
     pub task: TaskId,
-    /// Of which version of it.
+    /// The task's version.
     pub version: VersionId,
-    /// Which one.
+    /// The block's index.
     pub block: BlockIndex,
     /// How many bytes it has; 1 to [`MAX_BLOCK_BYTES`].
     pub length: u32,
 }
 
-/// Why bytes are no header.
+/// Why a header is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum HeaderError {
     #[error("unknown kind of stream {0}")]

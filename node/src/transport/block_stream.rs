@@ -1,4 +1,4 @@
-//! Blocks: each travels on a stream of its own, so that none waits for another's lost packet.
+//! Block transfer over QUIC. Each block has its own stream, which avoids head-of-line blocking.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -14,34 +14,34 @@ use super::endpoint::{CONNECTION_WINDOW_BYTES, MAX_BLOCK_STREAMS};
 use super::link::Link;
 use super::receiving::{Body, BodyError, Pieces, STREAM_PATIENCE, receive};
 
-/// Packets' worth of data taken from QUIC at a time.
+/// Chunks read from QUIC at a time.
 const READ_BATCH: usize = 32;
 
-/// What the other side is told when a stream ends early.
+/// Error codes for streams that end early.
 const CODE_UNWANTED: VarInt = VarInt::from_u32(1);
 const CODE_GIVEN_UP: VarInt = VarInt::from_u32(2);
 const CODE_UNKNOWN_KIND: VarInt = VarInt::from_u32(3);
 
-/// Why a block was not delivered. Nothing of it counts.
+/// Why a block was not delivered. Partial data is discarded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SendBlockError {
     /// The receiver does not want it any more.
     #[error("the receiver does not want the block")]
     Stopped,
-    /// The link ended, or what the block went by.
+    /// The link or the block's stream was closed.
     #[error("the link is closed")]
     Closed,
-    /// The header names another length than the body has.
+    /// The header's length differs from the body's.
     #[error("the block's header does not fit its body")]
     WrongLength,
 }
 
-/// Resets the stream unless the block was delivered: whoever drops the future takes the block back.
+/// Resets the stream on drop, so that dropping the send future cancels an undelivered block.
 struct ResetOnDrop(SendStream);
 
 impl Drop for ResetOnDrop {
     fn drop(&mut self) {
-        // Fails if the stream ended, which is as good.
+        // This fails only if the stream has already ended.
         let _ = self.0.reset(CODE_GIVEN_UP);
     }
 }
@@ -53,10 +53,10 @@ impl Drop for ResetOnDrop {
 const BLOCK_WINDOW_BYTES: u32 = CONNECTION_WINDOW_BYTES / 4 * 3;
 const WINDOW_UNIT_BYTES: u32 = 1024;
 
-/// A link's blocks on their way out: they leave in their order.
+/// Orders and limits a link's outgoing blocks.
 ///
-/// Side by side, all would be complete only at the end; one after the other, the first can travel on long before
-/// the last. QUIC's own way to this (no fairness among streams) would let messages wait as well.
+/// Blocks are sent one after another, so the receiver can forward the first long before the last arrives. Stream
+/// priorities enforce this, because disabling quinn's stream fairness would delay messages too.
 #[derive(Debug)]
 pub(crate) struct Outbox {
     turn: AtomicU32,
@@ -74,13 +74,13 @@ impl Default for Outbox {
 }
 
 impl Outbox {
-    /// A lower priority than all before; it starts over after a billion blocks.
+    /// Returns a priority below all earlier ones. Wraps after a billion blocks.
     fn next_priority(&self) -> i32 {
         let turn = self.turn.fetch_add(1, Ordering::Relaxed) % (1 << 30);
         -i32::try_from(turn).unwrap_or(i32::MAX)
     }
 
-    /// Room for a block until it is acknowledged, in the order of asking.
+    /// Reserves window space until the block is acknowledged. Waiters are served in order.
     async fn room_for(&self, header: &BlockHeader) -> Result<SemaphorePermit<'_>, SendBlockError> {
         // One unit more for the header.
         let units = header.length.div_ceil(WINDOW_UNIT_BYTES).saturating_add(1);
@@ -105,7 +105,7 @@ pub(crate) async fn send(
         .await
         .map_err(|_| SendBlockError::Closed)?;
     let mut stream = ResetOnDrop(stream);
-    // Fails only for a closed stream, which the next write tells as well.
+    // This fails only on a closed stream, which the next write reports.
     let _ = stream.0.set_priority(outbox.next_priority());
     let mut chunks = [Bytes::copy_from_slice(&header.encode()), body];
     stream
@@ -126,12 +126,12 @@ pub(crate) async fn send(
     }
 }
 
-/// Takes the peer's blocks until the connection ends, then waits for those that are half told.
+/// Receives the peer's blocks until the connection ends, then waits for the remaining stream tasks.
 pub(crate) async fn accept(link: Link, arrivals: Arrivals) -> Result<(), Close> {
     let mut streams = JoinSet::new();
     let ended = loop {
         tokio::select! {
-            // QUIC counts a stream as done when its last byte was read, we when its block was taken.
+            // QUIC's stream limit is not enough: it frees a stream before its block has been queued.
             stream = link.connection().accept_uni(), if streams.len() < MAX_BLOCK_STREAMS as usize => match stream {
                 Ok(stream) => {
                     streams.spawn(take(link.clone(), stream, arrivals.clone()));
@@ -150,7 +150,7 @@ pub(crate) async fn accept(link: Link, arrivals: Arrivals) -> Result<(), Close> 
     ended
 }
 
-/// One block; an error is the peer's fault and costs it the link.
+/// Receives one block. An error closes the link.
 async fn take(link: Link, mut stream: RecvStream, arrivals: Arrivals) -> Result<(), Close> {
     let Some(header) = read_header(&mut stream).await? else {
         return Ok(());
@@ -158,7 +158,7 @@ async fn take(link: Link, mut stream: RecvStream, arrivals: Arrivals) -> Result<
     if receive(&mut stream, &link, &header, &arrivals).await? {
         return expect_end(&mut stream).await;
     }
-    // Fails if the stream ended, which is as good.
+    // This fails only if the stream has already ended.
     let _ = stream.stop(CODE_UNWANTED);
     Ok(())
 }
@@ -194,7 +194,7 @@ async fn read_header(stream: &mut RecvStream) -> Result<Option<BlockHeader>, Clo
     }
 }
 
-/// The end is often in the last packet; a stream dropped before it would look refused to its sender.
+/// Reads the end of the stream. Dropping the stream earlier would look like a refusal to the sender.
 async fn expect_end(stream: &mut RecvStream) -> Result<(), Close> {
     match tokio::time::timeout(STREAM_PATIENCE, stream.read_chunk(1, true)).await {
         Ok(Ok(Some(_))) => Err(Close::Violation),

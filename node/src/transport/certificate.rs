@@ -14,7 +14,7 @@ use x509_parser::extensions::X509Extension;
 
 use crate::identity::Identity;
 
-/// How a certificate's own key signs.
+/// The signature scheme of the certificate's own key.
 pub(super) const SCHEME: SignatureScheme = SignatureScheme::ECDSA_NISTP256_SHA256;
 
 const EXTENSION_OID: [u64; 9] = [1, 3, 6, 1, 4, 1, 53594, 1, 1];

@@ -1,8 +1,8 @@
-//! Why a connection was closed, as both ends understand it.
+//! The close codes of a connection.
 
 use quinn::{ConnectionError, VarInt};
 
-/// The reason that travels with the close.
+/// The reason sent to the peer when a connection is closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Close {
     /// The node stops.
@@ -23,7 +23,7 @@ pub enum Close {
     Silent,
     /// Too many connections; try later.
     Busy,
-    /// The other side did not prove in time that it belongs here.
+    /// The other side did not complete admission in time.
     NotAdmitted,
     /// The node dialled itself.
     Myself,
@@ -74,7 +74,7 @@ impl Close {
         connection.close(self.code(), self.reason().as_bytes());
     }
 
-    /// What the other side said when it closed; `None` if the connection broke otherwise.
+    /// Returns the peer's reason for closing, or `None` if the connection ended otherwise.
     pub(crate) fn of(error: &ConnectionError) -> Option<Self> {
         let ConnectionError::ApplicationClosed(frame) = error else {
             return None;

@@ -12,31 +12,31 @@ use super::close::Close;
 use super::frame::{self, FrameError};
 use super::link::Link;
 
-/// Messages that may wait for the peer. One that reads nothing for so long is dropped.
+/// The limit on queued messages. Exceeding it closes the link.
 const MAX_QUEUED_MESSAGES: usize = 4096;
-/// Their bytes.
+/// The limit on queued bytes.
 const MAX_QUEUED_BYTES: usize = 16 * 1024 * 1024;
 /// Messages written in one go.
 const BATCH: usize = 32;
 
-/// A message without a word: its sender lives.
+/// An empty message, used as a keep-alive.
 pub(super) const SIGN_OF_LIFE: Bytes = Bytes::new();
 
-/// Why a message was not taken.
+/// Why a message was not queued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SendMessageError {
-    /// The link is closed; `LinkDown` follows or was told.
+    /// The link is closed. `LinkDown` has been or will be reported.
     #[error("the link is closed")]
     Closed,
-    /// The peer does not read what it is sent. The link was closed for it.
+    /// The peer does not read its messages, so the link was closed.
     #[error("the peer does not read its messages")]
     Overflow,
-    /// The message is longer than any may be. The link is as before.
+    /// The message exceeds the size limit. The link stays open.
     #[error("a message of {0} bytes is too long")]
     TooLong(usize),
 }
 
-/// The way in to the control stream's writer.
+/// The send queue of the control stream.
 #[derive(Debug)]
 pub(crate) struct Queue {
     messages: mpsc::Sender<Bytes>,
@@ -100,7 +100,7 @@ pub(crate) async fn write(
     }
 }
 
-/// Hands the peer's messages on, in their order, until the stream ends.
+/// Forwards the peer's messages in order until the stream ends.
 pub(crate) async fn read(
     link: Link,
     mut recv: RecvStream,

@@ -1,8 +1,7 @@
 //! One UDP port for QUIC and for sealed packets.
 //!
-//! Every QUIC packet of ours has the bit 0x40 of its first byte set (we never grease it), every sealed packet
-//! has it clear. The kernel may hand over many datagrams of one sender glued together, of both kinds, so each
-//! buffer is cut by its stride before anything else.
+//! Bit 0x40 of the first byte is set in our QUIC packets (greasing is off) and clear in sealed packets. The kernel may
+//! coalesce datagrams of both kinds from one sender (GRO), so each buffer is first split by its stride.
 
 use std::fmt;
 use std::io::{self, IoSliceMut};
@@ -18,19 +17,19 @@ use super::private_net::is_private;
 
 pub(super) const QUIC_FIXED_BIT: u8 = 0x40;
 
-/// Takes the datagrams that are not QUIC's. It must not wait.
+/// Receives the non-QUIC datagrams. It must not block.
 pub(crate) trait PacketSink: Send + Sync + fmt::Debug + 'static {
     fn receive(&self, packet: &mut [u8], from: SocketAddr);
 }
 
-/// quinn's socket with a side door.
+/// Wraps quinn's socket and diverts sealed packets to a [`PacketSink`].
 #[derive(Debug)]
 pub(crate) struct Demux {
     inner: Arc<dyn AsyncUdpSocket>,
     /// The same socket, for sealed packets.
     packets: UdpSocket,
     sink: Arc<dyn PacketSink>,
-    /// The socket speaks IPv6, so IPv4 addresses must be written as IPv6 has them.
+    /// Whether the socket is IPv6 and so needs IPv4-mapped addresses.
     is_ipv6: bool,
     /// In an open cluster nothing comes from or goes to public addresses.
     private_only: bool,
@@ -53,10 +52,10 @@ impl Demux {
         })
     }
 
-    /// Sends one sealed packet, or drops it: whoever sends packets can bear their loss.
+    /// Sends a sealed packet. Drops it if the address is blocked or the socket buffer is full.
     ///
     /// # Errors
-    /// If there is no way to that address: quinn would say so to the log alone.
+    /// If there is no route to the address. quinn's socket would only log this.
     pub(crate) fn send_packet(&self, packet: &[u8], to: SocketAddr) -> io::Result<()> {
         if self.shuns(to) {
             return Ok(());
@@ -67,7 +66,7 @@ impl Demux {
         }
     }
 
-    /// Whether nothing may come from there or go there.
+    /// Whether traffic to and from `addr` is blocked.
     pub(crate) fn shuns(&self, addr: SocketAddr) -> bool {
         self.private_only && !is_private(addr.ip().to_canonical())
     }
@@ -81,7 +80,7 @@ impl Demux {
         }
     }
 
-    /// Hands the packets of one buffer to the sink; what is left for QUIC moves to the front.
+    /// Passes a buffer's sealed packets to the sink and moves its QUIC packets to the front.
     fn sort(&self, buffer: &mut [u8], meta: &mut RecvMeta) {
         let from = canonical(meta.addr);
         if self.shuns(from) {
@@ -120,7 +119,7 @@ pub(super) fn sort_segments(
     kept
 }
 
-/// The address as people write it: IPv4 as IPv4, also on a socket that speaks both.
+/// Converts an IPv4-mapped address to plain IPv4.
 pub(crate) fn canonical(addr: SocketAddr) -> SocketAddr {
     SocketAddr::new(addr.ip().to_canonical(), addr.port())
 }

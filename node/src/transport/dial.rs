@@ -1,4 +1,4 @@
-//! Dialling a peer at the addresses where it may be.
+//! Dials a peer at its candidate addresses.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -18,37 +18,37 @@ use super::tls::SERVER_NAME;
 
 /// Addresses tried for one peer.
 const MAX_ADDRS: usize = 16;
-/// How long one address is tried before the next one is tried beside it.
+/// The delay before the next address is dialled in parallel.
 const HEAD_START: Duration = Duration::from_millis(150);
 /// How long an address may take to finish the handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long the link is waited for that made a dial superfluous.
+/// How long to wait for the winning link after a dial was closed as a duplicate.
 const OTHER_LINK_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Why there is no link. Nothing is left behind.
+/// Why a dial failed. No connection remains.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConnectError {
     /// The peer holds another cluster key. Copy the right one to one of the two hosts.
     #[error("{0} belongs to another cluster (its cluster key differs)")]
     WrongClusterKey(SocketAddr),
-    /// The peer does not want this node: isolated, not on the allow-list, or too busy. Try later.
+    /// The peer is busy, has isolated this node, or does not have it on its allow-list. Retry later.
     #[error("{0} refused the connection")]
     Refused(SocketAddr),
-    /// This node does not want the peer: isolated or not on the allow-list.
+    /// This node has isolated the peer or does not have it on its allow-list.
     #[error("peer {0} is not wanted here")]
     Unwanted(PeerId),
     /// Another peer is at that address.
     #[error("{addr} is peer {found}, not the expected one")]
     OtherPeer {
-        /// Where.
+        /// The dialled address.
         addr: SocketAddr,
-        /// Who is there.
+        /// The peer that responded.
         found: PeerId,
     },
     /// The address is this node's own.
     #[error("{0} is this node itself")]
     Myself(SocketAddr),
-    /// What answers there is no dfnode, or its version differs.
+    /// The remote end is not dfnode or has an incompatible version.
     #[error("{0} does not speak dfnode/1")]
     NotDfnode(SocketAddr),
     /// An open cluster does not talk to public addresses.
@@ -56,7 +56,7 @@ pub enum ConnectError {
         "{0} is a public address, and an open cluster stays on private ones: use a cluster key"
     )]
     PublicAddress(SocketAddr),
-    /// Nobody answers.
+    /// The address does not respond.
     #[error("{0} does not answer")]
     Unreachable(SocketAddr),
     /// There is no address to try.
@@ -71,7 +71,7 @@ pub enum ConnectError {
 }
 
 impl ConnectError {
-    /// How much it tells: of many failures, the most telling one is reported.
+    /// Ranks errors, so that the most informative of several is reported.
     const fn weight(&self) -> u8 {
         match self {
             Self::WrongClusterKey(_) => 8,
@@ -206,7 +206,7 @@ fn admission_error(addr: SocketAddr, error: &AdmissionError) -> ConnectError {
         AdmissionError::Malformed => ConnectError::NotDfnode(addr),
         AdmissionError::TimedOut => ConnectError::Unreachable(addr),
         AdmissionError::Ended(reason) => match reason {
-            // The peer judged our certificate after the handshake was over for us: its allow-list.
+            // The peer's allow-list rejected our certificate after our side of the handshake had finished.
             ConnectionError::ConnectionClosed(_) => ConnectError::Refused(addr),
             ConnectionError::VersionMismatch
             | ConnectionError::TransportError(_)
@@ -237,7 +237,7 @@ fn close_error(addr: SocketAddr, close: Option<Close>) -> ConnectError {
     }
 }
 
-/// The peer has a link with us, or will in a moment.
+/// Waits for the link that made this dial a duplicate.
 async fn other_link(
     shared: &Shared,
     addr: SocketAddr,

@@ -1,4 +1,4 @@
-//! The QUIC endpoint and how its connections behave.
+//! The QUIC endpoint and its transport parameters.
 
 use std::io;
 use std::sync::Arc;
@@ -23,40 +23,40 @@ pub(crate) const MAX_BLOCK_STREAMS: u32 = 64;
 /// The control stream, and push/pulls beside it.
 const MAX_TWO_WAY_STREAMS: u32 = 8;
 
-/// A link on which nothing came for this long ends on both sides without a word. There are no keep-alives: an
-/// idle link costs nothing, and making a new one for the next push/pull costs a round trip.
+/// Both sides silently close a link that is idle for this long. QUIC keep-alives are off, so an idle link costs
+/// nothing. Reconnecting for the next push/pull costs one round trip.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// The largest block plus its header, so that no block ever waits for credit in its middle.
 const STREAM_WINDOW_BYTES: u32 = dfnode_tracker::MAX_BLOCK_BYTES + 64 * 1024;
-/// 1 Gbit/s at a round trip of 70 ms, and a quarter for messages beside the blocks; also what a peer can make us hold
-/// unread.
+/// Enough for 1 Gbit/s at a 70 ms round trip, with a quarter left for messages. Also limits a peer's unread data.
 pub(super) const CONNECTION_WINDOW_BYTES: u32 = 12 * 1024 * 1024;
-/// The same before admission, which takes some hundred bytes.
+/// The receive window before admission, which needs only a few hundred bytes.
 pub(super) const STRANGER_WINDOW_BYTES: u32 = 16 * 1024;
-/// What may be written and not acknowledged: as much as the peer lets in.
+/// The limit on unacknowledged data, equal to the peer's receive window.
 const SEND_WINDOW_BYTES: u64 = CONNECTION_WINDOW_BYTES as u64;
 
-/// A guess for the first packets, in place of the internet's 333 ms: a lost first packet is repeated after
-/// three times this.
+/// The initial round-trip estimate, instead of the default 333 ms. A lost first packet is resent after three times
+/// this.
 const INITIAL_RTT: Duration = Duration::from_millis(100);
 
 /// The one packet size that is tried beyond QUIC's 1200 bytes: it passes Ethernet and the usual tunnels. A
 /// search for the last 4 % would cost 4 KB for each connection.
 const PROBED_MTU: u16 = 1400;
-/// Half the way to [`PROBED_MTU`] and one: the search then has a single step.
+/// Just over half the distance from 1200 to [`PROBED_MTU`], so that the search takes a single step.
 const MTU_STEP: u16 = 101;
 
-/// Packets that are acknowledged together, and how long a lesser number may wait: where blocks go by QUIC its links are
-/// full in both directions, and each packet costs both hosts time.
+/// How many packets share an acknowledgement, and its maximum delay. Blocks over QUIC fill links in both directions,
+/// and every packet costs CPU time on both hosts.
 const ACK_EVERY_PACKETS: u32 = 10;
 const ACK_DELAY: Duration = Duration::from_millis(10);
 
 const CONNECTION_ID_BYTES: usize = 8;
-/// Resets are shorter than what they answer; with this pause all peers of a node that came back hear of it in a second.
+/// The minimum interval between stateless resets, short enough for a restarted node to reset all peers within a second.
+/// Resets cannot amplify traffic, because they are shorter than the packets that trigger them.
 const RESET_INTERVAL: Duration = Duration::from_millis(1);
 
-/// What strangers may send before their connections are looked at.
+/// The data buffered for a connection before it is accepted.
 const MAX_EARLY_BYTES: u64 = 64 * 1024;
 const MAX_EARLY_BYTES_TOTAL: u64 = 4 * 1024 * 1024;
 
@@ -85,19 +85,19 @@ pub(crate) fn start(
     Ok(endpoint)
 }
 
-/// Stateless resets under a key that a restart keeps: a node that died without a word tells peers that still write to
-/// its old links at once that these are gone. They would send their answers there until their patience ends.
+/// Derives the stateless reset key from the identity, so that it survives a restart. A node that crashed can then reset
+/// its old links at once; otherwise peers would use them until they time out.
 fn endpoint_config(identity: &Identity) -> EndpointConfig {
     let key = identity.secret_for("dfnode 1 quic stateless resets");
     let mut config = EndpointConfig::new(Arc::new(hmac::Key::new(hmac::HMAC_SHA256, &key)));
-    // Random, and not quinn's own that can be told from others' for a key: that key would change with a restart.
+    // quinn's default generator validates connection ids with a key that changes on restart.
     config
         .cid_generator(|| Box::new(RandomConnectionIdGenerator::new(CONNECTION_ID_BYTES)))
         .min_reset_interval(RESET_INTERVAL);
     config
 }
 
-/// Lets an admitted peer send as much as blocks need.
+/// Enlarges the receive window for an admitted peer.
 pub(super) fn open_window(connection: &Connection) {
     connection.set_receive_window(VarInt::from_u32(CONNECTION_WINDOW_BYTES));
 }
@@ -120,9 +120,9 @@ fn transport_config() -> TransportConfig {
         .mtu_discovery_config(Some(mtu))
         .datagram_receive_buffer_size(None)
         .ack_frequency_config(Some(acks))
-        // Measured on a 100 Mbit/s link with a queue of 40 ms and eight senders: full rate, 1 % lost, equal shares.
-        // BBR keeps the queue shorter, but its shares differ fourfold and a block may stand for a second; control
-        // by delay (as Swift's) lost up to half the rate while the hosts' processors were busy.
+        // On a 100 Mbit/s link with a 40 ms queue and eight senders, CUBIC gives the full rate and equal shares at 1 %
+        // loss. BBR keeps the queue shorter, but its shares differ fourfold and a block can stall for a second.
+        // Delay-based control such as Swift loses up to half the rate on hosts with busy CPUs.
         .congestion_controller_factory(Arc::new(CubicConfig::default()));
     config
 }

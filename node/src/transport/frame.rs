@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use quinn::{ReadError, ReadExactError, RecvStream};
 
-/// What is set aside before any byte of a frame came: its announced length may be a lie.
+/// The limit on a frame's initial allocation, because the announced length is untrusted.
 const FIRST_BYTES: usize = 64 * 1024;
 
 /// Why no frame could be read.
@@ -12,7 +12,7 @@ pub(crate) enum FrameError {
     /// The stream or the connection ended, between frames or within one.
     #[error("the stream ended")]
     Ended,
-    /// The sender's fault.
+    /// The sender exceeded the size limit.
     #[error("a frame of {0} bytes is longer than it may be")]
     TooLong(usize),
 }
@@ -29,7 +29,7 @@ impl From<ReadExactError> for FrameError {
     }
 }
 
-/// What stands before a frame of `length` bytes.
+/// Encodes the length prefix of a frame.
 pub(crate) fn prefix(length: usize) -> Bytes {
     let length = u32::try_from(length).expect("the bounds on frames are far below 4 GiB");
     Bytes::copy_from_slice(&length.to_le_bytes())

@@ -1,4 +1,4 @@
-//! Fuzz targets for what comes in by UDP and on a link.
+//! Fuzz targets for UDP packets and link streams.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -25,8 +25,7 @@ fn addr(port: u16) -> SocketAddr {
     SocketAddr::from(([10, 0, 0, 1], port))
 }
 
-/// Sealed packets: a stranger's bytes are never opened; a member's are opened once, as they were sealed, and not at all
-/// with a single bit changed.
+/// Checks that a genuine sealed packet opens exactly once, and that forged or altered ones never do.
 pub fn seal(bytes: &[u8]) {
     let keys = ClusterKeys::new(token(1));
     let both = ClusterKeys::new(token(2)).with_previous(token(1));
@@ -68,8 +67,8 @@ pub fn seal(bytes: &[u8]) {
     assert_eq!(receiver.addr_of(&sender), Some(addr(2)));
 }
 
-/// Counters of sealed packets: each passes once, as in a set; and a sender's address is moved by the start that has it,
-/// or by another one once that is silent, never by an old packet.
+/// Checks that each counter is accepted once and that old packets never change a sender's address. Only the current
+/// start may change it, or another start once the current one is silent.
 pub fn replay(bytes: &[u8]) {
     let mut input = Input(bytes);
     let mut seen = Seen::default();
@@ -113,7 +112,7 @@ pub fn replay(bytes: &[u8]) {
     }
 }
 
-/// Datagrams glued together: nothing is lost, made up or given to the wrong side.
+/// Checks that coalesced datagrams are split without loss and reach the right consumer.
 pub fn demux(bytes: &[u8]) {
     let mut input = Input(bytes);
     let stride = usize::from(u16::from_le_bytes(input.array())) % 2048;
@@ -129,7 +128,7 @@ pub fn demux(bytes: &[u8]) {
     assert!(sealed.eq(packets.iter().map(Vec::as_slice)));
 }
 
-/// A block's stream: its header reads back, and its body is as long as announced, whatever its pieces.
+/// Checks that a block header round-trips and that the body has the announced length however it is chunked.
 pub fn block(bytes: &[u8]) {
     let mut input = Input(bytes);
     let head: [u8; HEADER_BYTES] = input.array();
@@ -158,7 +157,7 @@ pub fn block(bytes: &[u8]) {
     }
 }
 
-/// Admission: nobody comes in without the key, and a genuine hello or answer not with a bit of its proof changed.
+/// Checks that admission fails without the key or with one bit flipped.
 pub fn admission(bytes: &[u8]) {
     const SESSION: [u8; 32] = [5; 32];
     let mut input = Input(bytes);
@@ -194,7 +193,7 @@ pub fn admission(bytes: &[u8]) {
     altered[usize::from(at) % ANSWER_BYTES] ^= 1 << (bit % 8);
     assert!(check_answer(alice, &SESSION, bob.peer, &altered).is_err());
     let mut altered = first;
-    // Of two proofs one may be of a key that the other side does not hold.
+    // Alter only the header, because the acceptor may ignore one of the two proofs.
     altered[usize::from(at) % 9] ^= 1 << (bit % 8);
     assert!(check_hello(bob, &SESSION, alice.peer, &altered).is_err());
 }

@@ -1,14 +1,14 @@
-//! How many strangers may knock at a time.
+//! Limits concurrent handshakes.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// Connections that have not yet proven to belong here.
+/// The limit on connections that are not yet admitted.
 pub(crate) const MAX_PENDING: usize = 256;
-/// Those of one address (of one /64 in IPv6, which a single host can fill).
+/// The limit per IPv4 address or IPv6 /64, since a single host can use a whole /64.
 const MAX_PENDING_PER_SOURCE: usize = 64;
-/// Above this many, a stranger must first show that it receives at the address it claims.
+/// From this many pending connections on, a dialler must first validate its address.
 const PROOF_OF_ADDRESS_ABOVE: usize = 32;
 
 /// Counts the connections between their first packet and their admission.
@@ -17,18 +17,18 @@ pub(crate) struct Gate {
     pending: Mutex<BTreeMap<IpAddr, usize>>,
 }
 
-/// What to do with a new connection.
+/// The decision on a new connection.
 #[derive(Debug)]
 pub(crate) enum Knock {
-    /// Go on, and hold the ticket until it is admitted or gone.
+    /// Proceed, and hold the permit until admission ends.
     Enter(Ticket),
-    /// Ask it to prove its address.
+    /// Require address validation with a QUIC Retry.
     ProveAddress,
-    /// Too many: drop it.
+    /// Refuse the connection because a limit is reached.
     Full,
 }
 
-/// A place among the pending connections; given back when dropped.
+/// A permit for one pending connection, released on drop.
 #[derive(Debug)]
 pub(crate) struct Ticket {
     gate: Arc<Gate>,
@@ -55,7 +55,7 @@ impl Gate {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<IpAddr, usize>> {
-        // Counters are sound after every single step.
+        // A panic cannot leave the counters inconsistent.
         self.pending.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

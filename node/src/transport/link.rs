@@ -25,11 +25,11 @@ use super::links::Links;
 use super::receiving::Receiving;
 use super::sync_stream::{self, SyncAnswer, SyncError};
 
-/// How often is looked whether anything came from who takes a block by a lane. Twice this and an answer must be less than a session's
-/// patience with the silent, half a second.
+/// How often to check for link activity while a block is sent over a lane. Twice this plus a round trip must be below
+/// the session's silence timeout of 500 ms.
 const ASK_INTERVAL: Duration = Duration::from_millis(150);
 
-/// An open way to a peer. Cheap to clone; the link ends when it is closed, not when it is dropped.
+/// An admitted connection to a peer. Cheap to clone. Dropping it does not close the link.
 #[derive(Clone, Debug)]
 pub struct Link(Arc<Inner>);
 
@@ -38,18 +38,18 @@ struct Inner {
     peer: PeerId,
     peer_start: StartId,
     since: Now,
-    /// Where the other end is for good: endpoints of ours do not migrate.
+    /// The peer's address. It never changes, because connection migration is disabled.
     remote: SocketAddr,
     connection: Connection,
     queue: Queue,
     receiving: Receiving,
     outbox: Outbox,
     lanes: Lanes,
-    /// Cancelled once `LinkDown` was told.
+    /// Cancelled once `LinkDown` has been reported.
     ended: CancellationToken,
 }
 
-/// What [`Link::run`] needs beside the link.
+/// The streams and queues that [`Link::run`] consumes.
 #[derive(Debug)]
 pub(crate) struct Streams {
     messages: mpsc::Receiver<Bytes>,
@@ -90,17 +90,17 @@ impl Link {
         (link, streams)
     }
 
-    /// Who is at the other end.
+    /// The peer's id.
     pub fn peer(&self) -> PeerId {
         self.0.peer
     }
 
-    /// Where the other end is.
+    /// The peer's address.
     pub fn remote(&self) -> SocketAddr {
         self.0.remote
     }
 
-    /// The address of this host that the link leads from, if the kernel said so.
+    /// The link's local address, if the kernel reported it.
     pub fn local_ip(&self) -> Option<IpAddr> {
         let ip = self.0.connection.local_ip();
         ip.map(|ip| ip.to_canonical())
@@ -111,22 +111,21 @@ impl Link {
         self.0.connection.rtt()
     }
 
-    /// Whether the connection ended. `LinkDown` follows or was told.
+    /// Whether the connection has ended. If so, `LinkDown` has been or will be reported.
     pub fn is_closed(&self) -> bool {
         self.0.connection.close_reason().is_some()
     }
 
-    /// How many datagrams came.
+    /// The number of datagrams received.
     pub(crate) fn datagrams_received(&self) -> u64 {
         self.0.connection.stats().udp_rx.datagrams
     }
 
-    /// Queues a message on the control stream: in order, before all blocks.
+    /// Queues a message on the control stream. Messages keep their order and have priority over blocks.
     ///
     /// # Errors
     ///
-    /// If the link is closed, the message is too long, or the peer has stopped reading; then the link is
-    /// closed.
+    /// If the link is closed, the message is too long, or the peer has stopped reading. The last case closes the link.
     pub fn try_send(&self, message: Bytes) -> Result<(), SendMessageError> {
         if self.is_closed() {
             return Err(SendMessageError::Closed);
@@ -146,7 +145,7 @@ impl Link {
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future takes the block back: the receiver hears no more of it, unless all of it was there.
+    /// Dropping the future cancels the block, unless it has already arrived completely.
     pub async fn send_block(&self, header: BlockHeader, body: Bytes) -> Result<(), SendBlockError> {
         if body.len() != header.length as usize {
             return Err(SendBlockError::WrongLength);
@@ -157,8 +156,8 @@ impl Link {
         }
     }
 
-    /// Waits for what goes by a lane. By the link the peer would acknowledge bytes meanwhile, and whoever acknowledges none is
-    /// taken for dead: so it is asked for a word whenever nothing else comes.
+    /// Awaits a lane transfer and sends keep-alives while the link is quiet. Lane traffic causes no QUIC
+    /// acknowledgements, and without any the peer would be considered dead.
     pub(super) async fn ask_while<T>(&self, sending: impl Future<Output = T>) -> T {
         let mut sending = pin!(sending);
         let mut received = self.datagrams_received();
@@ -178,7 +177,7 @@ impl Link {
     ///
     /// # Errors
     ///
-    /// If no answer came; the link lives on unless it ended itself.
+    /// If no response arrives. This does not close the link.
     pub async fn sync(&self, open: Vec<u8>) -> Result<SyncAnswer, SyncError> {
         sync_stream::open(&self.0.connection, open).await
     }
@@ -215,13 +214,13 @@ impl Link {
         Arc::ptr_eq(&self.0, &other.0)
     }
 
-    /// Resolves once `LinkDown` was told.
+    /// Resolves once `LinkDown` has been reported.
     pub(crate) async fn ended(&self) {
         self.0.ended.cancelled().await;
     }
 
-    /// The link's life: told up, served, told down. `before` is the link that it replaces; `first` goes out
-    /// before all messages.
+    /// Reports `LinkUp`, serves the link, and reports `LinkDown`. `before` is the link that this one replaces. `first`
+    /// is sent before all messages.
     pub(crate) async fn run(
         self,
         streams: Streams,
@@ -240,14 +239,14 @@ impl Link {
         }
         self.close(Close::Shutdown);
         self.0.lanes.close();
-        // Told before it is forgotten: a link that takes its place waits for this one's end, and then is told up.
-        // If nobody listens any more, nobody misses it.
+        // Report before unregistering, so that a replacement still finds this link and delays its own `LinkUp`. Sending
+        // fails only during shutdown.
         let _ = arrivals.send(Arrival::LinkDown { peer: self.0.peer }).await;
         links.leave(&self);
         self.0.ended.cancel();
     }
 
-    /// Runs until one of the link's parts ends, then ends the others.
+    /// Runs the link's tasks until one ends, then ends the others.
     async fn serve(
         &self,
         streams: Streams,
@@ -269,7 +268,7 @@ impl Link {
         parts.spawn(lane::open(self.clone(), opener));
         parts.spawn(sync_stream::accept(self.clone(), arrivals.clone()));
         while let Some(ended) = parts.join_next().await {
-            // A part that panicked is a bug of ours; the link must not live on without it.
+            // The link must not outlive a task that panicked.
             let ended = ended.unwrap_or(Err(Close::Unwanted));
             if ended == Err(Close::Violation) {
                 tracing::warn!(peer = %self.0.peer.short(), "the peer broke the protocol");

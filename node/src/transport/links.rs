@@ -1,8 +1,8 @@
-//! The one link to each peer.
+//! Keeps at most one link per peer.
 //!
-//! Two peers may dial each other at once, and one may dial again after it lost a connection that the other
-//! still believes in. So that both ends keep the same one, the peer with the smaller name decides: its first
-//! byte on the control stream after the proofs says "kept"; without it no end calls the connection a link.
+//! Two peers may dial each other at once, or one may redial while the other still considers the old connection open.
+//! The peer with the smaller id decides which connection both keep. It sends [`KEPT`] as the first byte after
+//! admission, and only then does the connection become a link.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -15,26 +15,26 @@ use tokio::sync::Notify;
 use super::close::Close;
 use super::link::Link;
 
-/// What the deciding peer says to a connection that becomes the link.
+/// The byte with which the deciding peer confirms a link.
 pub(crate) const KEPT: u8 = 1;
 
-/// Links at a time; more peers are told to come back later.
+/// The limit on links. Further peers are refused as busy.
 pub(crate) const MAX_LINKS: usize = 4096;
 
-/// A connection dialled before the link was there may still arrive for so long, and is then superfluous. Later
-/// it is a sign that the peer lost the link: nobody dials a peer that is linked.
+/// A connection that arrives this soon after the link was established is a duplicate. A later one means that the peer
+/// lost the link, because linked peers do not dial each other.
 const OVERLAP: Duration = Duration::from_secs(8);
 
-/// A peer that answers nothing for this long is gone, although its kernel or its network says nothing.
+/// A peer that acknowledges nothing for this long is considered dead.
 pub(crate) const SILENCE: Duration = Duration::from_secs(5);
-/// Packets without an answer that are needed beside the time. Acknowledgements are not answered, so one or two
-/// mean nothing; repeated probes soon make more.
+/// This many packets must also be unanswered. One or two may be pure acknowledgements, which get no response;
+/// retransmission probes soon exceed the number.
 const UNANSWERED: u64 = 6;
 
-/// What became of a connection.
+/// The result of registering a connection.
 #[derive(Debug)]
 pub(crate) enum Entered {
-    /// It is the peer's link now, in the place of the other one if there is one.
+    /// The connection is now the peer's link. Holds the link that it replaced, if any.
     Kept(Option<Link>),
     /// The peer has a link.
     Duplicate,
@@ -56,11 +56,11 @@ struct Watched {
     elsewhere: Option<Elsewhere>,
 }
 
-/// The peer's newest packet came from another place than the link's end.
+/// The source of the peer's newest packet, where it differs from the link's address.
 #[derive(Clone, Copy, Debug)]
 struct Elsewhere {
     addr: SocketAddr,
-    /// What the link had received by then.
+    /// The link's count of received datagrams at that time.
     received: u64,
 }
 
@@ -73,7 +73,7 @@ impl Watched {
         }
     }
 
-    /// Where the peer spoke from last, if its link received nothing since.
+    /// The peer's other address, unless the link has received data since it was seen.
     fn elsewhere(&self) -> Option<SocketAddr> {
         self.elsewhere
             .filter(|elsewhere| elsewhere.received == self.link.datagrams_received())
@@ -81,7 +81,7 @@ impl Watched {
     }
 }
 
-/// Whether a peer still answers.
+/// Detects an unresponsive peer from packet counts.
 #[derive(Clone, Copy, Debug, Default)]
 struct Watch {
     received: u64,
@@ -98,7 +98,7 @@ impl Links {
             .filter(|link| !link.is_closed())
     }
 
-    /// The open link to `peer`, now or within `patience`.
+    /// Waits up to `limit` for an open link to `peer`.
     pub(crate) async fn wait_for(&self, peer: &PeerId, patience: Duration) -> Option<Link> {
         let wait = async {
             loop {
@@ -112,7 +112,7 @@ impl Links {
         tokio::time::timeout(patience, wait).await.ok()
     }
 
-    /// Makes `link` its peer's link. If this node does not decide, the peer did and its word stands.
+    /// Registers `link`. Only the node that `decides` rejects duplicates.
     pub(crate) fn enter(&self, link: &Link, decides: bool) -> Entered {
         let mut links = self.lock();
         let before = links.get(&link.peer());
@@ -134,10 +134,10 @@ impl Links {
         Entered::Kept(before)
     }
 
-    /// The newest packet of `peer` came from `addr`.
+    /// Records that the newest packet of `peer` came from `addr`.
     ///
-    /// Hosts with several addresses of one kind speak from any of them. That one speaks by the other version of IP than
-    /// its link's, where all packets go too, means that it has lost this one.
+    /// A host may send from any of its addresses, so only a change of IP version counts. Packets normally follow the
+    /// link, so such a change means that the peer has lost the link's IP version.
     pub(crate) fn heard(&self, peer: &PeerId, addr: SocketAddr) {
         if let Some(watched) = self.lock().get_mut(peer) {
             let is_other = watched.link.remote().is_ipv4() != addr.is_ipv4();
@@ -148,12 +148,12 @@ impl Links {
         }
     }
 
-    /// Where `peer` was heard since its link fell silent: a link whose end moved swallows what is said to it.
+    /// The other address that `peer` has sent from since its link fell silent. Data sent on that link may be lost.
     pub(crate) fn elsewhere(&self, peer: &PeerId) -> Option<SocketAddr> {
         self.lock().get(peer)?.elsewhere()
     }
 
-    /// Forgets `link`, unless another one took its place.
+    /// Unregisters `link` unless it has been replaced.
     pub(crate) fn leave(&self, link: &Link) {
         let mut links = self.lock();
         if links
@@ -166,7 +166,7 @@ impl Links {
 
     /// Closes the links whose peers have stopped answering. To be called every second.
     pub(crate) fn sweep(&self, now: Now) {
-        // Arriving packets wait for the lock, and the statistics for the connections, which may be sending.
+        // Collect statistics outside the lock: they wait for busy connections, and incoming packets need the lock.
         let all = self.all().into_iter().map(|link| {
             let stats = link.connection().stats();
             (link, stats.udp_rx.datagrams, stats.udp_tx.datagrams)
@@ -190,14 +190,14 @@ impl Links {
         self.lock().len()
     }
 
-    /// All links, for show.
+    /// Returns all links.
     pub(crate) fn all(&self) -> Vec<Link> {
         let links = self.lock();
         links.values().map(|watched| watched.link.clone()).collect()
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<PeerId, Watched>> {
-        // Every change of the map is a single step.
+        // A panic cannot leave the map inconsistent.
         self.links.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,7 +1,7 @@
-//! How nodes talk: one port, with QUIC links and sealed packets by UDP and with blocks by TCP.
+//! The transport between nodes. One port carries QUIC links and sealed packets over UDP, and blocks over TCP.
 //!
-//! A connection becomes a [`Link`] only after both ends proved to hold the cluster's key; nothing else of it can
-//! be used before. What comes in is told in one line, [`Incoming`].
+//! A connection becomes a usable [`Link`] only after both ends have proved that they hold the cluster key. All events
+//! arrive through one queue, [`Incoming`].
 
 mod accept;
 mod addresses;
@@ -74,21 +74,21 @@ pub const DEFAULT_PORT: u16 = 65_000;
 
 /// Messages and push/pulls go before blocks, whose streams have priority 0 and below.
 const CONTROL_PRIORITY: i32 = 1;
-/// How long the other ends are given to hear that this node stops.
+/// How long shutdown waits for the close to reach the peers.
 const FAREWELL: Duration = Duration::from_millis(500);
 
-/// What a transport needs to start.
+/// The configuration of a [`Transport`].
 #[derive(Clone, Debug)]
 pub struct TransportConfig {
-    /// Where to listen; port 0 takes any free one. `[::]` hears IPv4 as well.
+    /// The listen address. Port 0 picks a free port, and `[::]` includes IPv4.
     pub listen: SocketAddr,
-    /// Who this node is.
+    /// This node's identity.
     pub identity: Identity,
-    /// Who belongs to the cluster.
+    /// The keys that prove cluster membership.
     pub keys: ClusterKeys,
     /// If given, links exist only with these peers.
     pub allow: Option<BTreeSet<PeerId>>,
-    /// If given, these are advertised in the place of the interfaces' addresses.
+    /// If not empty, these are advertised instead of the interfaces' addresses.
     pub advertise: Vec<SocketAddr>,
 }
 
@@ -98,9 +98,9 @@ pub enum BindError {
     /// The port is taken or the address is not this host's.
     #[error("cannot listen on UDP {addr}")]
     Listen {
-        /// Where it should have listened.
+        /// The listen address.
         addr: SocketAddr,
-        /// What the system said.
+        /// The underlying error.
         #[source]
         source: io::Error,
     },
@@ -114,7 +114,8 @@ pub enum BindError {
     Tls(#[from] TlsError),
 }
 
-/// The way to all peers. Cheap to clone; stops with [`Transport::shutdown`] or when its [`Incoming`] is dropped.
+/// A cheaply cloneable handle to the transport, which stops on [`Transport::shutdown`] or when its [`Incoming`] is
+/// dropped.
 #[derive(Clone, Debug)]
 pub struct Transport(Arc<Shared>);
 
@@ -136,11 +137,11 @@ struct Shared {
     stop: CancellationToken,
 }
 
-/// Where sealed packets come in.
+/// Opens and queues incoming sealed packets.
 #[derive(Debug)]
 struct PacketDoor {
     seal: Seal,
-    /// Its links keep the socket open, and that keeps this door.
+    /// Weak to avoid a cycle: links own the socket, which owns this receiver.
     links: Weak<Links>,
     arrivals: Arrivals,
 }
@@ -149,7 +150,7 @@ impl PacketSink for PacketDoor {
     fn receive(&self, packet: &mut [u8], addr: SocketAddr) {
         match self.seal.open(packet, addr) {
             Ok(opened) => {
-                // What was recorded long ago and is played from elsewhere says nothing of where its sender is.
+                // Trust the address only if the replay filter does, because the packet may be a replay.
                 if self.seal.addr_of(&opened.from) == Some(addr)
                     && let Some(links) = self.links.upgrade()
                 {
@@ -172,7 +173,7 @@ impl Transport {
     ///
     /// # Errors
     ///
-    /// If the address cannot be used, or must not be in an open cluster.
+    /// If the address cannot be bound, or is public in an open cluster.
     #[expect(
         clippy::unused_async,
         reason = "it needs a runtime, which asynchronous code is sure to have"
@@ -236,7 +237,7 @@ impl Transport {
         Ok((Self(shared), incoming))
     }
 
-    /// Who this node is.
+    /// This node's id.
     pub fn me(&self) -> PeerId {
         self.0.me
     }
@@ -246,7 +247,7 @@ impl Transport {
         self.0.local
     }
 
-    /// Where others can reach this node, best first; read anew at each call.
+    /// This node's reachable addresses, best first. Each call queries the interfaces unless addresses are configured.
     pub fn advertised(&self) -> Vec<SocketAddr> {
         if self.0.advertise.is_empty() {
             addresses::advertised(self.0.local, self.0.keys.is_open())
@@ -255,10 +256,10 @@ impl Transport {
         }
     }
 
-    /// Seals a packet and sends it to all addresses of one peer, which hears it once; it may be lost. A body longer than
-    /// [`MAX_PACKET_BODY_BYTES`] is.
+    /// Seals a packet and sends it to all addresses of one peer, which accepts it at most once. A body longer than
+    /// [`MAX_PACKET_BODY_BYTES`] is dropped.
     ///
-    /// Whether there is a way to any of the addresses, as far as this host knows.
+    /// Returns whether this host has a route to any of the addresses.
     pub fn send_packet(
         &self,
         kind: PacketKind,
@@ -280,13 +281,13 @@ impl Transport {
         has_way
     }
 
-    /// The link to the peer at one of `addrs` (to `expect`, if given), which is dialled if there is none.
+    /// Returns a link to the peer at one of `addrs`, dialling if necessary. If `expect` is given, the peer must match.
     ///
-    /// A new link is also told as [`Arrival::LinkUp`].
+    /// A new link is also reported as [`Arrival::LinkUp`].
     ///
     /// # Errors
     ///
-    /// If no address led to an admitted peer; of several reasons, the most telling one.
+    /// If no address leads to an admitted peer. The most informative error is returned.
     ///
     /// # Cancel safety
     ///
@@ -304,7 +305,7 @@ impl Transport {
         self.0.links.get(peer)
     }
 
-    /// All links, for show.
+    /// Returns all links.
     pub fn links(&self) -> Vec<Link> {
         self.0.links.all()
     }
@@ -316,21 +317,21 @@ impl Transport {
         }
     }
 
-    /// Ends the link to `peer` and makes no other until `until`.
+    /// Closes the link to `peer` and refuses new ones until `until`.
     pub fn refuse(&self, peer: PeerId, until: Now) {
         self.0.refused.insert(peer, until);
         self.close(&peer, Close::Refused);
     }
 
-    /// Stops receiving a block; nothing more of it is told, unless it is told already.
+    /// Stops receiving a block. Events that are already queued are still delivered.
     pub fn stop_receive(&self, peer: &PeerId, task: &TaskId, block: BlockIndex) {
         if let Some(link) = self.0.links.get(peer) {
             link.receiving().stop(task, block);
         }
     }
 
-    /// Where `peer` may be: at the end of its link and where it was heard since that received anything; without a link,
-    /// where its newest packet came from.
+    /// The likely addresses of `peer`: that of its link and [`Self::elsewhere`] or, without a link, the source of its
+    /// newest packet.
     pub fn places_of(&self, peer: &PeerId) -> [Option<SocketAddr>; 2] {
         match self.link(peer) {
             Some(link) => [Some(link.remote()), self.elsewhere(peer)],
@@ -338,22 +339,22 @@ impl Transport {
         }
     }
 
-    /// Where `peer` was heard since the link to it received anything: the link may lead nowhere any more. A packet that
-    /// somebody recorded can make it seem so, thus the link's end counts too.
+    /// The other address that `peer` has sent from since its link last received data, a hint that the link is dead. A
+    /// replayed packet can fake this, so keep using the link's address too.
     pub fn elsewhere(&self, peer: &PeerId) -> Option<SocketAddr> {
         self.0.links.elsewhere(peer)
     }
 
-    /// Whether this host knows a way to that address of another host.
+    /// Whether this host has a route to `to`, an address of another host.
     pub fn has_way(&self, to: SocketAddr) -> bool {
         let local = self.0.local;
         let speaks = to.is_ipv4() == local.is_ipv4() || local.ip() == Ipv6Addr::UNSPECIFIED;
-        // Every host with containers has the same address for them.
+        // Container bridges have the same address on every host, so such a route leads back here.
         let is_other = |from: IpAddr| from != to.ip() || from.is_loopback();
         speaks && !self.0.demux.shuns(to) && socket::way(None, to).is_ok_and(is_other)
     }
 
-    /// A peer says where it is: a new start of it that speaks from there is answered there at once.
+    /// Records a peer's advertised addresses. If the peer restarts at one of them, responses go there at once.
     pub fn set_told_addrs(&self, peer: &PeerId, addrs: &[SocketAddr]) {
         self.0.door.seal.tell(peer, addrs);
     }
@@ -362,7 +363,7 @@ impl Transport {
     pub async fn shutdown(&self) {
         self.0.stop.cancel();
         self.0.endpoint.close(Close::Shutdown.code(), b"");
-        // Whoever has not heard by now finds out.
+        // Peers that miss the close will time out.
         let _ = tokio::time::timeout(FAREWELL, self.0.endpoint.wait_idle()).await;
     }
 }

@@ -1,4 +1,4 @@
-//! Addresses that only one's own network can reach.
+//! Classifies addresses as private or public.
 
 use std::net::IpAddr;
 

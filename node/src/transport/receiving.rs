@@ -1,4 +1,4 @@
-//! A block on its way in, by a stream of QUIC or by a lane.
+//! Receives a block from a QUIC stream or a lane.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -15,9 +15,9 @@ use super::close::Close;
 use super::link::Link;
 use crate::ambient::Clock;
 
-/// How often the arrival of more bytes is told.
+/// The minimum interval between progress events.
 const FLOW_INTERVAL: Duration = Duration::from_millis(100);
-/// What brings nothing for so long is given up. The session gave up on it long before.
+/// A stream that delivers nothing for this long is abandoned. The session times out much earlier.
 pub(super) const STREAM_PATIENCE: Duration = Duration::from_secs(30);
 /// Bytes hashed at a time, while the next ones are on their way: enough for BLAKE3 to use the processor's
 /// vector units, and at most some 30 µs on the executor.
@@ -25,14 +25,14 @@ const HASH_STRIDE: usize = 64 * 1024;
 
 /// Where a block's bytes come from.
 pub(super) trait Pieces {
-    /// Puts what comes next into `body`. Cancel safe.
+    /// Appends the next bytes to `body`. Cancel safe.
     fn next(&mut self, body: &mut Body) -> impl Future<Output = Result<(), BodyError>> + Send;
 }
 
-/// Receives one block and tells it. Whether all of it came; an error is the peer's fault and costs it the link.
+/// Receives and reports one block. Returns whether it arrived completely. An error closes the link.
 ///
-/// What breaks off is not told: this node called it off, or it comes again another way, or the session's patience ends.
-/// If it were, the session would take it for what it asked the same peer for since.
+/// An interrupted block is not reported: this node cancelled it, or it is resent another way, or the session times out.
+/// The session could mistake such a report for the failure of a later request to the same peer.
 pub(super) async fn receive(
     pieces: &mut (impl Pieces + Send),
     link: &Link,
@@ -52,7 +52,7 @@ pub(super) async fn receive(
 }
 
 pub(super) enum BodyError {
-    /// It broke off or stalled.
+    /// The transfer was interrupted or stalled.
     Lost,
     /// The link must end.
     Fatal(Close),
@@ -64,7 +64,7 @@ impl From<Close> for BodyError {
     }
 }
 
-/// Reads, hashes and tells the block as soon as its last byte is there.
+/// Reads and hashes the block, and reports it as soon as the last byte arrives.
 async fn read_body(
     pieces: &mut impl Pieces,
     link: &Link,
@@ -110,7 +110,7 @@ fn flow_is_due(told: &mut Now) -> bool {
     due
 }
 
-/// A block on its way in, hashed as it grows.
+/// An incoming block, hashed incrementally.
 pub(super) struct Body {
     bytes: BytesMut,
     length: usize,
@@ -132,7 +132,7 @@ impl Body {
         self.bytes.len() == self.length
     }
 
-    /// More bytes than announced are the sender's fault.
+    /// Appends a chunk. Exceeding the announced length is a protocol violation.
     pub(super) fn push(&mut self, chunk: &[u8]) -> Result<(), Close> {
         if self.bytes.len() + chunk.len() > self.length {
             return Err(Close::Violation);
@@ -163,7 +163,7 @@ pub(crate) struct Receiving {
     entries: std::sync::Mutex<Vec<(BlockHeader, CancellationToken)>>,
 }
 
-/// A block's place in [`Receiving`], until dropped.
+/// A block's registration in [`Receiving`], removed on drop.
 pub(crate) struct Entry<'a> {
     receiving: &'a Receiving,
     token: CancellationToken,
@@ -188,7 +188,7 @@ impl Receiving {
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, Vec<(BlockHeader, CancellationToken)>> {
-        // A list of tokens is sound after every single step.
+        // A panic cannot leave the list inconsistent.
         self.entries
             .lock()
             .unwrap_or_else(std::sync::PoisonError::into_inner)
@@ -203,7 +203,7 @@ impl Entry<'_> {
 
 impl Drop for Entry<'_> {
     fn drop(&mut self) {
-        // A token cannot be compared; cancelled, it is told from the others. Those that `stop` cancelled go too.
+        // Tokens cannot be compared, so cancel this one and remove all cancelled tokens.
         self.token.cancel();
         self.receiving
             .lock()

@@ -1,4 +1,4 @@
-//! Peers with whom this node wants no link for a while.
+//! Peers whose links this node temporarily refuses.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -7,10 +7,10 @@ use dfnode_gossip::{Now, PeerId};
 
 use crate::ambient::Clock;
 
-/// Peers remembered; the one whose time ends first makes room.
+/// The limit on entries. Beyond it, the one that expires first is dropped.
 const MAX_REFUSED: usize = 1024;
 
-/// Who is refused, and until when.
+/// The expiry time of each refusal.
 #[derive(Debug, Default)]
 pub(crate) struct Refused(Mutex<BTreeMap<PeerId, Now>>);
 

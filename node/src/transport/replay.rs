@@ -1,4 +1,4 @@
-//! Which sealed packets came before.
+//! Replay protection for sealed packets.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -6,18 +6,18 @@ use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId};
 
-/// Packets that may overtake an older one of the same sender. A sender counts its packets to everybody, so
-/// two in a row for us can be far apart.
+/// The size of the replay window. A sender uses one counter for all receivers, so we may see large gaps.
 pub(super) const WINDOW: u64 = 512;
 const WORDS: usize = 8;
 
-/// Starts of one sender that are remembered: an old start's packets cannot be played again while it is.
+/// How many starts of one sender are remembered. Packets of a remembered start cannot be replayed.
 const STARTS_PER_SENDER: usize = 4;
 
-/// A start that was heard of so lately is alive: no other takes its place. Another one is its successor, or recorded.
+/// A start that sent a packet this recently keeps the sender's address, because another start may be a replay.
 pub(super) const ALIVE: Duration = Duration::from_secs(3);
 
-/// Senders remembered, each 600 bytes at most: four starts, and the four addresses that it names. A sender that is forgotten is taken for a new one.
+/// The limit on senders. Each takes at most 600 bytes, for four starts and four addresses. An evicted sender is treated
+/// as new.
 const MAX_SENDERS: usize = 32_768;
 
 /// One start of one sender.
@@ -27,10 +27,10 @@ pub(crate) struct Sender {
     pub(crate) salt: [u8; 8],
 }
 
-/// The counters that came, by sender.
+/// The counters received, by sender.
 ///
-/// Two halves: when the younger is full, the older is forgotten and the younger grows old. Who is heard of
-/// stays in the younger one.
+/// Two generations approximate LRU eviction: when `young` is full, it replaces `old`. Each packet moves its sender to
+/// `young`.
 #[derive(Debug, Default)]
 pub(crate) struct Seen {
     young: HashMap<PeerId, Record>,
@@ -40,9 +40,9 @@ pub(crate) struct Seen {
 #[derive(Clone, Debug)]
 struct Record {
     addr: SocketAddr,
-    /// Where the sender says that it is; empty while it did not since its first packet.
+    /// The sender's advertised addresses, if it has announced any since its first packet.
     told: Vec<SocketAddr>,
-    /// The one that the address is of comes last.
+    /// The start that `addr` belongs to comes last.
     starts: Vec<Start>,
 }
 
@@ -56,14 +56,14 @@ struct Start {
 }
 
 impl Seen {
-    /// Whether this counter came before or is too old to tell.
+    /// Whether this counter was already received or is older than the window.
     pub(crate) fn has(&self, sender: &Sender, counter: u64) -> bool {
         self.record(&sender.from)
             .and_then(|record| record.start(sender))
             .is_some_and(|start| start.has(counter))
     }
 
-    /// Remembers an authentic packet; false if it came before.
+    /// Records an authentic packet. Returns `false` for a replay.
     pub(crate) fn note(
         &mut self,
         now: Now,
@@ -84,8 +84,8 @@ impl Seen {
         self.record(peer).map(|record| record.addr)
     }
 
-    /// The sender says where it is: who speaks from there need not wait until an earlier start of it, which did not,
-    /// counts as dead.
+    /// Records a sender's advertised addresses. A start at one of them immediately supersedes a start at an
+    /// unadvertised address.
     pub(crate) fn tell(&mut self, peer: &PeerId, addrs: &[SocketAddr]) {
         let record = match self.young.get_mut(peer) {
             Some(record) => Some(record),

@@ -1,11 +1,11 @@
-//! Small packets beside QUIC: sealed with the cluster key, without a connection.
+//! Small connectionless packets, encrypted and authenticated with the cluster key.
 //!
-//! A packet is kind 1 ‖ sender 32 ‖ salt 8 ‖ counter 8 ‖ AES-128-GCM(body), little endian. What stands
-//! before the body is authenticated with it. The key is BLAKE3 of sender ‖ salt under the cluster key, the
-//! salt is new at each start and the counter never repeats, so no nonce is ever used twice.
+//! A packet is kind 1 ‖ sender 32 ‖ salt 8 ‖ counter 8 ‖ AES-128-GCM(body), little endian. The header is associated
+//! data. The key is BLAKE3 of sender ‖ salt under the cluster key. The salt is new at each start and the counter never
+//! repeats, so no nonce is reused.
 //!
-//! Who holds the cluster key can name any sender. A packet is bound neither to its receiver nor to a time:
-//! one that was recorded can be played to a node that never saw it. What travels here must bear that.
+//! Any holder of the cluster key can claim any sender. A packet is not bound to a receiver or a time, so it can be
+//! replayed to a node that has not seen it. Protocols that use packets must tolerate this.
 
 use std::net::SocketAddr;
 use std::sync::Mutex;
@@ -25,21 +25,21 @@ const COUNTER_AT: usize = SALT_AT + 8;
 const BODY_AT: usize = COUNTER_AT + 8;
 const TAG_BYTES: usize = 16;
 
-/// What a sealed packet is longer than its body.
+/// The overhead of a sealed packet.
 pub const SEAL_BYTES: usize = BODY_AT + TAG_BYTES;
-/// The longest body: with the seal, UDP and IPv6 it passes where 1280 bytes pass.
+/// The longest body that fits an MTU of 1280 bytes together with the seal and the UDP and IPv6 headers.
 pub const MAX_PACKET_BODY_BYTES: usize = dfnode_gossip::MAX_DATAGRAM_BYTES;
 
-/// Which machine a packet is for.
+/// The state machine that a packet is for.
 ///
-/// The number on the wire has QUIC's fixed bit (0x40) clear: that tells a packet from QUIC's.
+/// The wire value has QUIC's fixed bit (0x40) clear, which distinguishes it from a QUIC packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PacketKind {
     /// For `Gossip`.
     Gossip,
     /// For `LocalTracker`.
     Tracker,
-    /// Whether two members know the same, before they connect for a push/pull.
+    /// A state hash that two members compare before they connect for a push/pull.
     Glance,
 }
 
@@ -62,7 +62,7 @@ impl PacketKind {
     }
 }
 
-/// Why a datagram was dropped. Strangers send what they like: nobody is to blame.
+/// Why a datagram was dropped. No peer is penalized, because anyone can send datagrams.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum OpenError {
     #[error("not a sealed packet of ours")]
@@ -134,7 +134,7 @@ impl Seal {
         packet
     }
 
-    /// Opens `packet` in place, and remembers that it came and from where.
+    /// Decrypts `packet` in place and records its counter and source address.
     pub(crate) fn open<'a>(
         &self,
         packet: &'a mut [u8],
@@ -160,7 +160,7 @@ impl Seal {
         let length = body.len() - TAG_BYTES;
         let (text, tag) = body.split_at_mut(length);
         self.decrypt(&sender, counter, header, text, tag)?;
-        // Only now may the sender take up memory: strangers cannot fill the table.
+        // Record the sender only after authentication, so that outsiders cannot fill the table.
         if !self
             .seen()
             .note(ambient::Clock::now(), sender, counter, addr)
@@ -185,7 +185,7 @@ impl Seal {
         let (last, others) = self.accepted.split_last().ok_or(OpenError::NotAuthentic)?;
         let mut scratch;
         for cluster in others {
-            // A failed attempt leaves rubbish behind, so all but the last work on a copy.
+            // A failed attempt clobbers the buffer, so all but the last work on a copy.
             scratch = text.to_vec();
             let key = packet_key(cluster, &sender.from, sender.salt);
             if open_with(&key, counter, header, &mut scratch, tag) {
@@ -199,18 +199,18 @@ impl Seal {
             .ok_or(OpenError::NotAuthentic)
     }
 
-    /// Where the last packet of `peer` came from that was newer than all before it.
+    /// The source address of the newest packet of `peer`.
     pub(crate) fn addr_of(&self, peer: &PeerId) -> Option<SocketAddr> {
         self.seen().addr_of(peer)
     }
 
-    /// The peer says where it is.
+    /// Records the peer's advertised addresses.
     pub(crate) fn tell(&self, peer: &PeerId, addrs: &[SocketAddr]) {
         self.seen().tell(peer, addrs);
     }
 
     fn seen(&self) -> std::sync::MutexGuard<'_, Seen> {
-        // A table of counters is sound after every single step.
+        // A panic cannot leave the table inconsistent.
         self.seen
             .lock()
             .unwrap_or_else(std::sync::PoisonError::into_inner)
@@ -232,7 +232,7 @@ fn field<const N: usize>(header: &[u8; BODY_AT], at: usize) -> [u8; N] {
         .expect("the fields lie within the header")
 }
 
-/// Derived anew for each packet: 0.1 µs, and no table of keys to bound.
+/// Derives the key for one packet. This takes 0.1 µs, so no key cache is needed.
 fn packet_key(cluster: &[u8; 32], sender: &PeerId, salt: [u8; 8]) -> LessSafeKey {
     let mut hasher = blake3::Hasher::new_keyed(cluster);
     hasher.update(sender.as_bytes());

@@ -1,4 +1,4 @@
-//! The sockets under everything.
+//! Socket setup and route lookups.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
@@ -6,9 +6,9 @@ use std::os::fd::{AsFd, OwnedFd};
 
 use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, listen, socket_with, sockopt};
 
-/// What the kernel holds for us while we are busy: 300 ms at 100 Mbit/s, 30 ms at 1 Gbit/s.
+/// The kernel buffer size: 300 ms at 100 Mbit/s, 30 ms at 1 Gbit/s.
 const SOCKET_BUFFER_BYTES: usize = 4 * 1024 * 1024;
-/// Connections that wait for us while we are busy.
+/// The limit on TCP connections that wait to be accepted.
 const TCP_BACKLOG: i32 = 1024;
 
 /// Binds `listen`; an unspecified IPv6 address takes IPv4 as well, and falls back to IPv4 where the kernel has
@@ -30,7 +30,7 @@ pub(crate) fn bind_udp(listen: SocketAddr) -> io::Result<UdpSocket> {
 /// Listens by TCP where the UDP socket is bound.
 pub(super) fn bind_tcp(udp: SocketAddr) -> io::Result<TcpListener> {
     let socket = new_socket(udp, SocketType::STREAM)?;
-    // What is left of a stopped node's connections must not keep the next one from its port.
+    // Connections in `TIME_WAIT` must not keep a restarted node from binding its port.
     sockopt::set_socket_reuseaddr(&socket, true)?;
     bind(&socket, &udp)?;
     listen(&socket, TCP_BACKLOG)?;
@@ -45,20 +45,20 @@ fn has_no_ipv6(errno: rustix::io::Errno) -> bool {
     .contains(&errno)
 }
 
-/// Where a packet to `to` would leave from, here `from` if given.
+/// Looks up the route to `to`, optionally starting at `from`, and returns its source address.
 pub(crate) fn way(from: Option<IpAddr>, to: SocketAddr) -> io::Result<IpAddr> {
     let from = from.unwrap_or_else(|| match to {
         SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
         SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
     });
     let socket = UdpSocket::bind((from, 0))?;
-    // To connect a UDP socket looks for the way and sends nothing.
+    // Connecting a UDP socket looks up the route and sends nothing.
     socket.connect(to)?;
     Ok(socket.local_addr()?.ip())
 }
 
-/// Whether a link's way is lost: its own address is gone, or the routes from there. IPv6 addresses go with a cable that is
-/// pulled, and do not come back with it.
+/// Whether a link's local address or route is gone. Unplugging a cable removes IPv6 addresses, and plugging it in does
+/// not restore them.
 pub fn is_lost(from: Option<IpAddr>, to: SocketAddr) -> bool {
     way(from, to).is_err_and(|error| {
         matches!(
@@ -125,7 +125,7 @@ mod tests {
         assert_eq!(way(None, here).unwrap(), here.ip());
         assert!(!is_lost(None, here));
         assert!(!is_lost(Some(here.ip()), here));
-        // For documentation: no host has it.
+        // This address is reserved for documentation, so no host has it.
         assert!(is_lost(Some("192.0.2.1".parse().unwrap()), here));
     }
 

@@ -1,4 +1,4 @@
-//! Push/pull: three frames on a two-way stream. Their bytes are gossip's business.
+//! Push/pull: three frames on a bidirectional stream. The gossip crate defines their content.
 
 use std::time::Duration;
 
@@ -17,16 +17,16 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Push/pulls that one peer may have open with us.
 const MAX_SYNCS: usize = 4;
 
-/// Why a push/pull came to nothing. The link lives on.
+/// Why a push/pull failed. The failure does not close the link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SyncError {
-    /// The other side let go of it, or the link ended.
+    /// The other side aborted it, or the link ended.
     #[error("the push/pull was broken off")]
     Ended,
     /// The other side took too long.
     #[error("the push/pull took too long")]
     TimedOut,
-    /// The other side's frame is longer than any may be.
+    /// The other side's frame exceeds the size limit.
     #[error("the push/pull brought too many bytes")]
     TooLong,
 }
@@ -43,7 +43,7 @@ impl From<FrameError> for SyncError {
 /// The initiator's side, after the answer came.
 #[derive(Debug)]
 pub struct SyncAnswer {
-    /// What the acceptor answered.
+    /// The acceptor's response.
     pub answer: Bytes,
     send: SendStream,
 }
@@ -53,7 +53,7 @@ impl SyncAnswer {
     ///
     /// # Errors
     ///
-    /// If it did not get through; what the answer brought counts all the same.
+    /// If the frame was not delivered. The response is still valid.
     pub async fn finish(mut self, last: Vec<u8>) -> Result<(), SyncError> {
         step(async {
             write(&mut self.send, last).await?;
@@ -67,7 +67,7 @@ impl SyncAnswer {
     }
 }
 
-/// The acceptor's side, after the first frame came. Dropping it breaks the push/pull off.
+/// The acceptor's side after the first frame. Dropping it aborts the push/pull.
 #[derive(Debug)]
 pub struct SyncReply {
     send: SendStream,
@@ -94,7 +94,7 @@ impl SyncReply {
 pub(crate) async fn open(connection: &Connection, first: Vec<u8>) -> Result<SyncAnswer, SyncError> {
     step(async {
         let (mut send, mut recv) = connection.open_bi().await.map_err(|_| SyncError::Ended)?;
-        // Fails only for a closed stream, which the next write tells as well.
+        // This fails only on a closed stream, which the next write reports.
         let _ = send.set_priority(super::CONTROL_PRIORITY);
         write(&mut send, first).await?;
         let answer = frame::read(&mut recv, MAX_SYNC_BYTES).await?;
@@ -103,7 +103,7 @@ pub(crate) async fn open(connection: &Connection, first: Vec<u8>) -> Result<Sync
     .await
 }
 
-/// Takes the peer's push/pulls until the connection ends.
+/// Accepts the peer's push/pulls until the connection ends.
 pub(crate) async fn accept(link: Link, arrivals: Arrivals) -> Result<(), Close> {
     let mut streams = JoinSet::new();
     loop {
@@ -122,7 +122,7 @@ pub(crate) async fn accept(link: Link, arrivals: Arrivals) -> Result<(), Close> 
 }
 
 async fn receive(link: Link, send: SendStream, mut recv: RecvStream, arrivals: Arrivals) {
-    // Fails only for a closed stream, which the next write tells as well.
+    // This fails only on a closed stream, which the next write reports.
     let _ = send.set_priority(super::CONTROL_PRIORITY);
     let first = step(async { Ok(frame::read(&mut recv, MAX_SYNC_BYTES).await?) }).await;
     match first {
@@ -132,7 +132,7 @@ async fn receive(link: Link, send: SendStream, mut recv: RecvStream, arrivals: A
                 open,
                 reply: SyncReply { send, recv },
             };
-            // If nobody listens any more, the link is about to end.
+            // This fails only during shutdown.
             let _ = arrivals.send(arrival).await;
         }
         Err(error) => {

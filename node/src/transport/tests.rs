@@ -26,7 +26,7 @@ const PATIENCE: Duration = Duration::from_secs(10);
 struct Node {
     transport: Transport,
     incoming: Incoming,
-    /// Keeps others from its port.
+    /// Occupies the node's TCP port.
     taken_port: Option<TcpSocket>,
 }
 
@@ -55,7 +55,7 @@ impl Node {
         }
     }
 
-    /// A node whose TCP port is somebody else's.
+    /// Starts a node whose TCP port is already in use.
     async fn without_tcp(keys: &ClusterKeys) -> Self {
         let taken = TcpSocket::new_v4().unwrap();
         taken.bind(([127, 0, 0, 1], 0).into()).unwrap();

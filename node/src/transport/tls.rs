@@ -18,8 +18,8 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 use super::certificate::{self, NodeCertificate};
 use crate::identity::Identity;
 
-/// What this node speaks, by the names that the handshakes compare, best first. The two sides take the first one of the
-/// acceptor's list that the dialler offers as well; without any there is no connection.
+/// The ALPN protocols that this node supports, best first. The handshake picks the acceptor's first protocol that the
+/// dialler also offers, and fails if there is none.
 ///
 /// The protocols of version 1 stay in the lists as long as released nodes speak nothing else.
 const SPOKEN: Protocols = Protocols {
@@ -35,17 +35,17 @@ struct Protocols {
     lanes: &'static [&'static str],
 }
 
-/// Certificates name keys, not hosts; TLS wants a name all the same.
+/// A placeholder. TLS requires a server name, but certificates identify keys rather than hosts.
 pub(crate) const SERVER_NAME: &str = "dfnode";
 
-/// Both sides' TLS.
+/// The client and server TLS configurations.
 pub(crate) struct TlsConfigs {
     pub(crate) client: Arc<QuicClientConfig>,
     pub(crate) server: Arc<QuicServerConfig>,
     pub(crate) lanes: LaneTls,
 }
 
-/// Both sides' TLS over TCP.
+/// The client and server TLS configurations for lanes.
 #[derive(Clone)]
 pub(crate) struct LaneTls {
     pub(crate) connector: TlsConnector,
@@ -58,7 +58,7 @@ impl std::fmt::Debug for LaneTls {
     }
 }
 
-/// Why this node cannot speak TLS. It is none of the operator's doing.
+/// An internal failure to set up TLS. Configuration cannot cause it.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot set up TLS: {0}")]
 pub struct TlsError(String);
@@ -129,7 +129,7 @@ fn alpn(protocols: &[&str]) -> Vec<Vec<u8>> {
         .collect()
 }
 
-/// AES-128 first: with the processor's help it costs the least per byte.
+/// Prefers AES-128, which is the cheapest cipher with hardware support.
 fn provider() -> CryptoProvider {
     use ring::{cipher_suite as suite, kx_group as group};
     CryptoProvider {
@@ -152,12 +152,12 @@ pub(crate) fn peer_at(connection: &quinn::Connection) -> Option<PeerId> {
     peer_in(chain.first()?).ok()
 }
 
-/// The same for a connection by TCP.
+/// Like [`peer_at`], for a lane.
 pub(crate) fn peer_behind(connection: &rustls::CommonState) -> Option<PeerId> {
     peer_in(connection.peer_certificates()?.first()?).ok()
 }
 
-/// The name that the other side of a connection by TCP is called by.
+/// The server name for a lane's handshake.
 pub(crate) fn server_name() -> ServerName<'static> {
     ServerName::try_from(SERVER_NAME).expect("it is a name")
 }
@@ -294,7 +294,7 @@ mod tests {
         TlsConfigs::speaking(protocols, &Identity::generate(), None).unwrap()
     }
 
-    /// What a link speaks between a dialler and an acceptor.
+    /// Returns the protocol negotiated for a link.
     async fn link_protocol(dialler: &Protocols, acceptor: &Protocols) -> String {
         let here = ([127, 0, 0, 1], 0).into();
         let server = ServerConfig::with_crypto(tls(acceptor).server);
@@ -310,7 +310,7 @@ mod tests {
         String::from_utf8(handshake.unwrap().protocol.unwrap()).unwrap()
     }
 
-    /// What a lane speaks between a dialler and an acceptor.
+    /// Returns the protocol negotiated for a lane.
     async fn lane_protocol(dialler: &Protocols, acceptor: &Protocols) -> String {
         let (near, far) = tokio::io::duplex(64 * 1024);
         let (dialler, acceptor) = (tls(dialler).lanes, tls(acceptor).lanes);

@@ -1,4 +1,4 @@
-//! How far a caller is, and what the node makes of it.
+//! Flow control between a node and its caller.
 
 use futures::FutureExt as _;
 use serde_json::json;
@@ -8,7 +8,7 @@ use super::*;
 
 const SOON: Duration = Duration::from_secs(10);
 
-/// Tells a caller of one more byte.
+/// Sends a progress event.
 fn tell_progress(sender: &DownloadSender) {
     sender
         .send(GetEvent::Progress(GetProgress::default()))
@@ -25,7 +25,7 @@ fn started(file: CacheFile) -> GetEvent {
     })
 }
 
-/// Waits until what was sent is on its way to the caller.
+/// Waits until all events have been forwarded to the caller.
 async fn relayed(sender: &DownloadSender) {
     timeout(SOON, sender.caught_up()).await.unwrap();
 }
@@ -39,10 +39,10 @@ async fn a_node_waits_for_a_caller_that_still_copies() {
     download.next().await.unwrap().unwrap();
     tell_progress(&sender);
     download.next().await.unwrap().unwrap();
-    // The caller copies what it was told of, and the node goes on to what follows.
+    // While the caller copies, the node sends one event ahead.
     relayed(&sender).await;
     tell_progress(&sender);
-    // Not further, though.
+    // It sends no more than one.
     let is_held = async {
         while sender.caught_up().now_or_never().is_some() {
             sleep(Duration::from_millis(1)).await;
@@ -55,7 +55,7 @@ async fn a_node_waits_for_a_caller_that_still_copies() {
     relayed(&sender).await;
 }
 
-/// It never says how far it is, and must not be waited for until it does.
+/// An older caller sends no acknowledgements, so the node must not wait for them.
 #[tokio::test]
 async fn a_caller_of_an_older_release_gets_its_download() {
     let mut house = House::new();
@@ -80,7 +80,7 @@ async fn a_caller_of_an_older_release_gets_its_download() {
     }
 }
 
-/// It would take whatever its caller says for a hang-up.
+/// An older node treats an acknowledgement as a disconnect.
 #[tokio::test]
 async fn a_node_of_an_older_release_is_told_nothing() {
     let folder = TempDir::new().unwrap();

@@ -1,8 +1,8 @@
-//! Who may do what.
+//! Authorization of requests.
 
 use super::*;
 
-/// A caller with another user's id; what it asks is answered as over a socket.
+/// Sends a request as `caller` and returns the response.
 async fn ask_as(caller: Caller, request: Request) -> (Reply, FakeNode) {
     let (node, _downloads) = node();
     let (ours, theirs) = UnixStream::pair().unwrap();

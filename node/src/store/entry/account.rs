@@ -1,4 +1,4 @@
-//! What of a task is in its file, beside the room that it has: the difference may still be written.
+//! Tracks the space that tasks have reserved but not yet written.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -8,7 +8,7 @@ use tokio::sync::watch;
 
 use crate::store::progress::Progress;
 
-/// Bytes that the tasks of a store have room for and have not written, all together.
+/// Reserved but unwritten bytes, summed over all tasks of a store.
 #[derive(Debug, Default)]
 pub(in crate::store) struct Unwritten(AtomicU64);
 
@@ -18,7 +18,7 @@ impl Unwritten {
     }
 }
 
-/// One task's progress, and its part of [`Unwritten`], which follows each change of either.
+/// One task's progress and reservation. Every change to either updates [`Unwritten`].
 pub(in crate::store) struct Account {
     progress: watch::Sender<Progress>,
     total: Arc<Unwritten>,
@@ -27,9 +27,9 @@ pub(in crate::store) struct Account {
 
 #[derive(Default)]
 struct Counted {
-    /// Bytes of room.
+    /// Reserved bytes.
     charge: u64,
-    /// Those of them that are in the total.
+    /// This task's contribution to the total.
     unwritten: u64,
 }
 
@@ -50,7 +50,7 @@ impl Account {
         self.progress.subscribe()
     }
 
-    /// Changes the progress. Readers hear of it if `change` says so; returns what it says.
+    /// Updates the progress and notifies readers if `change` returns `true`. Returns that result.
     pub(super) fn change(&self, change: impl FnOnce(&mut Progress) -> bool) -> bool {
         let is_news = self.progress.send_if_modified(change);
         self.count(|_| {});
@@ -68,7 +68,7 @@ impl Account {
     fn count(&self, change: impl FnOnce(&mut u64)) -> u64 {
         let mut counted = self.counted.lock().unwrap_or_else(PoisonError::into_inner);
         change(&mut counted.charge);
-        // Read under the lock: of two changes at once, the later count has both.
+        // Read under the lock, so that the later of two concurrent updates sees both changes.
         let unwritten = counted
             .charge
             .saturating_sub(self.progress.borrow().written_bytes());

@@ -1,7 +1,7 @@
-//! Blocks whose beginning lies in the file while the rest is still to come from the source.
+//! Partial blocks: the start is in the file, and the rest has yet to come from the source.
 //!
-//! The bytes lie where the whole block will, so they take no further room. No reader is told of them: the block
-//! is not among the written ones. What counts after a restart is their hash, which the index keeps.
+//! The bytes are stored at the block's final offset, so they need no extra space. The block does not count as written,
+//! so readers do not see it. The index keeps a hash to verify the bytes after a restart.
 
 use std::os::unix::fs::FileExt;
 
@@ -12,12 +12,12 @@ use tracing::debug;
 use super::{Entry, Stage, Stamp, State};
 use crate::store::record::BegunBlock;
 
-/// Begun blocks that are kept for one task: more than a node reads at once of one source.
+/// The limit on partial blocks per task. It exceeds the number of a node's concurrent reads from one source.
 pub(in crate::store) const MAX_BEGUN: usize = 64;
 
 impl Entry {
-    /// Writes the beginning of a block to its place, unless the block has come meanwhile. Blocking; the caller is the
-    /// only writer of this file. Returns whether there is something new to commit.
+    /// Writes a partial block unless the whole block has arrived. Returns whether there is something to commit.
+    /// Blocking; the caller must be the file's only writer.
     pub(in crate::store) fn write_begun(&self, block: BlockIndex, bytes: &Bytes) -> bool {
         let Some(offset) = self.place_of_begun(block, bytes) else {
             return false;
@@ -31,7 +31,7 @@ impl Entry {
         let is_last = state.writing.is_empty();
         let stamp = written.as_ref().ok().copied();
         state.proof.write_ended(stamp, is_last);
-        // Whatever came of the write, the older bytes are not certain to be there.
+        // Even a failed write may have overwritten the previous bytes.
         state.begun.remove(&block);
         state.unsynced = true;
         match written {
@@ -49,11 +49,11 @@ impl Entry {
         true
     }
 
-    /// Where the beginning of a block is to be written; `None` if it must not be.
+    /// Marks a partial block as being written and returns its offset, or `None` if it must not be written.
     fn place_of_begun(&self, block: BlockIndex, bytes: &Bytes) -> Option<u64> {
         let mut state = self.lock();
         let range = state.meta.layout.range_of(block);
-        // The last block of a stream ends where the file does: no byte may lie behind it.
+        // A stream's last block ends at the end of the file, so stray bytes would extend it.
         let fits = state.meta.layout.length().is_some()
             && !bytes.is_empty()
             && bytes.len() as u64 <= range.end - range.start;
@@ -65,7 +65,7 @@ impl Entry {
         (fits && is_wanted && state.writing.insert(block)).then_some(range.start)
     }
 
-    /// The beginning of a block, if the file still holds it. Blocking.
+    /// Reads a partial block if it still matches its hash. Blocking.
     pub(in crate::store) fn read_begun(&self, block: BlockIndex) -> Option<Bytes> {
         let (begun, start) = {
             let state = self.lock();
@@ -83,7 +83,7 @@ impl Entry {
     }
 }
 
-/// Forgets what was found to be wrong, unless the block was begun anew meanwhile.
+/// Drops a damaged partial block unless it has been rewritten meanwhile.
 fn forget(state: &mut State, wrong: &BegunBlock) {
     let block = BlockIndex(wrong.block);
     if state.begun.get(&block) == Some(wrong) {

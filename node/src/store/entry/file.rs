@@ -1,4 +1,4 @@
-//! A task's file: making, reading and writing it.
+//! Creates, reads and writes a task's file.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -36,9 +36,9 @@ impl Entry {
         Ok(whole.then(|| Bytes::from(bytes)))
     }
 
-    /// The open file. Blocking, briefly.
+    /// Returns the file, opening it if needed. Blocks briefly.
     ///
-    /// Somebody may have taken it away: then an empty one stands for it, and its blocks are found missing.
+    /// If the file was deleted externally, an empty one is created, and its blocks then fail verification.
     pub(in crate::store) fn file(&self) -> io::Result<Arc<File>> {
         if let Some(file) = &self.lock().file {
             return Ok(Arc::clone(file));
@@ -46,7 +46,7 @@ impl Entry {
         let mut options = OpenOptions::new();
         let options = options.read(true).write(true).mode(0o600);
         let (file, is_new) = match options.open(&self.path) {
-            // Another thread may find the same, and make it first.
+            // Another thread may create the file first.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 (options.create(true).truncate(false).open(&self.path)?, true)
             }
@@ -63,12 +63,12 @@ impl Entry {
         Ok(Arc::clone(state.file.get_or_insert_with(|| Arc::new(file))))
     }
 
-    /// Opens the file anew when it is next needed.
+    /// Closes the file. The next use reopens it.
     pub(in crate::store) fn let_go(&self) {
         self.lock().file = None;
     }
 
-    /// Makes the file. Blocking. Returns the blocks that waited for it, or that the task was removed.
+    /// Creates the file. Returns the blocks that are waiting for it, or `None` if the task was removed. Blocking.
     pub(in crate::store) fn create_file(&self) -> io::Result<Option<Vec<BlockIndex>>> {
         let mut options = OpenOptions::new();
         let file = options
@@ -87,7 +87,7 @@ impl Entry {
         Ok(Some(state.pending.keys().copied().collect()))
     }
 
-    /// Tells whoever waits that the place is ready, unless it was taken away meanwhile.
+    /// Notifies waiters that the file is ready, unless the task was removed meanwhile.
     pub(in crate::store) fn announce(&self) {
         self.opened.send_if_modified(|opening| {
             let waited = *opening == Opening::Pending;
@@ -98,18 +98,18 @@ impl Entry {
         });
     }
 
-    /// Lets go of the file if nothing is under way; it opens again when needed.
+    /// Closes the file if no write or sync is outstanding. The next use reopens it.
     pub(in crate::store) fn close_idle(&self) {
         let mut state = self.lock();
         if state.pending.is_empty() && state.writing.is_empty() && !state.unsynced {
             state.file = None;
             state.proof.drop_digests();
-            // Emptied, they would keep the room of eleven blocks each.
+            // An emptied B-tree still holds a node of eleven slots.
             (state.pending, state.writing) = Default::default();
         }
     }
 
-    /// A block to write now and its place, unless another thread is at it.
+    /// Claims a pending block and returns its bytes and offset, unless another thread is writing it.
     pub(in crate::store) fn begin_write(&self, block: BlockIndex) -> Option<(Bytes, u64)> {
         let mut state = self.lock();
         let bytes = state.pending.get(&block)?.clone();
@@ -117,7 +117,7 @@ impl Entry {
         state.writing.insert(block).then_some((bytes, offset))
     }
 
-    /// The block that [`begin_write`](Self::begin_write) gave is in the file, or could not be written.
+    /// Records the outcome of a write started with [`begin_write`](Self::begin_write).
     pub(in crate::store) fn end_write_if(
         &self,
         block: BlockIndex,

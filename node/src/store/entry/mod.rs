@@ -1,8 +1,8 @@
-//! One version of one task: its file, what waits to be written, and what is believed of it.
+//! One version of a task: its file, its pending writes and its verification state.
 //!
-//! A block is first *pending* (in memory, readable at once), then *written* (in the file, readable by
-//! descriptor), then *durable* (synced and named by the index). No lock is held over a write, a read or a
-//! sync; opening the file is the one call that may happen under none either.
+//! A block is first *pending* (in memory, readable at once), then *written* (in the file, readable by descriptor), then
+//! *durable* (synced and listed in the index). The state lock is not held while the file is opened, written, read or
+//! synced.
 
 mod account;
 mod begun;
@@ -38,7 +38,7 @@ const MAX_DIGESTS_PER_BLOCK: u32 = 8;
 /// Digests that any task's batches may hold, however small it is or while its length is unknown.
 const MIN_DIGESTS: u32 = 1 << 16;
 
-/// Whether the place of a task is ready.
+/// The state of a task's reservation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Opening {
     Pending,
@@ -49,23 +49,23 @@ pub(super) enum Opening {
 pub(super) struct Entry {
     pub(super) task: TaskId,
     pub(super) version: VersionId,
-    /// Names the file; never used twice, so a late writer of a removed task harms nobody.
+    /// Part of the file name. Never reused, so a late write to a removed task cannot damage its successor.
     pub(super) generation: u64,
     pub(super) path: PathBuf,
     pub(super) opened: watch::Sender<Opening>,
     pub(super) progress: Account,
     used_at_ms: AtomicU64,
-    /// There is room for parts of it alone, as they are asked for.
+    /// Whether space is reserved only for the requested parts.
     is_part: AtomicBool,
     state: Mutex<State>,
-    /// Held while blocks in doubt are compared: whoever else wants to know waits and finds them proven.
+    /// Held during an audit, so that concurrent audits do not verify the same blocks twice.
     pub(super) auditing: tokio::sync::Mutex<()>,
 }
 
-/// How far a task's file is.
+/// The lifecycle of a task's file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stage {
-    /// It is not made yet: blocks wait in memory.
+    /// The file does not exist yet. Blocks wait in memory.
     Waiting,
     /// Blocks go to the writers as they come.
     Ready,
@@ -80,7 +80,7 @@ struct State {
     stage: Stage,
     file: Option<Arc<File>>,
     pending: BTreeMap<BlockIndex, Bytes>,
-    /// Blocks that a thread is writing now: a second writer of one leaves it to the first.
+    /// Blocks that are being written. Other writers skip them.
     writing: BTreeSet<BlockIndex>,
     /// Blocks whose beginning is in the file.
     begun: BTreeMap<BlockIndex, BegunBlock>,
@@ -93,11 +93,11 @@ struct State {
     proof: Proof,
 }
 
-/// What a put did.
+/// The result of [`Entry::put`].
 pub(super) struct Taken {
     /// The file is open: hand the block to a writer.
     pub(super) ready: bool,
-    /// How many bytes wait more (or, for a replaced block, fewer) than before.
+    /// Bytes added to the pending total. `freed` counts those of a replaced block.
     pub(super) added: u64,
     pub(super) freed: u64,
 }
@@ -107,27 +107,27 @@ pub(super) enum BlockLocation {
     Memory(Bytes),
     File {
         range: Range<u64>,
-        /// The block fills its range: a shorter one is damaged.
+        /// Whether the block must fill its range, so that a short read means damage.
         exact: bool,
-        /// Its bytes are known to be those that were verified.
+        /// Whether the bytes can be used without verifying them again.
         proven: bool,
     },
     Nowhere,
 }
 
-/// What is left to do after a block was written.
+/// The outcome of writing a block.
 pub(super) enum Written {
-    /// It is in the file; this many bytes wait no more.
+    /// The block is in the file, and this many pending bytes are released.
     Done(u64),
-    /// It was replaced meanwhile, or not written: it is to be written again.
+    /// The block was replaced meanwhile or the write failed, so it is still pending.
     Again,
     /// The task is gone.
     Dropped,
 }
 
-/// What one commit needs of a task.
+/// The state of a task to commit.
 pub(super) struct Snapshot {
-    /// To sync before the index may name what `change` says.
+    /// The file to sync before `change` is written to the index.
     pub(super) file: Option<Arc<File>>,
     pub(super) change: TaskChange,
 }
@@ -169,7 +169,7 @@ impl Entry {
         }
     }
 
-    /// A task as the index knows it.
+    /// Restores a task from the index.
     pub(super) fn restored(indexed: &Indexed, path: PathBuf, unwritten: Arc<Unwritten>) -> Self {
         let record = &indexed.record;
         let entry = Self::new(
@@ -185,7 +185,7 @@ impl Entry {
             true
         });
         entry.used_at_ms.store(record.used_at_ms, Ordering::Relaxed);
-        // Of the rest nobody has asked for anything yet.
+        // Space for the missing blocks is reserved only when they are requested.
         entry.set_part(!record.complete && record.meta.layout.length().is_some());
         {
             let mut state = entry.lock();
@@ -214,7 +214,7 @@ impl Entry {
         self.used_at_ms.load(Ordering::Relaxed)
     }
 
-    /// For the rack alone, which orders tasks by it.
+    /// Only the catalog may call this, because it orders tasks by this time.
     pub(super) fn set_used_at_ms(&self, at: u64) {
         self.used_at_ms.store(at, Ordering::Relaxed);
     }
@@ -241,7 +241,7 @@ impl Entry {
         self.lock().complete = true;
     }
 
-    /// Whether there is room for parts of it alone.
+    /// Whether space is reserved only for parts of the task.
     pub(super) fn is_part(&self) -> bool {
         self.is_part.load(Ordering::Relaxed)
     }
@@ -250,7 +250,7 @@ impl Entry {
         self.is_part.store(is_part, Ordering::Relaxed);
     }
 
-    /// Bytes that it is known to need: those of the version, or those that are here if there is room for parts alone.
+    /// The bytes to reserve: the whole version, or only the written bytes if the reservation is partial.
     pub(super) fn needed_bytes(&self) -> u64 {
         if self.is_part() {
             return self.written_bytes();
@@ -258,7 +258,7 @@ impl Entry {
         self.whole_bytes()
     }
 
-    /// Bytes that the version is known to need: its length, or how far its blocks reach.
+    /// The version's length or, while that is unknown, the end of its highest block.
     pub(super) fn whole_bytes(&self) -> u64 {
         let state = self.lock();
         let layout = state.meta.layout;
@@ -288,17 +288,17 @@ impl Entry {
         self.progress.borrow().written_bytes()
     }
 
-    /// Bytes that are counted for it in the store.
+    /// The bytes that count against the quota.
     pub(super) fn charge(&self) -> u64 {
         self.progress.charge()
     }
 
-    /// For the rack alone, whose totals have it.
+    /// Only the catalog may call this, because its totals include the value.
     pub(super) fn set_charge(&self, bytes: u64) {
         self.progress.set_charge(bytes);
     }
 
-    /// Learns what became known of the version since, and tries again after a failure.
+    /// Merges newer metadata and clears a write failure, so that writing can resume.
     pub(super) fn refresh(&self, meta: &Meta, about: About) {
         {
             let mut state = self.lock();
@@ -318,7 +318,7 @@ impl Entry {
         });
     }
 
-    /// Takes a block; it is readable from here on.
+    /// Queues a block for writing. It is readable at once.
     pub(super) fn put(&self, block: BlockIndex, bytes: Bytes) -> Result<Taken, PutError> {
         let mut state = self.lock();
         if state.stage == Stage::Removed || self.progress.borrow().failure.is_some() {
@@ -326,7 +326,7 @@ impl Entry {
         }
         let range = state.meta.layout.range_of(block);
         let (wanted, given) = (range.end - range.start, bytes.len() as u64);
-        // Only the end of a stream tells how long its last block is.
+        // While a stream's length is unknown, any block may be the short last one.
         let fits = given == wanted || (state.meta.layout.length().is_none() && given < wanted);
         if !fits || given == 0 {
             return Err(PutError::Length(block));
@@ -339,7 +339,7 @@ impl Entry {
         state.begun.remove(&block);
         let replaced = state.pending.insert(block, bytes);
         if was_written || replaced.is_some() {
-            // Wherever the older bytes were, the whole was checked with them.
+            // The whole-file check covered the replaced bytes.
             state.complete = false;
         }
         Ok(Taken {
@@ -349,7 +349,7 @@ impl Entry {
         })
     }
 
-    /// Takes a written block out of what readers are told; `true` if it was in.
+    /// Removes a block from the written set. Returns whether it was in the set.
     fn take_back(&self, block: BlockIndex) -> bool {
         self.progress.change(|progress| {
             let was_written = progress.written.remove(block);
@@ -358,7 +358,7 @@ impl Entry {
         })
     }
 
-    /// Drops a block that is not believed any more; returns how many bytes wait no more.
+    /// Drops an untrusted block. Returns the pending bytes released.
     pub(super) fn discard(&self, block: BlockIndex) -> u64 {
         let mut state = self.lock();
         self.take_back(block);
@@ -406,7 +406,7 @@ impl Entry {
         }
     }
 
-    /// The rest of the task cannot be written; returns how many bytes wait no more.
+    /// Records a write failure and drops all pending blocks. Returns the bytes released.
     pub(super) fn fail(&self, failure: WriteFailure) -> u64 {
         let mut state = self.lock();
         state.writing.clear();
@@ -417,7 +417,7 @@ impl Entry {
         take_pending(&mut state)
     }
 
-    /// The task's place could not be made ready, or is taken away; returns how many bytes wait no more.
+    /// Marks the task as removed and fails a pending reservation with `why`. Returns the pending bytes released.
     pub(super) fn remove(&self, why: ReserveError) -> u64 {
         let mut state = self.lock();
         state.stage = Stage::Removed;
@@ -436,7 +436,7 @@ impl Entry {
         take_pending(&mut state)
     }
 
-    /// What the next commit is to make durable; `None` if there is nothing to believe.
+    /// Takes the state to commit. Returns `None` if the task has no file.
     pub(super) fn snapshot(&self) -> Option<Snapshot> {
         let mut state = self.lock();
         if state.stage != Stage::Ready {
@@ -472,7 +472,7 @@ impl Entry {
         })
     }
 
-    /// The commit of a snapshot failed: the next one does it again.
+    /// Puts a snapshot back after a failed commit, so that the next commit includes it.
     pub(super) fn undo_snapshot(&self, snapshot: Snapshot) {
         let mut state = self.lock();
         state.unsynced |= snapshot.file.is_some();

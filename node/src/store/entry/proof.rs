@@ -1,10 +1,9 @@
-//! Whether a task's file still holds what was verified once.
+//! Tracks which blocks of a file must be verified again before use.
 //!
-//! What this process wrote or compared is as it was verified, as long as nobody else touched the file, which the
-//! file system tells: the file's stamp is compared before each write and each use. What an earlier process wrote
-//! is compared with its signed digests before it is used, and everything once more when the last comparison is
-//! old: a disk can change bytes that nobody wrote. A block without any digest is taken as it is: its whole has
-//! one, or nobody can tell.
+//! Blocks that this process wrote or verified are trusted until the file is modified externally. To detect that, the
+//! file's [`Stamp`] is checked before each write and each use. Blocks from before a restart are verified against their
+//! signed digests on first use. Verifications also expire, because a disk can corrupt data silently. A block without a
+//! digest is accepted: only the digest of the whole file, if there is one, can check it.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, Metadata};
@@ -20,10 +19,11 @@ use tracing::warn;
 
 use super::{BlockLocation, Entry};
 
-/// How long a file that nobody touches is believed without being read again.
+/// How long the verification of an unmodified file stays valid.
 const MAX_PROOF_AGE: Duration = Duration::from_hours(1);
 
-/// What signers said of a task's blocks. Where they disagree, any of them will do: the tracker has judged.
+/// The signed digests of a task's blocks. If signers disagree, any digest is accepted, because the tracker has already
+/// decided which bytes to keep.
 #[derive(Debug, Default)]
 pub(in crate::store) struct Digests(BTreeMap<BlockIndex, Vec<BlockDigest>>);
 
@@ -38,7 +38,7 @@ impl Digests {
         Self(digests)
     }
 
-    /// Whether these may be the bytes of a block.
+    /// Whether `bytes` match one of the block's digests, or the block has none.
     pub(in crate::store) fn allow(&self, block: BlockIndex, bytes: &[u8]) -> bool {
         let Some(known) = self.0.get(&block) else {
             return true;
@@ -47,7 +47,7 @@ impl Digests {
     }
 }
 
-/// When a file was last changed, how long it is, and which it is.
+/// A file's change time, length and inode, used to detect external modification.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::store) struct Stamp {
     changed: (i64, i64),
@@ -56,7 +56,7 @@ pub(in crate::store) struct Stamp {
 }
 
 impl Stamp {
-    /// Of a file as it is now.
+    /// Reads the current stamp of `file`.
     pub(in crate::store) fn of(file: &File) -> io::Result<Self> {
         file.metadata().map(|found| Self::from(&found))
     }
@@ -72,22 +72,22 @@ impl From<&Metadata> for Stamp {
     }
 }
 
-/// What is known of the blocks in a file.
+/// The verification state of a file.
 #[derive(Debug, Default)]
 pub(super) struct Proof {
-    /// Blocks that are as they were verified.
+    /// Blocks that need no verification.
     proven: BlockSet,
-    /// Grows when `proven` is emptied: who compared a block before that knows nothing of it now.
+    /// Incremented when `proven` is cleared, which invalidates verifications in progress.
     round: u64,
-    /// Since when blocks were proven in this round.
+    /// When this round began.
     since: Option<Now>,
-    /// The file when it was last looked at with nothing under way.
+    /// The last stamp seen while no write was in progress.
     stamp: Option<Stamp>,
-    /// How often somebody else was found to have touched the file.
+    /// The number of external modifications detected.
     touches: u64,
     /// The newest stamp of the writes that overlap now.
     writing: Option<Stamp>,
-    /// Counts the writes that ended, so that a look knows whether one came in between.
+    /// Counts finished writes, so that a stamp check can detect a concurrent one.
     writes: u64,
     digests: Option<Arc<Digests>>,
 }
@@ -97,7 +97,7 @@ impl Proof {
         self.proven.insert(block);
     }
 
-    /// A write ended, the file being `stamp` right after it; `is_last` if no other is under way.
+    /// Records the file's `stamp` after a write. `is_last` means that no other write is in progress.
     pub(super) fn write_ended(&mut self, stamp: Option<Stamp>, is_last: bool) {
         self.writes += 1;
         self.writing = self.writing.max(stamp);
@@ -110,7 +110,7 @@ impl Proof {
         self.proven.remove(block);
     }
 
-    /// The digests at hand are no longer all, or not worth their memory.
+    /// Drops the cached digests, because they are outdated or the task is idle.
     pub(super) fn drop_digests(&mut self) {
         self.digests = None;
     }
@@ -123,7 +123,7 @@ impl Proof {
         self.writes
     }
 
-    /// The file is `stamp` and nobody of ours is writing: what if it was another before?
+    /// Starts a new round if the stamp changed or the round expired. No write may be in progress.
     fn look(&mut self, stamp: Stamp, now: Now) {
         let is_touched = self.stamp.is_some_and(|known| known != stamp);
         self.touches += u64::from(is_touched);
@@ -138,12 +138,12 @@ impl Proof {
 }
 
 impl Entry {
-    /// Doubts the whole file if it is not as this process left it, or was compared long ago. Blocking, briefly.
+    /// Marks all blocks as unverified if the file was modified externally or the round expired. Blocks briefly.
     pub(in crate::store) fn look(&self, now: Now) -> io::Result<()> {
         let writes = self.lock().proof.writes();
         let mut stamp = Stamp::of(&*self.file()?)?;
         if fs::metadata(&self.path).map_or(true, |found| Stamp::from(&found).inode != stamp.inode) {
-            // Somebody took the file away, or put another in its place.
+            // The file was deleted or replaced.
             self.let_go();
             stamp = Stamp::of(&*self.file()?)?;
         }
@@ -154,7 +154,7 @@ impl Entry {
         Ok(())
     }
 
-    /// Blocks that reach into `range` and must be compared before use, and the round in which they are.
+    /// Returns the unverified blocks that overlap `range`, and the current round.
     pub(in crate::store) fn suspects(&self, range: &Range<u64>) -> (Vec<BlockIndex>, u64) {
         let state = self.lock();
         let layout = state.meta.layout;
@@ -167,12 +167,12 @@ impl Entry {
         (suspects, state.proof.round)
     }
 
-    /// Digests that are at hand already.
+    /// Returns the cached digests.
     pub(in crate::store) fn digests(&self) -> Option<Arc<Digests>> {
         self.lock().proof.digests.clone()
     }
 
-    /// Keeps digests at hand; `stored` are those that the index has.
+    /// Caches the digests of the batches `stored` in the index and of the uncommitted ones.
     pub(in crate::store) fn keep_digests(&self, mut stored: Vec<SignedBatch>) -> Arc<Digests> {
         let mut state = self.lock();
         stored.extend(state.batches.iter().cloned());
@@ -199,7 +199,7 @@ impl Entry {
         is_sound
     }
 
-    /// A block was compared in a round, which may be over.
+    /// Marks a block as verified, unless `round` has ended.
     pub(in crate::store) fn set_proven(&self, block: BlockIndex, round: u64) {
         let mut state = self.lock();
         if state.proof.round == round {
@@ -207,12 +207,12 @@ impl Entry {
         }
     }
 
-    /// How often somebody else was found to have touched the file.
+    /// The number of external modifications detected.
     pub(in crate::store) fn touches(&self) -> u64 {
         self.lock().proof.touches
     }
 
-    /// The round in which blocks are compared now.
+    /// The current verification round.
     pub(in crate::store) fn round(&self) -> u64 {
         self.lock().proof.round
     }

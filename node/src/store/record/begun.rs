@@ -1,4 +1,4 @@
-//! Blocks that have not come whole. Releases before this kind of record leave its table alone.
+//! The record of partial blocks. Releases that do not know it ignore its table.
 
 use dfnode_tracker::{BlockIndex, wire};
 use serde::{Deserialize, Serialize};
@@ -8,7 +8,8 @@ use super::{Kind, Record, Unreadable, decode};
 /// The blocks of a task whose beginning is in its file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::store) struct BegunRecord {
-    /// Whose file it is. A release that does not know this kind of record replaces a task without touching it.
+    /// The file's generation. It exposes a stale record, because older releases replace a task without updating this
+    /// table.
     pub(in crate::store) generation: u64,
     pub(in crate::store) blocks: Vec<BegunBlock>,
 }

@@ -1,17 +1,17 @@
-//! The frame of every record: version ‖ kind ‖ length ‖ check ‖ body.
+//! The frame of every record: version ‖ kind ‖ length ‖ checksum ‖ body.
 //!
-//! The check is there because a disk can change bytes that nobody wrote. It is the same for all versions, so that a
-//! damaged record can be told from one that a newer release wrote.
+//! The checksum detects disk corruption. All versions use the same one, so a damaged record can be distinguished from
+//! one that a newer release wrote.
 
 use super::{Kind, Record, Unreadable};
 
-/// Bytes of BLAKE3 that guard a record against accidents.
+/// The length of the checksum, a truncated BLAKE3 hash.
 const CHECK_BYTES: usize = 8;
 const HEADER_BYTES: usize = 1 + 1 + 4 + CHECK_BYTES;
 /// The largest body: a bitmap of the largest file fits.
 const MAX_RECORD_BYTES: usize = 4 * 1024 * 1024;
 
-/// Frames a value; `None` if it is larger than any record may be.
+/// Encodes a value as a record. Returns `None` if it exceeds the size limit.
 pub(in crate::store) fn frame<R: Record>(value: &R) -> Option<Vec<u8>> {
     framed(R::VERSION, R::KIND, &value.body())
 }
@@ -29,7 +29,7 @@ pub(in crate::store) fn framed(version: u8, kind: Kind, body: &[u8]) -> Option<V
     Some(record)
 }
 
-/// Reads a value back.
+/// Verifies and decodes a record.
 pub(in crate::store) fn unframe<R: Record>(record: &[u8]) -> Result<R, Unreadable> {
     let (header, body) = record
         .split_first_chunk::<HEADER_BYTES>()
@@ -48,7 +48,7 @@ pub(in crate::store) fn unframe<R: Record>(record: &[u8]) -> Result<R, Unreadabl
     R::from_body(version, body)
 }
 
-/// Version 1 is not part of its own check; later versions are, so that a changed version is noticed.
+/// Computes the checksum. It covers version numbers above 1, so that a corrupted version byte is detected.
 fn check(version: u8, kind: Kind, body: &[u8]) -> [u8; CHECK_BYTES] {
     let mut hasher = blake3::Hasher::new();
     if version > 1 {

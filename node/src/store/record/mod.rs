@@ -1,7 +1,7 @@
-//! What the index stores, in formats that later releases go on reading.
+//! The index's record formats, which later releases must keep reading.
 //!
-//! The types that are written are the store's own, in [`v1`]. A change of the tracker's types changes no stored byte:
-//! it makes the conversions fail to compile until somebody decides what it means for the records.
+//! The store serializes its own types, defined in [`v1`]. Changing a tracker type therefore cannot alter stored bytes;
+//! it causes a compile error in the conversions instead.
 //!
 //! There are two ways to store something new; docs/compatibility.md says when to take which:
 //! - A record of a new [`Kind`], in a table of its own, as [`BegunRecord`] is. Older releases ignore the table, and
@@ -23,7 +23,7 @@ pub(super) use self::frame::framed;
 pub(super) use self::frame::{frame, unframe};
 use super::about::About;
 
-/// What a record holds. The numbers are on disk.
+/// The type of a record. The discriminants are stored on disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
     /// A [`TaskRecord`].
@@ -52,10 +52,10 @@ pub(super) trait Record: Sized {
 /// Why a record cannot be used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Unreadable {
-    /// The disk changed it, or no release of dfnode wrote it.
+    /// The record is corrupt or was not written by dfnode.
     #[error("a record of the index is damaged")]
     Damaged,
-    /// It is sound, and of a version that only newer releases know.
+    /// The record is intact, but only newer releases know its version.
     #[error("a record of the index was written by a newer release")]
     Newer,
 }
@@ -65,9 +65,9 @@ pub(super) enum Unreadable {
 pub(super) struct TaskRecord {
     /// Names the task's file; never used twice.
     pub(super) generation: u64,
-    /// When somebody last used it, in milliseconds since 1970.
+    /// The last-use time, in milliseconds since 1970.
     pub(super) used_at_ms: u64,
-    /// Whether the whole was checked.
+    /// Whether the whole file was verified.
     pub(super) complete: bool,
     pub(super) meta: Meta,
     pub(super) about: About,

@@ -37,7 +37,7 @@ fn task() -> TaskRecord {
     }
 }
 
-/// A stream, as far as it came, of which nothing else is known.
+/// The record of a stream without optional metadata.
 fn stream(length: Option<u64>) -> TaskRecord {
     let mut task = task();
     task.meta.layout = Layout::of_stream();
@@ -61,7 +61,7 @@ fn batch() -> SignedBatch {
     }
 }
 
-/// The golden record of that name, which is to be these bytes and to read back as this value.
+/// Asserts that `value` encodes to the golden record `name` and decodes back.
 fn assert_golden<R: Record + PartialEq + std::fmt::Debug>(name: &str, value: &R) {
     let lines = include_str!("golden.hex").lines();
     let golden = lines
@@ -72,8 +72,8 @@ fn assert_golden<R: Record + PartialEq + std::fmt::Debug>(name: &str, value: &R)
     assert_eq!(unframe::<R>(&record).as_ref(), Ok(value), "{name}");
 }
 
-/// Commit 1520573 wrote the golden records, but for those of begun blocks, which it does not know. A line is never
-/// changed; a new kind or version of a record gets lines of its own.
+/// The golden records are those of commit 1520573, plus the one for partial blocks. Never change a line; add lines for
+/// a new kind or version.
 #[test]
 fn records_keep_the_bytes_of_the_first_release() {
     assert_golden("task", &task());
@@ -94,7 +94,7 @@ fn records_keep_the_bytes_of_the_first_release() {
     assert_golden("begun", &begun);
 }
 
-/// How a next version is added: its type holds the first one's fields and its own, and reads both.
+/// An example of a next record version: it extends the first version's fields and reads both formats.
 #[derive(Debug, PartialEq)]
 struct NextTask {
     task: TaskRecord,

@@ -1,7 +1,7 @@
-//! Version 1 of the records that commit 1520573 writes. Not a byte of it may change: see the golden records.
+//! Version 1 of the records, as commit 1520573 writes them. The golden records pin every byte.
 //!
-//! Every field is named on both ways, and no `..` is used, so that a new field of the tracker's or of [`About`] does not
-//! compile here. It is not stored unless a record of another kind or version holds it.
+//! The conversions name every field and avoid `..`, so a new field in a tracker type or in [`About`] causes a compile
+//! error here. Storing that field requires a new record kind or version.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -168,7 +168,7 @@ impl TryFrom<Meta> for dfnode_tracker::Meta {
 impl TryFrom<Layout> for dfnode_tracker::Layout {
     type Error = Unreadable;
 
-    /// A file is cut by its length, or as a stream whose end told it.
+    /// Accepts the layout derived from the file's length, or that of a stream.
     fn try_from(stored: Layout) -> Result<Self, Unreadable> {
         let stream = Self::of_stream();
         let possible = match stored.length {

@@ -1,4 +1,4 @@
-//! Bytes that change on disk when nobody wrote them.
+//! Detection of corruption on disk.
 
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt;
@@ -105,7 +105,7 @@ async fn a_file_that_somebody_else_touched_is_compared_again() {
     let folder = tempfile::tempdir().unwrap();
     let (store, meta) = stored(folder.path()).await;
     assert_eq!(store.audit(task(1), 0..u64::MAX).await.unwrap(), []);
-    // File systems stamp changes by a coarse clock.
+    // File timestamps use a coarse clock.
     tokio::time::sleep(std::time::Duration::from_millis(20)).await;
     corrupt(folder.path(), 5 * 32_768 + 9);
     store.touch(task(1));
@@ -226,7 +226,7 @@ async fn a_file_that_nobody_touches_is_compared_again_after_an_hour() {
     let folder = tempfile::tempdir().unwrap();
     let (store, meta) = stored(folder.path()).await;
     assert_eq!(store.audit(task(1), 0..u64::MAX).await.unwrap(), []);
-    // Rot that leaves no stamp: here the signed digests change instead of the bytes.
+    // Simulate silent corruption by changing the digests instead of the file.
     let other = true_batch(&meta, 2);
     store
         .0
@@ -251,7 +251,7 @@ async fn what_a_slow_reader_was_given_is_compared_once() {
         assert_eq!(store.audit(task(1), half).await.unwrap(), []);
         tokio::time::advance(std::time::Duration::from_mins(61)).await;
     }
-    // Whatever is compared from here on is found damaged.
+    // From here on, every verification fails.
     let entry = store.0.inner.entry(task(1)).unwrap();
     entry.keep_digests(vec![true_batch(&meta, 2)]);
     let again = || store.audit_since(task(1), 0..16 * 32_768, Some(touches));

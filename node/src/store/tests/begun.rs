@@ -1,4 +1,4 @@
-//! Blocks that have not come whole.
+//! Partial blocks.
 
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt;
@@ -53,7 +53,7 @@ fn task_file(folder: &Path) -> std::path::PathBuf {
 async fn a_begun_block_outlives_a_killed_process() {
     let folder = tempfile::tempdir().unwrap();
     let (store, meta) = begun_store(folder.path()).await;
-    // What a kill leaves: the files as they are, while the store still has them open.
+    // Simulate a kill by copying the files while the store is open.
     let left = tempfile::tempdir().unwrap();
     for name in ["index.redb".into(), task_file(folder.path())] {
         let from = folder.path().join(name);

@@ -1,4 +1,4 @@
-//! What is left after a restart, a kill or damage.
+//! Recovery after a restart, a kill or corruption.
 
 use std::fs;
 use std::sync::Arc;
@@ -106,7 +106,7 @@ async fn a_bit_that_flips_anywhere_in_the_index_never_makes_false_belief() {
 fn copy_folder(from: &Path, to: &Path) {
     for file in fs::read_dir(from).unwrap() {
         let file = file.unwrap();
-        // A file may be removed while the folder is copied, as it may be while the power goes.
+        // A file may be removed during the copy, just as during a power failure.
         let _ = fs::copy(file.path(), to.join(file.file_name()));
     }
 }
@@ -132,7 +132,7 @@ async fn whatever_moment_a_kill_picks_the_index_agrees_with_the_files() {
     });
     let mut seen = 0;
     for _ in 0..25 {
-        // The index first: what it names must then be in files that are copied later.
+        // Copy the index first, so that the files contain every block that it lists.
         let copy = tempfile::tempdir().unwrap();
         let copied = fs::copy(
             folder.path().join("index.redb"),

@@ -1,4 +1,4 @@
-//! A disk that fails for a moment.
+//! Transient disk errors.
 
 #[expect(clippy::print_stderr, reason = "what is skipped is told")]
 #[path = "../../../../tests/forced/mod.rs"]
@@ -8,7 +8,7 @@ use std::env;
 
 use super::*;
 
-/// Reads of the index that fail, one after the other: an index has to be opened with fewer.
+/// The test fails each of the first `READS` reads in turn. Opening the index takes fewer.
 const READS: u32 = 10;
 
 #[tokio::test]

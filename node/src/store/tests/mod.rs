@@ -21,7 +21,7 @@ use super::*;
 
 /// Sixteen blocks of the smallest size.
 const SIXTEEN: u64 = 16 * 32_768;
-/// A block that no file of these tests has: digests from here on say nothing about any.
+/// A block index past the end of every test file, for digests that apply to no block.
 const BEYOND: u32 = 1000;
 
 fn task(number: u8) -> TaskId {
@@ -45,7 +45,7 @@ fn meta(length: Option<u64>, etag: &str) -> Meta {
     Meta::of(&head, [1; 32]).expect("a sane length")
 }
 
-/// The bytes of a block: a pattern that tells task, version and block.
+/// Generates a block's bytes from `seed` and the block index.
 fn content(seed: u64, layout: &Layout, block: u32) -> Bytes {
     let range = layout.range_of(BlockIndex(block));
     let mut bytes = vec![0; usize::try_from(range.end - range.start).expect("small")];

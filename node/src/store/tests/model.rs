@@ -1,4 +1,4 @@
-//! The store against a naive one.
+//! Compares the store with a naive model.
 
 use std::collections::BTreeMap;
 
@@ -42,8 +42,7 @@ enum Step {
     Reopen,
 }
 
-/// What a task should hold: its version, the seed of each block, how much of the begun ones, batches, and whether it
-/// is complete.
+/// The expected state of a task, with the seed of each block and the length of each partial block.
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Model {
     version: u8,
@@ -160,7 +159,7 @@ fn apply(store: &Store, model: &mut BTreeMap<u8, Model>, step: &Step) {
                 .filter(|model| model.version == version);
             assert_eq!(put.is_ok(), known.is_some());
             if let Some(known) = known {
-                // Replacing a block that was checked as part of the whole makes the whole unchecked.
+                // Replacing a block invalidates the whole-file check.
                 known.complete &= known.blocks.insert(block, seed).is_none();
                 known.begun.remove(&block);
             }

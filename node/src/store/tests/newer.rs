@@ -1,4 +1,4 @@
-//! What a user finds who goes back one release.
+//! The cache after a downgrade.
 
 use std::fs;
 
@@ -9,7 +9,7 @@ use super::*;
 
 const TASKS: TableDefinition<'_, &[u8; 32], &[u8]> = TableDefinition::new("tasks");
 
-/// A store whose task 1 has a record of version 2, as a newer release would write it, beside task 2 of today's.
+/// Creates a store in which task 1 has a version 2 record and task 2 has a current one.
 async fn newer_folder() -> tempfile::TempDir {
     let folder = tempfile::tempdir().unwrap();
     let store = open(folder.path()).store;
@@ -43,7 +43,7 @@ async fn tasks_of_a_newer_release_are_kept_and_counted() {
         assert_eq!(found, [task(2)]);
         assert_eq!(store.stats().used_bytes, 2 * SIXTEEN);
         assert_eq!(task_files(folder.path()), 2);
-        // A commit of another task changes nothing of it.
+        // Committing another task leaves the newer one intact.
         store.touch(task(2));
         store.close().await;
     }

@@ -1,4 +1,4 @@
-//! The totals of the rack against a walk through all tasks.
+//! Compares the catalog's running totals with a full scan.
 
 use std::path::PathBuf;
 
@@ -29,7 +29,7 @@ enum Step {
     FollowClock,
 }
 
-/// What writers and readers do to a task, without the rack.
+/// Changes to a task that bypass the catalog.
 #[derive(Debug, Clone)]
 enum Data {
     Put { block: u32 },
@@ -71,7 +71,7 @@ fn steps() -> impl Strategy<Value = Vec<(u8, Step)>> {
 fn apply(rack: &mut Rack, task: TaskId, step: &Step) {
     match *step {
         Step::Enter { length } => {
-            // As the store does it: a task is here once.
+            // Like the store, keep at most one entry per task.
             rack.take_newer(task);
             rack.enter(|generation, unwritten| {
                 let place = (generation, PathBuf::new());

@@ -12,7 +12,7 @@ async fn the_cache_of_the_first_release_opens_whole() {
     let folder = tempfile::tempdir().unwrap();
     data::write_to(folder.path());
     let cache = folder.path().join("cache");
-    // Twice: what this release makes of it must open as well.
+    // Open twice, because the cache must also open after this release has written to it.
     for _ in 0..2 {
         let Opened { store, tasks, .. } = open(&cache);
         assert_eq!(tasks.len(), CACHED.len());

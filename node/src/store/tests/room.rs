@@ -1,4 +1,4 @@
-//! Who gets room, and who makes it.
+//! Reservations and eviction.
 
 use std::time::Duration;
 
@@ -172,7 +172,7 @@ async fn what_nobody_used_for_long_goes_and_what_is_in_use_stays() {
         Some(StoreEvent::Evicted { task: task(4) })
     );
     assert_eq!(store.stats().tasks, 3);
-    // The end of a read is a use, the end of an upload is none of its own.
+    // Releasing a `pin` counts as a use; releasing a `hold` does not.
     drop((read, served));
     store.evict_idle();
     assert_eq!(

@@ -1,4 +1,4 @@
-//! How the lanes that peers open come to their links.
+//! Accepts lanes and attaches them to their links.
 
 use std::io;
 use std::sync::Arc;
@@ -11,10 +11,10 @@ use crate::transport::admission::ADMISSION_TIMEOUT;
 use crate::transport::gate::{Gate, Knock};
 use crate::transport::{Shared, socket};
 
-/// How long no connection is taken after one could not be: the process may have run out of files.
+/// The delay after a failed accept, for example when the process is out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Takes peers' lanes until the transport stops, on the port of its links.
+/// Accepts lanes on the same port number as QUIC until the transport stops.
 pub(in crate::transport) fn listen(shared: &Arc<Shared>) {
     let addr = shared.local;
     match socket::bind_tcp(addr).and_then(TcpListener::from_std) {
@@ -28,7 +28,7 @@ pub(in crate::transport) fn listen(shared: &Arc<Shared>) {
 }
 
 async fn serve(shared: Arc<Shared>, listener: TcpListener) {
-    // Not that of the links: a connection by TCP that says nothing costs its maker nothing, and must keep no peer out.
+    // Lanes have their own limiter, because idle TCP connections are cheap to open and must not block links.
     let gate = Arc::<Gate>::default();
     while let Some(accepted) = shared.stop.run_until_cancelled(listener.accept()).await {
         let (stream, addr) = match accepted {
@@ -56,7 +56,7 @@ async fn serve(shared: Arc<Shared>, listener: TcpListener) {
     }
 }
 
-/// Gives a lane to the link of the peer whose certificate it shows.
+/// Attaches a lane to the link of the peer that its certificate names.
 async fn admit(shared: &Shared, stream: TcpStream) -> io::Result<()> {
     let (peer, lane) = shared.lanes.accept(stream).await?;
     // The peer's side of the link may have been up a moment before ours.

@@ -1,13 +1,13 @@
 //! Lanes: TCP connections beside a link that carry its blocks.
 //!
-//! A byte costs the hosts half of what it costs by QUIC, or less: the kernel cuts and glues the packets, or the network card
-//! does. So blocks go by lanes, and by streams of the link where TCP does not pass. Each end opens the lane for its own
-//! blocks. Its certificate must be that of a peer which has a link, so a lane needs no admission of its own, and it ends
-//! with the link.
+//! TCP needs at most half of QUIC's CPU time per byte, because the kernel or network card segments and reassembles the
+//! data. Blocks therefore use lanes, and fall back to QUIC streams where TCP is blocked. Each end opens a lane for the
+//! blocks that it sends. The certificate must name a linked peer, so a lane needs no admission of its own. A lane ends
+//! with its link.
 //!
 //! ```text
-//! sender   → header, as on a stream of QUIC ‖ parts, each 1 ‖ up to PART_BYTES of the block; 0 in a part's place takes it back
-//! receiver → for each header one byte: 1 all of it is here, 2 it is not wanted or did not come
+//! sender   → header as on QUIC ‖ parts, each 1 ‖ up to PART_BYTES of the block; 0 instead of a part cancels the block
+//! receiver → one byte per header: 1 received completely, 2 unwanted or incomplete
 //! ```
 
 mod listen;
@@ -35,15 +35,16 @@ use send::{Job, Jobs};
 
 pub(super) type Stream = tokio_rustls::TlsStream<TcpStream>;
 
-/// Lanes of all links together, in both directions: each is an open file, of which a process often may have 1024. Beyond
-/// them blocks go by the links.
+/// The limit on all lanes in both directions. Each needs a file descriptor, and a process often has only 1024. Further
+/// blocks use the links.
 const MAX_LANES: usize = 256;
-/// An end that died without a word is found out after some of these.
+/// The TCP keep-alive interval, which detects dead peers.
 const KEEPALIVE: Duration = Duration::from_secs(10);
-/// What is not acknowledged, or not let in, for so long ends the lane. A peer that keeps to a limit takes its time.
+/// A lane ends if data stays unacknowledged or the peer's window stays closed for this long. Rate-limited peers need a
+/// generous value.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// With the byte before it, four full records of TLS.
+/// A part and its marker byte fill exactly four TLS records.
 const PART_BYTES: usize = 64 * 1024 - 1;
 const GOES_ON: u8 = 1;
 const TAKEN_BACK: u8 = 0;
@@ -51,14 +52,14 @@ const TAKEN_BACK: u8 = 0;
 const TAKEN: u8 = 1;
 const NOT_TAKEN: u8 = 2;
 
-/// What makes lanes of connections, on either side.
+/// Performs the TLS handshake for outgoing and incoming lanes.
 #[derive(Clone, Debug)]
 pub(crate) struct Opener {
     pub(super) tls: LaneTls,
     room: Arc<Semaphore>,
 }
 
-/// A connection whose other end is known.
+/// An authenticated TCP connection.
 #[derive(Debug)]
 pub(crate) struct Lane {
     stream: Stream,
@@ -73,7 +74,7 @@ impl Opener {
         }
     }
 
-    /// A lane to `peer`, if that is who answers there.
+    /// Opens a lane to `addr` and checks that it leads to `peer`.
     async fn connect(&self, addr: SocketAddr, peer: PeerId) -> io::Result<Lane> {
         let room = self.room()?;
         let stream = TcpStream::connect(addr).await?;
@@ -86,13 +87,13 @@ impl Opener {
         Ok(Lane { stream, room })
     }
 
-    /// The lane that somebody opened, and who it was.
+    /// Completes the handshake of an incoming lane and identifies the peer.
     pub(super) async fn accept(&self, stream: TcpStream) -> io::Result<(PeerId, Lane)> {
         prepare(&stream)?;
         let stream = Stream::from(self.tls.acceptor.accept(stream).await?);
         let peer = tls::peer_behind(stream.get_ref().1);
         let peer = peer.ok_or_else(|| io::Error::other("it shows no peer's certificate"))?;
-        // Not before: strangers may knock in any number.
+        // Take the permit last, so that unfinished handshakes cannot exhaust the lanes.
         let room = self.room()?;
         Ok((peer, Lane { stream, room }))
     }
@@ -103,14 +104,14 @@ impl Opener {
     }
 }
 
-/// The lane for this node's own blocks.
+/// The state of the outgoing lane.
 #[derive(Clone, Debug)]
 enum Own {
-    /// Nobody has asked for it.
+    /// No block has needed a lane yet.
     Unused,
     /// Blocks wait for it.
     Opening,
-    /// Blocks go by the link.
+    /// Blocks use the link instead.
     Closed,
     Open(Jobs),
 }
@@ -119,7 +120,7 @@ enum Own {
 #[derive(Debug)]
 pub(super) struct Lanes {
     own: watch::Sender<Own>,
-    /// The peer's lanes, on their way to who reads them.
+    /// Passes incoming lanes to the task that reads them.
     entered: mpsc::Sender<Lane>,
 }
 
@@ -133,8 +134,8 @@ impl Lanes {
         (lanes, lanes_of_peer)
     }
 
-    /// Sends a block by this node's lane; `None` if there is none, or none any more: the receiver counts on every block that it
-    /// asked for while the link lives, so it must go by that.
+    /// Sends a block over the outgoing lane. Returns `None` if there is no lane or it broke. The caller must then use
+    /// the link, because the receiver expects every requested block while the link is up.
     pub(super) async fn send(
         &self,
         header: BlockHeader,
@@ -143,17 +144,17 @@ impl Lanes {
         let jobs = self.jobs().await?;
         let (job, outcome) = Job::new(header, body.clone());
         jobs.send(job).await.ok()?;
-        // What came too late for a lane that broke goes with the last way into it, and its outcome is told.
+        // A job queued on a broken lane is dropped only with the last sender, and `outcome` waits for that.
         drop(jobs);
         outcome.await
     }
 
-    /// Takes the lane that the peer opened, unless one waits already.
+    /// Queues an incoming lane, or drops it if one is already queued.
     pub(super) fn enter(&self, lane: Lane) {
         let _superfluous = self.entered.try_send(lane);
     }
 
-    /// The link has ended: nothing waits for a lane any more.
+    /// Wakes all senders that wait for a lane, because the link has ended.
     pub(super) fn close(&self) {
         self.own.send_replace(Own::Closed);
     }
@@ -182,8 +183,8 @@ fn prepare(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let patience = u32::try_from(PATIENCE.as_millis()).unwrap_or(u32::MAX);
     sockopt::set_tcp_user_timeout(stream, patience)?;
-    // As the links: senders that share a host's link get equal shares of it, and the kernel needs no timer for each. Where it is
-    // not to be had the system's own choice does.
+    // Use CUBIC, as links do: it shares bandwidth equally and needs no pacing timers. If it is unavailable, the system
+    // default will do.
     let _ = sockopt::set_tcp_congestion(stream, "cubic");
     sockopt::set_tcp_keepidle(stream, KEEPALIVE)?;
     sockopt::set_tcp_keepintvl(stream, KEEPALIVE)?;

@@ -14,10 +14,10 @@ use crate::transport::close::Close;
 use crate::transport::link::Link;
 use crate::transport::receiving::{Body, BodyError, Pieces, STREAM_PATIENCE, receive};
 
-/// Lanes of one peer: the newest, and one that broke and does not know it yet.
+/// The limit on lanes from one peer: the newest, and one whose failure is not yet detected.
 const MAX_LANES: usize = 2;
 
-/// Takes the blocks of the peer's lanes until the link ends.
+/// Receives blocks from the peer's lanes until the link ends.
 pub(in crate::transport) async fn accept(
     link: Link,
     mut opened: mpsc::Receiver<Lane>,
@@ -45,7 +45,7 @@ pub(in crate::transport) async fn accept(
 struct Reader {
     stream: Stream,
     _room: OwnedSemaphorePermit,
-    /// Bytes still to come: of the block, and of its part that was begun.
+    /// The bytes remaining in the current block and in its current part.
     block: usize,
     part: usize,
 }
@@ -61,7 +61,7 @@ impl Reader {
         }
     }
 
-    /// Takes one block after the other; an error is the peer's fault and costs it the link.
+    /// Receives blocks in sequence. An error closes the link.
     async fn serve(mut self, link: Link, arrivals: Arrivals) -> Result<(), Close> {
         while let Some(header) = self.header().await? {
             let is_here = receive(&mut self, &link, &header, &arrivals).await?;
@@ -73,8 +73,8 @@ impl Reader {
         Ok(())
     }
 
-    /// The next block's header; `None` if the lane is to end. A kind of stream that this node does not know ends it too: its
-    /// length is not known either.
+    /// Reads the next header, or returns `None` to end the lane. An unknown kind ends it too, because data of unknown
+    /// length cannot be skipped.
     async fn header(&mut self) -> Result<Option<BlockHeader>, Close> {
         let mut bytes = [0; HEADER_BYTES];
         if self.stream.read_exact(&mut bytes).await.is_err() {
@@ -95,7 +95,7 @@ impl Reader {
         self.stream.flush().await
     }
 
-    /// Passes over what is left of a block that is not wanted; whether the lane goes on.
+    /// Skips the rest of an unwanted block. Returns whether the lane is still usable.
     async fn skip(&mut self) -> Result<bool, Close> {
         while self.block > 0 {
             match timeout(STREAM_PATIENCE, self.take(|_| Ok(()))).await {
@@ -108,7 +108,7 @@ impl Reader {
         Ok(true)
     }
 
-    /// Gives `to` what came next of the block. Cancel safe.
+    /// Passes the block's next bytes to `to`. Cancel safe.
     async fn take(&mut self, to: impl FnOnce(&[u8]) -> Result<(), Close>) -> Result<(), BodyError> {
         if self.part == 0 {
             match self.stream.read_u8().await {

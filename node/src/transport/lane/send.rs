@@ -1,4 +1,4 @@
-//! The lane for this node's own blocks.
+//! Sends blocks over the outgoing lane.
 
 use std::io;
 use std::pin::pin;
@@ -18,11 +18,12 @@ use crate::transport::close::Close;
 use crate::transport::endpoint::MAX_BLOCK_STREAMS;
 use crate::transport::link::Link;
 
-/// How long blocks wait for a lane. A crowd's first blocks are a twentieth of a file of 100 MB.
+/// How long blocks wait for a lane before they use the link. Waiting pays off, because in a flash crowd the first
+/// blocks make up a twentieth of a 100 MB file.
 const PATIENCE: Duration = Duration::from_millis(300);
-/// How long blocks go by the link after there was no lane, or one broke.
+/// How long blocks use the link after a lane broke or failed to open.
 const PAUSE: Duration = Duration::from_mins(1);
-/// How long a block that is not wanted any more may stay without an answer.
+/// The lane is closed if a cancelled block gets no response for this long.
 const STUCK: Duration = Duration::from_secs(2);
 
 pub(super) type Jobs = mpsc::Sender<Job>;
@@ -39,12 +40,13 @@ pub(super) struct Job {
 #[derive(Debug)]
 struct Answer {
     outcome: oneshot::Sender<Result<(), SendBlockError>>,
-    /// Cancelled once nobody wants the block any more, here or there.
+    /// Cancelled when either side no longer wants the block.
     unwanted: CancellationToken,
 }
 
 impl Job {
-    /// A job, and what becomes of it, unless the lane breaks before that is known; dropping it takes the block back.
+    /// Returns a job and a future for its outcome, which is `None` if the lane breaks first. Dropping the future
+    /// cancels the block.
     pub(super) fn new(
         header: BlockHeader,
         body: Bytes,
@@ -69,7 +71,7 @@ impl Job {
     }
 }
 
-/// Opens a lane once there is a block to send, and others after it, until the link ends.
+/// Opens a lane on demand, and reopens it after failures, until the link ends.
 pub(in crate::transport) async fn open(link: Link, opener: Opener) -> Result<(), Close> {
     let own = &link.lanes().own;
     let lanes = async {
@@ -94,7 +96,7 @@ pub(in crate::transport) async fn open(link: Link, opener: Opener) -> Result<(),
     Ok(())
 }
 
-/// One lane's life.
+/// Opens one lane and sends blocks until it fails.
 async fn serve(link: &Link, opener: &Opener) -> io::Result<()> {
     let own = &link.lanes().own;
     let mut connecting = pin!(opener.connect(link.remote(), link.peer()));
@@ -119,7 +121,7 @@ async fn serve(link: &Link, opener: &Opener) -> io::Result<()> {
     Ok(())
 }
 
-/// Writes one block after the other: side by side, all would be complete only at the end.
+/// Writes blocks in sequence. Interleaved blocks would all complete only at the end.
 async fn write_blocks(
     mut stream: WriteHalf<Stream>,
     mut jobs: mpsc::Receiver<Job>,
@@ -154,14 +156,14 @@ async fn write_blocks(
     Ok(())
 }
 
-/// The receiver answers each block once, in their order.
+/// Reads the responses: one per block, in order.
 async fn read_answers(
     mut stream: ReadHalf<Stream>,
     mut awaited: mpsc::Receiver<Answer>,
 ) -> io::Result<()> {
     while let Some(Answer { outcome, unwanted }) = awaited.recv().await {
-        // Where TCP alone is cut off the peer has asked others long before TCP gives up, and what it asks for next must not
-        // wait here.
+        // If only TCP is blocked, the peer cancels long before TCP times out. Its next requests must not wait on this
+        // lane.
         let stuck = async {
             unwanted.cancelled().await;
             sleep(STUCK).await;
@@ -179,7 +181,7 @@ async fn read_answers(
         if told.is_err() {
             unwanted.cancel();
         }
-        // Nobody listens if the block was taken back.
+        // The receiver is gone if the block was cancelled.
         let _ = outcome.send(told);
     }
     Ok(())

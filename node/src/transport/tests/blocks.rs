@@ -1,4 +1,4 @@
-//! Blocks beside messages on the link, where TCP does not pass.
+//! Block transfer over QUIC when TCP is unavailable.
 
 use dfnode_tracker::{BlockDigest, VersionId};
 

@@ -1,4 +1,4 @@
-//! Blocks by TCP, beside the link.
+//! Block transfer over lanes.
 
 use dfnode_tracker::BlockDigest;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -24,7 +24,7 @@ impl Pair {
         }
     }
 
-    /// Waits until Bob hears of a block, or has all of it. Of others, taken back in vain, some may come before.
+    /// Waits until `block` starts to reach Bob or, if `whole`, has arrived. Skips blocks that were cancelled too late.
     async fn hears_of(&mut self, block: BlockHeader, whole: bool) {
         loop {
             match self.bob.next().await {
@@ -36,7 +36,7 @@ impl Pair {
         }
     }
 
-    /// A connection from Alice to Bob that does not keep to the protocol.
+    /// Opens a raw TLS connection from Alice to Bob.
     async fn raw_lane(&self) -> lane::Stream {
         let stream = TcpStream::connect(self.bob.addr()).await.unwrap();
         let connector = &self.alice.transport.0.lanes.tls.connector;
@@ -83,7 +83,7 @@ async fn a_lane_goes_on_after_blocks_that_nobody_wants() {
                 Ok(()) => pair.hears_of(header, true).await,
             }
         } else {
-            // Taken back by its sender.
+            // The sender cancels the block.
             sent.abort();
         }
     }

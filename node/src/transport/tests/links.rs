@@ -1,4 +1,4 @@
-//! A link from its first packet to its end.
+//! The lifecycle of a link.
 
 use tokio::task::JoinSet;
 
@@ -21,7 +21,7 @@ async fn two_members_link_and_talk_both_ways() {
     let large = Bytes::from(vec![9; dfnode_tracker::wire::MAX_MESSAGE_BYTES]);
     pair.link.try_send(large.clone()).unwrap();
     assert_eq!(pair.bob.message().await, large);
-    // Says no more than that its sender lives.
+    // An empty message is a keep-alive and is not delivered.
     pair.link.try_send(Bytes::new()).unwrap();
     pair.bob.quiet(Duration::from_millis(100)).await;
 }
@@ -110,11 +110,11 @@ async fn a_peer_that_restarted_takes_the_place_of_its_former_self() {
     }
 }
 
-/// A host whose cable took its IPv6 address away comes back by IPv4, to a peer that believes in the former link.
+/// A host loses its IPv6 address and redials over IPv4, while its peer still considers the old link open.
 #[tokio::test]
 async fn a_peer_that_was_heard_elsewhere_since_its_link_fell_silent_may_come_anew_at_once() {
     let keys = keys();
-    // The one that decides has to be the one that did not lose the link.
+    // The deciding peer must be the one that kept the link.
     let mut identities = [Identity::generate(), Identity::generate()];
     identities.sort_by_key(Identity::peer);
     let [lower, higher] = identities;
@@ -130,7 +130,7 @@ async fn a_peer_that_was_heard_elsewhere_since_its_link_fell_silent_may_come_ane
         links.heard(&alice.me(), elsewhere);
         let places = [Some(alice.addr()), Some(elsewhere)];
         assert_eq!(bob.transport.places_of(&alice.me()), places);
-        // What the old connection says meanwhile of its own accord takes the doubt away.
+        // Stray traffic on the old connection clears the other address, so retry.
         if let Ok(link) = alice.connect(&bob).await {
             break link;
         }
@@ -254,7 +254,7 @@ async fn a_crowd_that_joins_one_member_at_once_is_let_in() {
     assert_eq!(seed.transport.links().len(), 40);
 }
 
-/// A node in a runtime that ends as a process does that is killed: without a word to anybody.
+/// Starts a node in its own runtime. Shutting the runtime down simulates a kill.
 fn doomed(identity: Identity, keys: ClusterKeys) -> (tokio::runtime::Runtime, Node) {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
@@ -276,7 +276,7 @@ async fn a_node_that_was_killed_and_comes_back_ends_its_old_links() {
     let link = alice.connect(&bob).await.unwrap();
     alice.link_up().await;
     let addr = bob.addr();
-    // Once its threads have ended, nobody is left to say good-bye.
+    // With its threads gone, the node cannot send a close.
     let end = move || runtime.shutdown_timeout(PATIENCE);
     tokio::task::spawn_blocking(end).await.unwrap();
     drop(bob);
@@ -296,7 +296,7 @@ async fn a_node_that_was_killed_and_comes_back_ends_its_old_links() {
         }
     });
     let _bob = again.await.expect("the address is free again");
-    // An acknowledgement may have asked before.
+    // An acknowledgement may already have triggered the reset.
     let _ = link.try_send(Bytes::from_static(b"are you there?"));
     let down = tokio::time::timeout(crate::transport::links::SILENCE / 2, alice.link_down());
     assert_eq!(down.await.expect("a reset, not silence"), link.peer());

@@ -76,7 +76,7 @@ async fn a_dual_stack_socket_talks_ipv4_and_names_it_so() {
 #[tokio::test]
 async fn a_packet_without_a_way_is_told_from_one_that_may_arrive() {
     let keys = keys();
-    // It speaks IPv4 alone.
+    // The socket is IPv4 only.
     let alice = Node::start(&keys).await;
     let mut bob = Node::start(&keys).await;
     let nowhere = "[fd99::1]:65000".parse().unwrap();
@@ -91,6 +91,6 @@ async fn a_packet_without_a_way_is_told_from_one_that_may_arrive() {
         b"x"
     ));
     assert!(matches!(bob.next().await, Arrival::Packet { .. }));
-    // It was one packet, whatever way it came.
+    // A packet sent to several addresses is delivered once.
     bob.quiet(Duration::from_millis(50)).await;
 }

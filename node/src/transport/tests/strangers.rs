@@ -1,4 +1,4 @@
-//! Who does not belong here.
+//! Admission and rejection of peers.
 
 use super::*;
 use crate::ambient::Clock;
@@ -123,10 +123,10 @@ async fn a_stranger_that_proves_nothing_is_dropped_in_time() {
         .unwrap()
         .await
         .unwrap();
-    // Connected is not admitted: streams are not served and the time is short.
+    // Before admission, streams are not served and a short timeout applies.
     let mut stream = connection.open_uni().await.unwrap();
     stream.write_all(&[1; 100]).await.unwrap();
-    // Nor is more kept for it than admission takes.
+    // The receive window stays small too.
     let mut taken = 0;
     let fill = async {
         while let Ok(bytes) = stream.write(&[1; 1000]).await {
