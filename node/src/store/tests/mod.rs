@@ -13,8 +13,11 @@ mod room;
 
 use std::path::Path;
 
+use bytes::Bytes;
 use dfnode_gossip::PeerId;
-use dfnode_tracker::{BlockSet, Layout, SourceHead, Validators};
+use dfnode_tracker::{
+    BlockDigest, BlockIndex, BlockSet, Layout, Meta, SignedBatch, SourceHead, Validators,
+};
 
 use super::entry::MAX_BEGUN;
 use super::*;

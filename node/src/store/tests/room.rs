@@ -5,6 +5,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use super::*;
+use crate::ambient;
 
 #[tokio::test]
 async fn the_least_used_task_makes_room_and_the_pinned_one_stays() {
