@@ -168,33 +168,50 @@ fn copy_task_files(from: &Path, to: &Path) {
     }
 }
 
+/// Passes the store's folder to [`write_until_killed`].
+const CHILD: &str = "DFNODE_TEST_STORE_TO_BE_KILLED";
+
+fn child_meta() -> Meta {
+    meta(Some(8 * SIXTEEN), "\"k\"")
+}
+
+#[tokio::test]
+#[ignore = "helper process of a_killed_process_leaves_what_it_flushed"]
+async fn write_until_killed() {
+    // A plain `cargo test -- --ignored` starts this without a parent.
+    let Some(folder) = std::env::var_os(CHILD) else {
+        return;
+    };
+    let meta = child_meta();
+    let store = open(Path::new(&folder)).store;
+    let _in_use = store.pin(task(1));
+    fill(&store, task(1), &meta, 1).await;
+    store.flush().await;
+    fs::write(Path::new(&folder).join("flushed"), "").unwrap();
+    for seed in 2_u8.. {
+        fill(&store, task(seed), &meta, u64::from(seed)).await;
+    }
+}
+
 #[tokio::test]
 async fn a_killed_process_leaves_what_it_flushed() {
-    const CHILD: &str = "DFNODE_TEST_STORE_TO_BE_KILLED";
-    let meta = meta(Some(8 * SIXTEEN), "\"k\"");
-    if let Ok(folder) = std::env::var(CHILD) {
-        let store = open(Path::new(&folder)).store;
-        let _in_use = store.pin(task(1));
-        fill(&store, task(1), &meta, 1).await;
-        store.flush().await;
-        fs::write(Path::new(&folder).join("flushed"), "").unwrap();
-        for seed in 2_u8.. {
-            fill(&store, task(seed), &meta, u64::from(seed)).await;
-        }
-    }
+    let meta = child_meta();
     let folder = tempfile::tempdir().unwrap();
     for wait in [0, 15, 70] {
         let _ = fs::remove_file(folder.path().join("flushed"));
         let mut child = std::process::Command::new(std::env::current_exe().unwrap())
             .args([
+                "--ignored",
                 "--exact",
-                "store::tests::crash::a_killed_process_leaves_what_it_flushed",
+                "store::tests::crash::write_until_killed",
             ])
             .env(CHILD, folder.path())
             .stdout(std::process::Stdio::null())
             .spawn()
             .unwrap();
         while !folder.path().join("flushed").exists() {
+            let exit = child.try_wait().unwrap();
+            assert_eq!(exit, None, "the child exited before it flushed");
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
         tokio::time::sleep(Duration::from_millis(wait)).await;
