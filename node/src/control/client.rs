@@ -13,7 +13,8 @@ use tokio::time::{sleep, timeout};
 use super::channel::{Channel, FrameError};
 use super::listener::with_short_path;
 use super::wire::{
-    MAX_HANDLED_BYTES, MAX_REPLY_BYTES, MAX_REQUEST_BYTES, News, Reply, Request, decode, encode,
+    DownloadEvent, MAX_HANDLED_BYTES, MAX_REPLY_BYTES, MAX_REQUEST_BYTES, Reply, Request, decode,
+    encode,
 };
 use crate::get::{
     CacheFile, GetError, GetEvent, GetRequest, PeerView, RemoveError, RemoveOutcome, RemoveRequest,
@@ -21,7 +22,7 @@ use crate::get::{
 };
 
 /// A node that sends nothing for this long, not even a keep-alive, is considered dead.
-const PATIENCE: Duration = Duration::from_secs(15);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The delay between connection attempts while the node's listen backlog is full.
 const RETRY_CONNECT: Duration = Duration::from_millis(10);
@@ -89,7 +90,7 @@ pub struct RemoteDownload {
     /// The number of events received.
     events: u64,
     /// The number of events acknowledged, or `None` if the node did not ask for acknowledgements.
-    told_handled: Option<u64>,
+    acknowledged: Option<u64>,
 }
 
 impl Client {
@@ -184,7 +185,7 @@ impl Client {
             channel: self.channel,
             ended: false,
             events: 0,
-            told_handled: None,
+            acknowledged: None,
         })
     }
 
@@ -195,7 +196,7 @@ impl Client {
 
     async fn send(&mut self, request: &Request) -> Result<(), ClientError> {
         let frame = encode(request, MAX_REQUEST_BYTES).ok_or(ClientError::TooLong)?;
-        timeout(PATIENCE, self.channel.write(&frame, None))
+        timeout(RESPONSE_TIMEOUT, self.channel.write(&frame, None))
             .await
             .map_err(|_| ClientError::Silent)??;
         Ok(())
@@ -205,28 +206,28 @@ impl Client {
 impl RemoteDownload {
     /// Waits for the next event; `None` after `Done` or an error.
     ///
-    /// Call it once the bytes of the last event are copied: the node reads cached bytes from the disk only shortly before
+    /// Call this after copying the bytes of the last event. The node reads cached bytes from disk only shortly before
     /// the caller needs them, so that the caller finds them in memory.
     pub async fn next(&mut self) -> Option<Result<GetEvent, RemoteError>> {
         if self.ended {
             return None;
         }
-        self.tell_handled().await;
+        self.acknowledge().await;
         let event = self.read_event().await;
         self.ended = matches!(event, Ok(GetEvent::Done(_)) | Err(_));
         Some(event)
     }
 
     /// Acknowledges all events received so far.
-    async fn tell_handled(&mut self) {
-        if self.told_handled.is_none_or(|told| told == self.events) {
+    async fn acknowledge(&mut self) {
+        if self.acknowledged.is_none_or(|told| told == self.events) {
             return;
         }
         if let Some(frame) = encode(&Request::Handled(self.events), MAX_HANDLED_BYTES) {
             // The node may have sent its final event before it disconnected, so go on reading after an error.
-            let _ = timeout(PATIENCE, self.channel.write(&frame, None)).await;
+            let _ = timeout(RESPONSE_TIMEOUT, self.channel.write(&frame, None)).await;
         }
-        self.told_handled = Some(self.events);
+        self.acknowledged = Some(self.events);
     }
 
     async fn read_event(&mut self) -> Result<GetEvent, RemoteError> {
@@ -237,11 +238,11 @@ impl RemoteDownload {
             let Reply::Download(news) = reply else {
                 return Err(RemoteError::Lost(unexpected(reply)));
             };
-            if !matches!(news, News::Waiting) {
+            if !matches!(news, DownloadEvent::Waiting) {
                 self.events += 1;
             }
             return match news {
-                News::Started {
+                DownloadEvent::Started {
                     id,
                     task,
                     version,
@@ -249,7 +250,7 @@ impl RemoteDownload {
                     wants_handled,
                 } => {
                     if wants_handled {
-                        self.told_handled.get_or_insert(0);
+                        self.acknowledged.get_or_insert(0);
                     }
                     let file = self.channel.take_file();
                     let file = file.ok_or(RemoteError::Lost(ClientError::Nonsense))?;
@@ -262,11 +263,11 @@ impl RemoteDownload {
                         file,
                     }))
                 }
-                News::Progress(progress) => Ok(GetEvent::Progress(progress)),
-                News::Restarted => Ok(GetEvent::Restarted),
-                News::Done(summary) => Ok(GetEvent::Done(summary)),
-                News::Failed(error) => Err(RemoteError::Get(error)),
-                News::Waiting => continue,
+                DownloadEvent::Progress(progress) => Ok(GetEvent::Progress(progress)),
+                DownloadEvent::Restarted => Ok(GetEvent::Restarted),
+                DownloadEvent::Done(summary) => Ok(GetEvent::Done(summary)),
+                DownloadEvent::Failed(error) => Err(RemoteError::Get(error)),
+                DownloadEvent::Waiting => continue,
             };
         }
     }
@@ -285,7 +286,7 @@ async fn connect(path: &Path) -> io::Result<UnixStream> {
             }
         }
     };
-    timeout(PATIENCE, dial)
+    timeout(RESPONSE_TIMEOUT, dial)
         .await
         .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
 }
@@ -307,7 +308,7 @@ fn not_connected(error: io::Error) -> ClientError {
 }
 
 async fn read_reply(channel: &mut Channel) -> Result<Reply, ClientError> {
-    let body = timeout(PATIENCE, channel.read(MAX_REPLY_BYTES))
+    let body = timeout(RESPONSE_TIMEOUT, channel.read(MAX_REPLY_BYTES))
         .await
         .map_err(|_| ClientError::Silent)??;
     decode(&body.ok_or(ClientError::Gone)?).map_err(|_| ClientError::Nonsense)

@@ -12,10 +12,10 @@ mod channel;
 mod client;
 #[cfg(any(fuzzing, test))]
 pub(crate) mod fuzzing;
+mod limiter;
 mod listener;
-mod room;
 mod server;
-mod strangers;
+mod unmapped_users;
 mod wire;
 
 #[cfg(test)]

@@ -14,11 +14,12 @@ use tracing::{debug, info, warn};
 
 use super::Service;
 use super::channel::{Channel, FrameError};
+use super::limiter::{ConnectionPermit, Limiter};
 use super::listener::ControlListener;
-use super::room::{ConnectionPermit, Room};
-use super::strangers::Strangers;
+use super::unmapped_users::UnmappedUsers;
 use super::wire::{
-    MAX_HANDLED_BYTES, MAX_REPLY_BYTES, MAX_REQUEST_BYTES, News, Reply, Request, decode, encode,
+    DownloadEvent, MAX_HANDLED_BYTES, MAX_REPLY_BYTES, MAX_REQUEST_BYTES, Reply, Request, decode,
+    encode,
 };
 use crate::get::{Caller, Download, GetEvent, GetRequest, RemoveError, RemoveRequest, TaskView};
 
@@ -35,23 +36,23 @@ const MAX_DOWNLOADS: usize = 1024;
 pub(super) const MAX_DOWNLOADS_PER_USER: usize = 256;
 
 /// A caller that sends no request for this long is disconnected.
-const REQUEST_PATIENCE: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A caller that reads nothing for this long, such as a suspended process, is disconnected. It can resume with a new
 /// request.
-const WRITE_PATIENCE: Duration = Duration::from_mins(1);
+const WRITE_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// How often a waiting caller gets a keep-alive.
-const SIGN_OF_LIFE: Duration = Duration::from_secs(3);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(3);
 
 /// How often to check whether a slow caller has caught up.
-const LOOK_AGAIN: Duration = Duration::from_millis(100);
+const CATCH_UP_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Events sent ahead of the one that the caller is handling, so that its next bytes are verified and still in memory.
 const EVENTS_AHEAD: u64 = 1;
 
 /// How long shutdown waits for open connections to finish.
-const FAREWELL: Duration = Duration::from_secs(2);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The delay after a failed accept, for example when the process is out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -65,7 +66,7 @@ pub async fn serve<S: Service>(
     service: S,
     stop: CancellationToken,
 ) {
-    let door = Door::of(owner);
+    let server = Server::of(owner);
     let tasks = TaskTracker::new();
     loop {
         let accepted = tokio::select! {
@@ -73,10 +74,10 @@ pub async fn serve<S: Service>(
             () = stop.cancelled() => break,
             accepted = listener.inner.accept() => accepted,
         };
-        match accepted.and_then(|(stream, _)| door.admit(stream)) {
-            Ok(Some(guest)) => {
+        match accepted.and_then(|(stream, _)| server.admit(stream)) {
+            Ok(Some(connection)) => {
                 let service = service.clone();
-                tasks.spawn(async move { guest.serve(&service).await });
+                tasks.spawn(async move { connection.serve(&service).await });
             }
             Ok(None) => {}
             Err(error) => {
@@ -87,50 +88,50 @@ pub async fn serve<S: Service>(
     }
     drop(listener);
     tasks.close();
-    let _ = timeout(FAREWELL, tasks.wait()).await;
+    let _ = timeout(SHUTDOWN_TIMEOUT, tasks.wait()).await;
 }
 
 /// The limits and access rules that all connections share.
 #[derive(Debug, Clone)]
-pub(super) struct Door {
+pub(super) struct Server {
     owner: Caller,
-    strangers: Arc<Strangers>,
-    connections: Arc<Room>,
-    downloads: Arc<Room>,
+    unmapped_users: Arc<UnmappedUsers>,
+    connections: Arc<Limiter>,
+    downloads: Arc<Limiter>,
 }
 
-impl Door {
+impl Server {
     /// Creates the state for a node that runs as `owner`.
     pub(super) fn of(owner: Caller) -> Self {
         Self {
             owner,
-            strangers: Arc::new(Strangers::here()),
-            connections: Room::new(MAX_CONNECTIONS, MAX_CONNECTIONS_PER_USER),
-            downloads: Room::new(MAX_DOWNLOADS, MAX_DOWNLOADS_PER_USER),
+            unmapped_users: Arc::new(UnmappedUsers::here()),
+            connections: Limiter::new(MAX_CONNECTIONS, MAX_CONNECTIONS_PER_USER),
+            downloads: Limiter::new(MAX_DOWNLOADS, MAX_DOWNLOADS_PER_USER),
         }
     }
 
     /// Admits a caller unless a connection limit is reached.
-    fn admit(&self, stream: UnixStream) -> io::Result<Option<Guest>> {
+    fn admit(&self, stream: UnixStream) -> io::Result<Option<Connection>> {
         let caller = Caller {
             uid: stream.peer_cred()?.uid(),
         };
-        let guest = self.let_in(caller, stream);
-        if guest.is_none() {
+        let connection = self.admit_as(caller, stream);
+        if connection.is_none() {
             debug!(uid = caller.uid, "too many local callers");
         }
-        Ok(guest)
+        Ok(connection)
     }
 
     /// Like [`Self::admit`], for a caller whose user id is known.
-    pub(super) fn let_in(&self, named: Caller, stream: UnixStream) -> Option<Guest> {
-        let connection = self.connections.take(named, self.is_trusted(named))?;
-        Some(Guest {
-            caller: self.strangers.tell_apart(named),
+    pub(super) fn admit_as(&self, named: Caller, stream: UnixStream) -> Option<Connection> {
+        let permit = self.connections.take(named, self.is_trusted(named))?;
+        Some(Connection {
+            caller: self.unmapped_users.identify(named),
             named,
-            door: self.clone(),
+            server: self.clone(),
             channel: Channel::new(stream),
-            _connection: connection,
+            _permit: permit,
         })
     }
 
@@ -141,41 +142,41 @@ impl Door {
 
 /// The connection of an admitted caller.
 #[derive(Debug)]
-pub(super) struct Guest {
+pub(super) struct Connection {
     caller: Caller,
     /// The user that the kernel reported. Limits count against this user.
     named: Caller,
-    door: Door,
+    server: Server,
     channel: Channel,
-    _connection: ConnectionPermit,
+    _permit: ConnectionPermit,
 }
 
 /// The caller violated the protocol, disconnected or timed out.
 #[derive(Debug)]
-struct Left;
+struct Disconnected;
 
-impl From<FrameError> for Left {
+impl From<FrameError> for Disconnected {
     fn from(_: FrameError) -> Self {
         Self
     }
 }
 
-impl Guest {
+impl Connection {
     pub(super) async fn serve<S: Service>(mut self, service: &S) {
         loop {
-            let request = timeout(REQUEST_PATIENCE, self.channel.read(MAX_REQUEST_BYTES)).await;
+            let request = timeout(REQUEST_TIMEOUT, self.channel.read(MAX_REQUEST_BYTES)).await;
             let answered = match request {
                 Ok(Ok(Some(body))) => match decode::<Request>(&body) {
                     Ok(request) => self.answer(service, request).await,
                     Err(error) => self
                         .refuse(format!("no such request: {error}"))
                         .await
-                        .and(Err(Left)),
+                        .and(Err(Disconnected)),
                 },
                 Ok(Err(error @ (FrameError::Version { .. } | FrameError::TooLong(_)))) => {
-                    self.refuse(error.to_string()).await.and(Err(Left))
+                    self.refuse(error.to_string()).await.and(Err(Disconnected))
                 }
-                Ok(Ok(None) | Err(FrameError::Io(_))) | Err(_) => Err(Left),
+                Ok(Ok(None) | Err(FrameError::Io(_))) | Err(_) => Err(Disconnected),
             };
             if answered.is_err() {
                 return;
@@ -183,7 +184,11 @@ impl Guest {
         }
     }
 
-    async fn answer<S: Service>(&mut self, service: &S, request: Request) -> Result<(), Left> {
+    async fn answer<S: Service>(
+        &mut self,
+        service: &S,
+        request: Request,
+    ) -> Result<(), Disconnected> {
         match request {
             Request::Get(request) => self.get(service, *request).await,
             Request::Status => {
@@ -207,7 +212,7 @@ impl Guest {
         &mut self,
         service: &S,
         request: RemoveRequest,
-    ) -> Result<(), Left> {
+    ) -> Result<(), Disconnected> {
         let outcome = if request.cluster && !self.is_trusted() {
             Err(RemoveError::Forbidden)
         } else {
@@ -216,7 +221,7 @@ impl Guest {
         self.reply(&Reply::Removed(outcome)).await
     }
 
-    async fn shutdown<S: Service>(&mut self, service: &S) -> Result<(), Left> {
+    async fn shutdown<S: Service>(&mut self, service: &S) -> Result<(), Disconnected> {
         if !self.is_trusted() {
             return self
                 .refuse("only root and the user that the node runs as may stop it".to_owned())
@@ -229,7 +234,7 @@ impl Guest {
     }
 
     const fn is_trusted(&self) -> bool {
-        self.door.is_trusted(self.caller)
+        self.server.is_trusted(self.caller)
     }
 
     fn may_see(&self, task: &TaskView) -> bool {
@@ -238,66 +243,70 @@ impl Guest {
     }
 
     /// Waits for a download permit, sending keep-alives meanwhile.
-    async fn wait_for_turn(&mut self) -> Result<ConnectionPermit, Left> {
-        let downloads = Arc::clone(&self.door.downloads);
+    async fn wait_for_turn(&mut self) -> Result<ConnectionPermit, Disconnected> {
+        let downloads = Arc::clone(&self.server.downloads);
         let mut turn = pin!(downloads.wait(self.named, self.is_trusted()));
         loop {
             tokio::select! {
                 biased;
-                place = &mut turn => return Ok(place),
-                () = self.channel.hung_up() => return Err(Left),
-                () = sleep(SIGN_OF_LIFE) => self.report(News::Waiting).await?,
+                permit = &mut turn => return Ok(permit),
+                () = self.channel.hung_up() => return Err(Disconnected),
+                () = sleep(KEEPALIVE_INTERVAL) => self.report(DownloadEvent::Waiting).await?,
             }
         }
     }
 
-    async fn get<S: Service>(&mut self, service: &S, request: GetRequest) -> Result<(), Left> {
+    async fn get<S: Service>(
+        &mut self,
+        service: &S,
+        request: GetRequest,
+    ) -> Result<(), Disconnected> {
         let _turn = self.wait_for_turn().await?;
         let mut begin = Box::pin(service.get(self.caller, request));
         let outcome = loop {
             tokio::select! {
                 biased;
                 outcome = &mut begin => break outcome,
-                () = self.channel.hung_up() => return Err(Left),
-                () = sleep(SIGN_OF_LIFE) => self.report(News::Waiting).await?,
+                () = self.channel.hung_up() => return Err(Disconnected),
+                () = sleep(KEEPALIVE_INTERVAL) => self.report(DownloadEvent::Waiting).await?,
             }
         };
         match outcome {
             Ok(download) => self.relay(download).await,
-            Err(error) => self.report(News::Failed(error)).await,
+            Err(error) => self.report(DownloadEvent::Failed(error)).await,
         }
     }
 
     /// Forwards a download's events until it ends or the caller disconnects.
-    async fn relay(&mut self, mut download: Download) -> Result<(), Left> {
-        let mut told: u64 = 0;
+    async fn relay(&mut self, mut download: Download) -> Result<(), Disconnected> {
+        let mut sent: u64 = 0;
         let mut handled: Option<u64> = None;
         loop {
             let is_behind = match handled {
-                Some(handled) => told > handled.saturating_add(EVENTS_AHEAD),
+                Some(handled) => sent > handled.saturating_add(EVENTS_AHEAD),
                 // Callers of older releases send no acknowledgements.
                 None => self.channel.is_behind(),
             };
             download.hold(is_behind);
-            let news = tokio::select! {
+            let event = tokio::select! {
                 biased;
                 number = self.read_handled() => {
                     handled = Some(number?);
                     continue;
                 }
-                news = download.next() => news,
-                () = sleep(LOOK_AGAIN), if is_behind => continue,
-                () = sleep(SIGN_OF_LIFE) => {
-                    self.report(News::Waiting).await?;
+                event = download.next() => event,
+                () = sleep(CATCH_UP_INTERVAL), if is_behind => continue,
+                () = sleep(KEEPALIVE_INTERVAL) => {
+                    self.report(DownloadEvent::Waiting).await?;
                     continue;
                 }
             };
-            match news {
+            match event {
                 None => return Ok(()),
-                Some(Err(error)) => self.report(News::Failed(error)).await?,
-                Some(Ok(event)) => self.tell(event).await?,
+                Some(Err(error)) => self.report(DownloadEvent::Failed(error)).await?,
+                Some(Ok(event)) => self.send_event(event).await?,
             }
-            told += 1;
+            sent += 1;
         }
     }
 
@@ -306,50 +315,54 @@ impl Guest {
     /// # Cancel safety
     ///
     /// Dropping the future loses nothing.
-    async fn read_handled(&mut self) -> Result<u64, Left> {
-        let body = self.channel.read(MAX_HANDLED_BYTES).await?.ok_or(Left)?;
+    async fn read_handled(&mut self) -> Result<u64, Disconnected> {
+        let body = self
+            .channel
+            .read(MAX_HANDLED_BYTES)
+            .await?
+            .ok_or(Disconnected)?;
         let Ok(Request::Handled(number)) = decode(&body) else {
-            return Err(Left);
+            return Err(Disconnected);
         };
         Ok(number)
     }
 
-    async fn tell(&mut self, event: GetEvent) -> Result<(), Left> {
+    async fn send_event(&mut self, event: GetEvent) -> Result<(), Disconnected> {
         match event {
             GetEvent::Started(started) => {
-                let reply = Reply::Download(News::Started {
+                let reply = Reply::Download(DownloadEvent::Started {
                     id: started.id,
                     task: started.task,
                     version: started.version,
                     length: started.length,
                     wants_handled: true,
                 });
-                let frame = encode(&reply, MAX_REPLY_BYTES).ok_or(Left)?;
+                let frame = encode(&reply, MAX_REPLY_BYTES).ok_or(Disconnected)?;
                 let file = started.file.0.as_fd();
                 Ok(
-                    timeout(WRITE_PATIENCE, self.channel.write(&frame, Some(file)))
+                    timeout(WRITE_TIMEOUT, self.channel.write(&frame, Some(file)))
                         .await
-                        .map_err(|_| Left)??,
+                        .map_err(|_| Disconnected)??,
                 )
             }
-            GetEvent::Progress(progress) => self.report(News::Progress(progress)).await,
-            GetEvent::Restarted => self.report(News::Restarted).await,
-            GetEvent::Done(summary) => self.report(News::Done(summary)).await,
+            GetEvent::Progress(progress) => self.report(DownloadEvent::Progress(progress)).await,
+            GetEvent::Restarted => self.report(DownloadEvent::Restarted).await,
+            GetEvent::Done(summary) => self.report(DownloadEvent::Done(summary)).await,
         }
     }
 
-    async fn report(&mut self, news: News) -> Result<(), Left> {
-        self.reply(&Reply::Download(news)).await
+    async fn report(&mut self, event: DownloadEvent) -> Result<(), Disconnected> {
+        self.reply(&Reply::Download(event)).await
     }
 
-    async fn refuse(&mut self, why: String) -> Result<(), Left> {
+    async fn refuse(&mut self, why: String) -> Result<(), Disconnected> {
         self.reply(&Reply::Refused(why)).await
     }
 
-    async fn reply(&mut self, reply: &Reply) -> Result<(), Left> {
-        let frame = encode(reply, MAX_REPLY_BYTES).ok_or(Left)?;
-        Ok(timeout(WRITE_PATIENCE, self.channel.write(&frame, None))
+    async fn reply(&mut self, reply: &Reply) -> Result<(), Disconnected> {
+        let frame = encode(reply, MAX_REPLY_BYTES).ok_or(Disconnected)?;
+        Ok(timeout(WRITE_TIMEOUT, self.channel.write(&frame, None))
             .await
-            .map_err(|_| Left)??)
+            .map_err(|_| Disconnected)??)
     }
 }

@@ -19,10 +19,10 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use super::channel::Channel;
-use super::server::{Door, MAX_DOWNLOADS_PER_USER};
+use super::server::{MAX_DOWNLOADS_PER_USER, Server};
 use super::wire::{
-    HEADER_BYTES, Header, MAX_REPLY_BYTES, MAX_REQUEST_BYTES, News, Reply, Request, VERSION,
-    decode, encode,
+    DownloadEvent, HEADER_BYTES, Header, MAX_REPLY_BYTES, MAX_REQUEST_BYTES, Reply, Request,
+    VERSION, decode, encode,
 };
 use super::*;
 use crate::get::{CacheFile, DownloadSender, GetEvent, GetProgress, GetSummary, Started, TaskName};
@@ -112,7 +112,7 @@ fn request(path: &str) -> GetRequest {
 }
 
 /// A running server, its folder, and the downloads requested from it.
-struct House {
+struct Fixture {
     folder: TempDir,
     node: FakeNode,
     downloads: mpsc::Receiver<(Caller, GetRequest, DownloadSender)>,
@@ -133,23 +133,23 @@ fn node() -> (
     )
 }
 
-impl House {
+impl Fixture {
     fn new() -> Self {
         let (node, downloads) = node();
-        let house = Self {
+        let fixture = Self {
             folder: TempDir::new().unwrap(),
             node,
             downloads,
             stop: CancellationToken::new(),
         };
-        let listener = ControlListener::bind(&house.socket(), Guests::Everybody).unwrap();
+        let listener = ControlListener::bind(&fixture.socket(), Guests::Everybody).unwrap();
         tokio::spawn(serve(
             listener,
             OWNER,
-            house.node.clone(),
-            house.stop.clone(),
+            fixture.node.clone(),
+            fixture.stop.clone(),
         ));
-        house
+        fixture
     }
 
     fn socket(&self) -> PathBuf {
@@ -167,7 +167,7 @@ impl House {
     }
 
     /// Sends raw bytes and returns everything that the server sends back.
-    async fn shout(&self, bytes: &[u8]) -> Vec<u8> {
+    async fn send_raw(&self, bytes: &[u8]) -> Vec<u8> {
         let mut stream = UnixStream::connect(self.socket()).await.unwrap();
         stream.write_all(bytes).await.unwrap();
         stream.shutdown().await.unwrap();
@@ -180,17 +180,17 @@ impl House {
 
 #[tokio::test]
 async fn lists_and_status_come_as_the_node_gave_them() {
-    let house = House::new();
-    let mut client = house.client().await;
+    let fixture = Fixture::new();
+    let mut client = fixture.client().await;
     assert_eq!(client.status().await.unwrap().peers, 2);
     assert_eq!(client.peers().await.unwrap()[0].peer, "other");
 }
 
 #[tokio::test]
 async fn a_download_brings_the_file_itself_and_its_events_in_order() {
-    let mut house = House::new();
-    let mut download = house.client().await.get(request("file")).await.unwrap();
-    let (caller, asked, sender) = house.downloads.recv().await.unwrap();
+    let mut fixture = Fixture::new();
+    let mut download = fixture.client().await.get(request("file")).await.unwrap();
+    let (caller, asked, sender) = fixture.downloads.recv().await.unwrap();
     assert_eq!(caller.uid, rustix::process::getuid().as_raw());
     assert_eq!(asked, request("file"));
 
@@ -199,7 +199,7 @@ async fn a_download_brings_the_file_itself_and_its_events_in_order() {
         task: TaskId::from_bytes([1; 32]),
         version: VersionId::from_bytes([2; 32]),
         length: Some(11),
-        file: house.content_file(),
+        file: fixture.content_file(),
     };
     sender.send(GetEvent::Started(started)).unwrap();
     let Some(Ok(GetEvent::Started(started))) = download.next().await else {
@@ -235,9 +235,9 @@ async fn a_download_brings_the_file_itself_and_its_events_in_order() {
 
 #[tokio::test]
 async fn a_caller_that_hangs_up_ends_its_download() {
-    let mut house = House::new();
-    let download = house.client().await.get(request("file")).await.unwrap();
-    let (_, _, sender) = house.downloads.recv().await.unwrap();
+    let mut fixture = Fixture::new();
+    let download = fixture.client().await.get(request("file")).await.unwrap();
+    let (_, _, sender) = fixture.downloads.recv().await.unwrap();
     drop(download);
     tokio::time::timeout(Duration::from_secs(5), sender.gone())
         .await
@@ -246,15 +246,20 @@ async fn a_caller_that_hangs_up_ends_its_download() {
 
 #[tokio::test]
 async fn errors_of_a_download_keep_their_kind() {
-    let mut house = House::new();
-    let mut download = house.client().await.get(request("missing")).await.unwrap();
+    let mut fixture = Fixture::new();
+    let mut download = fixture
+        .client()
+        .await
+        .get(request("missing"))
+        .await
+        .unwrap();
     assert!(matches!(
         download.next().await,
         Some(Err(RemoteError::Get(GetError::NotFound)))
     ));
 
-    let mut download = house.client().await.get(request("file")).await.unwrap();
-    let (_, _, sender) = house.downloads.recv().await.unwrap();
+    let mut download = fixture.client().await.get(request("file")).await.unwrap();
+    let (_, _, sender) = fixture.downloads.recv().await.unwrap();
     sender.fail(GetError::SourceRefused { status: 403 });
     let Some(Err(RemoteError::Get(error))) = download.next().await else {
         panic!("an error")
@@ -272,9 +277,9 @@ async fn a_download_without_news_is_not_taken_for_lost() {
     let (stream, _) = listener.inner.accept().await.unwrap();
     let mut node = Channel::new(stream);
     for news in [
-        News::Waiting,
-        News::Waiting,
-        News::Failed(GetError::Timeout),
+        DownloadEvent::Waiting,
+        DownloadEvent::Waiting,
+        DownloadEvent::Failed(GetError::Timeout),
     ] {
         node.write(
             &encode(&Reply::Download(news), MAX_REPLY_BYTES).unwrap(),
@@ -325,8 +330,10 @@ async fn a_node_that_dies_is_told_from_a_download_that_fails() {
 
 #[tokio::test]
 async fn another_version_is_named_by_both_sides() {
-    let house = House::new();
-    let answer = house.shout(&[VERSION + 1, 2, 0, 0, 0, b'{', b'}']).await;
+    let fixture = Fixture::new();
+    let answer = fixture
+        .send_raw(&[VERSION + 1, 2, 0, 0, 0, b'{', b'}'])
+        .await;
     let header = Header::parse(*answer.first_chunk::<HEADER_BYTES>().unwrap());
     assert_eq!(
         header.version, VERSION,
@@ -345,24 +352,24 @@ async fn another_version_is_named_by_both_sides() {
 
 #[tokio::test]
 async fn garbage_harms_nobody_else() {
-    let house = House::new();
-    house.shout(b"GET / HTTP/1.1\r\n\r\n").await;
-    house.shout(&[VERSION, 0xff, 0xff, 0xff, 0xff]).await;
-    house
-        .shout(&[VERSION, 4, 0, 0, 0, b'{', b'"', 0xff, b'}'])
+    let fixture = Fixture::new();
+    fixture.send_raw(b"GET / HTTP/1.1\r\n\r\n").await;
+    fixture.send_raw(&[VERSION, 0xff, 0xff, 0xff, 0xff]).await;
+    fixture
+        .send_raw(&[VERSION, 4, 0, 0, 0, b'{', b'"', 0xff, b'}'])
         .await;
-    house.shout(&[VERSION, 200, 0, 0, 0, b'{']).await;
-    house.shout(&[]).await;
+    fixture.send_raw(&[VERSION, 200, 0, 0, 0, b'{']).await;
+    fixture.send_raw(&[]).await;
     let deep = encode(&"[".repeat(100_000), MAX_REQUEST_BYTES).unwrap();
-    house.shout(&deep).await;
-    assert_eq!(house.client().await.status().await.unwrap().peers, 2);
+    fixture.send_raw(&deep).await;
+    assert_eq!(fixture.client().await.status().await.unwrap().peers, 2);
 }
 
 #[tokio::test]
 async fn a_file_that_a_caller_sends_is_closed() {
-    let house = House::new();
+    let fixture = Fixture::new();
     let (mut read_end, write_end) = std::io::pipe().unwrap();
-    let stream = UnixStream::connect(house.socket()).await.unwrap();
+    let stream = UnixStream::connect(fixture.socket()).await.unwrap();
     let mut channel = Channel::taking_files(stream);
     channel
         .write(

@@ -37,7 +37,7 @@ pub(super) enum Request {
     Remove(RemoveRequest),
     Shutdown,
     /// Acknowledges this many events of the current download, and gets no response. Callers send it only if
-    /// [`News::Started`] asked for it, because an older node treats it as a disconnect.
+    /// [`DownloadEvent::Started`] asked for it, because an older node treats it as a disconnect.
     Handled(u64),
 }
 
@@ -46,7 +46,7 @@ pub(super) enum Request {
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Reply {
     /// One of the answers to [`Request::Get`].
-    Download(News),
+    Download(DownloadEvent),
     Status(Box<Status>),
     Peers(Vec<PeerView>),
     Tasks(Vec<TaskView>),
@@ -59,7 +59,7 @@ pub(super) enum Reply {
 /// An event of a download.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(super) enum News {
+pub(super) enum DownloadEvent {
     /// The frame carries the file.
     Started {
         id: String,

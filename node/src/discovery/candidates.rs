@@ -14,9 +14,9 @@ pub(super) const MAX_ADDRS: usize = MAX_MEMBERS;
 const SPACING: Duration = Duration::from_millis(100);
 /// The delay between dials once the node has joined. It is long because a name may resolve to thousands of addresses.
 /// Dialling continues so that a partitioned cluster eventually merges.
-const SPACING_IN_COMPANY: Duration = Duration::from_mins(1);
+const JOINED_SPACING: Duration = Duration::from_mins(1);
 /// Up to this many addresses are dialled without pings, which takes one second.
-const FEW: usize = 10;
+const MAX_ADDRS_WITHOUT_PINGS: usize = 10;
 /// Addresses pinged per [`SPACING`]. Linux keeps 1,024 unresolved neighbour entries for three seconds each, and a full
 /// table affects every program on the host.
 const PINGS: usize = 32;
@@ -64,14 +64,14 @@ pub enum Tried {
 
 #[derive(Debug)]
 pub(crate) struct Candidates {
-    places: BTreeMap<SocketAddr, AddressEntry>,
+    entries: BTreeMap<SocketAddr, AddressEntry>,
     /// When the earliest address is due.
     due: Option<Now>,
     alone: bool,
     last_try: Option<Now>,
     pings: Pings,
     /// Random state for jitter, so that nodes that lost each other do not retry in step.
-    chance: u64,
+    rng_state: u64,
 }
 
 /// The ping schedule. Pings find live nodes among thousands of addresses in seconds; dials would take minutes.
@@ -102,7 +102,7 @@ enum State {
 impl Candidates {
     pub(crate) fn new(seed: u64) -> Self {
         Self {
-            places: BTreeMap::new(),
+            entries: BTreeMap::new(),
             due: None,
             alone: true,
             last_try: None,
@@ -111,26 +111,26 @@ impl Candidates {
                 last: None,
                 pause: FIRST_PING_PAUSE,
             },
-            chance: seed | 1,
+            rng_state: seed | 1,
         }
     }
 
     /// Adds an address unless it is known. Returns `false` if it was dropped because the table is full.
     pub(crate) fn found(&mut self, now: Now, addr: SocketAddr, found_by: FoundBy) -> bool {
-        if let Some(place) = self.places.get_mut(&addr) {
-            place.found_by = place.found_by.min(found_by);
+        if let Some(entry) = self.entries.get_mut(&addr) {
+            entry.found_by = entry.found_by.min(found_by);
             return true;
         }
-        if self.places.len() >= MAX_ADDRS && !self.make_room() {
+        if self.entries.len() >= MAX_ADDRS && !self.make_room() {
             return false;
         }
-        let place = AddressEntry {
+        let entry = AddressEntry {
             found_by,
             due: now,
             failures: 0,
             state: State::Due,
         };
-        self.places.insert(addr, place);
+        self.entries.insert(addr, entry);
         self.due = Some(self.due.map_or(now, |due| due.min(now)));
         if found_by != FoundBy::Mdns {
             self.pings.waiting.push_back(addr);
@@ -141,11 +141,11 @@ impl Candidates {
     /// Records whether the node has no other member. When it loses the last one, former members are dialled again.
     pub(crate) fn set_alone(&mut self, now: Now, alone: bool) {
         if alone && !self.alone {
-            for place in self.places.values_mut() {
-                if place.state == State::Member {
-                    place.state = State::Due;
-                    place.due = now;
-                    place.failures = 0;
+            for entry in self.entries.values_mut() {
+                if entry.state == State::Member {
+                    entry.state = State::Due;
+                    entry.due = now;
+                    entry.failures = 0;
                 }
             }
             self.note_due();
@@ -158,19 +158,19 @@ impl Candidates {
     /// Records the outcome of dialling `addr`.
     pub(crate) fn tried(&mut self, now: Now, addr: SocketAddr, tried: Tried) {
         let jitter = self.jitter();
-        let Some(place) = self.places.get_mut(&addr) else {
+        let Some(entry) = self.entries.get_mut(&addr) else {
             return;
         };
         match tried {
             Tried::Member => {
-                place.state = State::Member;
-                place.failures = 0;
+                entry.state = State::Member;
+                entry.failures = 0;
             }
-            Tried::Myself => place.state = State::Myself,
+            Tried::Myself => entry.state = State::Myself,
             Tried::Failed => {
-                place.state = State::Due;
-                place.due = now + place.backoff().mul_f64(jitter);
-                place.failures = place.failures.saturating_add(1);
+                entry.state = State::Due;
+                entry.due = now + entry.backoff().mul_f64(jitter);
+                entry.failures = entry.failures.saturating_add(1);
             }
         }
         self.note_due();
@@ -182,16 +182,16 @@ impl Candidates {
         if !is_due || self.spacing_ends().is_some_and(|end| end > now) {
             return None;
         }
-        let (addr, place) = self
-            .places
+        let (addr, entry) = self
+            .entries
             .iter_mut()
-            .filter(|(_, place)| place.state == State::Due && place.due <= now)
-            .min_by_key(|(_, place)| (place.failures, place.found_by, place.due))?;
-        place.state = State::Trying;
+            .filter(|(_, entry)| entry.state == State::Due && entry.due <= now)
+            .min_by_key(|(_, entry)| (entry.failures, entry.found_by, entry.due))?;
+        entry.state = State::Trying;
         self.last_try = Some(now);
         let candidate = Candidate {
             addr: *addr,
-            found_by: place.found_by,
+            found_by: entry.found_by,
         };
         self.note_due();
         Some(candidate)
@@ -209,8 +209,8 @@ impl Candidates {
         self.pings.last = Some(now);
         let count = self.pings.waiting.len().min(PINGS);
         let is_due = |addr: &SocketAddr| {
-            let place = self.places.get(addr);
-            place.is_some_and(|place| place.state == State::Due)
+            let entry = self.entries.get(addr);
+            entry.is_some_and(|entry| entry.state == State::Due)
         };
         self.pings.waiting.drain(..count).filter(is_due).collect()
     }
@@ -224,7 +224,7 @@ impl Candidates {
     }
 
     fn pings_due(&self) -> Option<Now> {
-        if !self.alone || self.places.len() <= FEW {
+        if !self.alone || self.entries.len() <= MAX_ADDRS_WITHOUT_PINGS {
             return None;
         }
         let pause = if self.pings.waiting.is_empty() {
@@ -241,50 +241,46 @@ impl Candidates {
 
     fn fill_pings(&mut self) {
         let told = self
-            .places
+            .entries
             .iter()
-            .filter(|(_, place)| place.found_by != FoundBy::Mdns);
+            .filter(|(_, entry)| entry.found_by != FoundBy::Mdns);
         self.pings.waiting = told.map(|(addr, _)| *addr).collect();
     }
 
     /// Caches the earliest due time, because the event loop asks on every turn and there may be thousands of addresses.
     fn note_due(&mut self) {
         let waiting = self
-            .places
+            .entries
             .values()
-            .filter(|place| place.state == State::Due);
-        self.due = waiting.map(|place| place.due).min();
+            .filter(|entry| entry.state == State::Due);
+        self.due = waiting.map(|entry| entry.due).min();
     }
 
     fn spacing_ends(&self) -> Option<Now> {
-        let spacing = if self.alone {
-            SPACING
-        } else {
-            SPACING_IN_COMPANY
-        };
+        let spacing = if self.alone { SPACING } else { JOINED_SPACING };
         self.last_try.map(|last| last + spacing)
     }
 
     fn make_room(&mut self) -> bool {
         let worst = self
-            .places
+            .entries
             .iter()
-            .filter(|(_, place)| place.state == State::Due && place.failures > 0)
-            .max_by_key(|(_, place)| (place.found_by, place.failures))
+            .filter(|(_, entry)| entry.state == State::Due && entry.failures > 0)
+            .max_by_key(|(_, entry)| (entry.found_by, entry.failures))
             .map(|(addr, _)| *addr);
-        worst.is_some_and(|addr| self.places.remove(&addr).is_some())
+        worst.is_some_and(|addr| self.entries.remove(&addr).is_some())
     }
 
     /// Between 0.75 and 1.25.
     fn jitter(&mut self) -> f64 {
-        self.chance ^= self.chance << 13;
-        self.chance ^= self.chance >> 7;
-        self.chance ^= self.chance << 17;
+        self.rng_state ^= self.rng_state << 13;
+        self.rng_state ^= self.rng_state >> 7;
+        self.rng_state ^= self.rng_state << 17;
         #[expect(
             clippy::cast_precision_loss,
             reason = "a few random bits are all it takes"
         )]
-        let unit = (self.chance >> 11) as f64 / (1_u64 << 53) as f64;
+        let unit = (self.rng_state >> 11) as f64 / (1_u64 << 53) as f64;
         0.75 + unit / 2.0
     }
 }
@@ -432,7 +428,7 @@ mod tests {
                 candidates.tried(at(f64::from(number)), tried.addr, Tried::Failed);
             }
         }
-        assert!(candidates.places.len() <= MAX_ADDRS);
-        assert!(candidates.places.contains_key(&addr(0)));
+        assert!(candidates.entries.len() <= MAX_ADDRS);
+        assert!(candidates.entries.contains_key(&addr(0)));
     }
 }

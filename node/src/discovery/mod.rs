@@ -27,9 +27,9 @@ pub use self::join::{JoinTarget, ParseTargetError};
 use crate::ambient::{self, Clock};
 
 /// How often the join file is checked and, while the node is alone, names are resolved.
-const LOOK_AGAIN: Duration = Duration::from_secs(5);
+const LOOKUP_INTERVAL: Duration = Duration::from_secs(5);
 /// How often names are resolved once the node has joined.
-const LOOK_AGAIN_IN_COMPANY: Duration = Duration::from_mins(5);
+const JOINED_LOOKUP_INTERVAL: Duration = Duration::from_mins(5);
 /// The limit on concurrent lookups. Each occupies a blocking thread, which disk I/O needs too.
 const MAX_LOOKUPS: usize = 32;
 
@@ -94,7 +94,7 @@ impl Discovery {
         for addr in remembered {
             candidates.found(now, addr, FoundBy::Remembered);
         }
-        let mut ticks = interval(LOOK_AGAIN);
+        let mut ticks = interval(LOOKUP_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Self {
             candidates,
@@ -183,13 +183,13 @@ impl Discovery {
             self.looked_up = None;
         }
         let pause = if self.alone {
-            LOOK_AGAIN
+            LOOKUP_INTERVAL
         } else {
-            LOOK_AGAIN_IN_COMPANY
+            JOINED_LOOKUP_INTERVAL
         };
         let is_due = self
             .looked_up
-            .is_none_or(|last| last.elapsed() + LOOK_AGAIN / 2 >= pause);
+            .is_none_or(|last| last.elapsed() + LOOKUP_INTERVAL / 2 >= pause);
         if !is_due || !self.lookups.is_empty() {
             return;
         }

@@ -36,7 +36,7 @@ pub(super) struct Committer {
 struct Work {
     /// Keyed by generation, so that a late write to a removed version cannot displace its successor.
     dirty: BTreeMap<u64, Arc<Entry>>,
-    doomed: Vec<TaskId>,
+    removals: Vec<TaskId>,
     bytes: u64,
     asked: u64,
     begun: u64,
@@ -49,7 +49,7 @@ impl Work {
     }
 
     fn is_idle(&self) -> bool {
-        !self.is_urgent() && self.dirty.is_empty() && self.doomed.is_empty()
+        !self.is_urgent() && self.dirty.is_empty() && self.removals.is_empty()
     }
 }
 
@@ -69,19 +69,19 @@ impl Committer {
     /// Marks a task as changed, with `bytes` newly written to its file.
     pub(super) fn touch(&self, entry: &Arc<Entry>, bytes: u64) {
         let mut work = self.lock();
-        let is_news = work.dirty.is_empty();
+        let should_notify = work.dirty.is_empty();
         work.bytes += bytes;
         work.dirty
             .entry(entry.generation)
             .or_insert_with(|| Arc::clone(entry));
-        if is_news || work.is_urgent() {
+        if should_notify || work.is_urgent() {
             self.wake.notify_one();
         }
     }
 
     /// Schedules the removal of a task from the index. Changes made after this call are kept.
-    pub(super) fn doom(&self, task: TaskId) {
-        self.lock().doomed.push(task);
+    pub(super) fn schedule_removal(&self, task: TaskId) {
+        self.lock().removals.push(task);
         self.wake.notify_one();
     }
 
@@ -127,9 +127,9 @@ impl Committer {
     /// Returns `false` if the store is stopping.
     fn postpone(&self, left: Work) -> bool {
         let mut work = self.lock();
-        let newer = std::mem::take(&mut work.doomed);
-        work.doomed = left.doomed;
-        work.doomed.extend(newer);
+        let newer = std::mem::take(&mut work.removals);
+        work.removals = left.removals;
+        work.removals.extend(newer);
         for (generation, entry) in left.dirty {
             work.dirty.entry(generation).or_insert(entry);
         }
@@ -180,7 +180,7 @@ fn commit(inner: &Inner, work: &Work) -> Result<(), ()> {
             }
         }
     }
-    if taken.is_empty() && work.doomed.is_empty() {
+    if taken.is_empty() && work.removals.is_empty() {
         return Ok(());
     }
     let is_new_file = taken.iter().any(|(_, snapshot)| snapshot.file.is_some());
@@ -192,7 +192,7 @@ fn commit(inner: &Inner, work: &Work) -> Result<(), ()> {
     let (entries, snapshots): (Vec<_>, Vec<_>) = taken.into_iter().unzip();
     let mut files = Vec::new();
     let mut changes = Changes {
-        removed: work.doomed.clone(),
+        removed: work.removals.clone(),
         tasks: Vec::new(),
     };
     for snapshot in snapshots {

@@ -330,7 +330,8 @@ fn load(database: &Database) -> Result<Loaded, IndexError> {
         let begun = begun.remove(&task);
         match indexed(task, record.value(), holds, batches) {
             Ok(mut indexed) => {
-                indexed.begun = begun.map_or_else(Vec::new, |begun| indexed.believed(begun));
+                indexed.begun =
+                    begun.map_or_else(Vec::new, |begun| indexed.valid_partial_blocks(begun));
                 loaded.tasks.push(indexed);
             }
             Err(Unreadable::Newer) => loaded.newer.push(task),
@@ -362,7 +363,7 @@ fn load_begun(transaction: &ReadTransaction) -> Result<BTreeMap<TaskId, BegunRec
 
 impl Indexed {
     /// Returns the partial blocks that belong to this task's file, fit its layout and are not yet complete.
-    fn believed(&self, begun: BegunRecord) -> Vec<BegunBlock> {
+    fn valid_partial_blocks(&self, begun: BegunRecord) -> Vec<BegunBlock> {
         if begun.generation != self.record.generation {
             return Vec::new();
         }

@@ -15,13 +15,13 @@ use tokio::sync::{mpsc, watch};
 use tracing::{debug, warn};
 
 use super::about::About;
+use super::catalog::Catalog;
 use super::committer::Committer;
 use super::entry::{BlockLocation, Digests, Entry, Opening};
 use super::error::{ReadError, ReserveError};
 use super::index::Index;
 use super::progress::WriteFailure;
-use super::rack::Rack;
-use super::room::Room;
+use super::room::SpaceDecision;
 use super::writer::{Job, Part, WriteQueue};
 use super::{StoreConfig, StoreEvent};
 use crate::ambient::Clock;
@@ -34,7 +34,7 @@ pub(super) struct Inner {
     pub(super) index: Index,
     pub(super) written_bytes: AtomicU64,
     pub(super) evicted_tasks: AtomicU64,
-    rack: Mutex<Rack>,
+    catalog: Mutex<Catalog>,
     /// Serializes reservations, so that two cannot claim the same free space.
     admission: Mutex<()>,
     events: mpsc::UnboundedSender<StoreEvent>,
@@ -47,7 +47,7 @@ impl Inner {
         index: Index,
         events: mpsc::UnboundedSender<StoreEvent>,
     ) -> Self {
-        let rack = Mutex::new(Rack::new(config.cache_bytes));
+        let catalog = Mutex::new(Catalog::new(config.cache_bytes));
         Self {
             folder,
             config,
@@ -56,14 +56,14 @@ impl Inner {
             index,
             written_bytes: AtomicU64::new(0),
             evicted_tasks: AtomicU64::new(0),
-            rack,
+            catalog,
             admission: Mutex::new(()),
             events,
         }
     }
 
-    pub(super) fn rack(&self) -> MutexGuard<'_, Rack> {
-        self.rack.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(super) fn catalog(&self) -> MutexGuard<'_, Catalog> {
+        self.catalog.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn path_of(&self, task: TaskId, generation: u64) -> PathBuf {
@@ -72,15 +72,15 @@ impl Inner {
 
     /// Returns a watch for each pending reservation.
     pub(super) fn openings(&self) -> Vec<watch::Receiver<Opening>> {
-        let rack = self.rack();
-        let watches = rack.entries().map(|entry| entry.opened.subscribe());
+        let catalog = self.catalog();
+        let watches = catalog.entries().map(|entry| entry.opened.subscribe());
         watches
             .filter(|opened| *opened.borrow() == Opening::Pending)
             .collect()
     }
 
     pub(super) fn entry(&self, task: TaskId) -> Option<Arc<Entry>> {
-        self.rack().entry(task).cloned()
+        self.catalog().entry(task).cloned()
     }
 
     pub(super) fn version(&self, task: TaskId, version: VersionId) -> Option<Arc<Entry>> {
@@ -91,12 +91,12 @@ impl Inner {
     pub(super) fn enter(&self, task: TaskId, meta: &Meta, about: About) -> (Arc<Entry>, bool) {
         if let Some(entry) = self.version(task, meta.version) {
             entry.refresh(meta, about);
-            self.rack().charge(task, entry.needed_bytes());
+            self.catalog().charge(task, entry.needed_bytes());
             self.committer.touch(&entry, 0);
             return (entry, false);
         }
         self.remove(task);
-        let entry = self.rack().enter(|generation, unwritten| {
+        let entry = self.catalog().enter(|generation, unwritten| {
             let path = self.path_of(task, generation);
             Entry::new(task, meta, about, (generation, path), unwritten)
         });
@@ -152,20 +152,20 @@ impl Inner {
             .unwrap_or_else(PoisonError::into_inner);
         loop {
             let free = self.free_bytes();
-            let room = self.rack().judge(&self.config, entry, need, free);
+            let room = self.catalog().try_reserve(&self.config, entry, need, free);
             match room {
-                Room::Enough => return Ok(()),
+                SpaceDecision::Enough => return Ok(()),
                 // If the task was pinned meanwhile, the next iteration picks another.
-                Room::Evict(task) => drop(self.evict(task)),
-                Room::None(error) => return Err(error),
+                SpaceDecision::Evict(task) => drop(self.evict(task)),
+                SpaceDecision::None(error) => return Err(error),
             }
         }
     }
 
     /// Whether a task of this size would fit. Blocking.
-    pub(super) fn has_place(&self, task: Option<TaskId>, bytes: u64) -> bool {
+    pub(super) fn would_fit(&self, task: Option<TaskId>, bytes: u64) -> bool {
         let free = self.free_bytes();
-        self.rack().has_place(&self.config, task, bytes, free)
+        self.catalog().would_fit(&self.config, task, bytes, free)
     }
 
     fn free_bytes(&self) -> u64 {
@@ -175,18 +175,20 @@ impl Inner {
     /// Evicts tasks beyond the quota, least recently used first. Growing streams and files that were in use can push
     /// the store over its quota.
     pub(super) fn enforce_quota(&self) {
-        let corrected = self.rack().follow_clock();
+        let corrected = self.catalog().follow_clock();
         for entry in corrected {
             self.committer.touch(&entry, 0);
         }
         loop {
             let victim = {
-                let mut rack = self.rack();
-                rack.measure_streams();
+                let mut catalog = self.catalog();
+                catalog.measure_streams();
                 let quota = self.config.cache_bytes;
                 match self.config.spare_bytes {
-                    Some(_) => rack.beyond(quota),
-                    None if rack.used_bytes() > quota => rack.least_used().map(|one| one.task),
+                    Some(_) => catalog.victim_beyond(quota),
+                    None if catalog.used_bytes() > quota => {
+                        catalog.least_used().map(|one| one.task)
+                    }
                     None => None,
                 }
             };
@@ -197,7 +199,7 @@ impl Inner {
 
     /// Evicts unpinned tasks that were last used before `unix_ms`.
     pub(super) fn evict_unused_since(&self, unix_ms: u64) {
-        let stale = self.rack().unused_since(unix_ms);
+        let stale = self.catalog().unused_since(unix_ms);
         for task in stale {
             self.evict(task);
         }
@@ -205,7 +207,7 @@ impl Inner {
 
     /// Evicts the least recently used evictable task. Returns whether it did.
     pub(super) fn evict_one(&self) -> bool {
-        let victim = self.rack().least_used();
+        let victim = self.catalog().least_used();
         victim.is_some_and(|one| self.evict(one.task))
     }
 
@@ -217,21 +219,21 @@ impl Inner {
             return true;
         }
         let taken = {
-            let mut rack = self.rack();
-            let may_go = rack.is_evictable(task);
-            may_go.then(|| rack.take(task)).flatten()
+            let mut catalog = self.catalog();
+            let may_go = catalog.is_evictable(task);
+            may_go.then(|| catalog.take(task)).flatten()
         };
         let Some((entry, freed_bytes)) = taken else {
             return false;
         };
-        self.take_away(&entry, ReserveError::Gone);
+        self.delete(&entry, ReserveError::Gone);
         self.evicted_tasks.fetch_add(1, Ordering::Relaxed);
         debug!(%task, freed_bytes, "evicted");
-        self.tell(StoreEvent::Evicted { task });
+        self.emit(StoreEvent::Evicted { task });
         true
     }
 
-    fn tell(&self, event: StoreEvent) {
+    fn emit(&self, event: StoreEvent) {
         // The receiver is gone during shutdown.
         let _ = self.events.send(event);
     }
@@ -244,11 +246,11 @@ impl Inner {
 
     /// Removes a task that this release cannot read; returns the bytes that it took, if there is one.
     fn remove_newer(&self, task: TaskId) -> Option<u64> {
-        let newer = self.rack().take_newer(task)?;
+        let newer = self.catalog().take_newer(task)?;
         for file in &newer.files {
             unlink(file);
         }
-        self.committer.doom(task);
+        self.committer.schedule_removal(task);
         Some(newer.bytes)
     }
 
@@ -259,23 +261,23 @@ impl Inner {
         why: ReserveError,
     ) -> u64 {
         let taken = {
-            let mut rack = self.rack();
-            let here = rack.entry(task).map(|entry| entry.generation);
+            let mut catalog = self.catalog();
+            let here = catalog.entry(task).map(|entry| entry.generation);
             let is_it = generation.is_none_or(|wanted| here == Some(wanted));
-            is_it.then(|| rack.take(task)).flatten()
+            is_it.then(|| catalog.take(task)).flatten()
         };
         let Some((entry, charge)) = taken else {
             return 0;
         };
-        self.take_away(&entry, why);
+        self.delete(&entry, why);
         charge
     }
 
     /// Deletes the file and records of a task that has left the catalog.
-    fn take_away(&self, entry: &Entry, why: ReserveError) {
+    fn delete(&self, entry: &Entry, why: ReserveError) {
         self.queue.count_waiting(0, entry.remove(why));
         unlink(&entry.path);
-        self.committer.doom(entry.task);
+        self.committer.schedule_removal(entry.task);
     }
 
     /// Accounts for a written block and schedules its commit.
@@ -289,7 +291,7 @@ impl Inner {
     pub(super) fn fail(&self, entry: &Entry, failure: WriteFailure) {
         warn!(task = %entry.task, %failure, "a task can no longer be written to the cache");
         self.queue.count_waiting(0, entry.fail(failure.clone()));
-        self.tell(StoreEvent::Failed {
+        self.emit(StoreEvent::Failed {
             task: entry.task,
             failure,
         });
@@ -317,18 +319,18 @@ impl Inner {
         range: &Range<u64>,
         touches: Option<u64>,
     ) -> Result<Vec<BlockIndex>, ReadError> {
-        entry.look(Clock::now())?;
+        entry.check(Clock::now())?;
         if touches == Some(entry.touches()) {
             return Ok(Vec::new());
         }
-        let (suspects, round) = entry.suspects(range);
-        if suspects.is_empty() {
+        let (unverified, round) = entry.unverified(range);
+        if unverified.is_empty() {
             return Ok(Vec::new());
         }
         let digests = self.digests(entry)?;
         let mut damaged = Vec::new();
-        for block in suspects {
-            if !entry.prove(block, &digests, round) {
+        for block in unverified {
+            if !entry.verify(block, &digests, round) {
                 self.discard(entry, block);
                 damaged.push(block);
             }
@@ -343,26 +345,26 @@ impl Inner {
         block: BlockIndex,
         digest: Option<BlockDigest>,
     ) -> Result<Option<Bytes>, ReadError> {
-        entry.look(Clock::now())?;
+        entry.check(Clock::now())?;
         let round = entry.round();
-        let (range, exact, proven) = match entry.locate(block) {
+        let (range, exact, verified) = match entry.locate(block) {
             BlockLocation::Memory(bytes) => return Ok(Some(bytes)),
             BlockLocation::Nowhere => return Err(ReadError::Absent),
             BlockLocation::File {
                 range,
                 exact,
-                proven,
-            } => (range, exact, proven),
+                verified,
+            } => (range, exact, verified),
         };
         let Some(bytes) = entry.read_range(&range, exact)? else {
             return Ok(None);
         };
         let is_sound = match digest {
             Some(digest) => BlockDigest::of(&bytes) == digest,
-            None => proven || self.digests(entry)?.allow(block, &bytes),
+            None => verified || self.digests(entry)?.allow(block, &bytes),
         };
-        if is_sound && !proven {
-            entry.set_proven(block, round);
+        if is_sound && !verified {
+            entry.set_verified(block, round);
         }
         Ok(is_sound.then_some(bytes))
     }
@@ -374,11 +376,11 @@ impl Inner {
     }
 
     pub(super) fn pin(&self, task: TaskId) {
-        self.rack().pin(task);
+        self.catalog().pin(task);
     }
 
     pub(super) fn unpin(&self, task: TaskId) {
-        let is_last = self.rack().unpin(task);
+        let is_last = self.catalog().unpin(task);
         if let Some(entry) = self.entry(task).filter(|_| is_last) {
             entry.close_idle();
         }
@@ -386,10 +388,10 @@ impl Inner {
 
     /// Closes the files of unpinned entries. Runs after a commit, because a file stays open until it is synced.
     pub(super) fn close_unpinned(&self, entries: &[&Arc<Entry>]) {
-        let rack = self.rack();
-        let is_pinned = |entry: &&&Arc<Entry>| rack.is_pinned(entry.task);
+        let catalog = self.catalog();
+        let is_pinned = |entry: &&&Arc<Entry>| catalog.is_pinned(entry.task);
         let idle: Vec<_> = entries.iter().filter(|entry| !is_pinned(entry)).collect();
-        drop(rack);
+        drop(catalog);
         for entry in idle {
             entry.close_idle();
         }
@@ -397,7 +399,7 @@ impl Inner {
 
     /// Updates the task's last-use time.
     pub(super) fn touch(&self, task: TaskId) {
-        let entry = self.rack().touch(task);
+        let entry = self.catalog().touch(task);
         if let Some(entry) = entry {
             self.committer.touch(&entry, 0);
         }
@@ -405,7 +407,7 @@ impl Inner {
 
     /// Records a read and periodically closes idle files, which bounds the number of open files.
     pub(super) fn note_read(&self, task: TaskId) {
-        let idle = self.rack().note_read(task);
+        let idle = self.catalog().note_read(task);
         for entry in idle {
             entry.close_idle();
         }

@@ -41,7 +41,7 @@ impl FolderLock {
             }
             Err(errno) => return Err(failed(errno.into())),
         }
-        match sign(&path) {
+        match record_holder(&path) {
             // The lock works without the holder's name.
             Err(error) if is_full(error.kind()) => {}
             written => written.map_err(failed)?,
@@ -51,7 +51,7 @@ impl FolderLock {
 }
 
 /// Records the holder's process id, host name and boot id.
-fn sign(path: &Path) -> io::Result<()> {
+fn record_holder(path: &Path) -> io::Result<()> {
     let host = rustix::system::uname();
     let host = host.nodename().to_string_lossy();
     let text = format!("{} on {host}\n{}", std::process::id(), boot_id());

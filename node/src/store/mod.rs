@@ -10,6 +10,7 @@
 //! system calls of their own.
 
 mod about;
+mod catalog;
 mod committer;
 mod config;
 mod entry;
@@ -22,7 +23,6 @@ mod lock;
 mod newer;
 mod progress;
 mod put;
-mod rack;
 mod read;
 mod record;
 mod reopen;
@@ -126,7 +126,7 @@ impl Store {
 
     /// Every task in the store.
     pub fn list(&self) -> Vec<TaskSummary> {
-        let rack = self.inner().rack();
+        let catalog = self.inner().catalog();
         let summary = |entry: &Arc<Entry>| TaskSummary {
             task: entry.task,
             meta: entry.meta(),
@@ -134,10 +134,10 @@ impl Store {
             blocks: entry.progress.borrow().written.len(),
             bytes: entry.written_bytes(),
             complete: entry.is_complete(),
-            pinned: rack.is_pinned(entry.task),
+            pinned: catalog.is_pinned(entry.task),
             used_at_ms: entry.used_at_ms(),
         };
-        rack.entries().map(summary).collect()
+        catalog.entries().map(summary).collect()
     }
 
     /// Returns a task's origin metadata.
@@ -148,11 +148,11 @@ impl Store {
     /// Returns usage statistics.
     pub fn stats(&self) -> StoreStats {
         let inner = self.inner();
-        let rack = inner.rack();
+        let catalog = inner.catalog();
         StoreStats {
-            used_bytes: rack.used_bytes(),
+            used_bytes: catalog.used_bytes(),
             cache_bytes: inner.config.cache_bytes,
-            tasks: rack.entries().len(),
+            tasks: catalog.entries().len(),
             waiting_bytes: *inner.queue.waiting().borrow(),
             written_bytes: inner.written_bytes.load(Ordering::Relaxed),
             evicted_tasks: inner.evicted_tasks.load(Ordering::Relaxed),

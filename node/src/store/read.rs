@@ -169,7 +169,7 @@ impl Store {
             return Err(ReadError::Absent);
         }
         // This recreates the file if it was deleted externally.
-        entry.look(Clock::now())?;
+        entry.check(Clock::now())?;
         Ok((File::open(&entry.path)?, entry.progress.subscribe()))
     }
 }

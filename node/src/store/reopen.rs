@@ -53,7 +53,7 @@ pub(super) fn reopen(
     let mut files = task_files(folder).map_err(failed)?;
     let mut tasks = Vec::new();
     for task in loaded.remains {
-        inner.committer.doom(task);
+        inner.committer.schedule_removal(task);
     }
     for found in loaded.tasks {
         let path = inner.path_of(found.task, found.record.generation);
@@ -63,11 +63,11 @@ pub(super) fn reopen(
                 files.remove(&path);
             }
             let restored = |unwritten| Entry::restored(&found, path, unwritten);
-            inner.rack().restore(restored);
+            inner.catalog().restore(restored);
             tasks.push(stored(found));
         } else {
             warn!(task = %found.task, "a task of the cache is dropped: its file is missing or too short");
-            inner.committer.doom(found.task);
+            inner.committer.schedule_removal(found.task);
         }
     }
     let mut kept_bytes = 0;
@@ -75,7 +75,7 @@ pub(super) fn reopen(
         let files = files.remove(task).unwrap_or_default();
         let newer = NewerTask::of(files).map_err(failed)?;
         kept_bytes += newer.bytes;
-        inner.rack().keep_newer(*task, newer);
+        inner.catalog().keep_newer(*task, newer);
     }
     if !loaded.newer.is_empty() {
         let tasks = loaded.newer.len();

@@ -3,20 +3,20 @@
 use dfnode_tracker::TaskId;
 
 use super::StoreConfig;
+use super::catalog::{Candidate, Catalog};
 use super::entry::Entry;
 use super::error::ReserveError;
-use super::rack::{Candidate, Rack};
 use crate::ambient;
 use crate::disk::largest_file;
 
 /// How long a task beyond the quota is kept after its last use, so that it can be served to peers that started later.
-const CROWD_MS: u64 = 60_000;
+const GRACE_PERIOD_MS: u64 = 60_000;
 
-impl Rack {
+impl Catalog {
     /// Picks a task to evict whose grace period is over: one that exceeds the quota on its own or, if the other
     /// evictable tasks exceed `room`, the least recently used.
-    pub(super) fn beyond(&self, room: u64) -> Option<TaskId> {
-        let oldest = ambient::unix_millis().saturating_sub(CROWD_MS);
+    pub(super) fn victim_beyond(&self, room: u64) -> Option<TaskId> {
+        let oldest = ambient::unix_millis().saturating_sub(GRACE_PERIOD_MS);
         // The grace period restarts with the node, because interrupted downloads will resume.
         let is_stale = |one: &Candidate| one.used_at_ms.max(self.opened_ms) <= oldest;
         // An oversized task is evicted first, so that it does not push out the others.
@@ -30,7 +30,7 @@ impl Rack {
 
     /// Whether a task of `bytes` would fit, given `free` disk space. For a fully reserved task, the disk only has to
     /// hold the unwritten bytes.
-    pub(super) fn has_place(
+    pub(super) fn would_fit(
         &self,
         config: &StoreConfig,
         task: Option<TaskId>,
@@ -39,7 +39,7 @@ impl Rack {
     ) -> bool {
         let here = task.and_then(|task| self.entry(task));
         let Some(entry) = here.filter(|entry| !entry.is_part()) else {
-            return self.lack(config, bytes, free).is_none();
+            return self.shortage(config, bytes, free).is_none();
         };
         let own = if self.is_evictable(entry.task) {
             entry.charge()
@@ -54,7 +54,7 @@ impl Rack {
     }
 
     /// Returns an error if `need` more bytes would not fit even after evicting everything possible.
-    fn lack(&self, config: &StoreConfig, need: u64, free: u64) -> Option<ReserveError> {
+    fn shortage(&self, config: &StoreConfig, need: u64, free: u64) -> Option<ReserveError> {
         let limit = largest_file();
         if need > limit {
             return Some(ReserveError::TooLarge {
@@ -88,8 +88,8 @@ impl Rack {
     /// The free space required to reserve `need` more bytes.
     fn wanted_free(&self, config: &StoreConfig, need: u64) -> u64 {
         let floor = config.free_floor_bytes;
-        match self.plenty(config, need) {
-            Some(plenty) if self.is_beyond(config, need) => plenty,
+        match self.free_to_exceed_quota(config, need) {
+            Some(free_to_exceed_quota) if self.is_beyond(config, need) => free_to_exceed_quota,
             _ => self
                 .unwritten_bytes()
                 .saturating_add(need)
@@ -99,21 +99,21 @@ impl Rack {
 
     /// The free space required to exceed the quota, or `None` if that is not allowed. The bytes count twice, because
     /// callers may write their copies to the same disk.
-    fn plenty(&self, config: &StoreConfig, need: u64) -> Option<u64> {
+    fn free_to_exceed_quota(&self, config: &StoreConfig, need: u64) -> Option<u64> {
         let spare = config.spare_bytes?.max(config.free_floor_bytes);
         let wanted = self.unwritten_bytes().saturating_add(need);
         Some(wanted.saturating_mul(2).saturating_add(spare))
     }
 
-    pub(super) fn judge(
+    pub(super) fn try_reserve(
         &mut self,
         config: &StoreConfig,
         entry: &Entry,
         need: u64,
         free: u64,
-    ) -> Room {
-        if let Some(error) = self.lack(config, need, free) {
-            return Room::None(error);
+    ) -> SpaceDecision {
+        if let Some(error) = self.shortage(config, need, free) {
+            return SpaceDecision::None(error);
         }
         let quota = config.cache_bytes;
         let wanted_free = self.wanted_free(config, need);
@@ -122,12 +122,12 @@ impl Rack {
         let mut victim = self.least_used().map(|one| one.task);
         let mut stays = false;
         if self
-            .plenty(config, need)
-            .is_some_and(|plenty| free >= plenty)
+            .free_to_exceed_quota(config, need)
+            .is_some_and(|free_to_exceed_quota| free >= free_to_exceed_quota)
         {
             // With ample free space, tasks in their grace period are kept.
             let held = self.used_bytes() - self.evictable_bytes();
-            victim = self.beyond(quota.saturating_sub(held.saturating_add(need)));
+            victim = self.victim_beyond(quota.saturating_sub(held.saturating_add(need)));
             stays = victim.is_none();
         }
         if free >= wanted_free && (fits || stays) {
@@ -135,24 +135,24 @@ impl Rack {
                 .entry(entry.task)
                 .is_some_and(|here| here.generation == entry.generation);
             if !is_here {
-                return Room::None(ReserveError::Gone);
+                return SpaceDecision::None(ReserveError::Gone);
             }
             self.admit(entry.task, entry.charge() + need);
-            return Room::Enough;
+            return SpaceDecision::Enough;
         }
         victim.map_or(
-            Room::None(ReserveError::DiskFull {
+            SpaceDecision::None(ReserveError::DiskFull {
                 need_bytes: need,
                 free_bytes: free,
                 floor_bytes: config.free_floor_bytes,
             }),
-            Room::Evict,
+            SpaceDecision::Evict,
         )
     }
 }
 
 /// The decision on a request for space.
-pub(super) enum Room {
+pub(super) enum SpaceDecision {
     Enough,
     Evict(TaskId),
     None(ReserveError),

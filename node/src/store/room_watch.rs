@@ -10,9 +10,9 @@ use tokio::time::Instant;
 use super::inner::Inner;
 
 /// How often to check for space.
-const LOOK_PERIOD: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// This many consecutive checks must succeed, because a disk that is filling up can have space briefly.
-const LOOKS: u32 = 2;
+const REQUIRED_CHECKS: u32 = 2;
 /// With fewer bytes left than this, returning to the cache and the peers is not worthwhile.
 pub const WORTH_BYTES: u64 = 16 * 1024 * 1024;
 /// The limit on consecutive returns to the cache that gain less than [`WORTH_BYTES`].
@@ -27,9 +27,9 @@ impl RoomWatches {
     /// hold its reservation.
     pub(crate) fn watch(&self, task: Option<TaskId>, returns: Returns) -> RoomWatch {
         RoomWatch {
-            places: self.clone(),
+            store: self.clone(),
             task,
-            look_at: Instant::now() + LOOK_PERIOD,
+            next_check: Instant::now() + CHECK_INTERVAL,
             seen: 0,
             returns,
         }
@@ -60,9 +60,9 @@ impl Returns {
 /// saves the source an extra copy.
 #[derive(Debug)]
 pub struct RoomWatch {
-    places: RoomWatches,
+    store: RoomWatches,
     task: Option<TaskId>,
-    look_at: Instant,
+    next_check: Instant,
     seen: u32,
     returns: Returns,
 }
@@ -82,19 +82,19 @@ impl RoomWatch {
     /// data arrives; it limits its own rate.
     pub async fn is_there(&mut self, length: u64, left: u64) -> bool {
         let now = Instant::now();
-        if now < self.look_at || left < WORTH_BYTES || self.returns.in_vain >= MAX_RETURNS {
+        if now < self.next_check || left < WORTH_BYTES || self.returns.in_vain >= MAX_RETURNS {
             return false;
         }
-        self.look_at = now + LOOK_PERIOD;
-        let (store, task) = (self.places.0.upgrade(), self.task);
-        let look = move || store.is_some_and(|store| store.has_place(task, length));
-        let there = spawn_blocking(look).await;
+        self.next_check = now + CHECK_INTERVAL;
+        let (store, task) = (self.store.0.upgrade(), self.task);
+        let check = move || store.is_some_and(|store| store.would_fit(task, length));
+        let there = spawn_blocking(check).await;
         self.seen = if there.unwrap_or(false) {
             self.seen + 1
         } else {
             0
         };
-        if self.seen < LOOKS {
+        if self.seen < REQUIRED_CHECKS {
             return false;
         }
         self.seen = 0;

@@ -159,7 +159,7 @@ impl WriteQueue {
 pub(super) fn run(inner: &Inner) {
     while let Some((ticket, job)) = inner.queue.take() {
         // Check first, because our write would mask an external modification. The write reports any I/O error.
-        let _ = job.entry.look(Clock::now());
+        let _ = job.entry.check(Clock::now());
         match &job.part {
             Part::Whole => write(inner, &job),
             Part::Beginning { bytes, .. } => {

@@ -8,7 +8,7 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use super::admission::{ADMISSION_TIMEOUT, Admitted};
 use super::close::Close;
-use super::gate::{Knock, Ticket};
+use super::handshakes::{Decision, HandshakePermit};
 use super::link::Link;
 use super::links::{Entered, KEPT, MAX_LINKS};
 use super::{Shared, admission, demux, endpoint};
@@ -27,7 +27,7 @@ impl Shared {
                 () = self.stop.cancelled() => break,
                 _ = sweep.tick() => self.links.sweep(Clock::now()),
                 incoming = self.endpoint.accept() => match incoming {
-                    Some(incoming) => self.knock(incoming),
+                    Some(incoming) => self.try_accept(incoming),
                     None => break,
                 },
             }
@@ -35,27 +35,30 @@ impl Shared {
         self.endpoint.close(Close::Shutdown.code(), b"");
     }
 
-    fn knock(self: &Arc<Self>, incoming: quinn::Incoming) {
+    fn try_accept(self: &Arc<Self>, incoming: quinn::Incoming) {
         let from = incoming.remote_address().ip();
-        match self.gate.knock(from, incoming.remote_address_validated()) {
-            Knock::Enter(ticket) => {
-                tokio::spawn(Arc::clone(self).accept(incoming, ticket));
+        match self
+            .handshakes
+            .try_accept(from, incoming.remote_address_validated())
+        {
+            Decision::Accept(permit) => {
+                tokio::spawn(Arc::clone(self).accept(incoming, permit));
             }
-            Knock::ProveAddress => {
+            Decision::ValidateAddress => {
                 if let Err(error) = incoming.retry() {
                     error.into_incoming().ignore();
                 }
             }
-            Knock::Full => incoming.refuse(),
+            Decision::Full => incoming.refuse(),
         }
     }
 
-    async fn accept(self: Arc<Self>, incoming: quinn::Incoming, ticket: Ticket) {
+    async fn accept(self: Arc<Self>, incoming: quinn::Incoming, permit: HandshakePermit) {
         let addr = demux::canonical(incoming.remote_address());
         if let Err(error) = self.admit(incoming).await {
             tracing::debug!(%addr, error, "a connection was not admitted");
         }
-        drop(ticket);
+        drop(permit);
     }
 
     async fn admit(self: &Arc<Self>, incoming: quinn::Incoming) -> Result<(), String> {
@@ -89,7 +92,7 @@ impl Shared {
         endpoint::open_window(&admitted.connection);
         let decides = self.me < admitted.peer;
         if !decides {
-            hear_kept(&mut admitted).await?;
+            await_confirmation(&mut admitted).await?;
         }
         let (link, streams) = Link::new(admitted, Clock::now());
         let before = match self.links.enter(&link, decides) {
@@ -115,7 +118,7 @@ fn refuse(link: &Link, why: Close) -> Close {
 }
 
 /// Waits for the deciding peer to send [`KEPT`].
-async fn hear_kept(admitted: &mut Admitted) -> Result<(), Close> {
+async fn await_confirmation(admitted: &mut Admitted) -> Result<(), Close> {
     let mut word = [0; 1];
     let heard = timeout(ADMISSION_TIMEOUT, admitted.recv.read_exact(&mut word)).await;
     let close = match heard {

@@ -107,14 +107,14 @@ impl Default for Share {
 /// The sending side of the queue.
 #[derive(Clone)]
 pub(crate) struct Arrivals {
-    line: mpsc::Sender<Waiting>,
+    queue: mpsc::Sender<Waiting>,
     room: Arc<Semaphore>,
     message_room: Arc<Semaphore>,
 }
 
 /// The receiving side of the event queue. Dropping it stops the transport.
 pub struct Incoming {
-    line: mpsc::Receiver<Waiting>,
+    queue: mpsc::Receiver<Waiting>,
     _stop: tokio_util::sync::DropGuard,
 }
 
@@ -128,15 +128,15 @@ const MAX_MESSAGE_ROOM_BYTES: usize = 64 * 1024 * 1024;
 const ROOM_UNIT_BYTES: u32 = 1024;
 
 /// Creates the queue. Dropping its receiver stops the transport.
-pub(crate) fn line(stop: tokio_util::sync::DropGuard) -> (Arrivals, Incoming) {
+pub(crate) fn queue(stop: tokio_util::sync::DropGuard) -> (Arrivals, Incoming) {
     let (sender, receiver) = mpsc::channel(MAX_WAITING);
     let arrivals = Arrivals {
-        line: sender,
+        queue: sender,
         room: Arc::new(units(MAX_BLOCK_ROOM_BYTES)),
         message_room: Arc::new(units(MAX_MESSAGE_ROOM_BYTES)),
     };
     let incoming = Incoming {
-        line: receiver,
+        queue: receiver,
         _stop: stop,
     };
     (arrivals, incoming)
@@ -153,14 +153,14 @@ impl Arrivals {
             arrival,
             _room: room,
         };
-        self.line.send(waiting).await.map_err(|_| Close::Shutdown)
+        self.queue.send(waiting).await.map_err(|_| Close::Shutdown)
     }
 
     /// Queues a packet, or drops it if the queue is nearly full.
     pub(crate) fn offer_packet(&self, packet: Arrival) {
-        if self.line.capacity() > KEPT_FROM_PACKETS {
+        if self.queue.capacity() > KEPT_FROM_PACKETS {
             // Packets are unreliable, so dropping one is fine.
-            let _ = self.line.try_send(Waiting {
+            let _ = self.queue.try_send(Waiting {
                 arrival: packet,
                 _room: None,
             });
@@ -211,12 +211,12 @@ async fn take(room: &Arc<Semaphore>, bytes: usize) -> Result<OwnedSemaphorePermi
 impl Incoming {
     /// Receives the next event, or `None` once the transport has shut down. Cancel safe.
     pub async fn recv(&mut self) -> Option<Arrival> {
-        self.line.recv().await.map(|waiting| waiting.arrival)
+        self.queue.recv().await.map(|waiting| waiting.arrival)
     }
 
     /// Returns the next event if one is queued.
     pub fn try_recv(&mut self) -> Option<Arrival> {
-        self.line.try_recv().ok().map(|waiting| waiting.arrival)
+        self.queue.try_recv().ok().map(|waiting| waiting.arrival)
     }
 }
 
@@ -244,13 +244,13 @@ mod tests {
 
     const SOON: Duration = Duration::from_millis(50);
 
-    fn new_line() -> (Arrivals, Incoming) {
-        line(tokio_util::sync::CancellationToken::new().drop_guard())
+    fn new_queue() -> (Arrivals, Incoming) {
+        queue(tokio_util::sync::CancellationToken::new().drop_guard())
     }
 
     #[tokio::test]
     async fn one_link_cannot_hold_the_room_of_all() {
-        let (arrivals, _incoming) = new_line();
+        let (arrivals, _incoming) = new_queue();
         let (greedy, other) = (Share::default(), Share::default());
         let mut held = Vec::new();
         while let Ok(room) = timeout(SOON, arrivals.room_for(&greedy, MAX_BLOCK_BYTES)).await {
@@ -269,7 +269,7 @@ mod tests {
 
     #[tokio::test]
     async fn messages_that_wait_are_bounded_in_bytes() {
-        let (arrivals, mut incoming) = new_line();
+        let (arrivals, mut incoming) = new_queue();
         let from = PeerId::from_bytes([1; 32]);
         let bytes = Bytes::from(vec![0; MAX_MESSAGE_BYTES]);
         let send = async || {

@@ -12,7 +12,7 @@ use super::block_header::{BlockHeader, HEADER_BYTES, HeaderError};
 use super::close::Close;
 use super::endpoint::{CONNECTION_WINDOW_BYTES, MAX_BLOCK_STREAMS};
 use super::link::Link;
-use super::receiving::{Body, BodyError, Pieces, STREAM_PATIENCE, receive};
+use super::receiving::{Body, BodyError, ChunkSource, STREAM_TIMEOUT, receive};
 
 /// Chunks read from QUIC at a time.
 const READ_BATCH: usize = 32;
@@ -163,7 +163,7 @@ async fn take(link: Link, mut stream: RecvStream, arrivals: Arrivals) -> Result<
     Ok(())
 }
 
-impl Pieces for RecvStream {
+impl ChunkSource for RecvStream {
     async fn next(&mut self, body: &mut Body) -> Result<(), BodyError> {
         let mut chunks = [const { Bytes::new() }; READ_BATCH];
         let Ok(Some(count)) = self.read_chunks(&mut chunks).await else {
@@ -179,7 +179,7 @@ impl Pieces for RecvStream {
 /// `None` if the stream ended before its header, or is of a kind that this node does not know.
 async fn read_header(stream: &mut RecvStream) -> Result<Option<BlockHeader>, Close> {
     let mut bytes = [0; HEADER_BYTES];
-    let read = tokio::time::timeout(STREAM_PATIENCE, stream.read_exact(&mut bytes)).await;
+    let read = tokio::time::timeout(STREAM_TIMEOUT, stream.read_exact(&mut bytes)).await;
     if !matches!(read, Ok(Ok(()))) {
         let _ = stream.stop(CODE_GIVEN_UP);
         return Ok(None);
@@ -196,7 +196,7 @@ async fn read_header(stream: &mut RecvStream) -> Result<Option<BlockHeader>, Clo
 
 /// Reads the end of the stream. Dropping the stream earlier would look like a refusal to the sender.
 async fn expect_end(stream: &mut RecvStream) -> Result<(), Close> {
-    match tokio::time::timeout(STREAM_PATIENCE, stream.read_chunk(1, true)).await {
+    match tokio::time::timeout(STREAM_TIMEOUT, stream.read_chunk(1, true)).await {
         Ok(Ok(Some(_))) => Err(Close::Violation),
         Ok(Ok(None) | Err(_)) | Err(_) => Ok(()),
     }

@@ -1,8 +1,8 @@
 //! Certificates that name a node, in the format of libp2p's TLS specification.
 //!
-//! A certificate is self-signed with a P-256 key that lives as long as the process. A critical extension holds the node's
-//! ed25519 key, and that key's signature of the certificate's key. Other kinds of keys are refused, because no node has
-//! them. The crate `libp2p-tls` is not used, because it compiles a second cryptography library.
+//! A certificate is self-signed with a P-256 key that lives as long as the process. A critical extension holds the
+//! node's ed25519 key, and that key's signature of the certificate's key. Other kinds of keys are refused, because no
+//! node has them. The crate `libp2p-tls` is not used, because it compiles a second cryptography library.
 
 use dfnode_gossip::PeerId;
 use ed25519_dalek::{Signature, VerifyingKey};

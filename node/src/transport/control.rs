@@ -20,7 +20,7 @@ const MAX_QUEUED_BYTES: usize = 16 * 1024 * 1024;
 const BATCH: usize = 32;
 
 /// An empty message, used as a keep-alive.
-pub(super) const SIGN_OF_LIFE: Bytes = Bytes::new();
+pub(super) const KEEPALIVE_MESSAGE: Bytes = Bytes::new();
 
 /// Why a message was not queued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -115,7 +115,7 @@ pub(crate) async fn read(
                     FrameError::Ended => Close::Unwanted,
                     FrameError::TooLong(_) => Close::Violation,
                 })?;
-        if bytes != SIGN_OF_LIFE {
+        if bytes != KEEPALIVE_MESSAGE {
             arrivals.send(Arrival::Message { from, bytes }).await?;
         }
     }

@@ -57,7 +57,7 @@ impl Demux {
     /// # Errors
     /// If there is no route to the address. quinn's socket would only log this.
     pub(crate) fn send_packet(&self, packet: &[u8], to: SocketAddr) -> io::Result<()> {
-        if self.shuns(to) {
+        if self.is_blocked(to) {
             return Ok(());
         }
         match self.packets.send_to(packet, self.native(to)) {
@@ -67,7 +67,7 @@ impl Demux {
     }
 
     /// Whether traffic to and from `addr` is blocked.
-    pub(crate) fn shuns(&self, addr: SocketAddr) -> bool {
+    pub(crate) fn is_blocked(&self, addr: SocketAddr) -> bool {
         self.private_only && !is_private(addr.ip().to_canonical())
     }
 
@@ -83,7 +83,7 @@ impl Demux {
     /// Passes a buffer's sealed packets to the sink and moves its QUIC packets to the front.
     fn sort(&self, buffer: &mut [u8], meta: &mut RecvMeta) {
         let from = canonical(meta.addr);
-        if self.shuns(from) {
+        if self.is_blocked(from) {
             meta.len = 0;
             return;
         }
@@ -130,7 +130,7 @@ impl AsyncUdpSocket for Demux {
     }
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
-        if self.shuns(transmit.destination) {
+        if self.is_blocked(transmit.destination) {
             return Ok(());
         }
         self.inner.try_send(transmit)

@@ -14,7 +14,7 @@ use quinn_proto::RandomConnectionIdGenerator;
 use ring::hmac;
 
 use super::demux::Demux;
-use super::gate::MAX_PENDING;
+use super::handshakes::MAX_PENDING;
 use super::tls::TlsConfigs;
 use crate::identity::Identity;
 
@@ -32,7 +32,7 @@ const STREAM_WINDOW_BYTES: u32 = dfnode_tracker::MAX_BLOCK_BYTES + 64 * 1024;
 /// Enough for 1 Gbit/s at a 70 ms round trip, with a quarter left for messages. Also limits a peer's unread data.
 pub(super) const CONNECTION_WINDOW_BYTES: u32 = 12 * 1024 * 1024;
 /// The receive window before admission, which needs only a few hundred bytes.
-pub(super) const STRANGER_WINDOW_BYTES: u32 = 16 * 1024;
+pub(super) const ADMISSION_WINDOW_BYTES: u32 = 16 * 1024;
 /// The limit on unacknowledged data, equal to the peer's receive window.
 const SEND_WINDOW_BYTES: u64 = CONNECTION_WINDOW_BYTES as u64;
 
@@ -113,7 +113,7 @@ fn transport_config() -> TransportConfig {
         .max_concurrent_uni_streams(VarInt::from_u32(MAX_BLOCK_STREAMS))
         .max_concurrent_bidi_streams(VarInt::from_u32(MAX_TWO_WAY_STREAMS))
         .stream_receive_window(VarInt::from_u32(STREAM_WINDOW_BYTES))
-        .receive_window(VarInt::from_u32(STRANGER_WINDOW_BYTES))
+        .receive_window(VarInt::from_u32(ADMISSION_WINDOW_BYTES))
         .send_window(SEND_WINDOW_BYTES)
         .max_idle_timeout(IDLE_TIMEOUT.try_into().ok())
         .initial_rtt(INITIAL_RTT)

@@ -18,7 +18,7 @@ use super::arrival::{Arrival, Arrivals};
 use super::block_header::BlockHeader;
 use super::block_stream::{self, Outbox, SendBlockError};
 use super::close::Close;
-use super::control::{self, Queue, SIGN_OF_LIFE, SendMessageError};
+use super::control::{self, KEEPALIVE_MESSAGE, Queue, SendMessageError};
 use super::demux::canonical;
 use super::lane::{self, Lane, Lanes, Opener};
 use super::links::Links;
@@ -27,7 +27,7 @@ use super::sync_stream::{self, SyncAnswer, SyncError};
 
 /// How often to check for link activity while a block is sent over a lane. Twice this plus a round trip must be below
 /// the session's silence timeout of 500 ms.
-const ASK_INTERVAL: Duration = Duration::from_millis(150);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(150);
 
 /// An admitted connection to a peer. Cheap to clone. Dropping it does not close the link.
 #[derive(Clone, Debug)]
@@ -150,7 +150,7 @@ impl Link {
         if body.len() != header.length as usize {
             return Err(SendBlockError::WrongLength);
         }
-        match self.ask_while(self.0.lanes.send(header, &body)).await {
+        match self.with_keepalives(self.0.lanes.send(header, &body)).await {
             Some(outcome) => outcome,
             None => block_stream::send(&self.0.connection, &self.0.outbox, header, body).await,
         }
@@ -158,17 +158,17 @@ impl Link {
 
     /// Awaits a lane transfer and sends keep-alives while the link is quiet. Lane traffic causes no QUIC
     /// acknowledgements, and without any the peer would be considered dead.
-    pub(super) async fn ask_while<T>(&self, sending: impl Future<Output = T>) -> T {
+    pub(super) async fn with_keepalives<T>(&self, sending: impl Future<Output = T>) -> T {
         let mut sending = pin!(sending);
         let mut received = self.datagrams_received();
         loop {
-            if let Ok(sent) = timeout(ASK_INTERVAL, &mut sending).await {
+            if let Ok(sent) = timeout(KEEPALIVE_INTERVAL, &mut sending).await {
                 return sent;
             }
             let before = std::mem::replace(&mut received, self.datagrams_received());
             if received == before {
                 // If it fails, the link ends.
-                let _ = self.try_send(SIGN_OF_LIFE);
+                let _ = self.try_send(KEEPALIVE_MESSAGE);
             }
         }
     }

@@ -99,7 +99,7 @@ impl Links {
     }
 
     /// Waits up to `limit` for an open link to `peer`.
-    pub(crate) async fn wait_for(&self, peer: &PeerId, patience: Duration) -> Option<Link> {
+    pub(crate) async fn wait_for(&self, peer: &PeerId, limit: Duration) -> Option<Link> {
         let wait = async {
             loop {
                 let changed = self.changed.notified();
@@ -109,7 +109,7 @@ impl Links {
                 changed.await;
             }
         };
-        tokio::time::timeout(patience, wait).await.ok()
+        tokio::time::timeout(limit, wait).await.ok()
     }
 
     /// Registers `link`. Only the node that `decides` rejects duplicates.

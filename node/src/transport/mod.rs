@@ -18,7 +18,7 @@ mod endpoint;
 mod frame;
 #[cfg(any(fuzzing, test))]
 pub(crate) mod fuzzing;
-mod gate;
+mod handshakes;
 mod lane;
 mod link;
 mod links;
@@ -55,7 +55,7 @@ pub use self::close::Close;
 pub use self::control::SendMessageError;
 use self::demux::{Demux, PacketSink};
 pub use self::dial::ConnectError;
-use self::gate::Gate;
+use self::handshakes::HandshakeLimiter;
 pub use self::link::Link;
 use self::links::Links;
 use self::refused::Refused;
@@ -75,7 +75,7 @@ pub const DEFAULT_PORT: u16 = 65_000;
 /// Messages and push/pulls go before blocks, whose streams have priority 0 and below.
 const CONTROL_PRIORITY: i32 = 1;
 /// How long shutdown waits for the close to reach the peers.
-const FAREWELL: Duration = Duration::from_millis(500);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The configuration of a [`Transport`].
 #[derive(Clone, Debug)]
@@ -129,9 +129,9 @@ struct Shared {
     endpoint: Endpoint,
     lanes: lane::Opener,
     demux: Arc<Demux>,
-    door: Arc<PacketDoor>,
+    packet_receiver: Arc<PacketReceiver>,
     links: Arc<Links>,
-    gate: Arc<Gate>,
+    handshakes: Arc<HandshakeLimiter>,
     refused: Refused,
     arrivals: Arrivals,
     stop: CancellationToken,
@@ -139,14 +139,14 @@ struct Shared {
 
 /// Opens and queues incoming sealed packets.
 #[derive(Debug)]
-struct PacketDoor {
+struct PacketReceiver {
     seal: Seal,
     /// Weak to avoid a cycle: links own the socket, which owns this receiver.
     links: Weak<Links>,
     arrivals: Arrivals,
 }
 
-impl PacketSink for PacketDoor {
+impl PacketSink for PacketReceiver {
     fn receive(&self, packet: &mut [u8], addr: SocketAddr) {
         match self.seal.open(packet, addr) {
             Ok(opened) => {
@@ -195,9 +195,9 @@ impl Transport {
             source,
         };
         let stop = CancellationToken::new();
-        let (arrivals, incoming) = arrival::line(stop.clone().drop_guard());
+        let (arrivals, incoming) = arrival::queue(stop.clone().drop_guard());
         let links = Arc::<Links>::default();
-        let door = Arc::new(PacketDoor {
+        let packet_receiver = Arc::new(PacketReceiver {
             seal: Seal::new(identity.peer(), &keys),
             links: Arc::downgrade(&links),
             arrivals: arrivals.clone(),
@@ -206,7 +206,7 @@ impl Transport {
         let packets = socket.try_clone().map_err(listen_error)?;
         let socket = TokioRuntime.wrap_udp_socket(socket).map_err(listen_error)?;
         let local = socket.local_addr().map_err(listen_error)?;
-        let demux = Demux::new(socket, packets, Arc::clone(&door) as _, is_open);
+        let demux = Demux::new(socket, packets, Arc::clone(&packet_receiver) as _, is_open);
         let demux = Arc::new(demux.map_err(listen_error)?);
         let tls = TlsConfigs::new(&identity, allow.map(Arc::new))?;
         let lanes = lane::Opener::new(tls.lanes.clone());
@@ -220,9 +220,9 @@ impl Transport {
             endpoint,
             lanes,
             demux,
-            door,
+            packet_receiver,
             links,
-            gate: Arc::default(),
+            handshakes: Arc::default(),
             refused: Refused::default(),
             arrivals,
             stop,
@@ -270,7 +270,7 @@ impl Transport {
             tracing::error!(bytes = body.len(), "a packet is too long to be sent");
             return true;
         }
-        let packet = self.0.door.seal.seal(kind, body);
+        let packet = self.0.packet_receiver.seal.seal(kind, body);
         let mut has_way = false;
         for addr in to {
             match self.0.demux.send_packet(&packet, addr) {
@@ -335,7 +335,7 @@ impl Transport {
     pub fn places_of(&self, peer: &PeerId) -> [Option<SocketAddr>; 2] {
         match self.link(peer) {
             Some(link) => [Some(link.remote()), self.elsewhere(peer)],
-            None => [self.0.door.seal.addr_of(peer), None],
+            None => [self.0.packet_receiver.seal.addr_of(peer), None],
         }
     }
 
@@ -351,12 +351,12 @@ impl Transport {
         let speaks = to.is_ipv4() == local.is_ipv4() || local.ip() == Ipv6Addr::UNSPECIFIED;
         // Container bridges have the same address on every host, so such a route leads back here.
         let is_other = |from: IpAddr| from != to.ip() || from.is_loopback();
-        speaks && !self.0.demux.shuns(to) && socket::way(None, to).is_ok_and(is_other)
+        speaks && !self.0.demux.is_blocked(to) && socket::route_source(None, to).is_ok_and(is_other)
     }
 
     /// Records a peer's advertised addresses. If the peer restarts at one of them, responses go there at once.
     pub fn set_told_addrs(&self, peer: &PeerId, addrs: &[SocketAddr]) {
-        self.0.door.seal.tell(peer, addrs);
+        self.0.packet_receiver.seal.set_advertised(peer, addrs);
     }
 
     /// Closes all links and the socket; resolves when the other ends know, or after half a second.
@@ -364,7 +364,7 @@ impl Transport {
         self.0.stop.cancel();
         self.0.endpoint.close(Close::Shutdown.code(), b"");
         // Peers that miss the close will time out.
-        let _ = tokio::time::timeout(FAREWELL, self.0.endpoint.wait_idle()).await;
+        let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, self.0.endpoint.wait_idle()).await;
     }
 }
 

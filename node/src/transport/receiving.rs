@@ -18,13 +18,13 @@ use crate::ambient::Clock;
 /// The minimum interval between progress events.
 const FLOW_INTERVAL: Duration = Duration::from_millis(100);
 /// A stream that delivers nothing for this long is abandoned. The session times out much earlier.
-pub(super) const STREAM_PATIENCE: Duration = Duration::from_secs(30);
+pub(super) const STREAM_TIMEOUT: Duration = Duration::from_secs(30);
 /// Bytes hashed at a time, while the next ones are on their way: enough for BLAKE3 to use the processor's
 /// vector units, and at most some 30 µs on the executor.
 const HASH_STRIDE: usize = 64 * 1024;
 
 /// Where a block's bytes come from.
-pub(super) trait Pieces {
+pub(super) trait ChunkSource {
     /// Appends the next bytes to `body`. Cancel safe.
     fn next(&mut self, body: &mut Body) -> impl Future<Output = Result<(), BodyError>> + Send;
 }
@@ -34,14 +34,14 @@ pub(super) trait Pieces {
 /// An interrupted block is not reported: this node cancelled it, or it is resent another way, or the session times out.
 /// The session could mistake such a report for the failure of a later request to the same peer.
 pub(super) async fn receive(
-    pieces: &mut (impl Pieces + Send),
+    chunks: &mut (impl ChunkSource + Send),
     link: &Link,
     header: &BlockHeader,
     arrivals: &Arrivals,
 ) -> Result<bool, Close> {
     let entry = link.receiving().enter(header);
     let outcome = tokio::select! {
-        outcome = read_body(pieces, link, header, arrivals) => outcome,
+        outcome = read_body(chunks, link, header, arrivals) => outcome,
         () = entry.stopped() => return Ok(false),
     };
     match outcome {
@@ -66,27 +66,27 @@ impl From<Close> for BodyError {
 
 /// Reads and hashes the block, and reports it as soon as the last byte arrives.
 async fn read_body(
-    pieces: &mut impl Pieces,
+    chunks: &mut impl ChunkSource,
     link: &Link,
     header: &BlockHeader,
     arrivals: &Arrivals,
 ) -> Result<(), BodyError> {
     let (from, header) = (link.peer(), *header);
     arrivals.send(Arrival::Flow { from, header }).await?;
-    let mut told = Clock::now();
+    let mut last_reported = Clock::now();
     let room = arrivals
         .room_for(&link.receiving().share, header.length)
         .await?;
     let mut body = Body::new(header.length as usize);
-    let mut patience = pin!(sleep(STREAM_PATIENCE));
+    let mut deadline = pin!(sleep(STREAM_TIMEOUT));
     while !body.is_complete() {
         tokio::select! {
             biased;
-            next = pieces.next(&mut body) => next?,
-            () = &mut patience => return Err(BodyError::Lost),
+            next = chunks.next(&mut body) => next?,
+            () = &mut deadline => return Err(BodyError::Lost),
         }
-        if !body.is_complete() && flow_is_due(&mut told) {
-            patience.as_mut().reset(Instant::now() + STREAM_PATIENCE);
+        if !body.is_complete() && flow_is_due(&mut last_reported) {
+            deadline.as_mut().reset(Instant::now() + STREAM_TIMEOUT);
             arrivals.send(Arrival::Flow { from, header }).await?;
         }
     }
@@ -101,11 +101,11 @@ async fn read_body(
     Ok(arrivals.send(block).await?)
 }
 
-fn flow_is_due(told: &mut Now) -> bool {
+fn flow_is_due(last_reported: &mut Now) -> bool {
     let now = Clock::now();
-    let due = now - *told >= FLOW_INTERVAL;
+    let due = now - *last_reported >= FLOW_INTERVAL;
     if due {
-        *told = now;
+        *last_reported = now;
     }
     due
 }

@@ -41,7 +41,7 @@ pub(crate) struct Seen {
 struct Record {
     addr: SocketAddr,
     /// The sender's advertised addresses, if it has announced any since its first packet.
-    told: Vec<SocketAddr>,
+    advertised: Vec<SocketAddr>,
     /// The start that `addr` belongs to comes last.
     starts: Vec<Start>,
 }
@@ -52,7 +52,7 @@ struct Start {
     heard: Now,
     highest: u64,
     /// Bit `c % WINDOW` is set if counter `c` came; only those above `highest - WINDOW` count.
-    came: [u64; WORDS],
+    received: [u64; WORDS],
 }
 
 impl Seen {
@@ -74,7 +74,7 @@ impl Seen {
         self.make_young(&sender.from);
         let record = self.young.entry(sender.from).or_insert_with(|| Record {
             addr,
-            told: Vec::new(),
+            advertised: Vec::new(),
             starts: Vec::with_capacity(1),
         });
         record.note(now, &sender, counter, addr)
@@ -86,13 +86,13 @@ impl Seen {
 
     /// Records a sender's advertised addresses. A start at one of them immediately supersedes a start at an
     /// unadvertised address.
-    pub(crate) fn tell(&mut self, peer: &PeerId, addrs: &[SocketAddr]) {
+    pub(crate) fn set_advertised(&mut self, peer: &PeerId, addrs: &[SocketAddr]) {
         let record = match self.young.get_mut(peer) {
             Some(record) => Some(record),
             None => self.old.get_mut(peer),
         };
         if let Some(record) = record {
-            addrs.clone_into(&mut record.told);
+            addrs.clone_into(&mut record.advertised);
         }
     }
 
@@ -135,7 +135,7 @@ impl Record {
         start.note(now, counter);
         let was_newest = known == Some(self.starts.len());
         let is_live = |newest: &Start| now.saturating_since(newest.heard) < ALIVE;
-        let has_moved = || self.told.contains(&addr) && !self.told.contains(&self.addr);
+        let has_moved = || self.advertised.contains(&addr) && !self.advertised.contains(&self.addr);
         let leads =
             was_newest || is_ahead && (!self.starts.last().is_some_and(is_live) || has_moved());
         if leads && is_ahead {
@@ -160,7 +160,7 @@ impl Start {
             salt,
             heard: now,
             highest: counter,
-            came: [0; WORDS],
+            received: [0; WORDS],
         };
         start.set(counter);
         start
@@ -170,7 +170,7 @@ impl Start {
         if counter > self.highest {
             return false;
         }
-        self.highest - counter >= WINDOW || self.came[word(counter)] & bit(counter) != 0
+        self.highest - counter >= WINDOW || self.received[word(counter)] & bit(counter) != 0
     }
 
     fn note(&mut self, now: Now, counter: u64) {
@@ -178,7 +178,7 @@ impl Start {
         if counter > self.highest {
             let skipped = (counter - self.highest).min(WINDOW);
             for forgotten in counter - (skipped - 1)..=counter {
-                self.came[word(forgotten)] &= !bit(forgotten);
+                self.received[word(forgotten)] &= !bit(forgotten);
             }
             self.highest = counter;
         }
@@ -186,7 +186,7 @@ impl Start {
     }
 
     fn set(&mut self, counter: u64) {
-        self.came[word(counter)] |= bit(counter);
+        self.received[word(counter)] |= bit(counter);
     }
 }
 
@@ -227,13 +227,13 @@ mod tests {
             counters in proptest::collection::vec((0_u64..3, 0_u64..700), 1..600),
         ) {
             let mut seen = Seen::default();
-            let mut came = BTreeSet::new();
+            let mut received = BTreeSet::new();
             let mut base = 0;
             for (advance, offset) in counters {
                 base += advance * 97;
                 let counter = base + offset;
-                let highest = came.last().copied().unwrap_or_default();
-                let fresh = counter + WINDOW > highest && came.insert(counter);
+                let highest = received.last().copied().unwrap_or_default();
+                let fresh = counter + WINDOW > highest && received.insert(counter);
                 prop_assert_eq!(!seen.has(&sender(1, 1), counter), fresh);
                 prop_assert_eq!(seen.note(NOW, sender(1, 1), counter, addr(1)), fresh);
             }
@@ -271,7 +271,7 @@ mod tests {
             Some(addr(1)),
             "it may be a recorded one"
         );
-        seen.tell(&peer, &[addr(2), addr(4)]);
+        seen.set_advertised(&peer, &[addr(2), addr(4)]);
         for elsewhere in 3..10 {
             assert!(seen.note(NOW, sender(1, elsewhere), 900, addr(3)));
             assert_eq!(seen.addr_of(&peer), Some(addr(1)));

@@ -205,8 +205,8 @@ impl Seal {
     }
 
     /// Records the peer's advertised addresses.
-    pub(crate) fn tell(&self, peer: &PeerId, addrs: &[SocketAddr]) {
-        self.seen().tell(peer, addrs);
+    pub(crate) fn set_advertised(&self, peer: &PeerId, addrs: &[SocketAddr]) {
+        self.seen().set_advertised(peer, addrs);
     }
 
     fn seen(&self) -> std::sync::MutexGuard<'_, Seen> {

@@ -46,7 +46,7 @@ fn has_no_ipv6(errno: rustix::io::Errno) -> bool {
 }
 
 /// Looks up the route to `to`, optionally starting at `from`, and returns its source address.
-pub(crate) fn way(from: Option<IpAddr>, to: SocketAddr) -> io::Result<IpAddr> {
+pub(crate) fn route_source(from: Option<IpAddr>, to: SocketAddr) -> io::Result<IpAddr> {
     let from = from.unwrap_or_else(|| match to {
         SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
         SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
@@ -60,7 +60,7 @@ pub(crate) fn way(from: Option<IpAddr>, to: SocketAddr) -> io::Result<IpAddr> {
 /// Whether a link's local address or route is gone. Unplugging a cable removes IPv6 addresses, and plugging it in does
 /// not restore them.
 pub fn is_lost(from: Option<IpAddr>, to: SocketAddr) -> bool {
-    way(from, to).is_err_and(|error| {
+    route_source(from, to).is_err_and(|error| {
         matches!(
             error.kind(),
             io::ErrorKind::NetworkUnreachable
@@ -122,7 +122,7 @@ mod tests {
     #[test]
     fn a_way_is_lost_with_the_address_that_it_leads_from() {
         let here: SocketAddr = "127.0.0.1:9".parse().unwrap();
-        assert_eq!(way(None, here).unwrap(), here.ip());
+        assert_eq!(route_source(None, here).unwrap(), here.ip());
         assert!(!is_lost(None, here));
         assert!(!is_lost(Some(here.ip()), here));
         // This address is reserved for documentation, so no host has it.

@@ -21,7 +21,7 @@ use tokio::net::TcpSocket;
 use super::*;
 use crate::cluster_key::Token;
 
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 struct Node {
     transport: Transport,
@@ -82,11 +82,11 @@ impl Node {
     async fn connect(&self, to: &Self) -> Result<Link, ConnectError> {
         let addrs = [to.addr()];
         let dial = self.transport.connect(&addrs, Some(to.me()));
-        tokio::time::timeout(PATIENCE, dial).await.unwrap()
+        tokio::time::timeout(TIMEOUT, dial).await.unwrap()
     }
 
     async fn next(&mut self) -> Arrival {
-        let next = tokio::time::timeout(PATIENCE, self.incoming.recv()).await;
+        let next = tokio::time::timeout(TIMEOUT, self.incoming.recv()).await;
         next.expect("nothing came").expect("the transport stopped")
     }
 

@@ -22,7 +22,7 @@ use crate::identity::Identity;
 /// dialler also offers, and fails if there is none.
 ///
 /// The protocols of version 1 stay in the lists as long as released nodes speak nothing else.
-const SPOKEN: Protocols = Protocols {
+const SUPPORTED: Protocols = Protocols {
     links: &["dfnode/1"],
     lanes: &["dfnode-lane/1"],
 };
@@ -68,7 +68,7 @@ impl TlsConfigs {
         identity: &Identity,
         allow: Option<Arc<BTreeSet<PeerId>>>,
     ) -> Result<Self, TlsError> {
-        Self::speaking(&SPOKEN, identity, allow)
+        Self::speaking(&SUPPORTED, identity, allow)
     }
 
     fn speaking(
@@ -284,7 +284,7 @@ mod tests {
 
     use super::*;
 
-    const RELEASED: Protocols = SPOKEN;
+    const RELEASED: Protocols = SUPPORTED;
     const NEWER: Protocols = Protocols {
         links: &["dfnode/2", "dfnode/1"],
         lanes: &["dfnode-lane/2", "dfnode-lane/1"],

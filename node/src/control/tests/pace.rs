@@ -9,7 +9,7 @@ use super::*;
 const SOON: Duration = Duration::from_secs(10);
 
 /// Sends a progress event.
-fn tell_progress(sender: &DownloadSender) {
+fn send_progress(sender: &DownloadSender) {
     sender
         .send(GetEvent::Progress(GetProgress::default()))
         .unwrap();
@@ -32,16 +32,16 @@ async fn relayed(sender: &DownloadSender) {
 
 #[tokio::test]
 async fn a_node_waits_for_a_caller_that_still_copies() {
-    let mut house = House::new();
-    let mut download = house.client().await.get(request("file")).await.unwrap();
-    let (_, _, sender) = house.downloads.recv().await.unwrap();
-    sender.send(started(house.content_file())).unwrap();
+    let mut fixture = Fixture::new();
+    let mut download = fixture.client().await.get(request("file")).await.unwrap();
+    let (_, _, sender) = fixture.downloads.recv().await.unwrap();
+    sender.send(started(fixture.content_file())).unwrap();
     download.next().await.unwrap().unwrap();
-    tell_progress(&sender);
+    send_progress(&sender);
     download.next().await.unwrap().unwrap();
     // While the caller copies, the node sends one event ahead.
     relayed(&sender).await;
-    tell_progress(&sender);
+    send_progress(&sender);
     // It sends no more than one.
     let is_held = async {
         while sender.caught_up().now_or_never().is_some() {
@@ -58,23 +58,23 @@ async fn a_node_waits_for_a_caller_that_still_copies() {
 /// An older caller sends no acknowledgements, so the node must not wait for them.
 #[tokio::test]
 async fn a_caller_of_an_older_release_gets_its_download() {
-    let mut house = House::new();
-    let stream = UnixStream::connect(house.socket()).await.unwrap();
+    let mut fixture = Fixture::new();
+    let stream = UnixStream::connect(fixture.socket()).await.unwrap();
     let mut caller = Channel::taking_files(stream);
     let get = Request::Get(Box::new(request("file")));
     let frame = encode(&get, MAX_REQUEST_BYTES).unwrap();
     caller.write(&frame, None).await.unwrap();
-    let (_, _, sender) = house.downloads.recv().await.unwrap();
-    sender.send(started(house.content_file())).unwrap();
+    let (_, _, sender) = fixture.downloads.recv().await.unwrap();
+    sender.send(started(fixture.content_file())).unwrap();
     for _ in 0..10 {
         relayed(&sender).await;
-        tell_progress(&sender);
+        send_progress(&sender);
     }
     relayed(&sender).await;
     sender.send(GetEvent::Done(GetSummary::default())).unwrap();
     loop {
         let body = caller.read(MAX_REPLY_BYTES).await.unwrap().unwrap();
-        if let Reply::Download(News::Done(_)) = decode(&body).unwrap() {
+        if let Reply::Download(DownloadEvent::Done(_)) = decode(&body).unwrap() {
             break;
         }
     }

@@ -6,9 +6,9 @@ use super::*;
 async fn ask_as(caller: Caller, request: Request) -> (Reply, FakeNode) {
     let (node, _downloads) = node();
     let (ours, theirs) = UnixStream::pair().unwrap();
-    let guest = Door::of(OWNER).let_in(caller, theirs).unwrap();
+    let connection = Server::of(OWNER).admit_as(caller, theirs).unwrap();
     let served = node.clone();
-    tokio::spawn(async move { guest.serve(&served).await });
+    tokio::spawn(async move { connection.serve(&served).await });
     let mut channel = Channel::new(ours);
     channel
         .write(&encode(&request, MAX_REQUEST_BYTES).unwrap(), None)
@@ -67,14 +67,14 @@ async fn tasks_read_with_credentials_are_shown_to_their_user_and_root_alone() {
 #[tokio::test]
 async fn a_download_beyond_a_users_share_waits_for_its_turn() {
     let (node, mut asked) = node();
-    let door = Door::of(OWNER);
+    let server = Server::of(OWNER);
     let frame = encode(&Request::Get(Box::new(request("file"))), MAX_REQUEST_BYTES).unwrap();
     let (mut callers, mut downloads) = (Vec::new(), Vec::new());
     for number in 0..=MAX_DOWNLOADS_PER_USER {
         let (ours, theirs) = UnixStream::pair().unwrap();
-        let guest = door.let_in(STRANGER, theirs).unwrap();
+        let connection = server.admit_as(STRANGER, theirs).unwrap();
         let node = node.clone();
-        tokio::spawn(async move { guest.serve(&node).await });
+        tokio::spawn(async move { connection.serve(&node).await });
         let mut caller = Channel::new(ours);
         caller.write(&frame, None).await.unwrap();
         callers.push(caller);

@@ -6,17 +6,17 @@ use super::*;
 
 #[tokio::test]
 async fn the_socket_is_open_to_all_and_leaves_with_its_node() {
-    let house = House::new();
-    let mode = std::fs::metadata(house.socket())
+    let fixture = Fixture::new();
+    let mode = std::fs::metadata(fixture.socket())
         .unwrap()
         .permissions()
         .mode();
     assert_eq!(mode & 0o777, 0o666);
-    house.stop.cancel();
-    while house.socket().exists() {
+    fixture.stop.cancel();
+    while fixture.socket().exists() {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    assert_eq!(std::fs::read_dir(house.folder.path()).unwrap().count(), 0);
+    assert_eq!(std::fs::read_dir(fixture.folder.path()).unwrap().count(), 0);
 }
 
 #[tokio::test]

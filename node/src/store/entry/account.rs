@@ -52,9 +52,9 @@ impl Account {
 
     /// Updates the progress and notifies readers if `change` returns `true`. Returns that result.
     pub(super) fn change(&self, change: impl FnOnce(&mut Progress) -> bool) -> bool {
-        let is_news = self.progress.send_if_modified(change);
+        let should_notify = self.progress.send_if_modified(change);
         self.count(|_| {});
-        is_news
+        should_notify
     }
 
     pub(super) fn charge(&self) -> u64 {

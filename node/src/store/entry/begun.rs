@@ -19,7 +19,7 @@ impl Entry {
     /// Writes a partial block unless the whole block has arrived. Returns whether there is something to commit.
     /// Blocking; the caller must be the file's only writer.
     pub(in crate::store) fn write_begun(&self, block: BlockIndex, bytes: &Bytes) -> bool {
-        let Some(offset) = self.place_of_begun(block, bytes) else {
+        let Some(offset) = self.begin_partial_write(block, bytes) else {
             return false;
         };
         let written = self.file().and_then(|file| {
@@ -30,7 +30,7 @@ impl Entry {
         state.writing.remove(&block);
         let is_last = state.writing.is_empty();
         let stamp = written.as_ref().ok().copied();
-        state.proof.write_ended(stamp, is_last);
+        state.verification.write_ended(stamp, is_last);
         // Even a failed write may have overwritten the previous bytes.
         state.begun.remove(&block);
         state.unsynced = true;
@@ -50,7 +50,7 @@ impl Entry {
     }
 
     /// Marks a partial block as being written and returns its offset, or `None` if it must not be written.
-    fn place_of_begun(&self, block: BlockIndex, bytes: &Bytes) -> Option<u64> {
+    fn begin_partial_write(&self, block: BlockIndex, bytes: &Bytes) -> Option<u64> {
         let mut state = self.lock();
         let range = state.meta.layout.range_of(block);
         // A stream's last block ends at the end of the file, so stray bytes would extend it.

@@ -64,7 +64,7 @@ impl Entry {
     }
 
     /// Closes the file. The next use reopens it.
-    pub(in crate::store) fn let_go(&self) {
+    pub(in crate::store) fn close_file(&self) {
         self.lock().file = None;
     }
 
@@ -103,7 +103,7 @@ impl Entry {
         let mut state = self.lock();
         if state.pending.is_empty() && state.writing.is_empty() && !state.unsynced {
             state.file = None;
-            state.proof.drop_digests();
+            state.verification.drop_digests();
             // An emptied B-tree still holds a node of eleven slots.
             (state.pending, state.writing) = Default::default();
         }
@@ -128,7 +128,7 @@ impl Entry {
         let mut state = self.lock();
         state.writing.remove(&block);
         let is_last = state.writing.is_empty();
-        state.proof.write_ended(stamp, is_last);
+        state.verification.write_ended(stamp, is_last);
         match state.pending.get(&block) {
             None => return Written::Dropped,
             Some(current) if !in_file || current.as_ptr() != bytes.as_ptr() => {
@@ -138,7 +138,7 @@ impl Entry {
         }
         state.pending.remove(&block);
         state.unsynced = true;
-        state.proof.wrote(block);
+        state.verification.wrote(block);
         self.progress.change(|progress| {
             progress.written.insert(block);
             true

@@ -7,7 +7,7 @@
 mod account;
 mod begun;
 mod file;
-mod proof;
+mod verification;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -23,10 +23,10 @@ use tokio::sync::watch;
 pub(super) use self::account::Unwritten;
 #[cfg(test)]
 pub(super) use self::begun::MAX_BEGUN;
-pub(super) use self::proof::{Digests, Stamp};
+pub(super) use self::verification::{Digests, Stamp};
 
 use self::account::Account;
-use self::proof::Proof;
+use self::verification::Verification;
 use crate::store::about::About;
 use crate::store::error::{PutError, ReserveError};
 use crate::store::index::{Indexed, TaskChange};
@@ -90,7 +90,7 @@ struct State {
     digests: u32,
     /// Bytes were written since the last sync.
     unsynced: bool,
-    proof: Proof,
+    verification: Verification,
 }
 
 /// The result of [`Entry::put`].
@@ -110,7 +110,7 @@ pub(super) enum BlockLocation {
         /// Whether the block must fill its range, so that a short read means damage.
         exact: bool,
         /// Whether the bytes can be used without verifying them again.
-        proven: bool,
+        verified: bool,
     },
     Nowhere,
 }
@@ -163,7 +163,7 @@ impl Entry {
                 first_batch: 0,
                 digests: 0,
                 unsynced: false,
-                proof: Proof::default(),
+                verification: Verification::default(),
             }),
             auditing: tokio::sync::Mutex::new(()),
         }
@@ -334,7 +334,7 @@ impl Entry {
         let was_written = self.take_back(block);
         if was_written {
             state.unsynced = true;
-            state.proof.took_back(block);
+            state.verification.took_back(block);
         }
         state.begun.remove(&block);
         let replaced = state.pending.insert(block, bytes);
@@ -362,7 +362,7 @@ impl Entry {
     pub(super) fn discard(&self, block: BlockIndex) -> u64 {
         let mut state = self.lock();
         self.take_back(block);
-        state.proof.took_back(block);
+        state.verification.took_back(block);
         state.complete = false;
         state
             .pending
@@ -385,7 +385,7 @@ impl Entry {
         }
         state.digests = digests;
         state.batches.push(batch);
-        state.proof.drop_digests();
+        state.verification.drop_digests();
         Ok(())
     }
 
@@ -402,7 +402,7 @@ impl Entry {
         BlockLocation::File {
             range: layout.range_of(block),
             exact: layout.length().is_some(),
-            proven: state.proof.is_proven(block),
+            verified: state.verification.is_verified(block),
         }
     }
 

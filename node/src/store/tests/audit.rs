@@ -208,7 +208,7 @@ async fn a_file_that_was_taken_away_is_made_again_for_all_who_come_at_once() {
     let path = task_file(folder.path());
     for _ in 0..200 {
         fs::remove_file(&path).unwrap();
-        entry.let_go();
+        entry.close_file();
         let barrier = std::sync::Barrier::new(8);
         std::thread::scope(|scope| {
             for _ in 0..8 {

@@ -3,11 +3,11 @@
 mod audit;
 mod begun;
 mod blocks;
+mod catalog;
 mod crash;
 mod failing;
 mod model;
 mod newer;
-mod rack;
 mod released;
 mod room;
 

@@ -78,9 +78,9 @@ async fn a_task_that_peers_still_read_has_its_room_already() {
         .reserve(task(1), &meta(Some(bytes), "\"1\""), About::default())
         .await
         .unwrap();
-    let look = |task| store.inner().has_place(task, bytes);
-    assert!(look(Some(task(1))));
-    assert!(!look(Some(task(2))) && !look(None));
+    let check = |task| store.inner().would_fit(task, bytes);
+    assert!(check(Some(task(1))));
+    assert!(!check(Some(task(2))) && !check(None));
 }
 
 #[tokio::test]
@@ -99,10 +99,10 @@ async fn a_quota_of_what_stays_takes_in_a_larger_file_and_lets_it_go_when_its_cr
     fill(&store, task(3), &small, 3).await;
     let age = |task| {
         let used_at_ms = store.inner().entry(task).unwrap().used_at_ms();
-        let mut rack = store.inner().rack();
-        rack.set_used_at_ms(task, used_at_ms - 3_600_000);
+        let mut catalog = store.inner().catalog();
+        catalog.set_used_at_ms(task, used_at_ms - 3_600_000);
     };
-    store.inner().rack().opened_ms -= 3_600_000;
+    store.inner().catalog().opened_ms -= 3_600_000;
     age(task(1));
     store.evict_idle();
     assert_eq!(store.stats().tasks, 3, "nothing is evicted in vain");
@@ -205,16 +205,16 @@ async fn a_clock_that_was_ahead_keeps_nothing_for_ever() {
     for number in 1..=2 {
         fill(&store, task(number), &meta(Some(SIXTEEN), "\"1\""), 1).await;
         let used_at_ms = store.inner().entry(task(number)).unwrap().used_at_ms();
-        let mut rack = store.inner().rack();
-        rack.set_used_at_ms(task(number), used_at_ms + YEAR_MS);
+        let mut catalog = store.inner().catalog();
+        catalog.set_used_at_ms(task(number), used_at_ms + YEAR_MS);
     }
-    store.inner().rack().last_use_ms += YEAR_MS;
-    store.inner().rack().opened_ms += YEAR_MS;
+    store.inner().catalog().last_use_ms += YEAR_MS;
+    store.inner().catalog().opened_ms += YEAR_MS;
     store.evict_idle();
     assert_eq!(store.stats().tasks, 2, "both were used a moment ago");
-    let least_used = store.inner().rack().least_used();
+    let least_used = store.inner().catalog().least_used();
     assert_eq!(least_used.map(|one| one.task), Some(task(1)));
-    assert!(store.inner().rack().opened_ms < ambient::unix_millis() + YEAR_MS / 2);
+    assert!(store.inner().catalog().opened_ms < ambient::unix_millis() + YEAR_MS / 2);
     store.close().await;
     sleep(ttl * 2).await;
     let again = Store::open(folder.path(), idle()).unwrap().store;

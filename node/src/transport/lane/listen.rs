@@ -8,7 +8,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
 
 use crate::transport::admission::ADMISSION_TIMEOUT;
-use crate::transport::gate::{Gate, Knock};
+use crate::transport::handshakes::{Decision, HandshakeLimiter};
 use crate::transport::{Shared, socket};
 
 /// The delay after a failed accept, for example when the process is out of file descriptors.
@@ -29,7 +29,7 @@ pub(in crate::transport) fn listen(shared: &Arc<Shared>) {
 
 async fn serve(shared: Arc<Shared>, listener: TcpListener) {
     // Lanes have their own limiter, because idle TCP connections are cheap to open and must not block links.
-    let gate = Arc::<Gate>::default();
+    let handshakes = Arc::<HandshakeLimiter>::default();
     while let Some(accepted) = shared.stop.run_until_cancelled(listener.accept()).await {
         let (stream, addr) = match accepted {
             Ok(accepted) => accepted,
@@ -39,10 +39,10 @@ async fn serve(shared: Arc<Shared>, listener: TcpListener) {
                 continue;
             }
         };
-        if shared.demux.shuns(addr) {
+        if shared.demux.is_blocked(addr) {
             continue;
         }
-        let Knock::Enter(ticket) = gate.knock(addr.ip(), true) else {
+        let Decision::Accept(permit) = handshakes.try_accept(addr.ip(), true) else {
             continue;
         };
         let shared = Arc::clone(&shared);
@@ -51,7 +51,7 @@ async fn serve(shared: Arc<Shared>, listener: TcpListener) {
             if let Err(error) = admitted.unwrap_or_else(|late| Err(late.into())) {
                 tracing::debug!(%addr, %error, "a connection by TCP was no lane of a peer");
             }
-            drop(ticket);
+            drop(permit);
         });
     }
 }

@@ -42,12 +42,12 @@ const MAX_LANES: usize = 256;
 const KEEPALIVE: Duration = Duration::from_secs(10);
 /// A lane ends if data stays unacknowledged or the peer's window stays closed for this long. Rate-limited peers need a
 /// generous value.
-const PATIENCE: Duration = Duration::from_secs(30);
+const USER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A part and its marker byte fill exactly four TLS records.
 const PART_BYTES: usize = 64 * 1024 - 1;
-const GOES_ON: u8 = 1;
-const TAKEN_BACK: u8 = 0;
+const PART_FOLLOWS: u8 = 1;
+const CANCELLED: u8 = 0;
 
 const TAKEN: u8 = 1;
 const NOT_TAKEN: u8 = 2;
@@ -106,7 +106,7 @@ impl Opener {
 
 /// The state of the outgoing lane.
 #[derive(Clone, Debug)]
-enum Own {
+enum Outgoing {
     /// No block has needed a lane yet.
     Unused,
     /// Blocks wait for it.
@@ -119,7 +119,7 @@ enum Own {
 /// A link's lanes.
 #[derive(Debug)]
 pub(super) struct Lanes {
-    own: watch::Sender<Own>,
+    outgoing: watch::Sender<Outgoing>,
     /// Passes incoming lanes to the task that reads them.
     entered: mpsc::Sender<Lane>,
 }
@@ -128,7 +128,7 @@ impl Lanes {
     pub(super) fn new() -> (Self, mpsc::Receiver<Lane>) {
         let (entered, lanes_of_peer) = mpsc::channel(1);
         let lanes = Self {
-            own: watch::Sender::new(Own::Unused),
+            outgoing: watch::Sender::new(Outgoing::Unused),
             entered,
         };
         (lanes, lanes_of_peer)
@@ -156,33 +156,33 @@ impl Lanes {
 
     /// Wakes all senders that wait for a lane, because the link has ended.
     pub(super) fn close(&self) {
-        self.own.send_replace(Own::Closed);
+        self.outgoing.send_replace(Outgoing::Closed);
     }
 
     async fn jobs(&self) -> Option<Jobs> {
-        self.own.send_if_modified(|own| {
-            let is_first = matches!(own, Own::Unused);
+        self.outgoing.send_if_modified(|outgoing| {
+            let is_first = matches!(outgoing, Outgoing::Unused);
             if is_first {
-                *own = Own::Opening;
+                *outgoing = Outgoing::Opening;
             }
             is_first
         });
-        let mut own = self.own.subscribe();
-        match &*own
-            .wait_for(|own| !matches!(own, Own::Opening))
+        let mut outgoing = self.outgoing.subscribe();
+        match &*outgoing
+            .wait_for(|outgoing| !matches!(outgoing, Outgoing::Opening))
             .await
             .ok()?
         {
-            Own::Open(jobs) => Some(jobs.clone()),
-            Own::Unused | Own::Opening | Own::Closed => None,
+            Outgoing::Open(jobs) => Some(jobs.clone()),
+            Outgoing::Unused | Outgoing::Opening | Outgoing::Closed => None,
         }
     }
 }
 
 fn prepare(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
-    let patience = u32::try_from(PATIENCE.as_millis()).unwrap_or(u32::MAX);
-    sockopt::set_tcp_user_timeout(stream, patience)?;
+    let timeout_ms = u32::try_from(USER_TIMEOUT.as_millis()).unwrap_or(u32::MAX);
+    sockopt::set_tcp_user_timeout(stream, timeout_ms)?;
     // Use CUBIC, as links do: it shares bandwidth equally and needs no pacing timers. If it is unavailable, the system
     // default will do.
     let _ = sockopt::set_tcp_congestion(stream, "cubic");

@@ -7,12 +7,12 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::{GOES_ON, Lane, NOT_TAKEN, PART_BYTES, Stream, TAKEN, TAKEN_BACK};
+use super::{CANCELLED, Lane, NOT_TAKEN, PART_BYTES, PART_FOLLOWS, Stream, TAKEN};
 use crate::transport::arrival::Arrivals;
 use crate::transport::block_header::{BlockHeader, HEADER_BYTES, HeaderError};
 use crate::transport::close::Close;
 use crate::transport::link::Link;
-use crate::transport::receiving::{Body, BodyError, Pieces, STREAM_PATIENCE, receive};
+use crate::transport::receiving::{Body, BodyError, ChunkSource, STREAM_TIMEOUT, receive};
 
 /// The limit on lanes from one peer: the newest, and one whose failure is not yet detected.
 const MAX_LANES: usize = 2;
@@ -98,7 +98,7 @@ impl Reader {
     /// Skips the rest of an unwanted block. Returns whether the lane is still usable.
     async fn skip(&mut self) -> Result<bool, Close> {
         while self.block > 0 {
-            match timeout(STREAM_PATIENCE, self.take(|_| Ok(()))).await {
+            match timeout(STREAM_TIMEOUT, self.take(|_| Ok(()))).await {
                 Ok(Ok(())) => {}
                 Ok(Err(BodyError::Fatal(close))) => return Err(close),
                 Ok(Err(BodyError::Lost)) => return Ok(self.block == 0),
@@ -112,8 +112,8 @@ impl Reader {
     async fn take(&mut self, to: impl FnOnce(&[u8]) -> Result<(), Close>) -> Result<(), BodyError> {
         if self.part == 0 {
             match self.stream.read_u8().await {
-                Ok(GOES_ON) => self.part = self.block.min(PART_BYTES),
-                Ok(TAKEN_BACK) => {
+                Ok(PART_FOLLOWS) => self.part = self.block.min(PART_BYTES),
+                Ok(CANCELLED) => {
                     self.block = 0;
                     return Err(BodyError::Lost);
                 }
@@ -133,7 +133,7 @@ impl Reader {
     }
 }
 
-impl Pieces for Reader {
+impl ChunkSource for Reader {
     async fn next(&mut self, body: &mut Body) -> Result<(), BodyError> {
         self.take(|bytes| body.push(bytes)).await
     }

@@ -10,7 +10,9 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::{GOES_ON, Lane, NOT_TAKEN, Opener, Own, PART_BYTES, Stream, TAKEN, TAKEN_BACK};
+use super::{
+    CANCELLED, Lane, NOT_TAKEN, Opener, Outgoing, PART_BYTES, PART_FOLLOWS, Stream, TAKEN,
+};
 use crate::transport::admission::ADMISSION_TIMEOUT;
 use crate::transport::block_header::BlockHeader;
 use crate::transport::block_stream::SendBlockError;
@@ -20,11 +22,11 @@ use crate::transport::link::Link;
 
 /// How long blocks wait for a lane before they use the link. Waiting pays off, because in a flash crowd the first
 /// blocks make up a twentieth of a 100 MB file.
-const PATIENCE: Duration = Duration::from_millis(300);
+const OPEN_TIMEOUT: Duration = Duration::from_millis(300);
 /// How long blocks use the link after a lane broke or failed to open.
-const PAUSE: Duration = Duration::from_mins(1);
+const RETRY_DELAY: Duration = Duration::from_mins(1);
 /// The lane is closed if a cancelled block gets no response for this long.
-const STUCK: Duration = Duration::from_secs(2);
+const CANCEL_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) type Jobs = mpsc::Sender<Job>;
 
@@ -73,20 +75,20 @@ impl Job {
 
 /// Opens a lane on demand, and reopens it after failures, until the link ends.
 pub(in crate::transport) async fn open(link: Link, opener: Opener) -> Result<(), Close> {
-    let own = &link.lanes().own;
+    let outgoing = &link.lanes().outgoing;
     let lanes = async {
-        let mut state = own.subscribe();
+        let mut state = outgoing.subscribe();
         while state
-            .wait_for(|own| matches!(own, Own::Opening))
+            .wait_for(|outgoing| matches!(outgoing, Outgoing::Opening))
             .await
             .is_ok()
         {
             if let Err(error) = serve(&link, &opener).await {
                 tracing::debug!(peer = %link.peer().short(), %error, "blocks go by the link, not by TCP");
             }
-            own.send_replace(Own::Closed);
-            sleep(PAUSE).await;
-            own.send_replace(Own::Unused);
+            outgoing.send_replace(Outgoing::Closed);
+            sleep(RETRY_DELAY).await;
+            outgoing.send_replace(Outgoing::Unused);
         }
     };
     tokio::select! {
@@ -98,12 +100,12 @@ pub(in crate::transport) async fn open(link: Link, opener: Opener) -> Result<(),
 
 /// Opens one lane and sends blocks until it fails.
 async fn serve(link: &Link, opener: &Opener) -> io::Result<()> {
-    let own = &link.lanes().own;
+    let outgoing = &link.lanes().outgoing;
     let mut connecting = pin!(opener.connect(link.remote(), link.peer()));
-    let lane = if let Ok(connected) = timeout(PATIENCE, &mut connecting).await {
+    let lane = if let Ok(connected) = timeout(OPEN_TIMEOUT, &mut connecting).await {
         connected?
     } else {
-        own.send_replace(Own::Closed);
+        outgoing.send_replace(Outgoing::Closed);
         timeout(ADMISSION_TIMEOUT, connecting).await??
     };
     let Lane {
@@ -113,7 +115,7 @@ async fn serve(link: &Link, opener: &Opener) -> io::Result<()> {
     let (read, write) = tokio::io::split(stream);
     let (asked, awaited) = mpsc::channel(MAX_BLOCK_STREAMS as usize);
     let (jobs, queue) = mpsc::channel(MAX_BLOCK_STREAMS as usize);
-    own.send_replace(Own::Open(jobs));
+    outgoing.send_replace(Outgoing::Open(jobs));
     tokio::try_join!(
         write_blocks(write, queue, asked),
         read_answers(read, awaited)
@@ -143,11 +145,11 @@ async fn write_blocks(
         let mut start = Bytes::copy_from_slice(&header.encode());
         for part in body.chunks(PART_BYTES) {
             if unwanted.is_cancelled() {
-                let mut bytes = start.chain(&[TAKEN_BACK][..]);
+                let mut bytes = start.chain(&[CANCELLED][..]);
                 stream.write_all_buf(&mut bytes).await?;
                 break;
             }
-            let mut bytes = start.chain(&[GOES_ON][..]).chain(part);
+            let mut bytes = start.chain(&[PART_FOLLOWS][..]).chain(part);
             stream.write_all_buf(&mut bytes).await?;
             start = Bytes::new();
         }
@@ -166,7 +168,7 @@ async fn read_answers(
         // lane.
         let stuck = async {
             unwanted.cancelled().await;
-            sleep(STUCK).await;
+            sleep(CANCEL_TIMEOUT).await;
         };
         let answer = tokio::select! {
             biased;

@@ -108,7 +108,7 @@ async fn a_lane_ends_with_its_link() {
     pair.link.close(Close::Unwanted);
     pair.bob.link_down().await;
     let end = async { while lane.read_u8().await.is_ok() {} };
-    tokio::time::timeout(PATIENCE, end).await.unwrap();
+    tokio::time::timeout(TIMEOUT, end).await.unwrap();
     let (header, body) = block(2, 1000);
     let sent = pair.link.send_block(header, body).await;
     assert_eq!(sent, Err(SendBlockError::Closed));
@@ -118,7 +118,7 @@ async fn a_lane_ends_with_its_link() {
 async fn who_takes_a_slow_block_is_heard_on_the_link() {
     let pair = pair().await;
     let before = pair.link.datagrams_received();
-    let endless = pair.link.ask_while(std::future::pending::<()>());
+    let endless = pair.link.with_keepalives(std::future::pending::<()>());
     let second = Duration::from_secs(1);
     tokio::time::timeout(second, endless).await.unwrap_err();
     assert!(pair.link.datagrams_received() >= before + 2);

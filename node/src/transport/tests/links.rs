@@ -277,10 +277,10 @@ async fn a_node_that_was_killed_and_comes_back_ends_its_old_links() {
     alice.link_up().await;
     let addr = bob.addr();
     // With its threads gone, the node cannot send a close.
-    let end = move || runtime.shutdown_timeout(PATIENCE);
+    let end = move || runtime.shutdown_timeout(TIMEOUT);
     tokio::task::spawn_blocking(end).await.unwrap();
     drop(bob);
-    let again = tokio::time::timeout(PATIENCE, async {
+    let again = tokio::time::timeout(TIMEOUT, async {
         loop {
             let config = TransportConfig {
                 listen: addr,

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::ambient::Clock;
-use crate::transport::endpoint::STRANGER_WINDOW_BYTES;
+use crate::transport::endpoint::ADMISSION_WINDOW_BYTES;
 
 #[tokio::test]
 async fn another_cluster_key_is_refused_and_said() {
@@ -135,7 +135,7 @@ async fn a_stranger_that_proves_nothing_is_dropped_in_time() {
     };
     let is_stuck = tokio::time::timeout(Duration::from_secs(1), fill).await;
     assert!(is_stuck.is_err(), "{taken} bytes");
-    assert!(taken <= STRANGER_WINDOW_BYTES as usize, "{taken} bytes");
+    assert!(taken <= ADMISSION_WINDOW_BYTES as usize, "{taken} bytes");
     let closed = tokio::time::timeout(Duration::from_secs(5), connection.closed()).await;
     assert_eq!(Close::of(&closed.unwrap()), Some(Close::NotAdmitted));
     bob.quiet(Duration::from_millis(10)).await;

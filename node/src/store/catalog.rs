@@ -1,7 +1,7 @@
 //! The in-memory catalog of tasks. Running totals spare frequent queries a scan of all tasks.
 //!
-//! The totals derive from slots, pins and newer tasks. These are modified only inside [`Rack::change`], which subtracts
-//! a task from the totals before the change and adds it back afterwards.
+//! The totals derive from slots, pins and newer tasks. These are modified only inside [`Catalog::change`], which
+//! subtracts a task from the totals before the change and adds it back afterwards.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,7 +18,7 @@ const MAX_AHEAD_MS: u64 = 60_000;
 const READS_PER_SWEEP: usize = 256;
 
 /// All tasks and their reservations.
-pub(super) struct Rack {
+pub(super) struct Catalog {
     slots: BTreeMap<TaskId, Slot>,
     /// Tasks that this release cannot read and can only remove.
     newer: BTreeMap<TaskId, NewerTask>,
@@ -76,7 +76,7 @@ impl ByUse {
     }
 }
 
-impl Rack {
+impl Catalog {
     /// Creates an empty catalog. Tasks larger than `quota` are tracked separately.
     pub(super) fn new(quota: u64) -> Self {
         Self {
@@ -161,23 +161,23 @@ impl Rack {
             self.streams.insert(task);
         }
         let slot = Slot { entry, admitted };
-        self.change(task, |rack| rack.slots.insert(task, slot));
+        self.change(task, |catalog| catalog.slots.insert(task, slot));
     }
 
     /// Counts a task that this release cannot read.
     pub(super) fn keep_newer(&mut self, task: TaskId, newer: NewerTask) {
         self.next_generation = self.next_generation.max(newer.generation() + 1);
-        self.change(task, |rack| rack.newer.insert(task, newer));
+        self.change(task, |catalog| catalog.newer.insert(task, newer));
     }
 
     /// Removes a task that this release cannot read.
     pub(super) fn take_newer(&mut self, task: TaskId) -> Option<NewerTask> {
-        self.change(task, |rack| rack.newer.remove(&task))
+        self.change(task, |catalog| catalog.newer.remove(&task))
     }
 
     /// Removes a task and returns it with its charge.
     pub(super) fn take(&mut self, task: TaskId) -> Option<(Arc<Entry>, u64)> {
-        let slot = self.change(task, |rack| rack.slots.remove(&task))?;
+        let slot = self.change(task, |catalog| catalog.slots.remove(&task))?;
         self.streams.remove(&task);
         self.read.remove(&task);
         let charge = slot.entry.charge();
@@ -187,8 +187,8 @@ impl Rack {
 
     /// Sets the bytes that a task counts against the quota.
     pub(super) fn charge(&mut self, task: TaskId, bytes: u64) {
-        self.change(task, |rack| {
-            if let Some(slot) = rack.slots.get(&task) {
+        self.change(task, |catalog| {
+            if let Some(slot) = catalog.slots.get(&task) {
                 slot.entry.set_charge(bytes);
             }
         });
@@ -196,8 +196,8 @@ impl Rack {
 
     /// Records a reservation of `bytes`. The task is then evictable whenever it is unpinned.
     pub(super) fn admit(&mut self, task: TaskId, bytes: u64) {
-        self.change(task, |rack| {
-            if let Some(slot) = rack.slots.get_mut(&task) {
+        self.change(task, |catalog| {
+            if let Some(slot) = catalog.slots.get_mut(&task) {
                 slot.admitted = true;
                 slot.entry.set_charge(bytes);
             }
@@ -229,8 +229,8 @@ impl Rack {
     }
 
     pub(super) fn set_used_at_ms(&mut self, task: TaskId, at_ms: u64) {
-        self.change(task, |rack| {
-            if let Some(slot) = rack.slots.get(&task) {
+        self.change(task, |catalog| {
+            if let Some(slot) = catalog.slots.get(&task) {
                 slot.entry.set_used_at_ms(at_ms);
             }
         });
@@ -238,17 +238,17 @@ impl Rack {
 
     /// Protects a task from eviction until the matching `unpin`.
     pub(super) fn pin(&mut self, task: TaskId) {
-        self.change(task, |rack| *rack.pins.entry(task).or_insert(0) += 1);
+        self.change(task, |catalog| *catalog.pins.entry(task).or_insert(0) += 1);
     }
 
     /// Releases a pin. Returns whether it was the last.
     pub(super) fn unpin(&mut self, task: TaskId) -> bool {
-        self.change(task, |rack| {
-            let count = rack.pins.get(&task).copied().unwrap_or_default();
+        self.change(task, |catalog| {
+            let count = catalog.pins.get(&task).copied().unwrap_or_default();
             if count > 1 {
-                rack.pins.insert(task, count - 1);
+                catalog.pins.insert(task, count - 1);
             } else {
-                rack.pins.remove(&task);
+                catalog.pins.remove(&task);
             }
             count <= 1
         })
@@ -329,8 +329,8 @@ impl Rack {
         self.last_use_ms = correct(self.last_use_ms);
         self.opened_ms = correct(self.opened_ms);
         for task in self.newer.keys().copied().collect::<Vec<_>>() {
-            self.change(task, |rack| {
-                if let Some(newer) = rack.newer.get_mut(&task) {
+            self.change(task, |catalog| {
+                if let Some(newer) = catalog.newer.get_mut(&task) {
                     newer.used_at_ms = correct(newer.used_at_ms);
                 }
             });
@@ -360,7 +360,7 @@ impl Rack {
 }
 
 #[cfg(test)]
-impl Rack {
+impl Catalog {
     /// Compares the totals with what a walk through all tasks finds.
     pub(super) fn assert_totals(&self) {
         let used = |slot: &Slot| slot.entry.charge();

@@ -20,7 +20,7 @@ use tracing::warn;
 use super::{BlockLocation, Entry};
 
 /// How long the verification of an unmodified file stays valid.
-const MAX_PROOF_AGE: Duration = Duration::from_hours(1);
+const MAX_VERIFICATION_AGE: Duration = Duration::from_hours(1);
 
 /// The signed digests of a task's blocks. If signers disagree, any digest is accepted, because the tracker has already
 /// decided which bytes to keep.
@@ -74,10 +74,10 @@ impl From<&Metadata> for Stamp {
 
 /// The verification state of a file.
 #[derive(Debug, Default)]
-pub(super) struct Proof {
+pub(super) struct Verification {
     /// Blocks that need no verification.
-    proven: BlockSet,
-    /// Incremented when `proven` is cleared, which invalidates verifications in progress.
+    verified: BlockSet,
+    /// Incremented when `verified` is cleared, which invalidates verifications in progress.
     round: u64,
     /// When this round began.
     since: Option<Now>,
@@ -92,9 +92,9 @@ pub(super) struct Proof {
     digests: Option<Arc<Digests>>,
 }
 
-impl Proof {
+impl Verification {
     pub(super) fn wrote(&mut self, block: BlockIndex) {
-        self.proven.insert(block);
+        self.verified.insert(block);
     }
 
     /// Records the file's `stamp` after a write. `is_last` means that no other write is in progress.
@@ -107,7 +107,7 @@ impl Proof {
     }
 
     pub(super) fn took_back(&mut self, block: BlockIndex) {
-        self.proven.remove(block);
+        self.verified.remove(block);
     }
 
     /// Drops the cached digests, because they are outdated or the task is idle.
@@ -115,8 +115,8 @@ impl Proof {
         self.digests = None;
     }
 
-    pub(super) fn is_proven(&self, block: BlockIndex) -> bool {
-        self.proven.contains(block)
+    pub(super) fn is_verified(&self, block: BlockIndex) -> bool {
+        self.verified.contains(block)
     }
 
     pub(super) const fn writes(&self) -> u64 {
@@ -124,12 +124,12 @@ impl Proof {
     }
 
     /// Starts a new round if the stamp changed or the round expired. No write may be in progress.
-    fn look(&mut self, stamp: Stamp, now: Now) {
+    fn check(&mut self, stamp: Stamp, now: Now) {
         let is_touched = self.stamp.is_some_and(|known| known != stamp);
         self.touches += u64::from(is_touched);
         let since = *self.since.get_or_insert(now);
-        if is_touched || now.saturating_since(since) > MAX_PROOF_AGE {
-            self.proven = BlockSet::new();
+        if is_touched || now.saturating_since(since) > MAX_VERIFICATION_AGE {
+            self.verified = BlockSet::new();
             self.round += 1;
             self.since = Some(now);
         }
@@ -139,23 +139,23 @@ impl Proof {
 
 impl Entry {
     /// Marks all blocks as unverified if the file was modified externally or the round expired. Blocks briefly.
-    pub(in crate::store) fn look(&self, now: Now) -> io::Result<()> {
-        let writes = self.lock().proof.writes();
+    pub(in crate::store) fn check(&self, now: Now) -> io::Result<()> {
+        let writes = self.lock().verification.writes();
         let mut stamp = Stamp::of(&*self.file()?)?;
         if fs::metadata(&self.path).map_or(true, |found| Stamp::from(&found).inode != stamp.inode) {
             // The file was deleted or replaced.
-            self.let_go();
+            self.close_file();
             stamp = Stamp::of(&*self.file()?)?;
         }
         let mut state = self.lock();
-        if state.writing.is_empty() && state.proof.writes() == writes {
-            state.proof.look(stamp, now);
+        if state.writing.is_empty() && state.verification.writes() == writes {
+            state.verification.check(stamp, now);
         }
         Ok(())
     }
 
     /// Returns the unverified blocks that overlap `range`, and the current round.
-    pub(in crate::store) fn suspects(&self, range: &Range<u64>) -> (Vec<BlockIndex>, u64) {
+    pub(in crate::store) fn unverified(&self, range: &Range<u64>) -> (Vec<BlockIndex>, u64) {
         let state = self.lock();
         let layout = state.meta.layout;
         let written = self.progress.borrow().written.clone();
@@ -163,13 +163,16 @@ impl Entry {
             let place = layout.range_of(*block);
             place.start < range.end && range.start < place.end
         };
-        let suspects = written.minus(&state.proof.proven).filter(reaches).collect();
-        (suspects, state.proof.round)
+        let unverified = written
+            .minus(&state.verification.verified)
+            .filter(reaches)
+            .collect();
+        (unverified, state.verification.round)
     }
 
     /// Returns the cached digests.
     pub(in crate::store) fn digests(&self) -> Option<Arc<Digests>> {
-        self.lock().proof.digests.clone()
+        self.lock().verification.digests.clone()
     }
 
     /// Caches the digests of the batches `stored` in the index and of the uncommitted ones.
@@ -177,12 +180,17 @@ impl Entry {
         let mut state = self.lock();
         stored.extend(state.batches.iter().cloned());
         let digests = Arc::new(Digests::of(&stored));
-        state.proof.digests = Some(Arc::clone(&digests));
+        state.verification.digests = Some(Arc::clone(&digests));
         digests
     }
 
     /// Compares a block with its digest; `false` if it is damaged or cannot be read. Blocking.
-    pub(in crate::store) fn prove(&self, block: BlockIndex, digests: &Digests, round: u64) -> bool {
+    pub(in crate::store) fn verify(
+        &self,
+        block: BlockIndex,
+        digests: &Digests,
+        round: u64,
+    ) -> bool {
         let BlockLocation::File { range, exact, .. } = self.locate(block) else {
             return true;
         };
@@ -194,26 +202,26 @@ impl Entry {
             }
         };
         if is_sound {
-            self.set_proven(block, round);
+            self.set_verified(block, round);
         }
         is_sound
     }
 
     /// Marks a block as verified, unless `round` has ended.
-    pub(in crate::store) fn set_proven(&self, block: BlockIndex, round: u64) {
+    pub(in crate::store) fn set_verified(&self, block: BlockIndex, round: u64) {
         let mut state = self.lock();
-        if state.proof.round == round {
-            state.proof.proven.insert(block);
+        if state.verification.round == round {
+            state.verification.verified.insert(block);
         }
     }
 
     /// The number of external modifications detected.
     pub(in crate::store) fn touches(&self) -> u64 {
-        self.lock().proof.touches
+        self.lock().verification.touches
     }
 
     /// The current verification round.
     pub(in crate::store) fn round(&self) -> u64 {
-        self.lock().proof.round
+        self.lock().verification.round
     }
 }

@@ -10,21 +10,21 @@ use crate::get::Caller;
 
 /// A semaphore that also limits the permits of each user.
 #[derive(Debug)]
-pub(super) struct Room {
-    places: usize,
+pub(super) struct Limiter {
+    max_permits: usize,
     /// The limit for an untrusted user, so that no user can lock out the others.
-    places_per_user: usize,
+    max_permits_per_user: usize,
     /// Permits in use, by user id.
     taken: Mutex<BTreeMap<u32, usize>>,
     freed: Notify,
 }
 
-impl Room {
+impl Limiter {
     /// Creates a limiter with all permits available.
-    pub(super) fn new(places: usize, places_per_user: usize) -> Arc<Self> {
+    pub(super) fn new(max_permits: usize, max_permits_per_user: usize) -> Arc<Self> {
         Arc::new(Self {
-            places,
-            places_per_user,
+            max_permits,
+            max_permits_per_user,
             taken: Mutex::default(),
             freed: Notify::new(),
         })
@@ -43,12 +43,12 @@ impl Room {
         let mut taken = self.lock();
         let all: usize = taken.values().sum();
         let own = taken.entry(caller.uid).or_default();
-        if all >= self.places || !is_trusted && *own >= self.places_per_user {
+        if all >= self.max_permits || !is_trusted && *own >= self.max_permits_per_user {
             return None;
         }
         *own += 1;
         Some(ConnectionPermit {
-            room: Arc::clone(self),
+            limiter: Arc::clone(self),
             uid: caller.uid,
         })
     }
@@ -63,8 +63,8 @@ impl Room {
             let mut freed = pin!(self.freed.notified());
             // Register before checking, so that no release is missed.
             freed.as_mut().enable();
-            if let Some(place) = self.take(caller, is_trusted) {
-                return place;
+            if let Some(permit) = self.take(caller, is_trusted) {
+                return permit;
             }
             freed.await;
         }
@@ -74,13 +74,13 @@ impl Room {
 /// A permit that is released on drop.
 #[derive(Debug)]
 pub(super) struct ConnectionPermit {
-    room: Arc<Room>,
+    limiter: Arc<Limiter>,
     uid: u32,
 }
 
 impl Drop for ConnectionPermit {
     fn drop(&mut self) {
-        let mut taken = self.room.lock();
+        let mut taken = self.limiter.lock();
         if let Some(own) = taken.get_mut(&self.uid) {
             *own -= 1;
             if *own == 0 {
@@ -88,7 +88,7 @@ impl Drop for ConnectionPermit {
             }
         }
         drop(taken);
-        self.room.freed.notify_waiters();
+        self.limiter.freed.notify_waiters();
     }
 }
 
@@ -99,19 +99,19 @@ mod tests {
     #[tokio::test]
     async fn one_user_cannot_lock_the_others_out() {
         let [one, other] = [1, 2].map(|uid| Caller { uid });
-        let room = Room::new(3, 2);
-        let first = room.take(one, false).unwrap();
-        let _second = room.take(one, false).unwrap();
-        assert!(room.take(one, false).is_none());
-        let _third = room.take(other, false).unwrap();
-        assert!(room.take(other, true).is_none(), "all are taken");
+        let limiter = Limiter::new(3, 2);
+        let first = limiter.take(one, false).unwrap();
+        let _second = limiter.take(one, false).unwrap();
+        assert!(limiter.take(one, false).is_none());
+        let _third = limiter.take(other, false).unwrap();
+        assert!(limiter.take(other, true).is_none(), "all are taken");
         let waiting = tokio::spawn({
-            let room = Arc::clone(&room);
-            async move { room.wait(other, false).await }
+            let limiter = Arc::clone(&limiter);
+            async move { limiter.wait(other, false).await }
         });
         tokio::task::yield_now().await;
         drop(first);
         waiting.await.unwrap();
-        assert!(room.take(one, false).is_some());
+        assert!(limiter.take(one, false).is_some());
     }
 }

@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use proptest::prelude::*;
 
 use super::*;
+use crate::store::catalog::Catalog;
 use crate::store::entry::Entry;
 use crate::store::newer::NewerTask;
-use crate::store::rack::Rack;
 
 /// Larger than a small file, smaller than a large one.
 const QUOTA: u64 = 3 * SIXTEEN;
@@ -68,41 +68,41 @@ fn steps() -> impl Strategy<Value = Vec<(u8, Step)>> {
     proptest::collection::vec((0_u8..4, step), 1..80)
 }
 
-fn apply(rack: &mut Rack, task: TaskId, step: &Step) {
+fn apply(catalog: &mut Catalog, task: TaskId, step: &Step) {
     match *step {
         Step::Enter { length } => {
             // Like the store, keep at most one entry per task.
-            rack.take_newer(task);
-            rack.enter(|generation, unwritten| {
+            catalog.take_newer(task);
+            catalog.enter(|generation, unwritten| {
                 let place = (generation, PathBuf::new());
                 let meta = meta(length, "\"1\"");
                 Entry::new(task, &meta, About::default(), place, unwritten)
             });
         }
         Step::Newer { bytes } => {
-            rack.take(task);
+            catalog.take(task);
             let newer = NewerTask {
                 files: std::collections::BTreeSet::new(),
                 bytes,
                 used_at_ms: bytes,
             };
-            rack.keep_newer(task, newer);
+            catalog.keep_newer(task, newer);
         }
-        Step::Admit { bytes } => rack.admit(task, bytes),
-        Step::Charge { bytes } => rack.charge(task, bytes),
-        Step::Take => drop(rack.take(task)),
-        Step::TakeNewer => drop(rack.take_newer(task)),
-        Step::Pin => rack.pin(task),
-        Step::Unpin => drop(rack.unpin(task)),
-        Step::Touch => drop(rack.touch(task)),
-        Step::Use { at_ms } => rack.set_used_at_ms(task, at_ms),
-        Step::MeasureStreams => rack.measure_streams(),
+        Step::Admit { bytes } => catalog.admit(task, bytes),
+        Step::Charge { bytes } => catalog.charge(task, bytes),
+        Step::Take => drop(catalog.take(task)),
+        Step::TakeNewer => drop(catalog.take_newer(task)),
+        Step::Pin => catalog.pin(task),
+        Step::Unpin => drop(catalog.unpin(task)),
+        Step::Touch => drop(catalog.touch(task)),
+        Step::Use { at_ms } => catalog.set_used_at_ms(task, at_ms),
+        Step::MeasureStreams => catalog.measure_streams(),
         Step::FollowClock => {
-            rack.last_use_ms += 3_600_000;
-            rack.follow_clock();
+            catalog.last_use_ms += 3_600_000;
+            catalog.follow_clock();
         }
         Step::Data(ref data) => {
-            if let Some(entry) = rack.entry(task) {
+            if let Some(entry) = catalog.entry(task) {
                 change(entry, data);
             }
         }
@@ -131,10 +131,10 @@ fn change(entry: &Entry, data: &Data) {
 proptest! {
     #[test]
     fn totals_follow_every_change(steps in steps()) {
-        let mut rack = Rack::new(QUOTA);
+        let mut catalog = Catalog::new(QUOTA);
         for (number, step) in &steps {
-            apply(&mut rack, task(*number), step);
-            rack.assert_totals();
+            apply(&mut catalog, task(*number), step);
+            catalog.assert_totals();
         }
     }
 }

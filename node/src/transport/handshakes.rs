@@ -13,43 +13,43 @@ const PROOF_OF_ADDRESS_ABOVE: usize = 32;
 
 /// Counts the connections between their first packet and their admission.
 #[derive(Debug, Default)]
-pub(crate) struct Gate {
+pub(crate) struct HandshakeLimiter {
     pending: Mutex<BTreeMap<IpAddr, usize>>,
 }
 
 /// The decision on a new connection.
 #[derive(Debug)]
-pub(crate) enum Knock {
+pub(crate) enum Decision {
     /// Proceed, and hold the permit until admission ends.
-    Enter(Ticket),
+    Accept(HandshakePermit),
     /// Require address validation with a QUIC Retry.
-    ProveAddress,
+    ValidateAddress,
     /// Refuse the connection because a limit is reached.
     Full,
 }
 
 /// A permit for one pending connection, released on drop.
 #[derive(Debug)]
-pub(crate) struct Ticket {
-    gate: Arc<Gate>,
+pub(crate) struct HandshakePermit {
+    handshakes: Arc<HandshakeLimiter>,
     source: IpAddr,
 }
 
-impl Gate {
-    pub(crate) fn knock(self: &Arc<Self>, from: IpAddr, address_proven: bool) -> Knock {
+impl HandshakeLimiter {
+    pub(crate) fn try_accept(self: &Arc<Self>, from: IpAddr, address_proven: bool) -> Decision {
         let source = source_of(from);
         let mut pending = self.lock();
         let total: usize = pending.values().sum();
         let same = pending.get(&source).copied().unwrap_or_default();
         if total >= MAX_PENDING || same >= MAX_PENDING_PER_SOURCE {
-            return Knock::Full;
+            return Decision::Full;
         }
         if total >= PROOF_OF_ADDRESS_ABOVE && !address_proven {
-            return Knock::ProveAddress;
+            return Decision::ValidateAddress;
         }
         *pending.entry(source).or_default() += 1;
-        Knock::Enter(Ticket {
-            gate: Arc::clone(self),
+        Decision::Accept(HandshakePermit {
+            handshakes: Arc::clone(self),
             source,
         })
     }
@@ -60,9 +60,9 @@ impl Gate {
     }
 }
 
-impl Drop for Ticket {
+impl Drop for HandshakePermit {
     fn drop(&mut self) {
-        let mut pending = self.gate.lock();
+        let mut pending = self.handshakes.lock();
         if let Some(count) = pending.get_mut(&self.source) {
             *count -= 1;
             if *count == 0 {
@@ -93,34 +93,37 @@ mod tests {
 
     #[test]
     fn one_source_cannot_take_all_places() {
-        let gate = Arc::new(Gate::default());
+        let handshakes = Arc::new(HandshakeLimiter::default());
         let mut tickets: Vec<_> = (0..MAX_PENDING_PER_SOURCE)
-            .map(|_| gate.knock(ip("2001:db8::1"), true))
+            .map(|_| handshakes.try_accept(ip("2001:db8::1"), true))
             .collect();
-        let neighbour = gate.knock(ip("2001:db8::ffff:1"), true);
-        assert!(matches!(neighbour, Knock::Full));
-        assert!(matches!(gate.knock(ip("10.0.0.1"), true), Knock::Enter(_)));
+        let neighbour = handshakes.try_accept(ip("2001:db8::ffff:1"), true);
+        assert!(matches!(neighbour, Decision::Full));
+        assert!(matches!(
+            handshakes.try_accept(ip("10.0.0.1"), true),
+            Decision::Accept(_)
+        ));
         tickets.pop();
-        let again = gate.knock(ip("2001:db8::2"), true);
-        assert!(matches!(again, Knock::Enter(_)));
+        let again = handshakes.try_accept(ip("2001:db8::2"), true);
+        assert!(matches!(again, Decision::Accept(_)));
     }
 
     #[test]
     fn under_load_an_address_must_be_proven_and_the_total_is_bounded() {
-        let gate = Arc::new(Gate::default());
+        let handshakes = Arc::new(HandshakeLimiter::default());
         let mut tickets = Vec::new();
         for number in 0..1000_u32 {
             let from = IpAddr::from(number.to_be_bytes());
-            match gate.knock(from, false) {
-                Knock::ProveAddress => tickets.push(gate.knock(from, true)),
-                entered @ (Knock::Enter(_) | Knock::Full) => tickets.push(entered),
+            match handshakes.try_accept(from, false) {
+                Decision::ValidateAddress => tickets.push(handshakes.try_accept(from, true)),
+                entered @ (Decision::Accept(_) | Decision::Full) => tickets.push(entered),
             }
         }
         let entered = tickets
             .iter()
-            .filter(|knock| matches!(knock, Knock::Enter(_)));
+            .filter(|try_accept| matches!(try_accept, Decision::Accept(_)));
         assert_eq!(entered.count(), MAX_PENDING);
         drop(tickets);
-        assert!(gate.lock().is_empty());
+        assert!(handshakes.lock().is_empty());
     }
 }

@@ -18,13 +18,13 @@ const IDS: Range<u32> = 0xF000_0000..0xFFFF_0000;
 
 /// Assigns synthetic ids to unmapped callers.
 #[derive(Debug)]
-pub(super) struct Strangers {
+pub(super) struct UnmappedUsers {
     /// The overflow id, or `None` if all users are mapped.
     nobody: Option<u32>,
     next: AtomicU32,
 }
 
-impl Strangers {
+impl UnmappedUsers {
     /// Reads the mapping of this process's user namespace.
     pub(super) fn here() -> Self {
         let read = |path| fs::read_to_string(path).unwrap_or_default();
@@ -41,7 +41,7 @@ impl Strangers {
     }
 
     /// Returns a mapped caller unchanged, and a new synthetic id for an unmapped one.
-    pub(super) fn tell_apart(&self, caller: Caller) -> Caller {
+    pub(super) fn identify(&self, caller: Caller) -> Caller {
         if self.nobody != Some(caller.uid) {
             return caller;
         }
@@ -59,11 +59,11 @@ mod tests {
     #[test]
     fn strangers_are_told_apart_where_there_are_any() {
         let [nobody, user] = [65_534, 1000].map(|uid| Caller { uid });
-        let host = Strangers::of("         0          0 4294967295\n", "65534\n");
-        assert_eq!(host.tell_apart(nobody), nobody);
-        let container = Strangers::of("0 1000 1\n1 100000 65536\n", "65534\n");
-        assert_eq!(container.tell_apart(user), user);
-        let [one, other] = [0, 1].map(|_| container.tell_apart(nobody));
+        let host = UnmappedUsers::of("         0          0 4294967295\n", "65534\n");
+        assert_eq!(host.identify(nobody), nobody);
+        let container = UnmappedUsers::of("0 1000 1\n1 100000 65536\n", "65534\n");
+        assert_eq!(container.identify(user), user);
+        let [one, other] = [0, 1].map(|_| container.identify(nobody));
         assert!(one != other && one != nobody && other != nobody);
     }
 }
