@@ -179,7 +179,7 @@ impl Fixture {
 }
 
 #[tokio::test]
-async fn lists_and_status_come_as_the_node_gave_them() {
+async fn status_and_peers_are_passed_through() {
     let fixture = Fixture::new();
     let mut client = fixture.client().await;
     assert_eq!(client.status().await.unwrap().peers, 2);
@@ -187,7 +187,7 @@ async fn lists_and_status_come_as_the_node_gave_them() {
 }
 
 #[tokio::test]
-async fn a_download_brings_the_file_itself_and_its_events_in_order() {
+async fn downloads_deliver_the_file_and_ordered_events() {
     let mut fixture = Fixture::new();
     let mut download = fixture.client().await.get(request("file")).await.unwrap();
     let (caller, asked, sender) = fixture.downloads.recv().await.unwrap();
@@ -268,7 +268,7 @@ async fn errors_of_a_download_keep_their_kind() {
 }
 
 #[tokio::test]
-async fn a_download_without_news_is_not_taken_for_lost() {
+async fn keepalives_are_not_reported_as_events() {
     let folder = TempDir::new().unwrap();
     let path = folder.path().join(SOCKET_NAME);
     let listener = ControlListener::bind(&path, Guests::Everybody).unwrap();
@@ -295,7 +295,7 @@ async fn a_download_without_news_is_not_taken_for_lost() {
 }
 
 #[tokio::test]
-async fn a_node_that_dies_while_it_is_asked_is_gone() {
+async fn a_reset_during_a_request_reports_gone() {
     let folder = TempDir::new().unwrap();
     let path = folder.path().join(SOCKET_NAME);
     let listener = ControlListener::bind(&path, Guests::Everybody).unwrap();
@@ -311,7 +311,7 @@ async fn a_node_that_dies_while_it_is_asked_is_gone() {
 }
 
 #[tokio::test]
-async fn a_node_that_dies_is_told_from_a_download_that_fails() {
+async fn a_dead_node_is_reported_as_lost() {
     let folder = TempDir::new().unwrap();
     let path = folder.path().join(SOCKET_NAME);
     let listener = ControlListener::bind(&path, Guests::Everybody).unwrap();
@@ -351,7 +351,7 @@ async fn another_version_is_named_by_both_sides() {
 }
 
 #[tokio::test]
-async fn garbage_harms_nobody_else() {
+async fn malformed_requests_do_not_affect_other_callers() {
     let fixture = Fixture::new();
     fixture.send_raw(b"GET / HTTP/1.1\r\n\r\n").await;
     fixture.send_raw(&[VERSION, 0xff, 0xff, 0xff, 0xff]).await;

@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn strangers_are_told_apart_where_there_are_any() {
+    fn unmapped_users_get_distinct_ids() {
         let [nobody, user] = [65_534, 1000].map(|uid| Caller { uid });
         let host = UnmappedUsers::of("         0          0 4294967295\n", "65534\n");
         assert_eq!(host.identify(nobody), nobody);

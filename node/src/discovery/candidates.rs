@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_address_is_tried_ever_more_rarely() {
+    fn failing_addresses_are_retried_with_backoff() {
         let mut candidates = Candidates::new(7);
         candidates.found(at(0.0), addr(1), FoundBy::Join);
         let tries = tries(&mut candidates, at(600.0));
@@ -338,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn the_better_sources_come_first_and_new_addresses_before_failed_ones() {
+    fn addresses_are_dialled_in_preference_order() {
         let mut candidates = Candidates::new(7);
         for (number, found_by) in [
             (1, FoundBy::Mdns),
@@ -356,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn in_company_a_name_with_many_addresses_is_not_dialled_through() {
+    fn a_joined_node_dials_rarely() {
         let mut candidates = Candidates::new(7);
         for number in 0..1000 {
             candidates.found(at(0.0), addr(number), FoundBy::Join);
@@ -393,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_is_left_alone_asks_its_former_members() {
+    fn a_lone_node_redials_former_members() {
         let mut candidates = Candidates::new(7);
         candidates.found(at(0.0), addr(1), FoundBy::Join);
         candidates.next(at(0.0)).unwrap();
@@ -417,7 +417,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_network_shows_cannot_crowd_out_what_was_configured() {
+    fn mdns_cannot_displace_configured_addresses() {
         let mut candidates = Candidates::new(7);
         candidates.found(at(0.0), addr(0), FoundBy::Join);
         for number in 1..=u16::try_from(MAX_ADDRS).unwrap() + 10 {

@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_way_to_write_a_place_is_understood() {
+    fn all_join_target_forms_parse() {
         for (text, means) in [
             ("10.0.0.1", "10.0.0.1:65000"),
             ("10.0.0.1:7", "10.0.0.1:7"),

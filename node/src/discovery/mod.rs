@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn remembered_members_come_before_names_and_names_before_nothing() {
+    async fn remembered_members_are_dialled_first() {
         let remembered: SocketAddr = "10.0.0.9:65000".parse().unwrap();
         let mut discovery = Discovery::start(DiscoveryConfig {
             join: vec!["10.0.0.1".parse().unwrap(), "10.0.0.2:7".parse().unwrap()],
@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_file_that_appears_late_is_heeded() {
+    async fn a_late_join_file_is_read() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("peers");
         let mut discovery = Discovery::start(DiscoveryConfig {

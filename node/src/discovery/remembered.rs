@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_saved_is_loaded_in_its_order() {
+    fn saved_addresses_load_in_order() {
         let data = tempfile::tempdir().unwrap();
         assert_eq!(load(data.path()), []);
         let addrs: Vec<SocketAddr> = (1..=300)
@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_costs_what_is_damaged() {
+    fn damaged_lines_and_files_are_skipped() {
         let data = tempfile::tempdir().unwrap();
         let path = data.path().join(MEMBERS_FILE);
         std::fs::write(

@@ -431,7 +431,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_batch_behind_which_there_is_no_number_is_not_believed() {
+    fn batch_number_overflow_counts_as_damage() {
         let head = SourceHead {
             length: Some(10),
             validators: Validators::default(),

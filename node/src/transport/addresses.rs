@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bridge_to_containers_is_told_from_one_to_the_network() {
+    fn container_bridges_are_distinguished_from_uplinks() {
         for name in ["docker0", "br-1a2b3c4d5e6f", "virbr0", "podman1"] {
             assert!(is_inner_bridge(name), "{name}");
         }

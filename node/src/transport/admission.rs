@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn a_proof_is_worth_nothing_elsewhere() {
+    fn proofs_are_bound_to_session_and_peers() {
         let keys = ClusterKeys::new(token(1));
         let (alice, bob, eve) = (side(1, &keys), side(2, &keys), side(3, &keys));
         let hello = hello(alice, &SESSION, bob.peer);

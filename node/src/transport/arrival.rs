@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn one_link_cannot_hold_the_room_of_all() {
+    async fn one_link_cannot_exhaust_block_memory() {
         let (arrivals, _incoming) = new_queue();
         let (greedy, other) = (Share::default(), Share::default());
         let mut held = Vec::new();

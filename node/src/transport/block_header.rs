@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn a_block_is_neither_empty_nor_larger_than_allowed() {
+    fn empty_and_oversized_blocks_are_rejected() {
         for length in [0, MAX_BLOCK_BYTES + 1, u32::MAX] {
             let bytes = BlockHeader { length, ..header() }.encode();
             assert_eq!(
@@ -106,7 +106,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_decodes_encodes_to_the_same(bytes in proptest::collection::vec(any::<u8>(), HEADER_BYTES)) {
+        fn block_headers_round_trip(bytes in proptest::collection::vec(any::<u8>(), HEADER_BYTES)) {
             let bytes: [u8; HEADER_BYTES] = bytes.try_into().unwrap();
             if let Ok(header) = BlockHeader::decode(&bytes) {
                 prop_assert_eq!(header.encode(), bytes);

@@ -210,7 +210,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn blocks_leave_a_part_of_the_window_to_messages() {
+    fn blocks_leave_window_space_for_messages() {
         let outbox = Outbox::default();
         let header = BlockHeader {
             task: TaskId::from_bytes([1; 32]),

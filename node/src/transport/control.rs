@@ -126,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_queue_is_bounded_in_messages_and_in_bytes() {
+    fn the_queue_limits_messages_and_bytes() {
         let (queue, _receiver) = Queue::new();
         for _ in 0..MAX_QUEUED_MESSAGES {
             queue.push(Bytes::from_static(b"x")).unwrap();
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_too_long_for_the_peer_is_not_queued() {
+    fn oversized_messages_are_not_queued() {
         let (queue, _receiver) = Queue::new();
         let long = Bytes::from(vec![0; MAX_MESSAGE_BYTES + 1]);
         assert!(matches!(

@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_glued_buffer_is_cut_before_it_is_sorted() {
+    fn coalesced_datagrams_are_split_by_kind() {
         let bytes = [0x40, 1, 2, 0x01, 3, 4, 0xc0, 5, 6, 0x02];
         let (quic, packets) = sorted(&bytes, 3);
         assert_eq!(quic, [0x40, 1, 2, 0xc0, 5, 6]);

@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn one_source_cannot_take_all_places() {
+    fn one_address_cannot_take_all_permits() {
         let handshakes = Arc::new(HandshakeLimiter::default());
         let mut tickets: Vec<_> = (0..MAX_PENDING_PER_SOURCE)
             .map(|_| handshakes.try_accept(ip("2001:db8::1"), true))
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn under_load_an_address_must_be_proven_and_the_total_is_bounded() {
+    fn pending_handshakes_are_bounded_under_load() {
         let handshakes = Arc::new(HandshakeLimiter::default());
         let mut tickets = Vec::new();
         for number in 0..1000_u32 {

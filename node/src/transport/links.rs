@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_that_answers_nothing_is_silent_after_five_seconds() {
+    fn unresponsive_peers_time_out_after_five_seconds() {
         let mut watch = Watch::default();
         assert!(!watch.is_silent(second(0), 10, 10));
         for at in 1..6 {

@@ -17,7 +17,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn private_addresses_are_told_from_public_ones() {
+    fn addresses_are_classified_as_private_or_public() {
         for private in [
             "127.0.0.1",
             "10.1.2.3",

@@ -216,7 +216,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_body_is_hashed_as_a_whole_whatever_its_pieces() {
+    fn the_digest_is_independent_of_chunking() {
         let bytes: Vec<u8> = (0..300_000_u32).map(|i| (i % 251) as u8).collect();
         for piece in [1, 1350, 65_536, 300_000] {
             let mut body = Body::new(bytes.len());

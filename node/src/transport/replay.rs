@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn the_end_of_the_counter_is_no_trap() {
+    fn the_maximum_counter_does_not_overflow() {
         let mut seen = Seen::default();
         assert!(seen.note(NOW, sender(1, 1), 0, addr(1)));
         assert!(seen.note(NOW, sender(1, 1), u64::MAX, addr(1)));
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn an_old_start_cannot_be_played_again_nor_move_the_address() {
+    fn old_starts_neither_replay_nor_move_addresses() {
         let mut seen = Seen::default();
         let later = NOW + ALIVE;
         assert!(seen.note(NOW, sender(1, 1), 5, addr(1)));
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn a_start_leads_at_once_from_where_its_sender_says_that_it_is() {
+    fn restarts_at_advertised_addresses_take_over_immediately() {
         let mut seen = Seen::default();
         let (old, new, peer) = (sender(1, 1), sender(1, 2), sender(1, 1).from);
         assert!(seen.note(NOW, old, 5, addr(1)));
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn a_recorded_start_that_was_never_heard_moves_no_live_senders_address() {
+    fn replays_cannot_move_a_live_senders_address() {
         let mut seen = Seen::default();
         let (live, peer) = (sender(1, 1), sender(1, 1).from);
         assert!(seen.note(NOW, live, 5, addr(1)));
@@ -297,8 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_start_moves_the_address_once_the_old_one_is_silent_and_so_does_the_true_one_after_a_recorded_one()
-     {
+    fn another_start_takes_over_after_silence() {
         let mut seen = Seen::default();
         let (old, new) = (sender(1, 1), sender(1, 2));
         assert!(seen.note(NOW, old, 5, addr(1)));
@@ -314,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table_is_bounded_and_keeps_whom_it_hears_of() {
+    fn the_bounded_table_keeps_active_senders() {
         let mut seen = Seen::default();
         let faithful = sender(u32::MAX, 1);
         for number in 0..100_000 {

@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn a_way_is_lost_with_the_address_that_it_leads_from() {
+    fn routes_are_lost_with_their_source_address() {
         let here: SocketAddr = "127.0.0.1:9".parse().unwrap();
         assert_eq!(route_source(None, here).unwrap(), here.ip());
         assert!(!is_lost(None, here));

@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn two_nodes_speak_the_best_that_both_know() {
+    async fn nodes_negotiate_the_best_common_protocol() {
         for (dialler, acceptor, best) in [
             (&RELEASED, &NEWER, 1),
             (&NEWER, &RELEASED, 1),

@@ -31,7 +31,7 @@ async fn relayed(sender: &DownloadSender) {
 }
 
 #[tokio::test]
-async fn a_node_waits_for_a_caller_that_still_copies() {
+async fn the_node_waits_for_a_slow_caller() {
     let mut fixture = Fixture::new();
     let mut download = fixture.client().await.get(request("file")).await.unwrap();
     let (_, _, sender) = fixture.downloads.recv().await.unwrap();
@@ -57,7 +57,7 @@ async fn a_node_waits_for_a_caller_that_still_copies() {
 
 /// An older caller sends no acknowledgements, so the node must not wait for them.
 #[tokio::test]
-async fn a_caller_of_an_older_release_gets_its_download() {
+async fn older_callers_need_not_acknowledge_events() {
     let mut fixture = Fixture::new();
     let stream = UnixStream::connect(fixture.socket()).await.unwrap();
     let mut caller = Channel::taking_files(stream);
@@ -82,7 +82,7 @@ async fn a_caller_of_an_older_release_gets_its_download() {
 
 /// An older node treats an acknowledgement as a disconnect.
 #[tokio::test]
-async fn a_node_of_an_older_release_is_told_nothing() {
+async fn older_nodes_get_no_acknowledgements() {
     let folder = TempDir::new().unwrap();
     let path = folder.path().join(SOCKET_NAME);
     let listener = ControlListener::bind(&path, Guests::Everybody).unwrap();

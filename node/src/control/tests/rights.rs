@@ -19,7 +19,7 @@ async fn ask_as(caller: Caller, request: Request) -> (Reply, FakeNode) {
 }
 
 #[tokio::test]
-async fn only_root_and_the_owner_may_stop_a_node() {
+async fn shutdown_requires_root_or_the_owner() {
     let (reply, node) = ask_as(STRANGER, Request::Shutdown).await;
     assert!(matches!(reply, Reply::Refused(_)));
     assert!(!node.stopped.is_cancelled());
@@ -31,7 +31,7 @@ async fn only_root_and_the_owner_may_stop_a_node() {
 }
 
 #[tokio::test]
-async fn only_root_and_the_owner_may_remove_from_the_cluster() {
+async fn cluster_removal_requires_root_or_the_owner() {
     let remove = |cluster| {
         let what = TaskName::Id(TaskId::from_bytes([1; 32]));
         Request::Remove(RemoveRequest { what, cluster })
@@ -51,7 +51,7 @@ async fn only_root_and_the_owner_may_remove_from_the_cluster() {
 }
 
 #[tokio::test]
-async fn tasks_read_with_credentials_are_shown_to_their_user_and_root_alone() {
+async fn private_tasks_are_hidden_from_other_users() {
     let seen = async |caller| {
         let (Reply::Tasks(tasks), _) = ask_as(caller, Request::Tasks).await else {
             panic!("tasks")
@@ -65,7 +65,7 @@ async fn tasks_read_with_credentials_are_shown_to_their_user_and_root_alone() {
 }
 
 #[tokio::test]
-async fn a_download_beyond_a_users_share_waits_for_its_turn() {
+async fn downloads_beyond_the_user_limit_wait() {
     let (node, mut asked) = node();
     let server = Server::of(OWNER);
     let frame = encode(&Request::Get(Box::new(request("file"))), MAX_REQUEST_BYTES).unwrap();

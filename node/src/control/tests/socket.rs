@@ -5,7 +5,7 @@ use tokio::time::timeout;
 use super::*;
 
 #[tokio::test]
-async fn the_socket_is_open_to_all_and_leaves_with_its_node() {
+async fn the_socket_is_public_and_removed_on_shutdown() {
     let fixture = Fixture::new();
     let mode = std::fs::metadata(fixture.socket())
         .unwrap()
@@ -20,7 +20,7 @@ async fn the_socket_is_open_to_all_and_leaves_with_its_node() {
 }
 
 #[tokio::test]
-async fn the_socket_of_a_single_download_is_for_its_owner_alone() {
+async fn an_owner_only_socket_has_mode_600() {
     let folder = TempDir::new().unwrap();
     let path = folder.path().join(SOCKET_NAME);
     let _listener = ControlListener::bind(&path, Guests::Owner).unwrap();
@@ -29,7 +29,7 @@ async fn the_socket_of_a_single_download_is_for_its_owner_alone() {
 }
 
 #[tokio::test]
-async fn a_socket_left_by_a_dead_node_is_replaced_whatever_the_length_of_its_path() {
+async fn stale_sockets_are_replaced_at_long_paths() {
     let folder = TempDir::new().unwrap();
     let deep = folder.path().join("d".repeat(120));
     std::fs::create_dir(&deep).unwrap();
@@ -54,7 +54,7 @@ async fn a_socket_left_by_a_dead_node_is_replaced_whatever_the_length_of_its_pat
 }
 
 #[tokio::test]
-async fn a_node_that_leaves_does_not_take_its_successors_socket_along() {
+async fn dropping_a_listener_keeps_its_successors_socket() {
     let folder = TempDir::new().unwrap();
     let path = folder.path().join(SOCKET_NAME);
     let before = ControlListener::bind(&path, Guests::Everybody).unwrap();
@@ -66,7 +66,7 @@ async fn a_node_that_leaves_does_not_take_its_successors_socket_along() {
 }
 
 #[tokio::test]
-async fn a_side_that_reads_nothing_is_behind_until_it_does() {
+async fn unread_frames_mark_the_reader_as_behind() {
     let (one, other) = UnixStream::pair().unwrap();
     let (mut one, mut other) = (Channel::new(one), Channel::new(other));
     let frame = encode(&Request::Status, MAX_REQUEST_BYTES).unwrap();

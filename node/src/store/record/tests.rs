@@ -134,7 +134,7 @@ impl Record for NextTask {
 }
 
 #[test]
-fn a_next_version_reads_both_and_this_one_tells_it() {
+fn record_versions_are_upgraded_or_reported_newer() {
     let next = NextTask {
         task: task(),
         owner: Some("root".to_owned()),

@@ -46,7 +46,7 @@ async fn stored(folder: &Path) -> (Store, Meta) {
 }
 
 #[tokio::test]
-async fn what_an_earlier_process_wrote_is_compared_before_it_is_given_to_anybody() {
+async fn blocks_are_verified_again_after_a_restart() {
     let folder = tempfile::tempdir().unwrap();
     let (store, meta) = stored(folder.path()).await;
     store.close().await;
@@ -85,7 +85,7 @@ async fn what_an_earlier_process_wrote_is_compared_before_it_is_given_to_anybody
 }
 
 #[tokio::test]
-async fn what_is_in_doubt_is_not_given_to_anybody_while_the_index_cannot_be_read() {
+async fn an_unreadable_index_withholds_unverified_blocks() {
     let folder = tempfile::tempdir().unwrap();
     let (store, meta) = stored(folder.path()).await;
     store.close().await;
@@ -101,7 +101,7 @@ async fn what_is_in_doubt_is_not_given_to_anybody_while_the_index_cannot_be_read
 }
 
 #[tokio::test]
-async fn a_file_that_somebody_else_touched_is_compared_again() {
+async fn externally_modified_files_are_verified_again() {
     let folder = tempfile::tempdir().unwrap();
     let (store, meta) = stored(folder.path()).await;
     assert_eq!(store.audit(task(1), 0..u64::MAX).await.unwrap(), []);
@@ -123,7 +123,7 @@ async fn a_file_that_somebody_else_touched_is_compared_again() {
 }
 
 #[tokio::test]
-async fn digests_that_signers_disagree_about_condemn_no_block() {
+async fn conflicting_digests_do_not_discard_blocks() {
     let folder = tempfile::tempdir().unwrap();
     let (store, meta) = stored(folder.path()).await;
     store.put_batch(task(1), batch(&meta, 0)).unwrap();
@@ -137,7 +137,7 @@ async fn digests_that_signers_disagree_about_condemn_no_block() {
 }
 
 #[tokio::test]
-async fn a_file_that_is_touched_between_two_writes_is_compared_again() {
+async fn modification_between_writes_is_detected() {
     let folder = tempfile::tempdir().unwrap();
     let store = open(folder.path()).store;
     let meta = meta(Some(SIXTEEN), "\"a\"");
@@ -165,7 +165,7 @@ async fn a_file_that_is_touched_between_two_writes_is_compared_again() {
 }
 
 #[tokio::test]
-async fn only_what_is_asked_for_is_compared() {
+async fn audits_cover_only_the_requested_range() {
     let folder = tempfile::tempdir().unwrap();
     let (store, _meta) = stored(folder.path()).await;
     store.close().await;
@@ -181,7 +181,7 @@ async fn only_what_is_asked_for_is_compared() {
 }
 
 #[tokio::test]
-async fn a_file_that_somebody_took_away_or_replaced_is_found_missing() {
+async fn deleted_or_replaced_files_are_detected() {
     for replaced in [false, true] {
         let folder = tempfile::tempdir().unwrap();
         let (store, meta) = stored(folder.path()).await;
@@ -201,7 +201,7 @@ async fn a_file_that_somebody_took_away_or_replaced_is_found_missing() {
 }
 
 #[tokio::test]
-async fn a_file_that_was_taken_away_is_made_again_for_all_who_come_at_once() {
+async fn concurrent_readers_recreate_a_deleted_file() {
     let folder = tempfile::tempdir().unwrap();
     let (store, _meta) = stored(folder.path()).await;
     let entry = store.0.inner.entry(task(1)).unwrap();
@@ -222,7 +222,7 @@ async fn a_file_that_was_taken_away_is_made_again_for_all_who_come_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_file_that_nobody_touches_is_compared_again_after_an_hour() {
+async fn verification_expires_after_an_hour() {
     let folder = tempfile::tempdir().unwrap();
     let (store, meta) = stored(folder.path()).await;
     assert_eq!(store.audit(task(1), 0..u64::MAX).await.unwrap(), []);
@@ -241,7 +241,7 @@ async fn a_file_that_nobody_touches_is_compared_again_after_an_hour() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_slow_reader_was_given_is_compared_once() {
+async fn slow_readers_cause_no_second_verification() {
     let folder = tempfile::tempdir().unwrap();
     let (store, meta) = stored(folder.path()).await;
     store.close().await;

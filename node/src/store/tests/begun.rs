@@ -70,7 +70,7 @@ async fn a_begun_block_outlives_a_killed_process() {
 }
 
 #[tokio::test]
-async fn changed_bytes_of_a_begun_block_are_not_given() {
+async fn corrupt_partial_blocks_are_dropped() {
     let folder = tempfile::tempdir().unwrap();
     let (store, meta) = begun_store(folder.path()).await;
     store.close().await;
@@ -86,7 +86,7 @@ async fn changed_bytes_of_a_begun_block_are_not_given() {
 }
 
 #[tokio::test]
-async fn a_stream_of_unknown_length_keeps_no_begun_block() {
+async fn streams_keep_no_partial_blocks() {
     let folder = tempfile::tempdir().unwrap();
     let store = open(folder.path()).store;
     let meta = meta(None, "\"s\"");

@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt;
 use super::*;
 
 #[tokio::test]
-async fn a_block_can_be_read_before_its_file_exists_and_after_it_is_written() {
+async fn blocks_are_readable_before_and_after_writing() {
     let folder = tempfile::tempdir().unwrap();
     let store = open(folder.path()).store;
     let meta = meta(Some(3 * SIXTEEN + 5), "\"a\"");
@@ -113,7 +113,7 @@ async fn a_stream_learns_its_length_at_its_end() {
 }
 
 #[tokio::test]
-async fn a_block_that_changed_on_disk_is_noticed_and_dropped() {
+async fn corrupt_blocks_are_detected_and_dropped() {
     let folder = tempfile::tempdir().unwrap();
     let store = open(folder.path()).store;
     let meta = meta(Some(SIXTEEN), "\"a\"");
@@ -160,7 +160,7 @@ async fn a_block_that_changed_on_disk_is_noticed_and_dropped() {
 }
 
 #[tokio::test]
-async fn a_replaced_block_wins_even_while_the_first_is_written() {
+async fn the_last_put_of_a_block_wins() {
     let folder = tempfile::tempdir().unwrap();
     let store = open(folder.path()).store;
     let meta = meta(Some(SIXTEEN), "\"a\"");
@@ -193,7 +193,7 @@ async fn a_replaced_block_wins_even_while_the_first_is_written() {
 }
 
 #[tokio::test]
-async fn a_removed_task_is_forgotten_and_may_come_back() {
+async fn a_removed_task_can_be_reserved_again() {
     let folder = tempfile::tempdir().unwrap();
     let store = open(folder.path()).store;
     let meta = meta(Some(SIXTEEN), "\"a\"");
@@ -219,7 +219,7 @@ async fn a_removed_task_is_forgotten_and_may_come_back() {
 }
 
 #[tokio::test]
-async fn a_replaced_block_takes_back_that_the_whole_was_checked() {
+async fn replacing_a_block_clears_the_complete_flag() {
     for is_written in [false, true] {
         let folder = tempfile::tempdir().unwrap();
         let store = open(folder.path()).store;

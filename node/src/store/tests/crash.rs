@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::*;
 
 #[tokio::test]
-async fn what_was_flushed_is_there_after_a_restart() {
+async fn flushed_data_survives_a_restart() {
     let folder = tempfile::tempdir().unwrap();
     let meta = meta(Some(SIXTEEN), "\"a\"");
     let about = About {
@@ -44,7 +44,7 @@ async fn what_was_flushed_is_there_after_a_restart() {
 }
 
 #[tokio::test]
-async fn a_second_process_is_refused_and_told_who_is_there() {
+async fn a_locked_folder_reports_its_holder() {
     let folder = tempfile::tempdir().unwrap();
     let first = open(folder.path()).store;
     let refused = Store::open(folder.path(), config()).expect_err("in use");
@@ -61,7 +61,7 @@ async fn a_second_process_is_refused_and_told_who_is_there() {
 }
 
 #[tokio::test]
-async fn a_damaged_index_is_put_aside_and_its_files_are_not_believed() {
+async fn a_damaged_index_is_moved_aside() {
     let folder = tempfile::tempdir().unwrap();
     let meta = meta(Some(SIXTEEN), "\"a\"");
     let store = open(folder.path()).store;
@@ -79,7 +79,7 @@ async fn a_damaged_index_is_put_aside_and_its_files_are_not_believed() {
 }
 
 #[tokio::test]
-async fn a_bit_that_flips_anywhere_in_the_index_never_makes_false_belief() {
+async fn index_bit_flips_never_yield_wrong_data() {
     let folder = tempfile::tempdir().unwrap();
     let meta = meta(Some(SIXTEEN), "\"a\"");
     let store = open(folder.path()).store;
@@ -112,7 +112,7 @@ fn copy_folder(from: &Path, to: &Path) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn whatever_moment_a_kill_picks_the_index_agrees_with_the_files() {
+async fn index_and_files_agree_at_every_moment() {
     let folder = tempfile::tempdir().unwrap();
     let Opened { store, .. } = open(folder.path());
     let store = Arc::new(store);

@@ -239,7 +239,7 @@ fn assert_found(found: &[StoredTask], model: &BTreeMap<u8, Model>) {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(24))]
     #[test]
-    fn the_store_does_what_a_naive_one_does(steps in steps()) {
+    fn the_store_matches_a_naive_model(steps in steps()) {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
         runtime.block_on(async {
             let folder = tempfile::tempdir().unwrap();

@@ -35,7 +35,7 @@ fn task_files(folder: &Path) -> usize {
 }
 
 #[tokio::test]
-async fn tasks_of_a_newer_release_are_kept_and_counted() {
+async fn newer_tasks_are_kept_and_counted() {
     let folder = newer_folder().await;
     for _ in 0..2 {
         let Opened { store, tasks, .. } = open(folder.path());
@@ -67,7 +67,7 @@ async fn a_newer_releases_task_makes_room_for_others() {
 }
 
 #[tokio::test]
-async fn asking_anew_replaces_a_newer_releases_task() {
+async fn reserving_replaces_a_newer_releases_task() {
     let folder = newer_folder().await;
     let store = open(folder.path()).store;
     let meta = meta(Some(SIXTEEN), "\"a\"");

@@ -8,7 +8,7 @@ use super::*;
 use crate::ambient;
 
 #[tokio::test]
-async fn the_least_used_task_makes_room_and_the_pinned_one_stays() {
+async fn eviction_takes_the_oldest_unpinned_task() {
     let folder = tempfile::tempdir().unwrap();
     let Opened {
         store, mut events, ..
@@ -69,7 +69,7 @@ async fn the_least_used_task_makes_room_and_the_pinned_one_stays() {
 }
 
 #[tokio::test]
-async fn a_task_that_peers_still_read_has_its_room_already() {
+async fn a_reserved_task_needs_no_further_quota() {
     let folder = tempfile::tempdir().unwrap();
     let store = open(folder.path()).store;
     let _read = store.pin(task(1));
@@ -84,7 +84,7 @@ async fn a_task_that_peers_still_read_has_its_room_already() {
 }
 
 #[tokio::test]
-async fn a_quota_of_what_stays_takes_in_a_larger_file_and_lets_it_go_when_its_crowd_has() {
+async fn oversized_files_stay_for_a_grace_period() {
     let folder = tempfile::tempdir().unwrap();
     let spare = |spare_bytes| StoreConfig {
         spare_bytes,
@@ -125,7 +125,7 @@ async fn a_quota_of_what_stays_takes_in_a_larger_file_and_lets_it_go_when_its_cr
 }
 
 #[tokio::test]
-async fn the_floor_of_the_disk_is_never_touched() {
+async fn reservations_respect_the_free_space_floor() {
     let folder = tempfile::tempdir().unwrap();
     let config = StoreConfig {
         cache_bytes: u64::MAX,
@@ -150,7 +150,7 @@ async fn the_floor_of_the_disk_is_never_touched() {
 }
 
 #[tokio::test]
-async fn what_nobody_used_for_long_goes_and_what_is_in_use_stays() {
+async fn idle_tasks_expire_unless_pinned() {
     let folder = tempfile::tempdir().unwrap();
     let idle = |idle_ttl| StoreConfig {
         idle_ttl,
@@ -193,7 +193,7 @@ async fn what_nobody_used_for_long_goes_and_what_is_in_use_stays() {
 }
 
 #[tokio::test]
-async fn a_clock_that_was_ahead_keeps_nothing_for_ever() {
+async fn tasks_still_expire_after_a_clock_correction() {
     const YEAR_MS: u64 = 365 * 86_400_000;
     let folder = tempfile::tempdir().unwrap();
     let ttl = Duration::from_secs(1);
@@ -223,7 +223,7 @@ async fn a_clock_that_was_ahead_keeps_nothing_for_ever() {
 }
 
 #[tokio::test]
-async fn parts_of_a_large_file_need_room_for_themselves() {
+async fn large_files_can_be_reserved_in_parts() {
     let folder = tempfile::tempdir().unwrap();
     let store = open(folder.path()).store;
     let _read = store.pin(task(1));

@@ -64,7 +64,7 @@ async fn a_block_that_is_stopped_ends_for_both() {
 }
 
 #[tokio::test]
-async fn nothing_more_is_heard_of_a_block_that_its_sender_takes_back() {
+async fn a_cancelled_block_is_not_reported() {
     let mut pair = pair_without_tcp().await;
     let (header, body) = block(1, 4 * 1024 * 1024);
     let send = pair.link.send_block(header, body);
@@ -93,7 +93,7 @@ async fn a_wrong_length_never_leaves_the_sender() {
 }
 
 #[tokio::test]
-async fn a_block_longer_than_its_header_says_costs_the_link() {
+async fn an_overlong_block_closes_the_link() {
     let mut pair = pair_without_tcp().await;
     let (header, _) = block(1, 10);
     let mut stream = pair.link.connection().open_uni().await.unwrap();
@@ -111,7 +111,7 @@ async fn a_block_longer_than_its_header_says_costs_the_link() {
 }
 
 #[tokio::test]
-async fn an_unknown_kind_of_stream_is_refused_and_nothing_else() {
+async fn unknown_stream_kinds_leave_the_link_open() {
     let mut pair = pair_without_tcp().await;
     let mut stream = pair.link.connection().open_uni().await.unwrap();
     stream.write_all(&[77; 200]).await.unwrap();

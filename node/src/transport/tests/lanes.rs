@@ -66,7 +66,7 @@ async fn blocks_of_all_sizes_arrive_whole() {
 }
 
 #[tokio::test]
-async fn a_lane_goes_on_after_blocks_that_nobody_wants() {
+async fn a_lane_survives_cancelled_blocks() {
     let mut pair = pair().await;
     for number in 0..8 {
         let (header, body) = block(number, 4 * 1024 * 1024);
@@ -115,7 +115,7 @@ async fn a_lane_ends_with_its_link() {
 }
 
 #[tokio::test]
-async fn who_takes_a_slow_block_is_heard_on_the_link() {
+async fn slow_lane_transfers_keep_the_link_active() {
     let pair = pair().await;
     let before = pair.link.datagrams_received();
     let endless = pair.link.with_keepalives(std::future::pending::<()>());
@@ -125,7 +125,7 @@ async fn who_takes_a_slow_block_is_heard_on_the_link() {
 }
 
 #[tokio::test]
-async fn what_breaks_the_protocol_on_a_lane_costs_the_link() {
+async fn lane_protocol_violations_close_the_link() {
     let (header, _) = block(1, 1000);
     let mut empty = header.encode();
     empty[69..].fill(0);
@@ -147,7 +147,7 @@ async fn what_breaks_the_protocol_on_a_lane_costs_the_link() {
 }
 
 #[tokio::test]
-async fn an_unknown_kind_of_block_ends_the_lane_alone() {
+async fn unknown_block_kinds_close_only_the_lane() {
     let mut pair = pair().await;
     let mut lane = pair.raw_lane().await;
     lane.write_all(&[77; 200]).await.unwrap();
@@ -158,7 +158,7 @@ async fn an_unknown_kind_of_block_ends_the_lane_alone() {
 }
 
 #[tokio::test]
-async fn who_has_no_link_has_no_lane() {
+async fn a_lane_requires_a_link() {
     let mut pair = pair().await;
     let stranger = Node::start(&keys()).await;
     let stream = TcpStream::connect(pair.bob.addr()).await.unwrap();

@@ -60,7 +60,7 @@ async fn a_dial_tells_why_it_failed() {
 }
 
 #[tokio::test]
-async fn a_dead_address_costs_a_head_start_and_no_more() {
+async fn a_dead_address_delays_dialling_only_briefly() {
     let keys = keys();
     let (alice, bob) = (Node::start(&keys).await, Node::start(&keys).await);
     let silent = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
@@ -71,7 +71,7 @@ async fn a_dead_address_costs_a_head_start_and_no_more() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn peers_that_dial_each_other_at_once_keep_one_link_and_all_messages() {
+async fn simultaneous_dials_yield_one_working_link() {
     let keys = keys();
     for _ in 0..20 {
         let (mut alice, mut bob) = (Node::start(&keys).await, Node::start(&keys).await);
@@ -89,7 +89,7 @@ async fn peers_that_dial_each_other_at_once_keep_one_link_and_all_messages() {
 }
 
 #[tokio::test]
-async fn a_peer_that_restarted_takes_the_place_of_its_former_self() {
+async fn a_restarted_peer_replaces_its_old_link() {
     let keys = keys();
     let identity = Identity::generate();
     let mut alice = Node::start(&keys).await;
@@ -112,7 +112,7 @@ async fn a_peer_that_restarted_takes_the_place_of_its_former_self() {
 
 /// A host loses its IPv6 address and redials over IPv4, while its peer still considers the old link open.
 #[tokio::test]
-async fn a_peer_that_was_heard_elsewhere_since_its_link_fell_silent_may_come_anew_at_once() {
+async fn a_moved_peer_can_reconnect_immediately() {
     let keys = keys();
     // The deciding peer must be the one that kept the link.
     let mut identities = [Identity::generate(), Identity::generate()];
@@ -142,7 +142,7 @@ async fn a_peer_that_was_heard_elsewhere_since_its_link_fell_silent_may_come_ane
 }
 
 #[tokio::test]
-async fn a_word_on_the_link_says_that_its_peer_is_there() {
+async fn link_traffic_clears_the_other_address() {
     let mut pair = pair().await;
     let (bob, alice) = (&pair.bob.transport, pair.alice.me());
     bob.0.links.heard(&alice, "[::1]:9".parse().unwrap());
@@ -152,7 +152,7 @@ async fn a_word_on_the_link_says_that_its_peer_is_there() {
 }
 
 #[tokio::test]
-async fn both_ends_hear_that_a_link_is_closed_and_can_link_again() {
+async fn both_ends_see_a_close_and_reconnect() {
     let mut pair = pair().await;
     pair.link
         .try_send(Bytes::from_static(b"last words"))
@@ -172,7 +172,7 @@ async fn both_ends_hear_that_a_link_is_closed_and_can_link_again() {
 }
 
 #[tokio::test]
-async fn the_line_ends_when_the_transport_stops() {
+async fn shutdown_closes_links_and_refuses_dials() {
     let mut pair = pair().await;
     pair.alice.transport.shutdown().await;
     assert_eq!(pair.bob.link_down().await, pair.alice.me());
@@ -208,7 +208,7 @@ async fn relay(to: SocketAddr, cut: CancellationToken) -> SocketAddr {
 }
 
 #[tokio::test]
-async fn a_peer_that_falls_silent_is_noticed_once_it_is_spoken_to() {
+async fn sending_detects_a_silent_peer() {
     let keys = keys();
     let (mut alice, bob) = (Node::start(&keys).await, Node::start(&keys).await);
     let cut = CancellationToken::new();
@@ -223,14 +223,14 @@ async fn a_peer_that_falls_silent_is_noticed_once_it_is_spoken_to() {
 }
 
 #[tokio::test]
-async fn a_transport_ends_when_nobody_listens_to_it() {
+async fn dropping_incoming_stops_the_transport() {
     let mut pair = pair().await;
     drop(pair.alice.incoming);
     assert_eq!(pair.bob.link_down().await, pair.alice.transport.me());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_crowd_that_joins_one_member_at_once_is_let_in() {
+async fn many_simultaneous_joins_are_admitted() {
     let keys = keys();
     let mut seed = Node::start(&keys).await;
     let addr = seed.addr();
@@ -268,7 +268,7 @@ fn doomed(identity: Identity, keys: ClusterKeys) -> (tokio::runtime::Runtime, No
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_was_killed_and_comes_back_ends_its_old_links() {
+async fn a_restarted_node_resets_its_old_links() {
     let keys = keys();
     let identity = Identity::generate();
     let mut alice = Node::start(&keys).await;

@@ -3,7 +3,7 @@
 use super::*;
 
 #[tokio::test]
-async fn sealed_packets_pass_beside_a_link_and_strangers_do_not() {
+async fn only_members_packets_are_delivered() {
     let keys = keys();
     let (alice, mut bob) = (Node::start(&keys).await, Node::start(&keys).await);
     let stranger = Node::start(&ClusterKeys::new(Token::generate())).await;
@@ -41,7 +41,7 @@ async fn sealed_packets_pass_beside_a_link_and_strangers_do_not() {
 }
 
 #[tokio::test]
-async fn a_dual_stack_socket_talks_ipv4_and_names_it_so() {
+async fn dual_stack_sockets_report_plain_ipv4_addresses() {
     let keys = keys();
     let dual = Node::with(TransportConfig {
         listen: "[::]:0".parse().unwrap(),
@@ -74,7 +74,7 @@ async fn a_dual_stack_socket_talks_ipv4_and_names_it_so() {
 }
 
 #[tokio::test]
-async fn a_packet_without_a_way_is_told_from_one_that_may_arrive() {
+async fn sending_a_packet_reports_a_missing_route() {
     let keys = keys();
     // The socket is IPv4 only.
     let alice = Node::start(&keys).await;

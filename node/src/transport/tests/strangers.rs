@@ -5,7 +5,7 @@ use crate::ambient::Clock;
 use crate::transport::endpoint::ADMISSION_WINDOW_BYTES;
 
 #[tokio::test]
-async fn another_cluster_key_is_refused_and_said() {
+async fn a_wrong_cluster_key_is_reported() {
     let (mut alice, mut bob) = (Node::start(&keys()).await, Node::start(&keys()).await);
     let error = alice.connect(&bob).await.unwrap_err();
     assert_eq!(error, ConnectError::WrongClusterKey(bob.addr()));
@@ -32,7 +32,7 @@ async fn a_key_under_rotation_is_accepted() {
 }
 
 #[tokio::test]
-async fn who_is_not_on_the_list_is_refused_by_either_side() {
+async fn the_allow_list_applies_in_both_directions() {
     let keys = keys();
     let (friend, stranger) = (Identity::generate(), Identity::generate());
     let picky = Node::with(TransportConfig {
@@ -51,7 +51,7 @@ async fn who_is_not_on_the_list_is_refused_by_either_side() {
 }
 
 #[tokio::test]
-async fn an_isolated_peer_is_refused_until_its_time_is_over() {
+async fn isolated_peers_are_refused_until_expiry() {
     let mut pair = pair().await;
     let until = Clock::now() + Duration::from_millis(600);
     pair.alice.transport.refuse(pair.bob.me(), until);
@@ -111,7 +111,7 @@ async fn an_open_cluster_has_no_public_address() {
 }
 
 #[tokio::test]
-async fn a_stranger_that_proves_nothing_is_dropped_in_time() {
+async fn connections_without_a_proof_time_out() {
     let keys = keys();
     let mut bob = Node::start(&keys).await;
     let stranger = Node::start(&keys).await;

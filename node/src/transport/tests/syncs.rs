@@ -21,7 +21,7 @@ async fn a_push_pull_has_three_steps() {
 }
 
 #[tokio::test]
-async fn a_push_pull_that_is_let_go_is_heard() {
+async fn an_aborted_push_pull_is_reported() {
     let mut pair = pair().await;
     let initiator = pair.link.sync(b"open".to_vec());
     let acceptor = async { drop(pair.bob.next().await) };
