@@ -49,7 +49,7 @@ pub enum ClientError {
     #[error("{0}")]
     Refused(String),
     /// The response is malformed or unexpected.
-    #[error("the node gave an answer that makes no sense")]
+    #[error("the node sent an invalid response")]
     Nonsense,
     /// The request does not fit a frame.
     #[error("the request is too long")]

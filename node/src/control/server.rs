@@ -81,7 +81,7 @@ pub async fn serve<S: Service>(
             }
             Ok(None) => {}
             Err(error) => {
-                warn!(%error, "cannot take a local caller in");
+                warn!(%error, "cannot accept a connection on the control socket");
                 sleep(ACCEPT_PAUSE).await;
             }
         }

@@ -21,13 +21,13 @@ pub fn load(data: &Path) -> Vec<SocketAddr> {
         Ok(text) => text,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Vec::new(),
         Err(error) => {
-            tracing::warn!(path = %path.display(), %error, "the remembered members are lost");
+            tracing::warn!(path = %path.display(), %error, "cannot read the saved members; ignoring them");
             return Vec::new();
         }
     };
     let mut lines = text.lines();
     if lines.next() != Some(HEADER) {
-        tracing::warn!(path = %path.display(), "the remembered members are of another format");
+        tracing::warn!(path = %path.display(), "the saved members have an unknown format; ignoring them");
         return Vec::new();
     }
     lines

@@ -52,7 +52,7 @@ pub enum OpenError {
 pub enum ReserveError {
     /// The task exceeds the quota that tasks in use leave over.
     #[error(
-        "no room in the cache for {}: {} of {} hold what is in use (see --cache-size)",
+        "no room in the cache for {}: {} of {} are taken by files in use (see --cache-size)",
         ByteSize(*need_bytes), ByteSize(*held_bytes), ByteSize(*cache_bytes)
     )]
     NoRoom {
@@ -65,7 +65,7 @@ pub enum ReserveError {
     },
     /// The disk has too little free space, even after eviction.
     #[error(
-        "no space on the disk of the cache for {}: {} are free, of which {} stay untouched",
+        "no space on the disk of the cache for {}: {} are free, of which {} must stay free",
         ByteSize(*need_bytes), ByteSize(*free_bytes), ByteSize(*floor_bytes)
     )]
     DiskFull {
@@ -94,7 +94,7 @@ pub enum ReserveError {
         why: String,
     },
     /// The task was removed or restarted before its reservation completed.
-    #[error("the task was removed before its place in the cache was ready")]
+    #[error("the task was removed before its cache file was ready")]
     Gone,
 }
 
@@ -102,7 +102,7 @@ pub enum ReserveError {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum PutError {
     /// Nothing is reserved for the task, or it is for another version, or it failed.
-    #[error("no place is reserved for this version of the task")]
+    #[error("no space is reserved for this version of the task")]
     NotReserved,
     /// The version has no such block, or one of another length.
     #[error("block {0} has another length in this version")]

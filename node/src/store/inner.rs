@@ -122,7 +122,7 @@ impl Inner {
             }
             Ok(None) => unlink(&entry.path),
             Err(error) => {
-                debug!(task = %entry.task, %error, "no place in the cache");
+                debug!(task = %entry.task, %error, "cannot reserve space in the cache");
                 self.remove_generation(entry.task, Some(entry.generation), error);
             }
         }

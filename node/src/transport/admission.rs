@@ -48,7 +48,7 @@ pub(crate) struct Admitted {
 pub(crate) enum AdmissionError {
     #[error("the peer holds another cluster key")]
     WrongClusterKey,
-    #[error("the peer's bytes are no admission")]
+    #[error("the peer sent a malformed admission message")]
     Malformed,
     #[error("the peer did not answer in time")]
     TimedOut,

@@ -35,7 +35,7 @@ pub enum ConnectError {
     #[error("{0} refused the connection")]
     Refused(SocketAddr),
     /// This node has isolated the peer or does not have it on its allow-list.
-    #[error("peer {0} is not wanted here")]
+    #[error("peer {0} is isolated or not on the allow-list")]
     Unwanted(PeerId),
     /// Another peer is at that address.
     #[error("{addr} is peer {found}, not the expected one")]

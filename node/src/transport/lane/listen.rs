@@ -22,7 +22,7 @@ pub(in crate::transport) fn listen(shared: &Arc<Shared>) {
             tokio::spawn(serve(Arc::clone(shared), listener));
         }
         Err(error) => {
-            tracing::warn!(%addr, %error, "cannot listen on TCP: blocks come by UDP, which costs more");
+            tracing::warn!(%addr, %error, "cannot listen on TCP: receiving blocks over UDP, which needs more CPU");
         }
     }
 }
@@ -34,7 +34,7 @@ async fn serve(shared: Arc<Shared>, listener: TcpListener) {
         let (stream, addr) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
-                tracing::debug!(%error, "a connection was not taken");
+                tracing::debug!(%error, "cannot accept a TCP connection");
                 sleep(ACCEPT_PAUSE).await;
                 continue;
             }
@@ -49,7 +49,7 @@ async fn serve(shared: Arc<Shared>, listener: TcpListener) {
         tokio::spawn(async move {
             let admitted = timeout(ADMISSION_TIMEOUT, admit(&shared, stream)).await;
             if let Err(error) = admitted.unwrap_or_else(|late| Err(late.into())) {
-                tracing::debug!(%addr, %error, "a connection by TCP was no lane of a peer");
+                tracing::debug!(%addr, %error, "rejected a TCP connection");
             }
             drop(permit);
         });

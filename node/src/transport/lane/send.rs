@@ -84,7 +84,7 @@ pub(in crate::transport) async fn open(link: Link, opener: Opener) -> Result<(),
             .is_ok()
         {
             if let Err(error) = serve(&link, &opener).await {
-                tracing::debug!(peer = %link.peer().short(), %error, "blocks go by the link, not by TCP");
+                tracing::debug!(peer = %link.peer().short(), %error, "TCP failed; sending blocks over QUIC");
             }
             outgoing.send_replace(Outgoing::Closed);
             sleep(RETRY_DELAY).await;
