@@ -29,6 +29,6 @@ pub mod whole_digest;
 
 pub use config::Config;
 pub use driver::Fault;
-pub use further_metrics::MetricRow;
+pub use further_metrics::{Counter, MetricRow};
 pub use handle::Handle;
 pub use node::{Node, StartError};

@@ -1,48 +1,19 @@
-//! What the node counted since it started.
+//! The node's counters. A line added here appears in `/metrics`; gauges are listed in `status/metrics.rs`.
 
-use std::sync::atomic::{AtomicU64, Ordering};
-
-/// Counters that many tasks add to.
-#[derive(Debug, Default)]
-pub(crate) struct Stats {
-    /// Payload of blocks that peers sent and that were kept.
-    pub(crate) from_peers: Counter,
-    /// Payload that this node read from sources.
-    pub(crate) from_source: Counter,
-    /// Payload that local callers got and that was here before they asked.
-    pub(crate) from_cache: Counter,
-    /// Payload sent to peers.
-    pub(crate) to_peers: Counter,
-    /// Bytes of gossip packets sent, before sealing.
-    pub(crate) gossip_sent: Counter,
-    /// Bytes of gossip packets received, after opening.
-    pub(crate) gossip_received: Counter,
-    /// Tracker messages sent.
-    pub(crate) messages_sent: Counter,
-    /// Tracker messages received.
-    pub(crate) messages_received: Counter,
-    /// Things that peers sent and that make no sense.
-    pub(crate) violations: Counter,
-    /// Blocks that were dropped unverified.
-    pub(crate) blocks_dropped: Counter,
-    /// Reads of a source that began.
-    pub(crate) source_reads: Counter,
-    /// Downloads that local callers asked for.
-    pub(crate) downloads: Counter,
-}
-
-/// A number that only grows.
-#[derive(Debug, Default)]
-pub(crate) struct Counter(AtomicU64);
-
-impl Counter {
-    /// Adds to it.
-    pub(crate) fn add(&self, amount: u64) {
-        self.0.fetch_add(amount, Ordering::Relaxed);
-    }
-
-    /// Its value.
-    pub(crate) fn get(&self) -> u64 {
-        self.0.load(Ordering::Relaxed)
+crate::counters! {
+    /// Totals since the node started.
+    pub(crate) struct Stats {
+        from_peers: "received_peer_bytes" => "Payload of blocks that peers sent and that were kept",
+        from_source: "received_source_bytes" => "Payload read from sources",
+        from_cache: "served_cache_bytes" => "Payload that local callers got and that was here before they asked",
+        to_peers: "sent_peer_bytes" => "Payload sent to peers",
+        gossip_sent: "gossip_sent_bytes" => "Gossip packets sent, before sealing",
+        gossip_received: "gossip_received_bytes" => "Gossip packets received, after opening",
+        messages_sent: "messages_sent" => "Messages of the tracker sent",
+        messages_received: "messages_received" => "Messages of the tracker received",
+        violations: "violations" => "Things that peers sent and that make no sense",
+        blocks_dropped: "blocks_dropped" => "Blocks that were dropped unverified or useless",
+        source_reads: "source_reads" => "Reads of sources that began",
+        downloads: "downloads" => "Downloads that local callers asked for",
     }
 }

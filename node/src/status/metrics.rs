@@ -5,7 +5,6 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 
-use crate::driver::Stats;
 use crate::get::Status;
 use crate::handle::Handle;
 
@@ -16,7 +15,7 @@ type Row<T> = (&'static str, &'static str, T);
 pub(super) fn render(status: &Status, handle: &Handle) -> String {
     let mut registry = Registry::with_prefix("dfnode");
     let further = handle.metrics.rows();
-    for (name, help, value) in counters(&handle.stats).into_iter().chain(further) {
+    for (name, help, value) in handle.stats.rows().into_iter().chain(further) {
         registry.register(name, help, ConstCounter::new(value));
     }
     for (name, help, value) in gauges(status) {
@@ -26,71 +25,6 @@ pub(super) fn render(status: &Status, handle: &Handle) -> String {
     // Writing to a string does not fail.
     let _ = encode(&mut text, &registry);
     text
-}
-
-fn counters(stats: &Stats) -> Vec<Row<u64>> {
-    vec![
-        (
-            "received_peer_bytes",
-            "Payload of blocks that peers sent and that were kept",
-            stats.from_peers.get(),
-        ),
-        (
-            "received_source_bytes",
-            "Payload read from sources",
-            stats.from_source.get(),
-        ),
-        (
-            "served_cache_bytes",
-            "Payload that local callers got and that was here before they asked",
-            stats.from_cache.get(),
-        ),
-        (
-            "sent_peer_bytes",
-            "Payload sent to peers",
-            stats.to_peers.get(),
-        ),
-        (
-            "gossip_sent_bytes",
-            "Gossip packets sent, before sealing",
-            stats.gossip_sent.get(),
-        ),
-        (
-            "gossip_received_bytes",
-            "Gossip packets received, after opening",
-            stats.gossip_received.get(),
-        ),
-        (
-            "messages_sent",
-            "Messages of the tracker sent",
-            stats.messages_sent.get(),
-        ),
-        (
-            "messages_received",
-            "Messages of the tracker received",
-            stats.messages_received.get(),
-        ),
-        (
-            "violations",
-            "Things that peers sent and that make no sense",
-            stats.violations.get(),
-        ),
-        (
-            "blocks_dropped",
-            "Blocks that were dropped unverified or useless",
-            stats.blocks_dropped.get(),
-        ),
-        (
-            "source_reads",
-            "Reads of sources that began",
-            stats.source_reads.get(),
-        ),
-        (
-            "downloads",
-            "Downloads that local callers asked for",
-            stats.downloads.get(),
-        ),
-    ]
 }
 
 fn gauges(status: &Status) -> Vec<Row<i64>> {
