@@ -9,12 +9,11 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tracing::{info, info_span};
 
+use super::access::{AccessDecision, Credential, task_of};
 use super::audit::Audit;
-use super::credentials::{Credential, task_of};
 use super::direct;
 use super::pump::{LastReported, Left, Pump, wanted};
 use super::runs::clip;
-use super::task_state::AccessDecision;
 use super::tasks::{Entry, FileState, Waiting};
 use super::{Driver, Report};
 use crate::get::{Caller, ContentName, DownloadSender, GetError, GetRequest, SourcePolicy};
@@ -80,21 +79,6 @@ impl Driver {
         } else {
             self.join(now, task, owner, credential, asker, Waits::default());
         }
-    }
-
-    /// By what a caller's own task is named, if the source was found to answer it otherwise than others.
-    pub(super) fn owner_of(
-        &self,
-        request: &GetRequest,
-        credential: Credential,
-    ) -> Option<Credential> {
-        if request.content.is_some() {
-            return None;
-        }
-        let shared = task_of(request, None);
-        let owners = [credential, credential.without_choice()];
-        let mut owners = owners.into_iter().map(Credential::as_owner);
-        owners.find(|owner| self.owners.contains(&(shared, *owner)))
     }
 
     /// Serves a caller who wants neither peers nor the cache, or for whom the cache has no room: the latter may come back,
@@ -195,10 +179,10 @@ impl Driver {
         }
         entry.owner = entry.owner.or(owner);
         if credential.is_secret() {
-            entry.be_credentialed();
+            entry.authorizations.mark_credentialed();
             // For these the source has said yes already.
             if owner.is_some() || request.content.is_some() {
-                entry.own(caller.uid);
+                entry.authorizations.add_user(caller.uid);
             }
         }
         let had = self
@@ -212,9 +196,11 @@ impl Driver {
             request.range.is_some() && request.content.is_none() && !lies_here.is_empty();
         // What the source has just told this caller need not be asked again.
         if let Some((version, _)) = just_seen(&request) {
-            entry.prove(now, version, (credential, caller.uid));
+            entry
+                .authorizations
+                .grant(now, version, (credential, caller.uid));
         }
-        let access = watch::Sender::new(AccessDecision::Closed);
+        let access = watch::Sender::new(AccessDecision::Pending);
         let pump = Pump {
             id: id.clone(),
             task,

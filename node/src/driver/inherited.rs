@@ -9,10 +9,8 @@ use dfnode_gossip::Now;
 use dfnode_tracker::{Extent, Meta, TaskId};
 use tokio::time::Instant;
 
-use super::access::{Answer, ask};
-use super::credentials::{task_of, task_of_url};
+use super::access::{Answer, ask, is_no, task_of, task_of_url};
 use super::source_reads::for_source;
-use super::tasks::is_no;
 use super::{Asker, Driver, Report};
 use crate::get::{GetRequest, SourcePolicy, TaskName};
 use crate::here;

@@ -7,9 +7,7 @@
 mod access;
 mod activity;
 mod audit;
-mod content_proof;
 mod context;
-mod credentials;
 mod cutter;
 mod direct;
 mod direct_sink;
@@ -59,7 +57,7 @@ pub(crate) use report::Report;
 pub(crate) use stats::Stats;
 pub(crate) use views::AboutMe;
 
-use self::credentials::Credential;
+use self::access::Credential;
 use self::gossip_io::Joining;
 use self::links::Links;
 use self::parked::Parked;
@@ -79,8 +77,6 @@ pub(crate) const COMMANDS_AHEAD: usize = 256;
 pub(crate) const REPORTS_AHEAD: usize = 1024;
 /// Where this life's generation is kept, in the data folder.
 pub(crate) const GENERATION_FILE: &str = "generation";
-/// Callers remembered for whom the source has bytes of their own.
-const MAX_OWNERS: usize = 4096;
 /// How often idle links and the like are looked for.
 const HOUSEKEEPING: Duration = Duration::from_secs(5);
 /// The shortest time between two looks at the timers when nothing else happens.
@@ -129,7 +125,7 @@ pub(crate) struct Driver {
     tasks: Tasks,
     peers: Peers,
     joining: Joining,
-    owners: BTreeSet<(TaskId, Credential)>,
+    private_tasks: BTreeSet<(TaskId, Credential)>,
     /// Downloads that have nothing to do with the cluster.
     directs: usize,
     next_housekeeping: Now,
@@ -164,7 +160,7 @@ impl Driver {
             tasks: Tasks::default(),
             peers: Peers::default(),
             joining: Joining::new(now, join_patience),
-            owners: BTreeSet::new(),
+            private_tasks: BTreeSet::new(),
             directs: 0,
             next_housekeeping: now + HOUSEKEEPING,
         }

@@ -12,10 +12,11 @@ use tokio_util::sync::CancellationToken;
 use tracing::info;
 
 use super::Stats;
+use super::access::AccessDecision;
 use super::audit::{Audit, Audited};
 use super::runs::{beyond, bytes_in, clip};
 use super::source_reads::for_source;
-use super::task_state::{AccessDecision, Ready, TaskState};
+use super::task_state::{Ready, TaskState};
 use crate::ambient::Clock;
 use crate::get::{
     CacheFile, DownloadSender, GetError, GetEvent, GetProgress, GetRequest, GetSummary, Gone,
@@ -217,7 +218,7 @@ impl Pump {
                 self.restart(&state)?;
                 return Ok(Step::Moved);
             }
-            AccessDecision::Closed | AccessDecision::Open => {}
+            AccessDecision::Pending | AccessDecision::Granted => {}
         }
         if state.failures > self.reported.failures
             && let Some(error) = state.failure.clone()
@@ -235,7 +236,7 @@ impl Pump {
         // A part is never complete.
         let is_current =
             is_complete || self.request.range.is_some() && state.currents > self.reported.currents;
-        if access != AccessDecision::Open
+        if access != AccessDecision::Granted
             || self.wait_for_validation && !is_current && ready_is_old(&state, &self.reported)
         {
             return Ok(Step::Wait);

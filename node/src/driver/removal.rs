@@ -148,11 +148,11 @@ impl Driver {
         entry.complete = complete && meta.layout.blocks() == Some(have.len());
         // Whose credentials these were is not remembered: root alone sees it until the source says yes to somebody.
         if about.credentialed {
-            entry.be_credentialed();
+            entry.authorizations.mark_credentialed();
         }
         entry.last_used_unix_ms = used_at_ms;
         for authority in &about.authorities {
-            entry.vouch(authority);
+            entry.authorizations.add_authority(authority);
         }
         self.tasks.entries.insert(task, entry);
         self.tracker.restore(now, task, meta, have, batches);

@@ -8,8 +8,7 @@ use dfnode_tracker::{
 use tokio::sync::oneshot;
 
 use super::Driver;
-use super::access::Answer;
-use super::credentials::Credential;
+use super::access::{Answer, Credential};
 use super::downloads::{Asker, Waits};
 use super::files::ReservedFile;
 use super::pump::Left;

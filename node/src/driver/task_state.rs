@@ -47,18 +47,3 @@ pub(super) struct Ready {
     pub(super) file: Arc<File>,
     pub(super) written: watch::Receiver<Progress>,
 }
-
-/// Whether this caller may have the bytes.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum AccessDecision {
-    /// The source was not heard yet.
-    Closed,
-    /// The source said yes to this caller, or to everybody.
-    Open,
-    /// This caller's own failure.
-    Failed(GetError),
-    /// The source has other bytes for this caller: it belongs to another task.
-    Moved,
-    /// No two answers of the source are the same, and this one is another's: the caller gets an answer of its own.
-    Through,
-}

@@ -3,34 +3,22 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;
 use std::sync::Arc;
-use std::time::Duration;
 
-use dfnode_gossip::Now;
-use dfnode_tracker::{Digest, Meta, SourceFailure, TaskId, VersionId};
+use dfnode_tracker::{Digest, Meta, SourceFailure, TaskId};
 use tokio::sync::watch;
 use url::Url;
 
-use super::credentials::Credential;
+use super::access::{AccessDecision, Authorizations, Credential, is_no};
 use super::downloads::Waits;
 use super::pump::same_kind;
-use super::task_state::{AccessDecision, TaskState};
+use super::task_state::TaskState;
 use crate::ambient::unix_millis;
-use crate::get::{ContentName, GetRequest, SourcePolicy};
+use crate::get::{GetRequest, SourcePolicy};
 use crate::limits::{ByteRate, Limiter};
 use crate::store::Pin;
 
-/// How long the source's yes to a caller counts without asking again.
-pub(super) const PROOF_AGE: Duration = Duration::from_mins(1);
-/// How long it counts while the source cannot be asked.
-pub(super) const PROOF_AGE_SOURCE_DOWN: Duration = Duration::from_mins(10);
 /// How far apart the uses are that the store is told of: each costs it a line in its index.
 const USE_NOTED_EVERY_MS: u64 = 10_000;
-/// Proofs kept for one task.
-const MAX_PROOFS: usize = 1024;
-/// Authorities kept that have proved to hold one content.
-const MAX_AUTHORITIES: usize = 64;
-/// Users remembered to whom a task is private.
-const MAX_OWNERS: usize = 64;
 
 /// Every task that this node holds or wants.
 #[derive(Default)]
@@ -43,8 +31,6 @@ pub(super) struct Tasks {
 /// One task.
 pub(super) struct Entry {
     pub(super) url: Option<Url>,
-    /// Once somebody asked with credentials: the users of whose credentials the source has approved.
-    owners: Option<BTreeSet<u32>>,
     /// The digest that the task is named by: whatever a peer's meta says, the whole hashes to this.
     pub(super) named: Option<Digest>,
     /// What the task's name holds of what its callers showed: whoever shows just that need not be asked about.
@@ -65,9 +51,7 @@ pub(super) struct Entry {
     pub(super) last_used_unix_ms: u64,
     /// When the store was last told of a use.
     use_noted_unix_ms: u64,
-    proofs: BTreeMap<(VersionId, Credential), Now>,
-    /// Where a content named by its digest was read or proved to be.
-    authorities: BTreeSet<String>,
+    pub(super) authorizations: Authorizations,
 }
 
 /// The state of a task's file.
@@ -99,7 +83,6 @@ impl Entry {
     pub(super) fn new(url: Option<Url>, limit: Option<ByteRate>) -> Self {
         Self {
             url,
-            owners: None,
             named: None,
             owner: None,
             callers: BTreeMap::new(),
@@ -114,22 +97,8 @@ impl Entry {
             givers: BTreeMap::new(),
             last_used_unix_ms: unix_millis(),
             use_noted_unix_ms: 0,
-            proofs: BTreeMap::new(),
-            authorities: BTreeSet::new(),
+            authorizations: Authorizations::default(),
         }
-    }
-
-    /// Whether the version's bytes were read from this authority, or it has shown that it holds them.
-    pub(super) fn is_vouched(&self, version: VersionId, content: &ContentName) -> bool {
-        content.version() == version || self.authorities.contains(&content.authority)
-    }
-
-    /// Notes that an authority has shown to hold the bytes that are here.
-    pub(super) fn vouch(&mut self, authority: &str) {
-        if self.authorities.len() >= MAX_AUTHORITIES {
-            self.authorities.pop_first();
-        }
-        self.authorities.insert(authority.to_owned());
     }
 
     /// Every authority whose callers may have the bytes that are here, as far as they are known.
@@ -139,28 +108,18 @@ impl Entry {
             let content = waiting.request.content.as_ref()?;
             (Some(content.version()) == version).then(|| content.authority.clone())
         });
-        self.authorities.iter().cloned().chain(named).collect()
-    }
-
-    /// Credentials are shown to the source for it: whoever has none of its own sees nothing of it.
-    pub(super) fn be_credentialed(&mut self) {
-        self.owners.get_or_insert_default();
+        self.authorizations
+            .authorities()
+            .iter()
+            .cloned()
+            .chain(named)
+            .collect()
     }
 
     /// The users to whom the task is private, if it is: what the source gives to everybody is nobody's own.
     pub(super) fn private_owners(&self) -> Option<&BTreeSet<u32>> {
         let is_private = self.meta.as_ref().is_none_or(|meta| !meta.public);
-        self.owners.as_ref().filter(|_| is_private)
-    }
-
-    /// Notes a user of whose credentials the source has approved.
-    pub(super) fn own(&mut self, uid: u32) {
-        if let Some(owners) = &mut self.owners {
-            if owners.len() >= MAX_OWNERS {
-                owners.pop_first();
-            }
-            owners.insert(uid);
-        }
+        self.authorizations.users().filter(|_| is_private)
     }
 
     /// Whether the task is content named by its digest.
@@ -190,45 +149,6 @@ impl Entry {
         !self.is_content() && !found.iter().any(differs)
     }
 
-    /// Notes that the source gave this version to a user who holds the credential.
-    pub(super) fn prove(
-        &mut self,
-        now: Now,
-        version: VersionId,
-        (credential, uid): (Credential, u32),
-    ) {
-        if credential.is_secret() {
-            self.own(uid);
-        }
-        if self.proofs.len() >= MAX_PROOFS {
-            self.proofs.retain(|_, proved| now - *proved < PROOF_AGE);
-            if self.proofs.len() >= MAX_PROOFS {
-                self.proofs.pop_first();
-            }
-        }
-        self.proofs.insert((version, credential), now);
-    }
-
-    /// Notes that the source said no to whoever holds the credential: no earlier yes counts any more.
-    pub(super) fn disprove(&mut self, credential: Credential) {
-        let proof = credential.without_choice();
-        self.proofs
-            .retain(|(_, proved), _| proved.without_choice() != proof);
-    }
-
-    /// Whether the source said yes to the credential within `age`.
-    pub(super) fn is_proved(
-        &self,
-        now: Now,
-        version: VersionId,
-        credential: Credential,
-        age: Duration,
-    ) -> bool {
-        self.proofs
-            .get(&(version, credential))
-            .is_some_and(|proved| now - *proved < age)
-    }
-
     /// Closes the file, which is open for callers alone: a node has more tasks than it may have files open.
     pub(super) fn let_file_go(&mut self) {
         if !matches!(self.file, FileState::Reserving) {
@@ -240,7 +160,7 @@ impl Entry {
     /// Forgets the bytes of a version that is void.
     pub(super) fn restart(&mut self) {
         self.meta = None;
-        self.authorities.clear();
+        self.authorizations.clear_authorities();
         self.file = FileState::Absent;
         (self.complete, self.is_unchecked) = (false, false);
         self.disputed = None;
@@ -364,7 +284,7 @@ impl Tasks {
         }
         if is_no(failure) {
             let credential = waiting.credential;
-            entry.disprove(credential);
+            entry.authorizations.revoke(credential);
         }
     }
 
@@ -405,14 +325,6 @@ impl Tasks {
         self.callers -= 1;
         Some(waiting)
     }
-}
-
-/// Whether the source has judged: not just failed.
-pub(super) const fn is_no(failure: &SourceFailure) -> bool {
-    matches!(
-        failure,
-        SourceFailure::Refused { .. } | SourceFailure::NotFound
-    )
 }
 
 #[cfg(test)]

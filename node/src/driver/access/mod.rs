@@ -1,4 +1,23 @@
-//! Who may have a task's bytes: those whom the source gave them, or would.
+//! Decides which local callers may read a task.
+//!
+//! **A caller gets a version only if the source would give that version to that caller's own request.**
+//!
+//! For a task named by a URL, one of these must hold:
+//!
+//! - The version is public, and the caller sends neither credentials nor headers that the source may vary on.
+//! - The task's id includes the caller's [`Credential`]. A caller moves to such a private task when the source gives it
+//!   other content than the shared task holds.
+//! - The source gave this version to the same credential within [`PROOF_AGE`], or within [`PROOF_AGE_SOURCE_DOWN`] if
+//!   it cannot be asked. A denial revokes the authorization at once.
+//!
+//! Otherwise the node asks the source on the caller's behalf. If the source is down, a public version is served.
+//!
+//! For content named by a digest, the proxy has already had the caller authorized by an authority (a registry). That is
+//! enough only if the bytes were read from the same authority, or if it proves that it holds them ([`content_proof`]).
+
+mod authorizations;
+mod content_proof;
+mod credentials;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,16 +27,34 @@ use dfnode_tracker::{Extent, Meta, SourceFailure, TaskId, Tracker as _, VersionI
 use tokio::time::timeout;
 use tracing::{debug, info};
 
-use super::credentials::{Credential, task_of};
+pub(super) use authorizations::Authorizations;
+pub(super) use credentials::{Credential, task_of, task_of_url};
+
+use self::authorizations::{PROOF_AGE, PROOF_AGE_SOURCE_DOWN};
 use super::source_reads::for_source;
-use super::task_state::AccessDecision;
-use super::tasks::{PROOF_AGE, PROOF_AGE_SOURCE_DOWN, is_no};
-use super::{Driver, DriverContext, Report, content_proof};
-use crate::get::{GetError, SourcePolicy};
+use super::{Driver, DriverContext, Report};
+use crate::get::{GetError, GetRequest, SourcePolicy};
 use crate::source::{Confirmed, HeadAt, SourceEvent, SourceRequest};
 
 /// How long a caller without secrets waits to hear whether the source chooses by its headers: most do not.
 const CHOICE_PATIENCE: Duration = Duration::from_secs(5);
+/// Maximum number of private tasks that later callers are sent to directly.
+const MAX_PRIVATE_TASKS: usize = 4096;
+
+/// Whether this caller may have the bytes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum AccessDecision {
+    /// The source was not heard yet.
+    Pending,
+    /// The source said yes to this caller, or to everybody.
+    Granted,
+    /// This caller's own failure.
+    Failed(GetError),
+    /// The source has other bytes for this caller: it belongs to another task.
+    Moved,
+    /// No two answers of the source are the same, and this one is another's: the caller gets an answer of its own.
+    Through,
+}
 
 /// What the source said to one caller.
 #[derive(Debug)]
@@ -33,6 +70,21 @@ pub(crate) enum Answer {
 }
 
 impl Driver {
+    /// By what a caller's own task is named, if the source was found to answer it otherwise than others.
+    pub(super) fn owner_of(
+        &self,
+        request: &GetRequest,
+        credential: Credential,
+    ) -> Option<Credential> {
+        if request.content.is_some() {
+            return None;
+        }
+        let shared = task_of(request, None);
+        let owners = [credential, credential.without_choice()];
+        let mut owners = owners.into_iter().map(Credential::as_owner);
+        owners.find(|owner| self.private_tasks.contains(&(shared, *owner)))
+    }
+
     /// The source gave a version to a caller of ours.
     pub(super) fn prove(&mut self, now: Now, task: TaskId, caller: u64, version: VersionId) {
         let Some(entry) = self.tasks.entries.get_mut(&task) else {
@@ -41,7 +93,9 @@ impl Driver {
         let Some(waiting) = entry.callers.get(&caller) else {
             return;
         };
-        entry.prove(now, version, (waiting.credential, waiting.uid));
+        entry
+            .authorizations
+            .grant(now, version, (waiting.credential, waiting.uid));
         self.open_gates(now, task);
     }
 
@@ -55,20 +109,25 @@ impl Driver {
         };
         let mut questions = Vec::new();
         for (caller, waiting) in &entry.callers {
-            if *waiting.access.borrow() != AccessDecision::Closed {
+            if *waiting.access.borrow() != AccessDecision::Pending {
                 continue;
             }
             let is_let_in = match &waiting.request.content {
-                Some(content) => entry.is_vouched(meta.version, content),
+                Some(content) => entry.authorizations.is_held_by(meta.version, content),
                 // To who shows something, the source may answer something else than to everybody.
                 None => {
                     (meta.public && !waiting.credential.is_some())
                         || entry.owner == Some(waiting.credential)
-                        || entry.is_proved(now, meta.version, waiting.credential, PROOF_AGE)
+                        || entry.authorizations.is_granted(
+                            now,
+                            meta.version,
+                            waiting.credential,
+                            PROOF_AGE,
+                        )
                 }
             };
             if is_let_in {
-                waiting.access.send_replace(AccessDecision::Open);
+                waiting.access.send_replace(AccessDecision::Granted);
             } else if !waiting.asked {
                 questions.push(*caller);
             }
@@ -123,7 +182,7 @@ impl Driver {
                     return;
                 };
                 info!(task = %task.short(), authority = content.authority, "another authority has the same content");
-                entry.vouch(&content.authority);
+                entry.authorizations.add_authority(&content.authority);
                 self.context.store.update_about(task, |about| {
                     about.authorities.insert(content.authority);
                 });
@@ -161,9 +220,14 @@ impl Driver {
         waiting.asked = true;
         if waiting.request.source == SourcePolicy::Never {
             let credential = waiting.credential;
-            let known = entry.is_proved(now, meta.version, credential, PROOF_AGE_SOURCE_DOWN);
+            let known = entry.authorizations.is_granted(
+                now,
+                meta.version,
+                credential,
+                PROOF_AGE_SOURCE_DOWN,
+            );
             let access = if known || meta.public {
-                AccessDecision::Open
+                AccessDecision::Granted
             } else {
                 AccessDecision::Failed(GetError::NoSource)
             };
@@ -238,7 +302,7 @@ impl Driver {
             Answer::Failed(_) => is_public && !credential.is_secret(),
         };
         if may_enter {
-            entry.prove(now, version, (credential, uid));
+            entry.authorizations.grant(now, version, (credential, uid));
             self.open_gates(now, task);
             return;
         }
@@ -252,15 +316,20 @@ impl Driver {
             Answer::Failed(failure) => {
                 if is_no(&failure) {
                     waiting.refused = true;
-                    entry.disprove(credential);
+                    entry.authorizations.revoke(credential);
                 }
                 // What it gives to everybody is no secret: while it is down, that is the best there is.
                 let known = is_public && !is_no(&failure)
-                    || entry.is_proved(now, version, credential, PROOF_AGE_SOURCE_DOWN);
+                    || entry.authorizations.is_granted(
+                        now,
+                        version,
+                        credential,
+                        PROOF_AGE_SOURCE_DOWN,
+                    );
                 debug!(task = %task.short(), %failure, known, "the source did not confirm a caller");
                 if let Some(waiting) = entry.callers.get(&caller) {
                     waiting.access.send_replace(if known {
-                        AccessDecision::Open
+                        AccessDecision::Granted
                     } else {
                         AccessDecision::Failed(failure.into())
                     });
@@ -299,10 +368,11 @@ impl Driver {
             return;
         }
         info!(task = %task.short(), own = %own.short(), "the source answers callers differently");
-        if self.owners.len() >= super::MAX_OWNERS {
-            self.owners.pop_first();
+        if self.private_tasks.len() >= MAX_PRIVATE_TASKS {
+            self.private_tasks.pop_first();
         }
-        self.owners.insert((task_of(&waiting.request, None), owner));
+        self.private_tasks
+            .insert((task_of(&waiting.request, None), owner));
         waiting.access.send_replace(AccessDecision::Moved);
     }
 }
@@ -322,4 +392,12 @@ pub(super) async fn ask(context: &DriverContext, request: SourceRequest) -> Answ
             what: "the answer broke off".to_owned(),
         }),
     }
+}
+
+/// Whether the source has judged: not just failed.
+pub(super) const fn is_no(failure: &SourceFailure) -> bool {
+    matches!(
+        failure,
+        SourceFailure::Refused { .. } | SourceFailure::NotFound
+    )
 }

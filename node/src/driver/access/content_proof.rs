@@ -10,9 +10,9 @@ use bytes::Bytes;
 use dfnode_tracker::{BlockIndex, Meta, SourceFailure, TaskId};
 use tokio::time::timeout;
 
-use super::DriverContext;
-use super::access::Answer;
+use super::Answer;
 use crate::ambient;
+use crate::driver::DriverContext;
 use crate::source::SourceRequest;
 
 /// Places that are compared.

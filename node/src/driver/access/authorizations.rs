@@ -1,0 +1,114 @@
+//! Records the credentials, local users and authorities that are authorized for a task.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use dfnode_gossip::Now;
+use dfnode_tracker::VersionId;
+
+use super::Credential;
+use crate::get::ContentName;
+
+/// How long an authorization is valid before the source is asked again.
+pub(super) const PROOF_AGE: Duration = Duration::from_mins(1);
+/// How long an authorization is valid while the source cannot be asked.
+pub(super) const PROOF_AGE_SOURCE_DOWN: Duration = Duration::from_mins(10);
+/// Maximum number of authorized credentials per task.
+const MAX_PROOFS: usize = 1024;
+/// Maximum number of authorities per task.
+const MAX_AUTHORITIES: usize = 64;
+/// Maximum number of local users per private task.
+const MAX_OWNERS: usize = 64;
+
+/// The authorizations for one task.
+#[derive(Default)]
+pub(crate) struct Authorizations {
+    /// When the source last gave a version to a credential.
+    granted: BTreeMap<(VersionId, Credential), Now>,
+    users: Option<BTreeSet<u32>>,
+    authorities: BTreeSet<String>,
+}
+
+impl Authorizations {
+    /// Records that the source gave `version` to a local user with this credential.
+    pub(crate) fn grant(
+        &mut self,
+        now: Now,
+        version: VersionId,
+        (credential, uid): (Credential, u32),
+    ) {
+        if credential.is_secret() {
+            self.add_user(uid);
+        }
+        if self.granted.len() >= MAX_PROOFS {
+            self.granted.retain(|_, at| now - *at < PROOF_AGE);
+            if self.granted.len() >= MAX_PROOFS {
+                self.granted.pop_first();
+            }
+        }
+        self.granted.insert((version, credential), now);
+    }
+
+    /// Revokes every authorization for the secrets in `credential`.
+    pub(crate) fn revoke(&mut self, credential: Credential) {
+        let secrets = credential.without_choice();
+        self.granted
+            .retain(|(_, granted), _| granted.without_choice() != secrets);
+    }
+
+    /// Whether the source gave `version` to `credential` within `age`.
+    pub(super) fn is_granted(
+        &self,
+        now: Now,
+        version: VersionId,
+        credential: Credential,
+        age: Duration,
+    ) -> bool {
+        self.granted
+            .get(&(version, credential))
+            .is_some_and(|at| now - *at < age)
+    }
+
+    /// Records that the task was requested with credentials, which hides it from other users unless it is public.
+    pub(crate) fn mark_credentialed(&mut self) {
+        self.users.get_or_insert_default();
+    }
+
+    /// Records a local user whose credentials the source accepted.
+    pub(crate) fn add_user(&mut self, uid: u32) {
+        if let Some(users) = &mut self.users {
+            if users.len() >= MAX_OWNERS {
+                users.pop_first();
+            }
+            users.insert(uid);
+        }
+    }
+
+    /// The local users whose credentials the source accepted, or `None` if no caller has sent credentials.
+    pub(crate) const fn users(&self) -> Option<&BTreeSet<u32>> {
+        self.users.as_ref()
+    }
+
+    /// Whether the authority in `content` supplied `version` or has proved that it holds the same bytes.
+    pub(super) fn is_held_by(&self, version: VersionId, content: &ContentName) -> bool {
+        content.version() == version || self.authorities.contains(&content.authority)
+    }
+
+    /// Records that `authority` holds the cached bytes.
+    pub(crate) fn add_authority(&mut self, authority: &str) {
+        if self.authorities.len() >= MAX_AUTHORITIES {
+            self.authorities.pop_first();
+        }
+        self.authorities.insert(authority.to_owned());
+    }
+
+    /// The authorities recorded as holding the cached bytes.
+    pub(crate) const fn authorities(&self) -> &BTreeSet<String> {
+        &self.authorities
+    }
+
+    /// Forgets the authorities. Their proofs do not apply to another version.
+    pub(crate) fn clear_authorities(&mut self) {
+        self.authorities.clear();
+    }
+}
