@@ -258,3 +258,27 @@ async fn a_private_file_is_theirs_to_whom_the_source_gave_it() {
     };
     assert_eq!(task.owners, Some(vec![first.uid, second.uid]));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_request_both_authorizes_and_validates() {
+    let file = noise(1000, 56);
+    let resource = Resource::file(&file)
+        .only_for("Bearer one")
+        .only_for("Bearer two");
+    let origin = Origin::start(&[("/secret", resource)]).await;
+    let cluster = Cluster::start(2).await;
+    // On the coordinator the validation lease precedes the authorization request; on the other node it follows it.
+    for index in 0..2 {
+        let node = cluster.node(index);
+        get(&node, with_token(&origin, "Bearer one")).await.unwrap();
+        eventually("the caller has left", async || {
+            node.status().await.downloads == 0
+        })
+        .await;
+        let before = origin.requests();
+        let mut request = with_token(&origin, "Bearer two");
+        request.max_age = Some(Duration::ZERO);
+        assert_eq!(get(&node, request).await.unwrap().bytes, file);
+        assert_eq!(origin.requests() - before, 1, "node {index}");
+    }
+}

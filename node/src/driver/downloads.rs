@@ -226,6 +226,7 @@ impl Driver {
             access,
             waits,
             asked: false,
+            check: None,
             refused: false,
         };
         self.tasks.enter(&task, number, waiting);

@@ -10,6 +10,7 @@ use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{Duration, Instant, sleep};
 use tracing::debug;
 
+use super::access::SharedCheck;
 use super::cutter::Cutter;
 use super::source_reads::{CutBlock, ReadEnd, ReadKey};
 use super::{DriverContext, Report};
@@ -75,7 +76,17 @@ impl<'a> Reading<'a> {
         }
     }
 
-    pub(super) async fn run(&mut self, mut request: SourceRequest) -> ReadEnd {
+    pub(super) async fn run(
+        &mut self,
+        mut request: SourceRequest,
+        check: Option<SharedCheck>,
+    ) -> ReadEnd {
+        if let Some(check) = check
+            && let Some(outcome) = check.outcome().await
+        {
+            self.confirm(outcome?).await;
+            return Ok(None);
+        }
         if let Extent::Blocks { meta, run } = &request.extent
             && !meta.single
         {

@@ -83,6 +83,7 @@ impl Driver {
             self.tasks.limiter(&task),
         ];
         let extent = lease.extent.clone();
+        let check = self.take_shared_check(now, task, caller, &extent);
         let request = for_source(&request, lease.extent, limits);
         let context = self.context.clone();
         let stop = CancellationToken::new();
@@ -95,7 +96,7 @@ impl Driver {
         self.reads.running.insert(key, running);
         self.context.spawn(async move {
             let mut reading = Reading::new(&context, key);
-            let end = stop.run_until_cancelled(reading.run(request)).await;
+            let end = stop.run_until_cancelled(reading.run(request, check)).await;
             reading.keep_begun().await;
             if let Some(end) = end {
                 context.report(Report::SourceEnd { key, end }).await;

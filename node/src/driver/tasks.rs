@@ -8,7 +8,7 @@ use dfnode_tracker::{Digest, Meta, SourceFailure, TaskId};
 use tokio::sync::watch;
 use url::Url;
 
-use super::access::{AccessDecision, Authorizations, Credential, is_no};
+use super::access::{AccessDecision, Authorizations, Credential, SharedCheck, is_no};
 use super::downloads::Waits;
 use super::pump::same_kind;
 use super::task_state::TaskState;
@@ -74,6 +74,8 @@ pub(super) struct Waiting {
     pub(super) waits: Waits,
     /// Whether the source was asked about this caller already.
     pub(super) asked: bool,
+    /// The caller's authorization request, until a validation lease takes it.
+    pub(super) check: Option<SharedCheck>,
     /// Whether the source said no to this caller.
     pub(super) refused: bool,
 }

@@ -12,6 +12,9 @@
 //!
 //! Otherwise the node asks the source on the caller's behalf. If the source is down, a public version is served.
 //!
+//! One request serves as both authorization and validation. A read under a lease authorizes the caller whose request
+//! it uses, and a validation lease that arrives just after an authorization request reuses it ([`SharedCheck`]).
+//!
 //! For content named by a digest, the proxy has already had the caller authorized by an authority (a registry). That is
 //! enough only if the bytes were read from the same authority, or if it proves that it holds them ([`content_proof`]).
 
@@ -23,7 +26,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_gossip::Now;
-use dfnode_tracker::{Extent, Meta, SourceFailure, TaskId, Tracker as _, VersionId};
+use dfnode_tracker::{Extent, Freshness, Meta, SourceFailure, TaskId, Tracker as _, VersionId};
+use tokio::sync::oneshot;
 use tokio::time::timeout;
 use tracing::{debug, info};
 
@@ -40,6 +44,8 @@ use crate::source::{Confirmed, HeadAt, SourceEvent, SourceRequest};
 const CHOICE_PATIENCE: Duration = Duration::from_secs(5);
 /// Maximum number of private tasks that later callers are sent to directly.
 const MAX_PRIVATE_TASKS: usize = 4096;
+/// How long after its start an authorization request can stand in for a validation.
+const SHARED_CHECK_AGE: Duration = Duration::from_secs(1);
 
 /// Whether this caller may have the bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -69,7 +75,42 @@ pub(crate) enum Answer {
     Failed(SourceFailure),
 }
 
+/// An authorization request whose response can also complete a validation lease, which would send the same request.
+pub(super) struct SharedCheck {
+    version: VersionId,
+    started: Now,
+    outcome: oneshot::Receiver<Validation>,
+}
+
+/// The freshness of a version that the source confirmed, or the reason why the request failed.
+type Validation = Result<Freshness, SourceFailure>;
+
+impl SharedCheck {
+    /// Waits for the response. Returns `None` if the source sent other content, which the lease must examine itself.
+    pub(super) async fn outcome(self) -> Option<Validation> {
+        self.outcome.await.ok()
+    }
+}
+
 impl Driver {
+    /// Takes the authorization request of `caller`, if it can stand in for a read of `extent`.
+    pub(super) fn take_shared_check(
+        &mut self,
+        now: Now,
+        task: TaskId,
+        caller: u64,
+        extent: &Extent,
+    ) -> Option<SharedCheck> {
+        let Extent::Validate { meta } = extent else {
+            return None;
+        };
+        // A later caller may need a response that is newer than its own request.
+        let newest = self.tasks.entries.get_mut(&task)?.callers.last_entry();
+        let waiting = newest.filter(|newest| *newest.key() == caller)?.into_mut();
+        let check = waiting.check.take()?;
+        (check.version == meta.version && now - check.started < SHARED_CHECK_AGE).then_some(check)
+    }
+
     /// By what a caller's own task is named, if the source was found to answer it otherwise than others.
     pub(super) fn owner_of(
         &self,
@@ -242,17 +283,32 @@ impl Driver {
             Vec::new(),
         );
         let context = self.context.clone();
+        let (share, outcome) = oneshot::channel();
         let patience = if waiting.credential.is_secret() {
+            // Only a request without the short timeout waits as long as a validation must.
+            waiting.check = Some(SharedCheck {
+                version: meta.version,
+                started: now,
+                outcome,
+            });
             Duration::MAX
         } else {
             CHOICE_PATIENCE
         };
         self.context.spawn(async move {
-            let answer = timeout(patience, ask(&context, request)).await;
-            let answer = answer.unwrap_or_else(|_| {
-                let what = "no answer in time".to_owned();
-                Answer::Failed(SourceFailure::Transient { what })
-            });
+            let mut response = context.source.read(request);
+            let event = timeout(patience, response.next())
+                .await
+                .unwrap_or_else(|_| {
+                    let what = "no answer in time".to_owned();
+                    Some(SourceEvent::End(Err(SourceFailure::Transient { what })))
+                });
+            drop(response);
+            if let Some(validation) = event.as_ref().and_then(validation_of) {
+                // The caller may have left.
+                let _ = share.send(validation);
+            }
+            let answer = answer_of(event);
             context
                 .report(Report::Access {
                     task,
@@ -379,8 +435,23 @@ impl Driver {
 
 /// Asks the source whether it would give `meta`'s version to this request.
 pub(super) async fn ask(context: &DriverContext, request: SourceRequest) -> Answer {
-    let mut answer = context.source.read(request);
-    match answer.next().await {
+    answer_of(context.source.read(request).next().await)
+}
+
+/// Interprets the first event of a response for a validation lease.
+fn validation_of(event: &SourceEvent) -> Option<Validation> {
+    match event {
+        SourceEvent::Unchanged(confirmed) => {
+            (!confirmed.is_chosen).then_some(Ok(confirmed.freshness))
+        }
+        SourceEvent::End(Err(failure)) => Some(Err(failure.clone())),
+        SourceEvent::Head(_) | SourceEvent::Bytes(_) | SourceEvent::End(Ok(_)) => None,
+    }
+}
+
+/// Interprets the first event of a response for the caller's authorization.
+fn answer_of(event: Option<SourceEvent>) -> Answer {
+    match event {
         Some(
             SourceEvent::Head(HeadAt { is_chosen, .. })
             | SourceEvent::Unchanged(Confirmed { is_chosen, .. }),
