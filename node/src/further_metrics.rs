@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// A counter: its name, what it means, and its value.
+/// A counter's name, help text and value.
 pub type MetricRow = (&'static str, &'static str, u64);
 
 /// Declares a struct of [`Counter`]s, with a method `rows` that returns a [`MetricRow`] for each.
@@ -50,13 +50,13 @@ impl Counter {
 
 type Rows = Box<dyn Fn() -> Vec<MetricRow> + Send + Sync>;
 
-/// Who is asked for them.
+/// The callback that supplies another component's counters.
 #[derive(Default)]
 pub(crate) struct FurtherMetrics(OnceLock<Rows>);
 
 impl FurtherMetrics {
     pub(crate) fn set(&self, rows: Rows) {
-        // The first one stays: nothing runs twice beside a node.
+        // Only one component registers counters, so later calls are ignored.
         let _ = self.0.set(rows);
     }
 

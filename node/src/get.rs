@@ -1,7 +1,6 @@
-//! What a caller asks a node for, and what it is told while it waits.
+//! Requests to a node, and the events of a download.
 //!
-//! These are plain values: the same ones serve a program that holds a node in itself and one that asks
-//! a daemon over its socket.
+//! The same types serve programs that embed a node and clients of a daemon's control socket.
 
 mod background;
 mod content;
@@ -31,10 +30,10 @@ pub use headers::HeaderRole;
 pub use stream::{ByteStream, StreamError};
 pub use view::{BytesView, PeerView, Role, Status, TaskView};
 
-/// Who asks: each request is judged by the rights of this user.
+/// The local user whose permissions apply to a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Caller {
-    /// The user id, as the kernel tells it.
+    /// The user id, as reported by the kernel.
     pub uid: u32,
 }
 
@@ -49,61 +48,60 @@ impl Caller {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum SourcePolicy {
-    /// Peers and, where none has it, the source.
+    /// Peers, and the source if no peer has the content.
     #[default]
     Auto,
-    /// Peers and this host's cache alone: the source is not even asked.
+    /// Only peers and this host's cache. The source is never contacted.
     Never,
     /// The source alone: neither peers nor this host's cache.
     Only,
 }
 
-/// One download as the caller wants it.
+/// The parameters of a download.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GetRequest {
-    /// What to download.
+    /// The URL to download.
     pub url: Url,
-    /// Headers for the source, names in any case, in the order given.
+    /// Headers for the source, in order. Names are case-insensitive.
     ///
-    /// `Authorization`, `Cookie` and their kin never leave this host but towards the source.
+    /// Credentials such as `Authorization` and `Cookie` are sent only to the source, never to peers.
     pub headers: Vec<(String, String)>,
-    /// What the whole must hash to, whatever the source or a peer says.
+    /// The digest that the whole file must have, regardless of what the source or a peer announces.
     pub digest: Option<Digest>,
-    /// First byte and last byte wanted, both counted in; without the last, to the end.
+    /// The first and last byte to fetch, inclusive. Without a last byte, the range extends to the end.
     pub range: Option<(u64, Option<u64>)>,
     /// Names of query parameters that do not select content.
     pub filter: Vec<String>,
     /// Separates equal URLs with different content.
     pub tag: String,
-    /// How old an answer of the source may be to be believed without asking again. `None`: the node's own choice.
+    /// Maximum age of a cached version's last validation. `None` uses the node's default.
     pub max_age: Option<Duration>,
-    /// The most this download may receive, in bytes per second.
+    /// Download rate limit, in bytes per second.
     pub local_limit: Option<u64>,
-    /// When to give up, counted from the request.
+    /// Timeout of the whole download.
     pub timeout: Option<Duration>,
-    /// Whether peers or the source are out of the question.
+    /// Whether to use peers, the source or both.
     pub source: SourcePolicy,
-    /// Whether the caller takes the bytes from a pipe where this host has no room to keep them: see
-    /// [`CacheFile::is_pipe`].
+    /// Whether the caller accepts a pipe if this host has no space for the content. See [`CacheFile::is_pipe`].
     #[serde(default)]
     pub pipe: bool,
-    /// Certificates to trust for this source beside the system's, as PEM.
+    /// PEM certificates to trust for this source in addition to the system's.
     #[serde(with = "hex_bytes")]
     pub cacert: Option<Vec<u8>>,
-    /// The content's name, where it is named by its digest and the URL only tells where to read it.
+    /// Identifies the content by its digest, in which case the URL only locates it.
     ///
-    /// Whoever sets this says that the authority gives this content to this very caller. It is no part of what
-    /// can be asked over the socket.
+    /// Set this only after the authority has authorized this caller for this content. It cannot be set over the control
+    /// socket.
     #[serde(skip)]
     pub content: Option<ContentName>,
-    /// The version that the caller heard the source name in an answer to this very caller, and when: a node that has it
-    /// need not ask again, if that was just now. As little part of what can be asked over the socket.
+    /// The version that the source named in a response to this caller, and when. If that is recent, a node that has the
+    /// version does not ask the source again. It cannot be set over the control socket.
     #[serde(skip)]
     pub seen: Option<(VersionId, Instant)>,
 }
 
 impl GetRequest {
-    /// A request for the whole of `url` with nothing special about it.
+    /// Creates a request for all of `url` with default options.
     pub const fn new(url: Url) -> Self {
         Self {
             url,
@@ -124,35 +122,33 @@ impl GetRequest {
     }
 }
 
-/// The node's file that a download's bytes appear in, opened for reading.
+/// A read-only handle to the file that receives a download's bytes.
 ///
-/// It is the cache's file where there is one, else one without a name. Offsets in it are offsets in the
-/// whole content, also when only a range was asked for. Bytes outside the ranges that were reported are
-/// unverified or absent.
+/// This is the cache file, or an unlinked file if the cache is bypassed. Offsets are those of the whole content, even
+/// for a range request. Bytes outside the reported ranges are unverified or absent.
 #[derive(Debug, Clone)]
 pub struct CacheFile(pub Arc<File>);
 
 impl CacheFile {
-    /// Whether it is the end of a pipe instead, for a caller who asked for that ([`GetRequest::pipe`]) and a host
-    /// that has no room for the content. Then the bytes of the request come through it once and in order, each
-    /// after a report that names it; nothing else is kept of them.
+    /// Whether this is a pipe, which only callers that set [`GetRequest::pipe`] get when the cache is bypassed. The
+    /// requested bytes then arrive once and in order, each after the progress event that announces it.
     pub fn is_pipe(&self) -> bool {
         let found = self.0.metadata();
         found.is_ok_and(|found| found.file_type().is_fifo())
     }
 }
 
-/// What happens to a download, in this order: `Started`, any number of `Progress`, `Done`.
+/// An event of a download. The order is `Started`, any number of `Progress`, then `Done`.
 ///
-/// `Restarted` may come at any time before `Done`; then all begins again with `Started`.
+/// `Restarted` may come at any time before `Done`, and is followed by a new `Started`.
 #[derive(Debug, Clone)]
 pub enum GetEvent {
     /// The version and, if it has one, the length are known.
     Started(Started),
     /// More bytes are in the file.
     Progress(GetProgress),
-    /// Everything so far counts no more: the content changed at the source, or a block that was shown was found false.
-    /// Also where the same version follows, bytes that were read already may be others now.
+    /// All progress so far is invalid: the content changed at the source, or a reported block was wrong. Bytes that
+    /// were already read may differ even if the same version follows.
     Restarted,
     /// Every byte is in the file and verified, and the digest, if there is one, is right.
     Done(GetSummary),
@@ -165,65 +161,65 @@ pub struct Started {
     pub id: String,
     /// The task that this download is part of.
     pub task: TaskId,
-    /// Which version of it: a stream that was begun may go on only with bytes of the same one, and only if what it
-    /// has of it is still the same.
+    /// The version. A stream may continue after a restart only if the version and the bytes that it has already
+    /// delivered are unchanged.
     pub version: VersionId,
-    /// The length of the whole content, also when only a range was asked for.
+    /// The length of the whole content, even for a range request.
     pub length: Option<u64>,
-    /// Where the bytes appear.
+    /// The file that receives the bytes.
     pub file: CacheFile,
 }
 
-/// How far a download is.
+/// The progress of a download.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GetProgress {
     /// Bytes of the request that are in the file.
     pub done_bytes: u64,
-    /// Bytes of the request in all, once known.
+    /// Total number of requested bytes, once known.
     pub length: Option<u64>,
     /// Of `done_bytes`, those that came from peers.
     pub from_peers: u64,
     /// Of `done_bytes`, those that this node read from the source.
     pub from_source: u64,
-    /// Of `done_bytes`, those that were here before the request.
+    /// Of `done_bytes`, those that were already cached.
     pub from_cache: u64,
     /// Peers that the task exchanges blocks with.
     pub peers: u32,
-    /// Ranges of the file that are readable since the last report, none of them reported before.
+    /// Ranges of the file that became readable since the last event.
     pub runs: Vec<Range<u64>>,
     /// Every byte from the start of the request up to this offset of the file is readable.
     pub contiguous: u64,
 }
 
-/// How a download ended well.
+/// The result of a successful download.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct GetSummary {
     /// Bytes of the request.
     pub bytes: u64,
-    /// From request to verified end.
+    /// Time from the request to the end of verification.
     pub seconds: f64,
     /// Bytes that came from peers.
     pub from_peers: u64,
     /// Bytes that this node read from the source.
     pub from_source: u64,
-    /// Bytes that were here before the request.
+    /// Bytes that were already cached.
     pub from_cache: u64,
     /// Peers that gave at least one block.
     pub peers: u32,
-    /// Whether the whole was compared with a digest that the caller or the source gave.
+    /// Whether the whole file was checked against a digest from the caller or the source.
     pub digest_checked: bool,
     /// That digest.
     pub digest: Option<Digest>,
-    /// What the user should know although all went well.
+    /// A warning for the user.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,
 }
 
-/// A task as its callers can name it.
+/// Identifies a task in a request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum TaskName {
-    /// By what was downloaded, without headers and certificates of its own.
+    /// By URL, for a download without selecting headers or its own certificates.
     Url {
         /// The URL as it was downloaded.
         url: Url,
@@ -236,21 +232,21 @@ pub enum TaskName {
     Id(TaskId),
 }
 
-/// A request to forget a task.
+/// A request to remove a task.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RemoveRequest {
-    /// Which.
+    /// The task to remove.
     pub what: TaskName,
-    /// Whether every node of the cluster shall forget it.
+    /// Whether to remove it from every node of the cluster.
     pub cluster: bool,
 }
 
-/// What a removal achieved.
+/// The result of a removal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RemoveOutcome {
     /// The task that was named.
     pub task: TaskId,
-    /// Whether anything of it was here.
+    /// Whether this node had the task.
     pub was_here: bool,
     /// Bytes of disk that became free here.
     pub freed_bytes: u64,

@@ -1,4 +1,4 @@
-//! The node as a library: what programs in the same process, and the control socket, ask it.
+//! The node's API for programs in the same process and for the control socket.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use crate::get::{
 use crate::here::Here;
 use crate::store::{Returns, RoomWatch, RoomWatches};
 
-/// A running node. Clones are cheap and mean the same node; dropping them does not stop it.
+/// A handle to a running node. It is cheap to clone, and dropping it does not stop the node.
 #[derive(Debug, Clone)]
 pub struct Handle {
     pub(crate) commands: mpsc::Sender<Command>,
@@ -33,10 +33,11 @@ pub struct Handle {
 }
 
 impl Handle {
-    /// Begins a download, or joins the one under way. Dropping the [`Download`] leaves it.
+    /// Starts a download, or joins a running one. Dropping the [`Download`] leaves it.
     ///
     /// # Errors
-    /// Only if the node stops. What goes wrong with the download itself is told through it.
+    ///
+    /// Only if the node is stopping. The [`Download`] reports all other failures.
     pub async fn get(&self, caller: Caller, mut request: GetRequest) -> Result<Download, GetError> {
         self.here.localise(&mut request).await;
         let (sender, download) = Download::channel();
@@ -52,36 +53,37 @@ impl Handle {
         Ok(download)
     }
 
-    /// For a download, of `task` if that became known, that goes on without the node because its cache had no place.
+    /// Watches for free space on behalf of a download that bypasses the full cache. Pass its `task` if known.
     pub fn watch_place(&self, task: Option<TaskId>) -> RoomWatch {
         self.places.watch(task, Returns::default())
     }
 
-    /// The node at a glance; empty if it stops.
+    /// Returns the node's status, or the default value if the node is stopping.
     pub async fn status(&self) -> Status {
         self.ask(Command::Status).await.unwrap_or_default()
     }
 
-    /// Every peer it knows.
+    /// Lists all known peers.
     pub async fn peers(&self) -> Vec<PeerView> {
         self.ask(Command::Peers).await.unwrap_or_default()
     }
 
-    /// Every task it stores anything of or waits for, of every user.
+    /// Lists all stored or requested tasks, of all users.
     pub async fn tasks(&self) -> Vec<TaskView> {
         self.ask(Command::Tasks).await.unwrap_or_default()
     }
 
-    /// Of the tasks that are nobody's own, so many of those used last.
+    /// Lists up to `count` recently used tasks, omitting private ones.
     pub(crate) async fn newest_tasks(&self, count: usize) -> Vec<TaskView> {
         let newest = self.ask(|reply| Command::NewestTasks(count, reply)).await;
         newest.unwrap_or_default()
     }
 
-    /// Forgets a task, here or everywhere.
+    /// Removes a task from this node or from the whole cluster.
     ///
     /// # Errors
-    /// If it is not here, in use, or the node stops. Nothing was removed then.
+    ///
+    /// If the task is unknown or in use, or the node is stopping. Nothing is removed.
     pub async fn remove(
         &self,
         caller: Caller,
@@ -96,12 +98,12 @@ impl Handle {
             .ok_or_else(stopping)?
     }
 
-    /// Begins to stop the node: it says farewell to its peers and writes what it has. Returns at once.
+    /// Starts a graceful shutdown, which notifies peers and flushes the store. Returns immediately.
     pub fn shutdown(&self) {
         self.leave.cancel();
     }
 
-    /// Has the node's page show further counters, whose prefix is not yet `dfnode_`. For the first who asks.
+    /// Adds counters to `/metrics`, which prefixes their names with `dfnode_`. Only the first call has an effect.
     pub fn show_metrics(&self, rows: impl Fn() -> Vec<MetricRow> + Send + Sync + 'static) {
         self.metrics.set(Box::new(rows));
     }
@@ -111,7 +113,7 @@ impl Handle {
         self.activity.idle_for(Clock::now())
     }
 
-    /// The node's name among its peers.
+    /// The node's peer id.
     pub const fn peer(&self) -> PeerId {
         self.me
     }

@@ -1,4 +1,4 @@
-//! A node from start to stop: opens what it needs, runs the loop, and closes it all again.
+//! Starts and stops a node.
 
 use std::io;
 use std::net::SocketAddr;
@@ -34,13 +34,13 @@ use crate::status::StatusPage;
 use crate::store::{OpenError, Opened, Store, StoreEvent, StoredTask, clear, give_room};
 use crate::transport::{BindError, Incoming, Transport, TransportConfig};
 
-/// Others may reach the socket in the node's folder, but not list it; keys and cache are closed to them.
+/// Other users can reach the socket in the node's folder but cannot list the folder or read keys and cache.
 const FOLDER_MODE: u32 = 0o711;
 /// The folder of the cache within the node's.
 const CACHE_FOLDER: &str = "cache";
-/// What the key of credentials' hashes is derived for.
+/// Key derivation context for hashing credentials.
 const CREDENTIAL_PURPOSE: &str = "dfnode 1 credential hash";
-/// How long the node's own tasks may take to end.
+/// How long shutdown waits for background tasks.
 const FAREWELL: Duration = Duration::from_secs(5);
 
 /// Why a node does not start. Nothing of it is left running.
@@ -51,37 +51,37 @@ pub enum StartError {
     Folder {
         /// The folder, or the file in it.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         #[source]
         source: io::Error,
     },
-    /// The node's key is there but unusable, or cannot be made.
+    /// The node's key is unusable or cannot be created.
     #[error(transparent)]
     Identity(#[from] IdentityError),
     /// The cache does not open: another node may be using it.
     #[error(transparent)]
     Store(#[from] OpenError),
-    /// The port for peers cannot be had.
+    /// The port for peers cannot be bound.
     #[error(transparent)]
     Bind(#[from] BindError),
-    /// Sources cannot be read: a certificate file is missing or no certificate.
+    /// The source client cannot be set up: a certificate file is missing or invalid.
     #[error(transparent)]
     Source(#[from] SourceSetupError),
     /// The socket for local callers cannot be opened.
     #[error(transparent)]
     Control(#[from] ListenError),
-    /// The status page cannot be shown there.
+    /// The port of the status page cannot be bound.
     #[error("cannot show the status page on {addr}")]
     Status {
-        /// Where.
+        /// The configured address.
         addr: SocketAddr,
-        /// Why.
+        /// The underlying error.
         #[source]
         source: io::Error,
     },
 }
 
-/// A node that runs. Dropping it ends it at once, without a farewell to its peers.
+/// A running node. Dropping it stops it immediately, without notifying its peers.
 #[derive(Debug)]
 pub struct Node {
     handle: Handle,
@@ -95,7 +95,7 @@ pub struct Node {
 }
 
 impl Node {
-    /// Opens the store, the sockets and the door for local callers, and starts to look for the cluster.
+    /// Opens the store, the peer port and the control socket, and starts looking for the cluster.
     ///
     /// Must be called within a multi-threaded tokio runtime.
     ///
@@ -105,7 +105,7 @@ impl Node {
         let cache = config.data.join(CACHE_FOLDER);
         for _ in 0..full_disk::MAX_REMOVED_FILES {
             match Box::pin(Self::begin(config.clone())).await {
-                // On some file systems nothing can be opened without room: the cache gives some.
+                // Some file systems need free space even to open a file, so evict from the cache and retry.
                 Err(error)
                     if full_disk::can_cache_make_room(&error, &cache) && give_room(&cache) => {}
                 outcome => return outcome,
@@ -114,10 +114,11 @@ impl Node {
         Box::pin(Self::begin(config)).await
     }
 
-    /// Removes what the cache of the node with the folder `data` holds, for one that is not to come back.
+    /// Empties the cache in the data folder of a node that will not run again.
     ///
     /// # Errors
-    /// If a node runs there, or what the system said.
+    ///
+    /// If a node is running there, or on an I/O error.
     pub fn remove_cache(data: &Path) -> io::Result<()> {
         clear(&data.join(CACHE_FOLDER))
     }
@@ -188,31 +189,31 @@ impl Node {
         })
     }
 
-    /// The door to the node; it may be cloned and given away.
+    /// Returns a cloneable handle to the node.
     pub fn handle(&self) -> Handle {
         self.handle.clone()
     }
 
-    /// Where it listens for peers.
+    /// The address on which the node listens for peers.
     pub const fn listen_addr(&self) -> SocketAddr {
         self.listen
     }
 
-    /// Where its status page is, if it has one.
+    /// The address of the status page, if enabled.
     pub const fn status_addr(&self) -> Option<SocketAddr> {
         self.status
     }
 
-    /// Waits until the node was told to stop, then until it has: peers know, and what it holds is on disk.
+    /// Waits until the node has been shut down, has notified its peers and has flushed its store.
     pub async fn stopped(mut self) {
-        // A panic of the loop has been reported as such; the rest is closed all the same.
+        // A panic in the loop has already been reported. Clean up regardless.
         let _ = (&mut self.looping).await;
         self.end().await;
         self.store.flush().await;
         info!("node stopped");
     }
 
-    /// Ends the node at once, without a farewell, as a crash would; returns when its folder is free again.
+    /// Stops the node without notifying its peers, as a crash would. Returns when its folder is free again.
     pub async fn kill(mut self) {
         self.stop.cancel();
         let _ = (&mut self.looping).await;
@@ -238,7 +239,7 @@ impl Drop for Node {
     }
 }
 
-/// What a node stands on: its folder, its name, its port.
+/// The store, identity and sockets that a node opens at startup.
 struct Resources {
     store: Store,
     stored: Vec<StoredTask>,
@@ -371,7 +372,7 @@ async fn bind(config: &Config, identity: &Identity) -> Result<(Transport, Incomi
     }
 }
 
-/// Where others may be, and how long to listen for them before acting alone.
+/// Starts discovery. Also returns the join timeout, if there are addresses to join.
 fn look_around(
     config: &Config,
     me: PeerId,
@@ -399,7 +400,7 @@ fn look_around(
     (discovery, patience)
 }
 
-/// Where peers are told to find this node.
+/// The addresses to advertise to peers.
 fn addresses(config: &Config, transport: &Transport) -> Vec<SocketAddr> {
     let port = transport.local_addr().port();
     let mut addrs: Vec<SocketAddr> = if config.advertise.is_empty() {

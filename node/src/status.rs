@@ -1,5 +1,5 @@
-//! The status page: what a node does, for people, scripts and Prometheus. Read-only, and for this host alone unless it is
-//! told to listen elsewhere.
+//! Serves the status page, the JSON API and Prometheus metrics. The server is read-only and listens on loopback by
+//! default.
 
 mod metrics;
 mod page;
@@ -29,14 +29,14 @@ use url::form_urlencoded;
 use crate::get::TaskView;
 use crate::handle::Handle;
 
-/// Connections to the page at once.
+/// Maximum number of concurrent connections.
 const MAX_CONNECTIONS: usize = 64;
-/// A connection lives no longer.
+/// Maximum lifetime of a connection.
 const CONNECTION_PATIENCE: Duration = Duration::from_mins(1);
-/// Between two tries to take a connection when the system has no room.
+/// Backoff after a failed `accept`.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// The port of the page, open but not served yet.
+/// The bound listener of the status page.
 #[derive(Debug)]
 pub(crate) struct StatusPage {
     listener: TcpListener,
@@ -53,7 +53,7 @@ impl StatusPage {
         Ok(Self { listener, addr })
     }
 
-    /// Where it is.
+    /// The local address.
     pub(crate) const fn addr(&self) -> SocketAddr {
         self.addr
     }
@@ -93,7 +93,7 @@ async fn converse(stream: TcpStream, handle: Handle, for_all: bool) {
     let service = service_fn(move |request: Request<Incoming>| {
         let handle = handle.clone();
         async move {
-            // Of a page that others may open, the names under which they do so are not known here.
+            // On other addresses than loopback, the legitimate host names are unknown.
             let is_meant = for_all || names_this_host(request.headers().get(HOST));
             let answer = if is_meant {
                 answer(&request, &handle).await
@@ -163,7 +163,7 @@ async fn answer(request: &Request<Incoming>, handle: &Handle) -> Answer {
     }
 }
 
-/// All tasks, or with `newest=COUNT` so many of those used last.
+/// Lists all visible tasks, or with `newest=COUNT` the most recently used ones.
 async fn tasks(query: &str, handle: &Handle) -> Answer {
     let mut query = form_urlencoded::parse(query.as_bytes());
     let Some((_, count)) = query.find(|(name, _)| name == "newest") else {
@@ -179,13 +179,13 @@ async fn tasks(query: &str, handle: &Handle) -> Answer {
     }
 }
 
-/// Whoever opens the page is unknown: tasks that somebody's credentials fetched are not for everybody.
+/// Removes private tasks, because clients of the page are not authenticated.
 fn visible(mut tasks: Vec<TaskView>) -> Vec<TaskView> {
     tasks.retain(|task| task.owners.is_none());
     tasks
 }
 
-/// Whether a request was meant for this host, and not sent here by a web page under a name of its own.
+/// Whether the `Host` header names loopback. This guards against DNS rebinding.
 fn names_this_host(host: Option<&HeaderValue>) -> bool {
     let Some(host) = host.and_then(|host| host.to_str().ok()) else {
         return false;

@@ -1,4 +1,4 @@
-//! Private stays private.
+//! Private content reaches only callers that the source authorizes.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Since when nothing goes on: an embedded node leaves when that is long enough.
+//! Tracks how long the node has been idle, so that an embedded node knows when to exit.
 
 use std::sync::Mutex;
 use std::sync::PoisonError;
@@ -6,22 +6,22 @@ use std::time::Duration;
 
 use dfnode_gossip::Now;
 
-/// Whether the node serves anybody.
+/// The time at which the node became idle, or `None` while it is busy.
 #[derive(Debug)]
 pub(crate) struct Activity(Mutex<Option<Now>>);
 
 impl Activity {
-    /// Idle since the node began.
+    /// Starts in the idle state.
     pub(crate) const fn new(now: Now) -> Self {
         Self(Mutex::new(Some(now)))
     }
 
-    /// Something goes on.
+    /// Marks the node as busy.
     pub(crate) fn busy(&self) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = None;
     }
 
-    /// Whether something goes on now.
+    /// Marks the node as busy or idle.
     pub(crate) fn set(&self, now: Now, is_busy: bool) {
         let mut since = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if is_busy {
@@ -31,7 +31,7 @@ impl Activity {
         }
     }
 
-    /// How long nothing has been going on; `None` while something is.
+    /// How long the node has been idle; `None` while it is busy.
     pub(crate) fn idle_for(&self, now: Now) -> Option<Duration> {
         self.0
             .lock()

@@ -1,7 +1,7 @@
-//! Bytes of the cache are compared with their digests before a caller sees them.
+//! Verifies cached bytes against their digests before a caller sees them.
 //!
-//! The store knows which of them are in doubt: those that an earlier process wrote, those of a file that somebody
-//! touched. What is damaged is dropped there, fetched again by the tracker, and never shown.
+//! The store knows which blocks need this: those written before a restart, and those of a file that was modified
+//! externally. It drops damaged blocks, and the tracker fetches them again.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -13,42 +13,41 @@ use super::{DriverContext, Report};
 use crate::get::{DownloadSender, GetError};
 use crate::store::ReadError;
 
-/// Bytes compared before more of them is shown. The caller should find them in memory: so they are few, and the next ones
-/// wait for the caller.
+/// Bytes verified at a time. Slices are small and paced by the caller, so that it finds them in the page cache.
 const SLICE_BYTES: u64 = 8 * 1024 * 1024;
 
-/// What one caller is not shown yet because it is not compared yet.
+/// Tracks the cached ranges that are withheld from one caller until they are verified.
 pub(super) struct Audit {
     context: DriverContext,
     task: TaskId,
-    /// What lay in the file when the caller came; lowest first.
+    /// The ranges that were cached when the caller arrived, in ascending order.
     had: Vec<Range<u64>>,
-    /// The same, less what was compared.
+    /// The parts of `had` that are not verified yet.
     unseen: VecDeque<Range<u64>>,
-    /// How often the file had been touched when the caller came.
+    /// The file's count of external modifications when the caller arrived.
     touches: u64,
     running: Option<Running>,
-    /// Whether all that the caller gets was compared after the last of it came.
+    /// Whether the final check has passed.
     closed: bool,
 }
 
 struct Running {
     slice: Range<u64>,
-    /// The last look at everything: the caller knows it already.
+    /// Whether this is the final check, which covers bytes that the caller has already seen.
     is_closing: bool,
     work: JoinHandle<Result<Vec<BlockIndex>, ReadError>>,
 }
 
-/// What a slice turned out to be.
+/// The result of verifying a slice.
 pub(super) struct Audited {
-    /// Blocks that are dropped.
+    /// Blocks that the store dropped.
     pub(super) damaged: Vec<BlockIndex>,
     /// Whether the caller was shown them.
     pub(super) were_seen: bool,
 }
 
 impl Audit {
-    /// Of `had`, what lies in the file when the caller comes.
+    /// Creates an audit of `had`, the ranges that are cached when the caller arrives.
     pub(super) fn new(context: DriverContext, task: TaskId, had: &[Range<u64>]) -> Self {
         let touches = context.store.touches(task);
         Self {
@@ -62,7 +61,7 @@ impl Audit {
         }
     }
 
-    /// The file is another one: what lay in the older is of no interest.
+    /// Resets the audit after the file was replaced.
     pub(super) fn restart(&mut self) {
         self.had.clear();
         self.unseen.clear();
@@ -70,21 +69,21 @@ impl Audit {
         self.closed = false;
     }
 
-    /// What must not be shown yet, lowest first.
+    /// The ranges that must still be withheld, in ascending order.
     pub(super) fn unseen(&self) -> Vec<Range<u64>> {
         let running = self.running.iter().filter(|running| !running.is_closing);
         let running = running.map(|running| running.slice.clone());
         running.chain(self.unseen.iter().cloned()).collect()
     }
 
-    /// What lies in the file now.
+    /// The ranges that are currently cached.
     pub(super) fn still_there(&self) -> Vec<Range<u64>> {
         let progress = self.context.store.progress(self.task);
         progress.map_or_else(Vec::new, |progress| progress.borrow().byte_runs())
     }
 
-    /// Whether `wanted`, all of which is there, is as it was verified. If that is not known yet, a last look begins;
-    /// it costs next to nothing unless somebody touched the file meanwhile.
+    /// Returns whether the fully downloaded range `wanted` has passed the final check, and starts that check if
+    /// necessary. It is cheap unless the file was modified externally.
     pub(super) fn close(&mut self, wanted: &Range<u64>) -> bool {
         if self.running.is_none() && !self.closed {
             self.begin(wanted.clone(), true);
@@ -94,7 +93,7 @@ impl Audit {
 
     fn begin(&mut self, slice: Range<u64>, is_closing: bool) {
         let (context, task, range) = (self.context.clone(), self.task, slice.clone());
-        // What lay there was compared slice by slice, the first perhaps hours ago.
+        // The cached ranges were verified slice by slice, the first possibly hours ago.
         let mut had = self.had.iter();
         let is_compared =
             is_closing && had.any(|had| had.start <= range.start && range.end <= had.end);
@@ -114,11 +113,11 @@ impl Audit {
         });
     }
 
-    /// Compares the next slice, once `caller` has fetched what it was told of the last. Never returns when there is nothing
-    /// to do.
+    /// Verifies the next slice once `caller` has consumed its pending events. Never returns if nothing is left.
     ///
     /// # Cancel safety
-    /// The slice goes on, and the next call takes it up.
+    ///
+    /// Verification continues in the background, and the next call picks up the result.
     pub(super) async fn next(&mut self, caller: &DownloadSender) -> Result<Audited, GetError> {
         if self.running.is_none() {
             caller.caught_up().await;
@@ -140,7 +139,7 @@ impl Audit {
         self.running = None;
         let damaged = match outcome {
             Ok(Ok(damaged)) => damaged,
-            // A task that is gone shows nothing, and the caller hears of it from the task itself.
+            // The task was removed. The caller learns this from the task's state.
             Ok(Err(ReadError::Absent)) => Vec::new(),
             Ok(Err(error)) => {
                 let what = error.to_string();

@@ -1,4 +1,4 @@
-//! What every task of the driver may use.
+//! Resources shared by the driver's background tasks.
 
 use std::future::Future;
 use std::path::PathBuf;
@@ -31,7 +31,7 @@ pub(crate) struct DriverContext {
     pub(crate) limits: Limits,
     /// Keys the hashes of callers' credentials; equal in the whole cluster.
     pub(crate) credential_key: [u8; 32],
-    /// How old a validation may be for a caller who does not say.
+    /// Maximum age of a validation, unless the caller sets one.
     pub(crate) max_age: Duration,
     pub(crate) about: Arc<super::views::AboutMe>,
     pub(crate) stats: Arc<Stats>,
@@ -39,25 +39,25 @@ pub(crate) struct DriverContext {
     pub(crate) faults: Faults,
     pub(crate) reports: mpsc::Sender<Report>,
     pub(crate) tasks: TaskTracker,
-    /// Asks the loop to say farewell and end.
+    /// Asks the loop to leave the cluster gracefully and exit.
     pub(crate) leave: CancellationToken,
     /// Ends everything at once.
     pub(crate) stop: CancellationToken,
 }
 
-/// How fast bytes may flow.
+/// Bandwidth limits.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Limits {
-    /// What the host receives.
+    /// The host's total download rate.
     pub(crate) download: Limiter,
-    /// What the host sends.
+    /// The host's total upload rate.
     pub(crate) upload: Limiter,
-    /// What one task receives, unless its caller says otherwise.
+    /// The download rate of one task, unless its caller sets one.
     pub(crate) task: Option<ByteRate>,
 }
 
 impl DriverContext {
-    /// Runs work beside the loop until it ends or the node stops.
+    /// Runs `work` in the background until it ends or the node stops.
     pub(crate) fn spawn<F>(&self, work: F) -> AbortHandle
     where
         F: Future<Output = ()> + Send + 'static,
@@ -65,7 +65,7 @@ impl DriverContext {
         self.spawn_in(Span::none(), work)
     }
 
-    /// The same, with every line of the log marked.
+    /// Like [`Self::spawn`], within a tracing span.
     pub(crate) fn spawn_in<F>(&self, span: Span, work: F) -> AbortHandle
     where
         F: Future<Output = ()> + Send + 'static,
@@ -77,7 +77,7 @@ impl DriverContext {
         self.tasks.spawn(work.instrument(span)).abort_handle()
     }
 
-    /// Tells the loop; waits while it is behind. Lost once the node stops.
+    /// Sends a report to the loop, waiting while the channel is full. The report is dropped if the node has stopped.
     pub(crate) async fn report(&self, report: Report) {
         let _ = self.reports.send(report).await;
     }

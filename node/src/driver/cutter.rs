@@ -1,22 +1,22 @@
-//! Cuts the bytes of source answers into blocks.
+//! Splits the source's response bodies into blocks.
 
 use std::ops::Range;
 
 use bytes::{Bytes, BytesMut};
 use dfnode_tracker::{BlockIndex, Layout};
 
-/// Collects bytes until a block is whole, over as many answers as it takes.
+/// Buffers bytes until a block is complete, across any number of responses.
 pub(super) struct Cutter {
     layout: Layout,
     run: Range<u32>,
     next: u32,
-    /// Bytes of the present answer that are not wanted any more.
+    /// Bytes to discard from the start of the current response.
     skip: u64,
     buffer: BytesMut,
 }
 
 impl Cutter {
-    /// Cuts the blocks of `run`, of whose first `begun` is here already.
+    /// Creates a cutter for the blocks of `run`. `begun` is the stored prefix of the first block.
     pub(super) fn new(layout: Layout, run: Range<u32>, begun: &[u8]) -> Self {
         let mut cutter = Self {
             layout,
@@ -31,12 +31,12 @@ impl Cutter {
         cutter
     }
 
-    /// The place in the resource of the next byte that is wanted.
+    /// The offset in the resource of the next byte that is needed.
     pub(super) fn position(&self) -> u64 {
         self.layout.range_of(BlockIndex(self.next)).start + self.buffer.len() as u64
     }
 
-    /// An answer begins whose first byte lies at `offset`. Whether it brings the next byte.
+    /// Starts a response whose first byte is at `offset`. Returns `false` if that would leave a gap.
     #[must_use]
     pub(super) fn begin_answer(&mut self, offset: u64) -> bool {
         let skip = self.position().checked_sub(offset);
@@ -49,7 +49,7 @@ impl Cutter {
         self.next..self.run.end
     }
 
-    /// The begin of a block that is not whole yet, if there is any.
+    /// The buffered prefix of an incomplete block, if any.
     pub(super) fn begun(&self) -> Option<(BlockIndex, &[u8])> {
         let is_begun = !self.is_done() && !self.buffer.is_empty();
         is_begun.then(|| (BlockIndex(self.next), &self.buffer[..]))

@@ -1,4 +1,4 @@
-//! Downloads from the source alone: no peer is asked, nothing of the cache is believed, nothing is kept.
+//! Direct downloads, which read from the source and bypass both peers and the cache.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -20,23 +20,24 @@ use crate::source::{HeadAt, SourceEvent, SourceRequest};
 use crate::store::{Returns, RoomWatch};
 use crate::whole_digest::Algorithm;
 
-/// Reads in a row that may fail without a byte.
+/// Maximum number of consecutive reads that fail without progress.
 const MAX_FAILURES: u32 = 5;
-/// The pause after the first of them; doubled each time.
+/// Base of the exponential backoff between retries.
 const FIRST_PAUSE: Duration = Duration::from_millis(200);
-/// How long all of them together may wait for one. A single read waits as long.
+/// How long all retries together may go without progress. A single read has the same timeout.
 const MAX_SILENCE: Duration = Duration::from_secs(290);
-/// A file that changed so often under one download is another with each answer.
+/// A file that changes more often during one download is assumed to differ in every response.
 const MAX_RESTARTS: u32 = 3;
-/// A source that asks for more patience than this is given up.
+/// The download fails if the source asks for a longer backoff.
 const MAX_PAUSE: Duration = Duration::from_mins(1);
 
-/// Who has been given more than such a part of what is left does not come back to the cache: it would wait for as long
-/// until its peers have brought that once more.
+/// A download returns to the cache only while it has delivered at most 1/N of what remains. The caller has to wait
+/// while the delivered bytes are fetched again.
 const MAX_GIVEN_PART: u64 = 4;
 
-/// Serves one caller from the source, until it has everything or has left; or comes back to the cache, for which `place`
-/// looks: then it is returned, with how often it has come back in vain.
+/// Serves one caller from the source until the download ends or the caller leaves.
+///
+/// If `place` finds free space in the cache first, returns the caller and its record of failed returns to the cache.
 pub(super) async fn run(
     context: &DriverContext,
     task: TaskId,
@@ -54,7 +55,7 @@ pub(super) async fn run(
         ended = serve(context, task, id, &asker, place.as_mut()) => ended,
     };
     match ended {
-        // A caller who left meanwhile is told nothing.
+        // The caller may have left.
         Ok(summary) => drop(sender.send(GetEvent::Done(summary))),
         Err(Stop::Failed(error)) => sender.fail(error),
         Err(Stop::CacheHasRoom) => {
@@ -68,7 +69,7 @@ pub(super) async fn run(
 /// Why a download from the source ends early.
 enum Stop {
     Failed(GetError),
-    /// There is place in the cache by now.
+    /// The cache has free space again.
     CacheHasRoom,
 }
 
@@ -87,13 +88,13 @@ struct Direct<'a> {
     limiter: Limiter,
     sink: Sink,
     meta: Option<Meta>,
-    /// What was read, without a gap.
+    /// The contiguous range that has been read.
     done: Range<u64>,
-    /// How far any read came, also of those that do not count any more.
+    /// The highest offset reached, including by discarded attempts.
     furthest: u64,
-    /// Whether the source is asked by plain GETs alone, because it contradicted itself.
+    /// Whether only plain GETs are sent, because the source's responses were inconsistent.
     is_plain: bool,
-    /// What all of it hashed to where the source says otherwise.
+    /// The digest of the first attempt, if it differed from the one that the source announced.
     doubted: Option<Digest>,
     place: Option<&'a mut RoomWatch>,
 }
@@ -134,7 +135,7 @@ async fn serve(
 }
 
 impl Direct<'_> {
-    /// Reads extent after extent, and again where one failed. Gives up only what a plain GET does not give either.
+    /// Reads all extents, with retries. Falls back to a plain GET if the source's responses are inconsistent.
     async fn read_all(&mut self) -> Result<(), Stop> {
         let (mut failures, mut restarts) = (0, 0);
         let mut advanced = Clock::now();
@@ -192,7 +193,7 @@ impl Direct<'_> {
         !self.is_plain && !self.context.source.is_exhausted(&request)
     }
 
-    /// What is still to be read, if anything.
+    /// The extent that remains to be read, if any.
     fn next_extent(&self) -> Option<Extent> {
         let Some(meta) = &self.meta else {
             return Some(Extent::Probe);
@@ -215,7 +216,7 @@ impl Direct<'_> {
         wanted(self.asker.request.range, Some(length))
     }
 
-    /// One read: an error of ours ends the download, one of the source is up to the caller.
+    /// Performs one read. The outer error ends the download; the inner one is the source's and may be retried.
     async fn read(&mut self, extent: Extent) -> Result<Result<(), SourceFailure>, Stop> {
         let limits = vec![self.context.limits.download.clone(), self.limiter.clone()];
         let request = SourceRequest {
@@ -266,7 +267,7 @@ impl Direct<'_> {
     }
 
     async fn can_come_back(&mut self) -> bool {
-        // What has no validator is another version to whoever reads it next.
+        // Without a validator, the next read would count as another version.
         let meta = self.meta.as_ref().filter(|meta| !meta.single);
         let Some(length) = meta.and_then(|meta| meta.layout.length()) else {
             return false;
@@ -348,15 +349,15 @@ impl Direct<'_> {
             .map_err(|_| GetError::Cancelled)
     }
 
-    /// What the source says that the whole hashes to, if the caller wants the whole and does not know better.
+    /// The digest that the source announces, if the caller wants the whole file and named no digest.
     fn stated<'m>(&self, meta: &'m Meta) -> Option<&'m Digest> {
         let request = &self.asker.request;
         let is_asked = expected(request).is_none() && request.range.is_none();
         meta.digest.as_ref().filter(|_| is_asked)
     }
 
-    /// Checks what was read. `None` if it is to be read once more: the source says that it should hash to something else,
-    /// and only a second read shows which of the two is wrong.
+    /// Verifies the download. Returns `None` if it must be repeated: its digest differs from the announced one, and
+    /// only a second read shows which is wrong.
     async fn finish(&mut self, began: Now) -> Result<Option<GetSummary>, GetError> {
         let meta = self.meta.as_ref();
         let length = meta
@@ -398,7 +399,7 @@ impl Direct<'_> {
     }
 }
 
-/// A pipe for who takes one: the content may be larger than this host's disk.
+/// Uses a pipe if the caller accepts one, because the content may be larger than this host's disk.
 async fn new_sink(context: &DriverContext, request: &GetRequest) -> Result<Sink, GetError> {
     if request.pipe {
         let first = request.range.map_or(0, |(first, _)| first);
@@ -407,7 +408,7 @@ async fn new_sink(context: &DriverContext, request: &GetRequest) -> Result<Sink,
     Sink::file(&context.data).await
 }
 
-/// What all of it must hash to; a part of it hashes to nothing that anybody knows.
+/// The digest that the caller expects. A range cannot be checked against it.
 fn expected(request: &GetRequest) -> Option<&Digest> {
     let named = request.content.as_ref().map(|content| &content.digest);
     let expected = request.digest.as_ref().or(named);

@@ -1,4 +1,4 @@
-//! Where the bytes of a download from the source alone go: a file without a name, or a pipe to the caller.
+//! The destination of a direct download: an unlinked file, or a pipe to the caller.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -18,14 +18,14 @@ use crate::disk::is_full;
 use crate::get::{CacheFile, GetError};
 use crate::whole_digest::{self, Algorithm, Hasher};
 
-/// The place of a download's bytes.
+/// The destination of a download's bytes.
 pub(super) enum Sink {
-    /// All of them stay until the caller has them.
+    /// Keeps all bytes on disk until the caller has read them.
     File {
         written: Arc<File>,
         shown: Arc<File>,
     },
-    /// None of them stays: this host may have no room.
+    /// Needs no disk space.
     Pipe(Pipe),
 }
 
@@ -33,13 +33,13 @@ pub(super) enum Sink {
 pub(super) struct Pipe {
     sender: pipe::Sender,
     shown: Arc<File>,
-    /// The place in the content of the next byte that goes in.
+    /// The content offset of the next byte to write.
     next: u64,
     hasher: Hasher,
 }
 
 impl Sink {
-    /// A file in `folder` that is gone with its last descriptor: whoever gets it cannot change it.
+    /// Creates an unlinked file in `folder`. The caller gets a read-only descriptor.
     pub(super) async fn file(folder: &Path) -> Result<Self, GetError> {
         let folder = folder.to_owned();
         let made = spawn_blocking(move || nameless_file(&folder)).await;
@@ -66,14 +66,14 @@ impl Sink {
         }))
     }
 
-    /// Hashes what will go through a pipe by this algorithm, too. Nothing may have gone through it yet.
+    /// Sets the algorithm that hashes a pipe's bytes. Must be called before the first write.
     pub(super) fn hash_by(&mut self, algorithm: Algorithm) {
         if let Self::Pipe(pipe) = self {
             pipe.hasher = Hasher::new(&[algorithm]);
         }
     }
 
-    /// What the caller reads.
+    /// The descriptor that the caller reads from.
     pub(super) fn shown(&self) -> CacheFile {
         CacheFile(Arc::clone(match self {
             Self::File { shown, .. } => shown,
@@ -81,13 +81,14 @@ impl Sink {
         }))
     }
 
-    /// Whether the caller may be told the length of a stream once it ended: it would begin a pipe anew.
+    /// Whether `Started` may be repeated to report a stream's final length. The reader of a pipe would start over.
     pub(super) const fn may_be_shown_again(&self) -> bool {
         matches!(self, Self::File { .. })
     }
 
-    /// Writes `bytes`, which lie at `at`; of a pipe, what lies within `wanted` and did not go through it yet.
-    /// `tell` is called with what is new before a pipe is written to, and after a file is.
+    /// Writes `bytes` at offset `at`. A pipe gets only bytes within `wanted` that it has not had yet.
+    ///
+    /// `tell` is called with the new range before a write to a pipe, and after a write to a file.
     pub(super) async fn write(
         &mut self,
         at: u64,
@@ -118,17 +119,17 @@ impl Sink {
                 bytes.advance(length(fresh.start - place.start));
                 bytes.truncate(length(fresh.end - fresh.start));
                 pipe.next = fresh.end;
-                // The caller reads what it was told of: told later, both would wait for each other.
+                // The caller reads only announced bytes, so announcing them after the write would deadlock.
                 tell(fresh)?;
                 pipe.hasher.update(&bytes);
-                // The other end is gone only with the caller.
+                // The write fails only if the caller has left.
                 let written = pipe.sender.write_all(&bytes).await;
                 written.map_err(|_| GetError::Cancelled)
             }
         }
     }
 
-    /// What all `length` bytes hash to.
+    /// Returns the digest of all `length` bytes.
     pub(super) async fn digest(
         &self,
         algorithm: Algorithm,
@@ -148,7 +149,7 @@ impl Sink {
     }
 }
 
-/// Once to write and once to read.
+/// Creates an unlinked file and returns its write and read descriptors.
 fn nameless_file(folder: &Path) -> io::Result<(File, File)> {
     let path = folder.join(format!("direct-{:016x}", ambient::seed()));
     let written = OpenOptions::new()

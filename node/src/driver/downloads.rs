@@ -20,25 +20,25 @@ use crate::get::{Caller, ContentName, DownloadSender, GetError, GetRequest, Sour
 use crate::source::check_scheme;
 use crate::store::Returns;
 
-/// Local callers at once, over all tasks.
+/// Maximum number of concurrent callers across all tasks.
 const MAX_CALLERS: usize = 4096;
-/// Who finds no place for a file waits for as long as it takes to get it at this rate, and at most so long, whether there
-/// is one then: what is passed through costs the source one more copy of all of it.
+/// A caller waits for free space as long as its download would take at this rate, up to [`MAX_PLACE_PATIENCE`]. Waiting
+/// pays because a direct download costs the source another full copy.
 const PLACE_BYTES_PER_SEC: u64 = 100_000_000;
 const MAX_PLACE_PATIENCE: Duration = Duration::from_secs(5);
-/// What a caller heard of the source longer ago is no word about now.
+/// Maximum age at which [`GetRequest::seen`] counts as current.
 const JUST_NOW: Duration = Duration::from_secs(2);
 
-/// What a caller has been through for want of a place.
+/// A caller's history of waiting for free space.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Waits {
-    /// It waited for one.
+    /// Whether it has already waited once.
     pub(super) has_waited: bool,
-    /// How often it came back in vain from reading the source by itself.
+    /// Its failed returns from a direct download to the cache.
     pub(super) returns: Returns,
 }
 
-/// What a download needs besides its request.
+/// A request with its caller and the channel for its events.
 pub(crate) struct Asker {
     pub(crate) caller: Caller,
     pub(crate) request: Arc<GetRequest>,
@@ -46,7 +46,7 @@ pub(crate) struct Asker {
 }
 
 impl Driver {
-    /// A local caller wants a URL.
+    /// Validates a caller's request and starts the download.
     pub(super) fn handle_get(&mut self, now: Now, asker: Asker) {
         if self.tasks.callers() + self.directs >= MAX_CALLERS {
             asker.sender.fail(GetError::Internal {
@@ -59,7 +59,7 @@ impl Driver {
             asker.sender.fail(GetError::Usage { what });
             return;
         }
-        // Another site's bytes would lie under this URL, for everybody who asks for it.
+        // Another site's content would be cached under this URL for all callers.
         if has_host(&asker.request) {
             let what = "`Host` is what the URL says; no header may say otherwise".to_owned();
             asker.sender.fail(GetError::Usage { what });
@@ -69,7 +69,7 @@ impl Driver {
         self.begin_or_inherit(now, asker);
     }
 
-    /// Serves a caller whose request is in order.
+    /// Starts the download for a valid request.
     pub(super) fn begin(&mut self, now: Now, asker: Asker) {
         let credential = Credential::of(&asker.request, &self.context.credential_key);
         let owner = self.owner_of(&asker.request, credential);
@@ -81,8 +81,8 @@ impl Driver {
         }
     }
 
-    /// Serves a caller who wants neither peers nor the cache, or for whom the cache has no room: the latter may come back,
-    /// as `waits` says how often it did already.
+    /// Starts a direct download, on request or because the cache cannot serve the caller. With `waits`, the download
+    /// may return to the cache once there is free space.
     fn get_direct(
         &mut self,
         task: TaskId,
@@ -111,7 +111,7 @@ impl Driver {
         });
     }
 
-    /// Lets a caller for whom there is no place wait for one.
+    /// Delays a caller, then lets it try the cache again.
     fn wait_for_place(
         &mut self,
         task: TaskId,
@@ -149,7 +149,7 @@ impl Driver {
         });
     }
 
-    /// Makes a caller part of a task.
+    /// Adds a caller to a task.
     pub(super) fn join(
         &mut self,
         now: Now,
@@ -180,7 +180,7 @@ impl Driver {
         entry.owner = entry.owner.or(owner);
         if credential.is_secret() {
             entry.authorizations.mark_credentialed();
-            // For these the source has said yes already.
+            // The source has already authorized these callers.
             if owner.is_some() || request.content.is_some() {
                 entry.authorizations.add_user(caller.uid);
             }
@@ -194,7 +194,7 @@ impl Driver {
         let lies_here = clip(&had, &wanted(request.range, None));
         let has_part =
             request.range.is_some() && request.content.is_none() && !lies_here.is_empty();
-        // What the source has just told this caller need not be asked again.
+        // The source has just authorized this caller for that version.
         if let Some((version, _)) = just_seen(&request) {
             entry
                 .authorizations
@@ -252,12 +252,12 @@ impl Driver {
         self.ask_for_room(task);
         self.ensure_file(now, task);
         self.tracker.register(now, task, wish);
-        // What the tracker asks the source now may be the answer that the gate waits for.
+        // Start the tracker's reads first: one of them may authorize this caller without a separate request.
         self.drain(now);
         self.open_gates(now, task);
     }
 
-    /// Has the file reserved anew for a further caller, where there is room only for what others wanted.
+    /// Forces a new reservation if the current one covers only the ranges of earlier callers.
     fn ask_for_room(&mut self, task: TaskId) {
         let entry = self.tasks.entries.get_mut(&task);
         if let Some(entry) = entry.filter(|entry| matches!(entry.file, FileState::Ready))
@@ -267,7 +267,7 @@ impl Driver {
         }
     }
 
-    /// What a caller's request means to the tracker.
+    /// Translates a caller's request for the tracker.
     pub(super) fn wish_of(
         &self,
         request: &GetRequest,
@@ -284,7 +284,7 @@ impl Driver {
         }
     }
 
-    /// A local caller has everything, failed, went away or belongs elsewhere.
+    /// Handles a caller that finished, failed, disconnected or must be served another way.
     pub(super) fn handle_caller_left(&mut self, now: Now, task: TaskId, caller: u64, left: Left) {
         let Some(waiting) = self.tasks.leave(&task, caller) else {
             return;
@@ -329,7 +329,7 @@ impl Driver {
                     request,
                     sender,
                 };
-                // Alone this node would only read once more what the caller was given.
+                // Without peers, returning to the cache would only read the delivered bytes from the source again.
                 let is_alone = self.gossip.members().next().is_none();
                 let waits = reached.filter(|_| !is_alone).map(|reached| {
                     let mut waits = waiting.waits;
@@ -360,7 +360,7 @@ impl Driver {
     }
 }
 
-/// What of the file is fetched for a request: the whole is compared with its digest only where the whole is here.
+/// The range to fetch for a request. Checking a digest requires the whole file.
 pub(super) fn part_of(request: &GetRequest) -> Option<Part> {
     request.range.filter(|_| request.digest.is_none())
 }
@@ -375,7 +375,7 @@ fn has_host(request: &GetRequest) -> bool {
     names.any(|name| name.eq_ignore_ascii_case("host"))
 }
 
-/// A name for a download that is short enough to be in every line of the log.
+/// A download id that is short enough for every log line.
 fn short_id(number: u64, task: TaskId) -> String {
     format!("{number:04x}{:02x}", task.as_bytes()[0])
 }

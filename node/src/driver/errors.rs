@@ -1,4 +1,4 @@
-//! What went wrong, in the words of whoever asked.
+//! Converts internal failures into errors for callers.
 
 use dfnode_tracker::{SourceFailure, TaskFailure};
 
@@ -46,7 +46,7 @@ impl From<WriteFailure> for GetError {
     }
 }
 
-/// Why nobody who waits for this task gets it.
+/// The error for all callers of a failed task.
 pub(super) fn of_task(failure: TaskFailure, entry: &Entry) -> GetError {
     match failure {
         TaskFailure::Source(failure) => failure.into(),
@@ -56,8 +56,7 @@ pub(super) fn of_task(failure: TaskFailure, entry: &Entry) -> GetError {
     }
 }
 
-/// Whether the source may still give its file to a plain GET: it says different things, or what it says of its file is
-/// not so.
+/// Whether the source's responses were inconsistent with each other or with the content. A plain GET may still work.
 pub(super) const fn is_contradiction(failure: &TaskFailure) -> bool {
     matches!(
         failure,

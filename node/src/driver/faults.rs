@@ -1,15 +1,15 @@
-//! Ways to misbehave on purpose, so that tests can show what others do about it. Only in debug builds.
+//! Fault injection for tests. Active only in debug builds.
 
 use bytes::Bytes;
 
-/// Names the fault to commit: `flip-relay` or `sign-wrong`.
+/// Names the fault to inject: `flip-relay` or `sign-wrong`.
 #[cfg(debug_assertions)]
 const FAULT_VARIABLE: &str = "DFNODE_TEST_FAULT";
 
-/// What this node does wrong.
+/// A fault that this node injects.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Fault {
-    /// Nothing.
+    /// No fault.
     #[default]
     None,
     /// Blocks uploaded to peers have one byte flipped.
@@ -18,12 +18,12 @@ pub enum Fault {
     SignWrong,
 }
 
-/// Commits the fault, or nothing.
+/// Injects the configured fault, if any.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Faults(Fault);
 
 impl Faults {
-    /// The fault that the configuration asks for, else the environment. A release build commits none.
+    /// Takes the fault from the configuration, or else from the environment.
     #[cfg(debug_assertions)]
     pub(crate) fn new(wanted: Fault) -> Self {
         let named = std::env::var(FAULT_VARIABLE).unwrap_or_default();
@@ -34,13 +34,13 @@ impl Faults {
         })
     }
 
-    /// A release build commits none.
+    /// A release build injects no faults.
     #[cfg(not(debug_assertions))]
     pub(crate) const fn new(_wanted: Fault) -> Self {
         Self(Fault::None)
     }
 
-    /// What goes out instead of a block.
+    /// Applies the fault to a block that is being uploaded.
     pub(super) fn on_upload(self, block: Bytes) -> Bytes {
         if self.0 == Fault::FlipRelay {
             flipped(&block)
@@ -49,7 +49,7 @@ impl Faults {
         }
     }
 
-    /// What is hashed instead of what the source sent.
+    /// Applies the fault to a block from the source, before it is hashed.
     pub(super) fn on_source(self, block: Bytes) -> Bytes {
         if self.0 == Fault::SignWrong {
             flipped(&block)

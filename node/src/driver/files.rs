@@ -1,4 +1,4 @@
-//! A task's bytes on this host: its place in the store, its blocks, and the check of the whole.
+//! Manages a task's file: reserves space, stores blocks and checks the whole-file digest.
 
 use std::borrow::Cow;
 use std::fs::File;
@@ -23,10 +23,10 @@ use crate::get::{GetError, authority};
 use crate::store::{About, Progress, ReserveError};
 use crate::whole_digest;
 
-/// Stands for a query, which may hold secrets: an ellipsis.
+/// An encoded ellipsis that replaces a query, which may hold secrets.
 const HIDDEN_QUERY: &str = "?%E2%80%A6";
 
-/// A place in the store.
+/// An open file for which the store has reserved space.
 pub(crate) struct ReservedFile {
     file: Arc<File>,
     written: watch::Receiver<Progress>,
@@ -58,7 +58,7 @@ impl Driver {
         let is_unfit = meta.single && entry.is_content();
         entry.meta = Some(meta);
         if is_unfit {
-            // One answer without a length is nobody's but its reader's: the caller reads it itself.
+            // A response without a length cannot be shared, so the caller must read the source itself.
             let what = "the source does not tell how long the content is".to_owned();
             return self.fail_task(now, task, GetError::SourceFailed { what });
         }
@@ -70,7 +70,7 @@ impl Driver {
         self.open_gates(now, task);
     }
 
-    /// Has the store make room for a task whose version is known, once.
+    /// Reserves space for a task whose version is known, unless that is done or in progress.
     pub(super) fn ensure_file(&mut self, _now: Now, task: TaskId) {
         let Some(entry) = self.tasks.entries.get_mut(&task) else {
             return;
@@ -93,7 +93,7 @@ impl Driver {
             },
             validated_at_ms: unix_millis(),
         };
-        // Blocks may be put from here on; only those who read by descriptor wait for the file.
+        // The store accepts blocks from this call on. Only callers, which need the descriptor, wait for the file.
         let part = self.missing_part(task, &meta);
         let reserved = self.context.store.reserve_part(task, &meta, about, part);
         let context = self.context.clone();
@@ -106,7 +106,7 @@ impl Driver {
         });
     }
 
-    /// How many bytes the callers want that are not here, if all of them want parts alone.
+    /// The number of requested bytes that are not cached, if all callers want only ranges.
     fn missing_part(&self, task: TaskId, meta: &Meta) -> Option<u64> {
         let length = meta.layout.length()?;
         let mut missing = BlockSet::new();
@@ -128,7 +128,7 @@ impl Driver {
         Some(u64::from(missing.len()) * u64::from(meta.layout.block_bytes()))
     }
 
-    /// The store made room, or could not.
+    /// Handles the result of a reservation.
     pub(super) fn handle_reserved(
         &mut self,
         now: Now,
@@ -148,13 +148,13 @@ impl Driver {
         }
         entry.file = FileState::Absent;
         if entry.meta.as_ref() != Some(meta) {
-            // The length became known while the store was at it.
+            // The length became known during the reservation.
             return self.ensure_file(now, task);
         }
         match place {
-            // It would stay open for nobody.
+            // No caller needs the open file.
             Ok(_) if entry.callers.is_empty() => {}
-            // The task was removed and begun again since.
+            // The task was removed and recreated in the meantime.
             Ok(place) if place.written.borrow().gone => self.ensure_file(now, task),
             Ok(place) => {
                 entry.file = FileState::Ready;
@@ -171,17 +171,17 @@ impl Driver {
             Err(failure) => {
                 error!(task = %task.short(), %failure, "no place for a task");
                 if self.context.store.progress(task).is_some() {
-                    // Parts of it are here, and stay: there is no room for more.
+                    // Keep the parts that are already stored.
                     return self.fail_writing(now, task, failure.into());
                 }
                 self.fail_for_want_of_place(now, task, failure.into());
-                // Nothing of it is here, whatever the tracker thought of the blocks that waited for their place.
+                // Nothing was stored, but the tracker counts the blocks that were waiting for the reservation.
                 self.tracker.forget(now, &task);
             }
         }
     }
 
-    /// A block's digest is right: from here on it can be read and sent.
+    /// Stores a verified block, which makes it available to callers and peers.
     pub(super) fn keep(
         &mut self,
         now: Now,
@@ -222,13 +222,13 @@ impl Driver {
         if let Err(error) = self.context.store.put(task, version, block, bytes) {
             warn!(task = %task.short(), %block, %error, "a block was not stored");
             if is_current {
-                // Else whoever asks next waits for what everybody believes to be here.
+                // Otherwise the block would count as present and never be fetched again.
                 self.tracker.handle_block_damaged(now, &task, block);
             }
         }
     }
 
-    /// Digests to be stored with the task.
+    /// Stores signed block digests with the task.
     pub(super) fn keep_batch(&self, task: TaskId, batch: SignedBatch) {
         if let Err(error) = self.context.store.put_batch(task, batch) {
             warn!(task = %task.short(), %error, "digests were not stored");
@@ -244,8 +244,7 @@ impl Driver {
         }
     }
 
-    /// Every block is here.
-    /// What lies here of a task is what the source has now.
+    /// Notifies callers that the cached version is current.
     pub(super) fn handle_current(&self, task: TaskId) {
         if let Some(entry) = self.tasks.entries.get(&task) {
             entry.state.send_modify(|state| state.currents += 1);
@@ -253,7 +252,7 @@ impl Driver {
     }
 
     pub(super) fn handle_complete(&mut self, task: TaskId) {
-        // The store may have refused the last block since that was said.
+        // The store may have rejected the last block since the event was queued.
         if !self.tracker.task(&task).is_some_and(|view| view.complete) {
             return;
         }
@@ -267,7 +266,7 @@ impl Driver {
         }
     }
 
-    /// Compares the whole with whatever digests it should have, off the loop; at once if there are none.
+    /// Checks the expected whole-file digests in the background. Completes immediately if there are none to compute.
     fn check_whole(&mut self, task: TaskId) {
         let Some(entry) = self.tasks.entries.get_mut(&task) else {
             return;
@@ -294,7 +293,7 @@ impl Driver {
                     .any(|wanted| same_kind(got, wanted) && got != wanted)
             };
             if found.as_ref().is_ok_and(|found| found.iter().any(is_wrong)) {
-                // Before anybody is suspected of having signed what is wrong: it may be this disk.
+                // Rule out local disk damage before suspecting a signer.
                 let damaged = context
                     .store
                     .audit(task, 0..u64::MAX)
@@ -319,7 +318,7 @@ impl Driver {
         });
     }
 
-    /// The whole was hashed.
+    /// Handles the computed whole-file digests.
     pub(super) fn handle_checked(
         &mut self,
         now: Now,
@@ -373,12 +372,12 @@ impl Driver {
         self.context.store.complete(task);
     }
 
-    /// The store dropped a block whose bytes were not what was written: it is not here any more.
+    /// Handles a block that the store dropped as damaged.
     pub(super) fn handle_damaged(&mut self, now: Now, task: TaskId, block: BlockIndex) {
         warn!(task = %task.short(), %block, "a block was damaged on disk");
         if let Some(entry) = self.tasks.entries.get_mut(&task) {
             entry.complete = false;
-            // That it is whole, and what that hashes to, is to be shown again.
+            // Completeness and the whole-file digests must be established again.
             entry.state.send_modify(|state| {
                 state.completed = None;
                 state.digests.clear();
@@ -387,7 +386,7 @@ impl Driver {
         self.tracker.handle_block_damaged(now, &task, block);
     }
 
-    /// The tracker gave a task up.
+    /// Handles a task that the tracker reports as failed.
     pub(super) fn handle_failed(&mut self, now: Now, task: TaskId, failure: TaskFailure) {
         info!(task = %task.short(), %failure, "task failed");
         let Some(entry) = self.tasks.entries.get_mut(&task) else {
@@ -397,7 +396,7 @@ impl Driver {
             && let Some(found) = entry.disputed.clone()
             && entry.is_what_it_is_called(&found)
         {
-            // Who named another digest is told so by it; nobody else fails for that.
+            // Only the callers that named a different digest fail.
             entry.complete = true;
             entry.state.send_modify(|state| state.digests.extend(found));
             self.found_whole(task);
@@ -413,13 +412,13 @@ impl Driver {
             state.is_contradicted = is_contradicted;
         });
         if is_rotten {
-            // Bytes that are not what they are called are of no use to anybody.
+            // Content that does not match the digest in its name is useless.
             self.context.store.remove(task);
             self.forget(now, task);
         }
     }
 
-    /// This node gives a task up: what it has of it stays, and what it thought to have beyond that is forgotten.
+    /// Fails a task that cannot be written. Written blocks are kept, and the tracker forgets the others.
     pub(super) fn fail_writing(&mut self, now: Now, task: TaskId, error: GetError) {
         self.fail_for_want_of_place(now, task, error);
         let Some(progress) = self.context.store.progress(task) else {
@@ -430,7 +429,7 @@ impl Driver {
             (progress.written.clone(), progress.layout.blocks())
         };
         let Some(blocks) = blocks else {
-            // What is written of a stream cannot be gone on with.
+            // A stream of unknown length cannot be resumed.
             self.context.store.remove(task);
             return self.tracker.forget(now, &task);
         };
@@ -445,7 +444,7 @@ impl Driver {
         self.give_up(now, task, error, Some(bytes.unwrap_or(0)));
     }
 
-    /// This node gives a task up.
+    /// Fails a task for all of its local callers.
     pub(super) fn fail_task(&mut self, now: Now, task: TaskId, error: GetError) {
         self.give_up(now, task, error, None);
     }
@@ -466,7 +465,7 @@ impl Driver {
         self.tracker.service_down(now, &task);
     }
 
-    /// A task is no longer here.
+    /// Drops the state of a task that is no longer stored.
     pub(super) fn forget(&mut self, now: Now, task: TaskId) {
         self.parked.drop_task(task);
         self.stop_reads_of(task);
@@ -491,7 +490,7 @@ fn open_place(context: &DriverContext, task: TaskId) -> Result<ReservedFile, Res
     })
 }
 
-/// A URL without what proves who asks.
+/// Formats a URL without user info and query, which may hold credentials.
 pub(super) fn storable(url: &Url) -> String {
     let mut url = Cow::Borrowed(url);
     if !url.username().is_empty() || url.password().is_some() {

@@ -1,4 +1,4 @@
-//! The number of this life of the node, kept so that a clock that steps back cannot silence it.
+//! Persists the node's generation, so that it increases across restarts even if the clock steps back.
 
 use std::io;
 use std::path::Path;
@@ -12,10 +12,10 @@ use crate::private_file;
 /// A generation is a number of at most twenty digits.
 const MAX_BYTES: u64 = 64;
 
-/// The generation of a life that begins now, stored before anybody hears of it.
+/// Computes and stores the generation for this start.
 ///
-/// A full disk keeps no node from starting: if it cannot be stored, a next life may begin with the same number, or below it
-/// should the clock step back. It is then taken for this one until it hears so and speaks up.
+/// A full disk does not prevent the start. The next start may then use the same or a lower generation; peers treat that
+/// process as this one until it notices and raises its generation.
 pub(crate) fn next(path: &Path) -> io::Result<u64> {
     let stored = match private_file::read(path, MAX_BYTES) {
         Ok(text) => text.trim().parse::<u64>().unwrap_or_default(),
@@ -32,7 +32,7 @@ pub(crate) fn next(path: &Path) -> io::Result<u64> {
     Ok(generation)
 }
 
-/// Stores a generation so that a power cut leaves the old one or the new one; where there is no room for both, over the old.
+/// Stores a generation atomically. If the disk is full, overwrites the old one in place.
 pub(crate) fn store(path: &Path, generation: u64) -> io::Result<()> {
     let digits = generation.to_string();
     match private_file::replace(path, digits.as_bytes()) {

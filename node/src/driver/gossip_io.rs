@@ -1,4 +1,4 @@
-//! Packets and push/pulls: what the gossip machine says and hears.
+//! Network I/O for the gossip state machine: packets, push/pull exchanges and joining.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -16,46 +16,45 @@ use crate::discovery::remembered::{self, MAX_REMEMBERED};
 use crate::discovery::{Candidate, Discovery, FoundBy, Tried};
 use crate::transport::{Close, ConnectError, Link, PacketKind, SyncReply};
 
-/// A push/pull that takes longer is given up; the next one comes anyway.
+/// Timeout of a push/pull. There is no retry, because push/pulls are periodic.
 const SYNC_PATIENCE: Duration = Duration::from_secs(10);
-/// Members asked for a glance that have not answered; beyond, the oldest questions are forgotten.
+/// Maximum number of unanswered state hash requests. At the limit, all are forgotten.
 const MAX_GLANCED: usize = 64;
-/// First byte of a glance: the other's is asked for …
+/// First byte of a state hash packet that requests the receiver's hash.
 const GLANCE_ASKS: u8 = 0;
-/// … or given.
+/// First byte of a state hash packet that needs no response.
 const GLANCE_ANSWERS: u8 = 1;
-/// Members that are dialled at a time because they answered a ping.
+/// Maximum number of concurrent dials to members that answered a ping.
 const MAX_ANSWERED: usize = 4;
-/// Without a word from those that are to be joined, the node serves alone after this.
+/// How long the node waits for a configured join address to respond before it serves alone.
 pub(crate) const JOIN_PATIENCE: Duration = Duration::from_secs(2);
-/// The same, when all that is known of others is where they were in an earlier life.
+/// The join timeout when the only known addresses are those saved before the last restart.
 pub(crate) const REMEMBERED_PATIENCE: Duration = Duration::from_millis(500);
-/// How long the names of those that are to be joined may take beyond either: the system's resolver asks the second name server
-/// after five seconds.
+/// Extra time for resolving join addresses. The system resolver tries the second name server after five seconds.
 const NAMES_PATIENCE: Duration = Duration::from_secs(6);
-/// How long those whose names were found late have to answer.
+/// How long members whose names resolved late have to respond.
 const LATE_PATIENCE: Duration = Duration::from_millis(500);
 
-/// How this node finds its cluster.
+/// The state of joining the cluster and synchronizing with it.
 #[derive(Default)]
 pub(super) struct Joining {
     /// Push/pulls under way.
     pub(super) syncing: BTreeSet<PeerId>,
-    /// Members that were asked for a glance.
+    /// Members that were asked for their state hash.
     pub(super) glanced: BTreeSet<PeerId>,
-    /// Where members answered a ping and are being dialled.
+    /// Addresses that answered a ping and are being dialled.
     answered: BTreeSet<SocketAddr>,
-    /// What was stored last of where members are.
+    /// The member addresses that were last saved.
     pub(super) remembered: Vec<SocketAddr>,
-    /// When to serve without having heard of anybody.
+    /// When to start serving even if no member has responded.
     pub(super) give_up_at: Option<Now>,
     pub(super) ready: bool,
-    /// When names that are being looked up are no longer waited for.
+    /// The deadline for pending name lookups.
     names_until: Now,
 }
 
 impl Joining {
-    /// Listens for `patience`, if anybody is to be joined.
+    /// `patience` is the join timeout, or `None` if there is no cluster to join.
     pub(super) fn new(now: Now, patience: Option<Duration>) -> Self {
         let give_up_at = patience.map(|patience| now + patience);
         Self {
@@ -65,7 +64,7 @@ impl Joining {
         }
     }
 
-    /// Puts off giving up while the names of members are still being looked up.
+    /// Extends the join timeout while names are still being resolved.
     pub(super) fn wait_for_names(&mut self, now: Now, discovery: &Discovery) {
         if let Some(at) = &mut self.give_up_at
             && *at <= now
@@ -78,7 +77,7 @@ impl Joining {
 }
 
 impl Driver {
-    /// A sealed packet was opened.
+    /// Dispatches a decrypted packet.
     pub(super) fn handle_packet(
         &mut self,
         now: Now,
@@ -98,9 +97,9 @@ impl Driver {
         }
     }
 
-    /// A message of a tracker, said to be `from`'s: any member can seal a packet in another's name.
+    /// Handles a tracker message that arrived in a packet.
     ///
-    /// So what belongs to a link is not heard, and what is wrong is nobody's fault.
+    /// Any member can forge `from`, so messages that require a link are ignored and violations are not attributed.
     fn handle_packet_message(&mut self, now: Now, from: PeerId, bytes: &[u8]) {
         self.context.stats.messages_received.add(1);
         match wire::decode(bytes) {
@@ -118,7 +117,7 @@ impl Driver {
         }
     }
 
-    /// A message of a peer's tracker, over the link to it.
+    /// Handles a tracker message that arrived over a link.
     pub(super) fn handle_message(&mut self, now: Now, from: PeerId, bytes: &[u8]) {
         self.context.stats.messages_received.add(1);
         self.links.touch(now, &from);
@@ -143,10 +142,10 @@ impl Driver {
         debug!(peer = %from.short(), %violation, "a peer broke the protocol");
     }
 
-    /// Finds out whether a member knows anything else than this node, before a connection is made for it.
+    /// Compares state hashes with a member, to connect only if they differ.
     ///
-    /// A handshake costs seven kilobytes: at rest, more than all of gossip. Who is thought to be down is dialled all
-    /// the same, and so is everybody by a node that has not joined yet.
+    /// A handshake costs 7 kB, more than all other gossip of an idle node. The comparison is skipped if a link exists,
+    /// the member is considered down, or this node has not joined yet.
     pub(super) fn glance_at(&mut self, member: &Member) {
         let peer = member.peer;
         let connected = self.context.transport.link(&peer).is_some();
@@ -161,7 +160,7 @@ impl Driver {
         self.send_glance(&peer, Some(&member.addrs), GLANCE_ASKS);
     }
 
-    /// Lets a peer know where this node speaks from.
+    /// Sends a packet so that the peer learns this node's current address.
     pub(super) fn show_itself(&self, peer: &PeerId) {
         self.send_glance(peer, None, GLANCE_ANSWERS);
     }
@@ -176,7 +175,7 @@ impl Driver {
         packet
     }
 
-    /// A member tells what it knows, in short.
+    /// Handles a member's state hash.
     fn handle_glance(&mut self, from: PeerId, bytes: &[u8]) {
         let Some((word, glance)) = bytes.split_first() else {
             return;
@@ -197,7 +196,7 @@ impl Driver {
         }
     }
 
-    /// Exchanges everything with a member.
+    /// Connects to a member and starts a push/pull.
     pub(super) fn sync_with(&mut self, member: &Member) {
         let peer = member.peer;
         let mut addrs = self.addrs_of(&peer, None);
@@ -222,7 +221,7 @@ impl Driver {
         });
     }
 
-    /// Exchanges everything over a connection that is there.
+    /// Starts a push/pull over an existing link.
     fn sync_over(&mut self, link: Link) {
         let peer = link.peer();
         if !self.joining.syncing.insert(peer) {
@@ -235,13 +234,13 @@ impl Driver {
         });
     }
 
-    /// Our first message of a push/pull.
+    /// Produces the first message of a push/pull.
     pub(super) fn handle_sync_start(&mut self, now: Now, open: oneshot::Sender<Vec<u8>>) {
-        // A push/pull that was given up meanwhile no longer listens.
+        // The push/pull may have been cancelled.
         let _ = open.send(self.gossip.sync_open(now));
     }
 
-    /// The answer to our first message; what we send last is due.
+    /// Handles the response to our first message and produces the last one.
     pub(super) fn handle_sync_answer(
         &mut self,
         now: Now,
@@ -297,7 +296,7 @@ impl Driver {
         }
     }
 
-    /// Somebody may be found at an address.
+    /// Dials a discovered address unless it belongs to a known member.
     pub(super) fn handle_candidate(&mut self, discovery: &mut Discovery, candidate: Candidate) {
         let is_known = self
             .gossip
@@ -310,14 +309,14 @@ impl Driver {
         self.dial(candidate);
     }
 
-    /// Asks addresses whether a member is there. A glance is the smallest packet that every release answers.
+    /// Probes addresses for members. A state hash request is the smallest packet that every release answers.
     pub(super) fn ping(&self, addrs: Vec<SocketAddr>) {
         let packet = self.glance_packet(GLANCE_ASKS);
         let transport = &self.context.transport;
         transport.send_packet(PacketKind::Glance, addrs, &packet);
     }
 
-    /// A member was found by a ping, and is dialled.
+    /// Dials a member that answered a ping.
     fn handle_ping_answer(&mut self, from: &PeerId) {
         let Some(addr) = self.context.transport.places_of(from)[0] else {
             return;
@@ -338,7 +337,7 @@ impl Driver {
         });
     }
 
-    /// A candidate answered, or did not.
+    /// Handles the result of dialling a candidate.
     pub(super) fn handle_joined(
         &mut self,
         discovery: &mut Discovery,
@@ -372,7 +371,7 @@ impl Driver {
             .all(|member| member.peer == self.context.me)
     }
 
-    /// Stores where members are, so that a restart finds them without being told.
+    /// Saves member addresses, so that the node can rejoin after a restart.
     pub(super) fn remember_members(&mut self) {
         let others = self
             .gossip
@@ -382,7 +381,7 @@ impl Driver {
             .filter_map(|member| member.addrs.first().copied())
             .take(MAX_REMEMBERED)
             .collect();
-        // Who is alone still wants to find those whom it knew.
+        // A node that has lost all peers keeps their last addresses.
         if addrs.is_empty() || addrs == self.joining.remembered {
             return;
         }
@@ -395,7 +394,7 @@ impl Driver {
         });
     }
 
-    /// Lets the tracker act once the cluster was heard, or nobody is there to be heard.
+    /// Enables the tracker once gossip has synchronized, or there is no cluster to wait for.
     pub(super) fn check_ready(&mut self, now: Now) {
         let is_late = self.joining.give_up_at.is_none_or(|at| now >= at);
         if self.joining.ready || !is_late && !self.gossip.synced() {
@@ -407,7 +406,7 @@ impl Driver {
         self.tracker.set_ready(now);
     }
 
-    /// Our own record changed: a restart must begin above it.
+    /// Saves a raised generation, so that the next start uses a higher one.
     pub(super) fn store_generation(&self, generation: u64) {
         let path = self.context.data.join(super::GENERATION_FILE);
         self.context.tasks.spawn_blocking(move || {
@@ -418,7 +417,7 @@ impl Driver {
     }
 }
 
-/// The three messages of a push/pull, from the side that begins.
+/// Runs the initiator's side of the three-message push/pull.
 async fn exchange(context: &DriverContext, link: &Link) -> Result<(), String> {
     let from = link.peer();
     let (open, opening) = oneshot::channel();

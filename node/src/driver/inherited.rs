@@ -1,7 +1,7 @@
-//! What the first release kept of files that lie on this host, under names without the mark of [`crate::here`].
+//! Reuses tasks for host-local URLs that the first release cached without the host marker of [`crate::here`].
 //!
-//! Another host may have the same name for a file of its own. So such a task is used only if this host's own source says
-//! that it has just that version, or cannot be asked: then the cached version counts, as always.
+//! Another host may use the same id for a different file. Such a task is therefore used only if the local source
+//! confirms its version or is unreachable.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use crate::get::{GetRequest, SourcePolicy, TaskName};
 use crate::here;
 
 impl Driver {
-    /// Lets a caller begin, after a question to the source if an older task may have what it wants.
+    /// Starts a download. If an unmarked task may hold the content, validates that task first.
     pub(super) fn begin_or_inherit(&mut self, now: Now, mut asker: Asker) {
         let Some((older, meta)) = self.inherited(&asker.request) else {
             return self.begin(now, asker);
@@ -42,7 +42,7 @@ impl Driver {
         });
     }
 
-    /// The same request by the name that the first release gave it, and what lies under that.
+    /// Returns the request without its host marker, and the version cached for it.
     fn inherited(&self, request: &GetRequest) -> Option<(GetRequest, Meta)> {
         let tag = here::before_mark(&request.tag)?.to_owned();
         if request.source == SourcePolicy::Only {

@@ -1,4 +1,4 @@
-//! Connections to peers: who is dialled, what waits for a connection, and which ones have been idle.
+//! Manages links to peers: dialling, queued messages and idle timeouts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -14,25 +14,26 @@ use crate::transport::{Close, Link, PacketKind, is_lost};
 
 /// The longest message that travels in a sealed packet instead of on a connection.
 const MAX_PACKET_MESSAGE_BYTES: usize = 1100;
-/// Messages that wait for a connection to one peer. Beyond, the oldest is lost and asked again.
+/// Maximum number of messages queued for one link. At the limit the oldest is dropped; the tracker retries.
 const MAX_WAITING_MESSAGES: usize = 64;
-/// Peers that messages wait for.
+/// Maximum number of peers with queued messages.
 const MAX_WAITING_PEERS: usize = 256;
-/// A connection without a word for this long is closed; the next message opens it again.
+/// A link that is unused for this long is closed. It is reopened on demand.
 const LINK_IDLE: Duration = Duration::from_mins(2);
 
-/// How often a connection's way is looked after, at most.
+/// Minimum interval between checks of a link's route.
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 
-/// How often it is seen whether those acknowledge anything to whom blocks are sent, at most.
+/// Minimum interval between checks that the receiver of an upload sends acknowledgements.
 const TAKEN_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A generation is the time of a start in milliseconds, and one more for each time that a living node had to speak up.
+/// A larger jump in a generation means a restart. A generation is the start time in milliseconds, plus one for each
+/// renewal by the running node.
 const RENEWALS: u64 = 1000;
-/// Gossip tells of a member's new process within this time, mostly.
+/// Gossip usually reports a member's restart within this time.
 const NEWS_PATIENCE: Duration = Duration::from_secs(2);
 
-/// What the driver knows of its connections.
+/// The driver's open and pending links.
 #[derive(Default)]
 pub(super) struct Links {
     up: BTreeMap<PeerId, Up>,
@@ -44,11 +45,11 @@ struct Up {
     link: Link,
     since: Now,
     last_word: Now,
-    /// When its way was looked after last, and how many datagrams had come by then.
+    /// The time of the last route check, and the number of datagrams received by then.
     last_look: (Now, u64),
-    /// The same, while blocks are sent to its peer.
+    /// The time of the last acknowledgement check, and the number of datagrams received by then.
     last_taken: (Now, u64),
-    /// Which of its peer's processes gossip knew when it came up.
+    /// The peer's last known generation.
     generation: Option<u64>,
 }
 
@@ -58,12 +59,12 @@ impl Links {
         self.up.get(peer).map(|up| &up.link)
     }
 
-    /// The same, unless it is closed and its end not told yet.
+    /// Like [`Self::get`], but skips a link whose closing has not been reported yet.
     fn open(&self, peer: &PeerId) -> Option<&Link> {
         self.get(peer).filter(|link| !link.is_closed())
     }
 
-    /// Whom a connection is open to.
+    /// The connected peers.
     pub(super) fn peers(&self) -> impl Iterator<Item = PeerId> + '_ {
         self.up.keys().copied()
     }
@@ -73,14 +74,14 @@ impl Links {
         self.up.len()
     }
 
-    /// Notes that a connection was of use.
+    /// Resets a link's idle timer.
     pub(super) fn touch(&mut self, now: Now, peer: &PeerId) {
         if let Some(up) = self.up.get_mut(peer) {
             up.last_word = now;
         }
     }
 
-    /// The open connection to a peer, if it is time to see whether there is still a way for it: nothing came of late.
+    /// Returns the link to a peer if a route check is due and nothing was received since the last one.
     fn look_at(&mut self, now: Now, peer: &PeerId) -> Option<Link> {
         let up = self.up.get_mut(peer)?;
         let (last, received) = up.last_look;
@@ -91,7 +92,7 @@ impl Links {
         (up.last_look.1 == received).then(|| up.link.clone())
     }
 
-    /// Whether something has come from a peer since this was last asked, which is not looked at all the time.
+    /// Whether a datagram has arrived from the peer since the last check. Returns `false` if no check is due.
     fn takes(&mut self, now: Now, peer: &PeerId) -> bool {
         let Some(up) = self.up.get_mut(peer) else {
             return false;
@@ -104,13 +105,13 @@ impl Links {
         up.last_taken.1 != received
     }
 
-    /// The link to a former process of a member, if that is another one now, elsewhere. One that came back to the same
-    /// address says itself that it knows nothing of the link.
+    /// Returns the stale link to a member that has restarted at another address. A member that restarts at the same
+    /// address resets the link itself.
     fn outlived(&mut self, now: Now, member: &Member) -> Option<&Link> {
         let up = self.up.get_mut(&member.peer)?;
         let known = up.generation.replace(member.generation)?;
         let is_another = member.generation > known.saturating_add(RENEWALS);
-        // What is younger the new process may have opened itself, from an address that it does not tell.
+        // The new process may have opened a recent link itself, from an address that it does not advertise.
         let is_old = now - up.since >= NEWS_PATIENCE;
         (is_another && is_old && !member.addrs.contains(&up.link.remote())).then_some(&up.link)
     }
@@ -136,17 +137,17 @@ impl Links {
 }
 
 impl Driver {
-    /// Sends a message of the tracker by the best way there is.
+    /// Sends a tracker message over a link or in a packet.
     pub(super) fn send_message(&mut self, now: Now, to: PeerId, message: &Message) {
         let bytes = Bytes::from(wire::encode(message));
         self.context.stats.messages_sent.add(1);
         let fits = bytes.len() <= MAX_PACKET_MESSAGE_BYTES && !message.needs_link();
         self.leave_lost_ways(now, &to);
         if let Some(link) = self.links.open(&to)
-            // Whoever was heard elsewhere gets a packet, in both places.
+            // A peer that was heard at another address gets a packet at both.
             && !(fits && self.context.transport.elsewhere(&to).is_some())
         {
-            // A closed link reports itself; what was lost with it is asked again.
+            // A closed link is reported separately, and the tracker retries lost messages.
             let _ = link.try_send(bytes);
             self.links.touch(now, &to);
             return;
@@ -168,9 +169,9 @@ impl Driver {
         );
     }
 
-    /// Sees now and then whether there is still a way for the link to a peer; if not, leaves all links that are like it.
+    /// Periodically checks the route to a peer. If it is gone, closes all links that have lost their route.
     ///
-    /// What took one way took the others of its kind, and a peer that is not told goes on writing to where this host was.
+    /// Routes tend to disappear together, and a peer that is not notified keeps sending to this host's old address.
     fn leave_lost_ways(&mut self, now: Now, peer: &PeerId) {
         let looked_at = self.links.look_at(now, peer);
         if !looked_at.is_some_and(|link| self.is_astray(&link)) {
@@ -184,9 +185,8 @@ impl Driver {
         }
     }
 
-    /// Whether there is no way for a link, but one to its peer by the other version of IP.
-    ///
-    /// Without that the cable is out, and the link goes on once it is in again.
+    /// Whether a link has lost its route while the peer is reachable over the other IP version. With no route at all,
+    /// the link is kept so that it resumes when the network returns.
     fn is_astray(&self, link: &Link) -> bool {
         let others = || self.addrs_of(&link.peer(), None).into_iter();
         !link.is_closed()
@@ -196,7 +196,7 @@ impl Driver {
                 .any(|addr| self.context.transport.has_way(addr))
     }
 
-    /// Sends a sealed packet to wherever the peer was last heard, else to where it says it is.
+    /// Sends a sealed packet to the address where the peer was last heard, or else to its advertised addresses.
     pub(super) fn send_packet(
         &self,
         kind: PacketKind,
@@ -206,7 +206,7 @@ impl Driver {
     ) {
         let transport = &self.context.transport;
         let heard = transport.places_of(to);
-        // A host whose cable was pulled loses its IPv6 address, and with it the way to whom it heard by that.
+        // This can fail: an unplugged host loses its IPv6 address, and with it the route to peers heard over IPv6.
         if transport.send_packet(kind, heard.into_iter().flatten(), bytes) {
             return;
         }
@@ -219,7 +219,7 @@ impl Driver {
         );
     }
 
-    /// Makes a connection, and tells the tracker how that ended.
+    /// Connects to a peer and reports the result to the tracker.
     pub(super) fn connect(&mut self, now: Now, peer: &PeerRef) {
         if self.links.open(&peer.peer).is_some() {
             self.tracker.handle_link(now, peer.peer, LinkState::Up);
@@ -262,7 +262,7 @@ impl Driver {
         addrs
     }
 
-    /// A dial ended. Success announces itself as an arrival of its own.
+    /// Handles the end of a dial. Success is reported separately, as `Arrival::LinkUp`.
     pub(super) fn handle_dialed(&mut self, now: Now, peer: PeerId, result: Result<(), String>) {
         self.links.dialing.remove(&peer);
         if let Err(error) = result
@@ -274,7 +274,7 @@ impl Driver {
         }
     }
 
-    /// A connection is open and its peer has proved to be one of ours.
+    /// Registers an authenticated link and sends the messages queued for it.
     pub(super) fn handle_link_up(&mut self, now: Now, link: Link) {
         let peer = link.peer();
         debug!(peer = %peer.short(), addr = %link.remote(), "link up");
@@ -305,8 +305,8 @@ impl Driver {
         }
     }
 
-    /// A link to a process that died without a word swallows what its successor asks for, until the silence is noticed.
-    /// Packets would go astray in the same way, to where it was heard last.
+    /// Updates a member's addresses and closes a link to its previous process. Otherwise messages and packets would go
+    /// to the dead process until a timeout.
     pub(super) fn follow(&mut self, now: Now, member: &Member) {
         let transport = &self.context.transport;
         transport.set_told_addrs(&member.peer, &member.addrs);
@@ -316,8 +316,8 @@ impl Driver {
         }
     }
 
-    /// Tells the tracker who acknowledges the blocks that are sent to it. One whose machines hang may do that, too, until gossip
-    /// takes it for dead.
+    /// Tells the tracker which peers acknowledge their uploads. A peer whose event loop hangs may keep doing so until
+    /// gossip declares it down.
     pub(super) fn show_takers(&mut self, now: Now) {
         for peer in self.sends.takers() {
             if self.links.takes(now, &peer) {
@@ -326,7 +326,7 @@ impl Driver {
         }
     }
 
-    /// Closes what nobody used for long.
+    /// Closes links that have been unused for [`LINK_IDLE`].
     pub(super) fn close_idle_links(&mut self, now: Now) {
         for peer in self.links.idle(now) {
             info!(peer = %peer.short(), "closing an idle link");

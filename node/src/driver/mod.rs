@@ -1,8 +1,7 @@
-//! The one loop around the pure machines: wait, hand over, drain.
+//! The event loop that drives the gossip and tracker state machines.
 //!
-//! The loop owns the gossip machine and the tracker; nobody else touches them. It never waits for a disk,
-//! a source or a peer: such work runs in tasks of its own, which report back over one bounded channel.
-//! No byte of a block is looked at here: blocks are hashed where they arrive, and only handles move.
+//! The loop owns both. It never waits for a disk, a source or a peer: such work runs in background tasks, which report
+//! over one bounded channel. Blocks are hashed where they arrive, so the loop only moves handles to them.
 
 mod access;
 mod activity;
@@ -71,30 +70,30 @@ use crate::get::{Caller, PeerView, RemoveError, RemoveOutcome, RemoveRequest, St
 use crate::store::{StoreEvent, StoredTask};
 use crate::transport::{Arrival, Incoming};
 
-/// Commands of local callers that may wait.
+/// Capacity of the channel for callers' commands.
 pub(crate) const COMMANDS_AHEAD: usize = 256;
-/// Reports of the driver's own tasks that may wait; a task with more to say waits itself.
+/// Capacity of the channel for reports from background tasks.
 pub(crate) const REPORTS_AHEAD: usize = 1024;
-/// Where this life's generation is kept, in the data folder.
+/// The file in the data folder that stores the generation.
 pub(crate) const GENERATION_FILE: &str = "generation";
-/// How often idle links and the like are looked for.
+/// Interval of periodic cleanup, such as closing idle links.
 const HOUSEKEEPING: Duration = Duration::from_secs(5);
-/// The shortest time between two looks at the timers when nothing else happens.
+/// Minimum sleep of the loop when no input arrives.
 const MIN_SLEEP: Duration = Duration::from_millis(1);
-/// Things handled in a row before the timers are looked at again.
+/// Maximum number of inputs handled between two timer checks.
 const BATCH: usize = 64;
 
-/// What a local caller asks of the loop.
+/// A request from a local caller to the loop.
 pub(crate) enum Command {
     /// Begin a download.
     Get(Asker),
-    /// The node at a glance.
+    /// Report the node's status.
     Status(oneshot::Sender<Status>),
-    /// Every peer.
+    /// List all peers.
     Peers(oneshot::Sender<Vec<PeerView>>),
-    /// Every task.
+    /// List all tasks.
     Tasks(oneshot::Sender<Vec<TaskView>>),
-    /// Of the tasks that are nobody's own, so many of those used last.
+    /// List up to this many recently used tasks, omitting private ones.
     NewestTasks(usize, oneshot::Sender<Vec<TaskView>>),
     /// Forget a task.
     Remove(
@@ -104,7 +103,7 @@ pub(crate) enum Command {
     ),
 }
 
-/// Where the loop's work comes from.
+/// The loop's input channels.
 pub(crate) struct Inputs {
     pub(crate) commands: mpsc::Receiver<Command>,
     pub(crate) incoming: Incoming,
@@ -126,12 +125,12 @@ pub(crate) struct Driver {
     peers: Peers,
     joining: Joining,
     private_tasks: BTreeSet<(TaskId, Credential)>,
-    /// Downloads that have nothing to do with the cluster.
+    /// Number of callers that download directly or wait for free space.
     directs: usize,
     next_housekeeping: Now,
 }
 
-/// One thing that happened.
+/// One input to the loop.
 enum Happening {
     Command(Command),
     Arrival(Arrival),
@@ -141,7 +140,7 @@ enum Happening {
 }
 
 impl Driver {
-    /// A driver of two fresh machines. `join_patience`: how long to listen before acting, if anybody is to be joined.
+    /// Creates a driver. `join_patience` is how long to wait for the cluster, or `None` if there is none to join.
     pub(crate) fn new(
         context: DriverContext,
         gossip: Gossip,
@@ -166,7 +165,7 @@ impl Driver {
         }
     }
 
-    /// Runs until the node stops. After `leave` it says farewell first; after `stop` it just ends.
+    /// Runs until the node stops. On `leave` it notifies its peers first; on `stop` it returns immediately.
     pub(crate) async fn run(mut self, mut inputs: Inputs, stored: Vec<StoredTask>) {
         let now = Clock::now();
         for task in stored {
@@ -220,7 +219,7 @@ impl Driver {
     }
 
     fn handle_command(&mut self, now: Now, command: Command) {
-        // A caller who does not wait for the answer any more is no reason to fail.
+        // The caller may have stopped waiting for the reply.
         match command {
             Command::Get(asker) => self.handle_get(now, asker),
             Command::Status(reply) => drop(reply.send(self.status(now))),
@@ -281,12 +280,12 @@ impl Driver {
         .into_iter()
         .flatten()
         .fold(self.next_housekeeping, Ord::min);
-        // A machine that is due over and over must not keep the processor from everybody else.
+        // A state machine that is always due must not make the loop spin.
         due.max(Clock::now() + MIN_SLEEP)
     }
 }
 
-/// Waits for the next thing to happen: local callers first, then whoever has something.
+/// Waits for the next input. Commands from local callers have priority.
 async fn next(inputs: &mut Inputs) -> Option<Happening> {
     if let Ok(command) = inputs.commands.try_recv() {
         return Some(Happening::Command(command));
@@ -300,7 +299,7 @@ async fn next(inputs: &mut Inputs) -> Option<Happening> {
     }
 }
 
-/// The next thing that has happened already, if any.
+/// Returns the next input if one is ready.
 fn waiting(inputs: &mut Inputs) -> Option<Happening> {
     use futures::FutureExt as _;
     next(inputs).now_or_never().flatten()

@@ -1,4 +1,4 @@
-//! Performs what the machines want, in the order in which they want it.
+//! Performs the outputs of the state machines in order.
 
 use dfnode_gossip::{EventKind, Now, Output as GossipOutput};
 use dfnode_tracker::{MemberChange, Output, TaskEvent};
@@ -9,7 +9,7 @@ use super::sends::SendKey;
 use crate::transport::PacketKind;
 
 impl Driver {
-    /// Drains both machines: what one says may make the other speak.
+    /// Drains both state machines. An output of one may cause outputs of the other.
     pub(super) fn drain(&mut self, now: Now) {
         loop {
             if let Some(output) = self.gossip.poll_output() {

@@ -1,4 +1,4 @@
-//! What passed between this node and each peer, and whom it has nothing to do with.
+//! Per-peer traffic counters and isolation.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,16 +9,16 @@ use tracing::{info, warn};
 
 use super::Driver;
 
-/// Peers whose bytes are counted.
+/// Maximum number of peers with traffic counters.
 const MAX_COUNTED: usize = 16 * 1024;
-/// Peers whose isolation is remembered; the one that ends first makes room.
+/// Maximum number of isolation records. The one that ends first is evicted.
 const MAX_ISOLATED: usize = 1024;
 /// How long a peer stays isolated the first time; doubled each further time.
 const PROBATION: Duration = Duration::from_mins(10);
 /// The longest isolation.
 const MAX_PROBATION: Duration = Duration::from_hours(24);
 
-/// Bytes and verdicts by peer.
+/// Traffic counters and isolation records by peer.
 #[derive(Default)]
 pub(super) struct Peers {
     counts: BTreeMap<PeerId, Counts>,
@@ -42,12 +42,12 @@ pub(super) struct Isolated {
 }
 
 impl Peers {
-    /// Payload went to a peer.
+    /// Counts payload sent to a peer.
     pub(super) fn sent(&mut self, peer: PeerId, bytes: u64) {
         self.count(peer, |counts| counts.up += bytes);
     }
 
-    /// Payload of a peer was kept.
+    /// Counts verified payload received from a peer.
     pub(super) fn received(&mut self, peer: PeerId, bytes: u64) {
         self.count(peer, |counts| counts.down += bytes);
     }
@@ -58,12 +58,12 @@ impl Peers {
         }
     }
 
-    /// What passed between us.
+    /// The traffic exchanged with a peer.
     pub(super) fn counts(&self, peer: &PeerId) -> Counts {
         self.counts.get(peer).copied().unwrap_or_default()
     }
 
-    /// Isolates a peer: for how long, and whose isolation was forgotten for it.
+    /// Isolates a peer. Returns the duration, and the peer whose record was evicted, if any.
     fn isolate(
         &mut self,
         now: Now,
@@ -112,7 +112,7 @@ impl Peers {
 }
 
 impl Driver {
-    /// Peers whose probation begins are dealt with again.
+    /// Lifts expired isolations.
     pub(super) fn end_isolations(&mut self, now: Now) {
         let over: Vec<PeerId> = self
             .peers
@@ -130,7 +130,7 @@ impl Driver {
         }
     }
 
-    /// A peer is not to be dealt with until its probation.
+    /// Isolates a peer and refuses its connections until the isolation expires.
     pub(super) fn isolate(&mut self, now: Now, peer: PeerId, reason: BlameReason) {
         let (span, forgotten) = self.peers.isolate(now, peer, reason);
         warn!(peer = %peer.short(), reason = reason.as_str(), minutes = span.as_secs() / 60, "peer isolated");

@@ -1,4 +1,4 @@
-//! Carries a task's news to one local caller, off the loop.
+//! Turns changes of a task's state into events for one local caller. Runs outside the loop.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -25,10 +25,10 @@ use crate::get::{
 use crate::source::Source;
 use crate::store::Progress;
 
-/// Progress is told at most this often.
+/// Minimum interval between progress events.
 const PROGRESS_PERIOD: Duration = Duration::from_millis(100);
 
-/// One caller and what it was told so far.
+/// Produces the events of one download.
 pub(super) struct Pump {
     pub(super) id: String,
     pub(super) task: TaskId,
@@ -37,40 +37,40 @@ pub(super) struct Pump {
     pub(super) access: watch::Receiver<AccessDecision>,
     pub(super) request: Arc<GetRequest>,
     pub(super) source: Source,
-    /// Nothing is shown before the task was found current once more: it was complete when the caller came, or lay here as
-    /// far as a range touches it.
+    /// Whether bytes are withheld until the version is found current. Set if the task was complete, or part of the
+    /// requested range was cached, when the caller arrived.
     pub(super) wait_for_validation: bool,
     pub(super) stop: CancellationToken,
     pub(super) reported: LastReported,
     pub(super) stats: Arc<Stats>,
     pub(super) audit: Audit,
-    /// The caller takes a pipe where there is no place.
+    /// Whether the caller accepts a pipe when the cache is full.
     pub(super) takes_pipe: bool,
-    /// The caller has waited for a place once.
+    /// Whether the caller has already waited for free space.
     pub(super) has_waited: bool,
 }
 
 /// How a caller leaves its task.
 pub(crate) enum Left {
-    /// It has everything, an error, or went away.
+    /// It finished, failed or disconnected.
     Done,
     /// It belongs to another task.
     Moved(DownloadSender),
-    /// There is no place for the task on this host: the bytes are to be passed through.
+    /// It continues with a direct download.
     Through {
         sender: DownloadSender,
-        /// How many bytes were here, if the download may come back once there is a place.
+        /// The number of bytes it had received, if it may return to the cache once there is free space.
         reached: Option<u64>,
     },
-    /// There is no place for the task on this host now: there may be in a moment.
+    /// It waits for free space and tries again.
     NoPlace {
         sender: DownloadSender,
-        /// How many bytes lack one; 0 if nobody knows.
+        /// The length of the file; 0 if unknown.
         bytes: u64,
     },
 }
 
-/// What the caller knows already.
+/// The state that was last reported to the caller.
 pub(super) struct LastReported {
     began: Now,
     attempt: u64,
@@ -80,17 +80,17 @@ pub(super) struct LastReported {
     from_peers: u64,
     from_source: u64,
     started: Option<Started>,
-    /// What tells how far the file is that the caller was given.
+    /// The write progress of the file that the caller was given.
     written: Option<watch::Receiver<Progress>>,
     runs: Vec<Range<u64>>,
     done_bytes: u64,
-    /// What lay in the file when the caller came.
+    /// The ranges that were cached when the caller arrived.
     had: Vec<Range<u64>>,
     epoch: Option<u32>,
     next_progress: Option<Instant>,
 }
 
-/// Whether there is more to tell.
+/// The pump's next action.
 enum Step {
     Wait,
     Ended,
@@ -105,16 +105,16 @@ enum Written {
     Part,
     /// All of it can.
     Whole,
-    /// A block that was shown turned out to be wrong: what was read is not to be believed.
+    /// A reported block turned out to be wrong, so the caller must discard what it has read.
     TakenBack,
     /// The rest cannot be written.
     Failed(GetError),
-    /// The task was removed or begins anew; news of that follow.
+    /// The task was removed or restarted. A state change follows.
     Gone,
 }
 
 impl LastReported {
-    /// A caller who comes now: what happened before does not concern it.
+    /// Creates the baseline for a new caller, so that earlier events are not reported to it.
     pub(super) fn at(now: Now, state: &TaskState, had: Vec<Range<u64>>) -> Self {
         Self {
             began: now,
@@ -134,7 +134,7 @@ impl LastReported {
         }
     }
 
-    /// Forgets what the caller was told of the bytes.
+    /// Forgets the reported progress.
     fn void(&mut self) {
         self.started = None;
         self.runs.clear();
@@ -166,7 +166,7 @@ impl Pump {
             if self.reported.started.is_none() {
                 written = None;
             } else if let Some(ready) = &self.state.borrow().ready {
-                // A file that was begun anew between two steps tells of its progress elsewhere.
+                // A file that was recreated between two steps has a new progress channel.
                 let is_known = |known: &watch::Receiver<_>| known.same_channel(&ready.written);
                 if !written.as_ref().is_some_and(is_known) {
                     written = Some(ready.written.clone());
@@ -201,7 +201,7 @@ impl Pump {
         }
     }
 
-    /// Tells whatever is new.
+    /// Reports all changes since the last step.
     fn step(&mut self) -> Result<Step, Gone> {
         let state = self.state.borrow_and_update().clone();
         let access = self.access.borrow_and_update().clone();
@@ -233,7 +233,7 @@ impl Pump {
         let Some(ready) = &state.ready else {
             return Ok(Step::Wait);
         };
-        // A part is never complete.
+        // A range request does not complete the task.
         let is_current =
             is_complete || self.request.range.is_some() && state.currents > self.reported.currents;
         if access != AccessDecision::Granted
@@ -245,7 +245,7 @@ impl Pump {
         self.progress(&state, ready, is_complete)
     }
 
-    /// Tells the caller of a failure, unless there is another way to the bytes.
+    /// Reports a failure to the caller, unless a fallback applies.
     fn fail(&mut self, error: GetError, state: &TaskState) -> Result<Step, Gone> {
         if state.is_contradicted && self.can_ask_plainly() {
             info!(id = self.id, task = %self.task.short(), %error, "the source contradicts itself; asking it once more, for this caller alone");
@@ -255,7 +255,7 @@ impl Pump {
         self.fail_for_want_of_place(error, state.has_no_place)
     }
 
-    /// Whether a plain GET in this caller's name may bring what no cluster can share.
+    /// Whether the caller may fall back to a plain GET of its own.
     fn can_ask_plainly(&self) -> bool {
         let request = for_source(&self.request, Extent::Probe, Vec::new());
         self.request.source == SourcePolicy::Auto
@@ -264,13 +264,13 @@ impl Pump {
             && !self.source.is_exhausted(&request)
     }
 
-    /// Tells the caller of a failure, unless it is this host's: a place may turn up, or the caller can do without its disk.
+    /// Reports a failure to the caller, unless the cause is local storage and the caller can wait or use a pipe.
     fn fail_for_want_of_place(
         &mut self,
         error: GetError,
         has_no_place: Option<u64>,
     ) -> Result<Step, Gone> {
-        // Who has been given some of it and takes no pipe goes on by itself at once, from where it is.
+        // A caller that has started and accepts no pipe gets the error at once, and resumes by itself.
         let can_wait = !self.has_waited && (self.takes_pipe || self.reported.started.is_none());
         if let Some(bytes) = has_no_place.filter(|_| can_wait) {
             info!(id = self.id, task = %self.task.short(), %error, "no place for a task; waiting for one");
@@ -287,7 +287,7 @@ impl Pump {
         Ok(Step::Through { reached })
     }
 
-    /// What the caller was shown is not this task's any more.
+    /// Tells a caller that has started to discard what it has received.
     fn part(&mut self) -> Result<(), Gone> {
         if self.reported.started.take().is_some() {
             self.sender.send(GetEvent::Restarted)?;
@@ -310,7 +310,7 @@ impl Pump {
         Ok(())
     }
 
-    /// Some of what lay in the file is not what was verified once.
+    /// Accounts for cached blocks that the audit found damaged.
     fn note_damage(&mut self, audited: &Audited) {
         if !audited.damaged.is_empty() {
             let runs = self.audit.still_there();
@@ -318,7 +318,7 @@ impl Pump {
             self.reported.had = self.reported.had.iter().flat_map(left).collect();
         }
         if !audited.were_seen {
-            // Each block that the store drops counts as an epoch: this caller read none of them.
+            // Each dropped block advances the epoch. This caller has read none of them, so it need not restart.
             let dropped = u32::try_from(audited.damaged.len()).unwrap_or(u32::MAX);
             self.reported.epoch = self.reported.epoch.map(|epoch| epoch.wrapping_add(dropped));
         }
@@ -376,7 +376,7 @@ impl Pump {
             }
             Written::Whole => {}
             Written::Part => {
-                // Between two reports nothing is looked at: each look costs as much as the file has blocks.
+                // Skip the scan until a report is due, because it is linear in the number of blocks.
                 let due = self.reported.next_progress;
                 if due.is_some_and(|due| due > Instant::now()) {
                     return Ok(Step::Wait);
@@ -421,7 +421,7 @@ impl Pump {
         Ok(Step::Ended)
     }
 
-    /// How the file is.
+    /// Returns the state of the file.
     fn written(&mut self, ready: &Ready) -> Written {
         let progress = ready.written.borrow();
         if let Some(failure) = progress.failure.clone() {
@@ -470,7 +470,7 @@ impl Pump {
         self.sender.send(GetEvent::Done(summary))
     }
 
-    /// How `fresh` bytes divide into those of peers and those of the source.
+    /// Splits `fresh` bytes into those from peers and those from the source.
     fn split(&self, state: &TaskState, fresh: u64) -> (u64, u64) {
         let source = state
             .from_source
@@ -480,7 +480,7 @@ impl Pump {
             .from_peers
             .saturating_sub(self.reported.from_peers)
             .min(fresh);
-        // A block counts when it is kept and shows when it is written, so the sums may differ for a moment.
+        // A block is counted when verified but reported when written, so the sums may differ briefly.
         if peers >= source {
             (fresh - source, source)
         } else {
@@ -522,7 +522,7 @@ async fn changed(written: &mut Option<watch::Receiver<Progress>>) {
     match written {
         Some(receiver) => {
             if receiver.changed().await.is_err() {
-                // The store let go of the task: news of the task itself will follow.
+                // The store dropped the task. A state change follows.
                 *written = None;
                 std::future::pending::<()>().await;
             }

@@ -1,4 +1,4 @@
-//! One read of the source: its answers become hashed blocks.
+//! Reads an extent from the source and turns the responses into hashed blocks.
 
 use std::sync::Arc;
 
@@ -16,31 +16,31 @@ use super::source_reads::{CutBlock, ReadEnd, ReadKey};
 use super::{DriverContext, Report};
 use crate::source::{Confirmed, HeadAt, SourceEvent, SourceRequest};
 
-/// Blocks of one read that may wait for their verdict; the read pauses beyond.
+/// Maximum number of unverified blocks per read. The read pauses at the limit.
 const BLOCKS_AHEAD: usize = 16;
-/// The pause before a read goes on behind an answer that ended early, doubled while answers bring next to nothing.
+/// Initial backoff before resuming a truncated response. It doubles while responses make little progress.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const MAX_PAUSE: Duration = Duration::from_secs(5);
-/// An answer that brought so much is followed by the next without further ado.
+/// A response of at least this size resets the backoff.
 const WORTH_A_REQUEST_BYTES: u64 = 64 * 1024;
-/// How often the beginning of a block that takes long is kept: so much of it can be lost with the process.
+/// Interval for saving an incomplete block. A crash loses at most this much of its progress.
 const KEEP_PERIOD: Duration = Duration::from_secs(4);
-/// Life signs come at most this often.
+/// Minimum interval between progress reports to the tracker.
 const LIFE_SIGN_PERIOD: Duration = Duration::from_millis(100);
 
-/// Reads one extent and cuts the answers into blocks, until there is enough.
+/// Reads one extent and splits it into blocks.
 ///
-/// One answer may not do: a server gives less than it was asked for, or its connection breaks. As long as each brings
-/// something, the next goes on behind its last byte, and nobody else needs to know.
+/// A server may send less than requested, or the connection may break. As long as each response makes progress, the
+/// read resumes after the last byte without reporting a failure.
 pub(super) struct Reading<'a> {
     context: &'a DriverContext,
     key: ReadKey,
     room: Arc<Semaphore>,
     life: LifeSign,
     cutting: Option<Cutting>,
-    /// What an earlier read left of the first block.
+    /// The prefix of the first block that an earlier read saved.
     begun: Bytes,
-    /// When the beginning of a block was last kept, or a block was whole.
+    /// When an incomplete block was last saved, or a block was completed.
     kept: Instant,
 }
 
@@ -48,15 +48,15 @@ pub(super) struct Reading<'a> {
 struct Cutting {
     meta: Meta,
     cutter: Cutter,
-    /// Where the last answer began.
+    /// The offset at which the last response began.
     offset: u64,
 }
 
-/// How one answer ended.
+/// How one response ended.
 enum Ended {
     /// The read is over.
     Read(ReadEnd),
-    /// Something may be missing.
+    /// The response is over, but bytes may still be missing.
     Answer(Result<u64, SourceFailure>),
 }
 
@@ -195,7 +195,8 @@ impl<'a> Reading<'a> {
         }))
     }
 
-    /// Returns if the answer counts for the task all the same; else the loop ends this read.
+    /// Reports that the response varies on the caller's headers. Returns only if it is still valid for this task;
+    /// otherwise the loop cancels the read.
     async fn report_choice(&self) {
         let (goes_on, answer) = oneshot::channel();
         let key = self.key;
@@ -207,7 +208,7 @@ impl<'a> Reading<'a> {
         }
     }
 
-    /// The version that was asked about is what the source has.
+    /// Reports that the source confirmed the version.
     async fn confirm(&self, freshness: Freshness) {
         let key = self.key;
         self.context
@@ -215,7 +216,7 @@ impl<'a> Reading<'a> {
             .await;
     }
 
-    /// Asks the loop what shall be cut from an answer with this head.
+    /// Asks the loop which blocks to take from a response with this head.
     async fn plan(&self, head: SourceHead) -> Option<Cutting> {
         let (plan, answer) = oneshot::channel();
         let key = self.key;
@@ -230,9 +231,9 @@ impl<'a> Reading<'a> {
         })
     }
 
-    /// Cuts what came. Whether there is enough.
+    /// Splits received bytes into blocks. Returns whether the extent is complete.
     async fn cut(&mut self, mut bytes: Bytes) -> bool {
-        // The source waits while the disk is behind.
+        // Apply backpressure while the disk is behind.
         self.context.store.room().await;
         self.life.show(self.context, self.key, bytes.len()).await;
         loop {
@@ -255,7 +256,7 @@ impl<'a> Reading<'a> {
             .is_some_and(|cutting| cutting.cutter.is_done())
     }
 
-    /// Keeps what there is of a block that is not whole, so that a later read goes on behind it.
+    /// Saves an incomplete block, so that a later read can resume it.
     pub(super) async fn keep_begun(&mut self) {
         self.kept = Instant::now();
         let Some(Cutting { meta, cutter, .. }) = &self.cutting else {
@@ -270,7 +271,7 @@ impl<'a> Reading<'a> {
         }
     }
 
-    /// Hashes a block and gives it to the loop, once there is room for it.
+    /// Waits for a permit, then hashes a block and sends it to the loop.
     async fn hand_over(&self, block: BlockIndex, bytes: Bytes) {
         let Ok(room) = Arc::clone(&self.room).acquire_owned().await else {
             return;

@@ -1,4 +1,4 @@
-//! What arrives from peers.
+//! Handles packets, messages and blocks from peers.
 
 use std::time::Duration;
 
@@ -12,11 +12,11 @@ use tracing::debug;
 use super::{Driver, Report};
 use crate::transport::{Arrival, BlockHeader, Room};
 
-/// A block that waits for a limit shows life this often.
+/// Interval at which a throttled block is reported to the tracker as still in transit.
 const LIFE_SIGN_PERIOD: Duration = Duration::from_millis(100);
 
 impl Driver {
-    /// Hands an arrival to whom it concerns.
+    /// Dispatches an arrival from the transport.
     pub(super) fn handle_arrival(&mut self, now: Now, arrival: Arrival) {
         match arrival {
             Arrival::Packet {
@@ -41,8 +41,8 @@ impl Driver {
         }
     }
 
-    /// A whole block came. A limit, or a disk that is behind, holds it back here: the tracker asks for no
-    /// other in its place meanwhile.
+    /// Handles a received block. A rate limit or a slow disk delays it here, which also delays the tracker's next
+    /// request.
     fn handle_block(
         &mut self,
         now: Now,
@@ -54,7 +54,7 @@ impl Driver {
     ) {
         self.links.touch(now, &from);
         if !self.is_of_use(&header) {
-            // The tracker says what is to be done; the limits are for what was asked for.
+            // Limits apply only to useful blocks. The tracker decides what to do with this one.
             self.admit_block(now, from, header, body, digest);
             return;
         }
@@ -88,7 +88,7 @@ impl Driver {
         });
     }
 
-    /// Whether the tracker may keep such a block: only those wait for a limit, and use it up.
+    /// Whether the tracker may keep this block. Only such blocks count against rate limits.
     fn is_of_use(&self, header: &BlockHeader) -> bool {
         let limiter = self.tasks.limiter(&header.task);
         if limiter.is_unlimited() && self.context.limits.download.is_unlimited() {
@@ -101,7 +101,7 @@ impl Driver {
         !task.complete && is_current && self.tracker.digest(&header.task, header.block).is_some()
     }
 
-    /// Whether a block is as long as its place: the store could not take another.
+    /// Whether a block's length fits the layout. The store rejects any other length.
     fn may_be(&self, header: &BlockHeader, body: &Bytes) -> bool {
         let entry = self.tasks.entries.get(&header.task);
         let meta = entry.and_then(|entry| entry.meta.as_ref());
@@ -129,7 +129,7 @@ impl Driver {
             block,
             ..
         } = header;
-        // Who signed for it, or told the length, lied: who sends it need not know.
+        // The signer or the peer that announced the length lied. The sender may be honest.
         if self.tracker.digest(&task, block) == Some(digest) && !self.may_be(&header, &body) {
             debug!(task = %task.short(), %block, from = %from.short(), "a block of a wrong length");
             self.tracker.handle_block_lost(now, from, &task, block);

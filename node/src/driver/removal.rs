@@ -1,4 +1,4 @@
-//! Forgetting tasks, and remembering them after a restart.
+//! Removes tasks, and restores them after a restart.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use crate::get::{Caller, RemoveError, RemoveOutcome, RemoveRequest};
 use crate::store::{StoreEvent, StoredTask};
 
 impl Driver {
-    /// A local caller wants a task forgotten.
+    /// Handles a local caller's request to remove a task.
     pub(super) fn handle_remove(
         &mut self,
         now: Now,
@@ -30,13 +30,13 @@ impl Driver {
         } else {
             self.remove(now, task, request.cluster)
         };
-        // A caller who does not wait for the answer any more is no reason to fail.
+        // The caller may have stopped waiting for the reply.
         let _ = reply.send(result);
     }
 
-    /// Whether a task is private to another user than the caller.
+    /// Whether a task is private to users other than the caller.
     fn is_anothers(&self, task: TaskId, caller: Caller, cluster: bool) -> bool {
-        // Whom the door lets remove from the cluster may remove everything here.
+        // A user whom the control socket allows cluster-wide removal may also remove any local task.
         let may_all = caller.is_root() || cluster;
         let owners = self
             .tasks
@@ -79,7 +79,7 @@ impl Driver {
         })
     }
 
-    /// Somebody in the cluster removed a task for everybody.
+    /// Handles a cluster-wide removal.
     pub(super) fn handle_file_remove(&mut self, now: Now, subject: Subject) {
         let task = TaskId::from_bytes(*subject.as_bytes());
         match self.tasks.entries.get(&task) {
@@ -96,7 +96,7 @@ impl Driver {
         }
     }
 
-    /// The store did something of its own accord.
+    /// Handles an eviction or a write failure in the store.
     pub(super) fn handle_store_event(&mut self, now: Now, event: StoreEvent) {
         match event {
             StoreEvent::Evicted { task } => {
@@ -111,7 +111,7 @@ impl Driver {
         }
     }
 
-    /// Whoever came between a task's eviction and this node's hearing of it wants it from the start.
+    /// Registers again the callers that joined between a task's eviction and the arrival of that event.
     fn want_again(&mut self, now: Now, task: TaskId) {
         let Some(entry) = self.tasks.entries.get_mut(&task) else {
             return;
@@ -130,7 +130,7 @@ impl Driver {
         }
     }
 
-    /// Takes up a task that was in the store when the node started.
+    /// Restores a task that was in the store when the node started.
     pub(super) fn restore(&mut self, now: Now, stored: StoredTask) {
         let StoredTask {
             task,
@@ -144,9 +144,9 @@ impl Driver {
         let url = about.url.as_deref().and_then(|url| Url::parse(url).ok());
         let mut entry = Entry::new(url, self.context.limits.task);
         entry.meta = Some(meta.clone());
-        // Blocks follow the mark to the disk: a crash may have come in between.
+        // The completion mark reaches the disk before the blocks, and a crash may have come in between.
         entry.complete = complete && meta.layout.blocks() == Some(have.len());
-        // Whose credentials these were is not remembered: root alone sees it until the source says yes to somebody.
+        // Users are not persisted, so only root sees the task until the source authorizes a caller.
         if about.credentialed {
             entry.authorizations.mark_credentialed();
         }

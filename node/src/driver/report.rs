@@ -1,4 +1,4 @@
-//! What the driver's own tasks tell the loop.
+//! Messages from the driver's background tasks to the loop.
 
 use bytes::Bytes;
 use dfnode_gossip::PeerId;
@@ -18,21 +18,21 @@ use crate::discovery::Candidate;
 use crate::store::{ReserveError, Returns};
 use crate::transport::{BlockHeader, ConnectError, Link, Room};
 
-/// One thing that a task beside the loop found out or ended with.
+/// An event or result from a background task.
 pub(crate) enum Report {
     /// A dial ended.
     Dialed {
         peer: PeerId,
         result: Result<(), String>,
     },
-    /// A candidate of the discovery answered or not.
+    /// A dial to a discovered address ended.
     Joined {
         candidate: Candidate,
         link: Result<Link, ConnectError>,
     },
-    /// A push/pull begins: the first message is due.
+    /// A push/pull needs its first message.
     SyncStart { open: oneshot::Sender<Vec<u8>> },
-    /// The answer came: the last message is due.
+    /// A push/pull got its response and needs its last message.
     SyncAnswer {
         from: PeerId,
         answer: Bytes,
@@ -45,7 +45,7 @@ pub(crate) enum Report {
     },
     /// The last message of a push/pull that a peer began.
     SyncLast { from: PeerId, last: Bytes },
-    /// The head of a source's answer.
+    /// The head of a response from the source.
     SourceHead {
         key: ReadKey,
         head: SourceHead,
@@ -55,7 +55,7 @@ pub(crate) enum Report {
     SourceBytes { key: ReadKey, bytes: u64 },
     /// The source confirmed the version that a read asked about.
     SourceUnchanged { key: ReadKey, freshness: Freshness },
-    /// The source chose its answer by headers of the caller in whose name it is read.
+    /// The response varies on the headers of the caller whose request the read uses.
     SourceChosen {
         key: ReadKey,
         goes_on: oneshot::Sender<()>,
@@ -66,7 +66,7 @@ pub(crate) enum Report {
     SourceEnd { key: ReadKey, end: ReadEnd },
     /// An upload ended.
     Sent { key: SendKey, turn: u64, sent: Sent },
-    /// A block that had to wait for the limit of its task.
+    /// A throttled block may be processed.
     Admitted {
         from: PeerId,
         header: BlockHeader,
@@ -74,32 +74,32 @@ pub(crate) enum Report {
         digest: BlockDigest,
         room: Room,
     },
-    /// A block still waits for the limit: a sign of life for the tracker.
+    /// A block is still throttled; the tracker must not time it out.
     StillFlowing { from: PeerId, header: BlockHeader },
-    /// The store made room or could not.
+    /// A reservation in the store ended.
     Reserved {
         task: TaskId,
         meta: Meta,
         place: Result<ReservedFile, ReserveError>,
     },
-    /// The whole was hashed.
+    /// The whole file was hashed.
     Checked {
         task: TaskId,
         version: VersionId,
         found: Result<Vec<Digest>, String>,
     },
-    /// The source was asked about one caller.
+    /// An authorization request or a content proof ended.
     Access {
         task: TaskId,
         caller: u64,
         version: VersionId,
         answer: Answer,
     },
-    /// The source was asked about an older task for a caller, who may begin now.
+    /// The validation of an inherited task ended, so the download can start.
     Asked(Box<Asker>),
-    /// A download from the source alone, or a wait for a place, ended.
+    /// A direct download or a wait for free space ended.
     DirectEnded,
-    /// A caller for whom there was no place may ask again.
+    /// A caller that found the cache full may try again.
     WaitedForPlace {
         task: TaskId,
         credential: Credential,
@@ -117,11 +117,11 @@ pub(crate) enum Report {
 }
 
 impl Driver {
-    /// Hands a report to whom it concerns.
+    /// Dispatches a report.
     pub(super) fn handle_report(&mut self, now: dfnode_gossip::Now, report: Report) {
         match report {
             Report::Dialed { peer, result } => self.handle_dialed(now, peer, result),
-            // The loop takes these to the discovery before it comes here.
+            // `Driver::handle` intercepts these, because they need the discovery.
             Report::Joined { .. } => {}
             Report::Asked(asker) => self.begin(now, *asker),
             Report::DirectEnded => self.directs -= 1,

@@ -1,8 +1,8 @@
-//! Runs of bytes of a file: sorted, and apart from each other.
+//! Operations on sorted, disjoint byte ranges.
 
 use std::ops::Range;
 
-/// How many bytes lie in runs.
+/// The total length of `runs`.
 pub(super) fn bytes_in(runs: &[Range<u64>]) -> u64 {
     runs.iter().map(|run| run.end - run.start).sum()
 }

@@ -1,4 +1,4 @@
-//! Uploads: one task a block, from the store to a stream.
+//! Uploads blocks from the store to peers, each in a background task.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,7 +27,7 @@ pub(super) struct Sends {
 }
 
 struct Running {
-    /// Tells it from an older one of the same block, whose end may be on its way to the loop.
+    /// Distinguishes this upload from an earlier one of the same block, whose report may still be queued.
     turn: u64,
     abort: AbortHandle,
 }
@@ -38,7 +38,7 @@ impl Sends {
         self.running.len()
     }
 
-    /// Whom blocks are being sent to.
+    /// The peers that are receiving uploads.
     pub(super) fn takers(&self) -> BTreeSet<PeerId> {
         self.running.keys().map(|key| key.to).collect()
     }
@@ -54,7 +54,7 @@ impl Driver {
         };
         self.links.touch(now, &key.to);
         let context = self.context.clone();
-        // What is being served is not evicted.
+        // Protect the task from eviction during the upload.
         let in_use = self.context.store.hold(key.task);
         let turn = self.sends.next;
         self.sends.next += 1;
@@ -69,7 +69,7 @@ impl Driver {
         }
     }
 
-    /// Stops an upload that nobody wants any more; the stream is reset.
+    /// Cancels an upload and resets its stream.
     pub(super) fn stop_send(&mut self, key: SendKey) {
         if let Some(running) = self.sends.running.remove(&key) {
             running.abort.abort();
@@ -103,7 +103,7 @@ impl Driver {
 /// How an upload ended.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Sent {
-    /// So many bytes were acknowledged: the block.
+    /// The whole block, of this length, was acknowledged.
     All(u64),
     /// The receiver did not want it any more, or the link is gone.
     BrokenOff,

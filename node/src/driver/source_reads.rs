@@ -1,4 +1,4 @@
-//! The reads of the source that are under way, one task each: the loop only moves their blocks on.
+//! Starts and stops source reads, and passes their results to the tracker. Each read runs in a background task.
 
 use std::collections::BTreeMap;
 
@@ -18,14 +18,14 @@ use crate::get::GetRequest;
 use crate::limits::Limiter;
 use crate::source::SourceRequest;
 
-/// One read.
+/// Identifies a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ReadKey {
     pub(super) task: TaskId,
     pub(super) lease: u64,
 }
 
-/// A block that was cut from an answer and hashed.
+/// A hashed block from the source.
 pub(crate) struct CutBlock {
     pub(super) block: BlockIndex,
     pub(super) digest: BlockDigest,
@@ -50,7 +50,7 @@ struct Running {
 }
 
 impl SourceReads {
-    /// Whether the source is being read in a caller's name.
+    /// Whether a read is running on behalf of `caller`.
     pub(super) fn reads_for(&self, task: TaskId, caller: u64) -> bool {
         self.running
             .iter()
@@ -59,7 +59,7 @@ impl SourceReads {
 }
 
 impl Driver {
-    /// Starts to read what a lease covers, in the name of a local caller who may.
+    /// Starts reading a lease's extent on behalf of an eligible local caller.
     pub(super) fn read_source(&mut self, now: Now, task: TaskId, lease: Lease) {
         let key = ReadKey {
             task,
@@ -92,7 +92,7 @@ impl Driver {
             caller,
             extent,
         };
-        // An older read under the same key ends with this.
+        // This cancels an earlier read with the same key.
         self.reads.running.insert(key, running);
         self.context.spawn(async move {
             let mut reading = Reading::new(&context, key);
@@ -104,8 +104,8 @@ impl Driver {
         });
     }
 
-    /// Whether callers may have a version that no answer of the source could show to be the same: it was read with the
-    /// credential that all of them hold.
+    /// Whether validation is skipped: the version has no validator, and was read with the credential that all callers
+    /// of this private task share.
     fn needs_no_answer(&self, task: &TaskId, extent: &Extent) -> bool {
         let is_owned = self
             .tasks
@@ -115,7 +115,7 @@ impl Driver {
         matches!(extent, Extent::Validate { meta } if meta.single && is_owned)
     }
 
-    /// Stops a read; nothing more is heard of it.
+    /// Cancels a read. Its queued reports are ignored.
     pub(super) fn stop_source(&mut self, task: TaskId, lease: u64) {
         self.reads.running.remove(&ReadKey { task, lease });
     }
@@ -125,7 +125,7 @@ impl Driver {
         self.reads.running.retain(|key, _| key.task != task);
     }
 
-    /// The head of an answer came: what shall be cut from it?
+    /// Passes a response head to the tracker, and replies with the blocks to read.
     pub(super) fn handle_source_head(
         &mut self,
         now: Now,
@@ -138,7 +138,7 @@ impl Driver {
         };
         let caller = running.caller;
         let mut head = head.clone();
-        // A signed URL is as good as a password: what it opens is not for everybody.
+        // A signed URL is a credential too, so its content is not public.
         head.public &= !self.tasks.has_credential(&key.task, caller);
         let wanted = self
             .tracker
@@ -146,13 +146,14 @@ impl Driver {
         if let Some(wanted) = &wanted {
             self.prove(now, key.task, caller, wanted.meta.version);
         }
-        // Nobody hears it if the read was stopped meanwhile.
+        // The read may have been cancelled.
         let _ = plan.send(wanted);
     }
 
-    /// The source chose its answer by the headers of the caller in whose name it is read: that caller leaves the task, and
-    /// the read is made in another one's name, if there is one. But not where the task is for just those headers: then
-    /// `goes_on` is told so.
+    /// Handles a response that varies on the caller's headers.
+    ///
+    /// If the task is private to exactly these headers, `goes_on` lets the read continue. Otherwise the caller moves to
+    /// a private task, and the read restarts on behalf of another caller, if any.
     pub(super) fn handle_source_chosen(
         &mut self,
         now: Now,
@@ -165,11 +166,11 @@ impl Driver {
         };
         let caller = running.caller;
         let Some(credential) = self.tasks.credential(&task, caller) else {
-            // Who has left meanwhile takes no answer out of the task; the next one asks anew.
+            // The caller has left, so retry on behalf of the next one.
             return self.read_again(now, task, lease);
         };
         if self.tasks.is_owned_by(&task, credential) {
-            // Nobody hears it if the read was stopped meanwhile.
+            // The read may have been cancelled.
             let _ = goes_on.send(());
             return;
         }
@@ -180,7 +181,7 @@ impl Driver {
         self.read_again(now, task, lease);
     }
 
-    /// Begins a read anew in another caller's name.
+    /// Restarts a read on behalf of another caller.
     fn read_again(&mut self, now: Now, task: TaskId, lease: u64) {
         if let Some(running) = self.reads.running.remove(&ReadKey { task, lease }) {
             let extent = running.extent;
@@ -188,7 +189,7 @@ impl Driver {
         }
     }
 
-    /// Some bytes came.
+    /// Reports a read's progress to the tracker.
     pub(super) fn handle_source_bytes(&mut self, now: Now, key: ReadKey, bytes: u64) {
         if self.reads.running.contains_key(&key) {
             self.tracker
@@ -204,13 +205,13 @@ impl Driver {
         }
     }
 
-    /// A block was cut and hashed: its bytes wait for the verdict.
+    /// Passes a hashed block to the tracker for verification.
     pub(super) fn handle_source_block(&mut self, now: Now, key: ReadKey, cut: CutBlock) {
         let Some(running) = self.reads.running.get_mut(&key) else {
             return;
         };
         if let Extent::Blocks { run, .. } = &mut running.extent {
-            // Whoever reads on in another caller's name begins behind it.
+            // A retry on behalf of another caller resumes after this block.
             run.start = run.start.max(cut.block.0.saturating_add(1)).min(run.end);
         }
         self.context.stats.from_source.add(cut.bytes.len() as u64);
@@ -259,7 +260,7 @@ impl Driver {
                 }
                 let is_refused = matches!(failure, SourceFailure::Refused { .. });
                 if is_refused && self.tasks.reader_of(&key.task).is_some() {
-                    // One caller's no is not another's: the same lease is tried in the next one's name.
+                    // A refusal applies to one caller only, so retry the lease on behalf of the next.
                     self.read_source(
                         now,
                         key.task,
@@ -292,7 +293,7 @@ impl std::fmt::Debug for ExtentName<'_> {
     }
 }
 
-/// What is asked of the source in a caller's name.
+/// Builds a source request on behalf of a caller.
 pub(super) fn for_source(
     request: &GetRequest,
     extent: Extent,

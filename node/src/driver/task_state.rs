@@ -1,4 +1,4 @@
-//! What those who wait for a task are told, each as far as it may be.
+//! The state of a task that the loop publishes to its callers' pumps.
 
 use std::fs::File;
 use std::sync::Arc;
@@ -9,34 +9,34 @@ use tokio::sync::watch;
 use crate::get::GetError;
 use crate::store::Progress;
 
-/// What everybody who waits for a task may know.
+/// The state shared by all callers of a task.
 #[derive(Debug, Clone, Default)]
 pub(super) struct TaskState {
-    /// Counts the versions begun: a change makes everything so far void.
+    /// Counts restarts. A change invalidates all earlier progress.
     pub(super) attempt: u64,
-    /// The version and its file, once both are there.
+    /// The version and its file, once both are available.
     pub(super) ready: Option<Ready>,
-    /// Counts how often what is here was found current.
+    /// Counts how often the cached version was found current.
     pub(super) currents: u64,
     /// Counts how often the task was found complete and current.
     pub(super) completions: u64,
-    /// The attempt that was found so last, if it still is.
+    /// The attempt that last completed, unless it has been damaged since.
     pub(super) completed: Option<u64>,
-    /// What the whole hashes to, as far as anybody asked.
+    /// The whole-file digests computed so far.
     pub(super) digests: Vec<Digest>,
     /// Counts failures.
     pub(super) failures: u64,
     /// The last failure.
     pub(super) failure: Option<GetError>,
-    /// How many bytes this host has no place for, if that was it; 0 if nobody knows.
+    /// The file's length (0 if unknown), if the last failure was caused by local storage.
     pub(super) has_no_place: Option<u64>,
-    /// Whether the source contradicts itself, so that a caller may still get its bytes by a plain GET.
+    /// Whether the source's responses were inconsistent, in which case a plain GET may still work.
     pub(super) is_contradicted: bool,
-    /// Bytes that peers gave, of this attempt.
+    /// Bytes received from peers in this attempt.
     pub(super) from_peers: u64,
-    /// Bytes that this node read, of this attempt.
+    /// Bytes read from the source in this attempt.
     pub(super) from_source: u64,
-    /// Peers that gave something.
+    /// Number of peers that supplied blocks.
     pub(super) peers: u32,
 }
 

@@ -1,4 +1,4 @@
-//! What the node keeps about each task beside the machine: its file, its callers, who may have it.
+//! The driver's state for each task: its file, callers and authorizations.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;
@@ -17,7 +17,7 @@ use crate::get::{GetRequest, SourcePolicy};
 use crate::limits::{ByteRate, Limiter};
 use crate::store::Pin;
 
-/// How far apart the uses are that the store is told of: each costs it a line in its index.
+/// Minimum interval between uses reported to the store. Each one adds a record to its index.
 const USE_NOTED_EVERY_MS: u64 = 10_000;
 
 /// Every task that this node holds or wants.
@@ -31,20 +31,20 @@ pub(super) struct Tasks {
 /// One task.
 pub(super) struct Entry {
     pub(super) url: Option<Url>,
-    /// The digest that the task is named by: whatever a peer's meta says, the whole hashes to this.
+    /// The digest that names the task. It overrides a digest in a peer's metadata.
     pub(super) named: Option<Digest>,
-    /// What the task's name holds of what its callers showed: whoever shows just that need not be asked about.
+    /// The credential that names this private task. Callers with exactly this credential need no further check.
     pub(super) owner: Option<Credential>,
     pub(super) callers: BTreeMap<u64, Waiting>,
     pub(super) meta: Option<Meta>,
     pub(super) file: FileState,
-    /// Keeps the task from being evicted while somebody waits for it.
+    /// Protects the task from eviction while it has callers.
     pub(super) pin: Option<Pin>,
     pub(super) state: watch::Sender<TaskState>,
     pub(super) complete: bool,
-    /// Whether it became complete when its file was not there to be compared.
+    /// Whether the task completed before its file was ready, so that the digest check is still due.
     pub(super) is_unchecked: bool,
-    /// What the whole hashed to when some digest differed and the tracker was asked who is wrong.
+    /// The computed digests, while the tracker investigates a mismatch.
     pub(super) disputed: Option<Vec<Digest>>,
     pub(super) limiter: Limiter,
     pub(super) givers: BTreeMap<dfnode_gossip::PeerId, u64>,
@@ -57,11 +57,11 @@ pub(super) struct Entry {
 /// The state of a task's file.
 #[derive(Debug, Clone)]
 pub(super) enum FileState {
-    /// None was asked for.
+    /// No file is open or being reserved.
     Absent,
-    /// The store makes room for this version.
+    /// The store is reserving space for this version.
     Reserving,
-    /// It is there.
+    /// The file is open.
     Ready,
 }
 
@@ -76,12 +76,12 @@ pub(super) struct Waiting {
     pub(super) asked: bool,
     /// The caller's authorization request, until a validation lease takes it.
     pub(super) check: Option<SharedCheck>,
-    /// Whether the source said no to this caller.
+    /// Whether reads must not use this caller's request, because the source refused it or varies on its headers.
     pub(super) refused: bool,
 }
 
 impl Entry {
-    /// A task of which nothing is known.
+    /// Creates an entry without a version or callers.
     pub(super) fn new(url: Option<Url>, limit: Option<ByteRate>) -> Self {
         Self {
             url,
@@ -103,7 +103,7 @@ impl Entry {
         }
     }
 
-    /// Every authority whose callers may have the bytes that are here, as far as they are known.
+    /// The known authorities whose callers may read the cached bytes.
     pub(super) fn authorities(&self) -> BTreeSet<String> {
         let version = self.meta.as_ref().map(|meta| meta.version);
         let named = self.callers.values().filter_map(|waiting| {
@@ -118,7 +118,7 @@ impl Entry {
             .collect()
     }
 
-    /// The users to whom the task is private, if it is: what the source gives to everybody is nobody's own.
+    /// The users to whom the task is private, or `None` if it is not private.
     pub(super) fn private_owners(&self) -> Option<&BTreeSet<u32>> {
         let is_private = self.meta.as_ref().is_none_or(|meta| !meta.public);
         self.authorizations.users().filter(|_| is_private)
@@ -131,7 +131,7 @@ impl Entry {
             .any(|waiting| waiting.request.content.is_some())
     }
 
-    /// The digests that the whole must be compared with, the surest first.
+    /// The digests that the whole file must match, the most trusted first.
     pub(super) fn expected_digests(&self) -> Vec<Digest> {
         let callers = self
             .callers
@@ -143,15 +143,14 @@ impl Entry {
         named.chain(said.filter(is_new)).chain(callers).collect()
     }
 
-    /// Whether the whole, as far as it was hashed, is what its name or its source says: then only a caller can be wrong
-    /// about it.
+    /// Whether this is a URL task and `found` agrees with the source's digest. A mismatch is then a caller's mistake.
     pub(super) fn is_what_it_is_called(&self, found: &[Digest]) -> bool {
         let told = self.meta.as_ref().and_then(|meta| meta.digest.as_ref());
         let differs = |got: &Digest| told.is_some_and(|told| same_kind(got, told) && got != told);
         !self.is_content() && !found.iter().any(differs)
     }
 
-    /// Closes the file, which is open for callers alone: a node has more tasks than it may have files open.
+    /// Closes the file, which only callers need. A node may have more tasks than file descriptors.
     pub(super) fn let_file_go(&mut self) {
         if !matches!(self.file, FileState::Reserving) {
             self.file = FileState::Absent;
@@ -159,7 +158,7 @@ impl Entry {
         self.state.send_modify(|state| state.ready = None);
     }
 
-    /// Forgets the bytes of a version that is void.
+    /// Discards the state of an obsolete version.
     pub(super) fn restart(&mut self) {
         self.meta = None;
         self.authorizations.clear_authorities();
@@ -177,16 +176,16 @@ impl Entry {
 }
 
 impl Tasks {
-    /// A number for a caller, never used before.
+    /// Allocates a unique caller id.
     pub(super) const fn next_caller(&mut self) -> u64 {
         self.next_caller += 1;
         self.next_caller
     }
 
-    /// The caller in whose name the source may be read: one that it did not refuse yet.
+    /// Picks the caller whose request is used to read the source. Refused callers are skipped.
     pub(super) fn reader_of(&self, task: &TaskId) -> Option<(u64, Arc<GetRequest>)> {
         let entry = self.entries.get(task)?;
-        // What another authority gives under a digest may be something else: it is not mixed in.
+        // Another authority may serve different bytes under the same digest, so authorities are never mixed.
         let is_theirs = |waiting: &Waiting| match (&waiting.request.content, &entry.meta) {
             (Some(content), Some(meta)) => content.version() == meta.version,
             (Some(_), None) | (None, _) => true,
@@ -202,43 +201,42 @@ impl Tasks {
                 .rev()
                 .filter(|(_, waiting)| may(waiting))
         };
-        // Without credentials first: what the source gives to nobody in particular may be shared with all.
+        // Prefer an anonymous caller, because its response can be public.
         let open = readers().find(|(_, waiting)| !waiting.credential.is_some());
         let (caller, waiting) = open.or_else(|| readers().next())?;
         Some((*caller, Arc::clone(&waiting.request)))
     }
 
-    /// Whether a caller showed the source anything that others may not have.
+    /// Whether a caller's request contains secrets.
     pub(super) fn has_credential(&self, task: &TaskId, caller: u64) -> bool {
         let waiting = self
             .entries
             .get(task)
             .and_then(|entry| entry.callers.get(&caller));
-        // Who has left meanwhile may have shown something.
+        // Assume that it did if the caller has left.
         waiting.is_none_or(|waiting| waiting.credential.is_secret())
     }
 
-    /// What a caller who is still there showed.
+    /// A caller's credential, unless the caller has left.
     pub(super) fn credential(&self, task: &TaskId, caller: u64) -> Option<Credential> {
         let waiting = self.entries.get(task)?.callers.get(&caller)?;
         Some(waiting.credential)
     }
 
-    /// Whether a task is for those alone who show just that.
+    /// Whether this is the private task of `credential`.
     pub(super) fn is_owned_by(&self, task: &TaskId, credential: Credential) -> bool {
         let entry = self.entries.get(task);
         entry.is_some_and(|entry| entry.owner == Some(credential))
     }
 
-    /// The limit of what a task may receive.
+    /// A task's download rate limiter.
     pub(super) fn limiter(&self, task: &TaskId) -> Limiter {
         self.entries
             .get(task)
             .map_or_else(Limiter::unlimited, |entry| entry.limiter.clone())
     }
 
-    /// Has a task go as fast as the most generous of its callers lets it, each of whom may have brought a limit of its own:
-    /// one who pays for each byte does not slow the others down.
+    /// Sets a task's rate limit to the highest among its callers, so that one caller cannot slow down the others.
     pub(super) fn adjust_limit(&self, task: &TaskId, default: Option<ByteRate>) {
         let Some(entry) = self.entries.get(task) else {
             return;
@@ -254,7 +252,7 @@ impl Tasks {
         entry.limiter.set(limit.or(default));
     }
 
-    /// Notes that a task was of use; `true` if the store is to be told, which it is not of each block.
+    /// Records a use of the task. Returns whether it is time to report a use to the store.
     pub(super) fn touch(&mut self, task: &TaskId) -> bool {
         let Some(entry) = self.entries.get_mut(task) else {
             return false;
@@ -268,7 +266,7 @@ impl Tasks {
         is_due
     }
 
-    /// Notes whom the source refused: the next read is made in another caller's name.
+    /// Records a denial by the source, so that the next read uses another caller's request.
     pub(super) fn note_source_failure(
         &mut self,
         task: &TaskId,
@@ -308,7 +306,7 @@ impl Tasks {
         self.callers
     }
 
-    /// Adds a caller to a task that is there.
+    /// Adds a caller to an existing task.
     pub(super) fn enter(&mut self, task: &TaskId, caller: u64, waiting: Waiting) {
         if let Some(entry) = self.entries.get_mut(task) {
             entry.callers.insert(caller, waiting);
@@ -316,12 +314,12 @@ impl Tasks {
         }
     }
 
-    /// Takes a caller out.
+    /// Removes a caller from a task.
     pub(super) fn leave(&mut self, task: &TaskId, caller: u64) -> Option<Waiting> {
         let callers = &mut self.entries.get_mut(task)?.callers;
         let waiting = callers.remove(&caller)?;
         if callers.is_empty() {
-            // An emptied map keeps the room of eleven callers, and a node has many tasks without any.
+            // An emptied map keeps its allocation for eleven entries, and most tasks have no callers.
             *callers = BTreeMap::new();
         }
         self.callers -= 1;

@@ -1,4 +1,4 @@
-//! What the node shows of itself.
+//! Builds the status, peer and task views.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -10,7 +10,7 @@ use super::Driver;
 use super::files::storable;
 use crate::get::{BytesView, PeerView, Role, Status, TaskView};
 
-/// What does not change while the node runs.
+/// Properties that are fixed while the node runs.
 #[derive(Debug, Clone)]
 pub(crate) struct AboutMe {
     pub(crate) role: Role,
@@ -21,7 +21,7 @@ pub(crate) struct AboutMe {
 }
 
 impl Driver {
-    /// The node at a glance.
+    /// Returns the node's status.
     pub(super) fn status(&self, now: Now) -> Status {
         let (context, about) = (&self.context, &self.context.about);
         let store = context.store.stats();
@@ -109,7 +109,7 @@ impl Driver {
             .collect()
     }
 
-    /// Of the tasks that are nobody's own, at most `count`: those in use, then those used last.
+    /// Lists up to `count` tasks that are not private: those in use first, then the most recently used.
     pub(super) fn newest_task_views(&self, count: usize) -> Vec<TaskView> {
         let mut newest = BTreeSet::new();
         for (task, entry) in &self.tasks.entries {

@@ -1,4 +1,4 @@
-//! What becomes of a download whose reader has left.
+//! Continues a download after its reader has left.
 
 use std::time::Duration;
 
@@ -8,14 +8,12 @@ use tokio::time::{Instant, timeout_at};
 
 use super::{Download, GetEvent};
 
-/// How long it goes on: to check the whole, or to fetch the rest for later readers.
+/// How long the download continues, to check the whole file or to fetch the rest for later readers.
 const AFTERLIFE: Duration = Duration::from_mins(10);
-/// The same of one that has not begun: many may wait for the same.
+/// The timeout for a download that has not started. It is shorter because many may be waiting for the same task.
 const LATE_AFTERLIFE: Duration = Duration::from_mins(1);
 
-/// Lets a download go on in the background, as long as it is of this version and this length.
-///
-/// How it ends is between the node and its log.
+/// Continues a download in the background while it matches `version` and `length`. The result is discarded.
 pub(super) fn finish_in_background(
     mut download: Download,
     has_begun: bool,

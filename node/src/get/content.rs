@@ -3,17 +3,16 @@
 use dfnode_tracker::{Digest, VersionId};
 use url::Url;
 
-/// A digest, and who was asked for it.
+/// A digest and the authority that it was requested from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ContentName {
-    /// The name of the bytes: the same task on every node, whoever was asked.
+    /// The content's digest. It names the same task on every node, regardless of the authority.
     pub digest: Digest,
-    /// Who said that the caller may have them: `scheme://host:port`, and a hash of the URL's query if it has one.
+    /// The server that authorized the caller: `scheme://host:port`, plus a hash of the URL's query if it has one. The
+    /// query matters because it selects the upstream registry of a mirror.
     ///
-    /// A mirror of many registries is told by the query whom to ask, and says what that one says.
-    ///
-    /// A yes counts for this authority alone. Bytes that were read elsewhere are shown only after the authority has
-    /// proved to have them too, or anybody could ask a server of his own about somebody else's digest.
+    /// An authorization is valid only for this authority. Bytes read elsewhere are served only after it has proved that
+    /// it holds them; otherwise anyone could authorize any digest with a server of their own.
     pub authority: String,
 }
 
@@ -35,7 +34,7 @@ impl ContentName {
     }
 }
 
-/// Who answers for a URL, the port always written out.
+/// Returns `scheme://host:port` for a URL, always with the port.
 pub(crate) fn authority(url: &Url) -> String {
     let port = url.port_or_known_default().unwrap_or_default();
     format!(

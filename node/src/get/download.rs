@@ -1,7 +1,6 @@
-//! The way a download's news take from the node to the caller.
+//! The channel that carries a download's events from the node to the caller.
 //!
-//! Nothing here waits for a slow caller and nothing is lost on one: progress that was not fetched in time
-//! is merged with the progress that follows, and a restart erases what it makes void.
+//! Sending never blocks. Unread progress events are merged, and a restart discards the events that it invalidates.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -43,7 +42,7 @@ struct Shared {
 struct Queue {
     news: VecDeque<Result<GetEvent, GetError>>,
     ended: bool,
-    /// The caller is busy with what was fetched for it.
+    /// Whether the caller is still processing events that were forwarded to it.
     held: bool,
 }
 
@@ -81,7 +80,7 @@ impl Download {
         }
     }
 
-    /// Says whether the caller for whom this is fetched is still busy with earlier events.
+    /// Sets whether the caller that events are forwarded to is still processing earlier ones.
     pub(crate) fn hold(&self, is_busy: bool) {
         self.shared.lock().held = is_busy;
         if !is_busy {
@@ -97,7 +96,7 @@ impl Drop for Download {
 }
 
 impl DownloadSender {
-    /// Tells the caller; never waits.
+    /// Sends an event without blocking.
     ///
     /// # Errors
     ///
@@ -120,7 +119,7 @@ impl DownloadSender {
         self.shared.left.is_cancelled()
     }
 
-    /// Waits until the caller has fetched all that it was told. A slow one fetches nothing while it is busy with the last.
+    /// Waits until the caller has consumed all events.
     ///
     /// # Cancel safety
     ///
@@ -145,7 +144,7 @@ impl Drop for DownloadSender {
 
 impl Shared {
     fn lock(&self) -> MutexGuard<'_, Queue> {
-        // A queue is whole between any two statements that touch it, whoever panicked.
+        // The queue is consistent after every statement, so poisoning can be ignored.
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -195,7 +194,7 @@ impl Queue {
     }
 }
 
-/// Sorts and joins what touches, so that a caller who sleeps costs no memory.
+/// Sorts ranges and merges adjacent ones, so that they do not pile up for a stalled caller.
 pub(super) fn merge_runs(mut runs: Vec<Range<u64>>) -> Vec<Range<u64>> {
     runs.sort_unstable_by_key(|run| run.start);
     let mut merged: Vec<Range<u64>> = Vec::with_capacity(runs.len());

@@ -17,52 +17,52 @@ pub enum GetError {
     /// The content is not what was asked for, even as the source sends it.
     #[error("the content's digest is {got}, expected {expected}")]
     DigestMismatch {
-        /// What the caller or the source said.
+        /// The digest given by the caller or the source.
         expected: String,
-        /// What the bytes hash to.
+        /// The actual digest.
         got: String,
     },
-    /// The cache could not make room. Free some, or give the node more, and ask again: the download resumes.
+    /// The cache is full. Free some space or raise its limit; a retry resumes the download.
     #[error("no space left for the download in the node's cache")]
     NoSpace,
-    /// The time that the caller gave is over. Asking again resumes.
+    /// The caller's timeout expired. A retry resumes the download.
     #[error("the download took longer than it was given")]
     Timeout,
-    /// The source cannot be reached, answers with an error or nonsense, and no peer has the content.
+    /// The source is unreachable or sent an error or an invalid response, and no peer has the content.
     #[error("the source failed: {what}")]
     SourceFailed {
-        /// In words for the user.
+        /// A message for the user.
         what: String,
     },
-    /// The source was out of the question and nobody reachable has the content.
+    /// The request excludes the source, and no reachable peer has the content.
     #[error("no peer has it, and the source was not to be asked")]
     NoSource,
     /// The content at the source changes faster than it can be read.
     #[error("the content kept changing at the source")]
     Changed,
-    /// The cluster has bytes under this digest, and the source that was asked has others, or does not show them.
-    /// Asked directly, it may still give its own.
+    /// The caller's source did not prove that it holds the bytes cached under this digest. A direct request to it may
+    /// still succeed.
     #[error("the source does not prove to have the content of that digest")]
     Unproved,
-    /// The node cannot take part in its cluster: the key, or the way in, is wrong.
+    /// The node cannot join its cluster: the key or the join address is wrong.
     #[error("{what}")]
     Cluster {
-        /// In words for the user.
+        /// A message for the user.
         what: String,
     },
-    /// The request makes no sense. The same request fails again.
+    /// The request is invalid. A retry fails again.
     #[error("{what}")]
     Usage {
-        /// In words for the user.
+        /// A message for the user.
         what: String,
     },
     /// The node stops. Another node, or this one when it runs again, resumes the download.
     #[error("the node is stopping")]
     Cancelled,
-    /// A fault of the node itself, a failing disk among them.
+    /// A failure of the node itself, such as a disk error.
     #[error("{what}")]
     Internal {
-        /// In words for the user.
+        /// A message for the user.
         what: String,
     },
 }
@@ -79,10 +79,10 @@ pub enum RemoveError {
     /// A download of the task is under way.
     #[error("the task is being downloaded")]
     InUse,
-    /// A fault of the node itself, a failing disk among them.
+    /// A failure of the node itself, such as a disk error.
     #[error("{what}")]
     Internal {
-        /// In words for the user.
+        /// A message for the user.
         what: String,
     },
 }

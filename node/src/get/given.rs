@@ -1,4 +1,4 @@
-//! What a reader was given of a file, so that it can be known again.
+//! Records the bytes delivered to a reader, so that they can be compared after a restart.
 
 use std::fs::File;
 use std::io;
@@ -12,10 +12,10 @@ use tokio::task::spawn_blocking;
 /// Bytes read from the file at a time.
 pub(super) const CHUNK_BYTES: u64 = 512 * 1024;
 
-/// What a stream gave, as far as it must be known again.
+/// The ranges that a stream has delivered, and their hash.
 #[derive(Debug, Default)]
 pub(super) struct Given {
-    /// Where it lies, in order; holes were had from elsewhere.
+    /// The ranges, in order. The reader filled any gaps from elsewhere.
     runs: Vec<Range<u64>>,
     hash: Box<blake3::Hasher>,
 }
@@ -34,7 +34,7 @@ impl Given {
         self.runs.is_empty()
     }
 
-    /// Whether all of it lies in these runs.
+    /// Whether `runs` cover all delivered ranges.
     pub(super) fn lies_within(&self, runs: &[Range<u64>]) -> bool {
         let is_there = |given: &Range<u64>| {
             let mut runs = runs.iter();
@@ -43,7 +43,7 @@ impl Given {
         self.runs.iter().all(is_there)
     }
 
-    /// Whether a file has the same bytes there. One that cannot be read has not.
+    /// Whether `file` has the same bytes in the delivered ranges. Returns `false` if it cannot be read.
     pub(super) async fn is_what_lies_in(&self, file: Arc<File>) -> bool {
         let runs = self.runs.clone();
         let found = spawn_blocking(move || hash_of(&file, &runs)).await;

@@ -1,13 +1,13 @@
-//! What a header of a request is for: one list for the node and the proxy.
+//! Classifies request headers, for both the node and the proxy.
 
-/// What a header does.
+/// The effect of a request header on sharing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HeaderRole {
     /// It selects among representations, or may: requests that differ in it are different tasks.
     Selects,
-    /// It neither selects content nor says who asks.
+    /// It neither selects content nor identifies the caller.
     Neutral,
-    /// It may say who asks, for nothing else is known of it.
+    /// It may identify the caller. Unknown headers have this role.
     Credential,
 }
 
@@ -16,15 +16,15 @@ const SELECTING: &[&str] = &[
     "accept",
     "accept-language",
     "accept-charset",
-    // A source may answer by where a request claims to come from.
+    // A response may depend on where a request claims to come from.
     "referer",
     "forwarded",
     "x-forwarded-for",
 ];
 
-/// Headers that neither select content nor say who asks.
+/// Headers that neither select content nor identify the caller.
 const NEUTRAL: &[&str] = &[
-    // Who listens asks for the bytes as they are, whatever its caller would take.
+    // The node always requests the identity encoding, whatever its caller accepts.
     "accept-encoding",
     "cache-control",
     "connection",
@@ -38,7 +38,7 @@ const NEUTRAL: &[&str] = &[
     "te",
     "user-agent",
     "via",
-    // Wishes about the answer that change no byte of it.
+    // Preferences that do not change the body.
     "dnt",
     "priority",
     "sec-gpc",
@@ -46,7 +46,7 @@ const NEUTRAL: &[&str] = &[
     "want-content-digest",
     "want-digest",
     "want-repr-digest",
-    // Names of a request, for those who trace it through many services.
+    // Request ids for distributed tracing.
     "amz-sdk-invocation-id",
     "amz-sdk-request",
     "b3",
@@ -72,11 +72,11 @@ const NEUTRAL: &[&str] = &[
     "x-trace-id",
 ];
 
-/// Neutral headers by which a source may choose among its files all the same. It says so in `Vary`.
+/// Neutral headers that a source may still vary on, which it declares in `Vary`.
 const CHOOSING: &[&str] = &["dnt", "sec-gpc", "upgrade-insecure-requests", "user-agent"];
 const CHOOSING_FRONT: &str = "sec-fetch-";
 
-/// How the names of further neutral headers begin.
+/// Prefixes of further neutral headers.
 const NEUTRAL_FRONTS: &[&str] = &[
     "ot-baggage-",
     "ot-tracer-",
@@ -84,16 +84,16 @@ const NEUTRAL_FRONTS: &[&str] = &[
     "uberctx-",
     "x-b3-",
     "x-datadog-",
-    // Counters and names of sessions of Hugging Face's clients.
+    // Counters and session ids of Hugging Face clients.
     "x-hf-",
     "x-instana-",
 ];
 
 impl HeaderRole {
-    /// The role of the header `name`, which may be written in any case.
+    /// Returns the role of the header `name`, ignoring case.
     ///
-    /// A header that is not known to be harmless counts as a credential. To be wrong in this way costs a question to the
-    /// source; in the other it would hand out somebody's secret.
+    /// An unknown header counts as a credential. A false positive costs one request to the source; a false negative
+    /// would disclose private content.
     pub fn of(name: &str) -> Self {
         let name = name.trim().to_ascii_lowercase();
         let is_neutral = NEUTRAL.contains(&name.as_str())
@@ -107,7 +107,7 @@ impl HeaderRole {
         }
     }
 
-    /// Whether a source may choose among its files by the header `name`, though most do not.
+    /// Whether a source may vary on the neutral header `name`. Most do not.
     pub(crate) fn may_choose(name: &str) -> bool {
         let name = name.trim().to_ascii_lowercase();
         CHOOSING.contains(&name.as_str()) || name.starts_with(CHOOSING_FRONT)

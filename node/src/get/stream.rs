@@ -1,4 +1,4 @@
-//! A download as bytes in their order, while the rest of it is still on its way.
+//! Reads a running download as an ordered stream of bytes.
 
 use std::fs::File;
 use std::io;
@@ -16,20 +16,20 @@ use super::download::merge_runs;
 use super::given::{CHUNK_BYTES, Given, read};
 use super::{Download, GetError, GetEvent, GetProgress, Started};
 
-/// Why a stream ended before its last byte. But for [`Self::Untrue`], what was given was right when it was given.
+/// Why a stream ended early. Except after [`Self::Untrue`], the delivered bytes were correct when delivered.
 #[derive(Debug, thiserror::Error)]
 pub enum StreamError {
     /// The download failed.
     #[error(transparent)]
     Get(#[from] GetError),
-    /// The source has another version now: what was given cannot be continued.
+    /// The version changed at the source, so the stream cannot continue.
     #[error("the content changed while it was read")]
     Changed,
-    /// What was given is not what the node holds by now, or could not be compared with it: a block was found false
-    /// after it was shown. It must not be continued, from wherever.
+    /// After a restart, the delivered bytes differ from the node's or could not be compared with them. The stream must
+    /// not be resumed from any source.
     #[error("a part of what was read already was found false")]
     Untrue,
-    /// No byte came for as long as the reader had patience. The download itself may go on.
+    /// No bytes arrived within the stall timeout. The download itself may continue.
     #[error("nothing came for {0:?}")]
     Stalled(Duration),
     /// The node's own file cannot be read.
@@ -37,9 +37,9 @@ pub enum StreamError {
     Read(#[from] io::Error),
 }
 
-/// The bytes of a download, in order and verified, each as soon as it is there.
+/// Yields the verified bytes of a download in order, as they become available.
 ///
-/// Dropping it leaves the download, unless all was given: then the node still checks the whole.
+/// Dropping the stream leaves the download. If all bytes were delivered, the node still checks the whole file.
 #[derive(Debug)]
 pub struct ByteStream {
     download: Option<Download>,
@@ -50,16 +50,16 @@ pub struct ByteStream {
     expected_length: Option<u64>,
     /// The first byte asked for.
     first: u64,
-    /// The next byte to give.
+    /// The next byte to deliver.
     at: u64,
-    /// Behind the last byte asked for; `None`: to the end.
+    /// The exclusive end of the requested range; `None` for the end of the file.
     stop: Option<u64>,
-    /// Bytes from `at` to before this one can be read.
+    /// The exclusive end of the readable range that starts at `at`.
     readable: u64,
-    /// All that can be read.
+    /// All readable ranges.
     runs: Vec<Range<u64>>,
     given: Given,
-    /// The node took back what it had shown: what was given is to be compared with what it shows now.
+    /// Whether the download restarted, so that the delivered bytes must be compared with the new file.
     in_doubt: bool,
     seen: GetProgress,
     patience: Duration,
@@ -68,9 +68,9 @@ pub struct ByteStream {
 }
 
 impl ByteStream {
-    /// The bytes of `range` of `download`, which must have been asked for just these.
+    /// Streams `range` of `download`, whose request must cover that range.
     ///
-    /// `patience`: how long nothing at all may come.
+    /// `patience` is how long to wait without progress.
     pub fn new(download: Download, range: Option<(u64, Option<u64>)>, patience: Duration) -> Self {
         let (first, last) = range.unwrap_or((0, None));
         Self {
@@ -94,17 +94,19 @@ impl ByteStream {
         }
     }
 
-    /// Whether the download goes on when the reader leaves early.
+    /// Sets whether the download continues if the reader leaves early.
     pub const fn set_lingers(&mut self, lingers: bool) {
         self.lingers = lingers;
     }
 
-    /// Waits until the version is known and may be read; returns the length of the whole, if it has one.
+    /// Waits until the download has started. Returns the length of the whole content, if known.
     ///
     /// # Errors
-    /// If it never will be. Nothing was given yet.
+    ///
+    /// If the download fails or stalls first. No bytes have been delivered.
     ///
     /// # Cancel safety
+    ///
     /// Dropping the future loses nothing.
     pub async fn started(&mut self) -> Result<Option<u64>, StreamError> {
         let deadline = Instant::now() + self.patience;
@@ -114,41 +116,41 @@ impl ByteStream {
         Ok(self.length)
     }
 
-    /// What the bytes are of, once it is known.
+    /// The task, once known.
     pub const fn task(&self) -> Option<TaskId> {
         self.task
     }
 
-    /// The version that the bytes are of, once it is known.
+    /// The version, once known.
     pub const fn version(&self) -> Option<VersionId> {
         self.version
     }
 
-    /// Takes only bytes of this version, of a whole of this length: what comes before them was had from elsewhere.
+    /// Accepts only this version and total length, because the reader got the preceding bytes elsewhere.
     pub const fn expect(&mut self, version: Option<VersionId>, length: u64) {
         self.version = version;
         self.expected_length = Some(length);
     }
 
-    /// Where the next byte lies in the whole.
+    /// The offset of the next byte in the whole content.
     pub const fn position(&self) -> u64 {
         self.at
     }
 
-    /// Goes on at `at`: its reader has what lies before from elsewhere.
+    /// Skips to offset `at`, for a reader that got the preceding bytes elsewhere.
     pub fn skip_to(&mut self, at: u64) {
         self.at = self.at.max(at);
         self.readable = self.readable.max(self.at);
         self.look();
     }
 
-    /// Finds out how far it can be read from here.
+    /// Updates the end of the readable range.
     fn look(&mut self) {
         let here = self.runs.iter().find(|run| run.contains(&self.at));
         self.readable = self.readable.max(here.map_or(self.at, |run| run.end));
     }
 
-    /// Takes in what the download told meanwhile. Whether it goes on: it has what comes next, or fetches.
+    /// Processes pending events. Returns whether the download has the next byte or has begun fetching.
     ///
     /// # Errors
     /// If no more will come.
@@ -164,7 +166,7 @@ impl ByteStream {
         Ok(self.file.is_some() && (self.readable > self.at || fetches))
     }
 
-    /// How many bytes came from where, so far.
+    /// The latest progress of the download.
     pub const fn progress(&self) -> &GetProgress {
         &self.seen
     }
@@ -212,18 +214,18 @@ impl ByteStream {
                 }
             })?;
             if self.seen.done_bytes > before {
-                // It is being fetched, though in another order.
+                // The download is making progress in other ranges.
                 deadline = Instant::now() + self.patience;
             }
         }
     }
 
-    /// Whether all that was given can be read again.
+    /// Whether all delivered ranges are readable again.
     fn can_compare(&self) -> bool {
         self.file.is_some() && self.given.lies_within(&self.runs)
     }
 
-    /// Goes on only if what was given is what the node shows now.
+    /// Fails unless the delivered bytes match the current file.
     async fn compare(&mut self) -> Result<(), StreamError> {
         let file = self.file.clone().ok_or(StreamError::Untrue)?;
         if !self.given.is_what_lies_in(file).await {

@@ -1,4 +1,4 @@
-//! What a node shows of itself, its peers and its tasks.
+//! Snapshots of a node's status, peers and tasks.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -6,14 +6,14 @@ use std::time::Duration;
 use dfnode_tracker::{TaskId, VersionId};
 use serde::{Deserialize, Serialize};
 
-/// Why a node runs.
+/// The mode that a node runs in.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Role {
-    /// To serve this host until it is told to stop.
+    /// Serves this host until it is stopped.
     #[default]
     Daemon,
-    /// For one download, and whoever asks meanwhile: it gives way to a daemon.
+    /// Runs for one download, serves other callers meanwhile, and yields to a daemon.
     Embedded,
 }
 
@@ -24,30 +24,30 @@ pub struct BytesView {
     pub from_peers: u64,
     /// Payload read from sources.
     pub from_source: u64,
-    /// Payload given to local callers that was here before they asked.
+    /// Payload served to local callers from the cache.
     pub from_cache: u64,
     /// Payload sent to peers.
     pub to_peers: u64,
 }
 
-/// A node at a glance.
+/// A summary of a node's state.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Status {
     /// The version of the program.
     pub version: String,
-    /// The node's name among its peers.
+    /// The node's peer id.
     pub peer: String,
-    /// Why it runs.
+    /// The mode that it runs in.
     pub role: Role,
-    /// The process.
+    /// The process id.
     pub pid: u32,
-    /// Since it started.
+    /// Time since it started.
     pub uptime: Duration,
-    /// Where it listens for peers.
+    /// The address on which it listens for peers.
     pub listen: Option<SocketAddr>,
-    /// Where it tells peers to find it.
+    /// The addresses that it advertises to peers.
     pub advertised: Vec<SocketAddr>,
-    /// Where it shows its status page.
+    /// The address of its status page.
     pub status: Option<SocketAddr>,
     /// Whether it runs without a cluster key.
     pub open: bool,
@@ -57,7 +57,7 @@ pub struct Status {
     pub zone: String,
     /// Whether it never uploads.
     pub leech: bool,
-    /// Peers that are alive, itself not among them.
+    /// Number of live peers, excluding this node.
     pub peers: u32,
     /// Peers that it holds a connection to.
     pub links: u32,
@@ -67,30 +67,30 @@ pub struct Status {
     pub downloads: u32,
     /// Uploads under way.
     pub uploads: u32,
-    /// How long there has been neither; `None` while there is one.
+    /// Time since the last download or upload; `None` while one is running.
     pub idle: Option<Duration>,
-    /// Bytes that the cache takes.
+    /// The size of the cache, in bytes.
     pub cache_bytes: u64,
-    /// Bytes that it may take.
+    /// The size limit of the cache, in bytes.
     pub cache_limit: u64,
-    /// What moved since the start.
+    /// Traffic since the start.
     pub bytes: BytesView,
 }
 
 /// A peer as this node sees it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerView {
-    /// Its name.
+    /// Its peer id.
     pub peer: String,
-    /// Where it says it can be found.
+    /// Its advertised addresses.
     pub addrs: Vec<SocketAddr>,
     /// Its zone.
     pub zone: String,
     /// `alive`, `suspect` or `down`.
     pub state: String,
-    /// Whether this node refuses to deal with it.
+    /// Whether this node has isolated it.
     pub isolated: bool,
-    /// Why.
+    /// The reason for the isolation.
     pub reason: Option<String>,
     /// Whether there is a connection to it.
     pub link: bool,
@@ -107,15 +107,15 @@ pub struct PeerView {
 pub struct TaskView {
     /// Its id.
     pub task: TaskId,
-    /// Where it came from, without user info and with the query hidden; empty if only peers asked for it.
+    /// Its URL, without user info and with the query hidden; empty if only peers asked for it.
     pub url: String,
-    /// Which version of it.
+    /// Its version, once known.
     pub version: Option<VersionId>,
     /// The length of the whole, once known.
     pub length: Option<u64>,
-    /// Bytes of it that are here.
+    /// Number of cached bytes.
     pub done: u64,
-    /// Whether that is all of it.
+    /// Whether it is fully cached.
     pub complete: bool,
     /// Local callers that wait for it.
     pub readers: u32,
@@ -123,7 +123,6 @@ pub struct TaskView {
     pub peers: u32,
     /// When it was last asked for or sent, in milliseconds since 1970.
     pub last_used_unix_ms: u64,
-    /// Of what was read with credentials, the users of whose credentials the source has approved: it is shown to them
-    /// and to root alone.
+    /// For a private task, the users whose credentials the source accepted. Only they and root see the task.
     pub owners: Option<Vec<u32>>,
 }

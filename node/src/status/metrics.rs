@@ -1,4 +1,4 @@
-//! The node's numbers as Prometheus reads them.
+//! Renders the node's metrics for Prometheus.
 
 use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::counter::ConstCounter;
@@ -8,10 +8,10 @@ use prometheus_client::registry::Registry;
 use crate::get::Status;
 use crate::handle::Handle;
 
-/// A number with its name and what it means.
+/// A metric's name, help text and value.
 type Row<T> = (&'static str, &'static str, T);
 
-/// The numbers of this moment.
+/// Renders the current values.
 pub(super) fn render(status: &Status, handle: &Handle) -> String {
     let mut registry = Registry::with_prefix("dfnode");
     let further = handle.metrics.rows();

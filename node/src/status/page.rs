@@ -1,4 +1,4 @@
-//! The page itself: it asks the node for its numbers and draws them.
+//! The status page: one self-contained HTML file that displays the JSON API.
 
 /// One file, nothing from elsewhere.
 pub(super) const PAGE: &str = include_str!("page.html");

@@ -1,7 +1,7 @@
-//! Whether an authority holds the bytes that are here under a digest.
+//! Checks that an authority holds the bytes that are cached under a digest.
 //!
-//! Whoever knows a digest could set up a server that says yes to everything. So a yes of one authority opens
-//! nothing that was read from another before it has shown a few random places of the content.
+//! Anyone who knows a digest could run a server that authorizes every request. Bytes read from one authority are
+//! therefore served to callers of another only after it has returned a few random samples of them.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -15,15 +15,15 @@ use crate::ambient;
 use crate::driver::DriverContext;
 use crate::source::SourceRequest;
 
-/// Places that are compared.
+/// Number of samples that are compared.
 const SAMPLES: usize = 3;
-/// Bytes compared at each.
+/// Maximum length of a sample.
 const SAMPLE_BYTES: u64 = 4096;
 
-/// How long a place that is compared may take to come: as long as a download lives on whose client has left.
+/// How long to wait for the local copy of a sample. Equals the time that a download continues without its client.
 const PATIENCE: Duration = Duration::from_mins(10);
 
-/// Compares random places of what `request` gives with what is here, or will be.
+/// Compares random samples from the source of `request` with the local copy.
 pub(super) async fn ask(
     context: &DriverContext,
     task: TaskId,
@@ -32,7 +32,7 @@ pub(super) async fn ask(
 ) -> Answer {
     for _ in 0..SAMPLES {
         let Some((block, range)) = pick(meta, ambient::seed()) else {
-            // Nothing can be learnt from an empty content.
+            // Empty content discloses nothing.
             return Answer::Same;
         };
         let ours = match of_ours(context, task, meta, block, &range).await {
@@ -48,7 +48,7 @@ pub(super) async fn ask(
     Answer::Same
 }
 
-/// A random place within one block.
+/// Picks a random range within one block.
 fn pick(meta: &Meta, seed: u64) -> Option<(BlockIndex, Range<u64>)> {
     let length = meta.layout.length().filter(|length| *length > 0)?;
     let last_start = length.saturating_sub(SAMPLE_BYTES);
@@ -58,7 +58,7 @@ fn pick(meta: &Meta, seed: u64) -> Option<(BlockIndex, Range<u64>)> {
     Some((block, start..end))
 }
 
-/// Our own bytes of a place, once they are here.
+/// Reads a sample from the store, waiting until its block is downloaded.
 async fn of_ours(
     context: &DriverContext,
     task: TaskId,

@@ -1,4 +1,4 @@
-//! Which parts of a request select content, and which only prove who asks.
+//! Separates the parts of a request that select content from those that identify the caller.
 
 use std::fmt;
 
@@ -7,16 +7,16 @@ use url::Url;
 
 use crate::get::{GetRequest, HeaderRole};
 
-/// What a caller's own roots of trust are called among the selecting headers: no header can have this name.
+/// Pseudo-header under which a caller's own root certificates enter the task id. It is not a valid header name.
 const OWN_ROOTS: &str = ":cacert";
 
-/// Keyed hashes of what a source may answer a caller otherwise for than everybody; equal on all hosts that share the
-/// cluster's key.
+/// Keyed hashes of the request fields that may make the source's response specific to a caller. They are equal on all
+/// hosts that share the cluster key.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Credential {
-    /// What the caller proves itself with.
+    /// Hash of the caller's secrets.
     proof: Hash,
-    /// That, and the headers by which a source may choose among its files. The same where there are none.
+    /// Hash of the secrets and of the headers that a source may vary on. Equals `proof` without such headers.
     choice: Hash,
 }
 
@@ -24,20 +24,20 @@ type Hash = [u8; 32];
 const NOTHING: Hash = [0; 32];
 
 impl Credential {
-    /// A caller that shows nothing.
+    /// An anonymous caller.
     #[cfg(test)]
     pub(crate) const NONE: Self = Self {
         proof: NOTHING,
         choice: NOTHING,
     };
 
-    /// Names the task of all who show nothing, where another caller's private answer lies under the usual name.
+    /// Names the task of anonymous callers when the shared task holds another caller's private response.
     const EVERYBODY: Self = Self {
         proof: NOTHING,
         choice: [0xff; 32],
     };
 
-    /// What `request` shows of its caller.
+    /// Computes the credential of `request`.
     pub(crate) fn of(request: &GetRequest, key: &[u8; 32]) -> Self {
         let (mut proofs, mut choices) = (Vec::new(), Vec::new());
         for (name, value) in &request.headers {
@@ -66,17 +66,17 @@ impl Credential {
         Self { proof, choice }
     }
 
-    /// Whether the caller showed anything for which it may be answered otherwise.
+    /// Whether the caller sent secrets, or headers that the source may vary on.
     pub(crate) fn is_some(self) -> bool {
         self.choice != NOTHING
     }
 
-    /// Whether it showed anything that others may not have.
+    /// Whether the caller sent secrets.
     pub(crate) fn is_secret(self) -> bool {
         self.proof != NOTHING
     }
 
-    /// What it proves itself with, alone.
+    /// The credential of the secrets alone.
     pub(crate) const fn without_choice(self) -> Self {
         Self {
             proof: self.proof,
@@ -84,7 +84,7 @@ impl Credential {
         }
     }
 
-    /// The same as the name of a task beside the usual one.
+    /// The credential that names this caller's private task.
     pub(crate) fn as_owner(self) -> Self {
         if self.is_some() {
             self
@@ -93,21 +93,21 @@ impl Credential {
         }
     }
 
-    /// The bytes, for the name of a task that only this credential may read.
+    /// The bytes that enter the id of a private task.
     pub(crate) const fn as_bytes(&self) -> &[u8; 32] {
         &self.choice
     }
 }
 
 impl GetRequest {
-    /// Whether it holds anything that may prove who asks: a password, a token, a signed URL.
+    /// Whether the request may identify its caller, for example by a password, a token or a signed URL.
     pub fn has_credentials(&self) -> bool {
-        // That there is a hash counts here, whatever its key.
+        // Only the presence of a hash matters, so any key will do.
         Credential::of(self, &NOTHING).is_secret()
     }
 }
 
-/// A hash of names and values in any order.
+/// Hashes names and values independently of their order.
 fn hash(fields: &mut [(String, String)], key: &[u8; 32]) -> Hash {
     if fields.is_empty() {
         return NOTHING;
@@ -133,7 +133,7 @@ impl fmt::Debug for Credential {
     }
 }
 
-/// The query parameters that the task's name leaves out: they may be what grants access.
+/// The query parameters that the task id omits. They may grant access.
 fn unselecting_query(url: &Url, filter: &[String]) -> Vec<(String, String)> {
     let is_signed = Signature::of(url).is_there();
     url.query_pairs()
@@ -142,7 +142,7 @@ fn unselecting_query(url: &Url, filter: &[String]) -> Vec<(String, String)> {
         .collect()
 }
 
-/// The task that a request is part of; `owner` if the source answers each caller differently.
+/// The task that a request belongs to. With `owner`, the private task of that credential.
 pub(crate) fn task_of(request: &GetRequest, owner: Option<Credential>) -> TaskId {
     if let Some(content) = &request.content {
         return TaskId::of_digest(&content.digest);
@@ -150,14 +150,14 @@ pub(crate) fn task_of(request: &GetRequest, owner: Option<Credential>) -> TaskId
     let mut headers = request.headers.clone();
     headers.retain(|(name, value)| is_selecting(name, value));
     if let Some(pem) = &request.cacert {
-        // What these vouched for is for those alone who trust them too.
+        // Content fetched under these roots is shared only with callers that trust the same roots.
         headers.push((OWN_ROOTS.to_owned(), blake3::hash(pem).to_string()));
     }
     task_of_url(&request.url, &request.filter, &request.tag, &headers, owner)
 }
 
-/// Whether a header selects among representations. Many programs say by default that they take any, as who says nothing
-/// does: theirs is the same file.
+/// Whether a header selects among representations. A wildcard, which many clients send by default, is equivalent to no
+/// header.
 fn is_selecting(name: &str, value: &str) -> bool {
     let name = name.to_ascii_lowercase();
     let takes_any = match name.as_str() {
@@ -167,7 +167,7 @@ fn is_selecting(name: &str, value: &str) -> bool {
     HeaderRole::of(&name) == HeaderRole::Selects && value.trim() != takes_any
 }
 
-/// The task of a URL, for those who have no request; `headers` are those that select.
+/// The task of a URL. `headers` must contain only headers that select content.
 pub(crate) fn task_of_url(
     url: &Url,
     filter: &[String],
@@ -298,7 +298,7 @@ mod tests {
         for other in [trusting(b"two"), plain.clone()] {
             assert_ne!(one, task_of(&other, None));
         }
-        // No header makes a request one of theirs.
+        // A header cannot imitate the roots.
         let hash = blake3::hash(b"one").to_string();
         let forged = request("https://h/f", &[(OWN_ROOTS, &hash)]);
         assert_ne!(one, task_of(&forged, None));

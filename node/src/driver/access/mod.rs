@@ -40,38 +40,38 @@ use super::{Driver, DriverContext, Report};
 use crate::get::{GetError, GetRequest, SourcePolicy};
 use crate::source::{Confirmed, HeadAt, SourceEvent, SourceRequest};
 
-/// How long a caller without secrets waits to hear whether the source chooses by its headers: most do not.
+/// How long a caller without secrets waits to learn whether the source varies on its headers. Most sources do not.
 const CHOICE_PATIENCE: Duration = Duration::from_secs(5);
 /// Maximum number of private tasks that later callers are sent to directly.
 const MAX_PRIVATE_TASKS: usize = 4096;
 /// How long after its start an authorization request can stand in for a validation.
 const SHARED_CHECK_AGE: Duration = Duration::from_secs(1);
 
-/// Whether this caller may have the bytes.
+/// Whether a caller may read its task.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum AccessDecision {
-    /// The source was not heard yet.
+    /// The source has not responded yet.
     Pending,
-    /// The source said yes to this caller, or to everybody.
+    /// The caller is authorized, or the version is public.
     Granted,
-    /// This caller's own failure.
+    /// The download fails for this caller only.
     Failed(GetError),
     /// The source has other bytes for this caller: it belongs to another task.
     Moved,
-    /// No two answers of the source are the same, and this one is another's: the caller gets an answer of its own.
+    /// The cached response has no validator and belongs to another caller, so this caller downloads directly.
     Through,
 }
 
-/// What the source said to one caller.
+/// The source's response to an authorization request.
 #[derive(Debug)]
 pub(crate) enum Answer {
     /// The version that the task holds.
     Same,
-    /// Another version: it answers each caller differently, or has just changed.
+    /// Another version: the content differs per caller, or has just changed.
     Other,
-    /// What it chose by this caller's own headers.
+    /// Content that varies on this caller's headers.
     Chosen,
-    /// No, or nothing.
+    /// A denial or a failed request.
     Failed(SourceFailure),
 }
 
@@ -111,7 +111,7 @@ impl Driver {
         (check.version == meta.version && now - check.started < SHARED_CHECK_AGE).then_some(check)
     }
 
-    /// By what a caller's own task is named, if the source was found to answer it otherwise than others.
+    /// The credential that names a caller's private task, if the source is known to give it different content.
     pub(super) fn owner_of(
         &self,
         request: &GetRequest,
@@ -126,7 +126,7 @@ impl Driver {
         owners.find(|owner| self.private_tasks.contains(&(shared, *owner)))
     }
 
-    /// The source gave a version to a caller of ours.
+    /// Records that the source gave `version` to a local caller.
     pub(super) fn prove(&mut self, now: Now, task: TaskId, caller: u64, version: VersionId) {
         let Some(entry) = self.tasks.entries.get_mut(&task) else {
             return;
@@ -140,7 +140,7 @@ impl Driver {
         self.open_gates(now, task);
     }
 
-    /// Lets in whoever may have the version; asks the source about everybody else.
+    /// Grants access to the pending callers that are authorized, and asks the source about the others.
     pub(super) fn open_gates(&mut self, now: Now, task: TaskId) {
         let Some(entry) = self.tasks.entries.get(&task) else {
             return;
@@ -155,7 +155,7 @@ impl Driver {
             }
             let is_let_in = match &waiting.request.content {
                 Some(content) => entry.authorizations.is_held_by(meta.version, content),
-                // To who shows something, the source may answer something else than to everybody.
+                // Even at a public URL, a request with credentials may get other content.
                 None => {
                     (meta.public && !waiting.credential.is_some())
                         || entry.owner == Some(waiting.credential)
@@ -178,13 +178,13 @@ impl Driver {
         }
     }
 
-    /// Has the authority that a caller was let in by show that it holds what is here.
+    /// Asks the authority that authorized a caller to prove that it holds the cached bytes.
     fn ask_for_proof(&mut self, now: Now, task: TaskId, caller: u64, meta: Meta) {
         let Some(waiting) = self.tasks.waiting_mut(&task, caller) else {
             return;
         };
         waiting.asked = true;
-        // Any place of the whole may be asked about, so whoever wanted a part has it all fetched.
+        // A sample may fall anywhere in the file, so a range request fetches all of it.
         let (asked, credential) = (Arc::clone(&waiting.request), waiting.credential);
         if asked.range.is_some() {
             let wish = self.wish_of(&asked, credential, None);
@@ -209,7 +209,7 @@ impl Driver {
         });
     }
 
-    /// An authority was asked to show that it holds what is here.
+    /// Handles the result of a content proof.
     fn handle_proof(&mut self, now: Now, task: TaskId, caller: u64, answer: Answer) {
         let Some(entry) = self.tasks.entries.get_mut(&task) else {
             return;
@@ -247,7 +247,7 @@ impl Driver {
         if self.tasks.is_content(&task, caller) {
             return self.ask_for_proof(now, task, caller, meta);
         }
-        // While this node reads under that credential itself, the answer is already on its way.
+        // A running read on this caller's behalf will authorize it without another request.
         let is_reading = self.reads.reads_for(task, caller);
         let Some(entry) = self.tasks.entries.get_mut(&task) else {
             return;
@@ -320,7 +320,7 @@ impl Driver {
         });
     }
 
-    /// The source answered for one caller.
+    /// Handles the response to an authorization request.
     pub(super) fn handle_access(
         &mut self,
         now: Now,
@@ -347,7 +347,8 @@ impl Driver {
             return self.handle_proof(now, task, caller, answer);
         }
         let (credential, uid) = (waiting.credential, waiting.uid);
-        // These may have what is here, unless the source chooses by their headers. How old it may be, the tracker knows.
+        // These callers may read the cached version unless the source varies on their headers. The tracker decides
+        // whether it is fresh enough.
         let is_public = entry.meta.as_ref().is_some_and(|meta| meta.public);
         let is_theirs = is_public && !credential.is_secret()
             || entry.owner == Some(credential.without_choice());
@@ -374,7 +375,7 @@ impl Driver {
                     waiting.refused = true;
                     entry.authorizations.revoke(credential);
                 }
-                // What it gives to everybody is no secret: while it is down, that is the best there is.
+                // Public content is no secret, so it is served while the source is down.
                 let known = is_public && !is_no(&failure)
                     || entry.authorizations.is_granted(
                         now,
@@ -394,7 +395,7 @@ impl Driver {
         }
     }
 
-    /// The source has something else for whoever proves itself as this caller does.
+    /// Moves a caller to the private task of its secrets, ignoring its other headers.
     pub(super) fn move_out_with_proof(&mut self, task: TaskId, caller: u64) {
         if let Some(waiting) = self.tasks.waiting_mut(&task, caller) {
             let owner = waiting.credential.without_choice();
@@ -402,8 +403,8 @@ impl Driver {
         }
     }
 
-    /// The source has something else for this caller: it gets a task that `owner` names, which is all or a part of what it
-    /// showed.
+    /// Moves a caller for which the source has other content to the private task of `owner`, which is all or part of
+    /// the caller's credential.
     pub(super) fn move_out(&mut self, task: TaskId, caller: u64, owner: Credential) {
         let Some(entry) = self.tasks.entries.get(&task) else {
             return;
@@ -433,7 +434,7 @@ impl Driver {
     }
 }
 
-/// Asks the source whether it would give `meta`'s version to this request.
+/// Sends a validation request to learn whether the source would give that version to this caller.
 pub(super) async fn ask(context: &DriverContext, request: SourceRequest) -> Answer {
     answer_of(context.source.read(request).next().await)
 }
@@ -465,7 +466,7 @@ fn answer_of(event: Option<SourceEvent>) -> Answer {
     }
 }
 
-/// Whether the source has judged: not just failed.
+/// Whether the source denied the request, as opposed to failing to serve it.
 pub(super) const fn is_no(failure: &SourceFailure) -> bool {
     matches!(
         failure,
