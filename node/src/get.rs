@@ -4,9 +4,9 @@
 
 mod background;
 mod content;
+mod delivered;
 mod download;
 mod error;
-mod given;
 mod headers;
 mod stream;
 mod view;

@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::ambient::Clock;
 use crate::control::Service;
-use crate::driver::{Activity, Asker, Command, Stats};
+use crate::driver::{Activity, Command, DownloadJob, Stats};
 use crate::further_metrics::{FurtherMetrics, MetricRow};
 use crate::get::{
     Caller, Download, GetError, GetRequest, PeerView, RemoveError, RemoveOutcome, RemoveRequest,
@@ -41,13 +41,13 @@ impl Handle {
     pub async fn get(&self, caller: Caller, mut request: GetRequest) -> Result<Download, GetError> {
         self.here.localise(&mut request).await;
         let (sender, download) = Download::channel();
-        let asker = Asker {
+        let job = DownloadJob {
             caller,
             request: Arc::new(request),
             sender,
         };
         self.commands
-            .send(Command::Get(asker))
+            .send(Command::Get(job))
             .await
             .map_err(|_| GetError::Cancelled)?;
         Ok(download)

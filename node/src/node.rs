@@ -19,8 +19,8 @@ use crate::config::Config;
 use crate::control::{self, ControlListener, Guests, ListenError, SOCKET_NAME};
 use crate::discovery::{Discovery, DiscoveryConfig, MdnsConfig, remembered};
 use crate::driver::{
-    AboutMe, Activity, COMMANDS_AHEAD, Driver, DriverContext, Faults, GENERATION_FILE, Inputs,
-    JOIN_PATIENCE, Limits, REMEMBERED_PATIENCE, REPORTS_AHEAD, Report, Stats, next_generation,
+    Activity, COMMANDS_AHEAD, Driver, DriverContext, Faults, GENERATION_FILE, Inputs, JOIN_TIMEOUT,
+    Limits, NodeInfo, REJOIN_TIMEOUT, REPORTS_AHEAD, Report, Stats, next_generation,
 };
 use crate::folder;
 use crate::full_disk;
@@ -41,7 +41,7 @@ const CACHE_FOLDER: &str = "cache";
 /// Key derivation context for hashing credentials.
 const CREDENTIAL_PURPOSE: &str = "dfnode 1 credential hash";
 /// How long shutdown waits for background tasks.
-const FAREWELL: Duration = Duration::from_secs(5);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why a node does not start. Nothing of it is left running.
 #[derive(Debug, thiserror::Error)]
@@ -127,10 +127,10 @@ impl Node {
         let now = Clock::now();
         let resources = Resources::open(&config).await?;
         let page = status_page(&config).await?;
-        let control = open_door(&config)?;
+        let control = bind_control_socket(&config)?;
         let listen = resources.transport.local_addr();
         let status = page.as_ref().map(StatusPage::addr);
-        let about = AboutMe {
+        let about = NodeInfo {
             role: config.role,
             began: now,
             listen,
@@ -151,7 +151,7 @@ impl Node {
             here: Arc::new(Here::new(context.source.clone())),
         };
         let (gossip, tracker) = resources.machines(&config, now);
-        let (discovery, patience) = look_around(&config, handle.me, &resources.transport);
+        let (discovery, join_timeout) = start_discovery(&config, handle.me, &resources.transport);
         let (store, transport) = (resources.store, resources.transport);
         let (tasks, stop) = (context.tasks.clone(), context.stop.clone());
         if let Some(listener) = control {
@@ -175,7 +175,7 @@ impl Node {
             discovery,
             stored: resources.events,
         };
-        let driver = Driver::new(context, gossip, tracker, now, patience);
+        let driver = Driver::new(context, gossip, tracker, now, join_timeout);
         let looping = tokio::spawn(Box::pin(driver.run(inputs, resources.stored)));
         Ok(Self {
             handle,
@@ -224,7 +224,7 @@ impl Node {
         self.stop.cancel();
         self.transport.shutdown().await;
         self.tasks.close();
-        if tokio::time::timeout(FAREWELL, self.tasks.wait())
+        if tokio::time::timeout(SHUTDOWN_TIMEOUT, self.tasks.wait())
             .await
             .is_err()
         {
@@ -303,7 +303,7 @@ impl Resources {
     fn context(
         &self,
         config: &Config,
-        about: AboutMe,
+        about: NodeInfo,
         reports: mpsc::Sender<Report>,
     ) -> DriverContext {
         DriverContext {
@@ -341,7 +341,7 @@ async fn status_page(config: &Config) -> Result<Option<StatusPage>, StartError> 
         .map_err(|source| StartError::Status { addr, source })
 }
 
-fn open_door(config: &Config) -> Result<Option<ControlListener>, ListenError> {
+fn bind_control_socket(config: &Config) -> Result<Option<ControlListener>, ListenError> {
     let path = config.data.join(SOCKET_NAME);
     let guests = match config.role {
         Role::Daemon => Guests::Everybody,
@@ -373,16 +373,16 @@ async fn bind(config: &Config, identity: &Identity) -> Result<(Transport, Incomi
 }
 
 /// Starts discovery. Also returns the join timeout, if there are addresses to join.
-fn look_around(
+fn start_discovery(
     config: &Config,
     me: PeerId,
     transport: &Transport,
 ) -> (Discovery, Option<Duration>) {
     let remembered = remembered::load(&config.data);
-    let patience = if !config.join.is_empty() || config.join_file.is_some() {
-        Some(JOIN_PATIENCE)
+    let join_timeout = if !config.join.is_empty() || config.join_file.is_some() {
+        Some(JOIN_TIMEOUT)
     } else {
-        (!remembered.is_empty()).then_some(REMEMBERED_PATIENCE)
+        (!remembered.is_empty()).then_some(REJOIN_TIMEOUT)
     };
     let announced = transport.clone();
     let mdns = libp2p_peer_of(&me)
@@ -397,7 +397,7 @@ fn look_around(
         remembered,
         mdns,
     });
-    (discovery, patience)
+    (discovery, join_timeout)
 }
 
 /// The addresses to advertise to peers.

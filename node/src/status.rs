@@ -32,7 +32,7 @@ use crate::handle::Handle;
 /// Maximum number of concurrent connections.
 const MAX_CONNECTIONS: usize = 64;
 /// Maximum lifetime of a connection.
-const CONNECTION_PATIENCE: Duration = Duration::from_mins(1);
+const CONNECTION_TIMEOUT: Duration = Duration::from_mins(1);
 /// Backoff after a failed `accept`.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
@@ -70,13 +70,13 @@ impl StatusPage {
                 accepted = self.listener.accept() => accepted,
             };
             match (accepted, Arc::clone(&room).try_acquire_owned()) {
-                (Ok((stream, _)), Ok(place)) => {
+                (Ok((stream, _)), Ok(permit)) => {
                     let (handle, stop) = (handle.clone(), stop.clone());
                     tasks.spawn(async move {
                         let _ = stop
-                            .run_until_cancelled(converse(stream, handle, for_all))
+                            .run_until_cancelled(serve_connection(stream, handle, for_all))
                             .await;
-                        drop(place);
+                        drop(permit);
                     });
                 }
                 (Ok(_), Err(_)) => debug!("too many connections to the status page"),
@@ -89,7 +89,7 @@ impl StatusPage {
     }
 }
 
-async fn converse(stream: TcpStream, handle: Handle, for_all: bool) {
+async fn serve_connection(stream: TcpStream, handle: Handle, for_all: bool) {
     let service = service_fn(move |request: Request<Incoming>| {
         let handle = handle.clone();
         async move {
@@ -105,7 +105,7 @@ async fn converse(stream: TcpStream, handle: Handle, for_all: bool) {
     });
     let connection =
         hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), service);
-    if let Ok(Err(error)) = timeout(CONNECTION_PATIENCE, connection).await {
+    if let Ok(Err(error)) = timeout(CONNECTION_TIMEOUT, connection).await {
         debug!(%error, "a connection to the status page broke");
     }
 }

@@ -19,7 +19,7 @@ fn with_token(origin: &Origin, token: &str) -> GetRequest {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_caller_without_credentials_never_gets_what_another_could_read() {
+async fn unauthorized_callers_never_get_cached_private_files() {
     let file = noise(1_000_000, 40);
     let origin =
         Origin::start(&[("/secret", Resource::file(&file).only_for("Bearer right"))]).await;
@@ -50,7 +50,7 @@ async fn a_caller_without_credentials_never_gets_what_another_could_read() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn callers_whom_the_source_lets_in_share_one_copy() {
+async fn authorized_callers_share_one_copy() {
     let file = noise(1_000_000, 41);
     let resource = Resource::file(&file)
         .only_for("Bearer one")
@@ -82,7 +82,7 @@ async fn callers_whom_the_source_lets_in_share_one_copy() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_answer_that_nothing_identifies_is_its_callers_alone() {
+async fn private_responses_without_validators_are_not_shared() {
     let (ones, twos) = (noise(300_000, 49), noise(300_000, 50));
     let resource = Resource::stream(&ones)
         .but_for("Bearer two", &twos)
@@ -103,7 +103,7 @@ async fn an_answer_that_nothing_identifies_is_its_callers_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_shows_credentials_gets_an_answer_to_them() {
+async fn credentialed_callers_get_their_own_response() {
     let (login, secret) = (noise(50_000, 54), noise(50_000, 55));
     for (path, resource) in [
         ("/secret", Resource::stream(&login)),
@@ -137,7 +137,7 @@ async fn one_callers_refusal_does_not_end_anothers_download() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stranger_with_another_key_is_never_a_peer() {
+async fn a_node_with_another_key_cannot_join() {
     let file = noise(300_000, 43);
     let origin = Origin::start(&[("/file", Resource::file(&file))]).await;
     let mut cluster = Cluster::start(2).await;
@@ -153,7 +153,7 @@ async fn a_stranger_with_another_key_is_never_a_peer() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_right_credentials_work_right_after_the_wrong_ones() {
+async fn valid_credentials_work_right_after_invalid_ones() {
     let file = noise(200_000, 44);
     let origin =
         Origin::start(&[("/secret", Resource::file(&file).only_for("Bearer right"))]).await;
@@ -171,7 +171,7 @@ async fn the_right_credentials_work_right_after_the_wrong_ones() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_host_header_that_could_poison_a_url_is_refused() {
+async fn a_custom_host_header_is_refused() {
     let origin = Origin::start(&[("/file", Resource::file(&noise(1000, 45)))]).await;
     let cluster = Cluster::start(1).await;
     for source in [SourcePolicy::Auto, SourcePolicy::Only] {
@@ -186,7 +186,7 @@ async fn a_host_header_that_could_poison_a_url_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn whom_the_source_has_refused_is_not_let_in_once_it_is_down() {
+async fn revoked_access_stays_revoked_during_source_outages() {
     let file = noise(200_000, 46);
     let resource = Resource::file(&file).only_for("Bearer one");
     let origin = Origin::start(&[("/secret", resource)]).await;
@@ -205,7 +205,7 @@ async fn whom_the_source_has_refused_is_not_let_in_once_it_is_down() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_private_file_is_removed_by_its_user_or_root_alone() {
+async fn only_owners_and_root_remove_private_files() {
     let file = noise(1000, 47);
     let resource = Resource::file(&file).only_for("Bearer one");
     let open = Resource::file(&file);
@@ -238,7 +238,7 @@ async fn a_private_file_is_removed_by_its_user_or_root_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_private_file_is_theirs_to_whom_the_source_gave_it() {
+async fn authorized_users_own_a_private_file() {
     let file = noise(1000, 48);
     let resource = Resource::file(&file)
         .only_for("Bearer one")

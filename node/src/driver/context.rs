@@ -33,7 +33,7 @@ pub(crate) struct DriverContext {
     pub(crate) credential_key: [u8; 32],
     /// Maximum age of a validation, unless the caller sets one.
     pub(crate) max_age: Duration,
-    pub(crate) about: Arc<super::views::AboutMe>,
+    pub(crate) about: Arc<super::views::NodeInfo>,
     pub(crate) stats: Arc<Stats>,
     pub(crate) activity: Arc<Activity>,
     pub(crate) faults: Faults,

@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn blocks_are_the_same_however_the_answer_is_chunked() {
+    fn blocks_do_not_depend_on_chunking() {
         let file = file(5_000_000);
         let layout = Layout::of_length(5_000_000).unwrap();
         let blocks = layout.blocks().unwrap();
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_in_the_middle_skips_what_lies_before_and_stops_at_its_end() {
+    fn bytes_outside_the_run_are_skipped() {
         let file = file(5_000_000);
         let layout = Layout::of_length(5_000_000).unwrap();
         let cut = {
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn the_end_of_a_stream_cuts_its_last_block() {
+    fn ending_a_stream_flushes_its_last_block() {
         let file = file(600_000);
         let layout = Layout::of_stream();
         let mut cutter = Cutter::new(layout, 0..u32::MAX, &[]);
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn a_block_goes_on_over_answers_and_restarts() {
+    fn a_block_resumes_across_responses_and_restarts() {
         let file = file(500_000);
         let layout = Layout::of_length(500_000).unwrap();
         let mut cutter = Cutter::new(layout, 2..4, &file[65_536..70_000]);

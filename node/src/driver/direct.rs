@@ -12,7 +12,7 @@ use tokio::time::sleep;
 use super::direct_sink::Sink;
 use super::pump::wanted;
 use super::source_reads::for_source;
-use super::{Asker, DriverContext};
+use super::{DownloadJob, DriverContext};
 use crate::ambient::{self, Clock};
 use crate::get::{GetError, GetEvent, GetProgress, GetRequest, GetSummary, Started};
 use crate::limits::{ByteRate, Limiter};
@@ -23,13 +23,13 @@ use crate::whole_digest::Algorithm;
 /// Maximum number of consecutive reads that fail without progress.
 const MAX_FAILURES: u32 = 5;
 /// Base of the exponential backoff between retries.
-const FIRST_PAUSE: Duration = Duration::from_millis(200);
+const FIRST_BACKOFF: Duration = Duration::from_millis(200);
 /// How long all retries together may go without progress. A single read has the same timeout.
 const MAX_SILENCE: Duration = Duration::from_secs(290);
 /// A file that changes more often during one download is assumed to differ in every response.
 const MAX_RESTARTS: u32 = 3;
 /// The download fails if the source asks for a longer backoff.
-const MAX_PAUSE: Duration = Duration::from_mins(1);
+const MAX_BACKOFF: Duration = Duration::from_mins(1);
 
 /// A download returns to the cache only while it has delivered at most 1/N of what remains. The caller has to wait
 /// while the delivered bytes are fetched again.
@@ -37,22 +37,22 @@ const MAX_GIVEN_PART: u64 = 4;
 
 /// Serves one caller from the source until the download ends or the caller leaves.
 ///
-/// If `place` finds free space in the cache first, returns the caller and its record of failed returns to the cache.
+/// If `space` finds free space in the cache first, returns the caller and its record of failed returns to the cache.
 pub(super) async fn run(
     context: &DriverContext,
     task: TaskId,
     id: String,
-    asker: Asker,
-    mut place: Option<RoomWatch>,
-) -> Option<(Asker, Returns)> {
-    let (request, sender) = (Arc::clone(&asker.request), &asker.sender);
+    job: DownloadJob,
+    mut space: Option<RoomWatch>,
+) -> Option<(DownloadJob, Returns)> {
+    let (request, sender) = (Arc::clone(&job.request), &job.sender);
     let timeout = request.timeout.unwrap_or(Duration::MAX);
     let ended = tokio::select! {
         biased;
         () = sender.gone() => return None,
         () = context.stop.cancelled() => return None,
         () = sleep(timeout) => Err(GetError::Timeout.into()),
-        ended = serve(context, task, id, &asker, place.as_mut()) => ended,
+        ended = serve(context, task, id, &job, space.as_mut()) => ended,
     };
     match ended {
         // The caller may have left.
@@ -60,7 +60,7 @@ pub(super) async fn run(
         Err(Stop::Failed(error)) => sender.fail(error),
         Err(Stop::CacheHasRoom) => {
             sender.send(GetEvent::Restarted).ok()?;
-            return place.map(|place| (asker, place.returns()));
+            return space.map(|space| (job, space.returns()));
         }
     }
     None
@@ -82,7 +82,7 @@ impl From<GetError> for Stop {
 /// A download under way.
 struct Direct<'a> {
     context: &'a DriverContext,
-    asker: &'a Asker,
+    job: &'a DownloadJob,
     task: TaskId,
     id: String,
     limiter: Limiter,
@@ -96,34 +96,31 @@ struct Direct<'a> {
     is_plain: bool,
     /// The digest of the first attempt, if it differed from the one that the source announced.
     doubted: Option<Digest>,
-    place: Option<&'a mut RoomWatch>,
+    space: Option<&'a mut RoomWatch>,
 }
 
 async fn serve(
     context: &DriverContext,
     task: TaskId,
     id: String,
-    asker: &Asker,
-    place: Option<&mut RoomWatch>,
+    job: &DownloadJob,
+    space: Option<&mut RoomWatch>,
 ) -> Result<GetSummary, Stop> {
     let began = Clock::now();
-    let rate = asker
-        .request
-        .local_limit
-        .and_then(std::num::NonZeroU64::new);
+    let rate = job.request.local_limit.and_then(std::num::NonZeroU64::new);
     let mut direct = Direct {
         context,
-        asker,
+        job,
         task,
         id,
         limiter: Limiter::of(rate.map(ByteRate::per_sec).or(context.limits.task)),
-        sink: new_sink(context, &asker.request).await?,
+        sink: new_sink(context, &job.request).await?,
         meta: None,
         done: 0..0,
         furthest: 0,
         is_plain: false,
         doubted: None,
-        place,
+        space,
     };
     loop {
         direct.read_all().await?;
@@ -156,16 +153,18 @@ impl Direct<'_> {
             }
             let is_silent = Clock::now().saturating_since(advanced) >= MAX_SILENCE;
             let pause = match &failure {
-                SourceFailure::Transient { .. } => FIRST_PAUSE * (1 << failures.min(8)),
+                SourceFailure::Transient { .. } => FIRST_BACKOFF * (1 << failures.min(8)),
                 SourceFailure::Busy { retry_after_ms, .. } => {
                     Duration::from_millis(*retry_after_ms)
                 }
                 SourceFailure::Changed if restarts < MAX_RESTARTS => {
                     restarts += 1;
                     self.start_over().await?;
-                    FIRST_PAUSE
+                    FIRST_BACKOFF
                 }
-                SourceFailure::Changed | SourceFailure::Final { .. } if self.can_be_plainer() => {
+                SourceFailure::Changed | SourceFailure::Final { .. }
+                    if self.can_try_plain_get() =>
+                {
                     self.is_plain = true;
                     self.start_over().await?;
                     continue;
@@ -175,7 +174,7 @@ impl Direct<'_> {
                 | SourceFailure::Refused { .. }
                 | SourceFailure::NotFound => return Err(GetError::from(failure).into()),
             };
-            if failures > MAX_FAILURES || pause > MAX_PAUSE || is_silent {
+            if failures > MAX_FAILURES || pause > MAX_BACKOFF || is_silent {
                 return Err(GetError::from(failure).into());
             }
             if self.meta.as_ref().is_some_and(|meta| meta.single) {
@@ -188,8 +187,8 @@ impl Direct<'_> {
     }
 
     /// Whether a plain GET was not tried yet.
-    fn can_be_plainer(&self) -> bool {
-        let request = for_source(&self.asker.request, Extent::Probe, Vec::new());
+    fn can_try_plain_get(&self) -> bool {
+        let request = for_source(&self.job.request, Extent::Probe, Vec::new());
         !self.is_plain && !self.context.source.is_exhausted(&request)
     }
 
@@ -213,7 +212,7 @@ impl Direct<'_> {
     }
 
     fn wanted(&self, length: u64) -> Range<u64> {
-        wanted(self.asker.request.range, Some(length))
+        wanted(self.job.request.range, Some(length))
     }
 
     /// Performs one read. The outer error ends the download; the inner one is the source's and may be retried.
@@ -222,7 +221,7 @@ impl Direct<'_> {
         let request = SourceRequest {
             from: self.done.end,
             plain: self.is_plain,
-            ..for_source(&self.asker.request, extent, limits)
+            ..for_source(&self.job.request, extent, limits)
         };
         let mut answer = self.context.source.read(request);
         let mut at = 0;
@@ -278,8 +277,8 @@ impl Direct<'_> {
         if given > left / MAX_GIVEN_PART {
             return false;
         }
-        match &mut self.place {
-            Some(place) => place.is_there(length, left).await,
+        match &mut self.space {
+            Some(space) => space.is_there(length, left).await,
             None => false,
         }
     }
@@ -313,7 +312,7 @@ impl Direct<'_> {
         let end = at + bytes.len() as u64;
         let length = self.meta.as_ref().and_then(|meta| meta.layout.length());
         let wanted = self.wanted(length.unwrap_or(u64::MAX));
-        let sender = &self.asker.sender;
+        let sender = &self.job.sender;
         let tell = |fresh: Range<u64>| {
             let done_bytes = fresh.end - wanted.start;
             let progress = GetProgress {
@@ -336,22 +335,19 @@ impl Direct<'_> {
     async fn start_over(&mut self) -> Result<(), GetError> {
         self.done = 0..0;
         if self.meta.take().is_some() {
-            self.sink = new_sink(self.context, &self.asker.request).await?;
+            self.sink = new_sink(self.context, &self.job.request).await?;
             self.tell(GetEvent::Restarted)?;
         }
         Ok(())
     }
 
     fn tell(&self, event: GetEvent) -> Result<(), GetError> {
-        self.asker
-            .sender
-            .send(event)
-            .map_err(|_| GetError::Cancelled)
+        self.job.sender.send(event).map_err(|_| GetError::Cancelled)
     }
 
     /// The digest that the source announces, if the caller wants the whole file and named no digest.
     fn stated<'m>(&self, meta: &'m Meta) -> Option<&'m Digest> {
-        let request = &self.asker.request;
+        let request = &self.job.request;
         let is_asked = expected(request).is_none() && request.range.is_none();
         meta.digest.as_ref().filter(|_| is_asked)
     }
@@ -364,7 +360,7 @@ impl Direct<'_> {
             .and_then(|meta| meta.layout.length())
             .unwrap_or(self.done.end);
         let wanted = self.wanted(length);
-        let named = expected(&self.asker.request);
+        let named = expected(&self.job.request);
         let stated = meta.and_then(|meta| self.stated(meta));
         let (mut digest, mut note) = (None, None);
         if let Some(expected) = named.or(stated) {

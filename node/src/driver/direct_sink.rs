@@ -42,7 +42,7 @@ impl Sink {
     /// Creates an unlinked file in `folder`. The caller gets a read-only descriptor.
     pub(super) async fn file(folder: &Path) -> Result<Self, GetError> {
         let folder = folder.to_owned();
-        let made = spawn_blocking(move || nameless_file(&folder)).await;
+        let made = spawn_blocking(move || unlinked_file(&folder)).await;
         let (written, shown) = made
             .map_err(io::Error::other)
             .and_then(|made| made)
@@ -96,9 +96,9 @@ impl Sink {
         wanted: &Range<u64>,
         tell: impl FnOnce(Range<u64>) -> Result<(), GetError>,
     ) -> Result<(), GetError> {
-        let place = at..at + bytes.len() as u64;
+        let range = at..at + bytes.len() as u64;
         let fresh = |from: u64| {
-            let fresh = place.start.max(from)..place.end.min(wanted.end);
+            let fresh = range.start.max(from)..range.end.min(wanted.end);
             (fresh.start < fresh.end).then_some(fresh)
         };
         match self {
@@ -116,7 +116,7 @@ impl Sink {
                     return Ok(());
                 };
                 let length = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
-                bytes.advance(length(fresh.start - place.start));
+                bytes.advance(length(fresh.start - range.start));
                 bytes.truncate(length(fresh.end - fresh.start));
                 pipe.next = fresh.end;
                 // The caller reads only announced bytes, so announcing them after the write would deadlock.
@@ -150,7 +150,7 @@ impl Sink {
 }
 
 /// Creates an unlinked file and returns its write and read descriptors.
-fn nameless_file(folder: &Path) -> io::Result<(File, File)> {
+fn unlinked_file(folder: &Path) -> io::Result<(File, File)> {
     let path = folder.join(format!("direct-{:016x}", ambient::seed()));
     let written = OpenOptions::new()
         .write(true)
@@ -162,10 +162,7 @@ fn nameless_file(folder: &Path) -> io::Result<(File, File)> {
     Ok((written, shown?))
 }
 
-#[expect(
-    clippy::needless_pass_by_value,
-    reason = "it stands where a function of an owned error is wanted"
-)]
+#[expect(clippy::needless_pass_by_value, reason = "passed to `map_err`")]
 fn of_disk(error: io::Error) -> GetError {
     if is_full(error.kind()) {
         GetError::NoSpace

@@ -22,12 +22,12 @@ use crate::store::Returns;
 
 /// Maximum number of concurrent callers across all tasks.
 const MAX_CALLERS: usize = 4096;
-/// A caller waits for free space as long as its download would take at this rate, up to [`MAX_PLACE_PATIENCE`]. Waiting
+/// A caller waits for free space as long as its download would take at this rate, up to [`MAX_SPACE_WAIT`]. Waiting
 /// pays because a direct download costs the source another full copy.
-const PLACE_BYTES_PER_SEC: u64 = 100_000_000;
-const MAX_PLACE_PATIENCE: Duration = Duration::from_secs(5);
+const SPACE_WAIT_BYTES_PER_SEC: u64 = 100_000_000;
+const MAX_SPACE_WAIT: Duration = Duration::from_secs(5);
 /// Maximum age at which [`GetRequest::seen`] counts as current.
-const JUST_NOW: Duration = Duration::from_secs(2);
+const MAX_SEEN_AGE: Duration = Duration::from_secs(2);
 
 /// A caller's history of waiting for free space.
 #[derive(Debug, Clone, Copy, Default)]
@@ -39,7 +39,7 @@ pub(crate) struct Waits {
 }
 
 /// A request with its caller and the channel for its events.
-pub(crate) struct Asker {
+pub(crate) struct DownloadJob {
     pub(crate) caller: Caller,
     pub(crate) request: Arc<GetRequest>,
     pub(crate) sender: DownloadSender,
@@ -47,37 +47,37 @@ pub(crate) struct Asker {
 
 impl Driver {
     /// Validates a caller's request and starts the download.
-    pub(super) fn handle_get(&mut self, now: Now, asker: Asker) {
+    pub(super) fn handle_get(&mut self, now: Now, job: DownloadJob) {
         if self.tasks.callers() + self.directs >= MAX_CALLERS {
-            asker.sender.fail(GetError::Internal {
+            job.sender.fail(GetError::Internal {
                 what: "too many downloads at once on this node".to_owned(),
             });
             return;
         }
-        if let Err(unknown) = check_scheme(&asker.request.url) {
+        if let Err(unknown) = check_scheme(&job.request.url) {
             let what = unknown.to_string();
-            asker.sender.fail(GetError::Usage { what });
+            job.sender.fail(GetError::Usage { what });
             return;
         }
         // Another site's content would be cached under this URL for all callers.
-        if has_host(&asker.request) {
+        if has_host(&job.request) {
             let what = "`Host` is what the URL says; no header may say otherwise".to_owned();
-            asker.sender.fail(GetError::Usage { what });
+            job.sender.fail(GetError::Usage { what });
             return;
         }
         self.context.stats.downloads.add(1);
-        self.begin_or_inherit(now, asker);
+        self.begin_or_inherit(now, job);
     }
 
     /// Starts the download for a valid request.
-    pub(super) fn begin(&mut self, now: Now, asker: Asker) {
-        let credential = Credential::of(&asker.request, &self.context.credential_key);
-        let owner = self.owner_of(&asker.request, credential);
-        let task = task_of(&asker.request, owner);
-        if asker.request.source == SourcePolicy::Only {
-            self.get_direct(task, credential, asker, None);
+    pub(super) fn begin(&mut self, now: Now, job: DownloadJob) {
+        let credential = Credential::of(&job.request, &self.context.credential_key);
+        let owner = self.owner_of(&job.request, credential);
+        let task = task_of(&job.request, owner);
+        if job.request.source == SourcePolicy::Only {
+            self.get_direct(task, credential, job, None);
         } else {
-            self.join(now, task, owner, credential, asker, Waits::default());
+            self.join(now, task, owner, credential, job, Waits::default());
         }
     }
 
@@ -87,7 +87,7 @@ impl Driver {
         &mut self,
         task: TaskId,
         credential: Credential,
-        asker: Asker,
+        job: DownloadJob,
         waits: Option<Waits>,
     ) {
         let number = self.tasks.next_caller();
@@ -95,15 +95,15 @@ impl Driver {
         info!(id, task = %task.short(), "download from the source alone begins");
         self.directs += 1;
         let context = self.context.clone();
-        let place = waits.map(|waits| context.store.places().watch(Some(task), waits.returns));
+        let space = waits.map(|waits| context.store.places().watch(Some(task), waits.returns));
         self.context.spawn(async move {
-            let back = Box::pin(direct::run(&context, task, id, asker, place)).await;
+            let back = Box::pin(direct::run(&context, task, id, job, space)).await;
             context.report(Report::DirectEnded).await;
-            if let Some((asker, returns)) = back {
-                let report = Report::WaitedForPlace {
+            if let Some((job, returns)) = back {
+                let report = Report::WaitedForSpace {
                     task,
                     credential,
-                    asker: Box::new(asker),
+                    job: Box::new(job),
                     returns,
                 };
                 context.report(report).await;
@@ -112,36 +112,36 @@ impl Driver {
     }
 
     /// Delays a caller, then lets it try the cache again.
-    fn wait_for_place(
+    fn wait_for_space(
         &mut self,
         task: TaskId,
         credential: Credential,
         bytes: u64,
-        asker: Asker,
+        job: DownloadJob,
         returns: Returns,
     ) {
-        let patience = Duration::from_millis(bytes / (PLACE_BYTES_PER_SEC / 1000));
-        let patience = patience.min(MAX_PLACE_PATIENCE);
-        let timeout = asker.request.timeout.unwrap_or(Duration::MAX);
+        let delay = Duration::from_millis(bytes / (SPACE_WAIT_BYTES_PER_SEC / 1000));
+        let delay = delay.min(MAX_SPACE_WAIT);
+        let timeout = job.request.timeout.unwrap_or(Duration::MAX);
         self.directs += 1;
         let context = self.context.clone();
         self.context.spawn(async move {
             let stays = tokio::select! {
-                () = asker.sender.gone() => false,
+                () = job.sender.gone() => false,
                 () = context.stop.cancelled() => false,
-                () = sleep(patience) => true,
+                () = sleep(delay) => true,
                 () = sleep(timeout) => {
-                    asker.sender.fail(GetError::Timeout);
+                    job.sender.fail(GetError::Timeout);
                     false
                 }
             };
             context.report(Report::DirectEnded).await;
             if stays {
-                let asker = Box::new(asker);
-                let report = Report::WaitedForPlace {
+                let job = Box::new(job);
+                let report = Report::WaitedForSpace {
                     task,
                     credential,
-                    asker,
+                    job,
                     returns,
                 };
                 context.report(report).await;
@@ -156,14 +156,14 @@ impl Driver {
         task: TaskId,
         owner: Option<Credential>,
         credential: Credential,
-        asker: Asker,
+        job: DownloadJob,
         waits: Waits,
     ) {
-        let Asker {
+        let DownloadJob {
             caller,
             request,
             sender,
-        } = asker;
+        } = job;
         let takes_pipe = request.pipe && request.source != SourcePolicy::Never;
         let number = self.tasks.next_caller();
         let id = short_id(number, task);
@@ -191,9 +191,8 @@ impl Driver {
             .progress(task)
             .map(|progress| progress.borrow().byte_runs())
             .unwrap_or_default();
-        let lies_here = clip(&had, &wanted(request.range, None));
-        let has_part =
-            request.range.is_some() && request.content.is_none() && !lies_here.is_empty();
+        let cached = clip(&had, &wanted(request.range, None));
+        let has_part = request.range.is_some() && request.content.is_none() && !cached.is_empty();
         // The source has just authorized this caller for that version.
         if let Some((version, _)) = just_seen(&request) {
             entry
@@ -210,7 +209,7 @@ impl Driver {
             source: self.context.source.clone(),
             wait_for_validation: entry.complete || has_part,
             stop: self.context.stop.clone(),
-            audit: Audit::new(self.context.clone(), task, &lies_here),
+            audit: Audit::new(self.context.clone(), task, &cached),
             reported: LastReported::at(now, &entry.state.borrow(), had),
             state: entry.state.subscribe(),
             stats: Arc::clone(&self.context.stats),
@@ -254,7 +253,7 @@ impl Driver {
         self.tracker.register(now, task, wish);
         // Start the tracker's reads first: one of them may authorize this caller without a separate request.
         self.drain(now);
-        self.open_gates(now, task);
+        self.decide_access(now, task);
     }
 
     /// Forces a new reservation if the current one covers only the ranges of earlier callers.
@@ -298,7 +297,7 @@ impl Driver {
                 let owner = self.owner_of(&request, waiting.credential);
                 let owner = owner.unwrap_or_else(|| waiting.credential.as_owner());
                 let own = task_of(&request, Some(owner));
-                let asker = Asker {
+                let job = DownloadJob {
                     caller,
                     request,
                     sender,
@@ -308,23 +307,23 @@ impl Driver {
                     own,
                     Some(owner),
                     waiting.credential,
-                    asker,
+                    job,
                     Waits::default(),
                 );
             }
-            Left::NoPlace { sender, bytes } => {
-                let asker = Asker {
+            Left::NoSpace { sender, bytes } => {
+                let job = DownloadJob {
                     caller,
                     request,
                     sender,
                 };
                 let returns = waiting.waits.returns;
-                let part = wanted(part_of(&asker.request), Some(bytes));
+                let part = wanted(part_of(&job.request), Some(bytes));
                 let bytes = part.end - part.start;
-                self.wait_for_place(task, waiting.credential, bytes, asker, returns);
+                self.wait_for_space(task, waiting.credential, bytes, job, returns);
             }
             Left::Through { sender, reached } => {
-                let asker = Asker {
+                let job = DownloadJob {
                     caller,
                     request,
                     sender,
@@ -336,7 +335,7 @@ impl Driver {
                     waits.returns.lost(reached);
                     waits
                 });
-                self.get_direct(task, waiting.credential, asker, waits);
+                self.get_direct(task, waiting.credential, job, waits);
             }
         }
         let is_last = self
@@ -350,7 +349,7 @@ impl Driver {
             let is_stored = self.context.store.progress(task).is_some();
             if let Some(entry) = self.tasks.entries.get_mut(&task) {
                 entry.pin = None;
-                entry.let_file_go();
+                entry.close_file();
             }
             if !is_stored {
                 self.tasks.entries.remove(&task);
@@ -367,7 +366,9 @@ pub(super) fn part_of(request: &GetRequest) -> Option<Part> {
 
 /// The version that the source has just named to the caller.
 fn just_seen(request: &GetRequest) -> Option<(VersionId, Instant)> {
-    request.seen.filter(|(_, heard)| heard.elapsed() < JUST_NOW)
+    request
+        .seen
+        .filter(|(_, heard)| heard.elapsed() < MAX_SEEN_AGE)
 }
 
 fn has_host(request: &GetRequest) -> bool {

@@ -67,7 +67,7 @@ impl Driver {
             entry.file = FileState::Absent;
         }
         self.ensure_file(now, task);
-        self.open_gates(now, task);
+        self.decide_access(now, task);
     }
 
     /// Reserves space for a task whose version is known, unless that is done or in progress.
@@ -98,11 +98,11 @@ impl Driver {
         let reserved = self.context.store.reserve_part(task, &meta, about, part);
         let context = self.context.clone();
         self.context.spawn(async move {
-            let place = match reserved.await {
-                Ok(()) => open_place(&context, task),
+            let file = match reserved.await {
+                Ok(()) => open_reserved(&context, task),
                 Err(error) => Err(error),
             };
-            context.report(Report::Reserved { task, meta, place }).await;
+            context.report(Report::Reserved { task, meta, file }).await;
         });
     }
 
@@ -134,7 +134,7 @@ impl Driver {
         now: Now,
         task: TaskId,
         meta: &Meta,
-        place: Result<ReservedFile, ReserveError>,
+        file: Result<ReservedFile, ReserveError>,
     ) {
         let Some(entry) = self.tasks.entries.get_mut(&task) else {
             return;
@@ -151,17 +151,17 @@ impl Driver {
             // The length became known during the reservation.
             return self.ensure_file(now, task);
         }
-        match place {
+        match file {
             // No caller needs the open file.
             Ok(_) if entry.callers.is_empty() => {}
             // The task was removed and recreated in the meantime.
-            Ok(place) if place.written.borrow().gone => self.ensure_file(now, task),
-            Ok(place) => {
+            Ok(file) if file.written.borrow().gone => self.ensure_file(now, task),
+            Ok(file) => {
                 entry.file = FileState::Ready;
                 let ready = Ready {
                     meta: meta.clone(),
-                    file: place.file,
-                    written: place.written,
+                    file: file.file,
+                    written: file.written,
                 };
                 entry.state.send_modify(|state| state.ready = Some(ready));
                 if std::mem::take(&mut entry.is_unchecked) {
@@ -169,12 +169,12 @@ impl Driver {
                 }
             }
             Err(failure) => {
-                error!(task = %task.short(), %failure, "no place for a task");
+                error!(task = %task.short(), %failure, "cannot reserve space for the task");
                 if self.context.store.progress(task).is_some() {
                     // Keep the parts that are already stored.
                     return self.fail_writing(now, task, failure.into());
                 }
-                self.fail_for_want_of_place(now, task, failure.into());
+                self.fail_for_lack_of_space(now, task, failure.into());
                 // Nothing was stored, but the tracker counts the blocks that were waiting for the reservation.
                 self.tracker.forget(now, &task);
             }
@@ -201,11 +201,11 @@ impl Driver {
             Origin::Peer(peer) => {
                 self.context.stats.from_peers.add(length);
                 self.peers.received(peer, length);
-                *entry.givers.entry(peer).or_default() += length;
+                *entry.suppliers.entry(peer).or_default() += length;
             }
             Origin::Source(_) => {}
         }
-        let peers = u32::try_from(entry.givers.len()).unwrap_or(u32::MAX);
+        let peers = u32::try_from(entry.suppliers.len()).unwrap_or(u32::MAX);
         entry.state.send_if_modified(|state| {
             match origin {
                 Origin::Peer(_) => state.from_peers += length,
@@ -347,7 +347,7 @@ impl Driver {
                 };
                 let is_wrong = found.iter().any(differs);
                 if is_wrong {
-                    warn!(task = %task.short(), "the whole has another digest than a caller named");
+                    warn!(task = %task.short(), "the file does not match an expected digest");
                     entry.disputed = Some(found);
                     entry.complete = false;
                     self.tracker.handle_wrong_digest(now, &task);
@@ -394,7 +394,7 @@ impl Driver {
         };
         if matches!(failure, TaskFailure::WrongDigest)
             && let Some(found) = entry.disputed.clone()
-            && entry.is_what_it_is_called(&found)
+            && entry.matches_source_digest(&found)
         {
             // Only the callers that named a different digest fail.
             entry.complete = true;
@@ -402,16 +402,16 @@ impl Driver {
             self.found_whole(task);
             return;
         }
-        let is_rotten = matches!(failure, TaskFailure::WrongDigest) && entry.is_content();
+        let is_corrupt = matches!(failure, TaskFailure::WrongDigest) && entry.is_content();
         let is_contradicted = super::errors::is_contradiction(&failure) && !entry.is_content();
         let error = super::errors::of_task(failure, entry);
         entry.state.send_modify(|state| {
             state.failures += 1;
             state.failure = Some(error);
-            state.has_no_place = None;
+            state.space_needed = None;
             state.is_contradicted = is_contradicted;
         });
-        if is_rotten {
+        if is_corrupt {
             // Content that does not match the digest in its name is useless.
             self.context.store.remove(task);
             self.forget(now, task);
@@ -420,7 +420,7 @@ impl Driver {
 
     /// Fails a task that cannot be written. Written blocks are kept, and the tracker forgets the others.
     pub(super) fn fail_writing(&mut self, now: Now, task: TaskId, error: GetError) {
-        self.fail_for_want_of_place(now, task, error);
+        self.fail_for_lack_of_space(now, task, error);
         let Some(progress) = self.context.store.progress(task) else {
             return self.forget(now, task);
         };
@@ -438,7 +438,7 @@ impl Driver {
         }
     }
 
-    fn fail_for_want_of_place(&mut self, now: Now, task: TaskId, error: GetError) {
+    fn fail_for_lack_of_space(&mut self, now: Now, task: TaskId, error: GetError) {
         let meta = self.tracker.task(&task).and_then(|view| view.meta);
         let bytes = meta.and_then(|meta| meta.layout.length());
         self.give_up(now, task, error, Some(bytes.unwrap_or(0)));
@@ -449,7 +449,7 @@ impl Driver {
         self.give_up(now, task, error, None);
     }
 
-    fn give_up(&mut self, now: Now, task: TaskId, error: GetError, has_no_place: Option<u64>) {
+    fn give_up(&mut self, now: Now, task: TaskId, error: GetError, space_needed: Option<u64>) {
         let Some(entry) = self.tasks.entries.get_mut(&task) else {
             return;
         };
@@ -458,7 +458,7 @@ impl Driver {
             state.ready = None;
             state.failures += 1;
             state.failure = Some(error);
-            state.has_no_place = has_no_place;
+            state.space_needed = space_needed;
             state.is_contradicted = false;
         });
         self.stop_reads_of(task);
@@ -479,7 +479,7 @@ impl Driver {
     }
 }
 
-fn open_place(context: &DriverContext, task: TaskId) -> Result<ReservedFile, ReserveError> {
+fn open_reserved(context: &DriverContext, task: TaskId) -> Result<ReservedFile, ReserveError> {
     let opened = context.store.open_with_progress(task);
     let (file, written) = opened.map_err(|error| ReserveError::Io {
         why: error.to_string(),

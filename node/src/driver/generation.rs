@@ -25,7 +25,7 @@ pub(crate) fn next(path: &Path) -> io::Result<u64> {
     let generation = unix_millis().max(stored.saturating_add(1));
     match store(path, generation) {
         Err(error) if is_full(error.kind()) => {
-            warn!(path = %path.display(), %error, "the node starts all the same, but cannot note its start: make room on this disk");
+            warn!(path = %path.display(), %error, "cannot save the node's generation; starting anyway, but make room on this disk");
         }
         stored => stored?,
     }
@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_life_is_above_the_last_whatever_the_clock_says() {
+    fn generations_increase_regardless_of_the_clock() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("generation");
         let first = next(&path).unwrap();

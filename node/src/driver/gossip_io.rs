@@ -17,23 +17,23 @@ use crate::discovery::{Candidate, Discovery, FoundBy, Tried};
 use crate::transport::{Close, ConnectError, Link, PacketKind, SyncReply};
 
 /// Timeout of a push/pull. There is no retry, because push/pulls are periodic.
-const SYNC_PATIENCE: Duration = Duration::from_secs(10);
+const SYNC_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of unanswered state hash requests. At the limit, all are forgotten.
-const MAX_GLANCED: usize = 64;
+const MAX_HASH_REQUESTS: usize = 64;
 /// First byte of a state hash packet that requests the receiver's hash.
-const GLANCE_ASKS: u8 = 0;
+const HASH_REQUEST: u8 = 0;
 /// First byte of a state hash packet that needs no response.
-const GLANCE_ANSWERS: u8 = 1;
+const HASH_RESPONSE: u8 = 1;
 /// Maximum number of concurrent dials to members that answered a ping.
 const MAX_ANSWERED: usize = 4;
 /// How long the node waits for a configured join address to respond before it serves alone.
-pub(crate) const JOIN_PATIENCE: Duration = Duration::from_secs(2);
+pub(crate) const JOIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// The join timeout when the only known addresses are those saved before the last restart.
-pub(crate) const REMEMBERED_PATIENCE: Duration = Duration::from_millis(500);
+pub(crate) const REJOIN_TIMEOUT: Duration = Duration::from_millis(500);
 /// Extra time for resolving join addresses. The system resolver tries the second name server after five seconds.
-const NAMES_PATIENCE: Duration = Duration::from_secs(6);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(6);
 /// How long members whose names resolved late have to respond.
-const LATE_PATIENCE: Duration = Duration::from_millis(500);
+const LATE_JOIN_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The state of joining the cluster and synchronizing with it.
 #[derive(Default)]
@@ -41,7 +41,7 @@ pub(super) struct Joining {
     /// Push/pulls under way.
     pub(super) syncing: BTreeSet<PeerId>,
     /// Members that were asked for their state hash.
-    pub(super) glanced: BTreeSet<PeerId>,
+    pub(super) hash_requests: BTreeSet<PeerId>,
     /// Addresses that answered a ping and are being dialled.
     answered: BTreeSet<SocketAddr>,
     /// The member addresses that were last saved.
@@ -54,12 +54,12 @@ pub(super) struct Joining {
 }
 
 impl Joining {
-    /// `patience` is the join timeout, or `None` if there is no cluster to join.
-    pub(super) fn new(now: Now, patience: Option<Duration>) -> Self {
-        let give_up_at = patience.map(|patience| now + patience);
+    /// `join_timeout` is `None` if there is no cluster to join.
+    pub(super) fn new(now: Now, join_timeout: Option<Duration>) -> Self {
+        let give_up_at = join_timeout.map(|join_timeout| now + join_timeout);
         Self {
             give_up_at,
-            names_until: give_up_at.unwrap_or(now) + NAMES_PATIENCE,
+            names_until: give_up_at.unwrap_or(now) + LOOKUP_TIMEOUT,
             ..Self::default()
         }
     }
@@ -71,7 +71,7 @@ impl Joining {
             && now < self.names_until
             && discovery.is_looking_up()
         {
-            *at = now + LATE_PATIENCE;
+            *at = now + LATE_JOIN_TIMEOUT;
         }
     }
 }
@@ -93,7 +93,7 @@ impl Driver {
                 }
             }
             PacketKind::Tracker => self.handle_packet_message(now, from, bytes),
-            PacketKind::Glance => self.handle_glance(from, bytes),
+            PacketKind::Glance => self.handle_state_hash(from, bytes),
         }
     }
 
@@ -146,47 +146,52 @@ impl Driver {
     ///
     /// A handshake costs 7 kB, more than all other gossip of an idle node. The comparison is skipped if a link exists,
     /// the member is considered down, or this node has not joined yet.
-    pub(super) fn glance_at(&mut self, member: &Member) {
+    pub(super) fn compare_state_with(&mut self, member: &Member) {
         let peer = member.peer;
         let connected = self.context.transport.link(&peer).is_some();
         if connected || !self.gossip.synced() || self.gossip.member(&peer).is_none() {
             self.sync_with(member);
             return;
         }
-        if self.joining.glanced.len() >= MAX_GLANCED {
-            self.joining.glanced.clear();
+        if self.joining.hash_requests.len() >= MAX_HASH_REQUESTS {
+            self.joining.hash_requests.clear();
         }
-        self.joining.glanced.insert(peer);
-        self.send_glance(&peer, Some(&member.addrs), GLANCE_ASKS);
+        self.joining.hash_requests.insert(peer);
+        self.send_state_hash(&peer, Some(&member.addrs), HASH_REQUEST);
     }
 
     /// Sends a packet so that the peer learns this node's current address.
-    pub(super) fn show_itself(&self, peer: &PeerId) {
-        self.send_glance(peer, None, GLANCE_ANSWERS);
+    pub(super) fn announce_address(&self, peer: &PeerId) {
+        self.send_state_hash(peer, None, HASH_RESPONSE);
     }
 
-    fn send_glance(&self, peer: &PeerId, addrs: Option<&[SocketAddr]>, word: u8) {
-        self.send_packet(PacketKind::Glance, peer, addrs, &self.glance_packet(word));
+    fn send_state_hash(&self, peer: &PeerId, addrs: Option<&[SocketAddr]>, tag: u8) {
+        self.send_packet(
+            PacketKind::Glance,
+            peer,
+            addrs,
+            &self.state_hash_packet(tag),
+        );
     }
 
-    fn glance_packet(&self, word: u8) -> Vec<u8> {
-        let mut packet = vec![word];
+    fn state_hash_packet(&self, tag: u8) -> Vec<u8> {
+        let mut packet = vec![tag];
         packet.extend_from_slice(&self.gossip.glance());
         packet
     }
 
     /// Handles a member's state hash.
-    fn handle_glance(&mut self, from: PeerId, bytes: &[u8]) {
-        let Some((word, glance)) = bytes.split_first() else {
+    fn handle_state_hash(&mut self, from: PeerId, bytes: &[u8]) {
+        let Some((tag, glance)) = bytes.split_first() else {
             return;
         };
         let same = glance == self.gossip.glance();
         if same {
             self.gossip.saw_the_same(from);
         }
-        if *word == GLANCE_ASKS {
-            self.send_glance(&from, None, GLANCE_ANSWERS);
-        } else if self.joining.glanced.remove(&from)
+        if *tag == HASH_REQUEST {
+            self.send_state_hash(&from, None, HASH_RESPONSE);
+        } else if self.joining.hash_requests.remove(&from)
             && !same
             && let Some(member) = self.gossip.member(&from).cloned()
         {
@@ -281,7 +286,7 @@ impl Driver {
         self.check_ready(now);
         let context = self.context.clone();
         self.context.spawn(async move {
-            match timeout(SYNC_PATIENCE, reply.answer(answer)).await {
+            match timeout(SYNC_TIMEOUT, reply.answer(answer)).await {
                 Ok(Ok(last)) => context.report(Report::SyncLast { from, last }).await,
                 Ok(Err(error)) => debug!(peer = %from.short(), %error, "push/pull broke off"),
                 Err(_) => debug!(peer = %from.short(), "push/pull took too long"),
@@ -311,7 +316,7 @@ impl Driver {
 
     /// Probes addresses for members. A state hash request is the smallest packet that every release answers.
     pub(super) fn ping(&self, addrs: Vec<SocketAddr>) {
-        let packet = self.glance_packet(GLANCE_ASKS);
+        let packet = self.state_hash_packet(HASH_REQUEST);
         let transport = &self.context.transport;
         transport.send_packet(PacketKind::Glance, addrs, &packet);
     }
@@ -353,11 +358,11 @@ impl Driver {
             }
             Err(ConnectError::Myself(_)) => Tried::Myself,
             Err(error @ ConnectError::WrongClusterKey(_)) => {
-                warn!(addr = %candidate.addr, %error, "nobody to join there");
+                warn!(addr = %candidate.addr, %error, "cannot join through this address");
                 Tried::Failed
             }
             Err(error) => {
-                debug!(addr = %candidate.addr, %error, "nobody to join there");
+                debug!(addr = %candidate.addr, %error, "cannot join through this address");
                 Tried::Failed
             }
         };
@@ -440,7 +445,7 @@ async fn exchange(context: &DriverContext, link: &Link) -> Result<(), String> {
             .await
             .map_err(|error| error.to_string())
     };
-    timeout(SYNC_PATIENCE, talk)
+    timeout(SYNC_TIMEOUT, talk)
         .await
         .map_err(|_| "it took too long".to_owned())?
 }

@@ -9,21 +9,21 @@ use dfnode_gossip::Now;
 use dfnode_tracker::{Extent, Meta, TaskId};
 use tokio::time::Instant;
 
-use super::access::{Answer, ask, is_no, task_of, task_of_url};
+use super::access::{Answer, ask, is_denial, task_of, task_of_url};
 use super::source_reads::for_source;
-use super::{Asker, Driver, Report};
+use super::{DownloadJob, Driver, Report};
 use crate::get::{GetRequest, SourcePolicy, TaskName};
 use crate::here;
 
 impl Driver {
     /// Starts a download. If an unmarked task may hold the content, validates that task first.
-    pub(super) fn begin_or_inherit(&mut self, now: Now, mut asker: Asker) {
-        let Some((older, meta)) = self.inherited(&asker.request) else {
-            return self.begin(now, asker);
+    pub(super) fn begin_or_inherit(&mut self, now: Now, mut job: DownloadJob) {
+        let Some((older, meta)) = self.inherited(&job.request) else {
+            return self.begin(now, job);
         };
-        if asker.request.source == SourcePolicy::Never {
-            asker.request = Arc::new(older);
-            return self.begin(now, asker);
+        if job.request.source == SourcePolicy::Never {
+            job.request = Arc::new(older);
+            return self.begin(now, job);
         }
         let version = meta.version;
         let question = for_source(&older, Extent::Validate { meta }, Vec::new());
@@ -32,13 +32,13 @@ impl Driver {
             let is_it = match ask(&context, question).await {
                 Answer::Same => true,
                 Answer::Other | Answer::Chosen => false,
-                Answer::Failed(failure) => !is_no(&failure),
+                Answer::Failed(failure) => !is_denial(&failure),
             };
             if is_it {
                 let seen = Some((version, Instant::now()));
-                asker.request = Arc::new(GetRequest { seen, ..older });
+                job.request = Arc::new(GetRequest { seen, ..older });
             }
-            context.report(Report::Asked(Box::new(asker))).await;
+            context.report(Report::Asked(Box::new(job))).await;
         });
     }
 

@@ -22,16 +22,16 @@ const MAX_WAITING_PEERS: usize = 256;
 const LINK_IDLE: Duration = Duration::from_mins(2);
 
 /// Minimum interval between checks of a link's route.
-const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+const ROUTE_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Minimum interval between checks that the receiver of an upload sends acknowledgements.
-const TAKEN_INTERVAL: Duration = Duration::from_millis(100);
+const ACK_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A larger jump in a generation means a restart. A generation is the start time in milliseconds, plus one for each
 /// renewal by the running node.
 const RENEWALS: u64 = 1000;
 /// Gossip usually reports a member's restart within this time.
-const NEWS_PATIENCE: Duration = Duration::from_secs(2);
+const GOSSIP_DELAY: Duration = Duration::from_secs(2);
 
 /// The driver's open and pending links.
 #[derive(Default)]
@@ -44,11 +44,11 @@ pub(super) struct Links {
 struct Up {
     link: Link,
     since: Now,
-    last_word: Now,
+    last_used: Now,
     /// The time of the last route check, and the number of datagrams received by then.
-    last_look: (Now, u64),
+    last_route_check: (Now, u64),
     /// The time of the last acknowledgement check, and the number of datagrams received by then.
-    last_taken: (Now, u64),
+    last_ack_check: (Now, u64),
     /// The peer's last known generation.
     generation: Option<u64>,
 }
@@ -77,19 +77,19 @@ impl Links {
     /// Resets a link's idle timer.
     pub(super) fn touch(&mut self, now: Now, peer: &PeerId) {
         if let Some(up) = self.up.get_mut(peer) {
-            up.last_word = now;
+            up.last_used = now;
         }
     }
 
     /// Returns the link to a peer if a route check is due and nothing was received since the last one.
-    fn look_at(&mut self, now: Now, peer: &PeerId) -> Option<Link> {
+    fn due_for_route_check(&mut self, now: Now, peer: &PeerId) -> Option<Link> {
         let up = self.up.get_mut(peer)?;
-        let (last, received) = up.last_look;
-        if now - last < LOOK_INTERVAL || up.link.is_closed() {
+        let (last, received) = up.last_route_check;
+        if now - last < ROUTE_CHECK_INTERVAL || up.link.is_closed() {
             return None;
         }
-        up.last_look = (now, up.link.datagrams_received());
-        (up.last_look.1 == received).then(|| up.link.clone())
+        up.last_route_check = (now, up.link.datagrams_received());
+        (up.last_route_check.1 == received).then(|| up.link.clone())
     }
 
     /// Whether a datagram has arrived from the peer since the last check. Returns `false` if no check is due.
@@ -97,12 +97,12 @@ impl Links {
         let Some(up) = self.up.get_mut(peer) else {
             return false;
         };
-        let (last, received) = up.last_taken;
-        if now - last < TAKEN_INTERVAL {
+        let (last, received) = up.last_ack_check;
+        if now - last < ACK_CHECK_INTERVAL {
             return false;
         }
-        up.last_taken = (now, up.link.datagrams_received());
-        up.last_taken.1 != received
+        up.last_ack_check = (now, up.link.datagrams_received());
+        up.last_ack_check.1 != received
     }
 
     /// Returns the stale link to a member that has restarted at another address. A member that restarts at the same
@@ -112,14 +112,14 @@ impl Links {
         let known = up.generation.replace(member.generation)?;
         let is_another = member.generation > known.saturating_add(RENEWALS);
         // The new process may have opened a recent link itself, from an address that it does not advertise.
-        let is_old = now - up.since >= NEWS_PATIENCE;
+        let is_old = now - up.since >= GOSSIP_DELAY;
         (is_another && is_old && !member.addrs.contains(&up.link.remote())).then_some(&up.link)
     }
 
     fn idle(&self, now: Now) -> Vec<PeerId> {
         self.up
             .iter()
-            .filter(|(_, up)| now - up.last_word > LINK_IDLE)
+            .filter(|(_, up)| now - up.last_used > LINK_IDLE)
             .map(|(peer, _)| *peer)
             .collect()
     }
@@ -142,7 +142,7 @@ impl Driver {
         let bytes = Bytes::from(wire::encode(message));
         self.context.stats.messages_sent.add(1);
         let fits = bytes.len() <= MAX_PACKET_MESSAGE_BYTES && !message.needs_link();
-        self.leave_lost_ways(now, &to);
+        self.close_unroutable_links(now, &to);
         if let Some(link) = self.links.open(&to)
             // A peer that was heard at another address gets a packet at both.
             && !(fits && self.context.transport.elsewhere(&to).is_some())
@@ -172,22 +172,22 @@ impl Driver {
     /// Periodically checks the route to a peer. If it is gone, closes all links that have lost their route.
     ///
     /// Routes tend to disappear together, and a peer that is not notified keeps sending to this host's old address.
-    fn leave_lost_ways(&mut self, now: Now, peer: &PeerId) {
-        let looked_at = self.links.look_at(now, peer);
-        if !looked_at.is_some_and(|link| self.is_astray(&link)) {
+    fn close_unroutable_links(&mut self, now: Now, peer: &PeerId) {
+        let looked_at = self.links.due_for_route_check(now, peer);
+        if !looked_at.is_some_and(|link| self.is_unroutable(&link)) {
             return;
         }
         let all: Vec<Link> = self.links.up.values().map(|up| up.link.clone()).collect();
-        for link in all.iter().filter(|link| self.is_astray(link)) {
-            info!(peer = %link.peer().short(), addr = %link.remote(), "no way there any more; closing its link");
+        for link in all.iter().filter(|link| self.is_unroutable(link)) {
+            info!(peer = %link.peer().short(), addr = %link.remote(), "no route to the peer; closing its link");
             link.close(Close::Silent);
-            self.show_itself(&link.peer());
+            self.announce_address(&link.peer());
         }
     }
 
     /// Whether a link has lost its route while the peer is reachable over the other IP version. With no route at all,
     /// the link is kept so that it resumes when the network returns.
-    fn is_astray(&self, link: &Link) -> bool {
+    fn is_unroutable(&self, link: &Link) -> bool {
         let others = || self.addrs_of(&link.peer(), None).into_iter();
         !link.is_closed()
             && is_lost(link.local_ip(), link.remote())
@@ -288,9 +288,9 @@ impl Driver {
             Up {
                 link,
                 since: now,
-                last_word: now,
-                last_look: (now, received),
-                last_taken: (now, received),
+                last_used: now,
+                last_route_check: (now, received),
+                last_ack_check: (now, received),
                 generation,
             },
         );
@@ -311,15 +311,15 @@ impl Driver {
         let transport = &self.context.transport;
         transport.set_told_addrs(&member.peer, &member.addrs);
         if let Some(link) = self.links.outlived(now, member) {
-            info!(peer = %member.peer.short(), addrs = ?member.addrs, "the peer began anew elsewhere; closing its link");
+            info!(peer = %member.peer.short(), addrs = ?member.addrs, "the peer restarted at another address; closing its link");
             link.close(Close::Silent);
         }
     }
 
     /// Tells the tracker which peers acknowledge their uploads. A peer whose event loop hangs may keep doing so until
     /// gossip declares it down.
-    pub(super) fn show_takers(&mut self, now: Now) {
-        for peer in self.sends.takers() {
+    pub(super) fn report_acks(&mut self, now: Now) {
+        for peer in self.sends.receivers() {
             if self.links.takes(now, &peer) {
                 self.tracker.handle_taken(now, &peer);
             }

@@ -47,14 +47,14 @@ use tracing::debug;
 
 pub(crate) use activity::Activity;
 pub(crate) use context::{DriverContext, Limits};
-pub(crate) use downloads::Asker;
+pub(crate) use downloads::DownloadJob;
 pub use faults::Fault;
 pub(crate) use faults::Faults;
 pub(crate) use generation::next as next_generation;
-pub(crate) use gossip_io::{JOIN_PATIENCE, REMEMBERED_PATIENCE};
+pub(crate) use gossip_io::{JOIN_TIMEOUT, REJOIN_TIMEOUT};
 pub(crate) use report::Report;
 pub(crate) use stats::Stats;
-pub(crate) use views::AboutMe;
+pub(crate) use views::NodeInfo;
 
 use self::access::Credential;
 use self::gossip_io::Joining;
@@ -86,7 +86,7 @@ const BATCH: usize = 64;
 /// A request from a local caller to the loop.
 pub(crate) enum Command {
     /// Begin a download.
-    Get(Asker),
+    Get(DownloadJob),
     /// Report the node's status.
     Status(oneshot::Sender<Status>),
     /// List all peers.
@@ -131,7 +131,7 @@ pub(crate) struct Driver {
 }
 
 /// One input to the loop.
-enum Happening {
+enum Input {
     Command(Command),
     Arrival(Arrival),
     Report(Report),
@@ -140,13 +140,13 @@ enum Happening {
 }
 
 impl Driver {
-    /// Creates a driver. `join_patience` is how long to wait for the cluster, or `None` if there is none to join.
+    /// Creates a driver. `join_timeout` is how long to wait for the cluster, or `None` if there is none to join.
     pub(crate) fn new(
         context: DriverContext,
         gossip: Gossip,
         tracker: LocalTracker,
         now: Now,
-        join_patience: Option<Duration>,
+        join_timeout: Option<Duration>,
     ) -> Self {
         Self {
             context,
@@ -158,7 +158,7 @@ impl Driver {
             sends: Sends::default(),
             tasks: Tasks::default(),
             peers: Peers::default(),
-            joining: Joining::new(now, join_patience),
+            joining: Joining::new(now, join_timeout),
             private_tasks: BTreeSet::new(),
             directs: 0,
             next_housekeeping: now + HOUSEKEEPING,
@@ -180,12 +180,12 @@ impl Driver {
                 biased;
                 () = stop.cancelled() => return,
                 () = leave.cancelled() => break,
-                happening = next(&mut inputs) => {
-                    let Some(happening) = happening else { break };
-                    self.handle(Clock::now(), happening, &mut inputs.discovery);
+                input = next(&mut inputs) => {
+                    let Some(input) = input else { break };
+                    self.handle(Clock::now(), input, &mut inputs.discovery);
                     for _ in 1..BATCH {
-                        let Some(happening) = waiting(&mut inputs) else { break };
-                        self.handle(Clock::now(), happening, &mut inputs.discovery);
+                        let Some(input) = waiting(&mut inputs) else { break };
+                        self.handle(Clock::now(), input, &mut inputs.discovery);
                     }
                 }
                 () = sleep_until(Clock::instant(deadline)) => {}
@@ -201,19 +201,19 @@ impl Driver {
         self.drain(now);
     }
 
-    fn handle(&mut self, now: Now, happening: Happening, discovery: &mut Discovery) {
-        match happening {
-            Happening::Command(command) => self.handle_command(now, command),
-            Happening::Arrival(arrival) => self.handle_arrival(now, arrival),
-            Happening::Report(Report::Joined { candidate, link }) => {
+    fn handle(&mut self, now: Now, input: Input, discovery: &mut Discovery) {
+        match input {
+            Input::Command(command) => self.handle_command(now, command),
+            Input::Arrival(arrival) => self.handle_arrival(now, arrival),
+            Input::Report(Report::Joined { candidate, link }) => {
                 self.handle_joined(discovery, candidate, link);
             }
-            Happening::Report(report) => self.handle_report(now, report),
-            Happening::Search(Search::Dial(candidate)) => {
+            Input::Report(report) => self.handle_report(now, report),
+            Input::Search(Search::Dial(candidate)) => {
                 self.handle_candidate(discovery, candidate);
             }
-            Happening::Search(Search::Ping(addrs)) => self.ping(addrs),
-            Happening::Store(event) => self.handle_store_event(now, event),
+            Input::Search(Search::Ping(addrs)) => self.ping(addrs),
+            Input::Store(event) => self.handle_store_event(now, event),
         }
         self.drain(now);
     }
@@ -221,7 +221,7 @@ impl Driver {
     fn handle_command(&mut self, now: Now, command: Command) {
         // The caller may have stopped waiting for the reply.
         match command {
-            Command::Get(asker) => self.handle_get(now, asker),
+            Command::Get(job) => self.handle_get(now, job),
             Command::Status(reply) => drop(reply.send(self.status(now))),
             Command::Peers(reply) => drop(reply.send(self.peer_views(now))),
             Command::Tasks(reply) => drop(reply.send(self.task_views())),
@@ -240,7 +240,7 @@ impl Driver {
             self.drain(now);
         }
         if self.tracker.poll_timeout().is_some_and(|due| due <= now) {
-            self.show_takers(now);
+            self.report_acks(now);
             self.tracker.handle_timeout(now);
             self.drain(now);
             if let Some(still) = self.tracker.poll_timeout().filter(|due| *due <= now) {
@@ -286,21 +286,21 @@ impl Driver {
 }
 
 /// Waits for the next input. Commands from local callers have priority.
-async fn next(inputs: &mut Inputs) -> Option<Happening> {
+async fn next(inputs: &mut Inputs) -> Option<Input> {
     if let Ok(command) = inputs.commands.try_recv() {
-        return Some(Happening::Command(command));
+        return Some(Input::Command(command));
     }
     select! {
-        command = inputs.commands.recv() => command.map(Happening::Command),
-        arrival = inputs.incoming.recv() => arrival.map(Happening::Arrival),
-        report = inputs.reports.recv() => report.map(Happening::Report),
-        search = inputs.discovery.next() => Some(Happening::Search(search)),
-        Some(event) = inputs.stored.recv() => Some(Happening::Store(event)),
+        command = inputs.commands.recv() => command.map(Input::Command),
+        arrival = inputs.incoming.recv() => arrival.map(Input::Arrival),
+        report = inputs.reports.recv() => report.map(Input::Report),
+        search = inputs.discovery.next() => Some(Input::Search(search)),
+        Some(event) = inputs.stored.recv() => Some(Input::Store(event)),
     }
 }
 
 /// Returns the next input if one is ready.
-fn waiting(inputs: &mut Inputs) -> Option<Happening> {
+fn waiting(inputs: &mut Inputs) -> Option<Input> {
     use futures::FutureExt as _;
     next(inputs).now_or_never().flatten()
 }

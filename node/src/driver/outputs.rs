@@ -52,7 +52,7 @@ impl Driver {
                 trace!(origin = %origin.short(), %subject, ?kind, "event removed");
                 self.tracker.handle_removed(&origin, &subject, kind);
             }
-            GossipOutput::SyncWith(member) => self.glance_at(&member),
+            GossipOutput::SyncWith(member) => self.compare_state_with(&member),
             GossipOutput::Sign { request, bytes } => {
                 let signature = self.context.identity.sign(&bytes);
                 self.gossip.handle_signature(now, request, signature);
@@ -114,10 +114,10 @@ impl Driver {
                 TaskEvent::Complete => self.handle_complete(task),
                 TaskEvent::Failed(failure) => self.handle_failed(now, task, failure),
                 TaskEvent::Alone => {
-                    info!(task = %task.short(), "no coordinator answers: this node reads for itself");
+                    info!(task = %task.short(), "no coordinator answers; reading the source without a lease");
                 }
                 TaskEvent::NotAlone => {
-                    info!(task = %task.short(), "this node reads for itself no more");
+                    info!(task = %task.short(), "no longer reading the source without a lease");
                 }
             },
             Output::Blame { peer, reason } => self.isolate(now, peer, reason),

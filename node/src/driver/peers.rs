@@ -14,9 +14,9 @@ const MAX_COUNTED: usize = 16 * 1024;
 /// Maximum number of isolation records. The one that ends first is evicted.
 const MAX_ISOLATED: usize = 1024;
 /// How long a peer stays isolated the first time; doubled each further time.
-const PROBATION: Duration = Duration::from_mins(10);
+const FIRST_ISOLATION: Duration = Duration::from_mins(10);
 /// The longest isolation.
-const MAX_PROBATION: Duration = Duration::from_hours(24);
+const MAX_ISOLATION: Duration = Duration::from_hours(24);
 
 /// Traffic counters and isolation records by peer.
 #[derive(Default)]
@@ -74,9 +74,9 @@ impl Peers {
             .isolated
             .get(&peer)
             .map_or(0, |isolated| isolated.times);
-        let span = PROBATION
+        let span = FIRST_ISOLATION
             .saturating_mul(1 << times.min(10))
-            .min(MAX_PROBATION);
+            .min(MAX_ISOLATION);
         let isolated = Isolated {
             reason,
             until: now + span,
@@ -152,13 +152,16 @@ mod tests {
     }
 
     #[test]
-    fn isolation_grows_and_ends_and_the_isolated_are_bounded() {
+    fn isolations_double_expire_and_are_bounded() {
         let mut peers = Peers::default();
         let (now, reason) = (Now::from_micros(0), BlameReason::AlteredBytes);
-        assert_eq!(peers.isolate(now, peer(0), reason), (PROBATION, None));
+        assert_eq!(peers.isolate(now, peer(0), reason), (FIRST_ISOLATION, None));
         assert!(peers.isolation(now, &peer(0)).is_some());
-        assert!(peers.isolation(now + PROBATION, &peer(0)).is_none());
-        assert_eq!(peers.isolate(now, peer(0), reason), (PROBATION * 2, None));
+        assert!(peers.isolation(now + FIRST_ISOLATION, &peer(0)).is_none());
+        assert_eq!(
+            peers.isolate(now, peer(0), reason),
+            (FIRST_ISOLATION * 2, None)
+        );
         for number in 1..2000 {
             let later = now + Duration::from_secs(number.into());
             let (_, forgotten) = peers.isolate(later, peer(number), reason);

@@ -63,7 +63,7 @@ pub(crate) enum Left {
         reached: Option<u64>,
     },
     /// It waits for free space and tries again.
-    NoPlace {
+    NoSpace {
         sender: DownloadSender,
         /// The length of the file; 0 if unknown.
         bytes: u64,
@@ -96,7 +96,7 @@ enum Step {
     Ended,
     Moved,
     Through { reached: Option<u64> },
-    NoPlace(u64),
+    NoSpace(u64),
 }
 
 /// The state of the file.
@@ -158,9 +158,9 @@ impl Pump {
                     let sender = self.sender;
                     return Left::Through { sender, reached };
                 }
-                Ok(Step::NoPlace(bytes)) => {
+                Ok(Step::NoSpace(bytes)) => {
                     let sender = self.sender;
-                    return Left::NoPlace { sender, bytes };
+                    return Left::NoSpace { sender, bytes };
                 }
             }
             if self.reported.started.is_none() {
@@ -172,7 +172,7 @@ impl Pump {
                     written = Some(ready.written.clone());
                 }
             }
-            let news_ended = tokio::select! {
+            let is_closed = tokio::select! {
                 biased;
                 () = self.sender.gone() => return Left::Done,
                 () = self.stop.cancelled() => return Left::Done,
@@ -195,7 +195,7 @@ impl Pump {
                 }
                 () = at(self.reported.next_progress) => false,
             };
-            if news_ended {
+            if is_closed {
                 return Left::Done;
             }
         }
@@ -252,7 +252,7 @@ impl Pump {
             self.part()?;
             return Ok(Step::Through { reached: None });
         }
-        self.fail_for_want_of_place(error, state.has_no_place)
+        self.fail_for_lack_of_space(error, state.space_needed)
     }
 
     /// Whether the caller may fall back to a plain GET of its own.
@@ -265,23 +265,23 @@ impl Pump {
     }
 
     /// Reports a failure to the caller, unless the cause is local storage and the caller can wait or use a pipe.
-    fn fail_for_want_of_place(
+    fn fail_for_lack_of_space(
         &mut self,
         error: GetError,
-        has_no_place: Option<u64>,
+        space_needed: Option<u64>,
     ) -> Result<Step, Gone> {
         // A caller that has started and accepts no pipe gets the error at once, and resumes by itself.
         let can_wait = !self.has_waited && (self.takes_pipe || self.reported.started.is_none());
-        if let Some(bytes) = has_no_place.filter(|_| can_wait) {
-            info!(id = self.id, task = %self.task.short(), %error, "no place for a task; waiting for one");
+        if let Some(bytes) = space_needed.filter(|_| can_wait) {
+            info!(id = self.id, task = %self.task.short(), %error, "cannot store the task; waiting for free space");
             self.part()?;
-            return Ok(Step::NoPlace(bytes));
+            return Ok(Step::NoSpace(bytes));
         }
-        if has_no_place.is_none() || !self.takes_pipe {
+        if space_needed.is_none() || !self.takes_pipe {
             self.sender.fail(error);
             return Ok(Step::Ended);
         }
-        info!(id = self.id, task = %self.task.short(), %error, "no place for a task; passing it through");
+        info!(id = self.id, task = %self.task.short(), %error, "cannot store the task; bypassing the cache");
         self.part()?;
         let reached = Some(self.reported.done_bytes);
         Ok(Step::Through { reached })
@@ -367,7 +367,7 @@ impl Pump {
         match written {
             Written::Failed(error) => {
                 let bytes = ready.meta.layout.length().unwrap_or(0);
-                return self.fail_for_want_of_place(error, Some(bytes));
+                return self.fail_for_lack_of_space(error, Some(bytes));
             }
             Written::TakenBack => {
                 self.sender.send(GetEvent::Restarted)?;

@@ -19,14 +19,14 @@ use crate::source::{Confirmed, HeadAt, SourceEvent, SourceRequest};
 /// Maximum number of unverified blocks per read. The read pauses at the limit.
 const BLOCKS_AHEAD: usize = 16;
 /// Initial backoff before resuming a truncated response. It doubles while responses make little progress.
-const FIRST_PAUSE: Duration = Duration::from_millis(50);
-const MAX_PAUSE: Duration = Duration::from_secs(5);
+const FIRST_BACKOFF: Duration = Duration::from_millis(50);
+const MAX_BACKOFF: Duration = Duration::from_secs(5);
 /// A response of at least this size resets the backoff.
 const WORTH_A_REQUEST_BYTES: u64 = 64 * 1024;
 /// Interval for saving an incomplete block. A crash loses at most this much of its progress.
 const KEEP_PERIOD: Duration = Duration::from_secs(4);
 /// Minimum interval between progress reports to the tracker.
-const LIFE_SIGN_PERIOD: Duration = Duration::from_millis(100);
+const HEARTBEAT_PERIOD: Duration = Duration::from_millis(100);
 
 /// Reads one extent and splits it into blocks.
 ///
@@ -36,7 +36,7 @@ pub(super) struct Reading<'a> {
     context: &'a DriverContext,
     key: ReadKey,
     room: Arc<Semaphore>,
-    life: LifeSign,
+    heartbeat: Heartbeat,
     cutting: Option<Cutting>,
     /// The prefix of the first block that an earlier read saved.
     begun: Bytes,
@@ -66,7 +66,7 @@ impl<'a> Reading<'a> {
             context,
             key,
             room: Arc::new(Semaphore::new(BLOCKS_AHEAD)),
-            life: LifeSign {
+            heartbeat: Heartbeat {
                 bytes: 0,
                 last: None,
             },
@@ -95,7 +95,7 @@ impl<'a> Reading<'a> {
             self.begun = begun.await.unwrap_or_default();
             request.from = meta.layout.range_of(block).start + self.begun.len() as u64;
         }
-        let mut pause = FIRST_PAUSE;
+        let mut pause = FIRST_BACKOFF;
         loop {
             let before = request.from;
             let ended = match self.read_answer(request.clone()).await {
@@ -132,11 +132,11 @@ impl<'a> Reading<'a> {
                 run: cutter.rest(),
             };
             pause = if gained >= WORTH_A_REQUEST_BYTES {
-                FIRST_PAUSE
+                FIRST_BACKOFF
             } else {
-                (pause * 2).min(MAX_PAUSE)
+                (pause * 2).min(MAX_BACKOFF)
             };
-            debug!(task = %self.key.task.short(), at = request.from, "the source's answer ended early; going on behind it");
+            debug!(task = %self.key.task.short(), at = request.from, "the source's response ended early; resuming");
             sleep(pause).await;
         }
     }
@@ -235,7 +235,9 @@ impl<'a> Reading<'a> {
     async fn cut(&mut self, mut bytes: Bytes) -> bool {
         // Apply backpressure while the disk is behind.
         self.context.store.room().await;
-        self.life.show(self.context, self.key, bytes.len()).await;
+        self.heartbeat
+            .show(self.context, self.key, bytes.len())
+            .await;
         loop {
             let Some(Cutting { cutter, .. }) = &mut self.cutting else {
                 return false;
@@ -289,17 +291,17 @@ impl<'a> Reading<'a> {
     }
 }
 
-struct LifeSign {
+struct Heartbeat {
     bytes: u64,
     last: Option<Instant>,
 }
 
-impl LifeSign {
+impl Heartbeat {
     async fn show(&mut self, context: &DriverContext, key: ReadKey, more: usize) {
         self.bytes += more as u64;
         if self
             .last
-            .is_none_or(|last| last.elapsed() >= LIFE_SIGN_PERIOD)
+            .is_none_or(|last| last.elapsed() >= HEARTBEAT_PERIOD)
         {
             self.last = Some(Instant::now());
             context

@@ -13,7 +13,7 @@ use super::{Driver, Report};
 use crate::transport::{Arrival, BlockHeader, Room};
 
 /// Interval at which a throttled block is reported to the tracker as still in transit.
-const LIFE_SIGN_PERIOD: Duration = Duration::from_millis(100);
+const HEARTBEAT_PERIOD: Duration = Duration::from_millis(100);
 
 impl Driver {
     /// Dispatches an arrival from the transport.
@@ -73,7 +73,7 @@ impl Driver {
                 context.store.room().await;
             };
             tokio::pin!(free);
-            while timeout(LIFE_SIGN_PERIOD, &mut free).await.is_err() {
+            while timeout(HEARTBEAT_PERIOD, &mut free).await.is_err() {
                 context.report(Report::StillFlowing { from, header }).await;
             }
             context
@@ -102,15 +102,15 @@ impl Driver {
     }
 
     /// Whether a block's length fits the layout. The store rejects any other length.
-    fn may_be(&self, header: &BlockHeader, body: &Bytes) -> bool {
+    fn has_valid_length(&self, header: &BlockHeader, body: &Bytes) -> bool {
         let entry = self.tasks.entries.get(&header.task);
         let meta = entry.and_then(|entry| entry.meta.as_ref());
         let current = meta.filter(|meta| meta.version == header.version);
         current.is_none_or(|meta| {
             let range = meta.layout.range_of(header.block);
             let is_open = meta.layout.length().is_none();
-            let (length, place) = (body.len() as u64, range.end - range.start);
-            length == place || is_open && length < place
+            let (length, expected) = (body.len() as u64, range.end - range.start);
+            length == expected || is_open && length < expected
         })
     }
 
@@ -130,7 +130,9 @@ impl Driver {
             ..
         } = header;
         // The signer or the peer that announced the length lied. The sender may be honest.
-        if self.tracker.digest(&task, block) == Some(digest) && !self.may_be(&header, &body) {
+        if self.tracker.digest(&task, block) == Some(digest)
+            && !self.has_valid_length(&header, &body)
+        {
             debug!(task = %task.short(), %block, from = %from.short(), "a block of a wrong length");
             self.tracker.handle_block_lost(now, from, &task, block);
             return;

@@ -25,7 +25,7 @@ impl Driver {
         reply: oneshot::Sender<Result<RemoveOutcome, RemoveError>>,
     ) {
         let task = self.named(&request.what);
-        let result = if self.is_anothers(task, caller, request.cluster) {
+        let result = if self.is_private_to_others(task, caller, request.cluster) {
             Err(RemoveError::NotFound)
         } else {
             self.remove(now, task, request.cluster)
@@ -35,7 +35,7 @@ impl Driver {
     }
 
     /// Whether a task is private to users other than the caller.
-    fn is_anothers(&self, task: TaskId, caller: Caller, cluster: bool) -> bool {
+    fn is_private_to_others(&self, task: TaskId, caller: Caller, cluster: bool) -> bool {
         // A user whom the control socket allows cluster-wide removal may also remove any local task.
         let may_all = caller.is_root() || cluster;
         let owners = self

@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 
 use super::Driver;
 use super::access::{Answer, Credential};
-use super::downloads::{Asker, Waits};
+use super::downloads::{DownloadJob, Waits};
 use super::files::ReservedFile;
 use super::pump::Left;
 use super::sends::{SendKey, Sent};
@@ -80,7 +80,7 @@ pub(crate) enum Report {
     Reserved {
         task: TaskId,
         meta: Meta,
-        place: Result<ReservedFile, ReserveError>,
+        file: Result<ReservedFile, ReserveError>,
     },
     /// The whole file was hashed.
     Checked {
@@ -96,14 +96,14 @@ pub(crate) enum Report {
         answer: Answer,
     },
     /// The validation of an inherited task ended, so the download can start.
-    Asked(Box<Asker>),
+    Asked(Box<DownloadJob>),
     /// A direct download or a wait for free space ended.
     DirectEnded,
     /// A caller that found the cache full may try again.
-    WaitedForPlace {
+    WaitedForSpace {
         task: TaskId,
         credential: Credential,
-        asker: Box<Asker>,
+        job: Box<DownloadJob>,
         returns: Returns,
     },
     /// The store found a block damaged.
@@ -123,20 +123,20 @@ impl Driver {
             Report::Dialed { peer, result } => self.handle_dialed(now, peer, result),
             // `Driver::handle` intercepts these, because they need the discovery.
             Report::Joined { .. } => {}
-            Report::Asked(asker) => self.begin(now, *asker),
+            Report::Asked(job) => self.begin(now, *job),
             Report::DirectEnded => self.directs -= 1,
-            Report::WaitedForPlace {
+            Report::WaitedForSpace {
                 task,
                 credential,
-                asker,
+                job,
                 returns,
             } => {
-                let owner = self.owner_of(&asker.request, credential);
+                let owner = self.owner_of(&job.request, credential);
                 let waits = Waits {
                     has_waited: true,
                     returns,
                 };
-                self.join(now, task, owner, credential, *asker, waits);
+                self.join(now, task, owner, credential, *job, waits);
             }
             Report::Damaged { task, block } => self.handle_damaged(now, task, block),
             Report::SyncStart { open } => self.handle_sync_start(now, open),
@@ -167,7 +167,7 @@ impl Driver {
                 self.tracker
                     .handle_flow(now, &from, &header.task, header.block);
             }
-            Report::Reserved { task, meta, place } => self.handle_reserved(now, task, &meta, place),
+            Report::Reserved { task, meta, file } => self.handle_reserved(now, task, &meta, file),
             Report::Checked {
                 task,
                 version,

@@ -65,7 +65,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn fresh_runs_are_what_was_not_known(
+        fn beyond_computes_the_set_difference(
             pairs in proptest::collection::vec((any::<bool>(), any::<bool>()), 0..64),
         ) {
             let have: Vec<bool> = pairs.iter().map(|(have, _)| *have).collect();

@@ -39,7 +39,7 @@ impl Sends {
     }
 
     /// The peers that are receiving uploads.
-    pub(super) fn takers(&self) -> BTreeSet<PeerId> {
+    pub(super) fn receivers(&self) -> BTreeSet<PeerId> {
         self.running.keys().map(|key| key.to).collect()
     }
 }

@@ -71,7 +71,7 @@ impl Driver {
                 .handle_source_end(now, &task, lease.id, Err(nobody));
             return;
         };
-        if self.needs_no_answer(&task, &lease.extent) {
+        if self.skips_validation(&task, &lease.extent) {
             self.tracker
                 .handle_source_end(now, &task, lease.id, Ok(None));
             return;
@@ -106,7 +106,7 @@ impl Driver {
 
     /// Whether validation is skipped: the version has no validator, and was read with the credential that all callers
     /// of this private task share.
-    fn needs_no_answer(&self, task: &TaskId, extent: &Extent) -> bool {
+    fn skips_validation(&self, task: &TaskId, extent: &Extent) -> bool {
         let is_owned = self
             .tasks
             .entries
@@ -144,7 +144,7 @@ impl Driver {
             .tracker
             .handle_source_head(now, &key.task, key.lease, &head);
         if let Some(wanted) = &wanted {
-            self.prove(now, key.task, caller, wanted.meta.version);
+            self.authorize(now, key.task, caller, wanted.meta.version);
         }
         // The read may have been cancelled.
         let _ = plan.send(wanted);
@@ -177,7 +177,7 @@ impl Driver {
         if let Some(waiting) = self.tasks.waiting_mut(&task, caller) {
             waiting.refused = true;
         }
-        self.move_out(task, caller, credential);
+        self.move_to_private_task(task, caller, credential);
         self.read_again(now, task, lease);
     }
 
@@ -246,7 +246,7 @@ impl Driver {
             Ok(_) => {
                 debug!(task = %key.task.short(), lease = key.lease, "a read of the source ended");
                 if let Extent::Validate { meta } = &running.extent {
-                    self.prove(now, key.task, running.caller, meta.version);
+                    self.authorize(now, key.task, running.caller, meta.version);
                 }
             }
             Err(failure) => {
@@ -256,7 +256,7 @@ impl Driver {
                 let is_ones_own =
                     matches!(&running.extent, Extent::Validate { meta } if meta.single);
                 if is_ones_own && *failure == SourceFailure::Changed {
-                    self.move_out_with_proof(key.task, running.caller);
+                    self.move_by_secrets(key.task, running.caller);
                 }
                 let is_refused = matches!(failure, SourceFailure::Refused { .. });
                 if is_refused && self.tasks.reader_of(&key.task).is_some() {
@@ -269,14 +269,14 @@ impl Driver {
                             extent: running.extent,
                         },
                     );
-                    self.open_gates(now, key.task);
+                    self.decide_access(now, key.task);
                     return;
                 }
             }
         }
         self.tracker
             .handle_source_end(now, &key.task, key.lease, end);
-        self.open_gates(now, key.task);
+        self.decide_access(now, key.task);
     }
 }
 

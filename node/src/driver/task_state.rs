@@ -29,7 +29,7 @@ pub(super) struct TaskState {
     /// The last failure.
     pub(super) failure: Option<GetError>,
     /// The file's length (0 if unknown), if the last failure was caused by local storage.
-    pub(super) has_no_place: Option<u64>,
+    pub(super) space_needed: Option<u64>,
     /// Whether the source's responses were inconsistent, in which case a plain GET may still work.
     pub(super) is_contradicted: bool,
     /// Bytes received from peers in this attempt.

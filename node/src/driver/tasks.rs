@@ -8,7 +8,7 @@ use dfnode_tracker::{Digest, Meta, SourceFailure, TaskId};
 use tokio::sync::watch;
 use url::Url;
 
-use super::access::{AccessDecision, Authorizations, Credential, SharedCheck, is_no};
+use super::access::{AccessDecision, Authorizations, Credential, SharedCheck, is_denial};
 use super::downloads::Waits;
 use super::pump::same_kind;
 use super::task_state::TaskState;
@@ -47,7 +47,7 @@ pub(super) struct Entry {
     /// The computed digests, while the tracker investigates a mismatch.
     pub(super) disputed: Option<Vec<Digest>>,
     pub(super) limiter: Limiter,
-    pub(super) givers: BTreeMap<dfnode_gossip::PeerId, u64>,
+    pub(super) suppliers: BTreeMap<dfnode_gossip::PeerId, u64>,
     pub(super) last_used_unix_ms: u64,
     /// When the store was last told of a use.
     use_noted_unix_ms: u64,
@@ -96,7 +96,7 @@ impl Entry {
             is_unchecked: false,
             disputed: None,
             limiter: Limiter::adjustable(limit),
-            givers: BTreeMap::new(),
+            suppliers: BTreeMap::new(),
             last_used_unix_ms: unix_millis(),
             use_noted_unix_ms: 0,
             authorizations: Authorizations::default(),
@@ -144,14 +144,14 @@ impl Entry {
     }
 
     /// Whether this is a URL task and `found` agrees with the source's digest. A mismatch is then a caller's mistake.
-    pub(super) fn is_what_it_is_called(&self, found: &[Digest]) -> bool {
+    pub(super) fn matches_source_digest(&self, found: &[Digest]) -> bool {
         let told = self.meta.as_ref().and_then(|meta| meta.digest.as_ref());
         let differs = |got: &Digest| told.is_some_and(|told| same_kind(got, told) && got != told);
         !self.is_content() && !found.iter().any(differs)
     }
 
     /// Closes the file, which only callers need. A node may have more tasks than file descriptors.
-    pub(super) fn let_file_go(&mut self) {
+    pub(super) fn close_file(&mut self) {
         if !matches!(self.file, FileState::Reserving) {
             self.file = FileState::Absent;
         }
@@ -165,7 +165,7 @@ impl Entry {
         self.file = FileState::Absent;
         (self.complete, self.is_unchecked) = (false, false);
         self.disputed = None;
-        self.givers.clear();
+        self.suppliers.clear();
         self.state.send_modify(|state| {
             state.attempt += 1;
             state.ready = None;
@@ -282,7 +282,7 @@ impl Tasks {
         if matches!(failure, SourceFailure::Refused { .. }) {
             waiting.refused = true;
         }
-        if is_no(failure) {
+        if is_denial(failure) {
             let credential = waiting.credential;
             entry.authorizations.revoke(credential);
         }
@@ -347,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn named_content_is_compared_with_its_name_whatever_a_peer_says() {
+    fn the_named_digest_overrides_a_peers_digest() {
         let (named, other) = (Digest::Sha256([1; 32]), Digest::Sha256([2; 32]));
         let mut entry = Entry::new(None, None);
         entry.named = Some(named.clone());

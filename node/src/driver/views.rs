@@ -12,7 +12,7 @@ use crate::get::{BytesView, PeerView, Role, Status, TaskView};
 
 /// Properties that are fixed while the node runs.
 #[derive(Debug, Clone)]
-pub(crate) struct AboutMe {
+pub(crate) struct NodeInfo {
     pub(crate) role: Role,
     pub(crate) began: Now,
     pub(crate) listen: SocketAddr,

@@ -9,9 +9,9 @@ use tokio::time::{Instant, timeout_at};
 use super::{Download, GetEvent};
 
 /// How long the download continues, to check the whole file or to fetch the rest for later readers.
-const AFTERLIFE: Duration = Duration::from_mins(10);
+const BACKGROUND_TIMEOUT: Duration = Duration::from_mins(10);
 /// The timeout for a download that has not started. It is shorter because many may be waiting for the same task.
-const LATE_AFTERLIFE: Duration = Duration::from_mins(1);
+const UNSTARTED_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Continues a download in the background while it matches `version` and `length`. The result is discarded.
 pub(super) fn finish_in_background(
@@ -24,16 +24,20 @@ pub(super) fn finish_in_background(
         return;
     };
     let left = Instant::now();
-    let mut life = if has_begun { AFTERLIFE } else { LATE_AFTERLIFE };
+    let mut timeout = if has_begun {
+        BACKGROUND_TIMEOUT
+    } else {
+        UNSTARTED_TIMEOUT
+    };
     runtime.spawn(async move {
-        while let Ok(Some(Ok(event))) = timeout_at(left + life, download.next()).await {
+        while let Ok(Some(Ok(event))) = timeout_at(left + timeout, download.next()).await {
             if let GetEvent::Started(started) = event {
                 let is_it = version.is_none_or(|version| version == started.version)
                     && (length.is_none() || length == started.length);
                 if !is_it {
                     break;
                 }
-                life = AFTERLIFE;
+                timeout = BACKGROUND_TIMEOUT;
             }
         }
     });

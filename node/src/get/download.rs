@@ -40,7 +40,7 @@ struct Shared {
 /// At most a restart, a start, one merged progress and an end.
 #[derive(Debug, Default)]
 struct Queue {
-    news: VecDeque<Result<GetEvent, GetError>>,
+    events: VecDeque<Result<GetEvent, GetError>>,
     ended: bool,
     /// Whether the caller is still processing events that were forwarded to it.
     held: bool,
@@ -68,9 +68,9 @@ impl Download {
             let ready = self.shared.ready.notified();
             {
                 let mut queue = self.shared.lock();
-                if let Some(news) = queue.news.pop_front() {
+                if let Some(event) = queue.events.pop_front() {
                     self.shared.fetched.notify_one();
-                    return Some(news);
+                    return Some(event);
                 }
                 if queue.ended {
                     return None;
@@ -154,7 +154,7 @@ impl Shared {
             GetEvent::Progress(progress) => self.lock().push_progress(progress),
             GetEvent::Restarted => {
                 let mut queue = self.lock();
-                queue.news.clear();
+                queue.events.clear();
                 queue.push(Ok(GetEvent::Restarted));
             }
             GetEvent::Started(started) => self.lock().push(Ok(GetEvent::Started(started))),
@@ -162,9 +162,9 @@ impl Shared {
         self.ready.notify_one();
     }
 
-    fn end(&self, news: Result<GetEvent, GetError>) {
+    fn end(&self, event: Result<GetEvent, GetError>) {
         let mut queue = self.lock();
-        queue.push(news);
+        queue.push(event);
         queue.ended = true;
         drop(queue);
         self.ready.notify_one();
@@ -173,17 +173,17 @@ impl Shared {
 
 impl Queue {
     fn is_behind(&self) -> bool {
-        self.held || !self.news.is_empty()
+        self.held || !self.events.is_empty()
     }
 
-    fn push(&mut self, news: Result<GetEvent, GetError>) {
+    fn push(&mut self, event: Result<GetEvent, GetError>) {
         if !self.ended {
-            self.news.push_back(news);
+            self.events.push_back(event);
         }
     }
 
     fn push_progress(&mut self, mut progress: GetProgress) {
-        if let Some(Ok(GetEvent::Progress(waiting))) = self.news.back_mut() {
+        if let Some(Ok(GetEvent::Progress(waiting))) = self.events.back_mut() {
             let mut runs = std::mem::take(&mut waiting.runs);
             runs.append(&mut progress.runs);
             progress.runs = merge_runs(runs);

@@ -73,11 +73,11 @@ const NEUTRAL: &[&str] = &[
 ];
 
 /// Neutral headers that a source may still vary on, which it declares in `Vary`.
-const CHOOSING: &[&str] = &["dnt", "sec-gpc", "upgrade-insecure-requests", "user-agent"];
-const CHOOSING_FRONT: &str = "sec-fetch-";
+const VARYING: &[&str] = &["dnt", "sec-gpc", "upgrade-insecure-requests", "user-agent"];
+const VARYING_PREFIX: &str = "sec-fetch-";
 
 /// Prefixes of further neutral headers.
-const NEUTRAL_FRONTS: &[&str] = &[
+const NEUTRAL_PREFIXES: &[&str] = &[
     "ot-baggage-",
     "ot-tracer-",
     "sec-fetch-",
@@ -97,7 +97,7 @@ impl HeaderRole {
     pub fn of(name: &str) -> Self {
         let name = name.trim().to_ascii_lowercase();
         let is_neutral = NEUTRAL.contains(&name.as_str())
-            || NEUTRAL_FRONTS.iter().any(|front| name.starts_with(front));
+            || NEUTRAL_PREFIXES.iter().any(|front| name.starts_with(front));
         if SELECTING.contains(&name.as_str()) {
             Self::Selects
         } else if is_neutral {
@@ -110,7 +110,7 @@ impl HeaderRole {
     /// Whether a source may vary on the neutral header `name`. Most do not.
     pub(crate) fn may_choose(name: &str) -> bool {
         let name = name.trim().to_ascii_lowercase();
-        CHOOSING.contains(&name.as_str()) || name.starts_with(CHOOSING_FRONT)
+        VARYING.contains(&name.as_str()) || name.starts_with(VARYING_PREFIX)
     }
 }
 
@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_of_requests_are_neutral() {
+    fn tracing_headers_are_neutral() {
         for name in [
             "X-Amzn-Trace-Id",
             "baggage",

@@ -12,8 +12,8 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout_at};
 
 use super::background;
+use super::delivered::{CHUNK_BYTES, Delivered, read};
 use super::download::merge_runs;
-use super::given::{CHUNK_BYTES, Given, read};
 use super::{Download, GetError, GetEvent, GetProgress, Started};
 
 /// Why a stream ended early. Except after [`Self::Untrue`], the delivered bytes were correct when delivered.
@@ -27,7 +27,7 @@ pub enum StreamError {
     Changed,
     /// After a restart, the delivered bytes differ from the node's or could not be compared with them. The stream must
     /// not be resumed from any source.
-    #[error("a part of what was read already was found false")]
+    #[error("bytes that were already delivered failed verification")]
     Untrue,
     /// No bytes arrived within the stall timeout. The download itself may continue.
     #[error("nothing came for {0:?}")]
@@ -58,11 +58,11 @@ pub struct ByteStream {
     readable: u64,
     /// All readable ranges.
     runs: Vec<Range<u64>>,
-    given: Given,
+    delivered: Delivered,
     /// Whether the download restarted, so that the delivered bytes must be compared with the new file.
     in_doubt: bool,
     seen: GetProgress,
-    patience: Duration,
+    stall_timeout: Duration,
     lingers: bool,
     is_done: bool,
 }
@@ -70,8 +70,12 @@ pub struct ByteStream {
 impl ByteStream {
     /// Streams `range` of `download`, whose request must cover that range.
     ///
-    /// `patience` is how long to wait without progress.
-    pub fn new(download: Download, range: Option<(u64, Option<u64>)>, patience: Duration) -> Self {
+    /// `stall_timeout` is how long to wait without progress.
+    pub fn new(
+        download: Download,
+        range: Option<(u64, Option<u64>)>,
+        stall_timeout: Duration,
+    ) -> Self {
         let (first, last) = range.unwrap_or((0, None));
         Self {
             download: Some(download),
@@ -85,10 +89,10 @@ impl ByteStream {
             stop: last.map(|last| last.saturating_add(1)),
             readable: first,
             runs: Vec::new(),
-            given: Given::default(),
+            delivered: Delivered::default(),
             in_doubt: false,
             seen: GetProgress::default(),
-            patience,
+            stall_timeout,
             lingers: false,
             is_done: false,
         }
@@ -109,7 +113,7 @@ impl ByteStream {
     ///
     /// Dropping the future loses nothing.
     pub async fn started(&mut self) -> Result<Option<u64>, StreamError> {
-        let deadline = Instant::now() + self.patience;
+        let deadline = Instant::now() + self.stall_timeout;
         while self.file.is_none() {
             self.wait(deadline).await?;
         }
@@ -141,11 +145,11 @@ impl ByteStream {
     pub fn skip_to(&mut self, at: u64) {
         self.at = self.at.max(at);
         self.readable = self.readable.max(self.at);
-        self.look();
+        self.update_readable();
     }
 
     /// Updates the end of the readable range.
-    fn look(&mut self) {
+    fn update_readable(&mut self) {
         let here = self.runs.iter().find(|run| run.contains(&self.at));
         self.readable = self.readable.max(here.map_or(self.at, |run| run.end));
     }
@@ -176,7 +180,7 @@ impl ByteStream {
     /// # Errors
     /// If no more will come. See [`StreamError`].
     pub async fn next(&mut self) -> Result<Option<Bytes>, StreamError> {
-        let mut deadline = Instant::now() + self.patience;
+        let mut deadline = Instant::now() + self.stall_timeout;
         loop {
             if self.in_doubt && self.can_compare() {
                 self.compare().await?;
@@ -192,7 +196,7 @@ impl ByteStream {
                     let (at, wanted) = (self.at, (readable - self.at).min(CHUNK_BYTES));
                     let bytes = spawn_blocking(move || read(&file, at, wanted)).await;
                     let bytes = bytes.map_err(io::Error::other)??;
-                    self.given.add(at, &bytes);
+                    self.delivered.add(at, &bytes);
                     self.at += bytes.len() as u64;
                     return Ok(Some(bytes));
                 }
@@ -215,20 +219,20 @@ impl ByteStream {
             })?;
             if self.seen.done_bytes > before {
                 // The download is making progress in other ranges.
-                deadline = Instant::now() + self.patience;
+                deadline = Instant::now() + self.stall_timeout;
             }
         }
     }
 
     /// Whether all delivered ranges are readable again.
     fn can_compare(&self) -> bool {
-        self.file.is_some() && self.given.lies_within(&self.runs)
+        self.file.is_some() && self.delivered.is_covered_by(&self.runs)
     }
 
     /// Fails unless the delivered bytes match the current file.
     async fn compare(&mut self) -> Result<(), StreamError> {
         let file = self.file.clone().ok_or(StreamError::Untrue)?;
-        if !self.given.is_what_lies_in(file).await {
+        if !self.delivered.matches_file(file).await {
             return Err(StreamError::Untrue);
         }
         self.in_doubt = false;
@@ -244,9 +248,9 @@ impl ByteStream {
         let Some(download) = &mut self.download else {
             return Err(GetError::Cancelled.into());
         };
-        let news = timeout_at(deadline, download.next()).await;
-        let news = news.map_err(|_| StreamError::Stalled(self.patience))?;
-        match news.unwrap_or(Err(GetError::Cancelled))? {
+        let event = timeout_at(deadline, download.next()).await;
+        let event = event.map_err(|_| StreamError::Stalled(self.stall_timeout))?;
+        match event.unwrap_or(Err(GetError::Cancelled))? {
             GetEvent::Started(Started {
                 task,
                 version,
@@ -268,14 +272,14 @@ impl ByteStream {
                 self.runs
                     .push(self.first..progress.contiguous.max(self.first));
                 self.runs = merge_runs(std::mem::take(&mut self.runs));
-                self.look();
+                self.update_readable();
                 self.seen = progress;
             }
             GetEvent::Restarted => {
                 self.file = None;
                 self.readable = self.at;
                 self.runs.clear();
-                self.in_doubt = !self.given.is_empty();
+                self.in_doubt = !self.delivered.is_empty();
                 self.seen.done_bytes = 0;
             }
             GetEvent::Done(summary) => {
@@ -340,7 +344,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn bytes_come_in_order_and_only_once_they_are_there() {
+    async fn bytes_arrive_in_order_once_available() {
         let (sender, mut stream) = stream(None);
         sender.send(started(b"0123456789", 1)).unwrap();
         assert_eq!(stream.started().await.unwrap(), Some(10));
@@ -363,7 +367,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_late_download_goes_on_whose_bytes_came_from_elsewhere() {
+    async fn a_fully_skipped_download_continues_in_background() {
         for told in [10, 11] {
             let (sender, mut stream) = stream(None);
             stream.expect(Some(VersionId::from_bytes([1; 32])), told);
@@ -371,7 +375,7 @@ mod tests {
             drop(stream);
             tokio::task::yield_now().await;
             let goes_on = sender.send(started(b"0123456789", 1)).is_ok();
-            assert_eq!(goes_on, told == 10, "all {told} were given");
+            assert_eq!(goes_on, told == 10, "all {told} were delivered");
         }
     }
 
@@ -396,7 +400,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nothing_follows_bytes_that_were_found_false() {
+    async fn a_stream_fails_after_delivering_wrong_bytes() {
         let (sender, mut stream) = stream(None);
         sender.send(started(b"01x3456789", 1)).unwrap();
         sender.send(progress(4)).unwrap();
@@ -408,7 +412,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_download_that_fails_before_doubtful_bytes_could_be_compared_leaves_them_untrue() {
+    async fn failure_before_comparison_invalidates_delivered_bytes() {
         let (sender, mut stream) = stream(None);
         sender.send(started(b"0123456789", 1)).unwrap();
         sender.send(progress(4)).unwrap();
@@ -421,7 +425,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_was_had_from_elsewhere_is_not_compared() {
+    async fn skipped_bytes_are_not_compared() {
         let (sender, mut stream) = stream(None);
         sender.send(started(b"0123456789", 1)).unwrap();
         sender.send(progress(2)).unwrap();
@@ -436,7 +440,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_reader_that_has_a_hole_from_elsewhere_goes_on_behind_it() {
+    async fn a_reader_can_skip_a_gap() {
         let (sender, mut stream) = stream(None);
         sender.send(started(b"0123456789", 1)).unwrap();
         let parts = GetProgress {
@@ -456,7 +460,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_reader_learns_that_nothing_comes() {
+    async fn a_stalled_stream_times_out() {
         let (_sender, mut stream) = stream(None);
         assert!(matches!(
             stream.started().await,
@@ -465,7 +469,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_reader_that_has_everything_lets_the_whole_be_checked() {
+    async fn verification_continues_after_the_reader_finishes() {
         let (sender, mut stream) = stream(None);
         sender.send(started(b"01", 1)).unwrap();
         sender.send(progress(2)).unwrap();

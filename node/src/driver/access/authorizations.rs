@@ -10,11 +10,11 @@ use super::Credential;
 use crate::get::ContentName;
 
 /// How long an authorization is valid before the source is asked again.
-pub(super) const PROOF_AGE: Duration = Duration::from_mins(1);
+pub(super) const AUTHORIZATION_TTL: Duration = Duration::from_mins(1);
 /// How long an authorization is valid while the source cannot be asked.
-pub(super) const PROOF_AGE_SOURCE_DOWN: Duration = Duration::from_mins(10);
+pub(super) const AUTHORIZATION_TTL_SOURCE_DOWN: Duration = Duration::from_mins(10);
 /// Maximum number of authorized credentials per task.
-const MAX_PROOFS: usize = 1024;
+const MAX_AUTHORIZED_CREDENTIALS: usize = 1024;
 /// Maximum number of authorities per task.
 const MAX_AUTHORITIES: usize = 64;
 /// Maximum number of local users per private task.
@@ -40,9 +40,9 @@ impl Authorizations {
         if credential.is_secret() {
             self.add_user(uid);
         }
-        if self.granted.len() >= MAX_PROOFS {
-            self.granted.retain(|_, at| now - *at < PROOF_AGE);
-            if self.granted.len() >= MAX_PROOFS {
+        if self.granted.len() >= MAX_AUTHORIZED_CREDENTIALS {
+            self.granted.retain(|_, at| now - *at < AUTHORIZATION_TTL);
+            if self.granted.len() >= MAX_AUTHORIZED_CREDENTIALS {
                 self.granted.pop_first();
             }
         }

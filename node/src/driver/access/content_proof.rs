@@ -21,7 +21,7 @@ const SAMPLES: usize = 3;
 const SAMPLE_BYTES: u64 = 4096;
 
 /// How long to wait for the local copy of a sample. Equals the time that a download continues without its client.
-const PATIENCE: Duration = Duration::from_mins(10);
+const SAMPLE_TIMEOUT: Duration = Duration::from_mins(10);
 
 /// Compares random samples from the source of `request` with the local copy.
 pub(super) async fn ask(
@@ -35,7 +35,7 @@ pub(super) async fn ask(
             // Empty content discloses nothing.
             return Answer::Same;
         };
-        let ours = match of_ours(context, task, meta, block, &range).await {
+        let ours = match local_sample(context, task, meta, block, &range).await {
             Ok(ours) => ours,
             Err(what) => return Answer::Failed(SourceFailure::Transient { what }),
         };
@@ -59,7 +59,7 @@ fn pick(meta: &Meta, seed: u64) -> Option<(BlockIndex, Range<u64>)> {
 }
 
 /// Reads a sample from the store, waiting until its block is downloaded.
-async fn of_ours(
+async fn local_sample(
     context: &DriverContext,
     task: TaskId,
     meta: &Meta,
@@ -69,9 +69,9 @@ async fn of_ours(
     let removed = || "the task was removed meanwhile".to_owned();
     let mut progress = context.store.progress(task).ok_or_else(removed)?;
     let here = progress.wait_for(|progress| progress.gone || progress.written.contains(block));
-    let is_gone = timeout(PATIENCE, here)
+    let is_gone = timeout(SAMPLE_TIMEOUT, here)
         .await
-        .map_err(|_elapsed| "the place to compare is not here yet".to_owned())?
+        .map_err(|_elapsed| "timed out waiting for the block to compare".to_owned())?
         .map_or(true, |progress| progress.gone);
     if is_gone {
         return Err(removed());
@@ -107,13 +107,13 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_content_has_no_place_to_show() {
+    fn empty_content_has_no_sample() {
         assert_eq!(pick(&meta(0), 7), None);
     }
 
     proptest! {
         #[test]
-        fn a_place_lies_within_its_block(length in 1_u64..3_000_000_000, seed: u64) {
+        fn a_sample_stays_within_its_block(length in 1_u64..3_000_000_000, seed: u64) {
             let meta = meta(length);
             let (block, range) = pick(&meta, seed).unwrap();
             let whole = meta.layout.range_of(block);

@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn only_harmless_headers_leave_a_caller_without_credential() {
+    fn only_known_harmless_headers_are_not_credentials() {
         let plain = request(
             "http://h/f?a=1",
             &[("Accept", "x/y"), ("X-Request-Id", "1")],
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn a_browsers_name_is_no_secret_and_changes_no_proof() {
+    fn a_user_agent_is_not_a_secret() {
         let of = |headers| Credential::of(&request("http://h/f", headers), KEY);
         let browser = of(&[("User-Agent", "Mozilla/5.0")]);
         assert!(browser.is_some() && !browser.is_secret());
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn a_signed_url_is_a_credential_and_the_same_task() {
+    fn url_signatures_change_the_credential_not_the_task() {
         let one = request("http://h/f?X-Amz-Signature=a&X-Amz-Date=1", &[]);
         let two = request("http://h/f?X-Amz-Signature=b&X-Amz-Date=2", &[]);
         assert_eq!(task_of(&one, None), task_of(&two, None));
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn a_filtered_parameter_may_be_what_grants_access() {
+    fn a_filtered_parameter_is_a_credential() {
         let mut with = request("http://h/f?token=1", &[]);
         with.filter = vec!["token".to_owned()];
         let mut without = request("http://h/f", &[]);
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn who_takes_anything_shares_with_who_says_nothing() {
+    fn wildcard_accept_equals_no_accept_header() {
         let plain = request("http://h/f", &[]);
         let curls = request("http://h/f", &[("Accept", "*/*")]);
         let wgets = request(
@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn where_a_request_claims_to_come_from_separates_tasks() {
+    fn referer_and_forwarding_headers_separate_tasks() {
         for name in ["Referer", "Forwarded", "X-Forwarded-For"] {
             let one = request("http://h/f", &[(name, "a")]);
             assert_eq!(Credential::of(&one, KEY), Credential::NONE, "{name}");
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_callers_own_roots_vouch_for_is_a_task_of_its_own() {
+    fn custom_root_certificates_separate_tasks() {
         let plain = request("https://h/f", &[]);
         let trusting = |pem: &[u8]| {
             let mut request = plain.clone();
@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn a_private_task_is_named_by_its_owner_and_content_headers_separate_tasks() {
+    fn owners_and_selecting_headers_separate_tasks() {
         let ours = request("http://h/f", &[("Authorization", "Bearer x")]);
         let owner = Credential::of(&ours, KEY);
         assert_ne!(task_of(&ours, Some(owner)), task_of(&ours, None));

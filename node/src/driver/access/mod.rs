@@ -7,8 +7,8 @@
 //! - The version is public, and the caller sends neither credentials nor headers that the source may vary on.
 //! - The task's id includes the caller's [`Credential`]. A caller moves to such a private task when the source gives it
 //!   other content than the shared task holds.
-//! - The source gave this version to the same credential within [`PROOF_AGE`], or within [`PROOF_AGE_SOURCE_DOWN`] if
-//!   it cannot be asked. A denial revokes the authorization at once.
+//! - The source gave this version to the same credential within [`AUTHORIZATION_TTL`], or within
+//!   [`AUTHORIZATION_TTL_SOURCE_DOWN`] if it cannot be asked. A denial revokes the authorization at once.
 //!
 //! Otherwise the node asks the source on the caller's behalf. If the source is down, a public version is served.
 //!
@@ -34,14 +34,14 @@ use tracing::{debug, info};
 pub(super) use authorizations::Authorizations;
 pub(super) use credentials::{Credential, task_of, task_of_url};
 
-use self::authorizations::{PROOF_AGE, PROOF_AGE_SOURCE_DOWN};
+use self::authorizations::{AUTHORIZATION_TTL, AUTHORIZATION_TTL_SOURCE_DOWN};
 use super::source_reads::for_source;
 use super::{Driver, DriverContext, Report};
 use crate::get::{GetError, GetRequest, SourcePolicy};
 use crate::source::{Confirmed, HeadAt, SourceEvent, SourceRequest};
 
 /// How long a caller without secrets waits to learn whether the source varies on its headers. Most sources do not.
-const CHOICE_PATIENCE: Duration = Duration::from_secs(5);
+const VARY_CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of private tasks that later callers are sent to directly.
 const MAX_PRIVATE_TASKS: usize = 4096;
 /// How long after its start an authorization request can stand in for a validation.
@@ -127,7 +127,7 @@ impl Driver {
     }
 
     /// Records that the source gave `version` to a local caller.
-    pub(super) fn prove(&mut self, now: Now, task: TaskId, caller: u64, version: VersionId) {
+    pub(super) fn authorize(&mut self, now: Now, task: TaskId, caller: u64, version: VersionId) {
         let Some(entry) = self.tasks.entries.get_mut(&task) else {
             return;
         };
@@ -137,11 +137,11 @@ impl Driver {
         entry
             .authorizations
             .grant(now, version, (waiting.credential, waiting.uid));
-        self.open_gates(now, task);
+        self.decide_access(now, task);
     }
 
     /// Grants access to the pending callers that are authorized, and asks the source about the others.
-    pub(super) fn open_gates(&mut self, now: Now, task: TaskId) {
+    pub(super) fn decide_access(&mut self, now: Now, task: TaskId) {
         let Some(entry) = self.tasks.entries.get(&task) else {
             return;
         };
@@ -153,7 +153,7 @@ impl Driver {
             if *waiting.access.borrow() != AccessDecision::Pending {
                 continue;
             }
-            let is_let_in = match &waiting.request.content {
+            let is_authorized = match &waiting.request.content {
                 Some(content) => entry.authorizations.is_held_by(meta.version, content),
                 // Even at a public URL, a request with credentials may get other content.
                 None => {
@@ -163,11 +163,11 @@ impl Driver {
                             now,
                             meta.version,
                             waiting.credential,
-                            PROOF_AGE,
+                            AUTHORIZATION_TTL,
                         )
                 }
             };
-            if is_let_in {
+            if is_authorized {
                 waiting.access.send_replace(AccessDecision::Granted);
             } else if !waiting.asked {
                 questions.push(*caller);
@@ -227,7 +227,7 @@ impl Driver {
                 self.context.store.update_about(task, |about| {
                     about.authorities.insert(content.authority);
                 });
-                self.open_gates(now, task);
+                self.decide_access(now, task);
             }
             Answer::Other | Answer::Chosen => {
                 info!(task = %task.short(), "the source has other bytes under the digest, or none");
@@ -265,7 +265,7 @@ impl Driver {
                 now,
                 meta.version,
                 credential,
-                PROOF_AGE_SOURCE_DOWN,
+                AUTHORIZATION_TTL_SOURCE_DOWN,
             );
             let access = if known || meta.public {
                 AccessDecision::Granted
@@ -284,7 +284,7 @@ impl Driver {
         );
         let context = self.context.clone();
         let (share, outcome) = oneshot::channel();
-        let patience = if waiting.credential.is_secret() {
+        let time_limit = if waiting.credential.is_secret() {
             // Only a request without the short timeout waits as long as a validation must.
             waiting.check = Some(SharedCheck {
                 version: meta.version,
@@ -293,11 +293,11 @@ impl Driver {
             });
             Duration::MAX
         } else {
-            CHOICE_PATIENCE
+            VARY_CHECK_TIMEOUT
         };
         self.context.spawn(async move {
             let mut response = context.source.read(request);
-            let event = timeout(patience, response.next())
+            let event = timeout(time_limit, response.next())
                 .await
                 .unwrap_or_else(|_| {
                     let what = "no answer in time".to_owned();
@@ -341,7 +341,7 @@ impl Driver {
             .is_none_or(|meta| meta.version != version)
         {
             waiting.asked = false;
-            return self.open_gates(now, task);
+            return self.decide_access(now, task);
         }
         if waiting.request.content.is_some() {
             return self.handle_proof(now, task, caller, answer);
@@ -360,28 +360,28 @@ impl Driver {
         };
         if may_enter {
             entry.authorizations.grant(now, version, (credential, uid));
-            self.open_gates(now, task);
+            self.decide_access(now, task);
             return;
         }
         match answer {
             Answer::Other if credential.is_secret() => {
-                self.move_out(task, caller, credential.without_choice());
+                self.move_to_private_task(task, caller, credential.without_choice());
             }
             Answer::Same | Answer::Other | Answer::Chosen => {
-                self.move_out(task, caller, credential);
+                self.move_to_private_task(task, caller, credential);
             }
             Answer::Failed(failure) => {
-                if is_no(&failure) {
+                if is_denial(&failure) {
                     waiting.refused = true;
                     entry.authorizations.revoke(credential);
                 }
                 // Public content is no secret, so it is served while the source is down.
-                let known = is_public && !is_no(&failure)
+                let known = is_public && !is_denial(&failure)
                     || entry.authorizations.is_granted(
                         now,
                         version,
                         credential,
-                        PROOF_AGE_SOURCE_DOWN,
+                        AUTHORIZATION_TTL_SOURCE_DOWN,
                     );
                 debug!(task = %task.short(), %failure, known, "the source did not confirm a caller");
                 if let Some(waiting) = entry.callers.get(&caller) {
@@ -396,16 +396,16 @@ impl Driver {
     }
 
     /// Moves a caller to the private task of its secrets, ignoring its other headers.
-    pub(super) fn move_out_with_proof(&mut self, task: TaskId, caller: u64) {
+    pub(super) fn move_by_secrets(&mut self, task: TaskId, caller: u64) {
         if let Some(waiting) = self.tasks.waiting_mut(&task, caller) {
             let owner = waiting.credential.without_choice();
-            self.move_out(task, caller, owner);
+            self.move_to_private_task(task, caller, owner);
         }
     }
 
     /// Moves a caller for which the source has other content to the private task of `owner`, which is all or part of
     /// the caller's credential.
-    pub(super) fn move_out(&mut self, task: TaskId, caller: u64, owner: Credential) {
+    pub(super) fn move_to_private_task(&mut self, task: TaskId, caller: u64, owner: Credential) {
         let Some(entry) = self.tasks.entries.get(&task) else {
             return;
         };
@@ -467,7 +467,7 @@ fn answer_of(event: Option<SourceEvent>) -> Answer {
 }
 
 /// Whether the source denied the request, as opposed to failing to serve it.
-pub(super) const fn is_no(failure: &SourceFailure) -> bool {
+pub(super) const fn is_denial(failure: &SourceFailure) -> bool {
     matches!(
         failure,
         SourceFailure::Refused { .. } | SourceFailure::NotFound

@@ -14,13 +14,13 @@ pub(super) const CHUNK_BYTES: u64 = 512 * 1024;
 
 /// The ranges that a stream has delivered, and their hash.
 #[derive(Debug, Default)]
-pub(super) struct Given {
+pub(super) struct Delivered {
     /// The ranges, in order. The reader filled any gaps from elsewhere.
     runs: Vec<Range<u64>>,
     hash: Box<blake3::Hasher>,
 }
 
-impl Given {
+impl Delivered {
     pub(super) fn add(&mut self, at: u64, bytes: &[u8]) {
         let end = at + bytes.len() as u64;
         match self.runs.last_mut() {
@@ -35,16 +35,16 @@ impl Given {
     }
 
     /// Whether `runs` cover all delivered ranges.
-    pub(super) fn lies_within(&self, runs: &[Range<u64>]) -> bool {
-        let is_there = |given: &Range<u64>| {
+    pub(super) fn is_covered_by(&self, runs: &[Range<u64>]) -> bool {
+        let is_there = |delivered: &Range<u64>| {
             let mut runs = runs.iter();
-            runs.any(|run| run.start <= given.start && given.end <= run.end)
+            runs.any(|run| run.start <= delivered.start && delivered.end <= run.end)
         };
         self.runs.iter().all(is_there)
     }
 
     /// Whether `file` has the same bytes in the delivered ranges. Returns `false` if it cannot be read.
-    pub(super) async fn is_what_lies_in(&self, file: Arc<File>) -> bool {
+    pub(super) async fn matches_file(&self, file: Arc<File>) -> bool {
         let runs = self.runs.clone();
         let found = spawn_blocking(move || hash_of(&file, &runs)).await;
         matches!(found, Ok(Ok(found)) if found == self.hash.finalize())
