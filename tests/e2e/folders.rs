@@ -11,6 +11,7 @@ use crate::files::{noise, sha256};
 use crate::lab::{Lab, Shape, share_turn};
 use crate::origin::Origin;
 use crate::restricted::dfnode_after;
+use crate::skip::skip;
 
 /// A source with one file, and what that is.
 fn publish(lab: &Lab, seed: u64) -> (Origin, Vec<u8>) {
@@ -82,7 +83,7 @@ fn knows(kind: &str) -> bool {
     let known = fs::read_to_string("/proc/filesystems").unwrap();
     let is_known = known.lines().any(|line| line.trim() == kind);
     if !is_known {
-        eprintln!("SKIPPED: this kernel has no {kind}");
+        skip(&format!("the {kind} case needs a kernel with {kind}"));
     }
     is_known
 }

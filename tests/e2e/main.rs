@@ -7,7 +7,7 @@
     clippy::disallowed_methods,
     clippy::print_stderr,
     dead_code,
-    reason = "test code outside the node: real time passes, and skipping is said aloud"
+    reason = "test code outside the node: it measures real time and prints progress"
 )]
 
 mod authorisation;
@@ -58,6 +58,8 @@ mod secrets;
 mod setup;
 mod shared_host;
 mod sizes;
+#[path = "../skip/mod.rs"]
+mod skip;
 mod soak;
 mod source_faults;
 mod strangers;

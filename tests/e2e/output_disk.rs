@@ -10,6 +10,7 @@ use crate::files::{noise, sha256, sha256_of};
 use crate::lab::{Lab, Shape, share_turn};
 use crate::origin::Origin;
 use crate::sizes::full;
+use crate::skip::skip;
 
 /// The exit code for a disk without room.
 const NO_SPACE: i32 = 6;
@@ -93,7 +94,7 @@ fn an_old_output_outlives_a_download_that_its_disk_cannot_hold() {
 #[test]
 fn where_files_can_share_blocks_the_output_costs_no_second_copy_and_is_still_its_own() {
     if !full() {
-        eprintln!("SKIPPED, as without DFNODE_FULL=1: a cache and outputs on XFS");
+        skip("needs DFNODE_FULL=1");
         return;
     }
     let Some(_turn) = share_turn(&["nginx", "mount", "umount", "mkfs.xfs", "xfs_spaceman"]) else {

@@ -2,10 +2,11 @@
 
 use std::env;
 use std::fs::{self, File};
-use std::io::{self, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+
+use crate::skip::skip;
 
 /// Names the program, built from commit 1520573.
 const RELEASED: &str = "DFNODE_RELEASED";
@@ -38,9 +39,9 @@ impl Released {
                 packed.display()
             );
         } else {
-            // Past the test harness, which shows what a test prints only if it fails.
-            let missing = format!("SKIPPED: needs the released dfnode: set {RELEASED}=PROGRAM\n");
-            io::stderr().write_all(missing.as_bytes()).unwrap();
+            skip(&format!(
+                "needs the released dfnode: set {RELEASED}=PROGRAM"
+            ));
             return None;
         }
         fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).unwrap();

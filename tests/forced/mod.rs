@@ -1,5 +1,8 @@
 //! Tests run again while the kernel answers as it does on file systems that cannot be mounted here.
 
+#[path = "../skip/mod.rs"]
+mod skip;
+
 use std::env;
 use std::path::Path;
 use std::process::Command;
@@ -20,14 +23,12 @@ pub(crate) fn again(tests: &str, answer: &str, file: Option<&Path>) -> Command {
 /// Runs them. Skipped aloud without strace, but not with `CI=true`.
 pub(crate) fn expect_success(mut tests: Command) {
     let Ok(ran) = tests.output() else {
-        assert!(
-            env::var("CI").as_deref() != Ok("true"),
-            "CI must run this test: it needs strace"
-        );
-        eprintln!("SKIPPED: needs strace");
+        skip::skip_unless_ci("needs strace");
         return;
     };
-    let said = String::from_utf8_lossy(&ran.stdout);
-    assert!(ran.status.success(), "{tests:?}: {said}");
-    assert!(!said.contains("running 0 tests"), "{said}");
+    // Shows errors of strace itself if the test fails.
+    eprint!("{}", String::from_utf8_lossy(&ran.stderr));
+    let stdout = String::from_utf8_lossy(&ran.stdout);
+    assert!(ran.status.success(), "{tests:?}: {stdout}");
+    assert!(!stdout.contains("running 0 tests"), "{stdout}");
 }

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use crate::sizes::full;
+use crate::skip::skip_unless_ci;
 
 /// Labs share the processors: two at once would measure each other.
 static TURN: RwLock<()> = RwLock::new(());
@@ -36,11 +37,7 @@ pub(crate) fn share_turn(programs: &[&str]) -> Option<Turn> {
 
 fn can_run(programs: &[&str]) -> bool {
     if let Some(missing) = missing(programs) {
-        assert!(
-            env::var("CI").as_deref() != Ok("true"),
-            "CI must run this test: {missing}"
-        );
-        eprintln!("SKIPPED: needs {missing}");
+        skip_unless_ci(&format!("needs {missing}"));
         return false;
     }
     true

@@ -1,5 +1,13 @@
 //! Outputs fed by hand.
 
+#[expect(
+    dead_code,
+    clippy::duplicate_mod,
+    reason = "shared test code, which `forced` includes too"
+)]
+#[path = "../../../../tests/skip/mod.rs"]
+mod skip;
+
 use std::fs::File;
 use std::io::{Read, Write as _};
 use std::os::unix::fs::{PermissionsExt, symlink};
@@ -9,6 +17,7 @@ use dfnode_node::get::CacheFile;
 use dfnode_tracker::{TaskId, VersionId};
 use tempfile::TempDir;
 
+use self::skip::skip;
 use super::*;
 
 const CONTENT: &[u8] = b"0123456789";
@@ -102,7 +111,6 @@ fn a_download_that_is_left_leaves_the_old_file_and_nothing_else() {
 }
 
 #[test]
-#[expect(clippy::print_stderr, reason = "what is skipped is told")]
 fn a_download_whose_process_is_killed_leaves_nothing() {
     let folder = TempDir::new().unwrap();
     let path = folder.path().join("out");
@@ -114,7 +122,7 @@ fn a_download_whose_process_is_killed_leaves_nothing() {
     if knows_nameless_files(&folder) {
         assert_eq!(names(&folder), [""; 0]);
     } else {
-        eprintln!("SKIPPED: this file system has no files without a name");
+        skip("needs a file system with O_TMPFILE");
     }
 }
 
@@ -156,11 +164,10 @@ fn what_a_link_names_is_made_if_it_is_not_there() {
 }
 
 #[test]
-#[expect(clippy::print_stderr, reason = "what is skipped is told")]
 fn a_replaced_file_keeps_its_owner() {
     use std::os::unix::fs::{MetadataExt as _, chown};
     if !rustix::process::geteuid().is_root() {
-        eprintln!("SKIPPED: only root gives files away");
+        skip("needs root (for chown)");
         return;
     }
     let folder = TempDir::new().unwrap();
@@ -177,11 +184,10 @@ fn a_replaced_file_keeps_its_owner() {
 }
 
 #[test]
-#[expect(clippy::print_stderr, reason = "what is skipped is told")]
 fn a_file_that_another_user_makes_meanwhile_gets_nothing() {
     use std::os::unix::fs::{MetadataExt as _, chown};
     if !rustix::process::geteuid().is_root() {
-        eprintln!("SKIPPED: only root gives files away");
+        skip("needs root (for chown)");
         return;
     }
     let folder = TempDir::new().unwrap();
