@@ -43,6 +43,8 @@ mod dice;
 mod engines;
 #[path = "../e2e/files.rs"]
 mod files;
+#[path = "../e2e/helper_process.rs"]
+mod helper_process;
 #[path = "../e2e/http.rs"]
 #[expect(
     dead_code,

@@ -28,6 +28,7 @@ mod files;
 mod folders;
 mod full_disk;
 mod guarded;
+mod helper_process;
 mod http;
 mod lab;
 mod lab_itself;

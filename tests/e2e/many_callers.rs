@@ -1,7 +1,7 @@
 //! Thousands of callers of one node at once.
 //!
 //! As many processes would need a larger machine. So this test binary starts itself on the host once for each user, with
-//! [`CALL`] set: the test [`calls_when_told_to`] is the callers then.
+//! [`CALL`] set: the test [`callers_process`] is the callers then.
 
 use std::env;
 use std::path::Path;
@@ -10,6 +10,7 @@ use dfnode_node::control::Client;
 use dfnode_node::get::{GetEvent, GetRequest};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
+use crate::helper_process;
 use crate::lab::{Job, run_all, share_turn};
 use crate::shared_host::{DAEMON, SharedHost};
 
@@ -37,8 +38,8 @@ fn thousands_of_callers_at_once_all_succeed() {
     for user in ["alice", "root"] {
         // The source thinks for three seconds, in which all have come.
         let url = host.source.url(&format!("ttfb?size={SIZE}&user={user}"));
-        let test = "callers --exact many_callers::calls_when_told_to --nocapture";
-        let callers = format!("{CALL}='{CALLERS} {url}' {test}");
+        let arguments = helper_process::arguments("many_callers::callers_process").join(" ");
+        let callers = format!("{CALL}='{CALLERS} {url}' callers {arguments}");
         let programs = (0..PROGRAMS).map(|number| format!("dfnode get '{url}' -o {number}"));
         let scripts = programs.chain([callers]);
         let jobs = scripts.map(|script| Job::new(host.shell(user, &script)));
@@ -46,15 +47,16 @@ fn thousands_of_callers_at_once_all_succeed() {
         for done in &all {
             assert_eq!(done.code, Some(0), "{user}: {done:#?}\n{}", daemon.log());
         }
-        let called = all.iter().any(|done| done.stdout.contains("1 passed"));
-        assert!(called, "no test {test}");
     }
 }
 
 #[test]
-fn calls_when_told_to() {
-    let Ok(told) = env::var(CALL) else { return };
-    let (count, url) = told.split_once(' ').unwrap();
+#[ignore = "helper process that other tests start"]
+fn callers_process() {
+    let Ok(parameters) = env::var(CALL) else {
+        return;
+    };
+    let (count, url) = parameters.split_once(' ').unwrap();
     // Each has a socket and the cache's file.
     let most = getrlimit(Resource::Nofile).maximum;
     let limit = Rlimit {

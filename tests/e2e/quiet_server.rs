@@ -1,7 +1,7 @@
 //! A name server, and a web server that takes its time.
 //!
 //! Both must run inside the source's namespace, so this test binary starts itself there again: with [`SERVE`] set, the test
-//! [`serves_when_told_to`] is the server instead of a test.
+//! [`server_process`] is the server instead of a test.
 
 use std::env;
 use std::fs::{self, File};
@@ -12,6 +12,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::files::noise;
+use crate::helper_process;
 use crate::http::Request;
 use crate::lab::{Host, Process};
 
@@ -37,14 +38,9 @@ impl QuietServer {
     /// Starts them on `host`; `member` is the address of all names but [`NAME`].
     pub(crate) fn start(host: &Host, member: Ipv4Addr) -> Self {
         let log = host.dir().join("quiet.log");
-        let mut command = host.command("env");
-        command.arg(format!("{SERVE}={} {} {member}", log.display(), host.v4()));
-        command.arg(env::current_exe().unwrap());
-        command.args([
-            "--exact",
-            "quiet_server::serves_when_told_to",
-            "--nocapture",
-        ]);
+        let parameters = format!("{} {} {member}", log.display(), host.v4());
+        let mut command =
+            helper_process::command(host, "quiet_server::server_process", SERVE, &parameters);
         let mut process = Process::start(&mut command, &host.dir().join("quiet.output"));
         let give_up = Instant::now() + Duration::from_secs(20);
         while !log.exists() {
@@ -83,11 +79,14 @@ pub(crate) fn content() -> Vec<u8> {
 }
 
 #[test]
-fn serves_when_told_to() {
-    let Ok(told) = env::var(SERVE) else { return };
-    let words: Vec<_> = told.split(' ').collect();
+#[ignore = "helper process that other tests start"]
+fn server_process() {
+    let Ok(parameters) = env::var(SERVE) else {
+        return;
+    };
+    let words: Vec<_> = parameters.split(' ').collect();
     let [log, source, member] = words[..] else {
-        panic!("{told}");
+        panic!("{parameters}");
     };
     let names = UdpSocket::bind(("0.0.0.0", 53)).unwrap();
     let (source, member) = (source.parse().unwrap(), member.parse().unwrap());

@@ -14,6 +14,7 @@ use tokio::runtime::Runtime;
 use tokio::time::timeout;
 
 use crate::cluster::{Node, Options, PEERS_PORT, write_key};
+use crate::helper_process;
 use crate::lab::{Job, Lab, Shape, share_turn};
 use crate::released_program::Released;
 
@@ -38,18 +39,18 @@ fn a_released_node_skips_or_relays_new_words() {
     let mut node = Node::new(host, Options { run, env });
     node.set_program(released.program());
     node.start_and_wait();
-    let mut talk = host.command("env");
-    talk.arg(format!("{TALK}={}", key.display()));
-    talk.arg(env::current_exe().unwrap());
-    talk.args([
-        "--exact",
-        "released_wire::talks_to_a_released_node_when_told_to",
-    ]);
+    let talk = helper_process::command(
+        host,
+        "released_wire::peer_process",
+        TALK,
+        key.to_str().unwrap(),
+    );
     Job::new(talk).run().expect_success(&node.log());
 }
 
 #[test]
-fn talks_to_a_released_node_when_told_to() {
+#[ignore = "helper process that other tests start"]
+fn peer_process() {
     if let Some(key) = env::var_os(TALK) {
         let keys = fs::read_to_string(key).unwrap();
         Runtime::new().unwrap().block_on(talk(&keys));

@@ -2,21 +2,23 @@
 
 use std::env;
 use std::net::UdpSocket;
+use std::process::Command;
 use std::thread;
 use std::time::Duration;
 
 use crate::cluster::{Cluster, Node, Options, write_key};
 use crate::crowd::{expect_right, output};
 use crate::files::{noise, sha256};
-use crate::lab::{Job, Lab, Shape, share_turn};
+use crate::helper_process;
+use crate::lab::{Host, Job, Lab, Shape, share_turn};
 use crate::origin::Origin;
 
 /// The exit code for a key that is missing or not the cluster's.
 const KEY_PROBLEM: i32 = 9;
 /// The port on which nodes talk.
-pub(crate) const PEER_PORT: u16 = 65000;
+const PEER_PORT: u16 = 65000;
 /// Tells this binary to send garbage: `ADDRESS:PORT`.
-pub(crate) const GARBAGE_TO: &str = "DFNODE_E2E_GARBAGE_TO";
+const GARBAGE_TO: &str = "DFNODE_E2E_GARBAGE_TO";
 const GARBAGE_PACKETS: u64 = 20_000;
 /// What a node's memory may grow by, whatever it is sent.
 const GROWTH_BYTES: u64 = 16 * 1024 * 1024;
@@ -99,10 +101,7 @@ fn garbage_on_the_peer_port_neither_stops_nor_grows_a_node_nor_makes_a_member() 
     cluster.wait_for_members(2, Duration::from_secs(20));
     let before = cluster.nodes()[0].usage().rss_bytes;
 
-    let mut command = lab.hosts()[2].command("env");
-    command.arg(format!("{GARBAGE_TO}={}:{PEER_PORT}", lab.hosts()[0].v4()));
-    command.arg(env::current_exe().unwrap());
-    command.args(["--exact", "strangers::sends_garbage_when_told_to"]);
+    let command = garbage(&lab.hosts()[2], &lab.hosts()[0]);
     Job::new(command).run().expect_success("the sender");
     thread::sleep(Duration::from_secs(1));
 
@@ -123,8 +122,15 @@ fn garbage_on_the_peer_port_neither_stops_nor_grows_a_node_nor_makes_a_member() 
     }
 }
 
+/// Returns a command that sends garbage from one host to the peer port of another.
+pub(crate) fn garbage(from: &Host, to: &Host) -> Command {
+    let address = format!("{}:{PEER_PORT}", to.v4());
+    helper_process::command(from, "strangers::garbage_process", GARBAGE_TO, &address)
+}
+
 #[test]
-fn sends_garbage_when_told_to() {
+#[ignore = "helper process that other tests start"]
+fn garbage_process() {
     let Ok(to) = env::var(GARBAGE_TO) else { return };
     let socket = UdpSocket::bind("0.0.0.0:0").unwrap();
     socket.connect(&to).unwrap();

@@ -1,22 +1,9 @@
 //! Members that lie, and strangers.
 
-use std::env;
-use std::process::Command;
-
-use super::scene::Scene;
 use super::{Fault, ITS_OWN};
 use crate::cluster::{self, dfnode};
 use crate::lab::Process;
-use crate::strangers::{GARBAGE_TO, PEER_PORT};
-
-/// This binary, sending garbage from the host at `from` to the one at `to`.
-fn garbage(scene: &Scene<'_>, from: usize, to: usize) -> Command {
-    let mut command = scene.host(from).command("env");
-    command.arg(format!("{GARBAGE_TO}={}:{PEER_PORT}", scene.host(to).v4()));
-    command.arg(env::current_exe().unwrap());
-    command.args(["--exact", "strangers::sends_garbage_when_told_to"]);
-    command
-}
+use crate::strangers::garbage;
 
 pub(super) fn faults() -> Vec<Fault> {
     vec![
@@ -37,7 +24,10 @@ pub(super) fn faults() -> Vec<Fault> {
             "garbage",
             "a stranger sends twenty thousand packets of garbage to a node",
         )
-        .strikes(|scene| assert!(garbage(scene, 5, 0).status().unwrap().success()))
+        .strikes(|scene| {
+            let mut sender = garbage(scene.host(5), scene.host(0));
+            assert!(sender.status().unwrap().success());
+        })
         .late(6),
         Fault::new("stranger", "a node with another key wants to join")
             .strikes(|scene| {

@@ -1,7 +1,7 @@
 //! A web server with one fault per path.
 //!
 //! It must run inside the source's namespace, so this test binary starts itself there again: with
-//! [`SERVE`] set, the test [`serves_faults_when_told_to`] is the server instead of a test.
+//! [`SERVE`] set, the test [`server_process`] is the server instead of a test.
 //!
 //! | path | what goes wrong |
 //! |---|---|
@@ -43,6 +43,7 @@ use std::time::{Duration, Instant};
 pub(crate) use self::log::Asked;
 pub(crate) use self::registry::PORT as REGISTRY_PORT;
 use crate::files::noise;
+use crate::helper_process;
 use crate::lab::{Host, Process, SOURCE_NAME};
 use crate::registries::Identity;
 
@@ -74,18 +75,12 @@ impl FaultSource {
     fn start_with(host: &Host, more: &[&Path]) -> Self {
         let log = host.dir().join("faults.log");
         fs::write(&log, "").unwrap();
-        let mut command = host.command("env");
-        let mut told = format!("{PORT} {}", log.display());
+        let mut parameters = format!("{PORT} {}", log.display());
         for path in more {
-            write!(told, " {}", path.display()).unwrap();
+            write!(parameters, " {}", path.display()).unwrap();
         }
-        command.arg(format!("{SERVE}={told}"));
-        command.arg(env::current_exe().unwrap());
-        command.args([
-            "--exact",
-            "fault_source::serves_faults_when_told_to",
-            "--nocapture",
-        ]);
+        let mut command =
+            helper_process::command(host, "fault_source::server_process", SERVE, &parameters);
         let output = host.dir().join("faults.output");
         let mut process = Process::start(&mut command, &output);
         let give_up = Instant::now() + Duration::from_secs(10);
@@ -130,9 +125,12 @@ pub(crate) fn content(version: u64, size: usize) -> Vec<u8> {
 }
 
 #[test]
-fn serves_faults_when_told_to() {
-    let Ok(told) = env::var(SERVE) else { return };
-    let words: Vec<_> = told.split(' ').collect();
+#[ignore = "helper process that other tests start"]
+fn server_process() {
+    let Ok(parameters) = env::var(SERVE) else {
+        return;
+    };
+    let words: Vec<_> = parameters.split(' ').collect();
     let (port, log) = (words[0].parse().unwrap(), log::Log::open(words[1].as_ref()));
     let [storage, certificate, key] = words[2..] else {
         serve::forever(port, &Arc::new(serve::Server::new(log, None)));

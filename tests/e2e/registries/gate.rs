@@ -18,6 +18,7 @@ use super::SITE;
 use super::authority::Identity;
 use super::tokens::{LIFETIME_SECS, Signer, User, basic, nonce, unix_secs, user};
 use crate::files::sha256;
+use crate::helper_process;
 use crate::http::Request;
 use crate::lab::{Host, Process};
 
@@ -46,16 +47,17 @@ impl Gate {
     /// Starts it on `host`; tokens are signed with `identity`.
     pub(super) fn start(host: &Host, identity: &Identity, dir: &Path) -> Self {
         let secrets = dir.join("secrets.log");
-        let told = [&identity.certificate, &identity.key, &secrets];
-        let told: Vec<_> = told.iter().map(|path| path.to_str().unwrap()).collect();
-        let mut command = host.command("env");
-        command.arg(format!("{SERVE}={}", told.join(" ")));
-        command.arg(env::current_exe().unwrap());
-        command.args([
-            "registries::gate::is_the_gate_when_told_to",
-            "--exact",
-            "--nocapture",
-        ]);
+        let parameters = [&identity.certificate, &identity.key, &secrets];
+        let parameters: Vec<_> = parameters
+            .iter()
+            .map(|path| path.to_str().unwrap())
+            .collect();
+        let mut command = helper_process::command(
+            host,
+            "registries::gate::server_process",
+            SERVE,
+            &parameters.join(" "),
+        );
         let process = Process::start(&mut command, &dir.join("gate.log"));
         Self { process, secrets }
     }
@@ -74,15 +76,18 @@ impl Gate {
 }
 
 #[test]
-fn is_the_gate_when_told_to() {
+#[ignore = "helper process that other tests start"]
+fn server_process() {
     serve_if_told();
 }
 
 /// Serves until it is killed, when this process was started to be the gate.
 pub(crate) fn serve_if_told() {
-    let Ok(told) = env::var(SERVE) else { return };
-    let [certificate, key, secrets] = told.split(' ').collect::<Vec<_>>()[..] else {
-        panic!("{SERVE}={told}");
+    let Ok(parameters) = env::var(SERVE) else {
+        return;
+    };
+    let [certificate, key, secrets] = parameters.split(' ').collect::<Vec<_>>()[..] else {
+        panic!("{SERVE}={parameters}");
     };
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, PORT)).unwrap();
     let signer = Signer::load(certificate.as_ref(), key.as_ref());
