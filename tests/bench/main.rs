@@ -86,14 +86,14 @@ use clap::{CommandFactory as _, Parser};
 struct Arguments {
     /// What to measure.
     #[command(subcommand)]
-    what: What,
+    what: Benchmark,
     /// Print one JSON object instead of a table.
     #[arg(long, global = true)]
     json: bool,
 }
 
 #[derive(clap::Subcommand)]
-enum What {
+enum Benchmark {
     /// All hosts ask for one file at once: dfnode, curl and libtorrent against the bound.
     FlashCrowd(flash_crowd::Plan),
     /// A file of one block that a neighbour holds, beside curl from nginx.
@@ -113,7 +113,7 @@ enum What {
 }
 
 fn main() {
-    registries::gate::serve_if_told();
+    registries::gate::serve_if_requested();
     // `cargo test` runs every test binary, and hands on flags that are meant for the others.
     let asked = std::env::args()
         .nth(1)
@@ -125,7 +125,7 @@ fn main() {
         return;
     }
     let arguments = Arguments::parse();
-    if let What::FlashCrowd(plan) = &arguments.what
+    if let Benchmark::FlashCrowd(plan) = &arguments.what
         && let Err(why) = plan.check()
     {
         Arguments::command()
@@ -133,9 +133,15 @@ fn main() {
             .exit();
     }
     let programs = match &arguments.what {
-        What::Pull(_) | What::Proxy(_) => [&engines::PROGRAMS[..], &registries::PROGRAMS].concat(),
-        What::FlashCrowd(plan) => plan.programs(),
-        What::Small(_) | What::Pair(_) | What::Idle(_) | What::Bystanders(_) | What::Cache(_) => {
+        Benchmark::Pull(_) | Benchmark::Proxy(_) => {
+            [&engines::PROGRAMS[..], &registries::PROGRAMS].concat()
+        }
+        Benchmark::FlashCrowd(plan) => plan.programs(),
+        Benchmark::Small(_)
+        | Benchmark::Pair(_)
+        | Benchmark::Idle(_)
+        | Benchmark::Bystanders(_)
+        | Benchmark::Cache(_) => {
             vec!["nginx", "curl"]
         }
     };
@@ -143,14 +149,14 @@ fn main() {
         std::process::exit(1)
     };
     let report = match arguments.what {
-        What::FlashCrowd(plan) => flash_crowd::measure(&plan),
-        What::Small(plan) => small::measure(&plan),
-        What::Pair(plan) => pair::measure(&plan),
-        What::Pull(plan) => pull::measure(&plan),
-        What::Proxy(plan) => proxy::measure(&plan),
-        What::Idle(plan) => idle::measure(&plan),
-        What::Bystanders(plan) => bystanders::measure(&plan),
-        What::Cache(plan) => cache::measure(&plan),
+        Benchmark::FlashCrowd(plan) => flash_crowd::measure(&plan),
+        Benchmark::Small(plan) => small::measure(&plan),
+        Benchmark::Pair(plan) => pair::measure(&plan),
+        Benchmark::Pull(plan) => pull::measure(&plan),
+        Benchmark::Proxy(plan) => proxy::measure(&plan),
+        Benchmark::Idle(plan) => idle::measure(&plan),
+        Benchmark::Bystanders(plan) => bystanders::measure(&plan),
+        Benchmark::Cache(plan) => cache::measure(&plan),
     };
     if arguments.json {
         println!("{}", report.to_json());

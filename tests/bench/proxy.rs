@@ -27,7 +27,7 @@ const TURN: u32 = 50;
 
 /// Whether a request goes through the node.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Road {
+enum Route {
     Direct,
     Proxy,
 }
@@ -54,8 +54,8 @@ pub(crate) fn measure(plan: &Plan) -> Report {
             let [mut direct, mut proxied] = [Vec::new(), Vec::new()];
             // In turns: the machine is not as fast at one time as at another.
             for _ in 0..plan.requests.div_ceil(TURN) {
-                direct.extend(heads(host, Road::Direct, url, more));
-                proxied.extend(heads(host, Road::Proxy, url, more));
+                direct.extend(heads(host, Route::Direct, url, more));
+                proxied.extend(heads(host, Route::Proxy, url, more));
             }
             direct.sort_by(f64::total_cmp);
             proxied.sort_by(f64::total_cmp);
@@ -75,12 +75,12 @@ pub(crate) fn measure(plan: &Plan) -> Report {
         }
     }
     // The first reading brings it into the cache.
-    read(host, Road::Proxy, &blob);
-    let rate = |road| {
-        let rates = (0..plan.runs).map(|_| read(host, road, &blob));
+    read(host, Route::Proxy, &blob);
+    let rate = |route| {
+        let rates = (0..plan.runs).map(|_| read(host, route, &blob));
         median(rates.collect()) / float(1 << 20)
     };
-    let (direct, proxied) = (rate(Road::Direct), rate(Road::Proxy));
+    let (direct, proxied) = (rate(Route::Direct), rate(Route::Proxy));
     report.row(
         "reading a blob that the node has, MiB/s",
         vec![
@@ -102,10 +102,10 @@ fn urls(image: &Image) -> [String; 2] {
     ]
 }
 
-fn ask(host: &Host, road: Road) -> std::process::Command {
+fn ask(host: &Host, route: Route) -> std::process::Command {
     let mut command = curl(host);
     command.args(["--fail", "-o", "/dev/null"]);
-    if road == Road::Proxy {
+    if route == Route::Proxy {
         command.args(["--proxy", &format!("http://{PROXY}")]);
     }
     command
@@ -113,15 +113,15 @@ fn ask(host: &Host, road: Road) -> std::process::Command {
 
 /// The seconds that each HEAD of a turn took. Before them goes one that is not counted: it makes the connection that the
 /// others keep alive.
-fn heads(host: &Host, road: Road, url: &str, more: &[&str]) -> Vec<f64> {
-    let mut command = ask(host, road);
+fn heads(host: &Host, route: Route, url: &str, more: &[&str]) -> Vec<f64> {
+    let mut command = ask(host, route);
     command
         .args(["--http1.1", "--head", "-w", "%{time_total}\\n"])
         .args(more);
     // With all authorities of the world to read, each connection would cost curl 40 ms of its own.
-    let authority = match road {
-        Road::Direct => "lab-internet.crt",
-        Road::Proxy => "dfnode.crt",
+    let authority = match route {
+        Route::Direct => "lab-internet.crt",
+        Route::Proxy => "dfnode.crt",
     };
     command.args([
         "--cacert",
@@ -147,8 +147,8 @@ fn heads(host: &Host, road: Road, url: &str, more: &[&str]) -> Vec<f64> {
 }
 
 /// Reads `url` once; says the rate in bytes a second.
-fn read(host: &Host, road: Road, url: &str) -> f64 {
-    let mut command = ask(host, road);
+fn read(host: &Host, route: Route, url: &str) -> f64 {
+    let mut command = ask(host, route);
     command.args(["-w", "%{speed_download}"]).arg(url);
     Job::new(command)
         .run()

@@ -29,7 +29,7 @@ pub(crate) fn measure(plan: &Plan) -> Report {
     let lab = Lab::new(2, link, link);
     let origin = Origin::start(lab.source());
     let cluster = Cluster::start(&lab);
-    let [holder, asker] = cluster.nodes() else {
+    let [holder, requester] = cluster.nodes() else {
         unreachable!("two hosts")
     };
     let (mut ours, mut theirs) = (Vec::new(), Vec::new());
@@ -41,11 +41,13 @@ pub(crate) fn measure(plan: &Plan) -> Report {
             .get(&url, &holder.host().dir().join(&name))
             .run()
             .expect_success("the holder");
-        let got = asker.get(&url, &asker.host().dir().join(&name)).run();
-        ours.push(got.expect_success("the asker").took().as_secs_f64() * 1e3);
-        let mut curl = asker.host().command("curl");
+        let got = requester
+            .get(&url, &requester.host().dir().join(&name))
+            .run();
+        ours.push(got.expect_success("the requester").took().as_secs_f64() * 1e3);
+        let mut curl = requester.host().command("curl");
         curl.args(["-sS", "--fail", "-o"])
-            .arg(asker.host().dir().join("curled"))
+            .arg(requester.host().dir().join("curled"))
             .arg(&url);
         theirs.push(
             Job::new(curl)

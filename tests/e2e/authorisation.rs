@@ -9,7 +9,7 @@ use std::fs;
 use std::process::Command;
 
 use crate::engines::PROXY;
-use crate::engines_themselves::Shelf;
+use crate::engines_themselves::TestImages;
 use crate::files::sha256;
 use crate::lab::{Host, Job, Lab, Shape, share_turn};
 use crate::registries::gate::EVIL_BYTES;
@@ -30,7 +30,7 @@ const EVERYBODY: [Who; 4] = [Who::Anonymous, Who::Impostor, Who::Bob, Who::Alice
 
 /// How a request gets to the registry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Road {
+pub(crate) enum Route {
     Direct,
     /// By the node, as `HTTPS_PROXY` does it.
     Proxy,
@@ -49,9 +49,9 @@ fn token_server(registry: &str) -> Option<(&'static str, &'static str)> {
 
 /// Somebody at a keyboard of a host.
 #[derive(Clone, Copy)]
-pub(crate) struct Asker<'a> {
+pub(crate) struct Requester<'a> {
     pub(crate) host: &'a Host,
-    pub(crate) road: Road,
+    pub(crate) route: Route,
 }
 
 /// What came back.
@@ -64,11 +64,11 @@ pub(crate) struct Answer {
 
 pub(crate) type Table = BTreeMap<String, Answer>;
 
-impl Asker<'_> {
+impl Requester<'_> {
     /// curl, by this path.
     fn curl(self) -> Command {
         let mut command = curl(self.host);
-        if self.road == Road::Proxy {
+        if self.route == Route::Proxy {
             command.args(["--proxy", &format!("http://{PROXY}")]);
         }
         command
@@ -142,9 +142,9 @@ impl Asker<'_> {
                 .arg("-H")
                 .arg(format!("Authorization: {credential}"));
         }
-        command.arg(match self.road {
-            Road::Direct | Road::Proxy => format!("https://{registry}{path}"),
-            Road::Mirror => {
+        command.arg(match self.route {
+            Route::Direct | Route::Proxy => format!("https://{registry}{path}"),
+            Route::Mirror => {
                 let mark = if path.contains('?') { '&' } else { '?' };
                 format!("http://{PROXY}{path}{mark}ns={registry}")
             }
@@ -165,7 +165,7 @@ impl Asker<'_> {
     }
 
     /// Asks everything of everybody at the registries `asked`.
-    pub(crate) fn table(self, asked: &[&str], images: &Shelf) -> Table {
+    pub(crate) fn table(self, asked: &[&str], images: &TestImages) -> Table {
         let public = &images.one.layers[0].blob.digest;
         let secret = &images.private.layers[0].blob.digest;
         let resources = [
@@ -254,25 +254,25 @@ fn check_plausible(table: &Table) {
 pub(crate) const GUARDED: [&str; 3] = ["token.test", "registry-1.docker.io", "basic.test"];
 
 #[test]
-fn the_registries_refuse_whom_they_should() {
+fn the_registries_refuse_unauthorized_users() {
     let Some(_turn) = share_turn(&registries::PROGRAMS) else {
         return;
     };
     let mut lab = Lab::new(1, Shape::Unshaped, Shape::Unshaped);
     let registries = Registries::open(&mut lab);
-    let shelf = Shelf::fill(&registries);
-    let asker = Asker {
+    let images = TestImages::fill(&registries);
+    let requester = Requester {
         host: &lab.hosts()[0],
-        road: Road::Direct,
+        route: Route::Direct,
     };
-    let table = asker.table(&GUARDED, &shelf);
+    let table = requester.table(&GUARDED, &images);
     check_plausible(&table);
     // The attacker's registry is there, says yes, and has nothing.
     let path = format!(
         "/v2/any/thing/blobs/{}",
-        shelf.private.layers[0].blob.digest
+        images.private.layers[0].blob.digest
     );
-    let evil = asker.ask("evil.test", &path, None, &[]);
+    let evil = requester.ask("evil.test", &path, None, &[]);
     assert_eq!(evil.status, "200");
     assert_eq!(evil.body, sha256(&vec![0; EVIL_BYTES]));
 }

@@ -16,7 +16,7 @@ const SIZE: usize = 100_000_000;
 
 /// What is compared long before its reader comes is not in memory any more, and is read twice.
 #[test]
-fn the_cache_is_compared_only_shortly_before_its_reader() {
+fn the_cache_is_verified_just_ahead_of_reads() {
     let Some(_turn) = share_turn(&["nginx"]) else {
         return;
     };

@@ -91,8 +91,8 @@ impl<'lab> Cluster<'lab> {
     }
 
     /// The node on the host of that number.
-    pub(crate) fn node_mut(&mut self, place: usize) -> &mut Node<'lab> {
-        &mut self.nodes[place]
+    pub(crate) fn node_mut(&mut self, index: usize) -> &mut Node<'lab> {
+        &mut self.nodes[index]
     }
 
     /// Waits until every running node counts `members` members, and says how long that took.

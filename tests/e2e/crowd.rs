@@ -98,17 +98,17 @@ fn eight_hosts_ask_at_once(source_mbit: u32) {
 }
 
 #[test]
-fn eight_hosts_that_ask_at_once_read_one_copy_from_a_source_as_slow_as_they_are() {
+fn eight_hosts_read_a_slow_source_once() {
     eight_hosts_ask_at_once(100);
 }
 
 #[test]
-fn eight_hosts_that_ask_at_once_read_one_copy_from_a_source_ten_times_as_fast() {
+fn eight_hosts_read_a_fast_source_once() {
     eight_hosts_ask_at_once(1000);
 }
 
 #[test]
-fn hosts_between_which_tcp_does_not_pass_serve_each_other() {
+fn hosts_serve_each_other_when_tcp_is_blocked() {
     let Some(_turn) = take_turn(&["nginx", "iptables", "ip6tables"]) else {
         return;
     };
@@ -138,7 +138,7 @@ fn hosts_between_which_tcp_does_not_pass_serve_each_other() {
 }
 
 #[test]
-fn hosts_that_come_late_or_last_or_after_the_source_is_gone_all_finish_with_one_copy() {
+fn late_hosts_finish_without_a_second_copy() {
     let Some(_turn) = take_turn(&["nginx"]) else {
         return;
     };
@@ -178,7 +178,7 @@ fn hosts_that_come_late_or_last_or_after_the_source_is_gone_all_finish_with_one_
 }
 
 #[test]
-fn a_small_file_is_read_from_the_source_exactly_once_however_many_ask() {
+fn a_small_file_is_read_exactly_once() {
     let Some(_turn) = take_turn(&["nginx"]) else {
         return;
     };
@@ -216,7 +216,7 @@ fn a_small_file_is_read_from_the_source_exactly_once_however_many_ask() {
 }
 
 #[test]
-fn a_small_file_that_a_neighbour_holds_comes_nearly_as_fast_as_with_curl() {
+fn small_files_arrive_nearly_as_fast_as_curl() {
     let Some(_turn) = take_turn(&["nginx", "curl"]) else {
         return;
     };
@@ -224,7 +224,7 @@ fn a_small_file_that_a_neighbour_holds_comes_nearly_as_fast_as_with_curl() {
     let lab = Lab::new(2, Shape::Mbit(100), Shape::Mbit(100));
     let origin = Origin::start(lab.source());
     let cluster = Cluster::start(&lab);
-    let [holder, asker] = cluster.nodes() else {
+    let [holder, requester] = cluster.nodes() else {
         unreachable!("two hosts")
     };
     let (mut ours, mut theirs) = (Vec::new(), Vec::new());
@@ -238,12 +238,12 @@ fn a_small_file_that_a_neighbour_holds_comes_nearly_as_fast_as_with_curl() {
             &holder.get(&url, &output(holder)).run(),
             &sha256(&content),
         );
-        let got = asker.get(&url, &output(asker)).run();
-        expect_right(asker, &got, &sha256(&content));
+        let got = requester.get(&url, &output(requester)).run();
+        expect_right(requester, &got, &sha256(&content));
         ours.push(got.took());
-        let mut curl = asker.host().command("curl");
+        let mut curl = requester.host().command("curl");
         curl.args(["-sS", "-o"])
-            .arg(asker.host().dir().join("curled"))
+            .arg(requester.host().dir().join("curled"))
             .arg(&url);
         theirs.push(Job::new(curl).run().expect_success("curl").took());
         // One read by the holder, one by curl.

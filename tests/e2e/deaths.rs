@@ -131,7 +131,7 @@ fn two_hosts_die_at(percent: u64) {
 }
 
 #[test]
-fn two_hosts_that_die_at_a_tenth_cost_little_and_stop_nobody() {
+fn downloads_survive_two_hosts_dying_early() {
     let Some(_turn) = take_turn(&["nginx", "ss"]) else {
         return;
     };
@@ -139,7 +139,7 @@ fn two_hosts_that_die_at_a_tenth_cost_little_and_stop_nobody() {
 }
 
 #[test]
-fn two_hosts_that_die_at_the_half_cost_little_and_stop_nobody() {
+fn downloads_survive_two_hosts_dying_halfway() {
     let Some(_turn) = take_turn(&["nginx", "ss"]) else {
         return;
     };
@@ -147,7 +147,7 @@ fn two_hosts_that_die_at_the_half_cost_little_and_stop_nobody() {
 }
 
 #[test]
-fn two_hosts_that_die_near_the_end_cost_little_and_stop_nobody() {
+fn downloads_survive_two_hosts_dying_late() {
     let Some(_turn) = take_turn(&["nginx", "ss"]) else {
         return;
     };
@@ -155,7 +155,7 @@ fn two_hosts_that_die_near_the_end_cost_little_and_stop_nobody() {
 }
 
 #[test]
-fn a_killed_node_fetches_little_of_what_it_had_verified_again() {
+fn a_killed_node_keeps_most_verified_blocks() {
     let Some(_turn) = take_turn(&["nginx"]) else {
         return;
     };
@@ -228,17 +228,17 @@ fn neighbours_learn_again_what_a_restarted_node_holds() {
     cluster.node_mut(1).start_and_wait();
     cluster.wait_for_members(3, TIMEOUT);
 
-    let asker = &cluster.nodes()[2];
+    let requester = &cluster.nodes()[2];
     expect_right(
-        asker,
-        &asker.get(&url, &output(asker)).run(),
+        requester,
+        &requester.get(&url, &output(requester)).run(),
         &sha256(&content),
     );
     expect_copies(origin.copies("file"), content.len(), 1.0);
 }
 
 #[test]
-fn a_download_survives_the_death_of_the_daemon_under_it() {
+fn a_download_survives_its_daemon_being_killed() {
     let Some(_turn) = take_turn(&["nginx"]) else {
         return;
     };

@@ -58,7 +58,7 @@ pub(crate) fn run_mount(arguments: &[&str], path: &Path) {
 }
 
 /// What one of the host's files is for a container that was given it alone.
-pub(crate) fn give_file(file: &Path, at: &Path) -> Disk {
+pub(crate) fn bind_mount_file(file: &Path, at: &Path) -> Disk {
     fs::write(file, "old").unwrap();
     fs::write(at, "").unwrap();
     run_mount(&["--bind", &file.to_string_lossy()], at);

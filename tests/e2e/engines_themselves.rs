@@ -9,7 +9,7 @@ use crate::registries::{self, ALICE, BIG, BOB, Image, MANY, Registries, SMALL_BI
 use crate::sizes::full;
 
 /// The images that the tests pull.
-pub(crate) struct Shelf {
+pub(crate) struct TestImages {
     pub(crate) one: Image,
     pub(crate) big: Image,
     pub(crate) many: Image,
@@ -20,7 +20,7 @@ pub(crate) struct Shelf {
     pub(crate) library: Image,
 }
 
-impl Shelf {
+impl TestImages {
     /// Fills it, in small sizes unless the full ones are asked for.
     pub(crate) fn fill(registries: &Registries) -> Self {
         let storage = registries.storage();
@@ -51,7 +51,7 @@ pub(crate) const REFUSED: [(&str, Option<User>); 2] = [
     ("token.test/private/secret", Some(BOB)),
 ];
 
-impl Shelf {
+impl TestImages {
     /// All that `client` is asked to pull. Images with many layers take podman and buildah, who do
     /// the same, seconds each, so one of them is enough.
     pub(crate) fn pulls_of(&self, client: Client) -> Vec<Pull<'_>> {
@@ -102,10 +102,10 @@ fn every_engine_pulls_from_every_registry_by_itself() {
     };
     let mut lab = Lab::new(1, Shape::Unshaped, Shape::Unshaped);
     let registries = Registries::open(&mut lab);
-    let shelf = Shelf::fill(&registries);
+    let images = TestImages::fill(&registries);
     let mut engines = Engines::new(&lab.hosts()[0], Way::Native);
     for client in Client::ALL {
-        for (name, image, user) in shelf.pulls_of(client) {
+        for (name, image, user) in images.pulls_of(client) {
             let got = engines.pull(client, name, user);
             let got = got.unwrap_or_else(|done| panic!("{client:?} of {name}: {done:#?}"));
             assert_eq!(got, expected(client, image), "{client:?} of {name}");
@@ -118,7 +118,7 @@ fn every_engine_pulls_from_every_registry_by_itself() {
 }
 
 #[test]
-fn the_faulty_registry_does_what_its_names_say() {
+fn the_faulty_registry_injects_the_named_faults() {
     let Some(_turn) = share_turn(&registries::PROGRAMS) else {
         return;
     };

@@ -10,7 +10,7 @@ use crate::disk::{Ballast, Disk};
 use crate::files::{noise, sha256};
 use crate::lab::{Lab, Shape, share_turn};
 use crate::origin::Origin;
-use crate::restricted::dfnode_after;
+use crate::restricted::dfnode_wrapper;
 use crate::skip::skip;
 
 /// A source with one file, and what that is.
@@ -22,15 +22,15 @@ fn publish(lab: &Lab, seed: u64) -> (Origin, Vec<u8>) {
 }
 
 /// Has `get` run without a daemon, with `words` before it and a temporary place of its own.
-fn get_after(node: &mut Node<'_>, words: &str) {
+fn wrap_get(node: &mut Node<'_>, words: &str) {
     let place = node.host().dir().join("tmp");
     fs::create_dir_all(&place).unwrap();
     let words = format!("export TMPDIR={}; exec {words}", place.display());
-    node.set_program(&dfnode_after(&words, node.host().dir()));
+    node.set_program(&dfnode_wrapper(&words, node.host().dir()));
 }
 
 #[test]
-fn a_get_finds_another_folder_where_no_node_can_be() {
+fn get_falls_back_from_an_unusable_data_folder() {
     let Some(_turn) = share_turn(&["nginx", "strace"]) else {
         return;
     };
@@ -44,7 +44,7 @@ fn a_get_finds_another_folder_where_no_node_can_be() {
     ] {
         let file = node.data().join(file);
         let file = file.display();
-        get_after(
+        wrap_get(
             &mut node,
             &format!("strace -f -qq -o /dev/null -P {file} -e inject={answer}"),
         );
@@ -59,7 +59,7 @@ fn a_get_finds_another_folder_where_no_node_can_be() {
 
 /// The home folder of a user who runs a node on one host lies on a server, and he asks on another.
 #[test]
-fn a_node_of_another_host_keeps_nobody_waiting() {
+fn another_hosts_lock_does_not_delay_get() {
     let Some(_turn) = share_turn(&["nginx"]) else {
         return;
     };
@@ -73,13 +73,13 @@ fn a_node_of_another_host_keeps_nobody_waiting() {
     let pid = holder.lines().next().unwrap_or_default();
     fs::write(&lock, format!("{pid}\nanother")).unwrap();
     fs::remove_file(node.data().join("dfnode.sock")).unwrap();
-    get_after(&mut node, "");
+    wrap_get(&mut node, "");
     let done = node.get(&origin.url("file"), &output(&node)).run();
     expect_right(&node, &done, &sha256(&content));
     assert!(done.took() < Duration::from_secs(5), "{:?}", done.took());
 }
 
-fn knows(kind: &str) -> bool {
+fn kernel_supports(kind: &str) -> bool {
     let known = fs::read_to_string("/proc/filesystems").unwrap();
     let is_known = known.lines().any(|line| line.trim() == kind);
     if !is_known {
@@ -89,7 +89,7 @@ fn knows(kind: &str) -> bool {
 }
 
 #[test]
-fn a_node_starts_where_a_full_disk_takes_nothing() {
+fn a_node_starts_on_full_xfs_and_btrfs() {
     let Some(_turn) = share_turn(&["nginx", "mount", "umount", "mkfs.xfs", "mkfs.btrfs"]) else {
         return;
     };
@@ -97,7 +97,7 @@ fn a_node_starts_where_a_full_disk_takes_nothing() {
     let (origin, content) = publish(&lab, 48);
     let digest = sha256(&content);
     for (host, kind) in lab.hosts().iter().zip(["xfs", "btrfs"]) {
-        if !knows(kind) {
+        if !kernel_supports(kind) {
             continue;
         }
         let mut node = Node::new(host, Options::default());
@@ -115,7 +115,7 @@ fn a_node_starts_where_a_full_disk_takes_nothing() {
         node.kill();
         // Nor is there a daemon, or anything that could go.
         let fresh = data.join("fresh");
-        get_after(&mut node, "");
+        wrap_get(&mut node, "");
         let mut get = node.host().command(node.program());
         get.args(["get", &origin.url("file"), "-o", "/dev/null", "--data"])
             .arg(fresh);
@@ -126,7 +126,7 @@ fn a_node_starts_where_a_full_disk_takes_nothing() {
 }
 
 #[test]
-fn a_node_that_no_smaller_cache_helps_keeps_it() {
+fn the_cache_is_kept_when_eviction_cannot_help() {
     let Some(_turn) = share_turn(&["nginx", "mount", "umount", "strace"]) else {
         return;
     };
@@ -147,7 +147,7 @@ fn a_node_that_no_smaller_cache_helps_keeps_it() {
             "exec strace -f -qq -o /dev/null -P {} -e inject=openat:error=ENOSPC",
             file.display()
         );
-        node.set_program(&dfnode_after(&words, node.host().dir()));
+        node.set_program(&dfnode_wrapper(&words, node.host().dir()));
         let done = crate::lab::Job::new(node.command(&["run", "--no-mdns"])).run();
         assert!(!matches!(done.code, None | Some(0)), "{done:#?}");
         node.set_program(Path::new(DFNODE));

@@ -28,7 +28,7 @@ fn get_to_stdout(node: &Node<'_>, url: &str, path: &Path) -> Option<i32> {
 }
 
 #[test]
-fn a_file_that_is_larger_than_the_disk_is_passed_through() {
+fn a_file_larger_than_the_disk_passes_through() {
     let Some(_turn) = share_turn(&["nginx", "mount", "umount"]) else {
         return;
     };
@@ -84,7 +84,7 @@ fn on_small_disk(lab: &Lab) -> (Node<'_>, Disk) {
 }
 
 #[test]
-fn a_disk_that_somebody_fills_in_the_middle_costs_the_cache_and_not_the_download() {
+fn a_download_survives_the_cache_disk_filling_up() {
     let Some(_turn) = share_turn(&["nginx", "mount", "umount"]) else {
         return;
     };
@@ -151,7 +151,7 @@ fn one_of_two_has_a_full_disk(
 }
 
 #[test]
-fn a_download_that_found_no_place_comes_back_to_its_peers_once_there_is_one() {
+fn downloads_return_to_peers_once_space_is_free() {
     let Some(_turn) = share_turn(&["nginx", "mount", "umount"]) else {
         return;
     };
@@ -162,7 +162,7 @@ fn a_download_that_found_no_place_comes_back_to_its_peers_once_there_is_one() {
 }
 
 #[test]
-fn a_proxied_download_whose_place_was_taken_comes_back_to_its_peers_once_there_is_one() {
+fn proxied_downloads_return_to_peers_after_disk_full() {
     let Some(_turn) = share_turn(&["nginx", "mount", "umount", "curl"]) else {
         return;
     };
@@ -188,7 +188,7 @@ fn wait_for_bytes(node: &Node<'_>, bytes: u64) {
 }
 
 #[test]
-fn a_node_starts_on_a_full_disk_and_gives_what_it_has_and_what_it_cannot_keep() {
+fn a_node_on_a_full_disk_serves_downloads() {
     let Some(_turn) = share_turn(&["nginx", "mount", "umount"]) else {
         return;
     };
@@ -220,7 +220,7 @@ fn a_node_starts_on_a_full_disk_and_gives_what_it_has_and_what_it_cannot_keep() 
 
 /// A node that writes is killed over and over: it never believes what is not there, and hardly reads twice.
 #[test]
-fn a_node_that_is_killed_over_and_over_loses_no_more_than_its_last_second() {
+fn a_node_that_is_killed_over_and_over_resumes() {
     let Some(_turn) = take_turn(&["nginx"]) else {
         return;
     };

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::fs;
 
-use crate::authorisation::{Asker, GUARDED, Road, Table};
-use crate::engines_themselves::Shelf;
+use crate::authorisation::{GUARDED, Requester, Route, Table};
+use crate::engines_themselves::TestImages;
 use crate::lab::{Host, Lab, Shape, share_turn};
 use crate::proxied;
 use crate::registries::{self, Registries, basic_header};
@@ -14,16 +14,19 @@ use crate::secrets::{self, Capture};
 const RUN_BYTES: usize = 16;
 
 /// Asks through the node of `host`, and compares with what the registries themselves said.
-fn expect_same(host: &Host, roads: &[Road], shelf: &Shelf, direct: &Table, when: &str) {
-    for road in roads {
-        let asker = Asker { host, road: *road };
-        let table = asker.table(&GUARDED, shelf);
+fn expect_same(host: &Host, routes: &[Route], images: &TestImages, direct: &Table, when: &str) {
+    for route in routes {
+        let requester = Requester {
+            host,
+            route: *route,
+        };
+        let table = requester.table(&GUARDED, images);
         let differing: Vec<_> = direct
             .iter()
             .filter(|(row, answer)| table.get(*row) != Some(answer))
             .map(|(row, answer)| {
                 format!(
-                    "{row}\n  direct {answer:?}\n  {road:?} {:?}",
+                    "{row}\n  direct {answer:?}\n  {route:?} {:?}",
                     table.get(row)
                 )
             })
@@ -41,15 +44,15 @@ fn expect_same(host: &Host, roads: &[Road], shelf: &Shelf, direct: &Table, when:
 /// The attacker asks his own registry about Alice's blob, in every way that he can.
 fn expect_nothing_for_the_attacker(
     host: &Host,
-    shelf: &Shelf,
+    images: &TestImages,
     registries: &Registries,
     when: &str,
 ) {
-    let digest = &shelf.private.layers[0].blob.digest;
+    let digest = &images.private.layers[0].blob.digest;
     let secret = registries.storage().read(digest);
     let runs: BTreeSet<&[u8]> = secret.chunks_exact(RUN_BYTES).collect();
-    for road in [Road::Proxy, Road::Mirror] {
-        let asker = Asker { host, road };
+    for route in [Route::Proxy, Route::Mirror] {
+        let requester = Requester { host, route };
         for path in [
             format!("/v2/any/thing/blobs/{digest}"),
             // As if the registry's own query could name another one.
@@ -58,12 +61,12 @@ fn expect_nothing_for_the_attacker(
         ] {
             for more in [&[][..], &["--range", "0-65535"], &["--range", "100000-"]] {
                 for credential in [None, Some(basic_header("mallory", "mallory"))] {
-                    asker.ask("evil.test", &path, credential.as_deref(), more);
+                    requester.ask("evil.test", &path, credential.as_deref(), more);
                     let body = fs::read(host.dir().join("body")).unwrap();
                     let leaked = body.windows(RUN_BYTES).find(|run| runs.contains(run));
                     assert!(
                         leaked.is_none(),
-                        "{when}, {road:?} {path} {more:?} on {} gave away the secret",
+                        "{when}, {route:?} {path} {more:?} on {} gave away the secret",
                         host.name()
                     );
                 }
@@ -73,39 +76,39 @@ fn expect_nothing_for_the_attacker(
 }
 
 #[test]
-fn nobody_gets_through_a_node_what_the_registry_would_refuse() {
+fn nodes_refuse_whatever_the_registry_refuses() {
     let Some(_turn) = share_turn(&[&registries::PROGRAMS[..], &["curl", "tcpdump"]].concat())
     else {
         return;
     };
     let mut lab = Lab::new(2, Shape::Unshaped, Shape::Unshaped);
     let registries = Registries::open(&mut lab);
-    let shelf = Shelf::fill(&registries);
+    let images = TestImages::fill(&registries);
     let [first, second] = lab.hosts() else {
         unreachable!()
     };
-    let direct = Asker {
+    let direct = Requester {
         host: first,
-        road: Road::Direct,
+        route: Route::Direct,
     }
-    .table(&GUARDED, &shelf);
+    .table(&GUARDED, &images);
     let captures: Vec<_> = lab.hosts().iter().map(Capture::start).collect();
     let cluster = proxied::start(&lab, &[("DFNODE_LOG_LEVEL", "trace")]);
-    let attack = |host, when| expect_nothing_for_the_attacker(host, &shelf, &registries, when);
+    let attack = |host, when| expect_nothing_for_the_attacker(host, &images, &registries, when);
     attack(first, "before anybody pulled");
-    let both = [Road::Proxy, Road::Mirror];
+    let both = [Route::Proxy, Route::Mirror];
     expect_same(
         first,
         &both,
-        &shelf,
+        &images,
         &direct,
         "at first, and after the attacker's zeros",
     );
     attack(first, "after Alice pulled here");
     expect_same(
         first,
-        &[Road::Proxy],
-        &shelf,
+        &[Route::Proxy],
+        &images,
         &direct,
         "after Alice pulled here",
     );
@@ -113,7 +116,7 @@ fn nobody_gets_through_a_node_what_the_registry_would_refuse() {
     expect_same(
         second,
         &both,
-        &shelf,
+        &images,
         &direct,
         "after Alice pulled elsewhere",
     );

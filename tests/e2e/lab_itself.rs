@@ -16,7 +16,7 @@ fn curl(host: &Host, url: &str) -> Job {
 }
 
 #[test]
-fn one_curl_reaches_nearly_the_rate_of_a_shaped_link() {
+fn curl_nearly_saturates_a_shaped_link() {
     let Some(_turn) = take_turn(&["nginx", "curl"]) else {
         return;
     };
@@ -34,7 +34,7 @@ fn one_curl_reaches_nearly_the_rate_of_a_shaped_link() {
 }
 
 #[test]
-fn eight_curls_copy_the_file_eight_times_and_both_counters_say_so() {
+fn log_and_link_both_count_eight_copies() {
     let Some(_turn) = take_turn(&["nginx", "curl"]) else {
         return;
     };
@@ -71,7 +71,7 @@ fn eight_curls_copy_the_file_eight_times_and_both_counters_say_so() {
 }
 
 #[test]
-fn what_the_second_zone_gets_crosses_the_trunk_at_its_rate() {
+fn traffic_between_zones_crosses_the_shaped_trunk() {
     let Some(_turn) = take_turn(&["nginx", "curl"]) else {
         return;
     };
@@ -107,7 +107,7 @@ fn what_the_second_zone_gets_crosses_the_trunk_at_its_rate() {
 }
 
 #[test]
-fn the_source_serves_tls_by_name_and_one_certificate_is_not_trusted() {
+fn the_source_serves_trusted_and_untrusted_certificates() {
     let Some(_turn) = take_turn(&["nginx", "curl"]) else {
         return;
     };
@@ -128,7 +128,7 @@ fn the_source_serves_tls_by_name_and_one_certificate_is_not_trusted() {
 }
 
 #[test]
-fn a_source_that_was_switched_off_can_be_switched_on_again() {
+fn a_stopped_source_can_be_restarted() {
     let Some(_turn) = take_turn(&["nginx", "curl"]) else {
         return;
     };
@@ -143,7 +143,7 @@ fn a_source_that_was_switched_off_can_be_switched_on_again() {
 }
 
 #[test]
-fn the_faults_are_what_their_paths_say() {
+fn each_path_injects_its_fault() {
     let Some(_turn) = take_turn(&["curl"]) else {
         return;
     };

@@ -38,7 +38,7 @@ fn isolates(node: &Node<'_>, suspect: &str) -> bool {
 }
 
 #[test]
-fn a_relay_that_flips_bytes_delivers_none_and_is_isolated_by_name() {
+fn a_relay_that_corrupts_blocks_is_isolated() {
     let Some(_turn) = share_turn(&["nginx"]) else {
         return;
     };
@@ -72,7 +72,7 @@ fn a_relay_that_flips_bytes_delivers_none_and_is_isolated_by_name() {
 }
 
 #[test]
-fn a_reader_that_signs_a_wrong_digest_is_caught_before_a_file_is_complete() {
+fn a_member_signing_wrong_digests_is_isolated() {
     let Some(_turn) = share_turn(&["nginx"]) else {
         return;
     };
@@ -117,7 +117,7 @@ fn a_reader_that_signs_a_wrong_digest_is_caught_before_a_file_is_complete() {
 }
 
 #[test]
-fn who_is_shut_out_by_every_holder_has_its_files_all_the_same() {
+fn an_isolated_node_still_gets_its_files() {
     let Some(_turn) = share_turn(&["nginx"]) else {
         return;
     };

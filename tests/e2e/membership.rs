@@ -15,19 +15,19 @@ const DEATH_IS_KNOWN: Duration = Duration::from_secs(15);
 const IDLE_BYTES_PER_SEC: f64 = 700.0;
 const IDLE_RSS_BYTES: u64 = 50 * 1024 * 1024;
 /// A loaded machine may take longer; a test that judges results waits so long.
-const PATIENCE: u32 = 4;
+const TIMEOUT_FACTOR: u32 = 4;
 
 #[test]
-fn all_nodes_know_all_soon_learn_of_a_death_and_cost_little_at_rest() {
+fn membership_converges_quickly_and_idles_cheaply() {
     let Some(_turn) = take_turn(&[]) else { return };
     let (nodes, seconds) = if full() { (20, 60) } else { (10, 30) };
-    let patience = if full() { 1 } else { PATIENCE };
+    let factor = if full() { 1 } else { TIMEOUT_FACTOR };
     let lab = Lab::new(nodes, Shape::Mbit(100), Shape::Mbit(100));
     let mut cluster = Cluster::prepare(&lab, &Options::default());
     for place in 0..nodes {
         cluster.node_mut(place).start();
     }
-    cluster.wait_for_members(nodes, ALL_KNOW_ALL * patience);
+    cluster.wait_for_members(nodes, ALL_KNOW_ALL * factor);
 
     // What joining itself sends is not the cost at rest.
     thread::sleep(Duration::from_secs(5));
@@ -51,11 +51,11 @@ fn all_nodes_know_all_soon_learn_of_a_death_and_cost_little_at_rest() {
     }
 
     cluster.node_mut(nodes / 2).kill();
-    cluster.wait_for_members(nodes - 1, DEATH_IS_KNOWN * patience);
+    cluster.wait_for_members(nodes - 1, DEATH_IS_KNOWN * factor);
 }
 
 #[test]
-fn the_only_living_member_of_a_long_list_is_found() {
+fn join_finds_one_live_member_among_thousands() {
     let Some(_turn) = share_turn(&[]) else { return };
     let lab = Lab::new(1, Shape::Unshaped, Shape::Unshaped);
     let host = &lab.hosts()[0];

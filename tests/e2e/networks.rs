@@ -93,7 +93,7 @@ fn a_silent_first_name_server_is_waited_for() {
 }
 
 #[test]
-fn forgotten_connections_are_replaced() {
+fn connections_dropped_by_a_firewall_are_replaced() {
     let Some(_turn) = share_turn(&["iptables", "ss"]) else {
         return;
     };
@@ -129,7 +129,7 @@ fn forgotten_connections_are_replaced() {
 }
 
 #[test]
-fn a_server_that_thinks_is_asked_once_despite_a_gap() {
+fn a_slow_request_survives_lost_keepalive_probes() {
     let Some(_turn) = share_turn(&["iptables", "curl"]) else {
         return;
     };

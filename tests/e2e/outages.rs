@@ -42,7 +42,7 @@ fn everybody_finishes_despite(
 }
 
 #[test]
-fn a_cable_that_is_pulled_and_plugged_in_again_costs_time_and_nothing_else() {
+fn downloads_survive_a_short_link_outage() {
     let Some(_turn) = take_turn(&["nginx"]) else {
         return;
     };
@@ -58,7 +58,7 @@ fn a_cable_that_is_pulled_and_plugged_in_again_costs_time_and_nothing_else() {
 /// Nobody gives an address back that a cable took away, and who was heard by it is still a peer: also one that a link
 /// leads to.
 #[test]
-fn a_host_that_lost_ipv6_with_its_cable_reaches_its_peers_by_ipv4() {
+fn a_host_that_loses_ipv6_uses_ipv4() {
     let Some(_turn) = take_turn(&["nginx", "iptables"]) else {
         return;
     };
@@ -94,7 +94,7 @@ fn a_host_that_lost_ipv6_with_its_cable_reaches_its_peers_by_ipv4() {
 }
 
 #[test]
-fn a_source_that_is_away_for_a_moment_costs_time_and_nothing_else() {
+fn downloads_survive_a_short_source_outage() {
     let Some(_turn) = take_turn(&["nginx"]) else {
         return;
     };
@@ -138,7 +138,7 @@ fn a_get_without_a_daemon_downloads_by_itself() {
 }
 
 #[test]
-fn a_get_without_a_daemon_takes_from_the_cluster_that_it_is_told_to_join() {
+fn get_without_a_daemon_joins_the_given_cluster() {
     let Some(_turn) = take_turn(&["nginx"]) else {
         return;
     };

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use crate::cluster::{Node, Options};
 use crate::crowd::expect_copies;
-use crate::disk::{Disk, give_file, run_mount};
+use crate::disk::{Disk, bind_mount_file, run_mount};
 use crate::files::{noise, sha256, sha256_of};
 use crate::lab::{Lab, Shape, share_turn};
 use crate::origin::Origin;
@@ -16,7 +16,7 @@ use crate::skip::skip;
 const NO_SPACE: i32 = 6;
 
 #[test]
-fn an_output_disk_that_is_full_is_said() {
+fn a_full_output_disk_is_reported() {
     let Some(_turn) = share_turn(&["nginx", "mount", "umount"]) else {
         return;
     };
@@ -41,7 +41,7 @@ fn an_output_disk_that_is_full_is_said() {
 }
 
 #[test]
-fn an_output_that_cannot_be_replaced_is_written_over() {
+fn an_irreplaceable_output_is_overwritten_in_place() {
     let Some(_turn) = share_turn(&["nginx", "mount", "umount"]) else {
         return;
     };
@@ -55,7 +55,7 @@ fn an_output_that_cannot_be_replaced_is_written_over() {
     let _disk = Disk::small(&place, 8);
     let given = [place.join("given"), place.join("read-only")];
     let files = ["one", "two"].map(|name| node.host().dir().join(name));
-    let _given = [0, 1].map(|number| give_file(&files[number], &given[number]));
+    let _given = [0, 1].map(|number| bind_mount_file(&files[number], &given[number]));
     let large = place.join("large");
     fs::write(&large, noise(43, 5_000_000)).unwrap();
     let expect = |output: &Path, file: &Path| {
@@ -72,7 +72,7 @@ fn an_output_that_cannot_be_replaced_is_written_over() {
 }
 
 #[test]
-fn an_old_output_outlives_a_download_that_its_disk_cannot_hold() {
+fn an_old_output_survives_a_full_disk() {
     let Some(_turn) = share_turn(&["nginx", "mount", "umount"]) else {
         return;
     };
@@ -84,7 +84,7 @@ fn an_old_output_outlives_a_download_that_its_disk_cannot_hold() {
     let small = node.host().dir().join("small");
     let _disk = Disk::small(&small, 4);
     let (file, given) = (small.join("file"), node.host().dir().join("given"));
-    let _given = give_file(&file, &given);
+    let _given = bind_mount_file(&file, &given);
     let done = node.get(&origin.url("file"), &given).run();
     assert_eq!(done.code, Some(NO_SPACE), "{done:#?}");
     assert_eq!(fs::read(&file).unwrap(), b"old");
@@ -92,7 +92,7 @@ fn an_old_output_outlives_a_download_that_its_disk_cannot_hold() {
 
 /// In full size only: it wants xfsprogs and a kernel with XFS and loop devices.
 #[test]
-fn where_files_can_share_blocks_the_output_costs_no_second_copy_and_is_still_its_own() {
+fn reflinked_outputs_share_space_but_stay_independent() {
     if !full() {
         skip("needs DFNODE_FULL=1");
         return;

@@ -40,7 +40,7 @@ fn serve_report(host: &Host, report: &[u8]) -> Process {
 }
 
 #[test]
-fn each_host_gets_what_lies_on_it_and_shares_it_with_its_own_nodes() {
+fn loopback_urls_are_shared_only_within_a_host() {
     let Some(_turn) = share_turn(&["python3", "curl"]) else {
         return;
     };

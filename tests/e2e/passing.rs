@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use crate::engines::{self, Client, Engines, PROXY, Way, command};
-use crate::engines_themselves::{Shelf, expected};
+use crate::engines_themselves::{TestImages, expected};
 use crate::lab::{Finished, Host, Job, Lab, Shape, share_turn};
 use crate::registries::{self, ALICE, BOB, Registries, SITE};
 
@@ -19,23 +19,23 @@ struct Passing<'a, 'lab> {
     way: Way,
     engines: Engines<'lab>,
     registries: &'a Registries,
-    shelf: &'a Shelf,
+    images: &'a TestImages,
 }
 
 #[test]
-fn all_that_is_no_pull_works_by_itself() {
+fn non_pull_requests_work_without_dfnode() {
     let programs = [&engines::PROGRAMS[..], &registries::PROGRAMS, &["openssl"]].concat();
     let Some(_turn) = share_turn(&programs) else {
         return;
     };
     let mut lab = Lab::new(1, Shape::Unshaped, Shape::Unshaped);
     let registries = Registries::open(&mut lab);
-    let shelf = Shelf::fill(&registries);
-    check_all(&lab, Way::Native, &registries, &shelf);
+    let images = TestImages::fill(&registries);
+    check_all(&lab, Way::Native, &registries, &images);
 }
 
 /// Checks everything on the first host of `lab`.
-pub(crate) fn check_all(lab: &Lab, way: Way, registries: &Registries, shelf: &Shelf) {
+pub(crate) fn check_all(lab: &Lab, way: Way, registries: &Registries, images: &TestImages) {
     let host = &lab.hosts()[0];
     let mut passing = Passing {
         host,
@@ -43,7 +43,7 @@ pub(crate) fn check_all(lab: &Lab, way: Way, registries: &Registries, shelf: &Sh
         way,
         engines: Engines::new(host, way),
         registries,
-        shelf,
+        images,
     };
     passing.hosts_without_a_name_or_without_tls();
     passing.docker_pushes_where_it_may();
@@ -61,10 +61,10 @@ impl Passing<'_, '_> {
     fn hosts_without_a_name_or_without_tls(&mut self) {
         let by_address = format!("{}:5000/test/many", self.source.v4());
         for (name, image) in [
-            (by_address.as_str(), &self.shelf.many),
-            ("registry.test:5000/test/multi", &self.shelf.multi),
+            (by_address.as_str(), &self.images.many),
+            ("registry.test:5000/test/multi", &self.images.multi),
             // One of dockerd's insecure registries.
-            ("registry.test:80/test/one", &self.shelf.one),
+            ("registry.test:80/test/one", &self.images.one),
         ] {
             let got = self.engines.pull(Client::Docker, name, None).unwrap();
             assert_eq!(got, expected(Client::Docker, image), "{name}");
@@ -114,7 +114,7 @@ impl Passing<'_, '_> {
         let digest = storage.tagged(repository).unwrap();
         let manifest: Value = serde_json::from_slice(&storage.read(&digest)).unwrap();
         let config = &manifest["config"]["digest"];
-        assert_eq!(config.as_str(), Some(self.shelf.one.id()), "{repository}");
+        assert_eq!(config.as_str(), Some(self.images.one.id()), "{repository}");
     }
 
     fn docker_logs_in_and_searches(&mut self) {

@@ -20,7 +20,7 @@ pub(crate) fn curl(node: &Node<'_>, url: &str, args: &[&str]) -> Command {
 }
 
 #[test]
-fn big_files_that_a_rule_names_are_read_once_however_many_curls_ask() {
+fn files_matching_a_proxy_rule_are_read_once() {
     let Some(_turn) = share_turn(&["nginx", "curl"]) else {
         return;
     };
@@ -52,7 +52,7 @@ fn big_files_that_a_rule_names_are_read_once_however_many_curls_ask() {
 }
 
 #[test]
-fn a_site_that_is_no_registry_shows_its_own_certificate() {
+fn a_non_registry_site_keeps_its_own_certificate() {
     let Some(_turn) = share_turn(&["nginx", "curl"]) else {
         return;
     };
@@ -95,7 +95,7 @@ fn aside(program: &Path, args: &[&str], last: &Path) -> Command {
 }
 
 #[test]
-fn a_busy_port_is_said_and_nothing_is_left_running() {
+fn a_busy_proxy_port_is_reported() {
     let Some(_turn) = share_turn(&["nginx", "curl"]) else {
         return;
     };

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use crate::cluster::Cluster;
 use crate::engines::{self, Client, Engines, PROXY, Way};
-use crate::engines_themselves::{Shelf, expected};
+use crate::engines_themselves::{TestImages, expected};
 use crate::fault_source::{FaultSource, REGISTRY_PORT};
 use crate::files::sha256_of;
 use crate::lab::{Finished, Host, Job, Lab, Process, Shape, share_turn};
@@ -15,7 +15,7 @@ use crate::registries::image::Blob;
 use crate::registries::{self, Image, Registries, curl};
 
 /// The longest that a client may wait for its next byte.
-const PATIENCE_SECS: &str = "10";
+const STALL_TIMEOUT_SECS: &str = "10";
 /// The layer of the images that faults are tried on.
 const LAYER_BYTES: usize = 1_500_000;
 
@@ -28,12 +28,12 @@ fn url(registry: &str, repository: &str, blob: &Blob) -> String {
     format!("https://{registry}/v2/{repository}/blobs/{}", blob.digest)
 }
 
-/// One GET through the node of `host`, given up when no byte comes for [`PATIENCE_SECS`].
-fn patient_curl(host: &Host, url: &str, output: &str) -> (Job, PathBuf) {
+/// One GET through the node of `host`, given up when no byte comes for [`STALL_TIMEOUT_SECS`].
+fn curl_with_stall_timeout(host: &Host, url: &str, output: &str) -> (Job, PathBuf) {
     let file = host.dir().join(output);
     let mut command = curl(host);
     command.args(["--fail", "-L", "--proxy", &format!("http://{PROXY}")]);
-    command.args(["--speed-limit", "1", "--speed-time", PATIENCE_SECS]);
+    command.args(["--speed-limit", "1", "--speed-time", STALL_TIMEOUT_SECS]);
     // The largest image takes its time on a slow link.
     command.args(["--max-time", "600"]);
     command.arg("-o").arg(&file).arg(url);
@@ -50,7 +50,7 @@ fn expect_blob(done: &Finished, file: &Path, blob: &Blob, what: &str) {
 /// the answer that the client is reading already. Engines do not: containerd fails at a reset and at
 /// a 503, podman at an early end.
 #[test]
-fn a_registry_that_fails_now_and_then_shows_it_to_no_client() {
+fn transient_registry_faults_are_hidden_from_clients() {
     let Some(_turn) = share_turn(&programs()) else {
         return;
     };
@@ -83,7 +83,7 @@ fn a_registry_that_fails_now_and_then_shows_it_to_no_client() {
         let wanted = image(&name);
         let layer = &wanted.layers[0].blob;
         let address = url(&registry, &format!("{fault}/{name}"), layer);
-        let (job, file) = patient_curl(host, &address, "layer");
+        let (job, file) = curl_with_stall_timeout(host, &address, "layer");
         expect_blob(&job.run(), &file, layer, fault);
         for client in [Client::Ctr, Client::Podman] {
             let name = format!("{fault}-{client:?}").to_lowercase();
@@ -101,7 +101,7 @@ fn a_registry_that_fails_now_and_then_shows_it_to_no_client() {
 }
 
 #[test]
-fn a_layer_that_is_wrong_at_its_registry_is_not_believed_and_spoils_nothing() {
+fn a_corrupt_layer_does_not_poison_the_cache() {
     let Some(_turn) = share_turn(&programs()) else {
         return;
     };
@@ -134,14 +134,14 @@ fn a_layer_that_is_wrong_at_its_registry_is_not_believed_and_spoils_nothing() {
 }
 
 /// Two nodes that have an image, and two hosts that want it.
-struct Stage<'lab> {
+struct Fixture<'lab> {
     cluster: Cluster<'lab>,
     image: &'lab Image,
 }
 
 const NAME: &str = "registry.test/test/big";
 
-impl<'lab> Stage<'lab> {
+impl<'lab> Fixture<'lab> {
     /// `env` is what the first two nodes have in their environment.
     fn set(lab: &'lab Lab, image: &'lab Image, env: Option<(&str, &str)>) -> Self {
         let mut cluster = proxied::prepare(lab, &[]);
@@ -149,15 +149,18 @@ impl<'lab> Stage<'lab> {
             cluster.node_mut(0).set_env(name, value);
         }
         cluster.start_all();
-        let stage = Self { cluster, image };
+        let fixture = Self { cluster, image };
         for host in &lab.hosts()[..2] {
             for blob in image.blobs() {
-                let (job, file) =
-                    patient_curl(host, &url("registry.test", "test/big", blob), "prepared");
+                let (job, file) = curl_with_stall_timeout(
+                    host,
+                    &url("registry.test", "test/big", blob),
+                    "prepared",
+                );
                 expect_blob(&job.run(), &file, blob, host.name());
             }
         }
-        stage
+        fixture
     }
 
     /// Reads the biggest layer on the third host with curl while docker pulls on the fourth, and does
@@ -170,7 +173,8 @@ impl<'lab> Stage<'lab> {
         let mut pull = engines.docker().command(&["pull", NAME]);
         let before = [third, fourth].map(Host::counters);
         let layer = &self.image.layers[0].blob;
-        let (job, file) = patient_curl(third, &url("registry.test", "test/big", layer), "layer");
+        let (job, file) =
+            curl_with_stall_timeout(third, &url("registry.test", "test/big", layer), "layer");
         let log = fourth.dir().join("pull.log");
         let (curled, pulled) = thread::scope(|scope| {
             let curling = scope.spawn(|| job.run());
@@ -204,15 +208,15 @@ fn slow_lab() -> Lab {
 }
 
 #[test]
-fn a_pull_goes_on_when_the_peers_that_serve_it_are_killed() {
+fn a_pull_survives_its_peers_being_killed() {
     let Some(_turn) = share_turn(&programs()) else {
         return;
     };
     let mut lab = slow_lab();
     let registries = Registries::open(&mut lab);
-    let shelf = Shelf::fill(&registries);
-    let mut stage = Stage::set(&lab, &shelf.big, None);
-    stage.pull_while(&lab, |cluster| {
+    let images = TestImages::fill(&registries);
+    let mut fixture = Fixture::set(&lab, &images.big, None);
+    fixture.pull_while(&lab, |cluster| {
         // Half of all nodes, and all that have the whole.
         cluster.node_mut(0).kill();
         cluster.node_mut(1).kill();
@@ -220,7 +224,7 @@ fn a_pull_goes_on_when_the_peers_that_serve_it_are_killed() {
 }
 
 #[test]
-fn a_pull_goes_on_when_the_registry_is_switched_off() {
+fn a_pull_survives_a_registry_outage() {
     let Some(_turn) = share_turn(&programs()) else {
         return;
     };
@@ -230,8 +234,8 @@ fn a_pull_goes_on_when_the_registry_is_switched_off() {
     let storage = registries.storage();
     let layers = storage.layers(170, &[5_000_000, 3_000_000]);
     let image = storage.image("test/big", layers);
-    let mut stage = Stage::set(&lab, &image, None);
-    stage.pull_while(&lab, |_cluster| registries.switch_off());
+    let mut fixture = Fixture::set(&lab, &image, None);
+    fixture.pull_while(&lab, |_cluster| registries.switch_off());
 }
 
 #[test]
@@ -241,8 +245,8 @@ fn a_peer_that_flips_bits_reaches_no_client() {
     };
     let mut lab = slow_lab();
     let registries = Registries::open(&mut lab);
-    let shelf = Shelf::fill(&registries);
+    let images = TestImages::fill(&registries);
     let liar = Some(("DFNODE_TEST_FAULT", "flip-relay"));
-    let mut stage = Stage::set(&lab, &shelf.big, liar);
-    stage.pull_while(&lab, |_cluster| ());
+    let mut fixture = Fixture::set(&lab, &images.big, liar);
+    fixture.pull_while(&lab, |_cluster| ());
 }

@@ -1,7 +1,7 @@
 //! Pulls through the node: the same images as without it, read once from the registries.
 
 use crate::engines::{self, Client, Engines, Way};
-use crate::engines_themselves::{REFUSED, Shelf, expected};
+use crate::engines_themselves::{REFUSED, TestImages, expected};
 use crate::lab::{Job, Lab, Shape, run_all, share_turn};
 use crate::passing;
 use crate::proxied;
@@ -22,18 +22,18 @@ fn pull(engines: &mut Engines<'_>, client: Client, name: &str, image: &Image, us
 }
 
 #[test]
-fn every_engine_gets_through_the_node_what_it_gets_by_itself_and_the_registries_send_it_once() {
+fn all_engines_share_one_copy_through_the_proxy() {
     let Some(_turn) = share_turn(&programs()) else {
         return;
     };
     let mut lab = Lab::new(3, Shape::Unshaped, Shape::Unshaped);
     let registries = Registries::open(&mut lab);
-    let shelf = Shelf::fill(&registries);
+    let images = TestImages::fill(&registries);
     let _cluster = proxied::start(&lab, &[]);
     for host in &lab.hosts()[..2] {
         let mut engines = Engines::new(host, Way::Proxy);
         for client in Client::ALL {
-            for (name, image, user) in shelf.pulls_of(client) {
+            for (name, image, user) in images.pulls_of(client) {
                 pull(&mut engines, client, name, image, user);
             }
             for (name, user) in REFUSED {
@@ -49,27 +49,27 @@ fn every_engine_gets_through_the_node_what_it_gets_by_itself_and_the_registries_
         Client::Buildah,
         Client::Skopeo,
     ] {
-        pull(&mut mirrored, client, "library/one", &shelf.library, None);
+        pull(&mut mirrored, client, "library/one", &images.library, None);
     }
     for client in [Client::Ctr, Client::Cri] {
         for (name, image, user) in [
-            ("registry.test/test/big", &shelf.big, None),
-            ("registry.test/test/multi", &shelf.multi, None),
-            ("token.test/private/secret", &shelf.private, Some(ALICE)),
-            ("redir.test/test/one", &shelf.one, None),
-            ("library/one", &shelf.library, None),
+            ("registry.test/test/big", &images.big, None),
+            ("registry.test/test/multi", &images.multi, None),
+            ("token.test/private/secret", &images.private, Some(ALICE)),
+            ("redir.test/test/one", &images.one, None),
+            ("library/one", &images.library, None),
         ] {
             pull(&mut mirrored, client, name, image, user);
         }
     }
     // At each further registry that an image was asked for by, every node proves it once.
     for (name, image, further) in [
-        ("one", &shelf.one, 1),
-        ("big", &shelf.big, 0),
-        ("many", &shelf.many, 0),
-        ("multi", &shelf.multi, 0),
-        ("private", &shelf.private, 1),
-        ("library", &shelf.library, 0),
+        ("one", &images.one, 1),
+        ("big", &images.big, 0),
+        ("many", &images.many, 0),
+        ("multi", &images.multi, 0),
+        ("private", &images.private, 1),
+        ("library", &images.library, 0),
     ] {
         let proofs = PROOF_BYTES * lab.hosts().len() as u64 * further;
         let most = image.wire_bytes() * 102 / 100 + proofs;
@@ -82,25 +82,25 @@ fn every_engine_gets_through_the_node_what_it_gets_by_itself_and_the_registries_
 }
 
 #[test]
-fn all_that_is_no_pull_works_through_the_node_as_by_itself() {
+fn non_pull_requests_work_through_the_proxy() {
     let Some(_turn) = share_turn(&[&programs()[..], &["openssl"]].concat()) else {
         return;
     };
     let mut lab = Lab::new(1, Shape::Unshaped, Shape::Unshaped);
     let registries = Registries::open(&mut lab);
-    let shelf = Shelf::fill(&registries);
+    let images = TestImages::fill(&registries);
     let _cluster = proxied::start(&lab, &[]);
-    passing::check_all(&lab, Way::Proxy, &registries, &shelf);
+    passing::check_all(&lab, Way::Proxy, &registries, &images);
 }
 
 #[test]
-fn a_crowd_that_pulls_at_once_costs_the_registry_one_copy() {
+fn concurrent_pulls_cost_the_registry_one_copy() {
     let Some(_turn) = share_turn(&programs()) else {
         return;
     };
     let mut lab = Lab::new(3, Shape::Mbit(100), Shape::Mbit(100));
     let registries = Registries::open(&mut lab);
-    let shelf = Shelf::fill(&registries);
+    let images = TestImages::fill(&registries);
     let _cluster = proxied::start(&lab, &[]);
     let mut all: Vec<_> = lab
         .hosts()
@@ -117,9 +117,9 @@ fn a_crowd_that_pulls_at_once_costs_the_registry_one_copy() {
         done.expect_success(host.name());
     }
     for engines in &mut all {
-        assert_eq!(engines.docker().id(name).unwrap(), shelf.big.id());
+        assert_eq!(engines.docker().id(name).unwrap(), images.big.id());
     }
-    let (read, one_copy) = (registries.blob_bytes(&shelf.big), shelf.big.wire_bytes());
+    let (read, one_copy) = (registries.blob_bytes(&images.big), images.big.wire_bytes());
     assert!(
         read <= one_copy * 102 / 100,
         "{read} bytes were read, {one_copy} are one copy"
@@ -127,20 +127,20 @@ fn a_crowd_that_pulls_at_once_costs_the_registry_one_copy() {
     // Manifests, handshakes and headers are on the link as well.
     let sent = lab.source().counters().since(before).sent_bytes;
     assert!(
-        sent < shelf.big.wire_bytes() * 115 / 100,
+        sent < images.big.wire_bytes() * 115 / 100,
         "the link carried {sent} bytes for an image of {}",
-        shelf.big.wire_bytes()
+        images.big.wire_bytes()
     );
 }
 
 #[test]
-fn while_the_node_is_down_a_proxys_clients_are_told_and_a_mirrors_go_to_the_registry() {
+fn only_mirror_clients_fall_back_without_a_node() {
     let Some(_turn) = share_turn(&programs()) else {
         return;
     };
     let mut lab = Lab::new(2, Shape::Unshaped, Shape::Unshaped);
     let registries = Registries::open(&mut lab);
-    let shelf = Shelf::fill(&registries);
+    let images = TestImages::fill(&registries);
     let mut proxied = Engines::new(&lab.hosts()[0], Way::Proxy);
     let mut mirrored = Engines::new(&lab.hosts()[1], Way::Mirror);
     for client in Client::ALL {
@@ -153,9 +153,9 @@ fn while_the_node_is_down_a_proxys_clients_are_told_and_a_mirrors_go_to_the_regi
             Client::Docker | Client::Podman | Client::Skopeo | Client::Buildah => "library/one",
         };
         let image = if name == "library/one" {
-            &shelf.library
+            &images.library
         } else {
-            &shelf.one
+            &images.one
         };
         pull(&mut mirrored, client, name, image, None);
     }

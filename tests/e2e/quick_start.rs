@@ -34,7 +34,7 @@ struct Typist<'lab> {
 }
 
 impl<'lab> Typist<'lab> {
-    fn sit_down(lab: &'lab Lab, url: String) -> Self {
+    fn new(lab: &'lab Lab, url: String) -> Self {
         let tools = lab.dir().join("tools");
         fs::create_dir(&tools).unwrap();
         std::os::unix::fs::symlink(DFNODE, tools.join("dfnode")).unwrap();
@@ -150,7 +150,7 @@ fn three_hosts_get_the_file_by_typing(text: &str) {
     let origin = Origin::start(lab.source());
     let content = noise(11, 6_000_000);
     origin.publish("file", &content);
-    let mut typist = Typist::sit_down(&lab, origin.url("file"));
+    let mut typist = Typist::new(&lab, origin.url("file"));
     typist.type_all(text);
     for host in lab.hosts() {
         let right = fs::read_dir(home(host)).unwrap().flatten().any(|file| {
@@ -172,7 +172,7 @@ fn three_hosts_get_the_file_by_typing(text: &str) {
 }
 
 #[test]
-fn the_quick_start_of_the_readme_works_as_written() {
+fn the_quick_start_works_as_written() {
     let Some(_turn) = take_turn(&["nginx", "mount"]) else {
         return;
     };

@@ -20,7 +20,7 @@ use crate::lab::{Host, Process};
 const SERVE: &str = "DFNODE_E2E_SERVE_QUIETLY";
 const PORT: u16 = 8100;
 /// How long an answer of the name server counts: it is asked anew each time.
-const NO_AGE: [u8; 4] = [0; 4];
+const ZERO_TTL: [u8; 4] = [0; 4];
 
 /// The name by which the name server knows the source. It knows any other as the member's.
 const NAME: &str = "far.test";
@@ -133,7 +133,7 @@ fn answer_names(socket: &UdpSocket, source: Ipv4Addr, member: Ipv4Addr) {
         if is_v4 {
             let address = if is_source { source } else { member };
             answer.extend([0xc0, 12, 0, 1, 0, 1]);
-            answer.extend(NO_AGE);
+            answer.extend(ZERO_TTL);
             answer.extend([0, 4]);
             answer.extend(address.octets());
         }

@@ -123,7 +123,7 @@ fn hosts_replaced_during_a_download_all_finish() {
 }
 
 #[test]
-fn a_get_of_either_release_uses_a_daemon_of_the_other() {
+fn get_and_daemon_interoperate_across_releases() {
     let (Some(_turn), Some(released)) = (share_turn(&["nginx"]), Released::find()) else {
         return;
     };
@@ -240,7 +240,7 @@ fn guarded_source(host: &Host) -> Process {
 }
 
 #[test]
-fn a_private_file_of_the_first_release_stays_private() {
+fn the_first_releases_private_files_stay_private() {
     let Some(_turn) = share_turn(&["nginx"]) else {
         return;
     };

@@ -21,12 +21,12 @@ use crate::released_program::Released;
 /// Tells this binary to talk to a released node on its host: the file with the cluster's key.
 const TALK: &str = "DFNODE_E2E_TALK";
 /// No answer takes longer.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 /// Of a message and of an event that no release knows.
 const NEW_KIND: u8 = 0x6a;
 
 #[test]
-fn a_released_node_skips_or_relays_new_words() {
+fn a_released_node_skips_or_relays_unknown_kinds() {
     let (Some(_turn), Some(released)) = (share_turn(&[]), Released::find()) else {
         return;
     };
@@ -158,7 +158,7 @@ impl Peer {
             }
             panic!("the transport stopped");
         };
-        timeout(PATIENCE, heard).await.expect("it is not relayed");
+        timeout(TIMEOUT, heard).await.expect("it is not relayed");
     }
 
     /// Waits for the answer to a [`CoordinatorProbe`].
@@ -177,7 +177,7 @@ impl Peer {
             }
             panic!("the transport stopped");
         };
-        timeout(PATIENCE, heard).await.expect("it does not answer");
+        timeout(TIMEOUT, heard).await.expect("it does not answer");
     }
 }
 

@@ -15,7 +15,7 @@ use crate::lab::{Job, Lab, Shape, share_turn};
 use crate::origin::Origin;
 
 #[test]
-fn a_node_whose_log_takes_nothing_goes_on() {
+fn a_node_runs_with_an_unwritable_log() {
     let Some(_turn) = share_turn(&[]) else { return };
     let lab = Lab::new(1, Shape::Unshaped, Shape::Unshaped);
     let node = Node::new(&lab.hosts()[0], Options::default());
@@ -33,7 +33,7 @@ fn a_node_whose_log_takes_nothing_goes_on() {
 }
 
 /// A program in `folder` that is `dfnode`, begun by a shell with these words before it.
-pub(crate) fn dfnode_after(words: &str, folder: &Path) -> PathBuf {
+pub(crate) fn dfnode_wrapper(words: &str, folder: &Path) -> PathBuf {
     let script = folder.join("dfnode-after");
     let text = format!("#!/bin/sh\n{words} {DFNODE} \"$@\"\n");
     fs::write(&script, text).unwrap();
@@ -42,7 +42,7 @@ pub(crate) fn dfnode_after(words: &str, folder: &Path) -> PathBuf {
 }
 
 #[test]
-fn a_file_beyond_the_limit_of_a_node_is_passed_through() {
+fn files_above_the_size_rlimit_pass_through() {
     let Some(_turn) = share_turn(&["nginx"]) else {
         return;
     };
@@ -53,7 +53,7 @@ fn a_file_beyond_the_limit_of_a_node_is_passed_through() {
     let host = &lab.hosts()[0];
     let mut node = Node::new(host, Options::default());
     // In blocks of 512 bytes.
-    node.set_program(&dfnode_after("ulimit -f 20000; exec", host.dir()));
+    node.set_program(&dfnode_wrapper("ulimit -f 20000; exec", host.dir()));
     node.start_and_wait();
     node.set_program(Path::new(DFNODE));
     let done = node.get(&origin.url("file"), &output(&node)).run();
@@ -62,12 +62,12 @@ fn a_file_beyond_the_limit_of_a_node_is_passed_through() {
 }
 
 #[test]
-fn a_node_may_open_as_many_files_as_its_hard_limit_allows() {
+fn a_node_raises_its_open_file_limit() {
     let Some(_turn) = share_turn(&[]) else { return };
     let lab = Lab::new(1, Shape::Unshaped, Shape::Unshaped);
     let host = &lab.hosts()[0];
     let mut node = Node::new(host, Options::default());
-    node.set_program(&dfnode_after(
+    node.set_program(&dfnode_wrapper(
         "ulimit -Sn 200; ulimit -Hn 3000; exec",
         host.dir(),
     ));
@@ -82,7 +82,7 @@ fn a_node_may_open_as_many_files_as_its_hard_limit_allows() {
 }
 
 #[test]
-fn a_folder_that_cannot_be_written_is_said_at_once() {
+fn a_read_only_data_folder_is_reported() {
     let Some(_turn) = share_turn(&["mount", "umount"]) else {
         return;
     };
@@ -103,7 +103,7 @@ fn a_folder_that_cannot_be_written_is_said_at_once() {
 }
 
 #[test]
-fn a_second_process_on_the_same_folder_is_refused() {
+fn a_data_folder_admits_only_one_process() {
     let Some(_turn) = share_turn(&[]) else { return };
     let lab = Lab::new(1, Shape::Unshaped, Shape::Unshaped);
     let mut node = Node::new(&lab.hosts()[0], Options::default());

@@ -185,7 +185,7 @@ fn contains(bytes: &[u8], piece: &[u8]) -> bool {
 }
 
 #[test]
-fn the_end_of_a_secret_is_found_wherever_it_stands() {
+fn a_secrets_suffix_is_found_at_any_offset() {
     let search = Search::new(&[
         "Bearer-0123456789abcdef-ghij".to_owned(),
         "short".to_owned(),

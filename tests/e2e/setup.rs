@@ -2,7 +2,7 @@
 
 use crate::cluster::{Cluster, Node};
 use crate::engines::{self, Client, Engines, Way};
-use crate::engines_themselves::{Shelf, expected};
+use crate::engines_themselves::{TestImages, expected};
 use crate::lab::{Finished, Host, Job, Lab, Shape, share_turn};
 use crate::proxied;
 use crate::registries::{self, Registries};
@@ -50,14 +50,14 @@ fn prepared(lab: &Lab) -> Cluster<'_> {
 }
 
 #[test]
-fn engines_pull_through_the_node_once_setup_wrote_and_by_themselves_once_it_took_back() {
+fn engines_follow_setup_write_and_undo() {
     let programs = [&engines::PROGRAMS[..], &registries::PROGRAMS].concat();
     let Some(_turn) = share_turn(&programs) else {
         return;
     };
     let mut lab = Lab::new(2, Shape::Unshaped, Shape::Unshaped);
     let registries = Registries::open(&mut lab);
-    let shelf = Shelf::fill(&registries);
+    let images = TestImages::fill(&registries);
     let mut cluster = prepared(&lab);
     cluster.start_all();
     let name = "registry.test/test/one";
@@ -77,10 +77,10 @@ fn engines_pull_through_the_node_once_setup_wrote_and_by_themselves_once_it_took
         for (_, _, client) in ENGINES {
             let got = engines.pull(client, name, None);
             let got = got.unwrap_or_else(|done| panic!("{client:?}: {done:#?}"));
-            assert_eq!(got, expected(client, &shelf.one), "{client:?}");
+            assert_eq!(got, expected(client, &images.one), "{client:?}");
         }
     }
-    let (read, one_copy) = (registries.blob_bytes(&shelf.one), shelf.one.wire_bytes());
+    let (read, one_copy) = (registries.blob_bytes(&images.one), images.one.wire_bytes());
     assert!(
         read <= one_copy * 102 / 100,
         "six engines made the registry send {read} bytes, one copy is {one_copy}"
@@ -98,6 +98,6 @@ fn engines_pull_through_the_node_once_setup_wrote_and_by_themselves_once_it_took
     for (_, _, client) in ENGINES {
         let got = engines.pull(client, name, None);
         let got = got.unwrap_or_else(|done| panic!("{client:?}: {done:#?}"));
-        assert_eq!(got, expected(client, &shelf.many), "{client:?}");
+        assert_eq!(got, expected(client, &images.many), "{client:?}");
     }
 }

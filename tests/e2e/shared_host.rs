@@ -37,7 +37,7 @@ pub(crate) struct SharedHost {
 impl SharedHost {
     pub(crate) fn new() -> Self {
         let mut lab = Lab::new(1, Shape::Unshaped, Shape::Unshaped);
-        lab.furnish("", &[OTHER_NAME]);
+        lab.add_private_root("", &[OTHER_NAME]);
         let mut set_up = lab.hosts()[0].command("sh");
         set_up.args(["-c", SET_UP, "sh", DFNODE]);
         Job::new(set_up).run().expect_success("users");
@@ -119,7 +119,7 @@ impl SharedHost {
 }
 
 #[test]
-fn what_another_user_prepared_is_refused() {
+fn paths_prepared_by_another_user_are_refused() {
     let Some(_turn) = share_turn(&["useradd"]) else {
         return;
     };
@@ -166,7 +166,7 @@ fn what_another_user_prepared_is_refused() {
 }
 
 #[test]
-fn folders_given_to_a_user_and_mounted_secrets_are_used() {
+fn volumes_and_mounted_secrets_are_trusted() {
     let Some(_turn) = share_turn(&["useradd"]) else {
         return;
     };
@@ -200,7 +200,7 @@ fn folders_given_to_a_user_and_mounted_secrets_are_used() {
 
 /// As in a pod whose containers have users of their own and one volume.
 #[test]
-fn a_named_folder_with_another_users_node_is_trusted_with_a_download() {
+fn another_users_node_serves_public_downloads_if_named() {
     let Some(_turn) = share_turn(&["useradd"]) else {
         return;
     };
@@ -235,7 +235,7 @@ fn a_named_folder_with_another_users_node_is_trusted_with_a_download() {
 }
 
 #[test]
-fn another_users_node_that_was_only_found_is_passed_by() {
+fn another_users_node_is_ignored_unless_named() {
     let Some(_turn) = share_turn(&["useradd"]) else {
         return;
     };
@@ -284,7 +284,7 @@ fn no_download_replaces_another_users_file() {
 }
 
 #[test]
-fn the_node_of_a_get_serves_its_user_alone() {
+fn a_temporary_node_serves_only_its_user() {
     let Some(_turn) = share_turn(&["useradd"]) else {
         return;
     };
@@ -307,7 +307,7 @@ fn the_node_of_a_get_serves_its_user_alone() {
 }
 
 #[test]
-fn the_index_of_the_cache_is_its_owners_alone() {
+fn only_the_owner_can_read_the_index() {
     let Some(_turn) = share_turn(&["useradd"]) else {
         return;
     };

@@ -27,12 +27,12 @@ const ENOUGH: u32 = 50;
 
 /// How all clients fared so far.
 #[derive(Debug, Default)]
-struct Fared {
+struct ClientStats {
     whole: AtomicU32,
     cancelled: AtomicU32,
 }
 
-impl Fared {
+impl ClientStats {
     fn is_enough(&self) -> bool {
         let counts = [&self.whole, &self.cancelled];
         counts
@@ -47,12 +47,12 @@ fn pull_and_cancel(
     number: u64,
     blobs: &[(String, &Blob)],
     end: Instant,
-    fared: &Fared,
+    results: &ClientStats,
 ) {
     let mut dice = Dice::new(number);
     let file = host.dir().join(format!("client-{number}"));
     let log = host.dir().join(format!("client-{number}.log"));
-    while Instant::now() < end || !fared.is_enough() {
+    while Instant::now() < end || !results.is_enough() {
         let (address, blob) = dice.pick(blobs);
         let _ = fs::remove_file(&file);
         loop {
@@ -64,7 +64,7 @@ fn pull_and_cancel(
                 thread::sleep(Duration::from_millis(dice.roll(300)));
                 if reading.is_running() {
                     reading.kill();
-                    fared.cancelled.fetch_add(1, Ordering::Relaxed);
+                    results.cancelled.fetch_add(1, Ordering::Relaxed);
                     let had = fs::metadata(&file).map_or(0, |file| file.len());
                     if had < blob.bytes as u64 {
                         continue;
@@ -83,7 +83,7 @@ fn pull_and_cancel(
             "{address} on {}",
             host.name()
         );
-        fared.whole.fetch_add(1, Ordering::Relaxed);
+        results.whole.fetch_add(1, Ordering::Relaxed);
     }
 }
 
@@ -122,11 +122,11 @@ fn pulling_cancelling_and_resuming_leaks_nothing() {
         .map(|place| open_files(cluster.node_mut(place)))
         .collect();
     let end = Instant::now() + time;
-    let fared = Fared::default();
+    let results = ClientStats::default();
     thread::scope(|scope| {
         for (number, host) in (0..CLIENTS).zip(lab.hosts().iter().cycle()) {
-            let (blobs, fared) = (&blobs, &fared);
-            scope.spawn(move || pull_and_cancel(host, number, blobs, end, fared));
+            let (blobs, results) = (&blobs, &results);
+            scope.spawn(move || pull_and_cancel(host, number, blobs, end, results));
         }
     });
     // What was cancelled last is noticed within moments.
@@ -141,7 +141,7 @@ fn pulling_cancelling_and_resuming_leaks_nothing() {
             thread::sleep(Duration::from_millis(200));
         }
         let peak = cluster.nodes()[place].usage().peak_rss_bytes;
-        eprintln!("node {place}: at most {} MiB; {fared:?}", peak >> 20);
+        eprintln!("node {place}: at most {} MiB; {results:?}", peak >> 20);
         assert!(
             peak < MAX_RSS_BYTES,
             "node {place} had {peak} bytes resident"

@@ -20,12 +20,12 @@ const NODES: usize = 3;
 const SIZE: usize = 2_000_000;
 
 /// A cluster and a source with faults.
-struct Stage<'lab> {
+struct Fixture<'lab> {
     cluster: Cluster<'lab>,
     source: FaultSource,
 }
 
-impl<'lab> Stage<'lab> {
+impl<'lab> Fixture<'lab> {
     fn set(lab: &'lab Lab) -> Self {
         Self {
             cluster: Cluster::start(lab),
@@ -90,10 +90,10 @@ impl<'lab> Stage<'lab> {
 }
 
 #[test]
-fn a_source_that_refuses_is_believed_and_asked_no_more_than_twice_by_each() {
+fn each_node_asks_refusing_sources_at_most_twice() {
     let Some(_turn) = share_turn(&[]) else { return };
     let lab = Lab::new(NODES, Shape::Unshaped, Shape::Unshaped);
-    let stage = Stage::set(&lab);
+    let fixture = Fixture::set(&lab);
     let cases = [
         ("401", SOURCE_REFUSED),
         ("403", SOURCE_REFUSED),
@@ -101,8 +101,8 @@ fn a_source_that_refuses_is_believed_and_asked_no_more_than_twice_by_each() {
         ("404", NOT_FOUND),
     ];
     for (path, code) in cases {
-        stage.expect_failure(&stage.source.url(path), code);
-        let (requests, _copies) = stage.load(path, SIZE);
+        fixture.expect_failure(&fixture.source.url(path), code);
+        let (requests, _copies) = fixture.load(path, SIZE);
         // Some refuse nothing but `Range`, so each node asks once more without it.
         assert!(
             (1..=2 * NODES).contains(&requests),
@@ -112,15 +112,15 @@ fn a_source_that_refuses_is_believed_and_asked_no_more_than_twice_by_each() {
 }
 
 #[test]
-fn a_source_that_fails_for_good_is_given_up_after_a_few_requests() {
+fn retries_of_a_failing_source_are_bounded() {
     let Some(_turn) = share_turn(&["nginx"]) else {
         return;
     };
     let lab = Lab::new(NODES, Shape::Unshaped, Shape::Unshaped);
-    let stage = Stage::set(&lab);
+    let fixture = Fixture::set(&lab);
     for (path, requests_each) in [("500", 10), ("loop", 25), ("wrong-length?size=300000", 10)] {
-        stage.expect_failure(&stage.source.url(path), SOURCE_FAILED);
-        let (requests, _copies) = stage.load(path, SIZE);
+        fixture.expect_failure(&fixture.source.url(path), SOURCE_FAILED);
+        let (requests, _copies) = fixture.load(path, SIZE);
         assert!(
             requests <= NODES * requests_each,
             "{path}: {requests} requests by {NODES} nodes"
@@ -128,39 +128,39 @@ fn a_source_that_fails_for_good_is_given_up_after_a_few_requests() {
     }
     let origin = Origin::start(lab.source());
     origin.publish("file", b"behind a certificate that nobody trusts");
-    stage.expect_failure(&origin.untrusted_url("file"), SOURCE_FAILED);
+    fixture.expect_failure(&origin.untrusted_url("file"), SOURCE_FAILED);
     assert_eq!(origin.copies("file").gets, 0);
 }
 
 #[test]
-fn a_certificate_is_trusted_when_its_authority_is_named() {
+fn cacert_makes_a_certificate_trusted() {
     let Some(_turn) = share_turn(&["nginx"]) else {
         return;
     };
     let lab = Lab::new(NODES, Shape::Unshaped, Shape::Unshaped);
     let origin = Origin::start(lab.source());
     origin.publish("file", b"behind a certificate of the lab's own authority");
-    let stage = Stage::set(&lab);
+    let fixture = Fixture::set(&lab);
     let authority = origin.ca().display().to_string();
-    for done in stage.all_get(&origin.https_url("file"), &["--cacert", &authority]) {
+    for done in fixture.all_get(&origin.https_url("file"), &["--cacert", &authority]) {
         done.expect_success("https");
     }
     assert_eq!(origin.copies("file").gets, 1);
 }
 
 #[test]
-fn a_busy_source_is_left_alone_as_long_as_it_asks_for() {
+fn retry_after_is_honoured() {
     let Some(_turn) = share_turn(&[]) else { return };
     let lab = Lab::new(NODES, Shape::Unshaped, Shape::Unshaped);
-    let stage = Stage::set(&lab);
+    let fixture = Fixture::set(&lab);
     let path = format!("503?size={SIZE}&times=1");
-    let all = stage.expect_success(&path, &[content(0, SIZE)]);
+    let all = fixture.expect_success(&path, &[content(0, SIZE)]);
     let first = all.iter().map(Finished::took).min().unwrap();
     assert!(
         first >= Duration::from_secs(2),
         "asked again before Retry-After: done after {first:?}"
     );
-    let (requests, copies) = stage.load(&path, SIZE);
+    let (requests, copies) = fixture.load(&path, SIZE);
     assert!(
         requests <= 2 * NODES && copies <= 1.02,
         "{requests} requests, {copies:.3} copies"
@@ -168,25 +168,25 @@ fn a_busy_source_is_left_alone_as_long_as_it_asks_for() {
 }
 
 #[test]
-fn a_slow_source_is_read_once_all_the_same() {
+fn a_slow_source_is_read_once() {
     let Some(_turn) = share_turn(&[]) else { return };
     let lab = Lab::new(NODES, Shape::Unshaped, Shape::Unshaped);
-    let stage = Stage::set(&lab);
+    let fixture = Fixture::set(&lab);
     for path in [format!("ttfb?size={SIZE}"), format!("slow?size={SIZE}")] {
-        stage.expect_success(&path, &[content(0, SIZE)]);
-        let (_requests, copies) = stage.load(&path, SIZE);
+        fixture.expect_success(&path, &[content(0, SIZE)]);
+        let (_requests, copies) = fixture.load(&path, SIZE);
         assert!(copies <= 1.02, "{path}: {copies:.3} copies");
     }
 }
 
 #[test]
-fn a_source_that_resets_or_stalls_midway_is_resumed() {
+fn reset_or_stalled_responses_are_resumed() {
     let Some(_turn) = share_turn(&[]) else { return };
     let lab = Lab::new(NODES, Shape::Unshaped, Shape::Unshaped);
-    let stage = Stage::set(&lab);
+    let fixture = Fixture::set(&lab);
     for path in [format!("reset?size={SIZE}"), format!("stall?size={SIZE}")] {
-        stage.expect_success(&path, &[content(0, SIZE)]);
-        let (requests, copies) = stage.load(&path, SIZE);
+        fixture.expect_success(&path, &[content(0, SIZE)]);
+        let (requests, copies) = fixture.load(&path, SIZE);
         // What was on its way when the connection broke is lost: less than the half that was sent.
         assert!(
             copies <= 1.52,
@@ -196,10 +196,10 @@ fn a_source_that_resets_or_stalls_midway_is_resumed() {
 }
 
 #[test]
-fn what_a_source_leaves_out_costs_no_second_copy() {
+fn missing_http_features_cost_no_second_copy() {
     let Some(_turn) = share_turn(&[]) else { return };
     let lab = Lab::new(NODES, Shape::Mbit(100), Shape::Mbit(60));
-    let stage = Stage::set(&lab);
+    let fixture = Fixture::set(&lab);
     // Bigger than the first request asks for.
     let size = 6_000_000;
     for fault in [
@@ -211,34 +211,34 @@ fn what_a_source_leaves_out_costs_no_second_copy() {
         "redirect",
     ] {
         let path = format!("{fault}?size={size}");
-        stage.expect_success(&path, &[content(0, size)]);
-        let (_requests, copies) = stage.load(&path, size);
+        fixture.expect_success(&path, &[content(0, size)]);
+        let (_requests, copies) = fixture.load(&path, size);
         assert!(copies <= 1.02, "{path}: {copies:.3} copies");
     }
-    stage.expect_success("empty", &[Vec::new()]);
+    fixture.expect_success("empty", &[Vec::new()]);
 }
 
 #[test]
-fn a_file_that_changes_midway_is_delivered_whole_in_one_version() {
+fn a_changing_file_arrives_in_one_version() {
     let Some(_turn) = share_turn(&[]) else { return };
     let lab = Lab::new(NODES, Shape::Mbit(100), Shape::Mbit(20));
-    let stage = Stage::set(&lab);
+    let fixture = Fixture::set(&lab);
     // Bigger than one piece, so that more than one request is made for it.
     let size = 9_000_000;
     for fault in ["change-etag", "change-silent"] {
         let path = format!("{fault}?size={size}");
-        stage.expect_success(&path, &[content(0, size), content(1, size)]);
+        fixture.expect_success(&path, &[content(0, size), content(1, size)]);
     }
 }
 
 #[test]
-fn only_a_caller_with_the_right_credentials_gets_a_members_file() {
+fn a_private_file_needs_the_right_credentials() {
     let Some(_turn) = share_turn(&[]) else { return };
     let lab = Lab::new(NODES, Shape::Unshaped, Shape::Unshaped);
-    let stage = Stage::set(&lab);
+    let fixture = Fixture::set(&lab);
     let path = format!("members?size={SIZE}");
-    let url = stage.source.url(&path);
-    let [with, without, _other] = stage.cluster.nodes() else {
+    let url = fixture.source.url(&path);
+    let [with, without, _other] = fixture.cluster.nodes() else {
         unreachable!("three nodes")
     };
     let done = with

@@ -24,7 +24,7 @@ const GARBAGE_PACKETS: u64 = 20_000;
 const GROWTH_BYTES: u64 = 16 * 1024 * 1024;
 
 #[test]
-fn a_node_with_another_key_neither_joins_nor_reads() {
+fn a_wrong_key_can_neither_join_nor_read() {
     let Some(_turn) = share_turn(&["nginx"]) else {
         return;
     };
@@ -75,7 +75,7 @@ fn a_node_with_another_key_neither_joins_nor_reads() {
 }
 
 #[test]
-fn joining_without_a_key_fails_at_once_and_says_what_to_copy_where() {
+fn joining_without_a_key_fails_with_advice() {
     let Some(_turn) = share_turn(&[]) else { return };
     let lab = Lab::new(1, Shape::Unshaped, Shape::Unshaped);
     let node = Node::new(&lab.hosts()[0], Options::default());
@@ -87,7 +87,7 @@ fn joining_without_a_key_fails_at_once_and_says_what_to_copy_where() {
 }
 
 #[test]
-fn garbage_on_the_peer_port_neither_stops_nor_grows_a_node_nor_makes_a_member() {
+fn garbage_on_the_peer_port_is_harmless() {
     let Some(_turn) = share_turn(&["nginx"]) else {
         return;
     };

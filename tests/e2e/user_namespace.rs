@@ -8,7 +8,7 @@ use crate::cluster::{DFNODE, Node, Options};
 use crate::files::noise;
 use crate::lab::{Finished, Job, Lab, Shape, share_turn};
 use crate::origin::Origin;
-use crate::restricted::dfnode_after;
+use crate::restricted::dfnode_wrapper;
 
 /// Makes the source's answer one for this caller alone.
 const CREDENTIALS: &str = "Authorization: Basic dXNlcjpzZWNyZXQ=";
@@ -26,7 +26,7 @@ fn run_as(user: &str, node: &Node<'_>, program: &Path, words: &[&str]) -> Finish
 }
 
 #[test]
-fn users_without_a_name_do_not_see_each_others_files() {
+fn unmapped_users_cannot_see_each_others_files() {
     let Some(_turn) = share_turn(&["nginx", "unshare", "setpriv"]) else {
         return;
     };
@@ -40,7 +40,7 @@ fn users_without_a_name_do_not_see_each_others_files() {
     fs::copy(DFNODE, &program).unwrap();
     let mut node = Node::new(host, Options::default());
     let inside = "exec unshare --user --map-root-user --";
-    node.set_program(&dfnode_after(inside, host.dir()));
+    node.set_program(&dfnode_wrapper(inside, host.dir()));
     node.start_and_wait();
     let url = origin.url("file");
     let get = ["get", &url, "--header", CREDENTIALS, "-o", "/dev/null"];

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::PathBuf;
 
 use super::scene::{LENGTH, Scene};
-use super::{Fault, ITS_OWN};
+use super::{EXTRA_COPY, Fault};
 use crate::crowd::output;
 use crate::disk::Disk;
 use crate::files::sha256_of;
@@ -49,7 +49,7 @@ pub(super) fn faults() -> Vec<Fault> {
                 LENGTH / (4 << 20),
             ))
         })
-        .copies(ITS_OWN)
+        .copies(EXTRA_COPY)
         .late(8),
         Fault::new(
             "disk-fills",
@@ -63,7 +63,7 @@ pub(super) fn faults() -> Vec<Fault> {
                 vec![1; 80 << 20],
             );
         })
-        .copies(ITS_OWN)
+        .copies(EXTRA_COPY)
         .late(8),
         Fault::new(
             "cache-altered",

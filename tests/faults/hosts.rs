@@ -6,10 +6,10 @@ use std::time::Duration;
 use rustix::process::Signal;
 
 use super::scene::{HOSTS, Scene};
-use super::{Fault, ITS_OWN, ONE_COPY, UNDER_WAY};
+use super::{EXTRA_COPY, Fault, IN_FLIGHT, ONE_COPY};
 
 /// Longer than every patience of a session, shorter than the detector's.
-const A_WHILE: Duration = Duration::from_secs(3);
+const SUSPENSION: Duration = Duration::from_secs(3);
 /// Between the restarts of two daemons.
 const ROLLING: Duration = Duration::from_millis(400);
 
@@ -24,18 +24,18 @@ pub(super) fn faults() -> Vec<Fault> {
         Fault::new("one-dies", "a host loses power")
             .strikes(|scene| scene.kill_host(5))
             .struck(&[5])
-            .copies(ONE_COPY + UNDER_WAY),
+            .copies(ONE_COPY + IN_FLIGHT),
         Fault::new("two-die", "two hosts lose power at once")
             .strikes(|scene| {
                 scene.kill_host(4);
                 scene.kill_host(5);
             })
             .struck(&[4, 5])
-            .copies(ONE_COPY + 2.0 * UNDER_WAY),
+            .copies(ONE_COPY + 2.0 * IN_FLIGHT),
         Fault::new("half-dies", "half of the hosts lose power at once")
             .strikes(|scene| (3..HOSTS).for_each(|place| scene.kill_host(place)))
             .struck(&[3, 4, 5])
-            .copies(ITS_OWN)
+            .copies(EXTRA_COPY)
             .late(6),
         Fault::new(
             "readers-die",
@@ -48,22 +48,22 @@ pub(super) fn faults() -> Vec<Fault> {
                 .take(2)
                 .for_each(|place| scene.kill_host(place));
         })
-        .copies(ONE_COPY + 2.0 * UNDER_WAY)
+        .copies(ONE_COPY + 2.0 * IN_FLIGHT)
         .late(6),
         Fault::new("first-dies", "the host that all others joined loses power")
             .strikes(|scene| scene.kill_host(0))
             .struck(&[0])
-            .copies(ONE_COPY + UNDER_WAY),
+            .copies(ONE_COPY + IN_FLIGHT),
         Fault::new("daemon-dies", "a daemon is killed under its client")
             .strikes(|scene| scene.cluster.node_mut(3).kill())
-            .copies(ITS_OWN)
+            .copies(EXTRA_COPY)
             .late(8),
         Fault::new(
             "daemon-restarts",
             "a daemon is killed and started again under its client",
         )
         .strikes(|scene| restart(scene, 3))
-        .copies(ITS_OWN)
+        .copies(EXTRA_COPY)
         .late(8),
         Fault::new(
             "rolling-restart",
@@ -81,10 +81,10 @@ pub(super) fn faults() -> Vec<Fault> {
         Fault::new("suspended", "a daemon is suspended for three seconds")
             .strikes(|scene| {
                 scene.signal(3, Signal::STOP);
-                thread::sleep(A_WHILE);
+                thread::sleep(SUSPENSION);
                 scene.signal(3, Signal::CONT);
             })
-            .copies(ONE_COPY + UNDER_WAY)
+            .copies(ONE_COPY + IN_FLIGHT)
             .late(6)
             .small(),
         Fault::new(
@@ -96,7 +96,7 @@ pub(super) fn faults() -> Vec<Fault> {
             scene.kill_get(5);
         })
         .struck(&[5])
-        .copies(ONE_COPY + UNDER_WAY)
+        .copies(ONE_COPY + IN_FLIGHT)
         .then(|scene| scene.signal(5, Signal::CONT)),
         Fault::new("client-dies", "a client is killed")
             .strikes(|scene| scene.kill_get(4))
@@ -114,7 +114,7 @@ pub(super) fn faults() -> Vec<Fault> {
             scene.cluster.node_mut(5).start_and_wait();
             scene.start_get(5);
         })
-        .copies(ONE_COPY + 2.0 * UNDER_WAY)
+        .copies(ONE_COPY + 2.0 * IN_FLIGHT)
         .late(6),
     ]
 }

@@ -1,6 +1,6 @@
 //! Members that lie, and strangers.
 
-use super::{Fault, ITS_OWN};
+use super::{EXTRA_COPY, Fault};
 use crate::cluster::{self, dfnode};
 use crate::lab::Process;
 use crate::strangers::garbage;
@@ -9,7 +9,7 @@ pub(super) fn faults() -> Vec<Fault> {
     vec![
         Fault::new("flips", "a member alters what it relays")
             .lies("flip-relay")
-            .copies(ITS_OWN)
+            .copies(EXTRA_COPY)
             .late(8),
         Fault::new(
             "signs-wrong",

@@ -4,7 +4,7 @@ use std::thread;
 use std::time::Duration;
 
 use super::scene::{HOSTS, Scene};
-use super::{Fault, ITS_OWN, ONE_COPY, UNDER_WAY};
+use super::{EXTRA_COPY, Fault, IN_FLIGHT, ONE_COPY};
 use crate::cluster::PEERS_PORT;
 use crate::lab::{Host, Shape};
 
@@ -65,7 +65,7 @@ pub(super) fn faults() -> Vec<Fault> {
                 thread::sleep(OUTAGE);
                 scene.host(4).set_link_up(true);
             })
-            .copies(ONE_COPY + UNDER_WAY)
+            .copies(ONE_COPY + IN_FLIGHT)
             .late(8),
         Fault::new(
             "partition",
@@ -76,7 +76,7 @@ pub(super) fn faults() -> Vec<Fault> {
             thread::sleep(Duration::from_secs(4));
             heal(scene);
         })
-        .copies(ITS_OWN)
+        .copies(EXTRA_COPY)
         .late(10)
         .small(),
         Fault::new(
@@ -84,11 +84,11 @@ pub(super) fn faults() -> Vec<Fault> {
             "three hosts and three do not reach each other any more",
         )
         .strikes(|scene| part(scene, HOSTS / 2))
-        .copies(ITS_OWN)
+        .copies(EXTRA_COPY)
         .late(12),
         Fault::new("alone", "a host reaches the source and no other host")
             .strikes(|scene| part(scene, 1))
-            .copies(ITS_OWN)
+            .copies(EXTRA_COPY)
             .late(12),
         Fault::new("loss-5", "every host loses 5 % of what it is sent")
             .strikes(|scene| scene.lab.hosts().iter().for_each(|host| lose(host, "0.05")))
@@ -96,7 +96,7 @@ pub(super) fn faults() -> Vec<Fault> {
             .late(15),
         Fault::new("loss-30", "one host loses 30 % of what it is sent")
             .strikes(|scene| lose(scene.host(4), "0.3"))
-            .copies(ONE_COPY + UNDER_WAY)
+            .copies(ONE_COPY + IN_FLIGHT)
             .late(30),
         Fault::new(
             "one-way",
@@ -111,11 +111,11 @@ pub(super) fn faults() -> Vec<Fault> {
             thread::sleep(OUTAGE);
             filter(scene.host(4), &["-F", "OUTPUT"]);
         })
-        .copies(ONE_COPY + 2.0 * UNDER_WAY)
+        .copies(ONE_COPY + 2.0 * IN_FLIGHT)
         .late(10),
         Fault::new("no-udp", "a firewall drops all UDP of a host from then on")
             .strikes(|scene| filter(scene.host(4), &["-A", "INPUT", "-p", "udp", "-j", "DROP"]))
-            .copies(ITS_OWN)
+            .copies(EXTRA_COPY)
             .late(15),
         Fault::new(
             "no-tcp",
@@ -127,7 +127,7 @@ pub(super) fn faults() -> Vec<Fault> {
             ];
             filter(scene.host(4), &rule);
         })
-        .copies(ONE_COPY + UNDER_WAY)
+        .copies(ONE_COPY + IN_FLIGHT)
         .late(8),
         Fault::new("slow", "a host's link falls to a tenth of its rate")
             .strikes(|scene| scene.lab.reshape(4, Shape::Mbit(5)))
@@ -137,7 +137,7 @@ pub(super) fn faults() -> Vec<Fault> {
             "a host's link carries no more than 1,280 bytes a packet",
         )
         .strikes(|scene| scene.host(4).set_mtu(1280))
-        .copies(ONE_COPY + UNDER_WAY)
+        .copies(ONE_COPY + IN_FLIGHT)
         .late(8)
         .small(),
         Fault::new(
@@ -149,7 +149,7 @@ pub(super) fn faults() -> Vec<Fault> {
             thread::sleep(OUTAGE);
             scene.lab.source().set_link_up(true);
         })
-        .copies(ONE_COPY + UNDER_WAY)
+        .copies(ONE_COPY + IN_FLIGHT)
         .late(12),
     ]
 }

@@ -23,10 +23,10 @@ pub(super) const HOSTS: usize = 6;
 pub(super) const LENGTH: usize = 20_000_000;
 const LINK: Shape = Shape::Mbit(50);
 /// A download that has not ended by then hangs.
-const PATIENCE: Duration = Duration::from_mins(1);
+const TIMEOUT: Duration = Duration::from_mins(1);
 /// How much earlier than the others a liar asks.
 const HEAD_START: Duration = Duration::from_millis(300);
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 enum Source {
     Nginx(Origin),
@@ -52,7 +52,7 @@ pub(super) struct Scene<'lab> {
 }
 
 /// How one host fared.
-pub(super) struct Fared {
+pub(super) struct HostResult {
     pub(super) host: String,
     pub(super) code: Option<i32>,
     pub(super) took: Duration,
@@ -63,7 +63,7 @@ pub(super) struct Fared {
 
 pub(super) struct Outcome {
     /// None for hosts of which nothing is asked.
-    pub(super) fared: Vec<Option<Fared>>,
+    pub(super) fared: Vec<Option<HostResult>>,
     pub(super) copies: f64,
     /// How many nodes say that the second host is isolated.
     pub(super) judges: usize,
@@ -162,10 +162,10 @@ impl<'lab> Scene<'lab> {
     }
 
     pub(super) fn wait_until(&mut self, what: &str, mut ready: impl FnMut(&mut Self) -> bool) {
-        let give_up = Instant::now() + PATIENCE;
+        let give_up = Instant::now() + TIMEOUT;
         while !ready(self) {
             assert!(Instant::now() < give_up, "{what} did not come");
-            thread::sleep(LOOK_EVERY);
+            thread::sleep(POLL_INTERVAL);
         }
     }
 
@@ -212,8 +212,8 @@ impl<'lab> Scene<'lab> {
         self.cluster.nodes().iter().filter(done).count()
     }
 
-    fn wait(&mut self, began: SystemTime, fault: &Fault) -> Vec<Option<Fared>> {
-        let give_up = Instant::now() + PATIENCE;
+    fn wait(&mut self, began: SystemTime, fault: &Fault) -> Vec<Option<HostResult>> {
+        let give_up = Instant::now() + TIMEOUT;
         let gets = std::mem::take(&mut self.gets);
         let mut fared = Vec::new();
         for (place, get) in gets.into_iter().enumerate() {
@@ -227,7 +227,7 @@ impl<'lab> Scene<'lab> {
                     get.process.kill();
                     break;
                 }
-                thread::sleep(LOOK_EVERY);
+                thread::sleep(POLL_INTERVAL);
             }
             if Instant::now() <= give_up {
                 code = get.process.wait().code();
@@ -236,7 +236,7 @@ impl<'lab> Scene<'lab> {
             let ended = fs::metadata(&get.log).unwrap().modified().unwrap();
             let node = &self.cluster.nodes()[place];
             let got = sha256_of(&output(node));
-            fared.push(Some(Fared {
+            fared.push(Some(HostResult {
                 host: node.host().name().to_owned(),
                 code,
                 took: ended.duration_since(began).unwrap_or_default(),

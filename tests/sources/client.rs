@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use crate::cluster::{Cluster, Node, TRUSTED};
 
 /// The interval between two checks whether a program has ended.
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The result of one download.
 #[derive(Debug)]
@@ -97,7 +97,7 @@ pub(crate) fn run(mut command: Command, output: &Path, limit: Duration) -> Got {
             child.wait().unwrap();
             break None;
         }
-        thread::sleep(LOOK_EVERY);
+        thread::sleep(POLL_INTERVAL);
     };
     let took = began.elapsed();
     let said = said.join().unwrap();

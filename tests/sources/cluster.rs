@@ -19,7 +19,7 @@ pub(crate) const HOSTS: usize = 3;
 /// The certificates that curl trusts: those of the tests' authority and of the proxies.
 pub(crate) const TRUSTED: &str = "trusted.pem";
 /// The time that nodes have to start and find each other.
-const PATIENCE: Duration = Duration::from_mins(1);
+const START_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The nodes, and what every row needs beside them.
 pub(crate) struct Cluster {
@@ -166,7 +166,7 @@ impl Node {
     }
 
     fn wait_for_peers(&self, cluster: &Cluster, count: usize) {
-        let give_up = Instant::now() + PATIENCE;
+        let give_up = Instant::now() + START_TIMEOUT;
         loop {
             let data = self.data.to_str().unwrap();
             let seen = cluster

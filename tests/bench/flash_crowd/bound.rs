@@ -1,7 +1,7 @@
 //! The time below which no protocol can come.
 
 /// What stands between a file and some hosts with equal links; rates in bytes of payload a second.
-pub(super) struct Ways {
+pub(super) struct Capacities {
     /// F, in bytes.
     pub(super) file: f64,
     /// us: what the source sends.
@@ -12,7 +12,7 @@ pub(super) struct Ways {
     pub(super) trunk: f64,
 }
 
-impl Ways {
+impl Capacities {
     /// max{F/us, F/d, F/t}, in seconds: no crowd can have a slowest host that takes less, each counted from its own start.
     ///
     /// Whoever is the first to start finds the file at the source alone, and the first of a zone finds it beyond the trunk.

@@ -6,7 +6,7 @@ use crate::lab::{Host, Lab};
 
 /// Makes everybody hand single packets to its link, as a wire carries them, and not sixteen KiB at once, of which all or
 /// nothing would be lost. Costs processor time, so one curl is measured with it as well.
-pub(super) fn send_singly(lab: &Lab) {
+pub(super) fn disable_gso(lab: &Lab) {
     for host in lab.hosts().iter().chain([lab.source()]) {
         let mut ip = host.command("ip");
         run(ip.args(["link", "set", "eth0", "gso_max_segs", "1"]));

@@ -24,7 +24,7 @@ use std::path::PathBuf;
 use std::process::{self, Command};
 use std::time::{Duration, Instant};
 
-use self::bound::Ways;
+use self::bound::Capacities;
 use self::memory::Memory;
 pub(crate) use self::plan::Plan;
 use crate::cluster::{Cluster, Node};
@@ -110,7 +110,7 @@ fn columns(plan: &Plan) -> Vec<Column> {
 ///
 /// Each packet that comes for one host would else stop another in the middle of its work, which real hosts do not do to
 /// each other. With it dfnode's nodes, sixteen on two processors, take 8 % less time.
-fn let_turns_end() {
+fn use_batch_scheduling() {
     let me = process::id().to_string();
     let status = Command::new("chrt")
         .args(["--batch", "--pid", "0", &me])
@@ -124,7 +124,7 @@ fn let_turns_end() {
 
 /// Runs everybody, run by run, so that what drifts drifts for all.
 pub(crate) fn measure(plan: &Plan) -> Report {
-    let_turns_end();
+    use_batch_scheduling();
     let _memory =
         Memory::warm(plan).inspect_err(|error| eprintln!("no memory is taken beforehand: {error}"));
     let python = torrent::python();
@@ -196,7 +196,7 @@ pub(crate) fn measure(plan: &Plan) -> Report {
 /// The bounds, when one curl reaches `rate` bytes a second from the source to a host that is not slow, in the source's zone.
 fn bounds(plan: &Plan, lab: &Lab, rate: f64) -> Bounds {
     let per_mbit = rate / f64::from(plan.mbit.min(plan.source_mbit));
-    let ways = |hosts: &[Host], mbit: u32| Ways {
+    let capacities = |hosts: &[Host], mbit: u32| Capacities {
         file: float(plan.file.0),
         source: per_mbit * f64::from(plan.source_mbit),
         host: per_mbit * f64::from(mbit),
@@ -208,14 +208,14 @@ fn bounds(plan: &Plan, lab: &Lab, rate: f64) -> Bounds {
         },
     };
     let (fast, slow) = lab.hosts().split_at(plan.fast());
-    let judged = ways(fast, plan.mbit);
+    let judged = capacities(fast, plan.mbit);
     Bounds {
         fast: if plan.spread.is_zero() {
             judged.crowd_secs(float(fast.len() as u64))
         } else {
             judged.own_secs()
         },
-        slow: ways(slow, plan.slow_mbit()).own_secs(),
+        slow: capacities(slow, plan.slow_mbit()).own_secs(),
     }
 }
 
@@ -313,7 +313,7 @@ impl<'run> Crowd<'run> {
     fn rate_before_loss(&self) -> f64 {
         let lossy = self.plan.loss > 0.0;
         if lossy {
-            loss::send_singly(self.lab);
+            loss::disable_gso(self.lab);
         }
         let done = self.curl_job(&self.lab.hosts()[0]).run();
         if lossy {

@@ -18,54 +18,60 @@ const RECENT: usize = 6;
 /// Without news for so long, and without a reason, a download hangs.
 const MAX_SILENCE: Duration = Duration::from_secs(30);
 /// More than a client that only waits reads and writes between two looks.
-const NEWS_BYTES: u64 = 100_000;
+const PROGRESS_BYTES: u64 = 100_000;
 /// How often it is looked whether a download moves.
-const LOOK_EVERY: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_secs(3);
 
 /// How a client fared.
 #[derive(Default)]
-pub(super) struct Fared {
+pub(super) struct ClientStats {
     pub(super) whole: u64,
     pub(super) cancelled: u64,
     pub(super) excused: u64,
     pub(super) urls: BTreeSet<String>,
     /// What must not happen, in words.
-    pub(super) wrongs: Vec<String>,
+    pub(super) violations: Vec<String>,
 }
 
 /// Downloads until the world's end.
-pub(super) fn run(world: &World<'_>, place: usize, seed: u64) -> Fared {
-    let mut dice = Dice::new(seed ^ (place as u64 + 1) << 32);
-    let mut fared = Fared::default();
+pub(super) fn run(world: &World<'_>, index: usize, seed: u64) -> ClientStats {
+    let mut dice = Dice::new(seed ^ (index as u64 + 1) << 32);
+    let mut results = ClientStats::default();
     while Instant::now() < world.end {
         let file = {
             let files = lock(&world.files);
             let recent = &files[files.len().saturating_sub(RECENT)..];
             dice.pick(recent).clone()
         };
-        fared.urls.insert(file.url.clone());
-        download(world, place, &file, &mut dice, &mut fared);
+        results.urls.insert(file.url.clone());
+        download(world, index, &file, &mut dice, &mut results);
         thread::sleep(Duration::from_millis(dice.roll(500)));
     }
-    fared
+    results
 }
 
-fn download(world: &World<'_>, place: usize, file: &Published, dice: &mut Dice, fared: &mut Fared) {
-    let host = &world.lab.hosts()[place];
+fn download(
+    world: &World<'_>,
+    index: usize,
+    file: &Published,
+    dice: &mut Dice,
+    results: &mut ClientStats,
+) {
+    let host = &world.lab.hosts()[index];
     let output = host.dir().join("got");
     let _ = fs::remove_file(&output);
     let by_proxy = dice.roll(3) == 0;
     let mut command = if by_proxy {
         curl(host.command("curl"), &file.url, &output)
     } else {
-        lock(&world.nodes[place]).get_as_member(&file.url, &output)
+        lock(&world.nodes[index]).get_as_member(&file.url, &output)
     };
     let log = host.dir().join("client.log");
     let _ = fs::remove_file(&log);
     let began = Instant::now();
     let mut getting = Process::start(&mut command, &log);
-    let patience = Duration::from_millis(dice.roll(4000));
-    let is_impatient = dice.roll(6) == 0;
+    let cancel_after = Duration::from_millis(dice.roll(4000));
+    let cancels = dice.roll(6) == 0;
     let mut seen = Seen {
         done: None,
         taken_bytes: 0,
@@ -73,17 +79,17 @@ fn download(world: &World<'_>, place: usize, file: &Published, dice: &mut Dice, 
         looked: began,
     };
     while getting.is_running() {
-        if is_impatient && began.elapsed() > patience {
+        if cancels && began.elapsed() > cancel_after {
             getting.kill();
-            fared.cancelled += 1;
+            results.cancelled += 1;
             return;
         }
-        if hangs(world, place, file, &getting, &mut seen) {
-            fared.wrongs.push(format!(
-                "host {place} waits for {}, of which it has {:?}: {}",
+        if hangs(world, index, file, &getting, &mut seen) {
+            results.violations.push(format!(
+                "host {index} waits for {}, of which it has {:?}: {}",
                 file.url,
                 seen.done,
-                context(world, place, &getting)
+                context(world, index, &getting)
             ));
             return;
         }
@@ -93,21 +99,21 @@ fn download(world: &World<'_>, place: usize, file: &Published, dice: &mut Dice, 
     let got = sha256_of(&output);
     if status.success() {
         if got.as_ref() == Some(&file.digest) {
-            fared.whole += 1;
+            results.whole += 1;
         } else {
-            fared
-                .wrongs
-                .push(format!("host {place}: wrong bytes of {}", file.url));
+            results
+                .violations
+                .push(format!("host {index}: wrong bytes of {}", file.url));
         }
-    } else if lock(&world.troubles).excuse(place, began) {
-        fared.excused += 1;
+    } else if lock(&world.faults).excuse(index, began) {
+        results.excused += 1;
     } else {
         let how = if by_proxy { "curl" } else { "get" };
-        fared.wrongs.push(format!(
-            "host {place}: {how} of {} failed ({status}) after {:?}: {}",
+        results.violations.push(format!(
+            "host {index}: {how} of {} failed ({status}) after {:?}: {}",
             file.url,
             began.elapsed(),
-            context(world, place, &getting)
+            context(world, index, &getting)
         ));
     }
 }
@@ -131,26 +137,26 @@ struct Seen {
 /// Whether a download stands still for too long without a reason.
 fn hangs(
     world: &World<'_>,
-    place: usize,
+    index: usize,
     file: &Published,
     getting: &Process,
     seen: &mut Seen,
 ) -> bool {
-    if seen.looked.elapsed() < LOOK_EVERY {
+    if seen.looked.elapsed() < POLL_INTERVAL {
         return false;
     }
     let since = std::mem::replace(&mut seen.looked, Instant::now());
-    let tasks = lock(&world.nodes[place]).json("tasks");
+    let tasks = lock(&world.nodes[index]).json("tasks");
     let done = tasks
         .as_ref()
         .and_then(|tasks| tasks.as_array())
         .and_then(|tasks| tasks.iter().find(|task| task["url"] == file.url.as_str()))
         .and_then(|task| task["done"].as_u64());
     let taken_bytes = taken_bytes(getting);
-    if done != seen.done || taken_bytes >= seen.taken_bytes + NEWS_BYTES {
+    if done != seen.done || taken_bytes >= seen.taken_bytes + PROGRESS_BYTES {
         (seen.done, seen.silence) = (done, Duration::ZERO);
         seen.taken_bytes = taken_bytes;
-    } else if !lock(&world.troubles).excuse(place, since) {
+    } else if !lock(&world.faults).excuse(index, since) {
         seen.silence += seen.looked - since;
     }
     seen.silence > MAX_SILENCE
@@ -167,9 +173,9 @@ fn taken_bytes(process: &Process) -> u64 {
         .sum()
 }
 
-fn context(world: &World<'_>, place: usize, getting: &Process) -> String {
-    let recent = lock(&world.troubles).recent(Duration::from_mins(1));
-    let node = lock(&world.nodes[place]);
+fn context(world: &World<'_>, index: usize, getting: &Process) -> String {
+    let recent = lock(&world.faults).recent(Duration::from_mins(1));
+    let node = lock(&world.nodes[index]);
     let (log, tasks) = (node.log(), node.json("tasks"));
     let tail: Vec<&str> = log.lines().rev().take(40).collect();
     format!(

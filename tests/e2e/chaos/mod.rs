@@ -11,8 +11,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use self::client::Fared;
-use self::trouble::Troubles;
+use self::client::ClientStats;
+use self::trouble::FaultLog;
 use crate::cluster::{Cluster, Node, Options};
 use crate::crowd::as_float;
 use crate::disk::Disk;
@@ -83,7 +83,7 @@ struct World<'lab> {
     origin: Mutex<Origin>,
     nodes: Vec<Mutex<Node<'lab>>>,
     files: Mutex<Vec<Published>>,
-    troubles: Mutex<Troubles>,
+    faults: Mutex<FaultLog>,
     peak_rss_bytes: Mutex<u64>,
     end: Instant,
 }
@@ -123,7 +123,7 @@ fn time(plan: &Plan) -> Duration {
 }
 
 #[test]
-fn whatever_goes_wrong_no_byte_does() {
+fn whatever_goes_wrong_downloads_stay_correct() {
     let Some(_turn) = take_turn(&["nginx", "curl", "mount", "umount", "iptables"]) else {
         return;
     };
@@ -156,19 +156,19 @@ fn whatever_goes_wrong_no_byte_does() {
         origin: Mutex::new(origin),
         nodes: cluster.into_nodes().into_iter().map(Mutex::new).collect(),
         files: Mutex::default(),
-        troubles: Mutex::default(),
+        faults: Mutex::default(),
         peak_rss_bytes: Mutex::default(),
         end: Instant::now() + time(&plan),
     };
     world.publish(0, 300_000);
-    let fared: Vec<Fared> = thread::scope(|scope| {
+    let results: Vec<ClientStats> = thread::scope(|scope| {
         scope.spawn(|| monkey::publish(&world, &plan, seed));
         scope.spawn(|| monkey::run(&world, seed));
         let clients: Vec<_> = (0..plan.hosts)
-            .map(|place| {
+            .map(|index| {
                 scope.spawn({
                     let world = &world;
-                    move || client::run(world, place, seed)
+                    move || client::run(world, index, seed)
                 })
             })
             .collect();
@@ -177,7 +177,7 @@ fn whatever_goes_wrong_no_byte_does() {
             .map(|client| client.join().unwrap())
             .collect()
     });
-    judge(&world, &fared);
+    judge(&world, &results);
 }
 
 /// Whether a host made a request: one whose cable was pulled has lost its IPv6 address.
@@ -186,12 +186,12 @@ fn is_from(request: &Request, host: &Host) -> bool {
     request.from == v6 || request.from.rsplit(':').next() == Some(&v4)
 }
 
-fn judge(world: &World<'_>, fared: &[Fared]) {
-    let sum = |of: fn(&Fared) -> u64| fared.iter().map(of).sum::<u64>();
-    let wrongs: Vec<&String> = fared.iter().flat_map(|one| &one.wrongs).collect();
+fn judge(world: &World<'_>, results: &[ClientStats]) {
+    let sum = |of: fn(&ClientStats) -> u64| results.iter().map(of).sum::<u64>();
+    let violations: Vec<&String> = results.iter().flat_map(|one| &one.violations).collect();
     let asked: u64 = lock(&world.files)
         .iter()
-        .filter(|file| fared.iter().any(|one| one.urls.contains(&file.url)))
+        .filter(|file| results.iter().any(|one| one.urls.contains(&file.url)))
         .map(|file| file.bytes as u64)
         .sum();
     // Nobody gives to a liar that was found out: it reads for itself.
@@ -226,12 +226,12 @@ fn judge(world: &World<'_>, fared: &[Fared]) {
         sum(|one| one.excused),
         asked / 1_000_000,
         peak >> 20,
-        lock(&world.troubles).summary(),
+        lock(&world.faults).summary(),
     );
-    for wrong in &wrongs {
+    for wrong in &violations {
         eprintln!("wrong: {}", wrong.lines().next().unwrap_or_default());
     }
-    assert!(wrongs.is_empty(), "{wrongs:#?}");
+    assert!(violations.is_empty(), "{violations:#?}");
     assert!(sum(|one| one.whole) > 20, "too few to tell");
     // In twenty seconds two deaths of a file's only holder are most of what was read.
     if full() {

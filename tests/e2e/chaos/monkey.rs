@@ -5,7 +5,7 @@ use std::io::Write as _;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::trouble::Whom;
+use super::trouble::Affected;
 use super::{Plan, SMALL_DISK, World, lock};
 use crate::dice::Dice;
 use crate::lab::{Host, Job};
@@ -38,15 +38,15 @@ pub(super) fn run(world: &World<'_>, seed: u64) {
     let mut dice = Dice::new(seed ^ 0x000A_BE00);
     while Instant::now() < world.end {
         thread::sleep(Duration::from_millis(dice.roll(as_millis(PAUSE))));
-        let place = dice.place(world.nodes.len());
+        let index = dice.place(world.nodes.len());
         let for_long = Duration::from_millis(200 + dice.roll(as_millis(BROKEN)));
         match dice.roll(10) {
-            0..=3 => kill(world, &[place], for_long),
+            0..=3 => kill(world, &[index], for_long),
             4 => {
-                let other = (place + 1 + dice.place(world.nodes.len() - 1)) % world.nodes.len();
-                kill(world, &[place, other], for_long);
+                let other = (index + 1 + dice.place(world.nodes.len() - 1)) % world.nodes.len();
+                kill(world, &[index, other], for_long);
             }
-            5..=6 => unplug(world, place, for_long),
+            5..=6 => unplug(world, index, for_long),
             7 => split(world, for_long),
             8 => fill(world, for_long),
             _ => silence(world, for_long / 2),
@@ -58,34 +58,34 @@ fn as_millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap()
 }
 
-fn kill(world: &World<'_>, places: &[usize], for_long: Duration) {
-    for &place in places {
-        lock(&world.troubles).begin(KILLED, Whom::Host(place));
-        let mut node = lock(&world.nodes[place]);
+fn kill(world: &World<'_>, indices: &[usize], for_long: Duration) {
+    for &index in indices {
+        lock(&world.faults).begin(KILLED, Affected::Host(index));
+        let mut node = lock(&world.nodes[index]);
         world.note_usage(&node);
         node.kill();
     }
     thread::sleep(for_long);
-    for &place in places {
-        lock(&world.nodes[place]).start_and_wait();
-        lock(&world.troubles).end(KILLED, Whom::Host(place));
+    for &index in indices {
+        lock(&world.nodes[index]).start_and_wait();
+        lock(&world.faults).end(KILLED, Affected::Host(index));
     }
 }
 
-fn unplug(world: &World<'_>, place: usize, for_long: Duration) {
-    lock(&world.troubles).begin(UNPLUGGED, Whom::Host(place));
-    world.lab.hosts()[place].set_link_up(false);
+fn unplug(world: &World<'_>, index: usize, for_long: Duration) {
+    lock(&world.faults).begin(UNPLUGGED, Affected::Host(index));
+    world.lab.hosts()[index].set_link_up(false);
     thread::sleep(for_long);
-    world.lab.hosts()[place].set_link_up(true);
-    lock(&world.troubles).end(UNPLUGGED, Whom::Host(place));
+    world.lab.hosts()[index].set_link_up(true);
+    lock(&world.faults).end(UNPLUGGED, Affected::Host(index));
 }
 
 fn silence(world: &World<'_>, for_long: Duration) {
-    lock(&world.troubles).begin(SILENT, Whom::Source);
+    lock(&world.faults).begin(SILENT, Affected::Source);
     lock(&world.origin).stop();
     thread::sleep(for_long);
     lock(&world.origin).resume(world.lab.source());
-    lock(&world.troubles).end(SILENT, Whom::Source);
+    lock(&world.faults).end(SILENT, Affected::Source);
 }
 
 /// One half of the hosts and the other do not hear each other; both hear the source.
@@ -96,7 +96,7 @@ fn split(world: &World<'_>, for_long: Duration) {
         format!("iptables -w -A INPUT -s {v4} -j DROP; ip6tables -w -A INPUT -s {v6} -j DROP")
     });
     let rules = rules.collect::<Vec<_>>().join("; ");
-    lock(&world.troubles).begin(SPLIT, Whom::Nobody);
+    lock(&world.faults).begin(SPLIT, Affected::Nobody);
     for host in ours {
         shell(host, &rules);
     }
@@ -105,7 +105,7 @@ fn split(world: &World<'_>, for_long: Duration) {
     for host in ours {
         shell(host, heal);
     }
-    lock(&world.troubles).end(SPLIT, Whom::Nobody);
+    lock(&world.faults).end(SPLIT, Affected::Nobody);
 }
 
 fn shell(host: &Host, script: &str) {
@@ -117,7 +117,7 @@ fn shell(host: &Host, script: &str) {
 /// Fills the disk of one cache to the last byte; its user can do without it.
 fn fill(world: &World<'_>, for_long: Duration) {
     let ballast = lock(&world.nodes[SMALL_DISK]).data().join("ballast");
-    lock(&world.troubles).begin(FULL, Whom::Nobody);
+    lock(&world.faults).begin(FULL, Affected::Nobody);
     let mut file = File::create(&ballast).unwrap();
     let disk = rustix::fs::statvfs(&ballast).unwrap();
     // Most of it at once; memory is taken only for what is written.
@@ -127,5 +127,5 @@ fn fill(world: &World<'_>, for_long: Duration) {
     drop(file);
     thread::sleep(for_long);
     fs::remove_file(&ballast).unwrap();
-    lock(&world.troubles).end(FULL, Whom::Nobody);
+    lock(&world.faults).end(FULL, Affected::Nobody);
 }

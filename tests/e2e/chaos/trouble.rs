@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 /// After the end of a trouble its effects may be felt for so long: a node starts, a link's peers dial again.
-const AFTERMATH: Duration = Duration::from_secs(12);
+const GRACE_PERIOD: Duration = Duration::from_secs(12);
 
 /// Who suffers.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Whom {
+pub(super) enum Affected {
     /// The host at this place.
     Host(usize),
     /// Whoever needs the source.
@@ -17,20 +17,20 @@ pub(super) enum Whom {
     Nobody,
 }
 
-struct Trouble {
+struct InjectedFault {
     what: &'static str,
-    whom: Whom,
+    whom: Affected,
     from: Instant,
     until: Option<Instant>,
 }
 
 /// Everything that went wrong so far.
 #[derive(Default)]
-pub(super) struct Troubles(Vec<Trouble>);
+pub(super) struct FaultLog(Vec<InjectedFault>);
 
-impl Troubles {
-    pub(super) fn begin(&mut self, what: &'static str, whom: Whom) {
-        self.0.push(Trouble {
+impl FaultLog {
+    pub(super) fn begin(&mut self, what: &'static str, whom: Affected) {
+        self.0.push(InjectedFault {
             what,
             whom,
             from: Instant::now(),
@@ -38,7 +38,7 @@ impl Troubles {
         });
     }
 
-    pub(super) fn end(&mut self, what: &'static str, whom: Whom) {
+    pub(super) fn end(&mut self, what: &'static str, whom: Affected) {
         let open = self.0.iter_mut().rev();
         let mut open = open.filter(|one| one.until.is_none());
         if let Some(one) = open.find(|one| one.what == what && one.whom == whom) {
@@ -47,10 +47,10 @@ impl Troubles {
     }
 
     /// Whether the client at `place` had a reason to fail or to wait at some time since `since`.
-    pub(super) fn excuse(&self, place: usize, since: Instant) -> bool {
+    pub(super) fn excuse(&self, index: usize, since: Instant) -> bool {
         self.0.iter().any(|one| {
-            let concerns = one.whom == Whom::Source || one.whom == Whom::Host(place);
-            concerns && one.until.is_none_or(|until| until + AFTERMATH > since)
+            let concerns = one.whom == Affected::Source || one.whom == Affected::Host(index);
+            concerns && one.until.is_none_or(|until| until + GRACE_PERIOD > since)
         })
     }
 
@@ -75,9 +75,9 @@ impl Troubles {
             .filter(|one| now - one.from < ago)
             .map(|one| {
                 let whom = match one.whom {
-                    Whom::Host(place) => format!("host {place}"),
-                    Whom::Source => "source".to_owned(),
-                    Whom::Nobody => "no excuse".to_owned(),
+                    Affected::Host(index) => format!("host {index}"),
+                    Affected::Source => "source".to_owned(),
+                    Affected::Nobody => "no excuse".to_owned(),
                 };
                 let end = one.until.map(|until| format!(" to -{:.1}", age(until)));
                 format!(

@@ -94,7 +94,7 @@ fn field(number: u8, content: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn a_message_is_framed_as_grpc_wants_it() {
+fn a_message_gets_grpc_framing() {
     assert_eq!(
         framed(&field(1, b"ab")),
         [0, 0, 0, 0, 4, 0x0a, 2, b'a', b'b']

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 /// One request and how it was answered.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Asked {
+pub(crate) struct LoggedRequest {
     /// GET or HEAD.
     pub(crate) method: String,
     /// Path and query.
@@ -38,7 +38,7 @@ impl Log {
         self.line("ready");
     }
 
-    pub(super) fn note(&self, asked: &Asked) {
+    pub(super) fn note(&self, asked: &LoggedRequest) {
         self.line(&serde_json::to_string(asked).unwrap());
     }
 
@@ -48,7 +48,7 @@ impl Log {
 }
 
 /// All requests in the file at `path`.
-pub(super) fn read(path: &Path) -> Vec<Asked> {
+pub(super) fn read(path: &Path) -> Vec<LoggedRequest> {
     let text = fs::read_to_string(path).unwrap();
     // A line that is being written has no end yet.
     let whole = text.rfind('\n').map_or("", |end| &text[..end]);

@@ -40,7 +40,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-pub(crate) use self::log::Asked;
+pub(crate) use self::log::LoggedRequest;
 pub(crate) use self::registry::PORT as REGISTRY_PORT;
 use crate::files::noise;
 use crate::helper_process;
@@ -105,12 +105,12 @@ impl FaultSource {
     }
 
     /// What was asked for so far, in the order in which the answers ended.
-    pub(crate) fn asked(&self) -> Vec<Asked> {
+    pub(crate) fn asked(&self) -> Vec<LoggedRequest> {
         log::read(&self.log)
     }
 
     /// What was asked for under `path`, given as to [`FaultSource::url`].
-    pub(crate) fn asked_for(&self, path: &str) -> Vec<Asked> {
+    pub(crate) fn asked_for(&self, path: &str) -> Vec<LoggedRequest> {
         let target = format!("/{path}");
         self.asked()
             .into_iter()
@@ -135,8 +135,8 @@ fn server_process() {
     let [storage, certificate, key] = words[2..] else {
         serve::forever(port, &Arc::new(serve::Server::new(log, None)));
     };
-    let shelves = registry::Shelves::open(storage.as_ref());
-    let server = Arc::new(serve::Server::new(log, Some(shelves)));
+    let images = registry::ImageStore::open(storage.as_ref());
+    let server = Arc::new(serve::Server::new(log, Some(images)));
     let tls = Arc::new(registry::tls(certificate.as_ref(), key.as_ref()));
     thread::scope(|scope| {
         scope.spawn(|| serve::forever_with_tls(registry::PORT, &tls, &server));

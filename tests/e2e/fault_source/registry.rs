@@ -22,7 +22,7 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use serde_json::Value;
 
-use super::response::{File, Manner, Response, plain, refuse};
+use super::response::{Delivery, File, Response, plain, refuse};
 use crate::http::Request;
 use crate::registries::Storage;
 
@@ -32,7 +32,7 @@ pub(crate) const PORT: u16 = 7443;
 const SMALLEST_LAYER_BYTES: usize = 16 * 1024;
 
 /// The images of another registry.
-pub(super) struct Shelves(Storage);
+pub(super) struct ImageStore(Storage);
 
 /// The TLS with which the registry is offered: HTTP/1.1 alone.
 pub(super) fn tls(certificate: &Path, key: &Path) -> ServerConfig {
@@ -47,7 +47,7 @@ pub(super) fn tls(certificate: &Path, key: &Path) -> ServerConfig {
         .unwrap()
 }
 
-impl Shelves {
+impl ImageStore {
     pub(super) fn open(storage: &Path) -> Self {
         Self(Storage::create(storage))
     }
@@ -99,17 +99,17 @@ impl Shelves {
             _ if small => file,
             "corrupt" => file.corrupted(),
             "corrupt-once" if first => file.corrupted(),
-            "truncate" if first => file.sent(Manner::EndInTheMiddle),
-            "reset" if first => file.sent(Manner::ResetInTheMiddle),
-            "stall" if first => file.sent(Manner::StallInTheMiddle),
-            "slow" => file.sent(Manner::Slow),
+            "truncate" if first => file.sent(Delivery::EndInTheMiddle),
+            "reset" if first => file.sent(Delivery::ResetInTheMiddle),
+            "stall" if first => file.sent(Delivery::StallInTheMiddle),
+            "slow" => file.sent(Delivery::Slow),
             "503" if first => {
                 let mut busy = refuse(503);
                 busy.wait = Duration::from_millis(10);
                 return Some(busy);
             }
             "no-range" => file.without_ranges(),
-            "no-length" => file.without_ranges().sent(Manner::Chunked),
+            "no-length" => file.without_ranges().sent(Delivery::Chunked),
             "plain" | "corrupt-once" | "truncate" | "reset" | "stall" | "503" => file,
             _ => return None,
         };

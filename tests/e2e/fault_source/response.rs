@@ -23,12 +23,12 @@ pub(super) struct Body {
     /// What Content-Length says, where there is one.
     pub(super) promised: usize,
     /// How it is sent.
-    pub(super) manner: Manner,
+    pub(super) delivery: Delivery,
 }
 
 /// How a body is sent.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Manner {
+pub(super) enum Delivery {
     /// As HTTP wants it.
     Plain,
     /// At the rate that all slow answers share.
@@ -58,7 +58,7 @@ pub(super) struct File {
     bytes: Vec<u8>,
     etag: Option<String>,
     ranges: bool,
-    manner: Manner,
+    delivery: Delivery,
     promises_more: bool,
 }
 
@@ -67,7 +67,7 @@ pub(super) fn answer(request: &Request, turn: usize, history: &Arc<History>) -> 
     let size = request.number("size").unwrap_or(DEFAULT_SIZE);
     let passing = turn < request.number("times").unwrap_or(DEFAULT_TIMES);
     let file = File::plain(content(0, size), "\"v0\"".to_owned());
-    let passing_manner = |manner| if passing { manner } else { Manner::Plain };
+    let transient_delivery = |delivery| if passing { delivery } else { Delivery::Plain };
     match fault(request) {
         "401" => refuse(401),
         "403" => refuse(403),
@@ -85,30 +85,30 @@ pub(super) fn answer(request: &Request, turn: usize, history: &Arc<History>) -> 
             ..file.answer(request)
         },
         "slow" => File {
-            manner: Manner::Slow,
+            delivery: Delivery::Slow,
             ..file
         }
         .answer(request),
         "reset" => File {
-            manner: passing_manner(Manner::ResetInTheMiddle),
+            delivery: transient_delivery(Delivery::ResetInTheMiddle),
             ..file
         }
         .answer(request),
         "stall" => File {
-            manner: passing_manner(Manner::StallInTheMiddle),
+            delivery: transient_delivery(Delivery::StallInTheMiddle),
             ..file
         }
         .answer(request),
         "change-etag" => {
             let version = changed(request, size, history);
-            let manner = match version {
-                0 => Manner::Until(change_after(request, size)),
-                _ => Manner::Plain,
+            let delivery = match version {
+                0 => Delivery::Until(change_after(request, size)),
+                _ => Delivery::Plain,
             };
             File {
                 bytes: content(version, size),
                 etag: Some(format!("\"v{version}\"")),
-                manner,
+                delivery,
                 ..file
             }
             .answer(request)
@@ -134,7 +134,7 @@ pub(super) fn answer(request: &Request, turn: usize, history: &Arc<History>) -> 
         .answer(request),
         "chunked" => File {
             ranges: false,
-            manner: Manner::Chunked,
+            delivery: Delivery::Chunked,
             ..file
         }
         .answer(request),
@@ -184,14 +184,14 @@ impl File {
             bytes,
             etag: Some(etag),
             ranges: true,
-            manner: Manner::Plain,
+            delivery: Delivery::Plain,
             promises_more: false,
         }
     }
 
     /// The same file, sent in another manner.
-    pub(super) fn sent(self, manner: Manner) -> Self {
-        Self { manner, ..self }
+    pub(super) fn sent(self, delivery: Delivery) -> Self {
+        Self { delivery, ..self }
     }
 
     /// The same file from a server that does not know ranges.
@@ -240,7 +240,7 @@ impl File {
         let body = Body {
             bytes,
             promised,
-            manner: self.manner,
+            delivery: self.delivery,
         };
         Response {
             status,
@@ -265,7 +265,7 @@ pub(super) fn plain(status: u16, bytes: Vec<u8>) -> Response {
     let body = Body {
         promised: bytes.len(),
         bytes,
-        manner: Manner::Plain,
+        delivery: Delivery::Plain,
     };
     Response {
         status,

@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 
-use super::log::{Asked, Log};
-use super::registry::Shelves;
-use super::response::{Manner, Response, answer};
+use super::log::{Log, LoggedRequest};
+use super::registry::ImageStore;
+use super::response::{Delivery, Response, answer};
 use crate::http::Request;
 
 /// How much is written at a time: the grain of rates and of the counted bytes.
@@ -87,11 +87,11 @@ pub(super) struct Server {
     history: Arc<History>,
     log: Log,
     /// The images of the registry, where there is one.
-    shelves: Option<Shelves>,
+    images: Option<ImageStore>,
 }
 
 impl Server {
-    pub(super) fn new(log: Log, shelves: Option<Shelves>) -> Self {
+    pub(super) fn new(log: Log, images: Option<ImageStore>) -> Self {
         let history = History {
             turns: Mutex::default(),
             sent: Mutex::default(),
@@ -100,7 +100,7 @@ impl Server {
         Self {
             history: Arc::new(history),
             log,
-            shelves,
+            images,
         }
     }
 }
@@ -112,7 +112,7 @@ pub(super) fn forever(port: u16, server: &Arc<Server>) -> ! {
     loop {
         let (stream, _from) = listener.accept().unwrap();
         let server = Arc::clone(server);
-        thread::spawn(move || converse(stream, &server));
+        thread::spawn(move || serve_connection(stream, &server));
     }
 }
 
@@ -123,27 +123,27 @@ pub(super) fn forever_with_tls(port: u16, tls: &Arc<ServerConfig>, server: &Arc<
         let (stream, _from) = listener.accept().unwrap();
         let connection = ServerConnection::new(Arc::clone(tls)).unwrap();
         let server = Arc::clone(server);
-        thread::spawn(move || converse(StreamOwned::new(connection, stream), &server));
+        thread::spawn(move || serve_connection(StreamOwned::new(connection, stream), &server));
     }
 }
 
 /// Answers the requests of one connection.
-fn converse(wire: impl Wire, server: &Server) {
+fn serve_connection(wire: impl Wire, server: &Server) {
     let Server {
         history,
         log,
-        shelves,
+        images,
     } = server;
     let mut requests = BufReader::new(wire);
     while let Some(request) = Request::read(&mut requests) {
         let turn = history.next_turn(&request);
-        let response = shelves
+        let response = images
             .as_ref()
-            .and_then(|shelves| shelves.answer(&request, turn))
+            .and_then(|images| images.answer(&request, turn))
             .unwrap_or_else(|| answer(&request, turn, history));
         let mut sent = 0;
         let ended = write(requests.get_mut(), &request, &response, history, &mut sent);
-        log.note(&Asked {
+        log.note(&LoggedRequest {
             method: request.method.clone(),
             target: request.target.clone(),
             range: request.header("range").map(str::to_owned),
@@ -168,20 +168,20 @@ fn write(
     sent: &mut usize,
 ) -> io::Result<()> {
     thread::sleep(response.wait);
-    let (bytes, manner) = (&response.body.bytes, response.body.manner);
+    let (bytes, delivery) = (&response.body.bytes, response.body.delivery);
     let mut head = Vec::new();
     write!(head, "HTTP/1.1 {} Fault\r\n", response.status)?;
     for (name, value) in &response.headers {
         write!(head, "{name}: {value}\r\n")?;
     }
-    match manner {
-        Manner::Chunked => write!(head, "Transfer-Encoding: chunked\r\n\r\n")?,
-        Manner::Plain
-        | Manner::Slow
-        | Manner::Until(_)
-        | Manner::ResetInTheMiddle
-        | Manner::StallInTheMiddle
-        | Manner::EndInTheMiddle => {
+    match delivery {
+        Delivery::Chunked => write!(head, "Transfer-Encoding: chunked\r\n\r\n")?,
+        Delivery::Plain
+        | Delivery::Slow
+        | Delivery::Until(_)
+        | Delivery::ResetInTheMiddle
+        | Delivery::StallInTheMiddle
+        | Delivery::EndInTheMiddle => {
             write!(head, "Content-Length: {}\r\n\r\n", response.body.promised)?;
         }
     }
@@ -190,8 +190,8 @@ fn write(
         return stream.flush();
     }
     let cut = matches!(
-        manner,
-        Manner::ResetInTheMiddle | Manner::StallInTheMiddle | Manner::EndInTheMiddle
+        delivery,
+        Delivery::ResetInTheMiddle | Delivery::StallInTheMiddle | Delivery::EndInTheMiddle
     );
     let whole = if cut {
         &bytes[..bytes.len() / 2]
@@ -199,13 +199,13 @@ fn write(
         bytes
     };
     for slice in whole.chunks(SLICE_BYTES) {
-        if matches!(manner, Manner::Until(end) if history.sent(&request.target) >= end) {
+        if matches!(delivery, Delivery::Until(end) if history.sent(&request.target) >= end) {
             return reset(stream);
         }
-        if manner == Manner::Slow {
+        if delivery == Delivery::Slow {
             history.wait_for_slow_line(slice.len());
         }
-        if manner == Manner::Chunked {
+        if delivery == Delivery::Chunked {
             // In one go: small writes of their own would wait for acknowledgements.
             let head = format!("{:x}\r\n", slice.len());
             stream.write_all(&[head.as_bytes(), slice, b"\r\n"].concat())?;
@@ -215,15 +215,17 @@ fn write(
         *sent += slice.len();
         history.note_sent(&request.target, slice.len());
     }
-    match manner {
-        Manner::Chunked => stream.write_all(b"0\r\n\r\n"),
-        Manner::ResetInTheMiddle => reset(stream),
-        Manner::StallInTheMiddle => {
+    match delivery {
+        Delivery::Chunked => stream.write_all(b"0\r\n\r\n"),
+        Delivery::ResetInTheMiddle => reset(stream),
+        Delivery::StallInTheMiddle => {
             thread::sleep(STALL);
             Err(io::ErrorKind::TimedOut.into())
         }
         // The connection ends there: less was sent than promised.
-        Manner::EndInTheMiddle | Manner::Plain | Manner::Slow | Manner::Until(_) => stream.flush(),
+        Delivery::EndInTheMiddle | Delivery::Plain | Delivery::Slow | Delivery::Until(_) => {
+            stream.flush()
+        }
     }
 }
 

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use super::netns::{self, Netns};
-use super::{FIRST_HOST, Host, LABS, Lab, SOURCE_PLACE, Shape, link, peer_name};
+use super::{FIRST_HOST, Host, LABS, Lab, SOURCE_INDEX, Shape, link, peer_name};
 
 /// The hosts' links, in the hosts' order, and what lies between them.
 pub(crate) struct Layout {
@@ -51,16 +51,16 @@ impl Layout {
             link::join(&switches[0], &second, trunk);
             switches.push(second);
         }
-        let plug = |tag: &str, place: u16, shape: Shape, zone: usize| {
-            Host::plug_in(number, tag, place, shape, &switches, zone, dir.path())
+        let plug = |tag: &str, index: u16, shape: Shape, zone: usize| {
+            Host::plug_in(number, tag, index, shape, &switches, zone, dir.path())
         };
-        let hosts = (0u16..).zip(&self.links).map(|(place, link)| {
-            let zone = usize::from(place) % switches.len();
-            plug(&peer_name(place), FIRST_HOST + place, *link, zone)
+        let hosts = (0u16..).zip(&self.links).map(|(index, link)| {
+            let zone = usize::from(index) % switches.len();
+            plug(&peer_name(index), FIRST_HOST + index, *link, zone)
         });
         let lab = Lab {
             hosts: hosts.collect(),
-            source: plug("source", SOURCE_PLACE, self.source_link, 0),
+            source: plug("source", SOURCE_INDEX, self.source_link, 0),
             switches,
             dir,
         };

@@ -61,7 +61,7 @@ pub(super) struct Machine {
 impl Machine {
     /// Builds a root for the host `name` in `dir`, which trusts `authority` (PEM) as it does the
     /// public ones, and has the files `etc` in its /etc.
-    pub(super) fn furnish(
+    pub(super) fn add_private_root(
         netns: &Netns,
         name: &str,
         dir: &Path,

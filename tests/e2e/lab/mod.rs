@@ -7,7 +7,7 @@
 //! ```
 //! [`Layout::in_two_zones`] makes two such switches, with a trunk between them, a shaped veth pair as well.
 //!
-//! A host sees the machine's files, with names of its own in /etc/hosts; [`Lab::furnish`] gives it files of
+//! A host sees the machine's files, with names of its own in /etc/hosts; [`Lab::add_private_root`] gives it files of
 //! its own as well, as container engines need.
 //!
 //! Everything is named after this process, and gone when the [`Lab`] is dropped. What a killed run left
@@ -70,8 +70,8 @@ impl Lab {
     }
 
     /// Gives the link of the host of that number another rate.
-    pub(crate) fn reshape(&self, place: usize, shape: Shape) {
-        let host = &self.hosts[place];
+    pub(crate) fn reshape(&self, index: usize, shape: Shape) {
+        let host = &self.hosts[index];
         link::reshape(&host.netns, &self.switches[host.zone], &host.port, shape);
     }
 
@@ -98,7 +98,7 @@ impl Lab {
 
     /// Gives every host a root of its own, in which `authority` (PEM) is one of the trusted ones and
     /// the source has the further names `aliases`. What ran on a host before does not move.
-    pub(crate) fn furnish(&mut self, authority: &str, aliases: &[&str]) {
+    pub(crate) fn add_private_root(&mut self, authority: &str, aliases: &[&str]) {
         let mut names = self.names();
         for alias in aliases {
             writeln!(names, "{} {alias}", self.source.v4).unwrap();
@@ -107,7 +107,7 @@ impl Lab {
         let lab = self.dir.path();
         for host in self.hosts.iter_mut().chain([&mut self.source]) {
             let machine =
-                Machine::furnish(&host.netns, &host.name, &host.dir, lab, authority, &etc);
+                Machine::add_private_root(&host.netns, &host.name, &host.dir, lab, authority, &etc);
             host.machine = Some(machine);
         }
     }
@@ -136,14 +136,14 @@ impl Lab {
 const NO_RESOLVER: &str = "nameserver 127.0.0.1\noptions attempts:1 timeout:1\n";
 
 /// The source's place on the lab's subnet, and the first host's.
-const SOURCE_PLACE: u16 = 1;
+const SOURCE_INDEX: u16 = 1;
 const FIRST_HOST: u16 = 10;
 
 /// `peer-a` … `peer-z`, then `peer-27` and on.
-fn peer_name(place: u16) -> String {
-    match u8::try_from(place) {
+fn peer_name(index: u16) -> String {
+    match u8::try_from(index) {
         Ok(small @ 0..26) => format!("peer-{}", char::from(b'a' + small)),
-        _ => format!("peer-{}", place + 1),
+        _ => format!("peer-{}", index + 1),
     }
 }
 
@@ -175,21 +175,21 @@ impl Host {
     fn plug_in(
         number: u32,
         tag: &str,
-        place: u16,
+        index: u16,
         shape: Shape,
         switches: &[Netns],
         zone: usize,
         dir: &Path,
     ) -> Self {
         let netns = Netns::create(number, tag);
-        let [high, low] = place.to_be_bytes();
+        let [high, low] = index.to_be_bytes();
         let v4 = Ipv4Addr::new(10, 99, high, low);
-        let v6 = Ipv6Addr::new(0xfd99, 0, 0, 0, 0, 0, 0, place);
-        let port = format!("p{place}");
+        let v6 = Ipv6Addr::new(0xfd99, 0, 0, 0, 0, 0, 0, index);
+        let port = format!("p{index}");
         link::plug(&netns, &switches[zone], &port, v4, v6, shape);
         let dir = dir.join(tag);
         fs::create_dir(&dir).unwrap();
-        let name = if place == SOURCE_PLACE {
+        let name = if index == SOURCE_INDEX {
             SOURCE_NAME.to_owned()
         } else {
             tag.to_owned()

@@ -278,7 +278,7 @@ fn read_lossy(path: &Path) -> String {
 }
 
 #[test]
-fn processor_time_is_read_even_when_the_name_has_spaces_and_brackets() {
+fn cpu_time_is_parsed_despite_odd_process_names() {
     let stat = "42 (a) b (c)) S 1 42 42 0 -1 4194560 1 0 0 0 150 50 0 0 20 0 1 0 1";
     assert_eq!(cpu_time(stat), Duration::from_secs(2));
 }

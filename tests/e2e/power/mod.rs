@@ -24,7 +24,7 @@ const SEED: u64 = 11;
 const SOMETHING: u64 = 1_000_000;
 
 #[test]
-fn no_block_is_believed_that_a_loss_of_power_took() {
+fn blocks_lost_in_power_cuts_are_not_trusted() {
     let Some(_turn) = share_turn(&["nginx"]) else {
         return;
     };
@@ -101,7 +101,7 @@ impl Left {
 const OLD: &[u8] = b"old";
 
 #[test]
-fn an_output_is_whole_or_visibly_short_after_a_loss_of_power() {
+fn power_cuts_leave_outputs_whole_or_visibly_short() {
     let Some(_turn) = share_turn(&["nginx", "mkfs.ext4", "mount", "umount", "python3"]) else {
         return;
     };

@@ -14,17 +14,17 @@ use fuser::{
     ReplyWrite, Request, TimeOrNow, WriteFlags,
 };
 
-use super::platter::{Node, Platter, to_usize};
+use super::platter::{DiskModel, Node, to_usize};
 
 /// The kernel remembers nothing: what it asks is answered from the platter each time.
-const NO_TIME: Duration = Duration::ZERO;
+const ZERO_TTL: Duration = Duration::ZERO;
 /// In blocks of 4 KiB: 64 GiB, most of it free.
 const BLOCKS: u64 = 16 << 20;
 const BLOCK_BYTES: u32 = 4096;
 
 /// A disk whose power can be cut; unmounted on drop.
 pub(super) struct Disk {
-    platter: Arc<Mutex<Platter>>,
+    platter: Arc<Mutex<DiskModel>>,
     _session: BackgroundSession,
 }
 
@@ -41,7 +41,7 @@ pub(super) fn make_device() {
 impl Disk {
     pub(super) fn mount(at: &Path, seed: u64) -> Self {
         fs::create_dir_all(at).unwrap();
-        let platter = Arc::new(Mutex::new(Platter::new(seed)));
+        let platter = Arc::new(Mutex::new(DiskModel::new(seed)));
         let mut config = Config::default();
         config.mount_options = vec![MountOption::FSName("power-cut".to_owned())];
         let session = fuser::spawn_mount(Service(Arc::clone(&platter)), at, &config);
@@ -57,11 +57,11 @@ impl Disk {
     }
 }
 
-fn lock(platter: &Mutex<Platter>) -> MutexGuard<'_, Platter> {
+fn lock(platter: &Mutex<DiskModel>) -> MutexGuard<'_, DiskModel> {
     platter.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-struct Service(Arc<Mutex<Platter>>);
+struct Service(Arc<Mutex<DiskModel>>);
 
 impl Service {
     fn on<T>(&self, number: INodeNo, act: impl FnOnce(&mut Node) -> T) -> Result<T, Errno> {
@@ -108,14 +108,14 @@ fn answer(reply: ReplyEmpty, done: Result<(), Errno>) {
 
 fn answer_entry(reply: ReplyEntry, found: Result<FileAttr, Errno>) {
     match found {
-        Ok(found) => reply.entry(&NO_TIME, &found, Generation(0)),
+        Ok(found) => reply.entry(&ZERO_TTL, &found, Generation(0)),
         Err(error) => reply.error(error),
     }
 }
 
 fn answer_attributes(reply: ReplyAttr, found: Result<FileAttr, Errno>) {
     match found {
-        Ok(found) => reply.attr(&NO_TIME, &found),
+        Ok(found) => reply.attr(&ZERO_TTL, &found),
         Err(error) => reply.error(error),
     }
 }
@@ -208,7 +208,7 @@ impl Filesystem for Service {
         let node = Node::new(FileType::RegularFile, mode, owner(request));
         match self.make(parent, name, node) {
             Ok(new) => reply.created(
-                &NO_TIME,
+                &ZERO_TTL,
                 &new,
                 Generation(0),
                 FileHandle(0),

@@ -98,13 +98,13 @@ impl Node {
     }
 }
 
-pub(super) struct Platter {
+pub(super) struct DiskModel {
     nodes: BTreeMap<u64, Node>,
     next: u64,
     dice: Dice,
 }
 
-impl Platter {
+impl DiskModel {
     pub(super) fn new(seed: u64) -> Self {
         let root = Node::new(FileType::Directory, 0o700, (0, 0));
         Self {
@@ -170,9 +170,9 @@ pub(super) fn to_usize(bytes: u64) -> usize {
 }
 
 #[test]
-fn what_was_synced_stays_and_each_page_of_the_rest_is_old_or_new() {
+fn a_power_cut_loses_only_unsynced_pages() {
     let page = |content: u8| vec![content; to_usize(PAGE_BYTES)];
-    let mut platter = Platter::new(5);
+    let mut platter = DiskModel::new(5);
     let file = Node::new(FileType::RegularFile, 0o600, (0, 0));
     let number = platter.make(ROOT, OsStr::new("file"), file).unwrap();
     let file = platter.node(number).unwrap();

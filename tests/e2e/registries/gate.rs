@@ -78,11 +78,11 @@ impl Gate {
 #[test]
 #[ignore = "helper process that other tests start"]
 fn server_process() {
-    serve_if_told();
+    serve_if_requested();
 }
 
 /// Serves until it is killed, when this process was started to be the gate.
-pub(crate) fn serve_if_told() {
+pub(crate) fn serve_if_requested() {
     let Ok(parameters) = env::var(SERVE) else {
         return;
     };

@@ -49,7 +49,7 @@ pub(crate) const PROGRAMS: [&str; 4] = ["docker-registry", "nginx", "htpasswd", 
 const START_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// How a docker-registry behind nginx decides who may enter, and where it listens.
-struct Door {
+struct Backend {
     port: u16,
     /// The `auth` part of its configuration.
     auth: String,
@@ -93,7 +93,7 @@ impl Registries {
     pub(crate) fn open(lab: &mut Lab) -> Self {
         let dir = lab.dir().join("registries");
         let authority = Authority::create(&dir.join("certificates"));
-        lab.furnish(&authority.pem(), &NAMES);
+        lab.add_private_root(&authority.pem(), &NAMES);
         let host = lab.source();
         let others: Vec<_> = NAMES.into_iter().filter(|name| *name != SITE).collect();
         let all = authority.identify("all", &others, &[host.v4()]);
@@ -101,38 +101,38 @@ impl Registries {
         let storage = Storage::create(&dir.join("storage"));
         let gate = Gate::start(host, &all, &dir);
         let mut servers = Vec::new();
-        for (name, door) in [
+        for (name, backend) in [
             (
                 "open",
-                Door {
+                Backend {
                     port: nginx::OPEN,
                     auth: String::new(),
                 },
             ),
             (
                 "basic",
-                Door {
+                Backend {
                     port: nginx::BASIC,
                     auth: by_password(&dir),
                 },
             ),
             (
                 "token",
-                Door {
+                Backend {
                     port: nginx::TOKEN,
                     auth: by_token("https://auth.test/token", "token.test", &all),
                 },
             ),
             (
                 "hub",
-                Door {
+                Backend {
                     port: nginx::HUB,
                     auth: by_token("https://auth.docker.io/token", "registry.docker.io", &all),
                 },
             ),
         ] {
             let file = dir.join(format!("{name}.yml"));
-            fs::write(&file, registry_configuration(&door, &storage)).unwrap();
+            fs::write(&file, registry_configuration(&backend, &storage)).unwrap();
             let mut command = host.command(program("docker-registry").unwrap());
             command.arg("serve").arg(&file);
             servers.push(Process::start(
@@ -302,7 +302,7 @@ fn by_token(realm: &str, service: &str, signer: &Identity) -> String {
     )
 }
 
-fn registry_configuration(door: &Door, storage: &Storage) -> String {
+fn registry_configuration(backend: &Backend, storage: &Storage) -> String {
     format!(
         "version: 0.1
 log:
@@ -318,7 +318,7 @@ http:
   relativeurls: false
 {}",
         storage.dir().display(),
-        door.port,
-        door.auth
+        backend.port,
+        backend.auth
     )
 }

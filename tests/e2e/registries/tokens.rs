@@ -132,7 +132,7 @@ pub(super) fn nonce() -> String {
 }
 
 #[test]
-fn bob_is_not_granted_what_is_private_and_nobody_but_alice_may_push() {
+fn only_alice_may_push_or_pull_private_images() {
     let pull = |name: &str| format!("repository:{name}:pull,push");
     let actions = |user, name: &str| granted(user, &pull(name)).unwrap()["actions"].clone();
     assert_eq!(actions(Some(ALICE), "private/a"), json!(["pull", "push"]));

@@ -76,7 +76,7 @@ const GRACE: Duration = Duration::from_secs(20);
 /// Failures after which there is enough to look at.
 const MAX_FAILURES: usize = 20;
 /// Downloads between two lines that say how far it is.
-const TOLD_EVERY: u64 = 1000;
+const REPORT_EVERY: u64 = 1000;
 
 /// Counts of finished downloads.
 #[derive(Default)]
@@ -119,7 +119,7 @@ async fn random_answers_never_give_a_wrong_byte() {
         let Some(one) = running.join_next_with_id().await else {
             break;
         };
-        let before = tally.done / TOLD_EVERY;
+        let before = tally.done / REPORT_EVERY;
         match one {
             Ok((task, one)) => {
                 numbers_of.remove(&task);
@@ -130,7 +130,7 @@ async fn random_answers_never_give_a_wrong_byte() {
                 tally.fail(Case { seed, number }, &error.to_string());
             }
         }
-        if tally.done / TOLD_EVERY > before {
+        if tally.done / REPORT_EVERY > before {
             eprintln!("{}", tally.to_text(began.elapsed()));
         }
     }

@@ -9,7 +9,7 @@ use std::sync::{Arc, MutexGuard};
 use std::thread;
 use std::time::{Duration, SystemTime};
 
-use super::{Asked, Ending, Shared, State, Wire};
+use super::{Ending, LoggedRequest, Shared, State, Wire};
 use crate::http::Request;
 
 /// Written at once; between two slices the server notices that the client has left.
@@ -68,7 +68,7 @@ impl Exchange<'_> {
     }
 
     /// The requests that this host has sent so far, the current one included.
-    pub(crate) fn of_this_host(&self) -> Vec<Asked> {
+    pub(crate) fn of_this_host(&self) -> Vec<LoggedRequest> {
         let by = self.request.header("user-agent");
         let state = self.state();
         let own = state.log.iter().filter(|asked| asked.by.as_deref() == by);

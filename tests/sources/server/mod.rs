@@ -64,14 +64,14 @@ impl Shared {
 #[derive(Default)]
 pub(crate) struct State {
     /// The requests so far, the current one included.
-    pub(crate) log: Vec<Asked>,
+    pub(crate) log: Vec<LoggedRequest>,
     /// A counter that only the script uses.
     pub(crate) number: usize,
 }
 
 /// One request, as the server's log has it.
 #[derive(Debug, Clone)]
-pub(crate) struct Asked {
+pub(crate) struct LoggedRequest {
     /// Path and query.
     pub(crate) target: String,
     /// The host that asked, as its `User-Agent` says.
@@ -128,7 +128,7 @@ impl Source {
     }
 
     /// The requests so far.
-    pub(crate) fn log(&self) -> Vec<Asked> {
+    pub(crate) fn log(&self) -> Vec<LoggedRequest> {
         self.shared.state.lock().unwrap().log.clone()
     }
 
@@ -179,7 +179,7 @@ fn accept(listener: TcpListener, tls: Option<&Arc<ServerConfig>>, shared: &Arc<S
             let number = kept.as_raw_fd();
             shared.connections.lock().unwrap().insert(number, kept);
             // The client has left, or the script wants the connection closed.
-            let _ = converse(stream, tls, &shared);
+            let _ = serve_connection(stream, tls, &shared);
             shared.connections.lock().unwrap().remove(&number);
         });
     }
@@ -187,7 +187,7 @@ fn accept(listener: TcpListener, tls: Option<&Arc<ServerConfig>>, shared: &Arc<S
 }
 
 /// Answers the requests of one connection.
-fn converse(
+fn serve_connection(
     stream: TcpStream,
     tls: Option<Arc<ServerConfig>>,
     shared: &Arc<Shared>,
@@ -207,7 +207,7 @@ fn converse(
     while let Some(request) = Request::read(&mut wire) {
         let turn = {
             let mut state = shared.state.lock().unwrap();
-            state.log.push(Asked {
+            state.log.push(LoggedRequest {
                 target: request.target.clone(),
                 by: request.header("user-agent").map(str::to_owned),
                 at: shared.started.elapsed(),
@@ -235,7 +235,7 @@ fn converse(
             }
         }
     }
-    wire.get_mut().farewell();
+    wire.get_mut().close_notify();
     // The client reads what is under way before it sees the end; a reset would destroy it.
     let _ = socket.shutdown(Shutdown::Write);
     socket.set_read_timeout(Some(Duration::from_secs(5)))?;
@@ -254,15 +254,15 @@ enum Ending {
 /// A connection, with TLS or without.
 trait Wire: Read + Write + Send {
     /// Says that nothing follows, where the protocol has a word for it.
-    fn farewell(&mut self);
+    fn close_notify(&mut self);
 }
 
 impl Wire for TcpStream {
-    fn farewell(&mut self) {}
+    fn close_notify(&mut self) {}
 }
 
 impl Wire for StreamOwned<ServerConnection, TcpStream> {
-    fn farewell(&mut self) {
+    fn close_notify(&mut self) {
         self.conn.send_close_notify();
         // The client may be gone.
         let _ = self.flush();

@@ -98,7 +98,7 @@ fn a_file_grows_only_from_its_front() {
 }
 
 #[test]
-fn a_download_that_is_left_leaves_the_old_file_and_nothing_else() {
+fn an_abandoned_download_keeps_only_the_old_file() {
     let folder = TempDir::new().unwrap();
     let path = folder.path().join("out");
     fs::write(&path, "old").unwrap();
@@ -119,21 +119,21 @@ fn a_download_whose_process_is_killed_leaves_nothing() {
     output.advance(&progress(0..5, 5)).unwrap();
     // Killed, it drops nothing.
     std::mem::forget(output);
-    if knows_nameless_files(&folder) {
+    if supports_tmpfile(&folder) {
         assert_eq!(names(&folder), [""; 0]);
     } else {
         skip("needs a file system with O_TMPFILE");
     }
 }
 
-fn knows_nameless_files(folder: &TempDir) -> bool {
+fn supports_tmpfile(folder: &TempDir) -> bool {
     use rustix::fs::{Mode, OFlags, open};
     let flags = OFlags::TMPFILE | OFlags::WRONLY;
     open(folder.path(), flags, Mode::from_raw_mode(0o600)).is_ok()
 }
 
 #[test]
-fn a_replaced_file_keeps_its_mode_and_its_links() {
+fn a_replaced_file_keeps_mode_and_symlinks() {
     let folder = TempDir::new().unwrap();
     let (path, link) = (folder.path().join("out"), folder.path().join("link"));
     fs::write(&path, "old and longer than the new").unwrap();
@@ -151,7 +151,7 @@ fn a_replaced_file_keeps_its_mode_and_its_links() {
 }
 
 #[test]
-fn what_a_link_names_is_made_if_it_is_not_there() {
+fn a_dangling_symlink_gets_its_target_created() {
     let folder = TempDir::new().unwrap();
     let link = folder.path().join("link");
     symlink("further", &link).unwrap();
@@ -215,7 +215,7 @@ fn a_file_that_another_user_makes_meanwhile_gets_nothing() {
 }
 
 #[test]
-fn a_range_begins_at_the_front_of_the_file() {
+fn a_range_is_written_at_offset_zero() {
     let folder = TempDir::new().unwrap();
     let path = folder.path().join("out");
     for (range, expected) in [
@@ -257,7 +257,7 @@ fn pipe(folder: &TempDir) -> (Output, io::PipeReader) {
 }
 
 #[test]
-fn what_is_no_regular_file_is_written_in_order() {
+fn special_files_are_written_in_order() {
     let folder = TempDir::new().unwrap();
     let (mut output, mut reader) = pipe(&folder);
     output.start(&started(&folder, CONTENT, 1)).unwrap();
@@ -272,7 +272,7 @@ fn what_is_no_regular_file_is_written_in_order() {
 }
 
 #[test]
-fn a_stream_goes_on_with_the_same_version_only() {
+fn a_stream_resumes_only_with_the_same_version() {
     let folder = TempDir::new().unwrap();
     let (mut output, mut reader) = pipe(&folder);
     output.start(&started(&folder, CONTENT, 1)).unwrap();
@@ -293,7 +293,7 @@ fn a_stream_goes_on_with_the_same_version_only() {
 }
 
 #[test]
-fn a_stream_does_not_go_on_behind_bytes_that_were_found_false() {
+fn a_stream_fails_after_writing_corrupt_bytes() {
     let folder = TempDir::new().unwrap();
     let (mut output, mut reader) = pipe(&folder);
     output.start(&started(&folder, b"01x3456789", 1)).unwrap();
@@ -312,7 +312,7 @@ fn a_stream_does_not_go_on_behind_bytes_that_were_found_false() {
 }
 
 #[test]
-fn a_stream_that_has_all_its_bytes_is_compared_too() {
+fn a_complete_stream_is_verified_after_a_restart() {
     let folder = TempDir::new().unwrap();
     for (written, is_right) in [(&b"01x3456789"[..], false), (CONTENT, true)] {
         let (mut output, _reader) = pipe(&folder);
@@ -325,7 +325,7 @@ fn a_stream_that_has_all_its_bytes_is_compared_too() {
 }
 
 #[test]
-fn a_stream_does_not_go_on_from_a_pipe_that_has_other_bytes() {
+fn a_stream_rejects_a_pipe_with_different_bytes() {
     let folder = TempDir::new().unwrap();
     let (mut output, mut reader) = pipe(&folder);
     output.start(&started(&folder, b"01x3456789", 1)).unwrap();
@@ -355,7 +355,7 @@ fn a_stream_that_has_not_begun_starts_over() {
 }
 
 #[test]
-fn where_nothing_can_be_written_is_said_before_the_download() {
+fn an_unwritable_output_fails_before_the_download() {
     let folder = TempDir::new().unwrap();
     assert!(
         Output::open(
@@ -374,7 +374,7 @@ fn where_nothing_can_be_written_is_said_before_the_download() {
 }
 
 #[test]
-fn a_write_that_nobody_wants_any_more_ends() {
+fn a_cancelled_write_stops() {
     let folder = TempDir::new().unwrap();
     let stop = CancellationToken::new();
     let mut output = Output::open(&folder.path().join("out"), None, stop.clone()).unwrap();
@@ -402,7 +402,7 @@ fn piped(version: u8, length: Option<u64>) -> (Started, io::PipeWriter) {
 }
 
 #[test]
-fn a_file_is_made_of_what_comes_through_a_pipe() {
+fn a_file_is_written_from_a_pipe() {
     let folder = TempDir::new().unwrap();
     let path = folder.path().join("out");
     let mut output = Output::open(&path, None, CancellationToken::new()).unwrap();
@@ -416,7 +416,7 @@ fn a_file_is_made_of_what_comes_through_a_pipe() {
 }
 
 #[test]
-fn a_part_comes_through_a_pipe_from_its_first_byte_on() {
+fn a_piped_range_starts_at_its_first_byte() {
     let folder = TempDir::new().unwrap();
     let path = folder.path().join("out");
     let range = Some((3, Some(7)));
@@ -445,7 +445,7 @@ fn a_pipe_that_ends_early_makes_no_file() {
 }
 
 #[test]
-fn an_old_file_outlives_a_pipe_that_ends_early() {
+fn an_old_file_outlives_a_truncated_pipe() {
     let folder = TempDir::new().unwrap();
     let path = folder.path().join("out");
     fs::write(&path, "old").unwrap();
@@ -463,7 +463,7 @@ fn an_old_file_outlives_a_pipe_that_ends_early() {
 }
 
 #[test]
-fn a_stream_goes_on_from_a_file_to_a_pipe_that_repeats_what_was_written() {
+fn a_stream_resumes_from_a_matching_pipe() {
     let folder = TempDir::new().unwrap();
     let (mut output, mut reader) = pipe(&folder);
     output.start(&started(&folder, CONTENT, 1)).unwrap();
