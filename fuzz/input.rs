@@ -1,6 +1,6 @@
-//! Cuts what a fuzzer gives into the parts that a target needs.
+//! Splits a fuzzer's input into the values that a target needs.
 
-/// Bytes that are taken from the front.
+/// The remaining input, consumed from the front.
 #[derive(Debug)]
 pub struct Input<'a>(pub &'a [u8]);
 
@@ -12,7 +12,7 @@ impl<'a> Input<'a> {
         Some(*first)
     }
 
-    /// The next bytes; zeros behind the end.
+    /// The next `N` bytes, padded with zeros at the end of the input.
     pub fn array<const N: usize>(&mut self) -> [u8; N] {
         let mut array = [0; N];
         let (front, rest) = self.0.split_at(N.min(self.0.len()));

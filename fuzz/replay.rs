@@ -1,4 +1,4 @@
-//! Runs fuzz targets over their committed corpus: what once was found is looked for at every `cargo test`.
+//! Runs fuzz targets over their committed corpus, as regression tests in `cargo test`.
 
 use std::fs;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -7,7 +7,7 @@ use std::path::Path;
 /// A target's name and body.
 pub(super) type Target = (&'static str, fn(&[u8]));
 
-/// Runs every input of every target; names those that fail.
+/// Runs every input of every target, then panics with the paths of those that failed.
 pub(super) fn replay(targets: &[Target]) {
     let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("../fuzz/corpus");
     let mut failed = Vec::new();

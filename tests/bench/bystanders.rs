@@ -1,4 +1,4 @@
-//! What a download costs the members that take no part in it.
+//! Measures the CPU time that a download costs uninvolved members.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -11,7 +11,7 @@ use crate::files::noise;
 use crate::lab::{Lab, Shape, run_all};
 use crate::origin::Origin;
 
-/// What is measured.
+/// The options of this benchmark.
 #[derive(clap::Args)]
 pub(crate) struct Plan {
     /// How many nodes.
@@ -23,7 +23,7 @@ pub(crate) struct Plan {
     /// The size of each file.
     #[arg(long, default_value = "50MB")]
     file: ByteSize,
-    /// Files, one after the other.
+    /// The number of files, downloaded one after the other.
     #[arg(long, default_value_t = 5)]
     files: usize,
     /// How long the nodes are watched, at rest and then with the downloads.
@@ -32,7 +32,7 @@ pub(crate) struct Plan {
 }
 
 const TIMEOUT: Duration = Duration::from_mins(5);
-/// What the join itself costs must not count.
+/// The delay that keeps the cost of joining out of the measurement.
 const SETTLE: Duration = Duration::from_secs(30);
 
 /// Watches all nodes at rest, and for as long again while some of them download.
@@ -87,7 +87,7 @@ fn name_of(number: usize) -> String {
     format!("file-{number}")
 }
 
-/// Processor seconds that both groups use within the window, during which `act` runs.
+/// Returns the CPU seconds that each group uses within `window`, during which `act` runs.
 fn watch(
     takers: &[Node<'_>],
     others: &[Node<'_>],

@@ -1,4 +1,4 @@
-//! What one more small file costs a node that has many in its cache.
+//! Measures the cost of one more small file on a node with many cached files.
 
 use std::path::Path;
 use std::thread;
@@ -17,10 +17,10 @@ use crate::files::noise;
 use crate::lab::{Lab, Shape};
 use crate::origin::Origin;
 
-/// What is measured.
+/// The options of this benchmark.
 #[derive(clap::Args)]
 pub(crate) struct Plan {
-    /// How many files the cache has when the next thousand are measured; lowest first.
+    /// The numbers of cached files at which to measure, in ascending order.
     #[arg(long, value_delimiter = ',', default_value = "1000,10000,100000")]
     files: Vec<u32>,
     /// The size of each.
@@ -28,11 +28,11 @@ pub(crate) struct Plan {
     file: ByteSize,
 }
 
-/// New files whose cost is measured. The first are not: they pay for what the process does once.
+/// The number of files measured at each step. Earlier files are excluded, because they include one-time costs.
 const SAMPLE: u32 = 1000;
-/// Downloads at once.
+/// The number of concurrent downloads.
 const READERS: u32 = 16;
-/// The cache is written and its index committed a moment behind the downloads.
+/// The time allowed for cache writes and index commits, which lag behind the downloads.
 const SETTLE: Duration = Duration::from_secs(2);
 /// How often each command is timed.
 const RUNS: u32 = 5;
@@ -62,7 +62,7 @@ pub(crate) fn measure(plan: &Plan) -> Report {
     let mut next = 0;
     for &files in &plan.files {
         let node = &cluster.nodes()[0];
-        // The sample is the last that comes.
+        // The last files of a step are the sample.
         let first = files.saturating_sub(SAMPLE).max(next);
         runtime.block_on(fetch(&origin, node.data(), next..first));
         thread::sleep(SETTLE);
@@ -94,7 +94,7 @@ pub(crate) fn measure(plan: &Plan) -> Report {
     report
 }
 
-/// Has the node whose data is in that folder download the files of these numbers. They differ in their names alone.
+/// Downloads the numbered files through the node in `data`. They differ only in their URLs.
 async fn fetch(
     origin: &Origin,
     data: &Path,
@@ -126,7 +126,7 @@ fn time_of(node: &Node<'_>, word: &str) -> f64 {
     median((0..RUNS).map(run).collect())
 }
 
-/// How long the node takes until it answers, after it was stopped.
+/// Restarts the node and returns the time until it responds.
 fn restart(node: &mut Node<'_>) -> Duration {
     node.process().signal(rustix::process::Signal::TERM);
     node.process().wait();

@@ -1,4 +1,4 @@
-//! What a benchmark found, as a table and as JSON.
+//! Benchmark results, as a table and as JSON.
 
 use std::fmt::Write as _;
 
@@ -24,7 +24,7 @@ impl Report {
         }
     }
 
-    /// Adds something that holds for all rows.
+    /// Adds a value that applies to all rows.
     pub(crate) fn fact(&mut self, name: &str, value: impl Into<Value>) {
         self.facts.push((name.to_owned(), value.into()));
     }
@@ -94,7 +94,7 @@ pub(crate) fn float(count: u64) -> f64 {
     count as f64
 }
 
-/// A size as the length of something in memory.
+/// Converts a size to a buffer length.
 pub(crate) fn length(size: ByteSize) -> usize {
     usize::try_from(size.0).unwrap()
 }

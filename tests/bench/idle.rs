@@ -1,4 +1,4 @@
-//! A cluster at rest.
+//! Measures an idle cluster.
 
 use std::thread;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use crate::cluster::{Cluster, Options};
 use crate::figures::{Report, float, median};
 use crate::lab::{Host, Lab, Shape};
 
-/// What is measured.
+/// The options of this benchmark.
 #[derive(clap::Args)]
 pub(crate) struct Plan {
     /// How many nodes.
@@ -19,10 +19,10 @@ pub(crate) struct Plan {
 }
 
 const TIMEOUT: Duration = Duration::from_mins(1);
-/// What the join itself sends must not count.
+/// The delay that keeps the cost of joining out of the measurement.
 const SETTLE: Duration = Duration::from_secs(5);
 
-/// Starts all, waits, watches, kills one and waits until all others know.
+/// Measures idle nodes, then kills one and measures how long the others take to notice.
 pub(crate) fn measure(plan: &Plan) -> Report {
     let lab = Lab::new(plan.hosts, Shape::Mbit(100), Shape::Mbit(100));
     let mut cluster = Cluster::prepare(&lab, &Options::default());

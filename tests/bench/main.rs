@@ -1,9 +1,9 @@
-//! Benchmarks on shaped links, beside curl, libtorrent and docker.
+//! Benchmarks on shaped links, compared with curl, libtorrent and docker.
 //!
 //! ```text
 //! cargo test --release -p dfnode-cli --test bench -- flash-crowd --hosts 8 --mbit 100 --file 100MB
 //! ```
-//! A plain `cargo test` runs this too, without arguments: then it only says how it is used.
+//! A plain `cargo test` runs this too, without arguments: then it only prints a usage hint.
 #![expect(
     clippy::unwrap_used,
     clippy::disallowed_methods,
@@ -84,7 +84,7 @@ use clap::{CommandFactory as _, Parser};
 #[derive(Parser)]
 #[command(name = "bench")]
 struct Arguments {
-    /// What to measure.
+    /// The benchmark to run.
     #[command(subcommand)]
     what: Benchmark,
     /// Print one JSON object instead of a table.
@@ -96,25 +96,25 @@ struct Arguments {
 enum Benchmark {
     /// All hosts ask for one file at once: dfnode, curl and libtorrent against the bound.
     FlashCrowd(flash_crowd::Plan),
-    /// A file of one block that a neighbour holds, beside curl from nginx.
+    /// A file of one block that a neighbour holds, compared with curl from nginx.
     Small(small::Plan),
-    /// One big file between two nodes over an unshaped link, beside nginx and curl over TLS.
+    /// One big file between two nodes over an unshaped link, compared with nginx and curl over TLS.
     Pair(pair::Plan),
-    /// All hosts pull an image with docker at once: through the nodes, and by themselves.
+    /// All hosts pull an image with docker at once: through the nodes, and directly.
     Pull(pull::Plan),
-    /// What the proxy adds to a request, and how fast it gives what it has.
+    /// Measures the latency that the proxy adds, and its throughput for cached blobs.
     Proxy(proxy::Plan),
-    /// What a cluster at rest costs: bytes on the link, memory, time to notice.
+    /// Measures an idle cluster: traffic, memory, and the time to detect a failure.
     Idle(idle::Plan),
-    /// What a download costs the members that take no part in it.
+    /// Measures the CPU time that a download costs uninvolved members.
     Bystanders(bystanders::Plan),
-    /// What one more small file costs a node that has many in its cache.
+    /// Measures the cost of one more small file on a node with many cached files.
     Cache(cache::Plan),
 }
 
 fn main() {
     registries::gate::serve_if_requested();
-    // `cargo test` runs every test binary, and hands on flags that are meant for the others.
+    // `cargo test` runs every test binary, and passes flags that are meant for the others.
     let asked = std::env::args()
         .nth(1)
         .is_some_and(|first| !first.starts_with('-') || first == "--help");

@@ -1,4 +1,4 @@
-//! How fast one node feeds another, and what a byte costs.
+//! Measures throughput and CPU cost between two nodes.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -12,22 +12,22 @@ use crate::files::{noise, sha256, sha256_of};
 use crate::lab::{Job, Lab, Shape};
 use crate::origin::Origin;
 
-/// What is measured.
+/// The options of this benchmark.
 #[derive(clap::Args)]
 pub(crate) struct Plan {
     /// The file's size.
     #[arg(long, default_value = "1GiB")]
     file: ByteSize,
-    /// How often; the medians are shown.
+    /// The number of runs; the medians are shown.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     runs: u32,
 }
 
 const TIMEOUT: Duration = Duration::from_mins(5);
-/// How often a transfer holds the file in memory, at most: as the cache, as the output, and on its way.
+/// The most copies of the file that a transfer holds in memory: cache, output, and data in flight.
 const COPIES_IN_MEMORY: u64 = 3;
 
-/// Bytes a second, and processor seconds per GiB of sender and receiver.
+/// The throughput, and the CPU seconds per GiB of sender and receiver.
 struct Transfer {
     mib_per_sec: f64,
     sender_cpu: f64,
@@ -45,7 +45,7 @@ impl Transfer {
     }
 }
 
-/// Both transfers cross the same two unshaped cables, end in a file, and are encrypted.
+/// Both transfers cross the same two unshaped links, end in a file, and are encrypted.
 pub(crate) fn measure(plan: &Plan) -> Report {
     let (mut ours, mut theirs) = (Vec::new(), Vec::new());
     for run in 0..plan.runs {
@@ -126,8 +126,8 @@ fn between_nodes(bytes: ByteSize, lab: &Lab, origin: &Origin, digest: &str) -> T
     )
 }
 
-/// Makes the machine take from its own host the memory that the transfer will fill: a virtual machine gives free
-/// memory back after seconds, and to touch it again costs ten times what writing it does.
+/// Faults in the memory that the transfer will fill. A virtual machine returns free memory to its hypervisor within
+/// seconds, and touching it again costs ten times as much as a write.
 fn warm_up(bytes: ByteSize, lab: &Lab) {
     let path = lab.hosts()[1].dir().join("scratch");
     let chunk = vec![1; 1 << 20];

@@ -1,4 +1,4 @@
-//! What the proxy adds to a request that it only passes on, and how fast it gives what it has.
+//! Measures the latency that the proxy adds, and its throughput for cached blobs.
 
 use dfnode_node::limits::ByteSize;
 
@@ -8,10 +8,10 @@ use crate::lab::{Host, Job, Lab, Shape};
 use crate::proxied;
 use crate::registries::{Image, Registries, curl};
 
-/// What is measured.
+/// The options of this benchmark.
 #[derive(clap::Args)]
 pub(crate) struct Plan {
-    /// How many HEAD requests of each kind, rounded up to fifties.
+    /// The number of HEAD requests of each kind, rounded up to a multiple of 50.
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(10..))]
     requests: u32,
     /// The size of the blob that is read from the cache.
@@ -22,7 +22,7 @@ pub(crate) struct Plan {
     runs: u32,
 }
 
-/// How many requests are made by one way before the other has its turn.
+/// The number of requests on one route before switching to the other.
 const TURN: u32 = 50;
 
 /// Whether a request goes through the node.
@@ -52,7 +52,7 @@ pub(crate) fn measure(plan: &Plan) -> Report {
             ("a connection each", &["-H", "Connection: close"]),
         ] {
             let [mut direct, mut proxied] = [Vec::new(), Vec::new()];
-            // In turns: the machine is not as fast at one time as at another.
+            // Alternate, because the machine's speed varies over time.
             for _ in 0..plan.requests.div_ceil(TURN) {
                 direct.extend(heads(host, Route::Direct, url, more));
                 proxied.extend(heads(host, Route::Proxy, url, more));
@@ -74,7 +74,7 @@ pub(crate) fn measure(plan: &Plan) -> Report {
             }
         }
     }
-    // The first reading brings it into the cache.
+    // The first read fills the cache.
     read(host, Route::Proxy, &blob);
     let rate = |route| {
         let rates = (0..plan.runs).map(|_| read(host, route, &blob));
@@ -93,7 +93,7 @@ pub(crate) fn measure(plan: &Plan) -> Report {
     report
 }
 
-/// The addresses of an image's manifest and of its layer.
+/// The URLs of an image's manifest and of its layer.
 fn urls(image: &Image) -> [String; 2] {
     let base = "https://registry.test/v2/test/hit";
     [
@@ -111,14 +111,13 @@ fn ask(host: &Host, route: Route) -> std::process::Command {
     command
 }
 
-/// The seconds that each HEAD of a turn took. Before them goes one that is not counted: it makes the connection that the
-/// others keep alive.
+/// Returns the seconds that each HEAD of a batch took. An uncounted first request opens the keep-alive connection.
 fn heads(host: &Host, route: Route, url: &str, more: &[&str]) -> Vec<f64> {
     let mut command = ask(host, route);
     command
         .args(["--http1.1", "--head", "-w", "%{time_total}\\n"])
         .args(more);
-    // With all authorities of the world to read, each connection would cost curl 40 ms of its own.
+    // Loading the system's whole CA bundle would cost curl 40 ms per connection.
     let authority = match route {
         Route::Direct => "lab-internet.crt",
         Route::Proxy => "dfnode.crt",
@@ -127,7 +126,7 @@ fn heads(host: &Host, route: Route, url: &str, more: &[&str]) -> Vec<f64> {
         "--cacert",
         &format!("/usr/local/share/ca-certificates/{authority}"),
     ]);
-    // All requests would otherwise share the time of one.
+    // Raise the timeout, whose default is meant for a single request.
     command.args(["--max-time", "600"]);
     command.args([
         "-H",
@@ -146,7 +145,7 @@ fn heads(host: &Host, route: Route, url: &str, more: &[&str]) -> Vec<f64> {
     times
 }
 
-/// Reads `url` once; says the rate in bytes a second.
+/// Reads `url` once; returns the rate in bytes per second.
 fn read(host: &Host, route: Route, url: &str) -> f64 {
     let mut command = ask(host, route);
     command.args(["-w", "%{speed_download}"]).arg(url);

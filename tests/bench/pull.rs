@@ -1,6 +1,6 @@
-//! `docker pull` on all hosts at once: by itself, and through the nodes.
+//! `docker pull` on all hosts at once: directly, and through the nodes.
 //!
-//! Both in one run and on the same links, with the same registry, engines and image, so that the ratio
+//! Both are measured in one run and on the same links, with the same registry, engines and image, so that the ratio
 //! does not depend on the machine. Copies are counted by the registry's link, all headers included.
 
 use std::time::Instant;
@@ -11,7 +11,7 @@ use crate::lab::{Finished, Job, Lab, Shape, run_all};
 use crate::proxied;
 use crate::registries::{BIG, Image, MANY, Registries, SMALL_BIG};
 
-/// What is measured.
+/// The options of this benchmark.
 #[derive(clap::Args)]
 pub(crate) struct Plan {
     /// How many hosts pull.
@@ -27,10 +27,10 @@ pub(crate) struct Plan {
     /// layers of 100 KiB).
     #[arg(long, default_value = "big")]
     image: Layers,
-    /// How often; the medians are shown.
+    /// The number of runs; the medians are shown.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     runs: u32,
-    /// Who pulls: dfnode, native.
+    /// The contenders to run: dfnode, native.
     #[arg(long, value_delimiter = ',', default_value = "dfnode,native")]
     only: Vec<String>,
 }
@@ -58,7 +58,7 @@ impl Layers {
 /// The name that all hosts pull.
 const NAME: &str = "registry.test/test/pulled";
 
-/// How a contender did in one run.
+/// A contender's results in one run.
 struct Figures {
     /// Seconds until the first and until the last host had the image.
     first: f64,
@@ -133,7 +133,7 @@ pub(crate) fn measure(plan: &Plan) -> Report {
     report
 }
 
-/// Lets all hosts pull at once, checks what they have then, and makes them forget it.
+/// Pulls on all hosts at once, checks the image ids, and removes the image again.
 fn pull(lab: &Lab, way: Way, image: &Image) -> Figures {
     let hosts = lab.hosts().iter();
     let mut engines: Vec<_> = hosts.map(|host| Engines::new(host, way)).collect();

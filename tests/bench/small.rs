@@ -1,4 +1,4 @@
-//! The wait for a small file that a neighbour holds.
+//! Measures the latency of a small file that a neighbour holds.
 
 use dfnode_node::limits::ByteSize;
 
@@ -8,7 +8,7 @@ use crate::files::noise;
 use crate::lab::{Job, Lab, Shape};
 use crate::origin::Origin;
 
-/// What is measured.
+/// The options of this benchmark.
 #[derive(clap::Args)]
 pub(crate) struct Plan {
     /// The rate of all links.

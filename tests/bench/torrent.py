@@ -23,7 +23,7 @@ def main():
     role, torrent, folder, address, begin, *peers = sys.argv[1:]
     session = libtorrent.session({
         "listen_interfaces": address + ":6881",
-        # All peers are handed in: nothing is looked for.
+        # All peers are given as arguments, so discovery is off.
         "enable_dht": False, "enable_lsd": False, "enable_upnp": False, "enable_natpmp": False,
         # TCP fills the lab's links better than uTP, which backs off before a queue.
         "enable_outgoing_utp": False, "enable_incoming_utp": False,

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use crate::flash_crowd::{Crowd, Figures};
 use crate::lab::{Host, Process};
 
-/// The peer, written in the language that libtorrent's bindings speak.
+/// The peer program, which uses libtorrent's Python bindings.
 const PEER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/bench/torrent.py");
 /// How long the peers may take to load before they begin together.
 const LEAD: Duration = Duration::from_secs(3);

@@ -1,8 +1,7 @@
-//! Private stays private: whoever asks through a node gets what the registry itself would give, however
-//! many have the blob already; and no secret shows anywhere.
+//! A client gets through a node exactly what the registry would give it, even if the blob is cached, and no secret
+//! leaks.
 //!
-//! The first table is asked without dfnode, so that what "the registry itself would give" is a
-//! measurement as well.
+//! This module measures the registries' responses without dfnode, as the baseline for `guarded.rs`.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -15,14 +14,14 @@ use crate::lab::{Host, Job, Lab, Shape, share_turn};
 use crate::registries::gate::EVIL_BYTES;
 use crate::registries::{self, ALICE, BOB, Registries, basic_header, curl};
 
-/// Who asks.
+/// The identity of a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Who {
     Anonymous,
     /// Alice's name with a wrong password, or a token of hers that was altered.
     Impostor,
     Bob,
-    // The last one: before her, nobody has got anything private.
+    // Alice goes last, so that no private blob is cached before her requests.
     Alice,
 }
 
@@ -32,13 +31,13 @@ const EVERYBODY: [Who; 4] = [Who::Anonymous, Who::Impostor, Who::Bob, Who::Alice
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Route {
     Direct,
-    /// By the node, as `HTTPS_PROXY` does it.
+    /// Through the node, as with `HTTPS_PROXY`.
     Proxy,
-    /// By the node as a mirror, as containerd does it.
+    /// Through the node as a mirror, as containerd does.
     Mirror,
 }
 
-/// Where tokens for a registry are had: the server's address and the service's name.
+/// Returns the URL of a registry's token server and the service name.
 fn token_server(registry: &str) -> Option<(&'static str, &'static str)> {
     match registry {
         "token.test" => Some(("https://auth.test/token", "token.test")),
@@ -47,14 +46,14 @@ fn token_server(registry: &str) -> Option<(&'static str, &'static str)> {
     }
 }
 
-/// Somebody at a keyboard of a host.
+/// A client on a host.
 #[derive(Clone, Copy)]
 pub(crate) struct Requester<'a> {
     pub(crate) host: &'a Host,
     pub(crate) route: Route,
 }
 
-/// What came back.
+/// The parts of a response that are compared.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Answer {
     status: String,
@@ -65,7 +64,7 @@ pub(crate) struct Answer {
 pub(crate) type Table = BTreeMap<String, Answer>;
 
 impl Requester<'_> {
-    /// curl, by this path.
+    /// Returns a curl command that uses this route.
     fn curl(self) -> Command {
         let mut command = curl(self.host);
         if self.route == Route::Proxy {
@@ -74,7 +73,7 @@ impl Requester<'_> {
         command
     }
 
-    /// The credential that `who` shows at `registry` for `repository`, and how its token was answered.
+    /// Returns the status of the token request, and the credential that `who` presents to `registry` for `repository`.
     fn credential(self, registry: &str, repository: &str, who: Who) -> (String, Option<String>) {
         let (name, password) = match who {
             Who::Anonymous => ("", ""),
@@ -106,7 +105,7 @@ impl Requester<'_> {
         };
         let text = fs::read_to_string(&body).unwrap();
         let token = match who {
-            // Hers, but for one character in the middle of the signature.
+            // Alice's token with one character of the signature changed.
             Who::Impostor => {
                 let (_status, hers) = self.credential(registry, repository, Who::Alice);
                 let mut altered = hers
@@ -123,7 +122,7 @@ impl Requester<'_> {
         (status, Some(format!("Bearer {token}")))
     }
 
-    /// Asks for a blob; `more` are further arguments of curl.
+    /// Asks for a blob; `more` are extra arguments of curl.
     pub(crate) fn ask(
         self,
         registry: &str,
@@ -164,7 +163,7 @@ impl Requester<'_> {
         }
     }
 
-    /// Asks everything of everybody at the registries `asked`.
+    /// Sends every kind of request as every identity to the registries `asked`.
     pub(crate) fn table(self, asked: &[&str], images: &TestImages) -> Table {
         let public = &images.one.layers[0].blob.digest;
         let secret = &images.private.layers[0].blob.digest;
@@ -186,7 +185,7 @@ impl Requester<'_> {
                         if how != "GET" && *what != "a private blob" {
                             continue;
                         }
-                        // Headers are all that HEAD brings, and they may differ.
+                        // For HEAD, curl writes the headers to the output, and they may differ.
                         let mut answer = self.ask(registry, &path, credential.as_deref(), more);
                         if how == "HEAD" {
                             answer.body.clear();
@@ -201,14 +200,14 @@ impl Requester<'_> {
     }
 }
 
-/// How a blob is asked for, and with which arguments of curl.
+/// The kinds of blob request, with their curl arguments.
 const HOW: [(&str, &[&str]); 3] = [
     ("GET", &[]),
     ("a range", &["--range", "1000-1999"]),
     ("HEAD", &["--head"]),
 ];
 
-/// What the table must say, by the registries' own rules; the measurement is held against this.
+/// Checks the measured table against the registries' access rules.
 fn check_plausible(table: &Table) {
     let status = |row: &str| {
         let found = table.iter().find(|(key, _answer)| key.starts_with(row));
@@ -250,7 +249,7 @@ fn check_plausible(table: &Table) {
     assert_eq!(status("Bob at basic.test: GET of a private blob,"), "200");
 }
 
-/// The registries that have something to refuse.
+/// The registries that require authorization.
 pub(crate) const GUARDED: [&str; 3] = ["token.test", "registry-1.docker.io", "basic.test"];
 
 #[test]
@@ -267,7 +266,7 @@ fn the_registries_refuse_unauthorized_users() {
     };
     let table = requester.table(&GUARDED, &images);
     check_plausible(&table);
-    // The attacker's registry is there, says yes, and has nothing.
+    // The attacker's registry accepts every request and returns zeros.
     let path = format!(
         "/v2/any/thing/blobs/{}",
         images.private.layers[0].blob.digest

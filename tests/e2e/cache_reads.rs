@@ -14,7 +14,7 @@ use crate::origin::Origin;
 
 const SIZE: usize = 100_000_000;
 
-/// What is compared long before its reader comes is not in memory any more, and is read twice.
+/// Blocks verified long before they are needed would leave the page cache and be read from disk twice.
 #[test]
 fn the_cache_is_verified_just_ahead_of_reads() {
     let Some(_turn) = share_turn(&["nginx"]) else {
@@ -28,7 +28,7 @@ fn the_cache_is_verified_just_ahead_of_reads() {
     let url = origin.url("file");
     let first = node.get_with(&url, &output(&node), &["--linger", "0s"]);
     first.run().expect_success("the first download");
-    // Another process has to compare all that it finds.
+    // A new process must verify all cached data.
     let mut again = node.command(&["get", &url, "--quiet", "--linger", "0s", "-o", "-"]);
     again.stdin(Stdio::null()).stdout(Stdio::piped());
     let mut again = again.spawn().unwrap();
@@ -41,7 +41,7 @@ fn the_cache_is_verified_just_ahead_of_reads() {
         let bytes = io.lines().find_map(|line| line.strip_prefix("rchar: "));
         bytes.unwrap().parse::<usize>().unwrap()
     };
-    // It stops where nobody reads on.
+    // Verification stops when the reader stops.
     let mut before = 0;
     while read_bytes() > before {
         before = read_bytes();

@@ -1,4 +1,4 @@
-//! Files that a server chooses by who asks, as it says in `Vary`.
+//! Responses that depend on the request headers named in `Vary`.
 
 use std::fs;
 
@@ -21,7 +21,7 @@ fn each_host_gets_what_curl_gets_there() {
     let cluster = Cluster::start(&lab);
     for (name, browser) in [("browser-first", 0), ("browser-last", 2)] {
         origin.publish(&format!("browser.{name}"), &noise(1, SIZE));
-        // Of another length, for nginx names a version by date and length.
+        // The length differs, because nginx derives the ETag from date and length.
         origin.publish(&format!("other.{name}"), &noise(2, SIZE + 1));
         let url = origin.url(&format!("chosen/{name}"));
         for (place, node) in cluster.nodes().iter().enumerate() {

@@ -14,9 +14,9 @@ use crate::lab::{Finished, Host, Job, Lab, Process, Usage};
 
 /// The binary under test.
 pub(crate) const DFNODE: &str = env!("CARGO_BIN_EXE_dfnode");
-/// Where daemons talk to each other unless told otherwise, by UDP and by TCP.
+/// The default peer port, for UDP and TCP.
 pub(crate) const PEERS_PORT: &str = "65000";
-/// Set for the tests, it is the daemons' log level.
+/// The environment variable that sets the daemons' log level.
 const LOG_LEVEL: &str = "DFNODE_E2E_LOG";
 /// How long a node may take until it answers.
 const START_TIMEOUT: Duration = Duration::from_secs(20);
@@ -30,7 +30,7 @@ pub(crate) struct Options {
     pub(crate) env: Vec<(String, String)>,
 }
 
-/// A daemon on each host of a lab, all with one key, all joined to the first; where the lab has zones, each is told its own.
+/// A daemon on each host of a lab. All share one key and join the first. In a lab with zones, each gets its `--zone`.
 pub(crate) struct Cluster<'lab> {
     nodes: Vec<Node<'lab>>,
 }
@@ -41,7 +41,7 @@ impl<'lab> Cluster<'lab> {
         Self::start_with(lab, &Options::default())
     }
 
-    /// The same, with options.
+    /// Like [`Cluster::start`], with options.
     pub(crate) fn start_with(lab: &'lab Lab, options: &Options) -> Self {
         let mut cluster = Self::prepare(lab, options);
         cluster.start_all();
@@ -85,7 +85,7 @@ impl<'lab> Cluster<'lab> {
         &self.nodes
     }
 
-    /// The nodes, each to be handled by itself.
+    /// Returns the nodes by value.
     pub(crate) fn into_nodes(self) -> Vec<Node<'lab>> {
         self.nodes
     }
@@ -95,7 +95,7 @@ impl<'lab> Cluster<'lab> {
         &mut self.nodes[index]
     }
 
-    /// Waits until every running node counts `members` members, and says how long that took.
+    /// Waits until every running node counts `members` members, and returns how long that took.
     pub(crate) fn wait_for_members(&self, members: usize, timeout: Duration) -> Duration {
         let started = Instant::now();
         for node in self.nodes.iter().filter(|node| node.process.is_some()) {
@@ -114,20 +114,20 @@ impl<'lab> Cluster<'lab> {
     }
 }
 
-/// Writes a key that no other cluster has, for its owner alone.
+/// Writes a new cluster key that only its owner can read.
 pub(crate) fn write_key(path: &Path) {
     fs::write(path, new_key()).unwrap();
     fs::set_permissions(path, fs::Permissions::from_mode(0o600)).unwrap();
 }
 
-/// A token that no other cluster has.
+/// Generates a cluster key.
 fn new_key() -> Vec<u8> {
     let made = Command::new(DFNODE).args(["key", "new"]).output().unwrap();
     assert!(made.status.success(), "dfnode key new: {made:?}");
     made.stdout
 }
 
-/// `dfnode` on `host`, with nothing of the machine's own settings.
+/// `dfnode` on `host`, with a clean environment.
 pub(crate) fn dfnode(host: &Host) -> Command {
     program_on(host, Path::new(DFNODE))
 }
@@ -166,7 +166,7 @@ impl<'lab> Node<'lab> {
         self.options.env.push((name.to_owned(), value.to_owned()));
     }
 
-    /// Lets another build of dfnode run this node from its next start on, and the commands beside it at once.
+    /// Selects another dfnode binary: for commands at once, for the daemon from its next start.
     pub(crate) fn set_program(&mut self, program: &Path) {
         program.clone_into(&mut self.program);
     }
@@ -198,7 +198,7 @@ impl<'lab> Node<'lab> {
         self.process = Some(Process::start(&mut command, &self.log_file()));
     }
 
-    /// Starts it and waits until it answers; says how long that took.
+    /// Starts it and waits until it answers; returns how long that took.
     pub(crate) fn start_and_wait(&mut self) -> Duration {
         let started = Instant::now();
         self.start();
@@ -209,7 +209,7 @@ impl<'lab> Node<'lab> {
         started.elapsed()
     }
 
-    /// Ends it as a power cut would.
+    /// Kills the process with SIGKILL, so that no handler runs.
     pub(crate) fn kill(&mut self) {
         self.process = None;
     }
@@ -224,12 +224,12 @@ impl<'lab> Node<'lab> {
         &self.data
     }
 
-    /// The process, for signals and costs. Panics while the node does not run.
+    /// The process, for signals and resource usage. Panics while the node does not run.
     pub(crate) fn process(&mut self) -> &mut Process {
         self.process.as_mut().unwrap()
     }
 
-    /// What the daemon has used since it was started.
+    /// The daemon's resource usage since its start.
     pub(crate) fn usage(&self) -> Usage {
         self.process.as_ref().unwrap().usage()
     }
@@ -246,26 +246,26 @@ impl<'lab> Node<'lab> {
         command
     }
 
-    /// `dfnode get URL -o OUTPUT` beside this node.
+    /// `dfnode get URL -o OUTPUT` with this node's data folder.
     pub(crate) fn get(&self, url: &str, output: &Path) -> Job {
         self.get_with(url, output, &[])
     }
 
-    /// The same with further arguments.
+    /// Like [`Node::get`], with additional arguments.
     pub(crate) fn get_with(&self, url: &str, output: &Path, args: &[&str]) -> Job {
         let mut command = self.get_command(url, output);
         command.args(args);
         Job::new(command)
     }
 
-    /// The command behind [`Node::get`], for those who start and kill it themselves.
+    /// The command behind [`Node::get`], for tests that start and kill it themselves.
     pub(crate) fn get_command(&self, url: &str, output: &Path) -> Command {
         let mut command = self.command(&["get", url, "--json"]);
         command.arg("-o").arg(output);
         command
     }
 
-    /// The same for a user whose configuration is the node's: who finds no node joins its cluster, with its room.
+    /// Like [`Node::get_command`], with the daemon's key, join target and cache size. They apply if the daemon is down.
     pub(crate) fn get_as_member(&self, url: &str, output: &Path) -> Command {
         let mut command = self.get_command(url, output);
         for pair in self.options.run.windows(2) {
@@ -283,7 +283,7 @@ impl<'lab> Node<'lab> {
         assert!(self.command(&["rm", url]).status().unwrap().success());
     }
 
-    /// What `dfnode WORD --json` prints, when it succeeds.
+    /// Returns the output of `dfnode WORD --json`, or `None` if the command fails.
     pub(crate) fn json(&self, word: &str) -> Option<Value> {
         let output = self.command(&[word, "--json"]).output().unwrap();
         output
@@ -297,7 +297,7 @@ impl<'lab> Node<'lab> {
         self.json("status")
     }
 
-    /// The name under which its peers know it.
+    /// The node's peer id.
     pub(crate) fn peer_id(&self) -> String {
         let status = self.status().unwrap();
         status["peer"]

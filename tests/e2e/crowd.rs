@@ -1,4 +1,4 @@
-//! Many hosts ask for the same file: everybody gets it, and the source gives it once.
+//! Many hosts download the same file, and the source sends it once.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -9,13 +9,13 @@ use crate::lab::{Finished, Job, Lab, Shape, run_all, take_turn};
 use crate::origin::{Copies, Origin};
 use crate::sizes::full;
 
-/// The promise of the README: 1.02 copies, however many ask.
+/// The README's guarantee: at most 1.02 copies, for any number of hosts.
 pub(crate) const ONE_COPY: f64 = 1.02;
-/// How far apart "at once" may be.
+/// The largest gap between starts that still counts as simultaneous.
 const AT_ONCE: Duration = Duration::from_millis(100);
 /// How much longer than the bound the last finisher may take.
 const NEAR_THE_BOUND: f64 = 1.25;
-/// How many times as long as curl from nginx a small file of a neighbour may take.
+/// The allowed time for a neighbour's small file, as a multiple of curl's time from nginx.
 const TIMES_CURL: u32 = 3;
 
 /// The file that a node's host downloads into.
@@ -86,7 +86,7 @@ fn eight_hosts_ask_at_once(source_mbit: u32) {
             .stdout
             .parse()
             .unwrap();
-        // All links are as fast as the host's, or faster: one file at a host's rate is the bound.
+        // No link is slower than the host's, so the bound is one file at the host's rate.
         let bound = as_float(length as u64) / rate;
         let last = all.iter().map(|done| done.ended).max().unwrap() - first_start(&all);
         let share = last.as_secs_f64() / bound;

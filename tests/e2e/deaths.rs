@@ -1,4 +1,4 @@
-//! Hosts die in the middle of it; what they had verified is not lost.
+//! Hosts die during a download, and keep the blocks that they had verified.
 
 use std::collections::BTreeSet;
 use std::thread;
@@ -13,7 +13,7 @@ use crate::sizes::full;
 
 /// How many copies may leave the source, by its link's counter, when two of eight hosts die.
 const COPIES_WITH_DEATHS: f64 = 1.15;
-/// What Ethernet, IP and TCP headers, and acknowledgements, add to a body.
+/// The overhead factor of Ethernet, IP and TCP headers and acknowledgements.
 const HEADERS: f64 = 1.05;
 const TIMEOUT: Duration = Duration::from_mins(1);
 
@@ -76,7 +76,7 @@ fn two_hosts_die_at(percent: u64) {
             let sent = lab.source().counters().since(before).sent_bytes;
             sent * 100 >= length as u64 * percent
         });
-        // One that reads from the source, if any does at this moment, and one that does not.
+        // Pick one host that is reading from the source, if there is one, and one that is not.
         let reading = readers(&lab);
         let is_reading = |host: &Host| reading.contains(host.name());
         let hosts = lab.hosts();
@@ -118,7 +118,7 @@ fn two_hosts_die_at(percent: u64) {
     }
     let sent = as_float(lab.source().counters().since(before).sent_bytes);
     let copies = sent / as_float(length as u64);
-    // In the small size one extent is a quarter of the file, and each of the two may have died with one.
+    // At the small size an extent is a quarter of the file, and each victim may have lost one.
     let extents = if full() {
         0.0
     } else {
@@ -162,7 +162,7 @@ fn a_killed_node_keeps_most_verified_blocks() {
     let (length, mbit): (usize, u32) = if full() {
         (200_000_000, 100)
     } else {
-        // The last second, which is not synced yet, is 7 % of three quarters then.
+        // At this rate the last, unsynced second is 7 % of the data received before the kill.
         (30_000_000, 12)
     };
     let lab = Lab::new(2, Shape::Mbit(mbit), Shape::Mbit(mbit));
@@ -179,7 +179,7 @@ fn a_killed_node_keeps_most_verified_blocks() {
     let get = Process::start(&mut node.get_command(&url, &output(node)), &log);
     let received = || host.counters().since(before).received_bytes;
     wait_until("three quarters", || received() * 4 >= length as u64 * 3);
-    // Headers are no part of the file; counting them as verified would ask too much.
+    // Subtract the headers, which are not file data.
     let verified = as_float(received()) / HEADERS;
     drop(get);
     node.kill();

@@ -1,6 +1,6 @@
-//! Choices that a test makes: equal seed, equal choices.
+//! A seeded random number generator for tests.
 
-/// One stream of choices.
+/// The generator's state.
 pub(crate) struct Dice(u64);
 
 impl Dice {
@@ -22,7 +22,7 @@ impl Dice {
         &from[self.place(from.len())]
     }
 
-    /// A place in a list of `length`.
+    /// A random index below `length`.
     pub(crate) fn place(&mut self, length: usize) -> usize {
         usize::try_from(self.roll(length as u64)).unwrap()
     }

@@ -1,4 +1,4 @@
-//! File systems of a test's own, and how to fill them.
+//! Temporary file systems, and ways to fill them.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -6,14 +6,14 @@ use std::process::Command;
 
 use rustix::fs::{FallocateFlags, fallocate};
 
-/// A small one, as XFS goes; the file is sparse.
+/// The size of a disk image: small for XFS. The file is sparse.
 const SHARING_BYTES: u64 = 1 << 30;
 
-/// A file system of its own; unmounted on drop.
+/// A temporary mount; unmounted on drop.
 pub(crate) struct Disk(PathBuf);
 
 impl Disk {
-    /// One of a few megabytes.
+    /// Mounts a tmpfs of the given size.
     pub(crate) fn small(path: &Path, mebibytes: usize) -> Self {
         fs::create_dir_all(path).unwrap();
         let size = format!("size={mebibytes}m");
@@ -21,7 +21,7 @@ impl Disk {
         Self(path.to_owned())
     }
 
-    /// One of a file system whose files can share what they hold, XFS or btrfs, made in the file `image`.
+    /// Creates and mounts a file system with reflinks, XFS or btrfs, in the file `image`.
     pub(crate) fn sharing(kind: &str, path: &Path, image: &Path) -> Self {
         fs::create_dir_all(path).unwrap();
         File::create(image).unwrap().set_len(SHARING_BYTES).unwrap();
@@ -34,7 +34,7 @@ impl Disk {
         Self(path.to_owned())
     }
 
-    /// What files take, without what XFS has set aside for writes to shared blocks and takes back when it likes.
+    /// Returns the space in use, after releasing XFS's speculative copy-on-write preallocations.
     pub(crate) fn used_bytes(&self) -> u64 {
         rustix::fs::sync();
         let mut take_back = Command::new("xfs_spaceman");
@@ -47,7 +47,7 @@ impl Disk {
 
 impl Drop for Disk {
     fn drop(&mut self) {
-        // Lazily: a node that is about to be killed may still have files open there.
+        // Unmount lazily: a node that is about to be killed may still have files open there.
         let _ = Command::new("umount").arg("-l").arg(&self.0).status();
     }
 }
@@ -57,7 +57,7 @@ pub(crate) fn run_mount(arguments: &[&str], path: &Path) {
     assert!(mounted.unwrap().success());
 }
 
-/// What one of the host's files is for a container that was given it alone.
+/// Bind-mounts a single file, as container engines do.
 pub(crate) fn bind_mount_file(file: &Path, at: &Path) -> Disk {
     fs::write(file, "old").unwrap();
     fs::write(at, "").unwrap();
@@ -65,11 +65,11 @@ pub(crate) fn bind_mount_file(file: &Path, at: &Path) -> Disk {
     Disk(at.to_owned())
 }
 
-/// A disk filled to the last byte; empty again on drop.
+/// A file that fills its disk completely; removed on drop.
 pub(crate) struct Ballast(PathBuf);
 
 impl Ballast {
-    /// Fills a disk of any size, if it can give room without writing.
+    /// Fills a disk of any size that supports `fallocate`.
     pub(crate) fn reserving(folder: &Path) -> Self {
         let path = folder.join("ballast");
         let file = File::create(&path).unwrap();
@@ -87,7 +87,7 @@ impl Ballast {
     /// Fills a small disk.
     pub(crate) fn in_folder(folder: &Path) -> Self {
         let path = folder.join("ballast");
-        // Fails when the disk is full, which is what it is for.
+        // The write is expected to fail once the disk is full.
         let _ = fs::write(&path, vec![1; 80 << 20]);
         Self(path)
     }

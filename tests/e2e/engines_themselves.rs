@@ -1,5 +1,5 @@
-//! The lab of registries and engines keeps its promises: without dfnode, every engine gets from every
-//! registry what it should, and the registries refuse whom they should.
+//! Tests of the fixtures without dfnode: every engine pulls from every registry, and the registries refuse unauthorized
+//! users.
 
 use crate::engines::{self, Client, Engines, Way};
 use crate::fault_source::{FaultSource, REGISTRY_PORT};
@@ -16,12 +16,12 @@ pub(crate) struct TestImages {
     pub(crate) multi: Image,
     pub(crate) shared: [Image; 2],
     pub(crate) private: Image,
-    /// On the look-alike of Docker Hub.
+    /// An image on the mock Docker Hub.
     pub(crate) library: Image,
 }
 
 impl TestImages {
-    /// Fills it, in small sizes unless the full ones are asked for.
+    /// Creates the images, in small sizes unless `DFNODE_FULL=1` is set.
     pub(crate) fn fill(registries: &Registries) -> Self {
         let storage = registries.storage();
         let big = if full() { BIG } else { SMALL_BIG };
@@ -42,18 +42,18 @@ impl TestImages {
     }
 }
 
-/// A name to pull, what it stands for, and who pulls it.
+/// An image name, the expected image, and the user that pulls it.
 type Pull<'a> = (&'static str, &'a Image, Option<User>);
 
-/// What nobody gets: by which name, and who tries.
+/// Pulls that must be refused: the image name and the user.
 pub(crate) const REFUSED: [(&str, Option<User>); 2] = [
     ("basic.test/test/one", None),
     ("token.test/private/secret", Some(BOB)),
 ];
 
 impl TestImages {
-    /// All that `client` is asked to pull. Images with many layers take podman and buildah, who do
-    /// the same, seconds each, so one of them is enough.
+    /// Returns the pulls for `client`. buildah skips some, because it behaves like podman and images with many layers
+    /// take seconds each.
     pub(crate) fn pulls_of(&self, client: Client) -> Vec<Pull<'_>> {
         let mut pulls: Vec<Pull<'_>> = vec![
             ("registry.test/test/big", &self.big, None),
@@ -75,7 +75,7 @@ impl TestImages {
     }
 }
 
-/// This machine's architecture in Go's words.
+/// This machine's architecture as a `GOARCH` value.
 fn go_arch() -> &'static str {
     match std::env::consts::ARCH {
         "x86_64" => "amd64",
@@ -143,7 +143,7 @@ fn the_faulty_registry_injects_the_named_faults() {
         (done.code, done.stdout, right)
     };
     let fine = || (Some(0), "200".to_owned(), true);
-    // curl's codes: 18 too short, 28 too late, 56 reset.
+    // curl's exit codes: 18 truncated, 28 timeout, 56 reset.
     for (fault, first) in [
         ("plain", fine()),
         ("truncate", (Some(18), "200".to_owned(), false)),

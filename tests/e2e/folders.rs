@@ -1,4 +1,4 @@
-//! Folders in which a node can hardly be, or not at all.
+//! Data folders that a node can use only partly, or not at all.
 
 use std::fs;
 use std::path::Path;
@@ -13,7 +13,7 @@ use crate::origin::Origin;
 use crate::restricted::dfnode_wrapper;
 use crate::skip::skip;
 
-/// A source with one file, and what that is.
+/// Starts a source with one file, and returns it with the file's content.
 fn publish(lab: &Lab, seed: u64) -> (Origin, Vec<u8>) {
     let origin = Origin::start(lab.source());
     let content = noise(seed, 3_000_000);
@@ -21,7 +21,7 @@ fn publish(lab: &Lab, seed: u64) -> (Origin, Vec<u8>) {
     (origin, content)
 }
 
-/// Has `get` run without a daemon, with `words` before it and a temporary place of its own.
+/// Makes the node's commands run with the shell prefix `words` and a private `TMPDIR`.
 fn wrap_get(node: &mut Node<'_>, words: &str) {
     let place = node.host().dir().join("tmp");
     fs::create_dir_all(&place).unwrap();
@@ -50,14 +50,14 @@ fn get_falls_back_from_an_unusable_data_folder() {
         );
         let done = node.get(&origin.url("file"), &output(&node)).run();
         expect_right(&node, &done, &sha256(&content));
-        // That folder may be in memory.
+        // The fallback folder may be in memory, so no cached data may remain.
         let cache = fs::read_dir(node.host().dir().join("tmp/dfnode-0/cache")).unwrap();
         let left: Vec<_> = cache.map(|file| file.unwrap().file_name()).collect();
         assert_eq!(left, ["lock"]);
     }
 }
 
-/// The home folder of a user who runs a node on one host lies on a server, and he asks on another.
+/// A user with a home folder on NFS runs a node on one host and `get` on another.
 #[test]
 fn another_hosts_lock_does_not_delay_get() {
     let Some(_turn) = share_turn(&["nginx"]) else {
@@ -67,7 +67,7 @@ fn another_hosts_lock_does_not_delay_get() {
     let (origin, content) = publish(&lab, 47);
     let mut node = Node::new(&lab.hosts()[0], Options::default());
     node.start_and_wait();
-    // What there is of it on other hosts: the lock, and a socket that leads nowhere.
+    // Other hosts see the node's lock, but cannot reach its socket.
     let lock = node.data().join("cache/lock");
     let holder = fs::read_to_string(&lock).unwrap();
     let pid = holder.lines().next().unwrap_or_default();
@@ -113,7 +113,7 @@ fn a_node_starts_on_full_xfs_and_btrfs() {
         let done = node.get(&origin.url("file"), &output(&node)).run();
         expect_right(&node, &done, &digest);
         node.kill();
-        // Nor is there a daemon, or anything that could go.
+        // Repeat without a daemon, and with nothing to evict.
         let fresh = data.join("fresh");
         wrap_get(&mut node, "");
         let mut get = node.host().command(node.program());
@@ -134,7 +134,7 @@ fn the_cache_is_kept_when_eviction_cannot_help() {
     let (origin, content) = publish(&lab, 49);
     let mut node = Node::new(&lab.hosts()[0], Options::default());
     let cache = node.data().join("cache");
-    // Large enough to keep files: nothing is taken before it is used.
+    // The disk is large enough to keep files. A tmpfs takes memory only when written.
     let _disk = Disk::small(&cache, 16_384);
     node.start_and_wait();
     let done = node.get(&origin.url("file"), &output(&node)).run();
@@ -152,14 +152,14 @@ fn the_cache_is_kept_when_eviction_cannot_help() {
         assert!(!matches!(done.code, None | Some(0)), "{done:#?}");
         node.set_program(Path::new(DFNODE));
     };
-    // The key lies on another disk.
+    // The key is on another disk than the cache.
     fail_at(&mut node, "node.key");
     node.start_and_wait();
     let done = node.get(&origin.url("file"), &output(&node)).run();
     expect_right(&node, &done, &sha256(&content));
     expect_copies(origin.copies("file"), content.len(), 1.01);
     node.kill();
-    // The disk is the cache's, and stays full.
+    // The cache's disk stays full despite eviction.
     for number in 0..50 {
         fs::write(cache.join(format!("{number:064x}.0")), "").unwrap();
     }

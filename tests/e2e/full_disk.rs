@@ -14,7 +14,7 @@ use crate::lab::{Job, Lab, Process, Shape, share_turn, take_turn};
 use crate::origin::Origin;
 use crate::sizes::full;
 
-/// What passing through may cost at the source beside the file: the extents that were under way when the disk was full.
+/// The extra source traffic allowed for pass-through: the extents in flight when the disk filled up.
 const GIVEN_UP_BYTES: u64 = 2 * 4 * 1024 * 1024;
 
 /// `dfnode get URL -o -`, into a file.
@@ -62,7 +62,7 @@ fn a_file_larger_than_the_disk_passes_through() {
     let done = node.get_with(&url, &output(&node), &with_digest).run();
     expect_right(&node, &done, &digest);
     expect_copies(origin.copies("file"), length, passed);
-    // It still keeps what fits.
+    // Files that fit are still cached.
     let small = noise(35, 1_000_000);
     origin.publish("small", &small);
     let done = node.get(&origin.url("small"), &output(&node)).run();
@@ -106,7 +106,7 @@ fn a_download_survives_the_cache_disk_filling_up() {
     expect_right(&node, &again, &sha256(&content));
 }
 
-/// A host whose disk is full for a moment, and one that wants the same.
+/// Two hosts download the same file, while the disk of one is briefly full.
 fn one_of_two_has_a_full_disk(
     ask: impl Fn(&Node<'_>, &str) -> Command,
     fill: impl FnOnce(&Node<'_>) -> Ballast,
@@ -144,7 +144,7 @@ fn one_of_two_has_a_full_disk(
     let digest = sha256(&content);
     expect_right(small, &done, &digest);
     expect_right(other, &others, &digest);
-    // By itself it would read nearly all of one more.
+    // Without returning to its peers, the node would read almost a second copy.
     let copies = origin.copies("file.iso");
     let read = as_float(copies.body_bytes) / as_float(content.len() as u64);
     assert!(read <= 1.5, "{read} copies, {copies:?}: {}", small.log());
@@ -175,7 +175,7 @@ fn proxied_downloads_return_to_peers_after_disk_full() {
     );
 }
 
-/// Waits until a node has so much of its only task.
+/// Waits until a node has `bytes` of its only task.
 fn wait_for_bytes(node: &Node<'_>, bytes: u64) {
     let give_up = Instant::now() + Duration::from_secs(30);
     while node
@@ -203,10 +203,10 @@ fn a_node_on_a_full_disk_serves_downloads() {
     };
     origin.publish("kept", &contents[0]);
     ask(&node, "kept", &contents[0]);
-    // What it has on disk by then it has after its death.
+    // Wait until the data is synced, so that it survives the kill.
     thread::sleep(Duration::from_millis(2_500));
     node.kill();
-    // Nor is there any of the room that a process before this one had given back.
+    // Empty the lock file, so that the next process cannot reuse its space.
     fs::write(data.join("cache/lock"), "").unwrap();
     let ballast = Ballast::in_folder(&data);
     node.start_and_wait();
@@ -218,7 +218,7 @@ fn a_node_on_a_full_disk_serves_downloads() {
     drop(ballast);
 }
 
-/// A node that writes is killed over and over: it never believes what is not there, and hardly reads twice.
+/// A node that is killed while writing never trusts missing data, and loses at most its last second.
 #[test]
 fn a_node_that_is_killed_over_and_over_resumes() {
     let Some(_turn) = take_turn(&["nginx"]) else {
@@ -240,7 +240,7 @@ fn a_node_that_is_killed_over_and_over_resumes() {
         let tasks = node.json("tasks").unwrap();
         tasks[0]["done"].as_u64().unwrap_or_default()
     };
-    // Moments that differ from kill to kill, the same in every run.
+    // The delay varies between kills, but is the same in every run.
     let mut moment = 0x9E37_79B9_u64;
     let right = sha256(&content);
     for kill in 1..=kills {
@@ -251,7 +251,7 @@ fn a_node_that_is_killed_over_and_over_resumes() {
             .wrapping_add(1);
         thread::sleep(Duration::from_millis(moment >> 33 & 255));
         let verified = done(&node);
-        // The last second, and the time that a slow disk takes to sync it.
+        // Wait for the one-second sync interval, plus the time that a slow disk needs.
         thread::sleep(Duration::from_millis(2_500));
         drop(get);
         node.kill();
@@ -263,7 +263,7 @@ fn a_node_that_is_killed_over_and_over_resumes() {
             node.log()
         );
         if kept == length as u64 || kill == kills {
-            // What is believed is read, and what is not there is found out.
+            // Read all blocks that the index lists, which reveals any that are missing.
             let finished = node.get(&url, &output(&node)).run();
             expect_right(&node, &finished, &right);
             node.forget(&url);

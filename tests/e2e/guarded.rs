@@ -1,4 +1,4 @@
-//! What `authorisation.rs` measured without dfnode holds with it, whoever pulled what before.
+//! The responses that `authorisation.rs` measures are the same through dfnode, regardless of earlier pulls.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -10,10 +10,10 @@ use crate::proxied;
 use crate::registries::{self, Registries, basic_header};
 use crate::secrets::{self, Capture};
 
-/// The shortest run of the secret's bytes that counts as having got some of it.
+/// The shortest run of the private blob's bytes that counts as a leak.
 const RUN_BYTES: usize = 16;
 
-/// Asks through the node of `host`, and compares with what the registries themselves said.
+/// Sends the requests through the node of `host`, and compares the responses with the direct ones.
 fn expect_same(host: &Host, routes: &[Route], images: &TestImages, direct: &Table, when: &str) {
     for route in routes {
         let requester = Requester {
@@ -41,7 +41,7 @@ fn expect_same(host: &Host, routes: &[Route], images: &TestImages, direct: &Tabl
     }
 }
 
-/// The attacker asks his own registry about Alice's blob, in every way that he can.
+/// Requests Alice's blob from the attacker's registry in several ways, and checks that none of it leaks.
 fn expect_nothing_for_the_attacker(
     host: &Host,
     images: &TestImages,
@@ -55,7 +55,7 @@ fn expect_nothing_for_the_attacker(
         let requester = Requester { host, route };
         for path in [
             format!("/v2/any/thing/blobs/{digest}"),
-            // As if the registry's own query could name another one.
+            // Try to select another registry through the query.
             format!("/v2/private/secret/blobs/{digest}?ns=token.test"),
             format!("/v2/private/secret/blobs/{digest}?ns=evil.test&ns=token.test"),
         ] {

@@ -1,4 +1,4 @@
-//! The lab keeps its promises: rates, names, counters, and a source whose copies are counted.
+//! Tests of the lab itself: rates, names, counters, and the source's access log.
 
 use std::time::Duration;
 

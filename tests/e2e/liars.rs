@@ -1,6 +1,6 @@
-//! Members that lie about bytes: nobody believes them, and they are named.
+//! Members that send wrong data are detected and isolated.
 //!
-//! The lies come from builds with debug assertions alone: `DFNODE_TEST_FAULT` is not read otherwise.
+//! Only builds with debug assertions read `DFNODE_TEST_FAULT`, which injects these faults.
 
 use std::time::Duration;
 
@@ -12,14 +12,14 @@ use crate::files::{noise, sha256, sha256_of};
 use crate::lab::{Lab, Shape, run_all, share_turn};
 use crate::origin::Origin;
 
-/// The exit code for a digest that cannot be had.
+/// The exit code for a digest mismatch.
 const DIGEST_MISMATCH: i32 = 5;
-/// The host at place 1 of a lab.
+/// The host with index 1.
 const LIAR: &str = "peer-b";
 /// How much earlier than the others the liar asks.
 const HEAD_START: Duration = Duration::from_millis(300);
 
-/// Starts a cluster in which the node at `liar` commits `fault`.
+/// Starts a cluster in which the node at `liar` injects `fault`.
 fn cluster_with_liar<'lab>(lab: &'lab Lab, liar: usize, fault: &str) -> Cluster<'lab> {
     let mut cluster = Cluster::prepare(lab, &Options::default());
     cluster.node_mut(liar).set_env("DFNODE_TEST_FAULT", fault);
@@ -138,8 +138,8 @@ fn an_isolated_node_still_gets_its_files() {
         );
     }
     assert!(isolates(holder, &liar.peer_id()));
-    // Of so many files some have their coordinator with a host that has nothing against the liar: it holds none of them, and
-    // knows that somebody does.
+    // With this many files, some have a coordinator that has not isolated the liar. That coordinator holds none of the
+    // files, but knows that another host does.
     let files: Vec<(String, Vec<u8>)> = (0..8)
         .map(|number| {
             let bytes = if number < 7 { 300_000 } else { 12_000_000 };

@@ -1,7 +1,7 @@
 //! End-to-end tests: real processes, real links, real web servers.
 //!
-//! Each test builds a [`lab`] of network namespaces, so they need root (`sudo`) and say aloud when they
-//! are skipped. They run in small sizes; `DFNODE_FULL=1` runs the sizes that the README promises.
+//! Each test builds a [`lab`] of network namespaces, so they need root (`sudo`) and report when they are skipped. They
+//! run in small sizes; `DFNODE_FULL=1` runs the sizes that the README promises.
 #![expect(
     clippy::unwrap_used,
     clippy::disallowed_methods,

@@ -1,7 +1,7 @@
 //! Thousands of callers of one node at once.
 //!
-//! As many processes would need a larger machine. So this test binary starts itself on the host once for each user, with
-//! [`CALL`] set: the test [`callers_process`] is the callers then.
+//! As many processes would need a larger machine. So this test binary starts itself on the host once for each user,
+//! with [`CALL`] set: the helper process [`callers_process`] acts as the callers.
 
 use std::env;
 use std::path::Path;
@@ -14,10 +14,10 @@ use crate::helper_process;
 use crate::lab::{Job, run_all, share_turn};
 use crate::shared_host::{DAEMON, SharedHost};
 
-/// Tells this binary to be callers: `COUNT URL`.
+/// The environment variable that starts the callers: `COUNT URL`.
 const CALL: &str = "DFNODE_E2E_CALL";
 const CALLERS: usize = 2000;
-/// Real `dfnode get` beside them.
+/// The number of real `dfnode get` processes that run at the same time.
 const PROGRAMS: usize = 24;
 const SIZE: u64 = 300_000;
 
@@ -36,7 +36,7 @@ fn thousands_of_callers_at_once_all_succeed() {
     let run = "bash -c 'ulimit -Sn 1024; exec dfnode run --no-mdns'";
     let daemon = host.start("root", run, DAEMON);
     for user in ["alice", "root"] {
-        // The source thinks for three seconds, in which all have come.
+        // The source delays its response by three seconds, so that all callers overlap.
         let url = host.source.url(&format!("ttfb?size={SIZE}&user={user}"));
         let arguments = helper_process::arguments("many_callers::callers_process").join(" ");
         let callers = format!("{CALL}='{CALLERS} {url}' callers {arguments}");
@@ -57,7 +57,7 @@ fn callers_process() {
         return;
     };
     let (count, url) = parameters.split_once(' ').unwrap();
-    // Each has a socket and the cache's file.
+    // Each caller needs two descriptors: a socket and the cache file.
     let most = getrlimit(Resource::Nofile).maximum;
     let limit = Rlimit {
         current: most,
@@ -76,7 +76,7 @@ fn callers_process() {
     assert!(failed.is_empty(), "{}: {:?}", failed.len(), failed[0]);
 }
 
-/// Downloads as `dfnode get` does, but does not try again.
+/// Downloads as `dfnode get` does, but does not retry.
 async fn call(url: String) -> Result<(), String> {
     let connected = Client::connect(Path::new(DAEMON)).await;
     let client = connected.map_err(|error| format!("connect: {error:?}"))?;

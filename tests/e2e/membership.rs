@@ -1,4 +1,4 @@
-//! Who is there, how soon all know, and what knowing costs at rest.
+//! Membership: convergence, failure detection, and the cost of an idle cluster.
 
 use std::fs;
 use std::thread;
@@ -14,7 +14,7 @@ const ALL_KNOW_ALL: Duration = Duration::from_secs(5);
 const DEATH_IS_KNOWN: Duration = Duration::from_secs(15);
 const IDLE_BYTES_PER_SEC: f64 = 700.0;
 const IDLE_RSS_BYTES: u64 = 50 * 1024 * 1024;
-/// A loaded machine may take longer; a test that judges results waits so long.
+/// Extends the timeouts of small runs, because the machine may be loaded.
 const TIMEOUT_FACTOR: u32 = 4;
 
 #[test]
@@ -29,7 +29,7 @@ fn membership_converges_quickly_and_idles_cheaply() {
     }
     cluster.wait_for_members(nodes, ALL_KNOW_ALL * factor);
 
-    // What joining itself sends is not the cost at rest.
+    // Keep the traffic of joining out of the measurement.
     thread::sleep(Duration::from_secs(5));
     let before: Vec<_> = lab.hosts().iter().map(Host::counters).collect();
     thread::sleep(Duration::from_secs(seconds));
@@ -83,7 +83,7 @@ fn join_finds_one_live_member_among_thousands() {
     joins.arg("--cluster-key").arg(&key);
     joins.arg("--join-file").arg(&list);
     let joins = Process::start(&mut joins, &host.dir().join("joins.log"));
-    // Dialled one after the other, they take four minutes.
+    // Dialling the addresses sequentially would take four minutes.
     let give_up = Instant::now() + Duration::from_mins(1);
     while member.members() != Some(2) {
         assert!(Instant::now() < give_up, "{}", joins.log());

@@ -1,4 +1,4 @@
-//! Name servers, firewalls and servers as they are.
+//! Unresponsive name servers, stateful firewalls and slow servers.
 
 use std::fs;
 use std::thread;
@@ -12,7 +12,7 @@ use crate::quiet_server::{QuietServer, SIZE, content};
 
 const LINK: Shape = Shape::Mbit(100);
 
-/// Drops what comes to `host` and matches `rule`, without a word to the sender.
+/// Silently drops incoming packets on `host` that match `rule`.
 fn drop_packets(host: &Host, action: &str, rule: &[&str]) {
     let mut iptables = host.command("iptables");
     iptables.args(["-w", action, "INPUT"]).args(rule);
@@ -20,7 +20,7 @@ fn drop_packets(host: &Host, action: &str, rule: &[&str]) {
     Job::new(iptables).run().expect_success("iptables");
 }
 
-/// Has `host` ask a name server that never answers first, then the one on the source's host.
+/// Gives `host` two name servers: first one that never responds, then the one on the source's host.
 fn silence_first_name_server(lab: &Lab, host: &Host) {
     let silent = &lab.hosts()[0];
     drop_packets(silent, "-I", &["-p", "udp", "--dport", "53"]);
@@ -51,7 +51,7 @@ fn a_silent_first_name_server_is_waited_for() {
         .run()
         .expect_success("by the first");
 
-    // A name that leads to the member on the first host.
+    // Join by a name that resolves to the first host.
     let key = lab.dir().join("cluster.key").display().to_string();
     let mut get = dfnode(host);
     get.args([
@@ -101,7 +101,7 @@ fn connections_dropped_by_a_firewall_are_replaced() {
     let server = QuietServer::start(lab.source(), lab.hosts()[0].v4());
     let cluster = Cluster::start(&lab);
     let node = &cluster.nodes()[0];
-    // As many connections as there are answers at once.
+    // Each concurrent request opens a connection.
     let early = (0..8).map(|number| {
         let url = server.address(&format!("wait/2?{number}"));
         node.get(&url, &lab.dir().join(format!("early-{number}")))
@@ -109,7 +109,7 @@ fn connections_dropped_by_a_firewall_are_replaced() {
     for done in run_all(early.collect()) {
         done.expect_success("before");
     }
-    // The firewall before the server forgets them, but lets new ones pass.
+    // The server's firewall loses the state of these connections, but accepts new ones.
     let mut ss = lab.hosts()[0].command("ss");
     ss.args(["-Htn", "state", "established", "dport", "=", ":8100"]);
     let open = Job::new(ss).run();
@@ -147,7 +147,7 @@ fn a_slow_request_survives_lost_keepalive_probes() {
     curl.arg(server.address("wait/40"));
     thread::scope(|scope| {
         let asked = scope.spawn(|| Job::new(curl).run());
-        // Two of the system's questions whether the server is still there go unanswered.
+        // Drop two TCP keepalive probes.
         let rule = ["-p", "tcp", "--dport", "8100"];
         thread::sleep(Duration::from_secs(14));
         drop_packets(lab.source(), "-A", &rule);

@@ -1,4 +1,4 @@
-//! A real web server in the source's namespace, and what its access log says was copied.
+//! A real web server in the source's namespace, whose access log counts the copies sent.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,11 +10,9 @@ use serde::Deserialize;
 
 use crate::lab::{Host, Process, SOURCE_NAME, program};
 
-/// nginx, serving the files of a folder over http (80), https (443) and https with a certificate
-/// that nobody trusts (8443).
+/// nginx, serving a folder over http (80), https (443) and https with an untrusted certificate (8443).
 ///
-/// What it sends for /chosen/`name` depends on who asks, as `Vary` says: /browser.`name` to browsers, /other.`name` to
-/// all others.
+/// The response for /chosen/`name` varies by `User-Agent`: browsers get /browser.`name`, other clients /other.`name`.
 pub(crate) struct Origin {
     process: Option<Process>,
     dir: PathBuf,
@@ -35,7 +33,7 @@ pub(crate) struct Request {
     pub(crate) body_bytes: u64,
     /// The `Range` header.
     pub(crate) range: String,
-    /// The address that asked.
+    /// The client's address.
     pub(crate) from: String,
 }
 
@@ -92,13 +90,13 @@ impl Origin {
         }
     }
 
-    /// Switches the source off, as a power cut would: its connections are reset.
+    /// Kills the server, which resets its connections.
     pub(crate) fn stop(&mut self) {
         self.process = None;
         let _ = fs::remove_file(self.dir.join("nginx.pid"));
     }
 
-    /// Puts `content` at /`name`; it appears there at once, whole.
+    /// Publishes `content` at /`name` atomically.
     pub(crate) fn publish(&self, name: &str, content: &[u8]) {
         let hidden = self.dir.join("temp").join(name);
         fs::write(&hidden, content).unwrap();
@@ -110,17 +108,17 @@ impl Origin {
         self.dir.join("www").join(name)
     }
 
-    /// The address of /`name`.
+    /// The URL of /`name`.
     pub(crate) fn url(&self, name: &str) -> String {
         format!("http://{}/{name}", self.host_name)
     }
 
-    /// The same over TLS, with a certificate that [`Origin::ca`] signed.
+    /// The https URL of /`name`, with a certificate that [`Origin::ca`] signed.
     pub(crate) fn https_url(&self, name: &str) -> String {
         format!("https://{}/{name}", self.host_name)
     }
 
-    /// The same over TLS, with a certificate that nobody trusts.
+    /// The https URL of /`name`, with a certificate that nobody trusts.
     pub(crate) fn untrusted_url(&self, name: &str) -> String {
         format!("https://{}:8443/{name}", self.host_name)
     }
@@ -143,13 +141,13 @@ impl Origin {
         count_copies(&self.requests(), &format!("/{name}"))
     }
 
-    /// Forgets the requests so far.
+    /// Clears the access log.
     pub(crate) fn forget(&self) {
-        // nginx appends, so the file can be cut under it.
+        // nginx appends, so the file can be truncated while it runs.
         fs::File::create(self.dir.join("access.log")).unwrap();
     }
 
-    /// What the server has used.
+    /// Returns the resource usage so far.
     pub(crate) fn usage(&self) -> crate::lab::Usage {
         self.process.as_ref().unwrap().usage()
     }
@@ -171,7 +169,7 @@ fn count_copies(requests: &[Request], path: &str) -> Copies {
     })
 }
 
-/// One process, so that killing it ends it all; everything it writes stays below its folder.
+/// Configures a single process, so that one kill stops the server. It writes only below `dir`.
 fn configuration(dir: &Path, bytes_per_sec: Option<u64>) -> String {
     let limit = bytes_per_sec
         .map(|rate| format!("limit_rate {rate};"))
@@ -220,7 +218,7 @@ http {{
     )
 }
 
-/// Writes ca.pem, a certificate it signed, and one that a nameless authority signed.
+/// Writes ca.pem, a certificate it signed, and one that an untrusted authority signed.
 fn write_certificates(dir: &Path) {
     for (authority, leaf) in [("ca", "trusted"), ("other", "untrusted")] {
         let ca_key = KeyPair::generate().unwrap();

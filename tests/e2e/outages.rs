@@ -1,4 +1,4 @@
-//! Cables, sources and daemons that are away for a while, or were never there.
+//! Temporary outages of links and sources, and downloads without a daemon.
 
 use std::thread;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use crate::files::{noise, sha256, sha256_of};
 use crate::lab::{Host, Job, Lab, Shape, run_all, take_turn};
 use crate::origin::Origin;
 
-/// Long enough for every patience of a session, short of the detector's verdict.
+/// Longer than every session timeout, but shorter than the failure detector's.
 const OUTAGE: Duration = Duration::from_secs(3);
 const LENGTH: usize = 12_000_000;
 /// 12 MB take 2.4 s at least.
@@ -55,8 +55,8 @@ fn downloads_survive_a_short_link_outage() {
     });
 }
 
-/// Nobody gives an address back that a cable took away, and who was heard by it is still a peer: also one that a link
-/// leads to.
+/// A host loses its IPv6 address when its interface goes down. Peers known by IPv6 must stay reachable, including those
+/// with an open link.
 #[test]
 fn a_host_that_loses_ipv6_uses_ipv4() {
     let Some(_turn) = take_turn(&["nginx", "iptables"]) else {
@@ -82,7 +82,7 @@ fn a_host_that_loses_ipv6_uses_ipv4() {
         }
         expect_copies(origin.copies(name), LENGTH, ONE_COPY);
     };
-    // All that they hear of each other until then comes by IPv6, and all links between them lead there.
+    // Block UDP over IPv4, so that all gossip and all links use IPv6 at first.
     rule("-A");
     let cluster = Cluster::start(&lab);
     everybody_gets(&cluster, "before", 33);

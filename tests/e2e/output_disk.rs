@@ -12,7 +12,7 @@ use crate::origin::Origin;
 use crate::sizes::full;
 use crate::skip::skip;
 
-/// The exit code for a disk without room.
+/// The exit code for a full disk.
 const NO_SPACE: i32 = 6;
 
 #[test]
@@ -63,7 +63,7 @@ fn an_irreplaceable_output_is_overwritten_in_place() {
         done.expect_success(&output.display().to_string());
         assert_eq!(sha256_of(file), Some(sha256(&content)));
     };
-    // There is no room for both.
+    // The old and the new file do not both fit.
     expect(&large, &large);
     fs::remove_file(&large).unwrap();
     expect(&given[0], &files[0]);
@@ -90,7 +90,7 @@ fn an_old_output_survives_a_full_disk() {
     assert_eq!(fs::read(&file).unwrap(), b"old");
 }
 
-/// In full size only: it wants xfsprogs and a kernel with XFS and loop devices.
+/// Runs only at full size, because it needs xfsprogs and a kernel with XFS and loop devices.
 #[test]
 fn reflinked_outputs_share_space_but_stay_independent() {
     if !full() {
@@ -120,7 +120,7 @@ fn reflinked_outputs_share_space_but_stay_independent() {
         "{grown} bytes for a file of {}",
         content.len()
     );
-    // Who changes his own file changes nobody else's.
+    // Changing one output affects neither the cache nor other outputs.
     fs::write(&places[0], b"mine").unwrap();
     let done = node.get(&url, &places[1]).run();
     done.expect_success("the second get");

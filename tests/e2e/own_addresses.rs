@@ -1,4 +1,4 @@
-//! Addresses that mean another host wherever they are asked for.
+//! Loopback URLs, which refer to a different server on each host.
 
 use std::fs::{self, File};
 use std::time::{Duration, SystemTime};
@@ -17,7 +17,7 @@ fn serve_report(host: &Host, report: &[u8]) -> Process {
     fs::create_dir(&folder).unwrap();
     let file = folder.join("report");
     fs::write(&file, report).unwrap();
-    // Old enough for its date to name the version: what has no name is shared with nobody anyhow.
+    // The file must be old enough for its date to be a validator. Without one it would not be shared anyway.
     let old = SystemTime::now() - Duration::from_hours(1);
     let opened = File::options().write(true).open(&file);
     opened.unwrap().set_modified(old).unwrap();
@@ -45,7 +45,7 @@ fn loopback_urls_are_shared_only_within_a_host() {
         return;
     };
     let lab = Lab::new(2, LINK, LINK);
-    // Every name leads to whoever asks.
+    // Every name resolves to loopback.
     let _names = QuietServer::start(lab.source(), [127, 0, 0, 1].into());
     let resolver = format!("nameserver {}\n", lab.source().v4());
     let reports = [noise(1, SIZE), noise(2, SIZE)];
@@ -64,7 +64,7 @@ fn loopback_urls_are_shared_only_within_a_host() {
         }
     }
 
-    // Another node of the first host, as another user would have it.
+    // A second node on the first host, such as another user's.
     let host = &lab.hosts()[0];
     let output = host.dir().join("by-another");
     let mut get = dfnode(host);

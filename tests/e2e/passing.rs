@@ -1,5 +1,5 @@
-//! What is no pull of an image: pushes, logins, searches, hosts without names or without TLS, hosts that
-//! are no registries. By itself, and through the node, which must not be noticed.
+//! Requests that the proxy must pass on transparently: pushes, logins, searches, registries without a name or TLS, and
+//! hosts that are not registries. They run both directly and through the node.
 
 use std::fs;
 use std::process::{Command, Stdio};
@@ -108,7 +108,7 @@ impl Passing<'_, '_> {
         self.expect_pushed("pushed/by-podman");
     }
 
-    /// The image `one` lies in the registry under another name.
+    /// Checks that the registry has the image `one` under `repository`.
     fn expect_pushed(&self, repository: &str) {
         let storage = self.registries.storage();
         let digest = storage.tagged(repository).unwrap();
@@ -158,7 +158,7 @@ impl Passing<'_, '_> {
     }
 
     fn a_websocket_is_a_tunnel(&self) {
-        // The key and its answer are the example of RFC 6455; the frame is masked with zeros.
+        // The key and its response are the example of RFC 6455; the frame is masked with zeros.
         let handshake = "GET /ws HTTP/1.1\\r\\nHost: site.test\\r\\nConnection: Upgrade\\r\\n\
             Upgrade: websocket\\r\\nSec-WebSocket-Version: 13\\r\\n\
             Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\\r\\n\\r\\n";

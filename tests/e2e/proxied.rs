@@ -4,14 +4,13 @@ use crate::cluster::{Cluster, Options};
 use crate::engines::PROXY;
 use crate::lab::{Job, Lab, run_all};
 
-/// The registries of the lab that no list of public ones knows.
+/// The lab's registries that are not on the list of well-known ones.
 #[rustfmt::skip]
 pub(crate) const REGISTRIES: [&str; 6] = [
     "registry.test", "basic.test", "token.test", "redir.test", "evil.test", "fault.test:7443",
 ];
 
-/// Starts a node on every host, as its proxy; the hosts trust it from now on. `env` are further
-/// variables of the nodes.
+/// Starts a node on every host, as its proxy; the hosts trust it from now on. `env` are extra variables of the nodes.
 ///
 /// The engines must be started afterwards: they read the trusted authorities once.
 pub(crate) fn start<'lab>(lab: &'lab Lab, env: &[(&str, &str)]) -> Cluster<'lab> {
@@ -20,7 +19,7 @@ pub(crate) fn start<'lab>(lab: &'lab Lab, env: &[(&str, &str)]) -> Cluster<'lab>
     cluster
 }
 
-/// The same, but none runs yet: makes each node's authority one that its host trusts.
+/// Like [`start`], but only installs each node's CA on its host and starts no node.
 pub(crate) fn prepare<'lab>(lab: &'lab Lab, env: &[(&str, &str)]) -> Cluster<'lab> {
     let mut run = vec!["--proxy".to_owned(), PROXY.to_owned()];
     for registry in REGISTRIES {
@@ -31,7 +30,7 @@ pub(crate) fn prepare<'lab>(lab: &'lab Lab, env: &[(&str, &str)]) -> Cluster<'la
         .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
         .collect();
     let cluster = Cluster::prepare(lab, &Options { run, env });
-    // Each host's list of trusted authorities is made anew, which takes a second of a processor.
+    // Run in parallel, because rebuilding a host's trust store takes a second of CPU time.
     let installs = cluster
         .nodes()
         .iter()

@@ -43,7 +43,7 @@ fn files_matching_a_proxy_rule_are_read_once() {
     for (node, done) in cluster.nodes().iter().zip(curls("big.iso")) {
         expect_right(node, &done, &digest);
     }
-    // Each proxy asks for one byte in its client's name.
+    // Each proxy asks for one byte on its client's behalf.
     expect_copies(origin.copies("big.iso"), content.len(), ONE_COPY);
     for (node, done) in cluster.nodes().iter().zip(curls("other.txt")) {
         expect_right(node, &done, &digest);
@@ -66,7 +66,7 @@ fn a_non_registry_site_keeps_its_own_certificate() {
         ..Options::default()
     };
     let mut cluster = Cluster::prepare(&lab, &options);
-    // With a certificate authority the proxy could open the connection, and with --registry it does.
+    // With a certificate authority the proxy could intercept the connection, and with --registry it does.
     let made = aside(
         Path::new(DFNODE),
         &["ca", "install", "--data"],
@@ -84,7 +84,7 @@ fn a_non_registry_site_keeps_its_own_certificate() {
     assert_eq!(refused.code, Some(60), "{refused:#?}");
 }
 
-/// A command whose changes of the trusted certificates are its own and end with it.
+/// Returns a command that runs with a private, temporary trust store.
 fn aside(program: &Path, args: &[&str], last: &Path) -> Command {
     const HIDE: &str = "mount -t tmpfs none /usr/local/share/ca-certificates && \
                         mount -t tmpfs none /etc/ssl/certs && exec \"$@\"";

@@ -1,4 +1,4 @@
-//! Pulls while something fails: no client sees an error, none waits long, and nothing wrong is believed.
+//! Pulls during faults: clients see no errors, no long stalls and no corrupt data.
 
 use std::path::{Path, PathBuf};
 use std::thread;
@@ -16,14 +16,14 @@ use crate::registries::{self, Image, Registries, curl};
 
 /// The longest that a client may wait for its next byte.
 const STALL_TIMEOUT_SECS: &str = "10";
-/// The layer of the images that faults are tried on.
+/// The layer size of the test images.
 const LAYER_BYTES: usize = 1_500_000;
 
 fn programs() -> Vec<&'static str> {
     [&engines::PROGRAMS[..], &registries::PROGRAMS].concat()
 }
 
-/// An address of a blob.
+/// The URL of a blob.
 fn url(registry: &str, repository: &str, blob: &Blob) -> String {
     format!("https://{registry}/v2/{repository}/blobs/{}", blob.digest)
 }
@@ -34,7 +34,7 @@ fn curl_with_stall_timeout(host: &Host, url: &str, output: &str) -> (Job, PathBu
     let mut command = curl(host);
     command.args(["--fail", "-L", "--proxy", &format!("http://{PROXY}")]);
     command.args(["--speed-limit", "1", "--speed-time", STALL_TIMEOUT_SECS]);
-    // The largest image takes its time on a slow link.
+    // The largest image takes long on a slow link.
     command.args(["--max-time", "600"]);
     command.arg("-o").arg(&file).arg(url);
     (Job::new(command), file)
@@ -46,9 +46,8 @@ fn expect_blob(done: &Finished, file: &Path, blob: &Blob, what: &str) {
     assert_eq!(got.as_ref(), Some(&blob.digest), "{what}");
 }
 
-/// Each fault of a registry passes: what was cut, reset, stalled or refused is asked for again inside
-/// the answer that the client is reading already. Engines do not: containerd fails at a reset and at
-/// a 503, podman at an early end.
+/// The proxy retries truncated, reset, stalled and refused requests within the response that the client is reading.
+/// Engines do not retry: containerd fails on a reset and on a 503, podman on a truncated body.
 #[test]
 fn transient_registry_faults_are_hidden_from_clients() {
     let Some(_turn) = share_turn(&programs()) else {
@@ -122,7 +121,7 @@ fn a_corrupt_layer_does_not_poison_the_cache() {
         let got = engines.pull(Client::Docker, &wrong, None);
         assert!(got.is_err(), "a wrong layer was believed: {got:?}");
     }
-    // The same digests at a registry that has them.
+    // Pull the same digests from a registry that has the correct layers.
     for engines in [&mut there, &mut here] {
         let got = engines.pull(Client::Docker, "registry.test/test/wrong", None);
         assert_eq!(got.unwrap(), wanted.id());
@@ -142,7 +141,7 @@ struct Fixture<'lab> {
 const NAME: &str = "registry.test/test/big";
 
 impl<'lab> Fixture<'lab> {
-    /// `env` is what the first two nodes have in their environment.
+    /// `env` is an environment variable for the first node.
     fn set(lab: &'lab Lab, image: &'lab Image, env: Option<(&str, &str)>) -> Self {
         let mut cluster = proxied::prepare(lab, &[]);
         if let Some((name, value)) = env {
@@ -217,7 +216,7 @@ fn a_pull_survives_its_peers_being_killed() {
     let images = TestImages::fill(&registries);
     let mut fixture = Fixture::set(&lab, &images.big, None);
     fixture.pull_while(&lab, |cluster| {
-        // Half of all nodes, and all that have the whole.
+        // Kill half of the nodes, including all that have the whole image.
         cluster.node_mut(0).kill();
         cluster.node_mut(1).kill();
     });
@@ -230,7 +229,7 @@ fn a_pull_survives_a_registry_outage() {
     };
     let mut lab = slow_lab();
     let mut registries = Registries::open(&mut lab);
-    // The registry decides about each layer when docker asks for it, and docker asks for three at a time.
+    // The registry authorizes each layer when docker asks for it, and docker asks for three at a time.
     let storage = registries.storage();
     let layers = storage.layers(170, &[5_000_000, 3_000_000]);
     let image = storage.image("test/big", layers);

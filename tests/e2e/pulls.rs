@@ -7,7 +7,7 @@ use crate::passing;
 use crate::proxied;
 use crate::registries::{self, ALICE, Image, Registries, User};
 
-/// What a registry sends to prove that it has a layer that the node knows from another one.
+/// The bytes that a registry sends to prove that it holds a layer cached from another registry.
 const PROOF_BYTES: u64 = 3 * 4096;
 
 fn programs() -> Vec<&'static str> {
@@ -62,7 +62,7 @@ fn all_engines_share_one_copy_through_the_proxy() {
             pull(&mut mirrored, client, name, image, user);
         }
     }
-    // At each further registry that an image was asked for by, every node proves it once.
+    // Every node requests one content proof from each additional registry of an image.
     for (name, image, further) in [
         ("one", &images.one, 1),
         ("big", &images.big, 0),

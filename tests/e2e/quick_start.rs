@@ -1,4 +1,4 @@
-//! The first minute with dfnode, typed as the README says, on hosts that know nothing yet.
+//! Runs the README's quick start on fresh hosts.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -12,11 +12,11 @@ use crate::files::{noise, sha256, sha256_of};
 use crate::lab::{Finished, Host, Job, Lab, Process, Shape, take_turn};
 use crate::origin::Origin;
 
-/// Beside this crate's manifest is the repository's first page.
+/// The path of the repository's README.
 const README: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../README.md");
 /// Where the quick start begins; it ends with the next heading.
 const HEADING: &str = "## Quick start";
-/// Key-less, for private networks, and a name instead of an address.
+/// A variant without a key, for private networks, that joins by name.
 const OPEN: &str = "
 peer-a$ dfnode run --open
 peer-b$ dfnode run --open --join peer-a
@@ -26,7 +26,7 @@ peer-b$ dfnode get http://example.org/file -o file
 peer-c$ dfnode get http://example.org/file -o file
 ";
 
-/// A person at three keyboards, who types `HOST$ COMMAND` lines.
+/// Runs `HOST$ COMMAND` lines on the lab's hosts.
 struct Typist<'lab> {
     lab: &'lab Lab,
     url: String,
@@ -38,7 +38,7 @@ impl<'lab> Typist<'lab> {
         let tools = lab.dir().join("tools");
         fs::create_dir(&tools).unwrap();
         std::os::unix::fs::symlink(DFNODE, tools.join("dfnode")).unwrap();
-        // Hosts of a lab share their files, so a copy between them is a copy; and the typist is root.
+        // Lab hosts share a file system, so `scp` is `cp`. The test runs as root, so `sudo` only runs its arguments.
         write_tool(
             &tools.join("scp"),
             &format!(
@@ -58,7 +58,7 @@ impl<'lab> Typist<'lab> {
         }
     }
 
-    /// Types every line of `text` that has a host's prompt; the rest is what the reader sees.
+    /// Runs every line of `text` that has a host's prompt, and ignores the others.
     fn type_all(&mut self, text: &str) {
         for line in text.lines() {
             let Some((prompt, command)) = line.trim().split_once("$ ") else {
@@ -114,7 +114,7 @@ impl<'lab> Typist<'lab> {
         words.collect::<Vec<_>>().join(" ")
     }
 
-    /// A shell on `host`, in a home of its own and with a /var/lib of its own: there lies root's node.
+    /// A shell on `host` with a private home and a private /var/lib, which holds root's data folder.
     fn shell(&self, host: &Host, command: &str) -> Command {
         let mut shell = host.command("env");
         shell
@@ -144,7 +144,7 @@ fn write_tool(path: &std::path::Path, script: &str) {
     fs::set_permissions(path, fs::Permissions::from_mode(0o755)).unwrap();
 }
 
-/// Types `text` on three hosts and looks what is in their homes then.
+/// Runs `text` on three hosts and checks that each has the file in its home.
 fn three_hosts_get_the_file_by_typing(text: &str) {
     let lab = Lab::new(3, Shape::Mbit(100), Shape::Mbit(100));
     let origin = Origin::start(lab.source());

@@ -1,7 +1,7 @@
-//! A name server, and a web server that takes its time.
+//! A name server, and a web server with delayed responses.
 //!
-//! Both must run inside the source's namespace, so this test binary starts itself there again: with [`SERVE`] set, the test
-//! [`server_process`] is the server instead of a test.
+//! Both must run inside the source's namespace, so this test binary starts itself there again: with [`SERVE`] set, the
+//! helper process [`server_process`] is the server.
 
 use std::env;
 use std::fs::{self, File};
@@ -16,15 +16,15 @@ use crate::helper_process;
 use crate::http::Request;
 use crate::lab::{Host, Process};
 
-/// Tells this binary to be the server: `LOG SOURCE MEMBER`.
+/// The environment variable that starts the server: `LOG SOURCE MEMBER`.
 const SERVE: &str = "DFNODE_E2E_SERVE_QUIETLY";
 const PORT: u16 = 8100;
-/// How long an answer of the name server counts: it is asked anew each time.
+/// The TTL of DNS records; zero disables caching.
 const ZERO_TTL: [u8; 4] = [0; 4];
 
-/// The name by which the name server knows the source. It knows any other as the member's.
+/// The name that resolves to the source. All other names resolve to the member.
 const NAME: &str = "far.test";
-/// The length of each answer.
+/// The length of each response.
 pub(crate) const SIZE: usize = 300_000;
 
 /// The servers, on the source's host.
@@ -60,12 +60,12 @@ impl QuietServer {
         format!("http://{NAME}:{PORT}/{path}")
     }
 
-    /// The same by the server's address.
+    /// Like [`QuietServer::url`], with the server's IP address.
     pub(crate) fn address(&self, path: &str) -> String {
         format!("http://{}:{PORT}/{path}", self.v4)
     }
 
-    /// How often `path` was asked for.
+    /// How often `path` was requested.
     pub(crate) fn asked(&self, path: &str) -> usize {
         let log = fs::read_to_string(&self.log).unwrap();
         let target = format!("/{path}");
@@ -73,7 +73,7 @@ impl QuietServer {
     }
 }
 
-/// What the server sends, whatever the path.
+/// The body of every response.
 pub(crate) fn content() -> Vec<u8> {
     noise(77, SIZE)
 }
@@ -116,7 +116,7 @@ fn answer_requests(mut stream: &TcpStream, mut log: File) {
     }
 }
 
-/// Answers each question for an IPv4 address; there are no others.
+/// Answers A queries. Other queries get no records.
 fn answer_names(socket: &UdpSocket, source: Ipv4Addr, member: Ipv4Addr) {
     let mut packet = [0; 512];
     loop {
@@ -127,7 +127,7 @@ fn answer_names(socket: &UdpSocket, source: Ipv4Addr, member: Ipv4Addr) {
         let is_v4 = question[end - 4..end] == [0, 1, 0, 1];
         let is_source = question[..end].windows(3).any(|part| part == b"far");
         let mut answer = packet[..2].to_vec();
-        // An answer that was recursed for: one question, and one record if there is an address.
+        // The header of a recursive response: one question, and one record for an A query.
         answer.extend([0x81, 0x80, 0, 1, 0, u8::from(is_v4), 0, 0, 0, 0]);
         answer.extend(&question[..end]);
         if is_v4 {

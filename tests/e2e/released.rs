@@ -1,4 +1,4 @@
-//! Nodes of the first release: beside today's in one cluster, and on each other's data.
+//! Compatibility with the first release: mixed clusters, and each other's data folders.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -17,7 +17,7 @@ use crate::origin::Origin;
 use crate::released_data::{self, CACHED, Cached};
 use crate::released_program::Released;
 
-/// What the source's link carries for a byte of a file: headers, acknowledgements, gossip with nobody.
+/// The bytes on the source's link per byte of a file, including headers and acknowledgements.
 const ON_THE_LINK: f64 = 1.08;
 /// How much earlier than the others the first reader asks.
 const HEAD_START: Duration = Duration::from_millis(300);
@@ -142,13 +142,13 @@ fn get_and_daemon_interoperate_across_releases() {
             let done = node.get(&origin.url(&name), &output(&node)).run();
             expect_right(&node, &done, &sha256(&content));
             assert_eq!(summary(&done)["from_cache"], from_cache, "{done:#?}");
-            // What an earlier process wrote is compared while it is handed out.
+            // After a restart, cached data is verified while it is served.
             replace(&mut node, programs[daemon]);
         }
     }
 }
 
-/// Panics unless the node gives what it has of a file, without a source.
+/// Panics unless the node serves the cached part of a file without the source.
 fn expect_cached(node: &Node<'_>, cached: &Cached) {
     let url = format!("{}{}", released_data::SOURCE, cached.path);
     let mut arguments = vec!["--no-source".to_owned()];
@@ -163,7 +163,7 @@ fn expect_cached(node: &Node<'_>, cached: &Cached) {
     assert!(got == cached.content()[..cached.stored], "{}", cached.path);
 }
 
-/// What everybody may have without asking the source.
+/// The cached files that need no authorization by the source.
 fn public() -> impl Iterator<Item = Cached> {
     CACHED.into_iter().filter(is_public)
 }
@@ -187,7 +187,7 @@ fn todays_node_opens_the_first_releases_folder() {
     for cached in public() {
         expect_cached(&node, &cached);
     }
-    // The cluster's key is the old one: who has it becomes a member.
+    // The cluster key is unchanged, so a node with the old key can join.
     let key = node.data().join("cluster.key").display().to_string();
     let run = ["--cluster-key", &key, "--join", first.name()].map(str::to_owned);
     let mut member = Node::new(
@@ -204,7 +204,7 @@ fn todays_node_opens_the_first_releases_folder() {
     }
 }
 
-/// The source of the cached files, as it was, for the one that only a user with a password may have.
+/// Recreates the source of the cached file that needs a password.
 fn guarded_source(host: &Host) -> Process {
     let dir = host.dir().join("guarded");
     let cached = CACHED.into_iter().find(|cached| !is_public(cached));
@@ -212,7 +212,7 @@ fn guarded_source(host: &Host) -> Process {
     let file = dir.join(cached.path.trim_start_matches('/'));
     fs::create_dir_all(file.parent().unwrap()).unwrap();
     fs::write(&file, cached.content()).unwrap();
-    // With the length, nginx makes the ETag of it.
+    // nginx derives the ETag from this time and the length.
     let written = SystemTime::UNIX_EPOCH + Duration::from_hours(498_912);
     let opened = File::options().write(true).open(&file).unwrap();
     opened.set_modified(written).unwrap();

@@ -8,9 +8,9 @@ use std::process::Command;
 
 use crate::skip::skip;
 
-/// Names the program, built from commit 1520573.
+/// The environment variable with the path of the program built from commit 1520573.
 const RELEASED: &str = "DFNODE_RELEASED";
-/// Where it lies otherwise, packed, seen from the repository.
+/// The fallback: a compressed copy, relative to the repository.
 const PACKED: &str = "../shared/released/1520573/dfnode.xz";
 
 /// A released program, unpacked for one test.
@@ -20,7 +20,7 @@ pub(crate) struct Released {
 }
 
 impl Released {
-    /// Finds the program. Says aloud if there is none: a clean clone has none, so that is no failure.
+    /// Finds the program, or reports the test as skipped. A clean clone has none, so this does not fail in CI.
     pub(crate) fn find() -> Option<Self> {
         let dir = tempfile::tempdir().unwrap();
         let program = dir.path().join("dfnode-1520573");
@@ -48,7 +48,7 @@ impl Released {
         Some(Self { program, _dir: dir })
     }
 
-    /// Where it is.
+    /// The program's path.
     pub(crate) fn program(&self) -> &Path {
         &self.program
     }

@@ -1,4 +1,4 @@
-//! What a released node does with words that it does not know: it skips, or stores and relays them.
+//! A released node skips unknown messages, and stores and relays unknown events.
 
 use std::env;
 use std::fs;
@@ -18,11 +18,11 @@ use crate::helper_process;
 use crate::lab::{Job, Lab, Shape, share_turn};
 use crate::released_program::Released;
 
-/// Tells this binary to talk to a released node on its host: the file with the cluster's key.
+/// The environment variable that starts the peer process: the path of the cluster key.
 const TALK: &str = "DFNODE_E2E_TALK";
-/// No answer takes longer.
+/// The timeout for each response.
 const TIMEOUT: Duration = Duration::from_secs(20);
-/// Of a message and of an event that no release knows.
+/// A message and event kind that no release knows.
 const NEW_KIND: u8 = 0x6a;
 
 #[test]
@@ -64,7 +64,7 @@ async fn talk(keys: &str) {
     let event = new_event(newer.transport.me());
     let link = newer.join(&event).await;
     neighbour.hear_of(&event).await;
-    // Who comes later is given it as well: it is stored.
+    // A peer that joins later also gets the event, which shows that it is stored.
     let mut late = Peer::new(keys).await;
     late.join(&[]).await;
     assert!(contains(&late.told, &event), "it is not in the push/pull");
@@ -94,12 +94,12 @@ fn contains(bytes: &[u8], part: &[u8]) -> bool {
     bytes.windows(part.len()).any(|window| window == part)
 }
 
-/// A member as far as gossip goes.
+/// A member that only takes part in gossip.
 struct Peer {
     transport: Transport,
     incoming: Incoming,
     gossip: Gossip,
-    /// What the released node answered in the push/pull.
+    /// The released node's response in the push/pull.
     told: Vec<u8>,
 }
 
@@ -128,7 +128,7 @@ impl Peer {
         }
     }
 
-    /// Joins the node on this host by a push/pull that brings `event`, if it is one.
+    /// Joins the node on this host with a push/pull that carries `event`, unless that is empty.
     async fn join(&mut self, event: &[u8]) -> Link {
         let port = PEERS_PORT.parse().unwrap();
         let to = SocketAddr::from(([127, 0, 0, 1], port));
@@ -140,7 +140,7 @@ impl Peer {
             .gossip
             .sync_finish(Clock::now(), link.peer(), &self.told)
             .unwrap();
-        // The acceptor may let go of the stream before it acknowledges the end. What it heard shows later.
+        // The acceptor may drop the stream before it acknowledges the end. Later checks show whether the data arrived.
         let _ = sync.finish(with_event(last, event)).await;
         link
     }
@@ -161,7 +161,7 @@ impl Peer {
         timeout(TIMEOUT, heard).await.expect("it is not relayed");
     }
 
-    /// Waits for the answer to a [`CoordinatorProbe`].
+    /// Waits for the response to a [`CoordinatorProbe`].
     async fn hear_state(&mut self, request: u64) {
         let heard = async {
             while let Some(arrival) = self.incoming.recv().await {
@@ -186,7 +186,7 @@ fn with_event(mut last: Vec<u8>, event: &[u8]) -> Vec<u8> {
     if event.is_empty() {
         return last;
     }
-    // No bytes of events, and nothing more to come.
+    // The message ends with an empty event list and the flag that nothing follows.
     assert!(last.ends_with(&[0, 0]));
     last.truncate(last.len() - 2);
     let age = [0; 4];

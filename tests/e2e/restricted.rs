@@ -1,4 +1,4 @@
-//! Nodes that the system lets do less than usual.
+//! Nodes under resource limits and other restrictions.
 
 use std::fs::{self, File};
 use std::os::unix::fs::PermissionsExt as _;
@@ -32,7 +32,7 @@ fn a_node_runs_with_an_unwritable_log() {
     assert!(is_up, "{ended}");
 }
 
-/// A program in `folder` that is `dfnode`, begun by a shell with these words before it.
+/// Writes a script in `folder` that runs `dfnode` with the shell prefix `words`.
 pub(crate) fn dfnode_wrapper(words: &str, folder: &Path) -> PathBuf {
     let script = folder.join("dfnode-after");
     let text = format!("#!/bin/sh\n{words} {DFNODE} \"$@\"\n");

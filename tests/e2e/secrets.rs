@@ -1,4 +1,4 @@
-//! Looks for what must not be anywhere: passwords, tokens, signed addresses.
+//! Searches for leaked passwords, tokens and signed URLs.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -9,12 +9,12 @@ use std::time::{Duration, Instant};
 use crate::cluster::{Cluster, Node};
 use crate::lab::{Host, Job, Process, program};
 
-/// What a capture must contain to prove that it would have shown a secret.
+/// A capture must contain this string, which proves that it would show a leaked secret.
 const MARKER: &str = "a-marker-that-anybody-may-read";
-/// The shortest piece of a secret that counts: an altered or cut one is still looked for.
+/// The length of the suffix that is searched for, so that partial secrets are found too.
 const PIECE_BYTES: usize = 16;
 
-/// Everything that passes the link of a host, written down.
+/// A packet capture of a host's link.
 pub(crate) struct Capture<'lab> {
     host: &'lab Host,
     _tcpdump: Process,
@@ -47,7 +47,7 @@ impl<'lab> Capture<'lab> {
         }
     }
 
-    /// What was captured so far; a marker sent in the clear proves that it would show.
+    /// Returns the capture so far, after checking that it shows a marker sent in clear text.
     fn bytes(&self) -> Vec<u8> {
         let mut curl = crate::registries::curl(self.host);
         curl.args(["-o", "/dev/null"]);
@@ -69,7 +69,7 @@ impl<'lab> Capture<'lab> {
     }
 }
 
-/// Panics when one of `secrets` is in what the nodes logged, stored, sent or say about themselves.
+/// Panics if one of `secrets` appears in the nodes' logs, data folders, traffic or status output.
 pub(crate) fn expect_none(cluster: &Cluster<'_>, captures: &[Capture<'_>], secrets: &[String]) {
     assert!(
         secrets.len() > 10,
@@ -92,7 +92,7 @@ pub(crate) fn expect_none(cluster: &Cluster<'_>, captures: &[Capture<'_>], secre
     }
 }
 
-/// All that a node tells about itself.
+/// Returns the output of a node's status pages and commands.
 fn told(node: &Node<'_>) -> Vec<(String, String)> {
     let pages = [
         "/",
@@ -127,11 +127,11 @@ fn files_below(folder: &Path) -> Vec<PathBuf> {
     found
 }
 
-/// Secrets, each by its last bytes: the part of a token that is not alike in all of them.
+/// Searches for the suffixes of secrets, because all tokens start alike.
 struct Search {
     pieces: BTreeSet<Vec<u8>>,
     lengths: BTreeSet<usize>,
-    /// Whether some piece begins with these two bytes: most places are told apart by that.
+    /// Marks the two-byte prefixes of `pieces`, which rules out most offsets quickly.
     beginnings: Vec<bool>,
 }
 

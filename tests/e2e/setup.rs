@@ -1,4 +1,4 @@
-//! What `dfnode setup` writes is what the engines read.
+//! The engines use the configuration that `dfnode setup` writes.
 
 use crate::cluster::{Cluster, Node};
 use crate::engines::{self, Client, Engines, Way};
@@ -7,7 +7,7 @@ use crate::lab::{Finished, Host, Job, Lab, Shape, share_turn};
 use crate::proxied;
 use crate::registries::{self, Registries};
 
-/// What each engine needs, and the client that shows that it took effect.
+/// Each engine, its configuration file, and the client that tests it.
 const ENGINES: [(&str, &str, Client); 3] = [
     (
         "docker",

@@ -1,4 +1,4 @@
-//! A host that several people share: nobody gets what is another's, and what another prepared is not believed.
+//! A multi-user host: users cannot read each other's data, and paths prepared by another user are not trusted.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -10,7 +10,7 @@ use crate::fault_source::{FaultSource, OTHER_NAME, content};
 use crate::files::sha256;
 use crate::lab::{Finished, Host, Job, Lab, Process, Shape, share_turn};
 
-/// Makes the users, the folder in which everybody may make files, and the program that they all use.
+/// Creates the users and a world-writable folder, and installs dfnode.
 const SET_UP: &str = r#"
 set -eu
 touch /usr/local/bin/dfnode
@@ -21,11 +21,11 @@ for user in alice bob; do
     chmod 711 /home/$user
 done
 "#;
-/// The exit code of `timeout` for what had to be ended.
+/// The exit code of `timeout` when the command timed out.
 const ENDED: i32 = 124;
-/// The exit code of `dfnode get` for what the source does not give.
+/// The exit code of `dfnode get` when the source refuses.
 const SOURCE_REFUSED: i32 = 3;
-/// Where root's daemon listens for this host's users.
+/// The control socket of root's daemon.
 pub(crate) const DAEMON: &str = "/var/lib/dfnode/dfnode.sock";
 
 /// A host with root, Alice and Bob, and a source.
@@ -51,7 +51,7 @@ impl SharedHost {
         &self.lab.hosts()[0]
     }
 
-    /// What `user` types into a shell, in the home folder.
+    /// Returns a command that runs `script` as `user` in that user's home folder.
     pub(crate) fn shell(&self, user: &str, script: &str) -> std::process::Command {
         let mut command = self.host().command("setpriv");
         command.arg(format!("--reuid={user}"));
@@ -65,14 +65,14 @@ impl SharedHost {
         Job::new(self.shell(user, script)).run()
     }
 
-    /// What `script` prints. Panics unless it succeeds.
+    /// Returns the output of `script`. Panics if it fails.
     pub(crate) fn ask(&self, user: &str, script: &str) -> String {
         let done = self.run(user, script);
         done.expect_success(script);
         done.stdout.trim().to_owned()
     }
 
-    /// Panics unless `user` is told that what `script` uses may have been prepared by Bob.
+    /// Panics unless `script` fails with the message that a path belongs to Bob.
     fn expect_distrust(&self, user: &str, script: &str) {
         let done = self.run(user, &format!("timeout 10 {script}"));
         assert!(
@@ -87,7 +87,7 @@ impl SharedHost {
         );
     }
 
-    /// Starts what stays until it is dropped, and waits until `user` can see `sign`.
+    /// Starts a background process, and waits until `user` can see the path `sign`.
     pub(crate) fn start(&self, user: &str, script: &str, sign: &str) -> Process {
         let log = self.host().dir().join(format!("{user}.log"));
         let mut process = Process::start(&mut self.shell(user, &format!("exec {script}")), &log);
@@ -125,7 +125,7 @@ fn paths_prepared_by_another_user_are_refused() {
     };
     let host = SharedHost::new();
     let url = host.source.url("plain?size=1000");
-    // Bob cannot have the system trust his authority. So he makes all that root's node would need, and waits.
+    // Bob cannot install a CA, but can plant all the files that root's node would use.
     host.run("bob", "dfnode ca install --data /scratch/dfnode");
     let traps =
         "umask 022; cd /scratch; dfnode key new > cluster.key; cp cluster.key dfnode; mkdir empty;
@@ -153,7 +153,7 @@ fn paths_prepared_by_another_user_are_refused() {
         .code,
         Some(0)
     );
-    // His node would get the callers' credentials.
+    // Bob's node would get the callers' credentials.
     let node = "dfnode run --data /scratch/dfnode --no-mdns";
     let _node = host.start("bob", node, "/scratch/dfnode/dfnode.sock");
     let members = host.source.url("members?size=1000");
@@ -172,7 +172,7 @@ fn volumes_and_mounted_secrets_are_trusted() {
     };
     let host = SharedHost::new();
     let url = host.source.url("plain?size=1000");
-    // A volume that every container may write to; one of Alice's; a secret as Kubernetes mounts it.
+    // A world-writable volume, a volume owned by Alice, and a secret as Kubernetes mounts it.
     let folders = "mkdir -m 777 /empty-dir; mkdir /volume; chown alice /volume; mkdir -m 1777 /secret; cd /secret;
         mkdir ..2024; dfnode key new > ..2024/cluster.key; ln -s ..2024 ..data; ln -s ..data/cluster.key .";
     host.ask("root", folders);
@@ -182,7 +182,7 @@ fn volumes_and_mounted_secrets_are_trusted() {
         ("/volume", "alice"),
         ("/home/alice/df", "alice"),
     ] {
-        // Keys, index and lock of the first user serve root as well.
+        // Root can use the first user's keys, index and lock.
         host.ask(first, &format!("dfnode get {url} -o got --data {data}"));
         let again = format!("dfnode get {url} -o got --data {data} --no-source");
         host.ask("root", &again);
@@ -192,7 +192,7 @@ fn volumes_and_mounted_secrets_are_trusted() {
             user,
             "dfnode config check --cluster-key /secret/cluster.key",
         );
-        // What can be read once is enough.
+        // A key from a pipe works, although it can be read only once.
         let run = "timeout 3 dfnode run --data pipe --cluster-key <(dfnode key new)";
         assert_eq!(host.run(user, run).code, Some(ENDED), "{user}");
     }
@@ -223,7 +223,7 @@ fn another_users_node_serves_public_downloads_if_named() {
         }
     }
     assert_eq!(host.source.asked_for("plain?size=1000").len(), 1);
-    // Credentials need more trust, and the advice for that lasts.
+    // A request with credentials is refused until the commands from the error message are run.
     let get =
         format!("dfnode get {private} -o got -H 'Authorization: Bearer secret' --data /volume");
     host.expect_distrust("alice", &get);
@@ -270,7 +270,7 @@ fn no_download_replaces_another_users_file() {
         assert!(done.stderr.contains("belongs to user"), "{done:#?}");
         assert_eq!(host.ask("bob", "stat -c %U:%s /scratch/report"), "bob:0");
     }
-    // What its owner let others read stays readable for them, and for nobody else.
+    // The replaced file keeps its ACL.
     host.ask(
         "alice",
         "umask 077; touch report; setfacl -m u:bob:r report",
@@ -322,7 +322,7 @@ fn only_the_owner_can_read_the_index() {
         "{first:#?}"
     );
     assert_eq!(host.ask("alice", &format!("stat -c %a {index}")), "600");
-    // As an earlier release left it, in a folder that somebody opened.
+    // Simulate an earlier release's index in a folder that was made world-readable.
     host.ask("alice", &format!("chmod 644 {index}; chmod 755 df/cache"));
     host.ask("bob", &format!("cat {index} > /dev/null"));
     let again = host.run("alice", &get);
@@ -351,7 +351,7 @@ fn secrets_in_files_are_on_no_command_line() {
     .into_iter()
     .enumerate()
     {
-        // It stays after the download, so that Bob has time to look.
+        // The process lingers, so that Bob can read its command line.
         let url = host.source.url(&format!("members?size=1000&try={number}"));
         let get = format!("dfnode get '{url}' -o {number} --linger 1m {credentials}");
         let _get = host.start("alice", &get, &number.to_string());
@@ -361,7 +361,7 @@ fn secrets_in_files_are_on_no_command_line() {
             "{processes}"
         );
     }
-    // A password is for the host that it was given for.
+    // A password does not follow a redirect to another host.
     let url = host.source.url("elsewhere?size=1000");
     host.ask("alice", &format!("dfnode get {url} -o elsewhere -n"));
     let asked = host.source.asked_for("plain?size=1000");
@@ -421,7 +421,7 @@ fn a_users_limit_slows_no_other_user() {
         return;
     };
     let host = SharedHost::new();
-    // The source needs twelve seconds for it, Alice alone more than twelve minutes.
+    // The source needs twelve seconds for this file. At Alice's limit it takes over twelve minutes.
     let url = host.source.url("slow?size=15000000");
     let _daemon = host.start("root", "dfnode run --no-mdns", DAEMON);
     let get = format!("dfnode get {url} --timeout 30s -o got");
@@ -432,7 +432,7 @@ fn a_users_limit_slows_no_other_user() {
         let _bob = host.start("bob", &get, DAEMON);
         host.wait_for_bytes(2_000_000);
     }
-    // Without Bob her limit counts again, but for what was under way.
+    // Without Bob, Alice's limit applies again, except to data in flight.
     thread::sleep(Duration::from_millis(500));
     let before = host.done_bytes();
     thread::sleep(Duration::from_secs(2));

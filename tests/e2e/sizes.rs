@@ -1,9 +1,9 @@
-//! How big the tests run.
+//! Selects small or full-size runs.
 
 use std::env;
 
-/// Whether the sizes and times of the README are asked for (`DFNODE_FULL=1`), on a machine that does
-/// nothing else. Without, tests run small and judge results, not times.
+/// Returns whether `DFNODE_FULL=1` selects the README's sizes and times, which need an idle machine. Otherwise tests
+/// use small sizes and check results, not times.
 pub(crate) fn full() -> bool {
     env::var("DFNODE_FULL").as_deref() == Ok("1")
 }

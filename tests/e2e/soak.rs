@@ -18,14 +18,14 @@ use crate::sizes::full;
 
 /// The most memory that a node may have resident at any time.
 const MAX_RSS_BYTES: u64 = 256 << 20;
-/// How many files a node may have open at rest beyond those before: pooled connections upstream.
+/// The extra descriptors that an idle node may hold after the test, for pooled upstream connections.
 const MORE_FILES: usize = 40;
 const CLIENTS: u64 = 8;
 
-/// Fewer reads of either kind would tell nothing: a busy machine goes on until there are so many.
+/// The minimum number of both completed and cancelled reads. A busy machine runs longer to reach it.
 const ENOUGH: u32 = 50;
 
-/// How all clients fared so far.
+/// The results of all clients so far.
 #[derive(Debug, Default)]
 struct ClientStats {
     whole: AtomicU32,
@@ -129,7 +129,7 @@ fn pulling_cancelling_and_resuming_leaks_nothing() {
             scope.spawn(move || pull_and_cancel(host, number, blobs, end, results));
         }
     });
-    // What was cancelled last is noticed within moments.
+    // The nodes need a moment to notice the last cancellations.
     let give_up = Instant::now() + Duration::from_secs(30);
     for (place, before) in (0..).zip(files_before) {
         while open_files(cluster.node_mut(place)) > before + MORE_FILES {

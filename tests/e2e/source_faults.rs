@@ -1,4 +1,4 @@
-//! Sources that refuse, fail, stall, change or lie: the right file or a clear exit code, never a part.
+//! Sources that refuse, fail, stall, change or lie: the right file or a clear exit code, never a partial file.
 
 use std::fs;
 use std::time::Duration;
@@ -103,7 +103,7 @@ fn each_node_asks_refusing_sources_at_most_twice() {
     for (path, code) in cases {
         fixture.expect_failure(&fixture.source.url(path), code);
         let (requests, _copies) = fixture.load(path, SIZE);
-        // Some refuse nothing but `Range`, so each node asks once more without it.
+        // Some servers refuse only range requests, so each node retries once without `Range`.
         assert!(
             (1..=2 * NODES).contains(&requests),
             "{path}: {requests} requests by {NODES} nodes"
@@ -187,7 +187,7 @@ fn reset_or_stalled_responses_are_resumed() {
     for path in [format!("reset?size={SIZE}"), format!("stall?size={SIZE}")] {
         fixture.expect_success(&path, &[content(0, SIZE)]);
         let (requests, copies) = fixture.load(&path, SIZE);
-        // What was on its way when the connection broke is lost: less than the half that was sent.
+        // Data in flight when the connection broke is lost, at most the half that was sent.
         assert!(
             copies <= 1.52,
             "{path}: {copies:.3} copies in {requests} requests"

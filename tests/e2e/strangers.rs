@@ -1,4 +1,4 @@
-//! Hosts without the key, and packets that mean nothing.
+//! Hosts without the cluster key, and garbage packets.
 
 use std::env;
 use std::net::UdpSocket;
@@ -17,10 +17,10 @@ use crate::origin::Origin;
 const KEY_PROBLEM: i32 = 9;
 /// The port on which nodes talk.
 const PEER_PORT: u16 = 65000;
-/// Tells this binary to send garbage: `ADDRESS:PORT`.
+/// The environment variable that starts the garbage sender: `ADDRESS:PORT`.
 const GARBAGE_TO: &str = "DFNODE_E2E_GARBAGE_TO";
 const GARBAGE_PACKETS: u64 = 20_000;
-/// What a node's memory may grow by, whatever it is sent.
+/// The most that a node's memory may grow under garbage traffic.
 const GROWTH_BYTES: u64 = 16 * 1024 * 1024;
 
 #[test]
@@ -61,7 +61,7 @@ fn a_wrong_key_can_neither_join_nor_read() {
     assert_eq!(stranger.members(), Some(1), "{}", stranger.log());
     assert_eq!(cluster.nodes()[0].members(), Some(2));
 
-    // What the members hold must not reach it when the source is gone.
+    // Stop the source, so that the stranger could get the file only from the members.
     origin.stop();
     let got = stranger
         .get_with(
@@ -136,15 +136,15 @@ fn garbage_process() {
     socket.connect(&to).unwrap();
     for number in 0..GARBAGE_PACKETS {
         let mut packet = noise(number, usize::try_from(number * 7 % 1400).unwrap());
-        // First bytes of every kind: QUIC long and short headers, and what is sealed gossip to a node.
+        // Vary the first byte: QUIC long and short headers, and sealed gossip.
         if let Some(first) = packet.first_mut() {
             *first = [0xc0, 0x40, 0x00, 0x80, *first][usize::try_from(number % 5).unwrap()];
         }
-        // A QUIC version that exists gets deeper than one that does not.
+        // A valid QUIC version gets further into the parser.
         if number % 10 == 0 && packet.len() > 5 {
             packet[1..5].copy_from_slice(&1u32.to_be_bytes());
         }
-        // An unreachable port reports itself here; the next packet is sent all the same.
+        // Ignore "port unreachable" errors and keep sending.
         let _ = socket.send(&packet);
         if number % 100 == 0 {
             thread::sleep(Duration::from_millis(1));

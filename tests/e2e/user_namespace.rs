@@ -1,4 +1,4 @@
-//! A node in a user namespace, as in a rootless container: users of the host whom the kernel cannot name ask it.
+//! A node in a user namespace, as in a rootless container, with callers whose uids are not mapped.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
@@ -10,10 +10,10 @@ use crate::lab::{Finished, Job, Lab, Shape, share_turn};
 use crate::origin::Origin;
 use crate::restricted::dfnode_wrapper;
 
-/// Makes the source's answer one for this caller alone.
+/// Makes the download private to its caller.
 const CREDENTIALS: &str = "Authorization: Basic dXNlcjpzZWNyZXQ=";
 
-/// What `dfnode` does for a user of the host.
+/// Runs `dfnode` as a user of the host.
 fn run_as(user: &str, node: &Node<'_>, program: &Path, words: &[&str]) -> Finished {
     let mut command = node.host().command("setpriv");
     command.args(["--reuid", user, "--clear-groups", "--reset-env"]);

@@ -1,4 +1,4 @@
-//! Disks that are full, read-only, or not what they were.
+//! Cache disks that are full, and cached data that is altered or lost.
 
 use std::fs;
 use std::path::PathBuf;
@@ -27,7 +27,7 @@ fn largest(folder: PathBuf) -> PathBuf {
     files.into_iter().max().unwrap().1
 }
 
-/// The file is asked for again at the host at `place`; it must come, and be right.
+/// Downloads the file again on the host with index `place`, and checks it.
 fn get_again(scene: &mut Scene<'_>, place: usize) {
     let node = &scene.cluster.nodes()[place];
     fs::remove_file(output(node)).unwrap();
@@ -57,7 +57,7 @@ pub(super) fn faults() -> Vec<Fault> {
         )
         .prepared(|scene| Some(Disk::small(scene.cluster.nodes()[4].data(), 64)))
         .strikes(|scene| {
-            // Fails when the disk is full, which is what it is for.
+            // The write is expected to fail once the disk is full.
             let _ = fs::write(
                 scene.cluster.nodes()[4].data().join("junk"),
                 vec![1; 80 << 20],

@@ -8,9 +8,9 @@ use rustix::process::Signal;
 use super::scene::{HOSTS, Scene};
 use super::{EXTRA_COPY, Fault, IN_FLIGHT, ONE_COPY};
 
-/// Longer than every patience of a session, shorter than the detector's.
+/// Longer than every session timeout, but shorter than the failure detector's.
 const SUSPENSION: Duration = Duration::from_secs(3);
-/// Between the restarts of two daemons.
+/// The pause between the restarts of two daemons.
 const ROLLING: Duration = Duration::from_millis(400);
 
 fn restart(scene: &mut Scene<'_>, place: usize) {

@@ -1,10 +1,10 @@
-//! The failure matrix: one row a fault, one column a promise, on real processes and shaped links.
+//! The failure matrix: one row per fault, one column per guarantee, on real processes and shaped links.
 //!
 //! ```text
 //! DFNODE_FULL=1 cargo test -p dfnode-cli --test e2e every_promise -- --nocapture      # every row
 //! DFNODE_FAULTS=suspended,loss-5 cargo test -p dfnode-cli --test e2e every_promise -- --nocapture
 //! ```
-//! Six hosts want one file at once; the fault strikes once a quarter of it has left the source. Without either
+//! Six hosts download one file at once; the fault starts once a quarter of it has left the source. Without either
 //! variable the few rows run that no other test covers.
 
 mod disks;
@@ -27,37 +27,37 @@ use crate::sizes::full;
 
 /// Names the rows to run, separated by commas.
 const ROWS: &str = "DFNODE_FAULTS";
-/// Without any fault: what the others' times are compared with.
+/// The name of the baseline row, which has no fault.
 const NONE: &str = "none";
-/// What may leave the source, headers included, where the fault costs it nothing.
+/// The copies that the source may send, headers included, if the fault causes no extra reads.
 const ONE_COPY: f64 = 1.08;
-/// What one host may have under way at the source when it dies: two extents of 4 MiB.
+/// The part of a copy that a host may have in flight from the source when it dies: two extents of 4 MiB.
 const IN_FLIGHT: f64 = 0.42;
-/// The same, and the copy of a host that must fetch all by itself.
+/// The limit if, in addition, one host must fetch the whole file from the source.
 const EXTRA_COPY: f64 = ONE_COPY + IN_FLIGHT + 1.0;
-/// How much later the last host may be, where the fault gives no reason for more.
+/// The default for the delay that a fault may cause.
 const SOON: Duration = Duration::from_secs(4);
 
-/// A fault, and what is promised in spite of it.
+/// A fault, and the guarantees that must hold despite it.
 struct Fault {
     name: &'static str,
-    /// What happens, in words.
+    /// The description for the table.
     what: &'static str,
-    /// Where the file is at the source with faults; at nginx if empty.
+    /// The file's path on the faulty source. If empty, nginx serves the file.
     path: &'static str,
     /// The version of the source's content that is right: see [`crate::fault_source::content`].
     version: u64,
-    /// Further arguments of every `dfnode get`.
+    /// Extra arguments of every `dfnode get`.
     arguments: fn(&Scene<'_>) -> Vec<String>,
-    /// The lie that the second host tells.
+    /// The `DFNODE_TEST_FAULT` of the second host.
     lie: Option<&'static str>,
-    /// What is done before the nodes start.
+    /// Runs before the nodes start.
     before: fn(&Scene<'_>) -> Option<Disk>,
-    /// What happens once a quarter of the file has left the source.
+    /// Runs once the source has sent a quarter of the file.
     strike: Option<fn(&mut Scene<'_>)>,
-    /// What happens after all downloads.
+    /// Runs after all downloads.
     after: fn(&mut Scene<'_>),
-    /// Hosts that are struck themselves, and of which nothing is asked.
+    /// The hosts that the fault hits directly. Their results are not checked.
     struck: &'static [usize],
     /// The exit code that all others end with.
     code: i32,
@@ -92,7 +92,7 @@ impl Fault {
         }
     }
 
-    /// A fault of the source: the path that commits it.
+    /// A fault of the source, selected by `path`.
     const fn at_source(name: &'static str, what: &'static str, path: &'static str) -> Self {
         Self {
             path,
@@ -107,7 +107,7 @@ impl Fault {
         }
     }
 
-    /// The first version can reach nobody whole, so the second is right.
+    /// Expects the second version, because no host can get all of the first.
     const fn changes(self) -> Self {
         Self { version: 1, ..self }
     }
@@ -150,7 +150,7 @@ impl Fault {
         }
     }
 
-    /// The second host lies, and is found out.
+    /// Makes the second host send wrong data, and expects it to be isolated.
     const fn lies(self, lie: &'static str) -> Self {
         Self {
             lie: Some(lie),
@@ -175,7 +175,7 @@ fn all() -> Vec<Fault> {
     .collect()
 }
 
-/// The rows that are asked for; the first is always the one without a fault.
+/// The rows that are requested; the first is always the one without a fault.
 fn asked() -> Vec<Fault> {
     let names = env::var(ROWS).ok();
     let names: Option<Vec<&str>> = names.as_ref().map(|names| names.split(',').collect());
@@ -212,7 +212,7 @@ fn every_promise_holds_under_every_fault() {
     assert!(red.is_empty(), "{red:#?}");
 }
 
-/// What a panic said.
+/// Returns a panic's message.
 fn said(panic: &(dyn std::any::Any + Send)) -> String {
     let text = panic.downcast_ref::<String>().cloned();
     text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()))

@@ -1,4 +1,4 @@
-//! Cables, losses and partitions.
+//! Link outages, packet loss and partitions.
 
 use std::thread;
 use std::time::Duration;
@@ -18,7 +18,7 @@ fn filter(host: &Host, arguments: &[&str]) {
     }
 }
 
-/// Drops what comes from `other`, by both of its addresses.
+/// Drops packets from both addresses of `other`.
 fn shut_out(host: &Host, other: &Host) {
     let (v4, v6) = (other.v4().to_string(), other.v6().to_string());
     for (program, address) in [("iptables", v4), ("ip6tables", v6)] {
@@ -37,7 +37,7 @@ fn lose(host: &Host, share: &str) {
     ]);
 }
 
-/// Parts the hosts into those before `place` and the rest.
+/// Partitions the hosts into those before `place` and the rest.
 fn part(scene: &Scene<'_>, place: usize) {
     let (one, other) = scene.lab.hosts().split_at(place);
     for (here, there) in one

@@ -1,4 +1,4 @@
-//! Six hosts, a source, a download by each, and what can be done to them.
+//! The fixture: six downloading hosts, a source, and operations that inject faults.
 
 use std::fs;
 use std::path::PathBuf;
@@ -19,10 +19,10 @@ use crate::lab::{Counters, Host, Lab, Process, Shape};
 use crate::origin::Origin;
 
 pub(super) const HOSTS: usize = 6;
-/// At [`LINK`], 3.2 s at least.
+/// The file size. A download takes at least 3.2 s at [`LINK`].
 pub(super) const LENGTH: usize = 20_000_000;
 const LINK: Shape = Shape::Mbit(50);
-/// A download that has not ended by then hangs.
+/// A download counts as hung after this time.
 const TIMEOUT: Duration = Duration::from_mins(1);
 /// How much earlier than the others a liar asks.
 const HEAD_START: Duration = Duration::from_millis(300);
@@ -44,14 +44,14 @@ pub(super) struct Scene<'lab> {
     pub(super) cluster: Cluster<'lab>,
     source: Source,
     url: String,
-    /// The digest of the content that is right.
+    /// The expected digest.
     right: String,
     gets: Vec<Option<Get>>,
     arguments: Vec<String>,
     before: Counters,
 }
 
-/// How one host fared.
+/// The result of one host's download.
 pub(super) struct HostResult {
     pub(super) host: String,
     pub(super) code: Option<i32>,
@@ -62,7 +62,7 @@ pub(super) struct HostResult {
 }
 
 pub(super) struct Outcome {
-    /// None for hosts of which nothing is asked.
+    /// `None` for hosts whose results are not checked.
     pub(super) fared: Vec<Option<HostResult>>,
     pub(super) copies: f64,
     /// How many nodes say that the second host is isolated.
@@ -70,7 +70,7 @@ pub(super) struct Outcome {
     pub(super) panics: usize,
 }
 
-/// Lets a fault happen.
+/// Runs the downloads with one fault.
 pub(super) fn play(fault: &Fault) -> Outcome {
     let lab = Lab::new(HOSTS, LINK, LINK);
     let mut scene = Scene::set(&lab, fault);
@@ -178,7 +178,7 @@ impl<'lab> Scene<'lab> {
         self.gets[place] = Some(Get { process, log });
     }
 
-    /// Ends a download as Ctrl-C twice would; the node lives.
+    /// Kills a host's `dfnode get`; its node keeps running.
     pub(super) fn kill_get(&mut self, place: usize) {
         self.gets[place] = None;
     }
@@ -232,7 +232,7 @@ impl<'lab> Scene<'lab> {
             if Instant::now() <= give_up {
                 code = get.process.wait().code();
             }
-            // The last thing that a get does is to say how it ended.
+            // `get` prints its result last, so the log's modification time is the time of its exit.
             let ended = fs::metadata(&get.log).unwrap().modified().unwrap();
             let node = &self.cluster.nodes()[place];
             let got = sha256_of(&output(node));

@@ -1,4 +1,4 @@
-//! What came of each fault, as a table.
+//! The results of all faults, as a table.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -15,12 +15,12 @@ pub(super) struct Row {
     last: Duration,
     late: Duration,
     isolated: String,
-    /// What was promised and did not come.
+    /// The violated guarantees.
     broken: Vec<String>,
 }
 
 impl Row {
-    /// Compares what came with what was promised; `usual` is the time without a fault.
+    /// Checks the outcome against the guarantees. `usual` is the time without a fault.
     pub(super) fn judge(
         fault: &Fault,
         outcome: Result<Outcome, String>,
@@ -138,13 +138,13 @@ impl Table {
         self.0.first().map(|row| row.last)
     }
 
-    /// What does not hold.
+    /// Describes the rows that failed.
     pub(super) fn red(&self) -> Vec<String> {
         let red = self.0.iter().filter(|row| !row.broken.is_empty());
         red.map(Row::in_a_line).collect()
     }
 
-    /// In Markdown.
+    /// Formats the table as Markdown.
     pub(super) fn to_text(&self) -> String {
         let mut text = String::from(
             "| fault | what happens | finishes | bytes | copies | last host, s | time lost, s | isolated | |\n\

@@ -1,4 +1,4 @@
-//! Tests run again while the kernel answers as it does on file systems that cannot be mounted here.
+//! Reruns tests with injected system call results, to imitate file systems that tests cannot mount.
 
 #[path = "../skip/mod.rs"]
 mod skip;
@@ -7,8 +7,8 @@ use std::env;
 use std::path::Path;
 use std::process::Command;
 
-/// This program's tests whose names begin with `tests`, to be run once more under strace, which gives `answer` in the
-/// kernel's place: `linkat:error=EPERM`, say. With `file` only calls that are about it are answered so.
+/// Returns a command that runs this binary's tests matching `tests` under strace, which injects `answer` (for example
+/// `linkat:error=EPERM`). With `file`, only calls on that file are affected.
 pub(crate) fn again(tests: &str, answer: &str, file: Option<&Path>) -> Command {
     let mut traced = Command::new("strace");
     traced.args(["-f", "-qq", "-o", "/dev/null", "-e"]);
@@ -20,7 +20,7 @@ pub(crate) fn again(tests: &str, answer: &str, file: Option<&Path>) -> Command {
     traced
 }
 
-/// Runs them. Skipped aloud without strace, but not with `CI=true`.
+/// Runs the tests, and panics if one fails or none matches. Without strace it skips them, or fails with `CI=true`.
 pub(crate) fn expect_success(mut tests: Command) {
     let Ok(ran) = tests.output() else {
         skip::skip_unless_ci("needs strace");

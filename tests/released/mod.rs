@@ -1,13 +1,13 @@
-//! A data folder that commit 1520573 wrote, for tests that open it.
+//! A data folder written by commit 1520573, for compatibility tests.
 //!
-//! The index and the keys are the files themselves. The cached files consist of numbered lines, so they are written
-//! anew instead of being kept here; the signed digests in the index tell whether each byte is the one that was stored.
+//! The index and the keys are the original files. The cached files consist of numbered lines and are regenerated; the
+//! signed digests in the index verify that they match the originals.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
-/// Where the files came from, without the path.
+/// The origin of the files' URLs.
 pub(crate) const SOURCE: &str = "http://127.0.0.1:18080";
 /// The node that the folder belongs to.
 pub(crate) const PEER: &str = "a87912d4fa2cbeb0688263cfde5ab5f0f59d9e04553a9cb044bfd945139fbc54";
@@ -19,13 +19,13 @@ pub(crate) struct Cached {
     pub(crate) path: &'static str,
     /// Its length there.
     pub(crate) length: usize,
-    /// How much of it was stored, from its start on.
+    /// The length of the stored prefix.
     pub(crate) stored: usize,
     /// The name of the file that holds it.
     file: &'static str,
 }
 
-/// Whatever the folder holds. The source gives the last one only to one user.
+/// The cached files. The last one needs a password.
 pub(crate) const CACHED: [Cached; 6] = [
     Cached {
         path: "/one",

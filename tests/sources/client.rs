@@ -26,7 +26,7 @@ pub(crate) struct Got {
     pub(crate) took: Duration,
 }
 
-/// Runs `dfnode get` by a node.
+/// Runs `dfnode get` through a node.
 pub(crate) fn get(
     cluster: &Cluster,
     node: &Node,
@@ -45,7 +45,7 @@ pub(crate) fn get(
     run(command, &output, limit)
 }
 
-/// Runs curl, which follows redirects and calls refusals errors; by a proxy if there is one.
+/// Runs curl, optionally through a node's proxy. It follows redirects and fails on HTTP errors.
 pub(crate) fn curl(
     cluster: &Cluster,
     proxy: Option<&Node>,
@@ -66,7 +66,7 @@ pub(crate) fn curl(
     run(command, &output, limit)
 }
 
-/// A path in the cluster's folder where nothing is.
+/// Returns an unused path in the cluster's folder.
 pub(crate) fn fresh_file(cluster: &Cluster) -> PathBuf {
     static NEXT: AtomicUsize = AtomicUsize::new(0);
     let number = NEXT.fetch_add(1, Ordering::Relaxed);
@@ -84,7 +84,7 @@ pub(crate) fn run(mut command: Command, output: &Path, limit: Duration) -> Got {
     let mut stderr = child.stderr.take().unwrap();
     let said = thread::spawn(move || {
         let mut text = Vec::new();
-        // What cannot be read was not said.
+        // After a read error, use the output read so far.
         let _ = stderr.read_to_end(&mut text);
         String::from_utf8_lossy(&text).into_owned()
     });
@@ -102,7 +102,7 @@ pub(crate) fn run(mut command: Command, output: &Path, limit: Duration) -> Got {
     let took = began.elapsed();
     let said = said.join().unwrap();
     let bytes = fs::read(output).ok();
-    // There may be none.
+    // The file may not exist.
     let _ = fs::remove_file(output);
     Got {
         code,

@@ -1,4 +1,4 @@
-//! Three nodes of one cluster as processes, each with its proxy: three hosts that happen to share an address.
+//! A cluster of three node processes on loopback, each with its proxy.
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
@@ -21,7 +21,7 @@ pub(crate) const TRUSTED: &str = "trusted.pem";
 /// The time that nodes have to start and find each other.
 const START_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// The nodes, and what every row needs beside them.
+/// The nodes, and the resources that all rows share.
 pub(crate) struct Cluster {
     nodes: Vec<Node>,
     authority: Authority,
@@ -44,7 +44,7 @@ impl Cluster {
     /// Starts the nodes and waits until they know each other.
     pub(crate) fn start() -> Self {
         let folder = tempfile::tempdir().unwrap();
-        // No row shall meet the configuration of whoever runs the tests.
+        // Keep the configuration of the user who runs the tests out of them.
         fs::write(folder.path().join("none.toml"), "").unwrap();
         let authority = Authority::create("dfnode tests authority");
         fs::write(folder.path().join("authority.pem"), authority.pem()).unwrap();
@@ -74,12 +74,12 @@ impl Cluster {
         &self.nodes[host]
     }
 
-    /// A folder that goes with the cluster.
+    /// A folder that is removed with the cluster.
     pub(crate) fn folder(&self) -> &Path {
         self.folder.path()
     }
 
-    /// The authority that the nodes trust beside the system's.
+    /// The authority that the nodes trust in addition to the system's.
     pub(crate) fn authority(&self) -> &Authority {
         &self.authority
     }
@@ -196,7 +196,7 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        // It has nothing to save.
+        // The process needs no clean shutdown.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }

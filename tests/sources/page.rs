@@ -3,7 +3,7 @@
 //! ```text
 //! DFNODE_WRITE_PAGE=1 cargo test -p dfnode-cli --test sources the_page
 //! ```
-//! writes the rows anew; without the variable the test says whether they are those of [`crate::rows`].
+//! regenerates the rows; without the variable the test compares them with [`crate::rows`].
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -11,7 +11,7 @@ use std::{env, fs};
 
 use crate::rows::THEMES;
 
-/// Has the page written.
+/// The environment variable that makes the test write the page.
 const WRITE: &str = "DFNODE_WRITE_PAGE";
 /// The line that separates the introduction from the generated tables.
 const START: &str = "<!-- The rest of this page is written by tests/sources/page.rs. -->\n";

@@ -9,7 +9,8 @@ use crate::special::Special;
 const USUAL_BYTES: usize = 5_000_000;
 /// The time limit of one download from a quick server. It is generous, because test machines are busy.
 const USUAL_LIMIT: Duration = Duration::from_mins(1);
-/// The copies that the source may send for one: the first request may ask for more bytes than the download needs.
+/// The copies that the source may send for one download: the first request may ask for more bytes than the download
+/// needs.
 const ABOUT_ONE: f64 = 1.3;
 /// The copies that the source may send to the clients of two proxies, which may each need their own.
 const ABOUT_TWO: f64 = 2.3;
@@ -30,9 +31,9 @@ pub(crate) struct Row {
 
 /// A test procedure.
 pub(crate) enum Trial {
-    /// By downloads of one file in all ways.
+    /// Downloads one file with every kind of client.
     Downloads(Downloads),
-    /// By steps of its own.
+    /// Runs custom steps.
     Special(Special),
 }
 
@@ -48,16 +49,16 @@ pub(crate) struct Downloads {
     pub(crate) pause: Duration,
     /// Name and password before the host in the URL, with `@`.
     pub(crate) user: &'static str,
-    /// Path and query. `{host}` stands for the number of the host that asks, `{round}` for the round, `{digest}` for the
-    /// SHA-256 of the content and `{long}` for 2,000 characters.
+    /// Path and query. `{host}` stands for the number of the host that asks, `{round}` for the round, `{digest}` for
+    /// the SHA-256 of the content and `{long}` for 2,000 characters.
     pub(crate) target: &'static str,
     /// Use an `https:` URL.
     pub(crate) secure: bool,
     /// Headers that every client sends, with the same placeholders.
     pub(crate) headers: &'static [&'static str],
-    /// Further arguments of `dfnode get`.
+    /// Extra arguments of `dfnode get`.
     pub(crate) get_arguments: &'static [&'static str],
-    /// Further arguments of curl.
+    /// Extra arguments of curl.
     pub(crate) curl_arguments: &'static [&'static str],
     /// The expected result.
     pub(crate) ends: Ends,
@@ -72,22 +73,22 @@ pub(crate) struct Downloads {
 /// The result of a download.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Ends {
-    /// With the content.
+    /// The whole content.
     Whole,
-    /// With the first bytes of the content, for that is all the server announces.
+    /// A prefix of the content, because the server announces no more.
     First(usize),
-    /// With the content of any of the rounds, never with a mixture.
+    /// The content of any one round, never a mixture.
     AnyVersion,
-    /// With one of these exit codes of `dfnode get`, and without a file.
+    /// One of these exit codes of `dfnode get`, and no file.
     Failure(&'static [i32]),
 }
 
 /// The result of plain curl in the same test.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Curl {
-    /// Ends as dfnode must.
+    /// curl has the result expected of dfnode.
     Same,
-    /// Fails, for it does not try again; dfnode must not.
+    /// curl fails, because it does not retry; dfnode must succeed.
     Fails,
 }
 
@@ -110,7 +111,7 @@ impl Row {
         }
     }
 
-    /// A row with steps of its own.
+    /// A row with custom steps.
     pub(crate) const fn special(
         name: &'static str,
         server: &'static str,

@@ -1,4 +1,4 @@
-//! Rows that need steps of their own.
+//! Rows that need custom steps.
 
 use crate::client::Got;
 use crate::cluster::Cluster;
@@ -6,7 +6,7 @@ use crate::cluster::Cluster;
 /// Runs the steps of a row and returns the observation, as `Err` if it contradicts the row.
 pub(crate) type Special = fn(&Cluster) -> Result<String, String>;
 
-/// Ends the row unless `is_right`; `what` was downloaded.
+/// Returns an error that describes the download `what`, unless `is_right`.
 pub(crate) fn expect(is_right: bool, what: &str, got: &Got) -> Result<(), String> {
     if is_right {
         return Ok(());

@@ -1,4 +1,4 @@
-//! Runs the rows side by side and tells what came of them.
+//! Runs the rows concurrently and reports their results.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Write as _;
@@ -27,7 +27,7 @@ struct Line {
 /// The observations of one row.
 type Ways = Vec<(Option<Way>, Seen)>;
 
-/// One row in one way; `None` for a row with steps of its own.
+/// One row in one way; `None` for a row with custom steps.
 type Job = (&'static Row, Option<Way>);
 
 impl Table {
@@ -35,7 +35,7 @@ impl Table {
     pub(crate) fn fill(cluster: &Cluster, rows: &[&'static Row]) -> Self {
         let began = Instant::now();
         let mut jobs: Vec<Job> = rows.iter().flat_map(|row| jobs_of(row)).collect();
-        // Those that wait longest begin first.
+        // Start the slowest rows first.
         jobs.sort_by_key(|(row, _)| std::cmp::Reverse(limit_of(row)));
         let jobs = Mutex::new(VecDeque::from(jobs));
         let seen: Mutex<BTreeMap<&str, Ways>> = Mutex::default();
@@ -64,7 +64,7 @@ impl Table {
         }
     }
 
-    /// What does not hold, row by row.
+    /// Describes the rows that failed.
     pub(crate) fn faults(&self) -> Vec<String> {
         let faults = self.lines.iter().filter_map(|line| {
             let wrong = line.wrong();

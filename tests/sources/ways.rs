@@ -1,4 +1,4 @@
-//! The ways in which a row's file is downloaded, and what is right of each.
+//! The clients that download a row's file, and the result expected of each.
 
 use std::fmt::Write as _;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ pub(crate) enum Way {
     Get,
     /// One on each of three hosts, at once.
     Hosts,
-    /// curl by the proxies of two hosts, one after the other.
+    /// curl through the proxies of two hosts, one after the other.
     Proxy,
     /// curl alone, for comparison.
     Curl,
@@ -159,7 +159,7 @@ fn download(
     }
 }
 
-/// Says what is wrong with a download, if anything is.
+/// Describes how a download deviates from the row, if it does.
 fn judge(
     downloads: &Downloads,
     way: Way,
@@ -175,7 +175,7 @@ fn judge(
     };
     let must_fail = match (way, downloads.curl) {
         (Way::Curl, Curl::Fails) => true,
-        // curl hears what the server says; whether it tries again is its own affair.
+        // The proxy may pass the server's failure on to curl, which does not retry.
         (Way::Proxy, Curl::Fails) if got.code != Some(0) => true,
         _ => matches!(downloads.ends, Ends::Failure(_)),
     };

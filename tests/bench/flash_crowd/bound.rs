@@ -1,28 +1,28 @@
-//! The time below which no protocol can come.
+//! The lower bound on the distribution time of any protocol.
 
-/// What stands between a file and some hosts with equal links; rates in bytes of payload a second.
+/// The file size and link rates for a group of equal hosts. Rates are in payload bytes per second.
 pub(super) struct Capacities {
     /// F, in bytes.
     pub(super) file: f64,
-    /// us: what the source sends.
+    /// us: the source's upload rate.
     pub(super) source: f64,
-    /// u and d: what each host sends, and receives.
+    /// u and d: each host's upload and download rate.
     pub(super) host: f64,
-    /// t: what goes between two zones; infinite where all of these hosts are in the source's.
+    /// t: the rate between the zones; infinite if all hosts of the group are in the source's zone.
     pub(super) trunk: f64,
 }
 
 impl Capacities {
-    /// max{F/us, F/d, F/t}, in seconds: no crowd can have a slowest host that takes less, each counted from its own start.
+    /// max{F/us, F/d, F/t}, in seconds: the bound for the slowest host, with each host timed from its own start.
     ///
-    /// Whoever is the first to start finds the file at the source alone, and the first of a zone finds it beyond the trunk.
+    /// The first host can get the file only from the source, and the first host of the second zone only over the trunk.
     pub(super) fn own_secs(&self) -> f64 {
         (self.file / self.source)
             .max(self.file / self.host)
             .max(self.file / self.trunk)
     }
 
-    /// max{F/us, F/d, F/t, N·F/(us + N·u)}, in seconds, for so many hosts that start at the same moment.
+    /// max{F/us, F/d, F/t, N·F/(us + N·u)}, in seconds, for `hosts` hosts that start at the same moment.
     pub(super) fn crowd_secs(&self, hosts: f64) -> f64 {
         let together = hosts * self.file / (self.source + hosts * self.host);
         self.own_secs().max(together)

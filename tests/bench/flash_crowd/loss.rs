@@ -1,11 +1,11 @@
-//! Packets that are lost on their way into a host.
+//! Random loss of incoming packets.
 
 use std::process::Command;
 
 use crate::lab::{Host, Lab};
 
-/// Makes everybody hand single packets to its link, as a wire carries them, and not sixteen KiB at once, of which all or
-/// nothing would be lost. Costs processor time, so one curl is measured with it as well.
+/// Disables segmentation offload, so that single packets are lost instead of 16 KiB batches. This costs CPU time, so it
+/// also applies to the baseline measurement with curl.
 pub(super) fn disable_gso(lab: &Lab) {
     for host in lab.hosts().iter().chain([lab.source()]) {
         let mut ip = host.command("ip");
@@ -13,7 +13,7 @@ pub(super) fn disable_gso(lab: &Lab) {
     }
 }
 
-/// Loses `percent` of what reaches each host from now on, each packet by itself. The source loses nothing.
+/// Starts dropping `percent` of each host's incoming packets, independently. The source loses none.
 pub(super) fn begin(lab: &Lab, percent: f64) {
     let share = (percent / 100.0).to_string();
     for host in lab.hosts() {

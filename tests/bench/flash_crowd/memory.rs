@@ -1,8 +1,7 @@
-//! Memory that is there before it is needed.
+//! Faults memory in before a measurement.
 //!
-//! A virtual machine may give what is free back to the one that it runs on, and what it has to take again is written four times
-//! slower. Sixteen hosts, who write 3 GB between them, spent a quarter of both processors on that in their last seconds. Real hosts
-//! have their memory.
+//! A virtual machine may return free memory to its hypervisor, and writing to such memory is four times slower. With
+//! sixteen hosts that write 3 GB in total, this takes up to a quarter of two processors. Real hosts have no such cost.
 
 use std::fs::File;
 use std::io;
@@ -13,17 +12,17 @@ use rustix::system::sysinfo;
 
 use super::Plan;
 
-/// What is given back is free in one piece of at least this size.
+/// Only contiguous free ranges of at least this size are returned to the hypervisor.
 const PIECE: usize = 2 * 1024 * 1024;
 const PAGE: u64 = 4096;
-/// What a host takes beside its files; libtorrent's take the most.
+/// The memory that a host needs apart from its files; libtorrent needs the most.
 const HOST_BYTES: u64 = 128 * 1024 * 1024;
 
-/// Keeps free memory with this machine until it is dropped: it has a page in each piece.
+/// Holds one page of every [`PIECE`], so that the rest is not returned to the hypervisor.
 pub(super) struct Memory(#[expect(dead_code, reason = "held")] File);
 
 impl Memory {
-    /// Takes as much as `plan` needs, but no more than half of what is free, and frees nearly all of it again.
+    /// Touches as much memory as `plan` needs, at most half of the free memory, then frees nearly all of it.
     pub(super) fn warm(plan: &Plan) -> io::Result<Self> {
         // Each host writes a cache and an output.
         let needed = plan.hosts as u64 * (2 * plan.file.0 + HOST_BYTES);

@@ -1,19 +1,20 @@
-//! All hosts ask for one file, within a moment or one after the other.
+//! All hosts download one file, at once or with staggered starts.
 //!
-//! The bound is the time below which no protocol can come, at the payload rate that one curl reaches on the same links just
-//! before, without loss:
+//! Times are compared with a lower bound for any protocol. The bound uses the payload rate that one curl reaches on the
+//! same links just before, without loss.
 //!
-//! - **All start at once**: the source must send the file once, the slowest host must receive it once, it must cross the
-//!   trunk once where there is one, and all senders together must send it to all hosts: max{F/us, F/dmin, F/t,
-//!   N·F/(us+Σu)}. Links are full duplex and alike, so Σu = N·u and dmin = u. It is held against the time from the first
-//!   start to the last end.
-//! - **Starts are spread** (`--spread`): max{F/us, F/dmin, F/t}, held against the slowest host's own time, from its own
-//!   start to its own end. Senders together are no bound of it: who starts late finds many who have the file already.
-//! - **Some are slow** (`--slow`): the others are judged, and each group is held against the bound that it would have by
-//!   itself. Slow hosts are thus neither in N nor in Σu nor in dmin of the others, and what they could upload to them makes no
-//!   difference: among equal links the fourth term is below the second. For the slow ones it is max{F/us, F/d, F/t} with d
-//!   a tenth, and the fourth term is below the second whoever is counted. Only where starts are spread and the source or the
-//!   trunk is slower than a slow host can the other group's help bring one below its bound.
+//! **Simultaneous starts.** The source must send the file once, the slowest host must receive it once, it must cross
+//! the trunk (if any) once, and all senders together must deliver it to all hosts: max{F/us, F/dmin, F/t, N·F/(us+Σu)}.
+//! Links are full duplex and equal, so Σu = N·u and dmin = u. The measured time runs from the first start to the last
+//! finish.
+//!
+//! **Staggered starts** (`--spread`). The bound is max{F/us, F/dmin, F/t}, and the slowest host is timed from its own
+//! start. The fourth term does not apply, because a late host finds many peers that already have the file.
+//!
+//! **Slow hosts** (`--slow`). Each group is compared with the bound that it would have alone, so slow hosts do not
+//! count in the others' N, Σu or dmin. Their uploads make no difference, because among equal links the fourth term is
+//! below the second. The slow hosts' bound is max{F/us, F/d, F/t}, with a tenth of d. One group can help the other beat
+//! its bound only if starts are staggered and the source or the trunk is slower than a slow host.
 
 mod bound;
 mod loss;
@@ -34,7 +35,7 @@ use crate::lab::{Counters, Finished, Host, Job, Lab, Usage, run_all};
 use crate::origin::Origin;
 use crate::torrent;
 
-/// The stage of one run.
+/// The setup of one run.
 pub(crate) struct Crowd<'run> {
     lab: &'run Lab,
     plan: &'run Plan,
@@ -46,23 +47,23 @@ pub(crate) struct Crowd<'run> {
 
 /// The counters before a contender began.
 pub(crate) struct Before {
-    /// Of the source's link.
+    /// The counters of the source's link.
     link: Counters,
-    /// Of the trunk, if there is one.
+    /// The counters of the trunk, if there is one.
     trunk: Option<Counters>,
 }
 
-/// How a contender did in one run.
+/// A contender's results in one run.
 pub(crate) struct Figures {
-    /// Seconds that the slowest host took, of those that do not have a slow link.
+    /// The longest time of a host with a normal link, in seconds.
     seconds: f64,
-    /// Seconds that the slowest host took, of those that do.
+    /// The longest time of a host with a slow link, in seconds.
     slow_seconds: Option<f64>,
     /// Copies that left the source as bodies, when its log can tell.
     copies_logged: Option<f64>,
     /// Copies that left the source by its link's counter, with all headers.
     copies_on_link: f64,
-    /// Copies that came into the second zone by the trunk's counter, with all headers and whatever else was said.
+    /// Copies that came into the second zone by the trunk's counter, with all headers and control traffic.
     copies_on_trunk: Option<f64>,
     /// Processor seconds of all hosts, for each GiB that reached a host.
     cpu_per_gib: f64,
@@ -73,13 +74,13 @@ pub(crate) struct Figures {
 /// The bounds of one run, in seconds.
 #[derive(Clone, Copy)]
 struct Bounds {
-    /// Of the hosts that are judged.
+    /// The bound for hosts with a normal link.
     fast: f64,
-    /// Of the slow ones.
+    /// The bound for hosts with a slow link.
     slow: f64,
 }
 
-/// What a column shows of a run.
+/// A column's title and the function that computes its value.
 type Column = (&'static str, fn(&Figures, Bounds) -> Option<f64>);
 
 /// The columns for `plan`.
@@ -106,10 +107,10 @@ fn columns(plan: &Plan) -> Vec<Column> {
     columns
 }
 
-/// Lets whatever this thread starts from now on have its turn on a processor to the end.
+/// Selects `SCHED_BATCH` for this thread and everything that it starts.
 ///
-/// Each packet that comes for one host would else stop another in the middle of its work, which real hosts do not do to
-/// each other. With it dfnode's nodes, sixteen on two processors, take 8 % less time.
+/// Otherwise each packet for one host preempts another host, which does not happen between real hosts. Sixteen nodes on
+/// two processors take 8 % less time with it.
 fn use_batch_scheduling() {
     let me = process::id().to_string();
     let status = Command::new("chrt")
@@ -122,7 +123,7 @@ fn use_batch_scheduling() {
     }
 }
 
-/// Runs everybody, run by run, so that what drifts drifts for all.
+/// Runs the contenders in alternation, so that drift in the machine's speed affects all equally.
 pub(crate) fn measure(plan: &Plan) -> Report {
     use_batch_scheduling();
     let _memory =
@@ -193,7 +194,8 @@ pub(crate) fn measure(plan: &Plan) -> Report {
     report
 }
 
-/// The bounds, when one curl reaches `rate` bytes a second from the source to a host that is not slow, in the source's zone.
+/// The bounds, when one curl reaches `rate` bytes per second from the source to a host that is not slow, in the
+/// source's zone.
 fn bounds(plan: &Plan, lab: &Lab, rate: f64) -> Bounds {
     let per_mbit = rate / f64::from(plan.mbit.min(plan.source_mbit));
     let capacities = |hosts: &[Host], mbit: u32| Capacities {
@@ -309,7 +311,7 @@ impl<'run> Crowd<'run> {
         Job::new(command).within(torrent::TIMEOUT)
     }
 
-    /// The payload rate that one curl reaches alone, in bytes a second. From then on hosts lose packets, if any does.
+    /// Measures the payload rate of one curl in bytes per second, then enables packet loss if requested.
     fn rate_before_loss(&self) -> f64 {
         let lossy = self.plan.loss > 0.0;
         if lossy {

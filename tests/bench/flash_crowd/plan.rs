@@ -1,4 +1,4 @@
-//! What is measured, and what makes no sense together.
+//! The options of `flash-crowd` and their validation.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -10,15 +10,15 @@ use crate::lab::{Layout, Shape};
 
 /// How much slower the link of a slow host is.
 const SLOWER: u32 = 10;
-/// What Ethernet carries unless told otherwise.
+/// Ethernet's default MTU.
 const ETHERNET_MTU: u16 = 1500;
-/// The seed of the order in which hosts start when starts are spread: the same for everybody, in every run.
+/// The seed of the start order with `--spread`; the same for all contenders and runs.
 const ORDER: u64 = 1;
 
-/// What is measured.
+/// The options of this benchmark.
 #[derive(clap::Args)]
 pub(crate) struct Plan {
-    /// How many hosts ask.
+    /// The number of downloading hosts.
     #[arg(long, default_value_t = 8)]
     pub(super) hosts: usize,
     /// The rate of a host's link, both ways.
@@ -30,10 +30,10 @@ pub(crate) struct Plan {
     /// The file's size.
     #[arg(long, default_value = "100MB")]
     pub(super) file: ByteSize,
-    /// How often; the medians are shown.
+    /// The number of runs; the medians are shown.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     pub(super) runs: u32,
-    /// Who runs.
+    /// The contenders to run.
     #[arg(
         long,
         value_delimiter = ',',
@@ -41,30 +41,30 @@ pub(crate) struct Plan {
         value_parser = ["dfnode", "curl", "libtorrent"]
     )]
     pub(super) only: Vec<String>,
-    /// Spread the hosts' starts evenly over this time, in a shuffled order that is always the same; a host's time is then
-    /// counted from its own start.
+    /// Spread the hosts' starts evenly over this time, in a shuffled order that is always the same; a host's time is
+    /// then counted from its own start.
     #[arg(long, value_name = "TIME", default_value = "0s", value_parser = humantime::parse_duration)]
     pub(super) spread: Duration,
-    /// Deal the hosts out in turn to so many zones, each with a switch of its own; the source is in the first. dfnode's
-    /// nodes are told their zone.
+    /// Assign the hosts round-robin to this many zones, each with its own switch; the source is in the first. Nodes are
+    /// started with their --zone.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=2))]
     pub(super) zones: u8,
     /// The rate of the trunk between the two zones, both ways.
     #[arg(long, value_name = "MBIT", value_parser = clap::value_parser!(u32).range(1..))]
     pub(super) trunk_mbit: Option<u32>,
-    /// Give so many hosts, the last ones, a tenth of --mbit, both ways; their times are shown apart from the others'.
+    /// Give this many hosts, the last ones, a tenth of --mbit, both ways; their times are shown apart from the others'.
     #[arg(long, value_name = "HOSTS", default_value_t = 0)]
     pub(super) slow: usize,
-    /// Let all links carry packets of so many bytes, as those of clouds do.
+    /// The MTU of all links; clouds often use jumbo frames.
     #[arg(long, value_name = "BYTES", default_value_t = ETHERNET_MTU, value_parser = clap::value_parser!(u16).range(i64::from(ETHERNET_MTU)..))]
     pub(super) mtu: u16,
-    /// Lose so many of a hundred packets that reach a host, at random; the source loses none. What one curl reaches is
-    /// measured before.
+    /// Drop this percentage of each host's incoming packets at random; the source loses none. The baseline rate is
+    /// measured without loss.
     #[arg(long, value_name = "PERCENT", default_value_t = 0.0, value_parser = percent)]
     pub(super) loss: f64,
 }
 
-/// A share of the packets that leaves some.
+/// Parses a percentage below 100.
 fn percent(text: &str) -> Result<f64, String> {
     let percent: f64 = text.parse().map_err(|_| "not a number".to_owned())?;
     if (0.0..100.0).contains(&percent) {
@@ -75,11 +75,11 @@ fn percent(text: &str) -> Result<f64, String> {
 }
 
 impl Plan {
-    /// Whether the options make sense together.
+    /// Checks that the options are compatible.
     ///
     /// # Errors
     ///
-    /// Says which do not.
+    /// Returns a message that names the conflict.
     pub(crate) fn check(&self) -> Result<(), &'static str> {
         let refused = [
             (
@@ -115,7 +115,7 @@ impl Plan {
         first.map_or(Ok(()), |(_, why)| Err(why))
     }
 
-    /// The programs without which nothing can be measured.
+    /// The programs that this benchmark needs.
     pub(crate) fn programs(&self) -> Vec<&'static str> {
         let mut programs = vec!["nginx", "curl"];
         if self.loss > 0.0 {
@@ -157,7 +157,7 @@ impl Plan {
         starts
     }
 
-    /// The plan in words.
+    /// Describes the options for the report.
     pub(super) fn title(&self) -> String {
         let mut title = format!(
             "{} hosts at {} Mbit, source at {} Mbit, {} file, median of {}",

@@ -1,4 +1,4 @@
-//! One host's user, who downloads all the time.
+//! A client that downloads continuously on one host.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -13,27 +13,27 @@ use crate::engines::PROXY;
 use crate::files::sha256_of;
 use crate::lab::Process;
 
-/// Of the files published last, so many are asked for: older ones may be forgotten by everybody.
+/// Clients request only this many of the newest files, because older ones may be evicted everywhere.
 const RECENT: usize = 6;
-/// Without news for so long, and without a reason, a download hangs.
+/// A download counts as hung after this long without progress, unless an injected fault explains it.
 const MAX_SILENCE: Duration = Duration::from_secs(30);
-/// More than a client that only waits reads and writes between two looks.
+/// More than an idle client reads and writes between two polls.
 const PROGRESS_BYTES: u64 = 100_000;
-/// How often it is looked whether a download moves.
+/// The interval between progress checks.
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
 
-/// How a client fared.
+/// The results of one client.
 #[derive(Default)]
 pub(super) struct ClientStats {
     pub(super) whole: u64,
     pub(super) cancelled: u64,
     pub(super) excused: u64,
     pub(super) urls: BTreeSet<String>,
-    /// What must not happen, in words.
+    /// Descriptions of violated guarantees.
     pub(super) violations: Vec<String>,
 }
 
-/// Downloads until the world's end.
+/// Downloads until the run ends.
 pub(super) fn run(world: &World<'_>, index: usize, seed: u64) -> ClientStats {
     let mut dice = Dice::new(seed ^ (index as u64 + 1) << 32);
     let mut results = ClientStats::default();
@@ -124,17 +124,17 @@ fn curl(mut curl: Command, url: &str, output: &Path) -> Command {
     curl
 }
 
-/// What a client saw of a download last.
+/// The last observed progress of a download.
 struct Seen {
     done: Option<u64>,
-    /// What the client has read and written, which grows also where no task tells of it.
+    /// The bytes that the client has read and written. This grows even if the download has no task.
     taken_bytes: u64,
-    /// How long it did not move since, without a reason.
+    /// The time without progress that no injected fault explains.
     silence: Duration,
     looked: Instant,
 }
 
-/// Whether a download stands still for too long without a reason.
+/// Returns whether a download has stalled for longer than [`MAX_SILENCE`].
 fn hangs(
     world: &World<'_>,
     index: usize,
@@ -162,7 +162,7 @@ fn hangs(
     seen.silence > MAX_SILENCE
 }
 
-/// What a process has read and written so far.
+/// Returns the bytes that a process has read and written so far.
 fn taken_bytes(process: &Process) -> u64 {
     let pid = process.pid().as_raw_nonzero();
     let counts = fs::read_to_string(format!("/proc/{pid}/io")).unwrap_or_default();

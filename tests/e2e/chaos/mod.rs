@@ -1,6 +1,6 @@
-//! Everything goes wrong at random, for a while: no byte is wrong, and nobody fails or waits without a reason.
+//! Injects random faults. No byte may be wrong, and no download may fail or stall unless a fault explains it.
 //!
-//! `DFNODE_CHAOS_SEED` chooses the run; the seed is printed.
+//! `DFNODE_CHAOS_SEED` selects the run; the seed is printed.
 
 mod client;
 mod monkey;
@@ -22,28 +22,28 @@ use crate::lab::{Host, Lab, Shape, take_turn};
 use crate::origin::{Origin, Request};
 use crate::sizes::full;
 
-/// How many copies of what was asked for may leave the source, in full size.
+/// The most copies of the requested files that the source may send in a full-size run.
 const MAX_COPIES: f64 = 1.2;
 /// The most memory that a node may have had resident.
 const MAX_RSS_BYTES: u64 = 256 << 20;
 /// The most descriptors that a node may hold at rest.
 const MAX_FILES: usize = 256;
-/// The host whose node flips bytes of what it relays, in builds that can (with debug assertions).
+/// The host whose node corrupts the blocks that it relays (only in builds with debug assertions).
 const LIAR: usize = 3;
-/// The host whose cache lies on a disk of its own, which is filled now and then.
+/// The host whose cache has its own disk, which the test fills occasionally.
 const SMALL_DISK: usize = 1;
 
-/// How much of it.
+/// The size of a run.
 struct Plan {
     hosts: usize,
     time: Duration,
-    /// Bytes of files, each as likely as it is often here.
+    /// File sizes in bytes; repeated entries are more likely.
     sizes: &'static [usize],
     /// The pause between two new files.
     publish_every: Duration,
-    /// What each cache may hold: less than is published.
+    /// The size of each cache, less than the total published.
     cache: &'static str,
-    /// How big the disk is that is filled: every file fits while it is not.
+    /// The size of the disk that the test fills. Every file fits while it is not filled.
     disk_mebibytes: usize,
 }
 
@@ -69,7 +69,7 @@ const FULL: Plan = Plan {
     disk_mebibytes: 2560,
 };
 
-/// What can be asked for.
+/// A file on the source.
 #[derive(Clone)]
 struct Published {
     url: String,
@@ -77,7 +77,7 @@ struct Published {
     digest: String,
 }
 
-/// What clients and the monkey share.
+/// The state shared by the clients and the fault injector.
 struct World<'lab> {
     lab: &'lab Lab,
     origin: Mutex<Origin>,
@@ -89,7 +89,7 @@ struct World<'lab> {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Whoever panicked has failed the test already.
+    // The thread that panicked has already failed the test.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -116,7 +116,7 @@ fn seed() -> u64 {
     env::var("DFNODE_CHAOS_SEED").map_or(7, |text| text.parse().unwrap())
 }
 
-/// How long it lasts: as planned, or as many minutes as the environment says.
+/// Returns the duration of the run; `DFNODE_CHAOS_MINUTES` overrides the plan.
 fn time(plan: &Plan) -> Duration {
     let minutes = env::var("DFNODE_CHAOS_MINUTES");
     minutes.map_or(plan.time, |text| Duration::from_mins(text.parse().unwrap()))
@@ -180,7 +180,7 @@ fn whatever_goes_wrong_downloads_stay_correct() {
     judge(&world, &results);
 }
 
-/// Whether a host made a request: one whose cable was pulled has lost its IPv6 address.
+/// Returns whether `host` made `request`. Checks both addresses, because a host loses IPv6 when its link goes down.
 fn is_from(request: &Request, host: &Host) -> bool {
     let (v4, v6) = (host.v4().to_string(), host.v6().to_string());
     request.from == v6 || request.from.rsplit(':').next() == Some(&v4)
@@ -194,7 +194,7 @@ fn judge(world: &World<'_>, results: &[ClientStats]) {
         .filter(|file| results.iter().any(|one| one.urls.contains(&file.url)))
         .map(|file| file.bytes as u64)
         .sum();
-    // Nobody gives to a liar that was found out: it reads for itself.
+    // Peers do not serve an isolated node, so its reads from the source are not counted.
     let liar = &world.lab.hosts()[LIAR];
     let requests = lock(&world.origin).requests();
     let sent: u64 = requests
@@ -233,7 +233,7 @@ fn judge(world: &World<'_>, results: &[ClientStats]) {
     }
     assert!(violations.is_empty(), "{violations:#?}");
     assert!(sum(|one| one.whole) > 20, "too few to tell");
-    // In twenty seconds two deaths of a file's only holder are most of what was read.
+    // In a 20 s run, killing a file's only holder twice would dominate the count.
     if full() {
         assert!(copies < MAX_COPIES, "{copies} copies: {requests:#?}");
     }

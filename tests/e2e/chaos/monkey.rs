@@ -1,4 +1,4 @@
-//! Who breaks things, and mends them.
+//! The fault injector.
 
 use std::fs::{self, File};
 use std::io::Write as _;
@@ -10,9 +10,9 @@ use super::{Plan, SMALL_DISK, World, lock};
 use crate::dice::Dice;
 use crate::lab::{Host, Job};
 
-/// How often something breaks, at most.
+/// The longest pause between faults.
 const PAUSE: Duration = Duration::from_secs(4);
-/// How long it stays broken, at most.
+/// The upper limit of the random part of a fault's duration.
 const BROKEN: Duration = Duration::from_secs(8);
 
 const KILLED: &str = "node killed";
@@ -21,7 +21,7 @@ const SPLIT: &str = "network split";
 const FULL: &str = "disk full";
 const SILENT: &str = "source off";
 
-/// Puts new files on the source until the world's end.
+/// Publishes new files on the source until the run ends.
 pub(super) fn publish(world: &World<'_>, plan: &Plan, seed: u64) {
     let mut dice = Dice::new(seed ^ 0xF11E);
     for number in 1.. {
@@ -33,7 +33,7 @@ pub(super) fn publish(world: &World<'_>, plan: &Plan, seed: u64) {
     }
 }
 
-/// Breaks and mends until the world's end; all is mended then.
+/// Injects and repairs faults until the run ends. No fault is active on return.
 pub(super) fn run(world: &World<'_>, seed: u64) {
     let mut dice = Dice::new(seed ^ 0x000A_BE00);
     while Instant::now() < world.end {
@@ -88,7 +88,7 @@ fn silence(world: &World<'_>, for_long: Duration) {
     lock(&world.faults).end(SILENT, Affected::Source);
 }
 
-/// One half of the hosts and the other do not hear each other; both hear the source.
+/// Partitions the hosts into two halves. Both still reach the source.
 fn split(world: &World<'_>, for_long: Duration) {
     let (ours, theirs) = world.lab.hosts().split_at(world.nodes.len() / 2);
     let rules = theirs.iter().map(|host| {
@@ -114,13 +114,13 @@ fn shell(host: &Host, script: &str) {
     Job::new(sh).run().expect_success(script);
 }
 
-/// Fills the disk of one cache to the last byte; its user can do without it.
+/// Fills one cache's disk completely. Downloads on that host must still succeed.
 fn fill(world: &World<'_>, for_long: Duration) {
     let ballast = lock(&world.nodes[SMALL_DISK]).data().join("ballast");
     lock(&world.faults).begin(FULL, Affected::Nobody);
     let mut file = File::create(&ballast).unwrap();
     let disk = rustix::fs::statvfs(&ballast).unwrap();
-    // Most of it at once; memory is taken only for what is written.
+    // Allocate most of the space in one call.
     let most = disk.f_bavail * disk.f_frsize;
     let _ = rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::empty(), 0, most);
     while file.write_all(&[0; 4096]).is_ok() {}

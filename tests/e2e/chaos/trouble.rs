@@ -1,19 +1,19 @@
-//! What was wrong when: the only excuse that a client accepts.
+//! The log of injected faults. Only these justify a failed or stalled download.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// After the end of a trouble its effects may be felt for so long: a node starts, a link's peers dial again.
+/// How long a fault may still have effects after it ends, while a node starts or peers reconnect.
 const GRACE_PERIOD: Duration = Duration::from_secs(12);
 
-/// Who suffers.
+/// The clients that may fail or stall because of a fault.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Affected {
-    /// The host at this place.
+    /// The client on the host with this index.
     Host(usize),
-    /// Whoever needs the source.
+    /// Every client that needs the source.
     Source,
-    /// It is no excuse: the source answers, and every host reaches it.
+    /// None, because the source is up and every host reaches it.
     Nobody,
 }
 
@@ -24,7 +24,7 @@ struct InjectedFault {
     until: Option<Instant>,
 }
 
-/// Everything that went wrong so far.
+/// All faults injected so far.
 #[derive(Default)]
 pub(super) struct FaultLog(Vec<InjectedFault>);
 
@@ -46,7 +46,7 @@ impl FaultLog {
         }
     }
 
-    /// Whether the client at `place` had a reason to fail or to wait at some time since `since`.
+    /// Returns whether a fault has affected the client on host `index` at any time after `since`.
     pub(super) fn excuse(&self, index: usize, since: Instant) -> bool {
         self.0.iter().any(|one| {
             let concerns = one.whom == Affected::Source || one.whom == Affected::Host(index);
@@ -54,7 +54,7 @@ impl FaultLog {
         })
     }
 
-    /// How often what happened.
+    /// Lists how often each kind of fault occurred.
     pub(super) fn summary(&self) -> String {
         let mut counts = BTreeMap::<&str, u32>::new();
         for one in &self.0 {
@@ -66,7 +66,7 @@ impl FaultLog {
         each.collect::<Vec<_>>().join(", ")
     }
 
-    /// Troubles that began `ago` before now or later, in words, for a report.
+    /// Describes the faults that began within the last `ago`.
     pub(super) fn recent(&self, ago: Duration) -> Vec<String> {
         let now = Instant::now();
         let age = |at: Instant| (now - at).as_secs_f32();

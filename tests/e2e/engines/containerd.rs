@@ -1,4 +1,4 @@
-//! A containerd of its own, asked by `ctr` and by CRI.
+//! A private containerd, used through `ctr` and CRI.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -24,7 +24,7 @@ pub(super) struct Containerd<'lab> {
 }
 
 impl<'lab> Containerd<'lab> {
-    /// Starts one that pulls by `way`.
+    /// Starts a daemon that reaches registries as `way` specifies.
     pub(super) fn start(host: &'lab Host, way: Way) -> Self {
         let dir = host.dir().join("containerd");
         let socket = dir.join("containerd.sock");
@@ -80,7 +80,7 @@ impl<'lab> Containerd<'lab> {
         ctr
     }
 
-    /// `ctr images pull`, which fetches by itself; says the digest of the image's manifest.
+    /// `ctr images pull`, which fetches by itself; returns the digest of the image's manifest.
     pub(super) fn ctr(&self, image: &str, user: Option<User>) -> Result<String, Box<Finished>> {
         let name = full_name(image);
         let mut pull = self.client(self.way, &["images", "pull", "--hosts-dir"]);
@@ -100,13 +100,13 @@ impl<'lab> Containerd<'lab> {
         Ok(digest.unwrap_or_default().to_owned())
     }
 
-    /// What a kubelet asks; says the image's id.
+    /// Pulls through CRI, as a kubelet does, and returns the image's id.
     pub(super) fn cri(&self, image: &str, user: Option<User>) -> Result<String, Box<Finished>> {
         cri::pull(self.host, &self.socket, &full_name(image), user)
     }
 }
 
-/// The name with its registry and tag, which containerd wants spelt out.
+/// Returns the name with registry and tag, as containerd requires.
 fn full_name(image: &str) -> String {
     let registry = image
         .split_once('/')

@@ -1,7 +1,7 @@
-//! The one question of a kubelet that matters here, asked without a kubelet.
+//! A minimal CRI client that pulls images as a kubelet does.
 //!
-//! Debian has no `crictl`, and one message each way needs no gRPC library: curl speaks HTTP/2 to the
-//! socket, and these are the bytes that runtime/v1's `PullImageRequest` and `PullImageResponse` have.
+//! Debian has no `crictl`, and a unary call needs no gRPC library: curl speaks HTTP/2 to the socket, and this module
+//! handles runtime/v1's `PullImageRequest` and `PullImageResponse` by hand.
 
 use std::fs;
 use std::path::Path;
@@ -11,7 +11,7 @@ use super::{Way, command, fresh_folder, run};
 use crate::lab::{Finished, Host};
 use crate::registries::User;
 
-/// Asks containerd to pull `image`; says the id that it answers with.
+/// Asks containerd to pull `image`; returns the id that it answers with.
 pub(super) fn pull(
     host: &Host,
     socket: &Path,
@@ -46,7 +46,7 @@ pub(super) fn is_ready(host: &Host, socket: &Path) -> bool {
 struct Answer {
     finished: Finished,
     reply: Vec<u8>,
-    /// Where gRPC says how it went.
+    /// The trailers, which carry the gRPC status.
     trailers: String,
 }
 
@@ -77,7 +77,7 @@ fn curl(host: &Host, socket: &Path, call: &str, message: &[u8], dir: &Path) -> C
     curl
 }
 
-/// Whether it is compressed (0: no), and its length.
+/// The size of a gRPC frame header: a compression flag and the length.
 const FRAME_BYTES: usize = 5;
 
 /// `message` as gRPC sends it.

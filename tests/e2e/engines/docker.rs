@@ -13,7 +13,7 @@ use crate::registries::User;
 /// How long the daemon may take until it answers.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How often it is started: it gives its own containerd 15 s, too few where six write the disk of one machine.
+/// The number of start attempts. dockerd waits only 15 s for its containerd, too little when six share one disk.
 const STARTS: u32 = 3;
 
 /// A running dockerd.
@@ -24,7 +24,7 @@ pub(crate) struct Docker<'lab> {
 }
 
 impl<'lab> Docker<'lab> {
-    /// Starts one that pulls by `way`; no network but the host's, and no containers to be run.
+    /// Starts a daemon that reaches registries as `way` specifies. It only pulls, so it has no container network.
     pub(super) fn start(host: &'lab Host, way: Way) -> Self {
         let dir = host.dir().join("docker");
         fs::create_dir_all(&dir).unwrap();
@@ -32,7 +32,7 @@ impl<'lab> Docker<'lab> {
             "bridge": "none",
             "iptables": false,
             "ip6tables": false,
-            // Plain HTTP for one name, as an intranet has it; loopback is allowed anyhow.
+            // Allow plain HTTP for one name, as on an intranet. Loopback is always allowed.
             "insecure-registries": ["registry.test:80"],
         });
         if way == Way::Mirror {
@@ -81,12 +81,12 @@ impl<'lab> Docker<'lab> {
         docker
     }
 
-    /// Pulls `image` as `user`, who is logged in before and out afterwards; says its id.
+    /// Pulls `image` as `user`, who is logged in before and out afterwards; returns its id.
     pub(super) fn pull(&self, image: &str, user: Option<User>) -> Result<String, Box<Finished>> {
         let registry = image
             .split_once('/')
             .map_or("", |(registry, _name)| registry);
-        // Docker Hub goes without its name.
+        // Names on Docker Hub have no registry part.
         let registry = if registry.contains('.') { registry } else { "" };
         if let Some(user) = user {
             self.login(registry, user)?;
@@ -120,12 +120,12 @@ impl<'lab> Docker<'lab> {
         Ok(found.stdout.trim().to_owned())
     }
 
-    /// Forgets `image`, so that the next pull fetches all of it again.
+    /// Removes `image`, so that the next pull fetches all of it again.
     pub(crate) fn remove(&self, image: &str) -> Result<Finished, Box<Finished>> {
         run(self.command(&["image", "rm", "--force", image]))
     }
 
-    /// What the daemon printed.
+    /// Returns the daemon's log.
     pub(crate) fn log(&self) -> String {
         self.process.log()
     }

@@ -1,7 +1,7 @@
-//! Real container engines on a furnished host of the lab.
+//! Real container engines on a lab host with a private root.
 //!
-//! docker and containerd are daemons, with their own settings for each [`Way`]; podman, skopeo, buildah
-//! and `ctr` are commands and get theirs with each call.
+//! docker and containerd are daemons, with their own settings for each [`Way`]; podman, skopeo, buildah and `ctr` are
+//! commands and get theirs with each call.
 
 mod containerd;
 mod cri;
@@ -21,7 +21,7 @@ use crate::registries::User;
 
 /// The address of the proxy of a host's node.
 pub(crate) const PROXY: &str = "127.0.0.1:65001";
-/// What the engines' tests need installed.
+/// The programs that the engine tests need.
 #[rustfmt::skip]
 pub(crate) const PROGRAMS: [&str; 8] = [
     "dockerd", "docker", "containerd", "ctr", "podman", "skopeo", "buildah", "curl",
@@ -32,18 +32,18 @@ const PULL_TIMEOUT: Duration = Duration::from_mins(5);
 /// How the engines of a host reach registries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Way {
-    /// By themselves.
+    /// Directly.
     Native,
-    /// By the host's node, which `HTTPS_PROXY` names.
+    /// Through the host's node, which `HTTPS_PROXY` names.
     Proxy,
-    /// By the host's node as a mirror; a registry that no mirror setting covers is reached natively.
+    /// Through the host's node as a mirror; a registry that no mirror setting covers is reached natively.
     Mirror,
-    /// As the files in the host's `/etc` say, those of `dfnode setup` among them.
+    /// As configured in the host's `/etc`, including the files that `dfnode setup` writes.
     Settings,
 }
 
 impl Way {
-    /// The variables of `program` on `host` when it goes this way.
+    /// Returns the environment of `program` on `host`.
     fn environment(self, host: &Host, program: &str) -> Vec<String> {
         match self {
             Self::Native | Self::Mirror => Vec::new(),
@@ -59,7 +59,7 @@ impl Way {
     }
 }
 
-/// What systemd would give to `service`, from the pieces beside its unit.
+/// Returns the environment that systemd would give `service` from its drop-in files.
 fn unit_environment(host: &Host, service: &str) -> Vec<String> {
     let mut cat = host.command("sh");
     cat.args(["-c", "cat /etc/systemd/system/$1.service.d/*.conf", "sh"]);
@@ -75,14 +75,14 @@ fn unit_environment(host: &Host, service: &str) -> Vec<String> {
         .collect()
 }
 
-/// Who pulls.
+/// The program that pulls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Client {
     /// `docker pull`.
     Docker,
     /// `ctr images pull`.
     Ctr,
-    /// What a kubelet asks of containerd.
+    /// containerd's CRI, which a kubelet uses.
     Cri,
     /// `podman pull`.
     Podman,
@@ -131,8 +131,8 @@ impl<'lab> Engines<'lab> {
             .get_or_insert_with(|| Containerd::start(host, way))
     }
 
-    /// Lets `client` pull `image` as `user`, and says under which digest it has the image then: of the
-    /// configuration, except for `ctr`, which only knows the one of the manifest.
+    /// Pulls `image` with `client` as `user`. Returns the digest of the configuration, or for `ctr` that of the
+    /// manifest.
     pub(crate) fn pull(
         &mut self,
         client: Client,
@@ -151,7 +151,7 @@ impl<'lab> Engines<'lab> {
     }
 }
 
-/// `program` on `host` with the variables of `way`, and nothing of the machine's own settings.
+/// `program` on `host` with the variables of `way`, and a clean environment.
 pub(crate) fn command(host: &Host, way: Way, program: &str) -> Command {
     let mut command = host.command("env");
     command.args(["-i", "HOME=/root", "PATH=/usr/sbin:/usr/bin:/sbin:/bin"]);
@@ -169,7 +169,7 @@ fn run(command: Command) -> Result<Finished, Box<Finished>> {
     }
 }
 
-/// A new folder of `host`, for what nobody looks at again.
+/// Creates a scratch folder on `host`.
 fn fresh_folder(host: &Host, name: &str) -> PathBuf {
     static FOLDERS: AtomicU32 = AtomicU32::new(0);
     let number = FOLDERS.fetch_add(1, Ordering::Relaxed);

@@ -9,7 +9,7 @@ use super::{PROXY, Way, command, fresh_folder, run};
 use crate::lab::{Finished, Host};
 use crate::registries::User;
 
-/// `podman pull`; says the image's id.
+/// `podman pull`; returns the image's id.
 pub(super) fn podman(
     host: &Host,
     way: Way,
@@ -27,8 +27,8 @@ pub(super) fn podman(
     Ok(id(&run(podman)?))
 }
 
-/// `buildah pull`, with a storage of its own: podman's would have the layers already. It asks the
-/// registry even for what it has, as podman does.
+/// `buildah pull`, with a storage of its own: podman's would have the layers already. It asks the registry even for
+/// images that it already has, as podman does.
 pub(super) fn buildah(
     host: &Host,
     way: Way,
@@ -45,7 +45,7 @@ pub(super) fn buildah(
     Ok(id(&run(buildah)?))
 }
 
-/// `skopeo copy` to a folder; says the digest of the configuration that it found.
+/// `skopeo copy` to a folder; returns the digest of the configuration that it found.
 pub(super) fn skopeo(
     host: &Host,
     way: Way,
@@ -79,13 +79,13 @@ fn credentials(user: Option<User>) -> Vec<String> {
     text.into_iter().collect()
 }
 
-/// What was printed last, as docker writes it.
+/// Returns the last line of output as an image id in docker's format.
 fn id(done: &Finished) -> String {
     let hex = done.stdout.lines().last().unwrap_or_default().trim();
     format!("sha256:{}", hex.trim_start_matches("sha256:"))
 }
 
-/// The name with its registry, which these tools want spelt out.
+/// Returns the name with its registry, as these tools require.
 fn full_name(image: &str) -> String {
     let registry = image
         .split_once('/')
@@ -97,7 +97,7 @@ fn full_name(image: &str) -> String {
     }
 }
 
-/// Tells podman and its kin that the host's node mirrors Docker Hub.
+/// Tells podman, buildah and skopeo that the host's node mirrors Docker Hub.
 fn write_mirror(host: &Host) {
     let text = format!(
         "[[registry]]\nlocation = \"docker.io\"\n[[registry.mirror]]\nlocation = \"{PROXY}\"\ninsecure = true\n"

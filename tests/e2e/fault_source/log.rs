@@ -1,4 +1,4 @@
-//! What the server was asked, so that tests can count.
+//! The server's request log.
 
 use std::fs::{self, File};
 use std::io::Write as _;
@@ -18,9 +18,9 @@ pub(crate) struct LoggedRequest {
     pub(crate) range: Option<String>,
     /// The `If-Match` header.
     pub(crate) if_match: Option<String>,
-    /// Whether an `Authorization` header came along.
+    /// Whether the request had an `Authorization` header.
     pub(crate) authorized: bool,
-    /// The status of the answer.
+    /// The status of the response.
     pub(crate) status: u16,
     /// How many bytes of the body were written.
     pub(crate) body_bytes: u64,
@@ -50,7 +50,7 @@ impl Log {
 /// All requests in the file at `path`.
 pub(super) fn read(path: &Path) -> Vec<LoggedRequest> {
     let text = fs::read_to_string(path).unwrap();
-    // A line that is being written has no end yet.
+    // Ignore a last line that is still being written.
     let whole = text.rfind('\n').map_or("", |end| &text[..end]);
     whole
         .lines()

@@ -1,27 +1,27 @@
 //! A web server with one fault per path.
 //!
-//! It must run inside the source's namespace, so this test binary starts itself there again: with
-//! [`SERVE`] set, the test [`server_process`] is the server instead of a test.
+//! It must run inside the source's namespace, so this test binary starts itself there again: with [`SERVE`] set, the
+//! helper process [`server_process`] is the server.
 //!
 //! | path | what goes wrong |
 //! |---|---|
 //! | /plain | nothing: strong `ETag`, Range, If-Match |
-//! | /401 /403 /404 /410 /500 | always answers so |
-//! | /503 | answers so, with Retry-After, for the first `times` requests |
+//! | /401 /403 /404 /410 /500 | always this status |
+//! | /503 | this status, with Retry-After, for the first `times` requests |
 //! | /ttfb | the first byte comes after 3 s |
 //! | /slow | 10 Mbit for all connections together |
-//! | /reset | the first `times` GETs are reset in their middle |
-//! | /stall | the first `times` GETs stop in their middle and stay open |
-//! | /change-etag | content and `ETag` change once `after` bytes were sent; answers under way are reset |
-//! | /change-silent | content changes for later answers, and there is no validator |
+//! | /reset | the first `times` GETs are reset halfway |
+//! | /stall | the first `times` GETs stop halfway and stay open |
+//! | /change-etag | content and `ETag` change once `after` bytes were sent; responses in flight are reset |
+//! | /change-silent | content changes for later responses, and there is no validator |
 //! | /wrong-length | Content-Length promises 1000 bytes more than come |
 //! | /no-range | Range is ignored |
 //! | /chunked | no length, no Range |
 //! | /weak, /no-validator | the `ETag` is weak; there is none |
-//! | /empty | no bytes, rightly |
-//! | /redirect, /loop | leads to /plain; leads to itself |
+//! | /empty | nothing: an empty file |
+//! | /redirect, /loop | redirects to /plain; redirects to itself |
 //! | /members | only for `Authorization: Bearer secret` or `alice:secret`, else 401 |
-//! | /elsewhere | leads members to /plain of [`OTHER_NAME`] |
+//! | /elsewhere | redirects members to /plain of [`OTHER_NAME`] |
 //!
 //! All take `?size=BYTES` and any further parameter, which makes another URL of the same fault.
 //! [`FaultSource::start_registry`] offers images with such faults as well, over TLS.
@@ -47,7 +47,7 @@ use crate::helper_process;
 use crate::lab::{Host, Process, SOURCE_NAME};
 use crate::registries::Identity;
 
-/// Tells this binary to be the server: `PORT LOG`.
+/// The environment variable that starts the server: `PORT LOG`.
 const SERVE: &str = "DFNODE_E2E_SERVE_FAULTS";
 const PORT: u16 = 8000;
 /// Another name of the source, in labs that have one.
@@ -66,8 +66,8 @@ impl FaultSource {
         Self::start_with(host, &[])
     }
 
-    /// Starts it on `host`, where it also is a registry of faults: `fault.test:7443/FAULT/NAME` is the
-    /// image `test/NAME` of `storage`, and what its big blobs suffer is FAULT.
+    /// Starts the server on `host`, with a faulty registry as well: `fault.test:7443/FAULT/NAME` serves the image
+    /// `test/NAME` of `storage` and injects FAULT into its layers.
     pub(crate) fn start_registry(host: &Host, storage: &Path, identity: &Identity) -> Self {
         Self::start_with(host, &[storage, &identity.certificate, &identity.key])
     }
@@ -99,17 +99,17 @@ impl FaultSource {
         }
     }
 
-    /// The address of `path`, e.g. `reset?size=1000000`.
+    /// The URL of `path`, e.g. `reset?size=1000000`.
     pub(crate) fn url(&self, path: &str) -> String {
         format!("{}/{path}", self.base)
     }
 
-    /// What was asked for so far, in the order in which the answers ended.
+    /// Returns the requests so far, in order of completion.
     pub(crate) fn asked(&self) -> Vec<LoggedRequest> {
         log::read(&self.log)
     }
 
-    /// What was asked for under `path`, given as to [`FaultSource::url`].
+    /// Returns the requests for `path`, given as for [`FaultSource::url`].
     pub(crate) fn asked_for(&self, path: &str) -> Vec<LoggedRequest> {
         let target = format!("/{path}");
         self.asked()

@@ -1,15 +1,15 @@
-//! A registry whose images have faults, so that engines can be watched meeting them.
+//! A registry that injects faults, to test how engines handle them.
 //!
-//! `fault.test:7443/FAULT/NAME` is the image `test/NAME` of a real registry's storage. Manifests and
-//! configurations are right; the layers suffer FAULT:
+//! `fault.test:7443/FAULT/NAME` is the image `test/NAME` of a real registry's storage. Manifests and configurations are
+//! right; the layers suffer FAULT:
 //!
 //! | FAULT | what goes wrong with each layer |
 //! |---|---|
 //! | plain | nothing |
 //! | corrupt, corrupt-once | a byte is wrong: always, or the first time |
-//! | truncate, reset, stall | the first GET ends orderly, with a reset, or not at all, in its middle |
+//! | truncate, reset, stall | the first GET is closed, is reset or stalls halfway |
 //! | slow | 10 Mbit for all together |
-//! | 503 | so the first GET is answered |
+//! | 503 | the first GET gets this status |
 //! | no-range, no-length | Range is ignored; there is neither a length nor Range |
 
 use std::fs;
@@ -26,7 +26,7 @@ use super::response::{Delivery, File, Response, plain, refuse};
 use crate::http::Request;
 use crate::registries::Storage;
 
-/// Where it listens.
+/// The registry's port.
 pub(crate) const PORT: u16 = 7443;
 /// Blobs below this are configurations, which have no faults.
 const SMALLEST_LAYER_BYTES: usize = 16 * 1024;
@@ -34,7 +34,7 @@ const SMALLEST_LAYER_BYTES: usize = 16 * 1024;
 /// The images of another registry.
 pub(super) struct ImageStore(Storage);
 
-/// The TLS with which the registry is offered: HTTP/1.1 alone.
+/// Returns the registry's TLS configuration, for HTTP/1.1 only.
 pub(super) fn tls(certificate: &Path, key: &Path) -> ServerConfig {
     let certificate = CertificateDer::from_pem_file(certificate).unwrap();
     let key = PrivateKeyDer::from_pem_file(key).unwrap();
@@ -52,8 +52,8 @@ impl ImageStore {
         Self(Storage::create(storage))
     }
 
-    /// The answer to `request`, the `turn`-th (from 0) of its method for its target, if it concerns a
-    /// registry at all.
+    /// The response to `request`, the `turn`-th (from 0) of its method for its target, if it concerns a registry at
+    /// all.
     pub(super) fn answer(&self, request: &Request, turn: usize) -> Option<Response> {
         let path = request.path().strip_prefix("/v2/")?;
         if path.is_empty() {

@@ -1,4 +1,4 @@
-//! Which answer a path gives, and how the answer's body misbehaves.
+//! The response for each path, and the faults of its body.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use super::serve::History;
 use super::{OTHER_NAME, PORT, content};
 use crate::http::Request;
 
-/// An answer, ready to be written.
+/// A response, ready to be written.
 pub(super) struct Response {
     pub(super) status: u16,
     pub(super) headers: Vec<(&'static str, String)>,
@@ -18,9 +18,9 @@ pub(super) struct Response {
 
 /// The body and what happens to it.
 pub(super) struct Body {
-    /// What is sent, unless the manner cuts it.
+    /// The bytes to send, unless the delivery truncates them.
     pub(super) bytes: Vec<u8>,
-    /// What Content-Length says, where there is one.
+    /// The value of `Content-Length`, if that header is sent.
     pub(super) promised: usize,
     /// How it is sent.
     pub(super) delivery: Delivery,
@@ -29,11 +29,11 @@ pub(super) struct Body {
 /// How a body is sent.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Delivery {
-    /// As HTTP wants it.
+    /// Without a fault.
     Plain,
-    /// At the rate that all slow answers share.
+    /// At the rate that all slow responses share.
     Slow,
-    /// A reset once so many bytes of the target were sent, over all answers.
+    /// A reset once this many bytes of the target were sent, over all responses.
     Until(usize),
     /// Half of it, then a reset.
     ResetInTheMiddle,
@@ -47,13 +47,13 @@ pub(super) enum Delivery {
 
 /// The size of a file whose URL does not say one.
 const DEFAULT_SIZE: usize = 1 << 20;
-/// How often a passing fault shows when the URL does not say.
+/// How often a transient fault occurs, unless the URL specifies it.
 const DEFAULT_TIMES: usize = 1;
-/// How many bytes of a wrong length never come.
+/// The number of bytes by which a wrong length exceeds the file.
 const PROMISED_IN_EXCESS: usize = 1000;
 const TIME_TO_FIRST_BYTE: Duration = Duration::from_secs(3);
 
-/// What a file's answers carry besides its bytes.
+/// A file and the properties of its responses.
 pub(super) struct File {
     bytes: Vec<u8>,
     etag: Option<String>,
@@ -62,7 +62,7 @@ pub(super) struct File {
     promises_more: bool,
 }
 
-/// Decides the answer to `request`, the `turn`-th (from 0) for its target.
+/// Decides the response to `request`, the `turn`-th (from 0) for its target.
 pub(super) fn answer(request: &Request, turn: usize, history: &Arc<History>) -> Response {
     let size = request.number("size").unwrap_or(DEFAULT_SIZE);
     let passing = turn < request.number("times").unwrap_or(DEFAULT_TIMES);
@@ -189,7 +189,7 @@ impl File {
         }
     }
 
-    /// The same file, sent in another manner.
+    /// The same file with another delivery.
     pub(super) fn sent(self, delivery: Delivery) -> Self {
         Self { delivery, ..self }
     }
@@ -209,7 +209,7 @@ impl File {
         self
     }
 
-    /// The answer to a request for it.
+    /// The response to a request for it.
     pub(super) fn answer(self, request: &Request) -> Response {
         if let (Some(wanted), Some(etag)) = (request.header("if-match"), &self.etag)
             && wanted != etag
@@ -217,7 +217,7 @@ impl File {
             return plain(412, Vec::new());
         }
         let (size, mut bytes) = (self.bytes.len(), self.bytes);
-        // What is promised and does not come lies behind what there is.
+        // The announced but missing bytes follow the real content.
         let claimed = if self.promises_more {
             size + PROMISED_IN_EXCESS
         } else {

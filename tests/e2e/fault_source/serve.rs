@@ -14,23 +14,23 @@ use super::registry::ImageStore;
 use super::response::{Delivery, Response, answer};
 use crate::http::Request;
 
-/// How much is written at a time: the grain of rates and of the counted bytes.
+/// The size of each write, which is the granularity of rate limits and byte counts.
 const SLICE_BYTES: usize = 16 * 1024;
 /// 10 Mbit.
 const SLOW_BYTES_PER_SEC: u32 = 1_250_000;
 /// Longer than any test waits.
 const STALL: Duration = Duration::from_mins(10);
 
-/// What was asked and sent so far, for the faults that pass or begin later.
+/// Request and byte counts, for faults that are transient or start later.
 pub(super) struct History {
     turns: Mutex<BTreeMap<String, usize>>,
     sent: Mutex<BTreeMap<String, usize>>,
-    /// When the line that slow answers share is free again.
+    /// The time at which the rate limit shared by slow responses allows the next write.
     slow_until: Mutex<Instant>,
 }
 
 impl History {
-    /// How many bytes of `target` were sent, over all answers.
+    /// How many bytes of `target` were sent, over all responses.
     pub(super) fn sent(&self, target: &str) -> usize {
         self.sent.lock().unwrap().get(target).copied().unwrap_or(0)
     }
@@ -52,7 +52,7 @@ impl History {
             .or_default() += bytes;
     }
 
-    /// Waits until the slow line has carried `bytes` more.
+    /// Waits until the shared rate limit allows `bytes` more.
     fn wait_for_slow_line(&self, bytes: usize) {
         let took = Duration::from_secs(1) * u32::try_from(bytes).unwrap() / SLOW_BYTES_PER_SEC;
         let free = {
@@ -64,9 +64,9 @@ impl History {
     }
 }
 
-/// A client's end, with TLS or without.
+/// A client connection, with or without TLS.
 pub(super) trait Wire: Read + Write {
-    /// The socket below.
+    /// The underlying socket.
     fn socket(&self) -> &TcpStream;
 }
 
@@ -82,7 +82,7 @@ impl Wire for StreamOwned<ServerConnection, TcpStream> {
     }
 }
 
-/// What all connections share.
+/// The state shared by all connections.
 pub(super) struct Server {
     history: Arc<History>,
     log: Log,
@@ -116,7 +116,7 @@ pub(super) fn forever(port: u16, server: &Arc<Server>) -> ! {
     }
 }
 
-/// The same over TLS.
+/// Like [`forever`], over TLS.
 pub(super) fn forever_with_tls(port: u16, tls: &Arc<ServerConfig>, server: &Arc<Server>) {
     let listener = TcpListener::bind((Ipv6Addr::UNSPECIFIED, port)).unwrap();
     loop {
@@ -206,7 +206,7 @@ fn write(
             history.wait_for_slow_line(slice.len());
         }
         if delivery == Delivery::Chunked {
-            // In one go: small writes of their own would wait for acknowledgements.
+            // Use one write, because separate small writes would wait for acknowledgements.
             let head = format!("{:x}\r\n", slice.len());
             stream.write_all(&[head.as_bytes(), slice, b"\r\n"].concat())?;
         } else {
@@ -222,7 +222,7 @@ fn write(
             thread::sleep(STALL);
             Err(io::ErrorKind::TimedOut.into())
         }
-        // The connection ends there: less was sent than promised.
+        // The caller closes the connection if less was sent than announced.
         Delivery::EndInTheMiddle | Delivery::Plain | Delivery::Slow | Delivery::Until(_) => {
             stream.flush()
         }

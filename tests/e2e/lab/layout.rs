@@ -1,15 +1,15 @@
-//! What a lab is built from.
+//! The topology of a lab.
 
 use std::sync::atomic::Ordering;
 
 use super::netns::{self, Netns};
 use super::{FIRST_HOST, Host, LABS, Lab, SOURCE_INDEX, Shape, link, peer_name};
 
-/// The hosts' links, in the hosts' order, and what lies between them.
+/// The links of the hosts (in order), of the source, and between the zones.
 pub(crate) struct Layout {
     links: Vec<Shape>,
     source_link: Shape,
-    /// Between the two zones, if there are two.
+    /// The link between the two zones, if there are two.
     trunk: Option<Shape>,
 }
 
@@ -30,14 +30,14 @@ impl Layout {
         self
     }
 
-    /// Deals the hosts out to two zones in turn, each with a switch of its own, and `trunk` between the switches. The
+    /// Assigns the hosts alternately to two zones, each with a switch of its own, and `trunk` between the switches. The
     /// source is in the first zone.
     pub(crate) fn in_two_zones(mut self, trunk: Shape) -> Self {
         self.trunk = Some(trunk);
         self
     }
 
-    /// Builds it.
+    /// Builds the lab.
     pub(crate) fn build(self) -> Lab {
         netns::sweep_dead_runs();
         let number = LABS.fetch_add(1, Ordering::Relaxed);

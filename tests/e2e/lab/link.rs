@@ -1,4 +1,4 @@
-//! Cables with a rate.
+//! Rate-limited network links.
 
 use std::fs;
 use std::net::{Ipv4Addr, Ipv6Addr};
@@ -9,7 +9,7 @@ use super::netns::Netns;
 
 /// The link's name inside a host.
 pub(super) const HOST_SIDE: &str = "eth0";
-/// The name of both ends of what joins two switches.
+/// The name of both ends of the link between two switches.
 pub(super) const TRUNK: &str = "trunk";
 const BRIDGE: &str = "br0";
 
@@ -18,32 +18,31 @@ const BRIDGE: &str = "br0";
 pub(crate) enum Shape {
     /// As fast as the kernel copies.
     Unshaped,
-    /// So many megabits a second, Ethernet headers included, as on a real port.
+    /// Megabits per second, Ethernet headers included, as on a real port.
     Mbit(u32),
 }
 
-/// How much the shaper lets through at once, in time at the link's rate.
+/// The shaper's burst size, as time at the link's rate.
 ///
-/// The bucket is refilled by a timer. While the processors are busy (a lab is many hosts on a few
-/// cores) it fires some milliseconds late, and what the bucket cannot hold by then is rate lost: with
-/// 1 ms of burst one curl reached 80 to 90 % of a busy machine's link, with 4 ms 95 %.
+/// A timer refills the token bucket. On a busy machine it fires some milliseconds late, and tokens that overflow the
+/// bucket are lost. One curl then reaches 80 to 90 % of the rate with a 1 ms burst, and 95 % with 4 ms.
 const BURST_MS: u64 = 4;
 
-/// Makes a shaper that has emptied its bucket wait until it is full, so that there is a timer for each burst and not for
-/// each packet: with sixteen hosts of 100 Mbit those took a fifth of two processors, which real links do not ask for.
-/// Where it is not to be had labs are as right, and slower. It is the whole machine's, and stays.
+/// Makes a shaper with an empty bucket wait until it is full, so that it needs one timer per burst instead of one per
+/// packet. With sixteen 100 Mbit hosts, per-packet timers take a fifth of two processors. Labs also work without this
+/// setting, only slower. It applies to the whole machine and is not reset.
 const HYSTERESIS: &str = "/sys/module/sch_htb/parameters/htb_hysteresis";
 
-/// The queue in front of the link: what a switch port or home router holds, 20 to 50 ms. Far less
-/// starves TCP, which then looks worse than it is; far more hides a sender that does not pace.
+/// The length of the link's queue. Switch ports and home routers hold 20 to 50 ms. A much shorter queue starves TCP; a
+/// much longer one hides a sender that does not pace.
 const QUEUE_MS: u64 = 30;
 
-/// The biggest segment that a host hands to its link: a millisecond of it, but at least these 16 KiB and at most the kernel's
-/// own 64. One of 64 KiB would be 5 ms of a 100 Mbit link, and six would fill its queue, which no real link sees.
+/// The limits of the GSO segment size, which is otherwise 1 ms at the link's rate. The kernel's 64 KiB would take 5 ms
+/// at 100 Mbit, and six segments would fill the queue, which does not happen on real links.
 const SEGMENT_BYTES: RangeInclusive<u64> = 16 * 1024..=64 * 1024;
 
 impl Shape {
-    /// Makes the sending side of `device` one that has a rate.
+    /// Installs a shaper on the egress of `device`.
     fn plug(self, netns: &Netns, device: &str) {
         let Self::Mbit(mbit) = self else { return };
         let segment = segment_bytes(mbit).to_string();
@@ -74,7 +73,7 @@ impl Shape {
     }
 }
 
-/// What a link of `mbit` carries in so many thousandths of a second.
+/// Returns the bytes that a link of `mbit` carries in `millis` milliseconds.
 fn bytes_in(millis: u64, mbit: u32) -> u64 {
     u64::from(mbit) * 125 * millis
 }
@@ -83,7 +82,7 @@ fn segment_bytes(mbit: u32) -> u64 {
     bytes_in(1, mbit).clamp(*SEGMENT_BYTES.start(), *SEGMENT_BYTES.end())
 }
 
-/// What a link has carried, as seen from one end.
+/// A link's traffic counters, as seen from one end.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Counters {
     /// Bytes that left that end.
@@ -93,7 +92,7 @@ pub(crate) struct Counters {
 }
 
 impl Counters {
-    /// What was carried since `earlier`.
+    /// Returns the traffic since `earlier`.
     pub(crate) fn since(self, earlier: Self) -> Self {
         Self {
             sent_bytes: self.sent_bytes - earlier.sent_bytes,
@@ -111,7 +110,7 @@ pub(super) fn make_bridge(switch: &Netns) {
         "forward_delay", "0", "stp_state", "0", "mcast_snooping", "0",
     ]);
     switch.ip(&["link", "set", BRIDGE, "up"]);
-    // A machine with container engines sends each frame through its firewall: no switch does.
+    // On a machine with container engines, bridged frames pass through the firewall. A real switch has none.
     for table in ["iptables", "ip6tables", "arptables"] {
         let knob = format!("net/bridge/bridge-nf-call-{table}");
         if Path::new("/proc/sys").join(&knob).exists() {
@@ -143,7 +142,7 @@ pub(super) fn plug(
         HOST_SIDE,
         "nodad",
     ]);
-    // What the host sends is shaped on its own end, what it receives on the switch's.
+    // Outgoing traffic is shaped at the host's end, incoming traffic at the switch's.
     shape.plug(host, HOST_SIDE);
     shape.plug(switch, port);
     switch.ip(&["link", "set", port, "master", BRIDGE, "up"]);
@@ -162,14 +161,14 @@ pub(super) fn join(one: &Netns, other: &Netns, shape: Shape) {
     }
 }
 
-/// Lets the cable between `host` and the switch's `port` carry packets of `mtu` bytes.
+/// Sets the MTU of the link between `host` and the switch's `port`.
 pub(super) fn carry(host: &Netns, switch: &Netns, port: &str, mtu: u16) {
     let mtu = mtu.to_string();
     host.ip(&["link", "set", HOST_SIDE, "mtu", &mtu]);
     switch.ip(&["link", "set", port, "mtu", &mtu]);
 }
 
-/// Gives a link that has a rate, between `host` and the switch's `port`, another one, both ways.
+/// Changes the rate of the shaped link between `host` and the switch's `port`, in both directions.
 pub(super) fn reshape(host: &Netns, switch: &Netns, port: &str, shape: Shape) {
     shape.apply(host, HOST_SIDE);
     shape.apply(switch, port);

@@ -1,8 +1,8 @@
-//! A host whose files are its own: what container engines need beside a network of their own.
+//! A private root file system for a host, which container engines need.
 //!
-//! Everything that the machine has is there to read; what is written stays in memory and goes with the
-//! host. `/etc` (trusted authorities, settings), `/run` (sockets) and `/tmp` are thus private. The
-//! engines' folders are real ones below the lab's, since an engine's overlay cannot lie on an overlay.
+//! The root is an overlay: the machine's files are readable, and writes stay in memory until the host is dropped. So
+//! `/etc` (trusted CAs, settings), `/run` (sockets) and `/tmp` are private. The engines' folders are bind mounts from
+//! the lab's folder, because an engine's overlay cannot be stored on another overlay.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -14,8 +14,8 @@ use std::time::{Duration, Instant};
 use super::netns::Netns;
 use super::process::Process;
 
-/// Builds the root and then only keeps it: arguments are the host's folder, the lab's, and the
-/// host's name. `ip netns exec` would hide the control groups, hence the plain `nsenter` around it.
+/// Builds the root and then sleeps to keep it alive. The arguments are the host's folder, the lab's, and the host's
+/// name. `ip netns exec` would hide the control groups, hence the plain `nsenter` around it.
 const SET_UP: &str = r#"
 set -eu
 dir=$1 lab=$2 name=$3
@@ -52,7 +52,7 @@ exec sleep infinity
 /// How long building the root may take on a busy machine.
 const SET_UP_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The private root of a host, for as long as its keeper runs.
+/// The private root of a host. It exists while the `keeper` process runs.
 pub(super) struct Machine {
     keeper: Process,
     net: PathBuf,

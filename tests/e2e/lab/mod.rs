@@ -10,8 +10,8 @@
 //! A host sees the machine's files, with names of its own in /etc/hosts; [`Lab::add_private_root`] gives it files of
 //! its own as well, as container engines need.
 //!
-//! Everything is named after this process, and gone when the [`Lab`] is dropped. What a killed run left
-//! behind is swept by the next one.
+//! Everything is named after this process, and gone when the [`Lab`] is dropped. Anything that a killed run left behind
+//! is removed by the next one.
 
 mod layout;
 mod link;
@@ -39,16 +39,16 @@ pub(crate) use self::ready::{program, share_turn, take_turn};
 /// The name under which every host finds the source.
 pub(crate) const SOURCE_NAME: &str = "source.test";
 
-/// Set, it keeps what a failed test's hosts wrote.
+/// If this environment variable is set, a failed test keeps its folder.
 const KEEP: &str = "DFNODE_E2E_KEEP";
-/// Labs that this process has built: two that live at once must not share names.
+/// Counts this process's labs, to give each unique names.
 static LABS: AtomicU32 = AtomicU32::new(0);
 
 /// The hosts, the source and the switches between them.
 pub(crate) struct Lab {
     hosts: Vec<Host>,
     source: Host,
-    // Dropped after the hosts: their links end here. One for each zone.
+    // One switch per zone. Dropped after the hosts, whose links end here.
     switches: Vec<Netns>,
     dir: tempfile::TempDir,
 }
@@ -75,7 +75,7 @@ impl Lab {
         link::reshape(&host.netns, &self.switches[host.zone], &host.port, shape);
     }
 
-    /// Lets the link of `host` carry packets of `mtu` bytes. Other links and trunks carry 1500, as Ethernet does.
+    /// Sets the MTU of the link of `host`. Other links and trunks keep 1500.
     pub(crate) fn carry(&self, host: &Host, mtu: u16) {
         link::carry(&host.netns, &self.switches[host.zone], &host.port, mtu);
     }
@@ -85,7 +85,7 @@ impl Lab {
         self.switches.len()
     }
 
-    /// What the trunk has carried so far, if there is one: received is what came into the second zone.
+    /// Returns the trunk's counters as seen from the second zone, if there is a trunk.
     pub(crate) fn trunk(&self) -> Option<Counters> {
         let second = self.switches.get(1)?;
         Some(link::counters(second, link::TRUNK))
@@ -96,8 +96,8 @@ impl Lab {
         self.dir.path()
     }
 
-    /// Gives every host a root of its own, in which `authority` (PEM) is one of the trusted ones and
-    /// the source has the further names `aliases`. What ran on a host before does not move.
+    /// Gives every host a private root that trusts `authority` (PEM) and resolves `aliases` to the source. Running
+    /// processes are not affected.
     pub(crate) fn add_private_root(&mut self, authority: &str, aliases: &[&str]) {
         let mut names = self.names();
         for alias in aliases {
@@ -135,7 +135,7 @@ impl Lab {
 /// No resolver listens here, so a name that is not in /etc/hosts fails at once.
 const NO_RESOLVER: &str = "nameserver 127.0.0.1\noptions attempts:1 timeout:1\n";
 
-/// The source's place on the lab's subnet, and the first host's.
+/// The host numbers of the source and of the first host on the lab's subnet.
 const SOURCE_INDEX: u16 = 1;
 const FIRST_HOST: u16 = 10;
 
@@ -160,12 +160,12 @@ impl Drop for Lab {
 /// One machine of the lab: a namespace, an address of each family, a link.
 pub(crate) struct Host {
     name: String,
-    // Dropped before the machine: it ends what still runs there.
+    // Dropped before `machine`, because dropping it kills the remaining processes.
     netns: Netns,
     v4: Ipv4Addr,
     v6: Ipv6Addr,
     dir: PathBuf,
-    /// The switch's end of its cable.
+    /// The switch's end of the host's link.
     port: String,
     zone: usize,
     machine: Option<Machine>,
@@ -240,24 +240,24 @@ impl Host {
         }
     }
 
-    /// What this host's link has carried so far, Ethernet headers included.
+    /// Returns the counters of this host's link, Ethernet headers included.
     pub(crate) fn counters(&self) -> Counters {
         link::counters(&self.netns, link::HOST_SIDE)
     }
 
-    /// Replaces /etc/resolv.conf for what is started from now on. Not for a host that has a root of its own.
+    /// Replaces /etc/resolv.conf for processes started later. Has no effect on a host with a private root.
     pub(crate) fn set_resolver(&self, text: &str) {
         self.netns.write_etc("resolv.conf", text);
     }
 
-    /// The longest packet that this host sends.
+    /// Sets the MTU of this host's interface.
     pub(crate) fn set_mtu(&self, bytes: u16) {
         let bytes = bytes.to_string();
         self.netns
             .ip(&["link", "set", link::HOST_SIDE, "mtu", &bytes]);
     }
 
-    /// Pulls the cable, or plugs it in again.
+    /// Sets the host's link up or down.
     pub(crate) fn set_link_up(&self, up: bool) {
         self.netns.ip(&[
             "link",

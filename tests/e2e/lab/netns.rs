@@ -5,18 +5,18 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// What every namespace of ours is called first; a pid follows.
+/// The prefix of the lab's namespace names; a pid follows.
 const PREFIX: &str = "dfnode-e2e";
 /// Where `ip netns` keeps its namespaces, and the files it mounts over /etc inside them.
 const NAMESPACES: &str = "/run/netns";
 const PRIVATE_ETC: &str = "/etc/netns";
 
-/// How TCP finds its rate: Linux's own default, whatever the machine's kernel was built with.
+/// The TCP congestion control: Linux's default, regardless of the kernel's configuration.
 ///
-/// BBR takes the time that acknowledgements wait in a host's full queue for the path's limit, and keeps a source to a
-/// fifth of the rate of a link whose other direction is busy.
+/// BBR mistakes acknowledgements delayed in a host's full queue for the path's limit. It holds a source to a fifth of
+/// the link's rate when the other direction is busy.
 const CONGESTION_CONTROL: (&str, &str) = ("net/ipv4/tcp_congestion_control", "cubic");
-/// What namespaces may choose from. A kernel that was built with another default lets them choose only once the host does.
+/// The algorithms that namespaces may select. A kernel with another default must allow ours first.
 const ALLOWED: &str = "/proc/sys/net/ipv4/tcp_allowed_congestion_control";
 
 /// A network namespace, removed on drop together with its private /etc files.
@@ -37,7 +37,7 @@ impl Netns {
         netns
     }
 
-    /// Turns a knob of the kernel, named as under /proc/sys, inside the namespace.
+    /// Sets a sysctl inside the namespace. `knob` is its path below /proc/sys.
     pub(super) fn set(&self, knob: &str, value: &str) {
         let write = format!("echo {value} > /proc/sys/{knob}");
         run(self.command("sh").args(["-c", &write]));
@@ -88,7 +88,7 @@ impl Drop for Netns {
     }
 }
 
-/// Ends what still runs inside `name` and removes it. Never panics: it runs while a test unwinds.
+/// Kills the processes inside `name` and removes it. Never panics: it runs while a test unwinds.
 fn remove(name: &str) {
     if let Ok(listed) = Command::new("ip").args(["netns", "pids", name]).output() {
         for pid in String::from_utf8_lossy(&listed.stdout).split_whitespace() {
@@ -99,7 +99,7 @@ fn remove(name: &str) {
     let _ = fs::remove_dir_all(Path::new(PRIVATE_ETC).join(name));
 }
 
-/// Removes the namespaces of runs that were killed before they could: those whose pid is gone.
+/// Removes the namespaces left by killed runs, that is, those whose pid no longer exists.
 pub(super) fn sweep_dead_runs() {
     let Ok(entries) = fs::read_dir(NAMESPACES) else {
         return;
@@ -114,7 +114,7 @@ pub(super) fn sweep_dead_runs() {
     }
 }
 
-/// The pid in a name of ours.
+/// Extracts the pid from the name of a lab's namespace.
 fn owner(name: &str) -> Option<&str> {
     name.strip_prefix(PREFIX)?
         .strip_prefix('-')?
@@ -138,7 +138,7 @@ fn the_owner_is_the_pid_in_the_name() {
     assert_eq!(owner("docker-4711"), None);
 }
 
-/// Lets namespaces choose how TCP finds its rate.
+/// Allows namespaces to select `congestion_control`.
 fn allow(congestion_control: &str) {
     let allowed = fs::read_to_string(ALLOWED).unwrap();
     if allowed

@@ -1,4 +1,4 @@
-//! Processes that end with their owner, and what they cost.
+//! Child processes that are killed on drop, and their resource usage.
 
 use std::fs::{self, File};
 use std::os::unix::process::ExitStatusExt as _;
@@ -10,12 +10,12 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 
-/// How often a running process is asked for its memory. Short-lived peaks are kept by the kernel.
+/// The interval between memory samples. The kernel records peaks in between.
 const SAMPLE_EVERY: Duration = Duration::from_millis(200);
 /// The unit of processor time in /proc on every Linux we know (`getconf CLK_TCK`).
 const TICK: Duration = Duration::from_millis(10);
 
-/// What a process has used.
+/// The resource usage of a process.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Usage {
     /// Processor time, user and system, of all its threads.
@@ -27,7 +27,7 @@ pub(crate) struct Usage {
 }
 
 impl Usage {
-    /// Reads what /proc says. A process that has exited but was not waited for still has its time.
+    /// Reads the usage from /proc. A zombie process still reports its CPU time.
     fn of(pid: Pid) -> Self {
         let proc = PathBuf::from(format!("/proc/{}", pid.as_raw_nonzero()));
         let stat = fs::read_to_string(proc.join("stat")).unwrap_or_default();
@@ -66,7 +66,7 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    /// Starts `command`; what it prints goes to the file `log`, after what is there already.
+    /// Starts `command` and appends its output to the file `log`.
     pub(crate) fn start(command: &mut Command, log: &Path) -> Self {
         let out = File::options().create(true).append(true).open(log).unwrap();
         let started = Instant::now();
@@ -93,7 +93,7 @@ impl Process {
         self.started
     }
 
-    /// What it has used so far.
+    /// Returns the resource usage so far.
     pub(crate) fn usage(&self) -> Usage {
         Usage::of(self.pid())
     }
@@ -110,11 +110,11 @@ impl Process {
 
     /// Sends `signal`.
     pub(crate) fn signal(&self, signal: Signal) {
-        // A process that is gone already has got what the signal wanted.
+        // The process may have exited already.
         let _ = kill_process(self.pid(), signal);
     }
 
-    /// Kills it as a power cut would: no handler runs.
+    /// Kills the process with SIGKILL, so that no handler runs.
     pub(crate) fn kill(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
@@ -162,7 +162,7 @@ impl Job {
         self
     }
 
-    /// Runs it to its end.
+    /// Runs the command to completion.
     pub(crate) fn run(mut self) -> Finished {
         thread::sleep(self.delay);
         let started = Instant::now();
@@ -192,7 +192,7 @@ impl Job {
     }
 }
 
-/// How a [`Job`] went.
+/// The result of a [`Job`].
 #[derive(Clone, Debug)]
 pub(crate) struct Finished {
     /// The exit code, unless a signal ended it.
@@ -203,11 +203,11 @@ pub(crate) struct Finished {
     pub(crate) started: Instant,
     /// When it ended.
     pub(crate) ended: Instant,
-    /// What it used.
+    /// The resource usage of a process.
     pub(crate) usage: Usage,
-    /// What it wrote to standard output.
+    /// The standard output.
     pub(crate) stdout: String,
-    /// What it wrote to standard error.
+    /// The standard error.
     pub(crate) stderr: String,
 }
 
@@ -217,7 +217,7 @@ impl Finished {
         self.ended - self.started
     }
 
-    /// Panics, with what it printed, unless it succeeded.
+    /// Panics with the job's output unless it succeeded.
     pub(crate) fn expect_success(&self, what: &str) -> &Self {
         assert!(self.code == Some(0), "{what}: {self:#?}");
         self
@@ -235,10 +235,10 @@ pub(crate) fn run_all(jobs: Vec<Job>) -> Vec<Finished> {
     })
 }
 
-/// Waits until `pid` ends (it stays to be reaped) and says when it did and what it used.
+/// Waits until `pid` exits, without reaping it, and returns the time of the exit and the resource usage.
 ///
-/// The end is awaited in a system call, for a time without the grain of polling; memory is gone by
-/// then, so a second thread samples it. That thread also keeps the deadline.
+/// A blocking system call gives a more exact time than polling. Memory figures are gone after the exit, so a second
+/// thread samples them. That thread also enforces the deadline.
 fn watch(pid: Pid, deadline: Instant) -> (Instant, Usage) {
     let ended = AtomicBool::new(false);
     thread::scope(|scope| {

@@ -1,4 +1,4 @@
-//! Whether this machine can carry a lab, and whose turn it is.
+//! Checks the prerequisites of a lab, and decides which labs may run concurrently.
 
 use std::env;
 use std::path::PathBuf;
@@ -7,27 +7,26 @@ use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use crate::sizes::full;
 use crate::skip::skip_unless_ci;
 
-/// Labs share the processors: two at once would measure each other.
+/// Labs share the processors, so concurrent labs would distort each other's measurements.
 static TURN: RwLock<()> = RwLock::new(());
 
-/// A test's leave to build a lab, until it is dropped.
+/// A guard that permits a test to run a lab.
 #[expect(dead_code, reason = "they are held, not read")]
 pub(crate) enum Turn {
     Alone(RwLockWriteGuard<'static, ()>),
     Beside(RwLockReadGuard<'static, ()>),
 }
 
-/// Waits until no other lab runs, for a test of how long something takes or what it costs; or says aloud why it cannot
-/// run and returns `None`.
+/// Waits until no other lab runs. For tests that measure time or resource usage.
 ///
-/// Needs root, iproute2 and `programs`. With `CI=true` a missing one is a failure: a test that never
-/// runs proves nothing.
+/// Needs root, iproute2 and `programs`. If one is missing, reports the test as skipped and returns `None`, or panics
+/// with `CI=true`.
 pub(crate) fn take_turn(programs: &[&str]) -> Option<Turn> {
-    // A test that failed while it held the turn says nothing about the next one.
+    // A lock poisoned by a failed test does not affect the next test.
     can_run(programs).then(|| Turn::Alone(TURN.write().unwrap_or_else(PoisonError::into_inner)))
 }
 
-/// Like [`take_turn`], for a test of what happens: small ones of the kind run side by side, for they mostly wait.
+/// Like [`take_turn`], for functional tests. At the small size they run concurrently, because they mostly wait.
 pub(crate) fn share_turn(programs: &[&str]) -> Option<Turn> {
     if full() {
         return take_turn(programs);
@@ -54,7 +53,7 @@ fn missing(programs: &[&str]) -> Option<String> {
         .map(|name| format!("the program `{name}`"))
 }
 
-/// Where `name` is installed. The sbin folders are looked through even when PATH lacks them.
+/// Where `name` is installed. The sbin folders are searched even when PATH lacks them.
 pub(crate) fn program(name: &str) -> Option<PathBuf> {
     let path = env::var_os("PATH").unwrap_or_default();
     let more = ["/usr/sbin", "/sbin", "/usr/local/sbin"].map(PathBuf::from);

@@ -1,12 +1,12 @@
-//! A real ext4 whose power can be cut: the kernel itself decides what is on it by then.
+//! A real ext4 with simulated power cuts, so that the kernel decides which data survives.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The file of the disk is sparse.
+/// The size of the sparse disk image.
 const BYTES: u64 = 256 << 20;
-/// Has the file system that holds a file stop at once, without a word more to its disk: `FS_IOC_SHUTDOWN`, without the log.
+/// Stops a file system without further writes to its disk: `FS_IOC_SHUTDOWN` without a log flush.
 const CUT: &str = "import fcntl, os, struct, sys
 fcntl.ioctl(os.open(sys.argv[1], os.O_RDONLY), 0x8004587d, struct.pack('I', 2))";
 
@@ -40,13 +40,13 @@ impl Journal {
         &self.at
     }
 
-    /// Everything that was written so far is on the disk.
+    /// Syncs everything written so far.
     pub(super) fn write_back(&self) {
         rustix::fs::syncfs(File::open(&self.at).unwrap()).unwrap();
     }
 
-    /// The names of files are on the disk, as they are every few seconds, and maybe not their content. Then the power goes;
-    /// `end` ends whoever has files open there.
+    /// Commits the journal, as ext4 does every few seconds, which persists names but not necessarily data. Then cuts
+    /// the power. `end` must stop all processes with open files on the disk.
     pub(super) fn lose_power(&mut self, end: impl FnOnce()) {
         File::create(self.at.join("bystander"))
             .unwrap()
@@ -54,7 +54,7 @@ impl Journal {
             .unwrap();
         run(Command::new("python3").args(["-c", CUT]).arg(&self.at));
         end();
-        // What is found later is found on a copy: whoever runs beside this may still see the stopped one.
+        // Mount a copy, because concurrent tests may still hold the stopped file system.
         let found = self.image.with_extension("found");
         run(Command::new("cp")
             .arg("--sparse=always")

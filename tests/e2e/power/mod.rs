@@ -1,4 +1,4 @@
-//! Losses of power: what a node finds on its disk afterwards, and what of it it believes.
+//! Power cuts: which data survives on disk, and which of it a node trusts.
 
 mod journal;
 mod mount;
@@ -20,7 +20,7 @@ use crate::origin::Origin;
 use crate::sizes::full;
 
 const SEED: u64 = 11;
-/// What must have been found again after some cut: else nothing is believed at all, and nothing is shown.
+/// At least one cut must leave this many bytes. Otherwise a node that trusts nothing would pass.
 const SOMETHING: u64 = 1_000_000;
 
 #[test]
@@ -50,7 +50,7 @@ fn blocks_lost_in_power_cuts_are_not_trusted() {
         let log = host.dir().join("get.log");
         let get = Process::start(&mut node.get_command(&url, &output(&node)), &log);
         thread::sleep(Duration::from_millis(dice.roll(3000)));
-        // Dead, it syncs nothing more: as if the power had gone at that moment.
+        // A killed node syncs nothing more, as if the power had failed at that moment.
         drop(get);
         node.kill();
         disk.lose_power();
@@ -60,7 +60,7 @@ fn blocks_lost_in_power_cuts_are_not_trusted() {
         eprintln!("cut {cut}: {believed} bytes are believed");
         most = most.max(believed);
         if believed == length as u64 || cut == cuts {
-            // What is believed is read, and what is not there is found out.
+            // Read all blocks that the index lists, which reveals any that are missing.
             let finished = node.get(&url, &output(&node)).run();
             expect_right(&node, &finished, &right);
             node.forget(&url);
@@ -71,7 +71,7 @@ fn blocks_lost_in_power_cuts_are_not_trusted() {
     assert!(most >= SOMETHING, "{}", node.log());
 }
 
-/// What a loss of power may leave at an output's name.
+/// The allowed states of an output after a power cut.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Left {
     Nothing,
@@ -97,7 +97,7 @@ impl Left {
     }
 }
 
-/// What lay at an output's name before.
+/// The previous content of an output.
 const OLD: &[u8] = b"old";
 
 #[test]
@@ -119,7 +119,7 @@ fn power_cuts_leave_outputs_whole_or_visibly_short() {
     let mut dice = Dice::new(SEED);
     let mut left = Vec::new();
     for _ in 0..cuts {
-        // The first has something to lose.
+        // The first output replaces an existing file.
         fs::write(&outputs[0], OLD).unwrap();
         disk.write_back();
         let mut gets = Vec::new();
@@ -127,10 +127,10 @@ fn power_cuts_leave_outputs_whole_or_visibly_short() {
             let log = output.with_extension("log");
             let log = lab.dir().join(log.file_name().unwrap());
             gets.push(Process::start(&mut node.get_command(&url, output), &log));
-            // Who comes later reads what lies behind.
+            // A host that starts later reads later parts of the file.
             thread::sleep(Duration::from_millis(dice.roll(100)));
         }
-        // As the kernel does of its own accord with what is old, or much.
+        // Simulate the kernel's background writeback.
         thread::sleep(Duration::from_millis(dice.roll(400)));
         disk.write_back();
         if dice.roll(4) > 0 {
@@ -141,7 +141,7 @@ fn power_cuts_leave_outputs_whole_or_visibly_short() {
         disk.lose_power(|| drop(gets));
         left.push([0, 1].map(|number| Left::at(&outputs[number], &content)));
         for (node, output) in cluster.nodes().iter().zip(&outputs) {
-            // It may not be there.
+            // The file may not exist.
             let _ = fs::remove_file(output);
             node.forget(&url);
         }

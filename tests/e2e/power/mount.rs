@@ -1,4 +1,4 @@
-//! The disk as a file system that processes can use (FUSE).
+//! Exposes the disk model as a FUSE file system.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -16,7 +16,7 @@ use fuser::{
 
 use super::platter::{DiskModel, Node, to_usize};
 
-/// The kernel remembers nothing: what it asks is answered from the platter each time.
+/// Disables the kernel's caches, so that every lookup reaches the model.
 const ZERO_TTL: Duration = Duration::ZERO;
 /// In blocks of 4 KiB: 64 GiB, most of it free.
 const BLOCKS: u64 = 16 << 20;
@@ -28,7 +28,7 @@ pub(super) struct Disk {
     _session: BackgroundSession,
 }
 
-/// Makes the device through which such a disk is mounted, where nobody has: every kernel of Debian's knows it.
+/// Creates /dev/fuse if it is missing. Every Debian kernel supports FUSE.
 pub(super) fn make_device() {
     if !Path::new("/dev/fuse").exists() {
         let make = Command::new("mknod")
@@ -51,7 +51,7 @@ impl Disk {
         }
     }
 
-    /// Nothing that was not synced is sure to be found again.
+    /// Simulates a power cut. Any unsynced data may be lost.
     pub(super) fn lose_power(&self) {
         lock(&self.platter).lose_power();
     }
@@ -255,7 +255,7 @@ impl Filesystem for Service {
     ) {
         let mut platter = lock(&self.0);
         let renamed = platter.find(parent.0, name).and_then(|number| {
-            // What bore the name before loses it.
+            // An existing target is replaced.
             let _ = platter.unlink(newparent.0, newname);
             platter.link(newparent.0, newname, number)?;
             platter.node(parent.0)?.names.remove(name);

@@ -1,4 +1,4 @@
-//! What lies on the disk and what only seems to: files, names, and what a loss of power leaves of them.
+//! A model of a disk that distinguishes durable from unsynced data and names.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
@@ -7,12 +7,12 @@ use fuser::{Errno, FileType};
 
 use crate::dice::Dice;
 
-/// What the disk writes at once: after a loss of power each of these is old or new.
+/// The unit of atomic writes: after a power cut each page is either old or new.
 const PAGE_BYTES: u64 = 4096;
 /// The folder that is mounted.
 pub(super) const ROOT: u64 = 1;
 
-/// A file, folder or socket: as it reads, and as it will be found if the power goes now.
+/// A file, folder or socket, with its current and its durable state.
 pub(super) struct Node {
     pub(super) kind: FileType,
     pub(super) mode: u32,
@@ -21,7 +21,7 @@ pub(super) struct Node {
     pub(super) names: BTreeMap<OsString, u64>,
     durable_bytes: Vec<u8>,
     durable_names: BTreeMap<OsString, u64>,
-    /// The pages that differ.
+    /// The pages that are not synced.
     dirty: BTreeSet<u64>,
 }
 
@@ -55,7 +55,7 @@ impl Node {
             .extend(pages(before.min(length), before.max(length)));
     }
 
-    /// What was written is on the disk from now on.
+    /// Makes all writes durable.
     pub(super) fn sync(&mut self) {
         for page in std::mem::take(&mut self.dirty) {
             self.keep(page);
@@ -74,7 +74,7 @@ impl Node {
         }
     }
 
-    /// The power goes: of all that was not synced, chance decides page by page and name by name.
+    /// Simulates a power cut: each unsynced page and name survives or is lost at random.
     fn lose_power(&mut self, dice: &mut Dice) {
         for page in std::mem::take(&mut self.dirty) {
             if dice.roll(2) == 0 {
@@ -150,7 +150,7 @@ impl DiskModel {
         Ok(())
     }
 
-    /// To be called when no process has anything open there.
+    /// Simulates a power cut. No process may have a file open.
     pub(super) fn lose_power(&mut self) {
         for node in self.nodes.values_mut() {
             node.lose_power(&mut self.dice);

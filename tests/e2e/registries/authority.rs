@@ -1,4 +1,4 @@
-//! The lab's public authority: what the world's certificate authorities are to real hosts.
+//! The lab's stand-in for public certificate authorities.
 
 use std::fs;
 use std::net::Ipv4Addr;
@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyPair, KeyUsagePurpose, SanType};
 
-/// It signs the certificates of the lab's servers, and every furnished host trusts it.
+/// Signs the certificates of the lab's servers. Every host with a private root trusts it.
 pub(crate) struct Authority {
     certificate: rcgen::Certificate,
     key: KeyPair,
@@ -20,7 +20,7 @@ pub(crate) struct Identity {
 }
 
 impl Authority {
-    /// A new one, which keeps its files in `dir`.
+    /// Creates a CA that keeps its files in `dir`.
     pub(crate) fn create(dir: &Path) -> Self {
         fs::create_dir_all(dir).unwrap();
         let key = KeyPair::generate().unwrap();

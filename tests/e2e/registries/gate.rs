@@ -1,8 +1,8 @@
-//! What stands beside the registries: the token server, the redirections to a CDN, the CDN's own check
-//! of its signed addresses, and a registry that belongs to an attacker.
+//! The registries' auxiliary services: the token server, redirects to a CDN, the CDN's check of signed URLs, and an
+//! attacker's registry.
 //!
-//! nginx hands these requests over without their TLS. As it must run inside the source's host, the
-//! test binary starts itself there again: with [`SERVE`] set, it is this server.
+//! nginx terminates TLS and forwards these requests. The server must run on the source's host, so the test binary
+//! starts itself there with [`SERVE`] set.
 
 use std::env;
 use std::fs::{self, File};
@@ -22,19 +22,19 @@ use crate::helper_process;
 use crate::http::Request;
 use crate::lab::{Host, Process};
 
-/// Tells this binary to be the server: the certificate and the key to sign with, the file for secrets.
+/// The environment variable that starts the server: `CERTIFICATE KEY SECRETS_FILE`.
 const SERVE: &str = "DFNODE_E2E_SERVE_GATE";
-/// Where it listens, on the loopback of the source's host.
+/// The server's loopback port on the source's host.
 pub(super) const PORT: u16 = 6000;
-/// The header in which nginx says which registry stands behind a name.
+/// The header in which nginx passes the address of the backend registry.
 pub(super) const REGISTRY_HEADER: &str = "x-lab-registry";
-/// The header in which nginx says where that registry keeps its blobs for the world.
+/// The header in which nginx passes the name of that registry's CDN.
 pub(super) const CDN_HEADER: &str = "x-lab-cdn";
-/// Where nginx finds the blobs, for nobody but itself.
+/// nginx's internal location for blobs.
 pub(super) const INTERNAL: &str = "/lab-storage";
-/// How long an address of the CDN holds.
+/// The lifetime of a signed CDN URL.
 const SIGNED_SECS: u64 = 300;
-/// What all signatures of the CDN begin with before they are hashed.
+/// The secret that is hashed into every CDN signature.
 const CDN_SECRET: &str = "only the registry and its CDN know this";
 
 /// The running server.
@@ -81,7 +81,7 @@ fn server_process() {
     serve_if_requested();
 }
 
-/// Serves until it is killed, when this process was started to be the gate.
+/// Serves forever if [`SERVE`] is set, and returns at once otherwise.
 pub(crate) fn serve_if_requested() {
     let Ok(parameters) = env::var(SERVE) else {
         return;
@@ -117,7 +117,7 @@ impl Server {
             return;
         };
         let host = request.header("host").unwrap_or_default();
-        // A client that has gone away needs no answer.
+        // A client that has gone away needs no response.
         let _gone = match host {
             "auth.test" | "auth.docker.io" => self.token(stream, &request),
             "evil.test" => evil(stream, &request),
@@ -174,7 +174,7 @@ impl Server {
         found.map(|(_token, user)| *user)
     }
 
-    /// A registry that keeps its blobs elsewhere: whoever it would give a blob gets a signed address.
+    /// Redirects to a signed CDN URL if the registry authorizes the request.
     fn redirect(&self, stream: &TcpStream, request: &Request) -> io::Result<()> {
         let registry = request.header(REGISTRY_HEADER).unwrap_or_default();
         if status(&mut ask(registry, "HEAD", request)?)? != 200 {
@@ -187,7 +187,7 @@ impl Server {
         respond(stream, 307, &[("Location", &location)], "")
     }
 
-    /// An address of the CDN that holds for this method, digest and time.
+    /// Returns a CDN path that is signed for this method and digest, with an expiry.
     fn signed(&self, method: &str, digest: &str) -> String {
         let (expires, nonce) = (unix_secs() + SIGNED_SECS, nonce());
         let path = format!("/blobs/{}", digest.replace(':', "/"));
@@ -228,7 +228,7 @@ fn signature(method: &str, path: &str, expires: &str, nonce: &str) -> String {
 /// How long the attacker claims every blob to be; Alice's private layer is as long.
 pub(crate) const EVIL_BYTES: usize = 300_000;
 
-/// The attacker's registry says yes to everybody and everything, and has nothing but zeros.
+/// The attacker's registry, which accepts every request and returns zeros.
 fn evil(stream: &TcpStream, request: &Request) -> io::Result<()> {
     let digest = request.path().rsplit('/').next().unwrap_or_default();
     let mut headers = vec![
@@ -256,13 +256,13 @@ fn evil(stream: &TcpStream, request: &Request) -> io::Result<()> {
     (&mut &*stream).write_all(&vec![0; range.len()])
 }
 
-/// A websocket that says again what it is told first; the key is the example of RFC 6455.
+/// A websocket that echoes the first message. The key is the example from RFC 6455.
 fn echo(mut stream: &TcpStream) -> io::Result<()> {
     stream.write_all(
         b"HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\
           Sec-WebSocket-Accept: s3pPLMBiTxaQ9kYGzzhZRbK+xOo=\r\n\r\n",
     )?;
-    // Whole text, masked, and short: what comes first is its kind, its length and four bytes of mask.
+    // The header of a short, masked text frame: opcode, length and a four-byte mask.
     let mut head = [0; 6];
     stream.read_exact(&mut head)?;
     let mut text = vec![0; usize::from(head[1] & 0x7f)];
@@ -274,7 +274,7 @@ fn echo(mut stream: &TcpStream) -> io::Result<()> {
         .map(|(byte, mask)| byte ^ mask)
         .collect();
     stream.write_all(&[&[head[0], head[1] & 0x7f], text.as_slice()].concat())?;
-    // The client closes.
+    // Wait until the client closes.
     stream.read_exact(&mut [0]).or(Ok(()))
 }
 
@@ -292,7 +292,7 @@ fn ask(registry: &str, method: &str, request: &Request) -> io::Result<TcpStream>
     Ok(stream)
 }
 
-/// The status of the answer that `stream` begins with.
+/// The status of the response that `stream` begins with.
 fn status(stream: &mut TcpStream) -> io::Result<u16> {
     let mut line = [0; "HTTP/1.1 200".len()];
     stream.read_exact(&mut line)?;

@@ -1,6 +1,6 @@
-//! Images made of noise, written straight into a registry's storage.
+//! Images of random data, written directly into a registry's storage.
 //!
-//! Nothing is pulled from anywhere, and what a client must end up with is known before it asks.
+//! They need no external registry, and their digests are known before any pull.
 
 use std::fs;
 use std::io::Write as _;
@@ -34,7 +34,7 @@ const OCI_LAYER: &str = "application/vnd.oci.image.layer.v1.tar+gzip";
 pub(crate) struct Blob {
     /// `sha256:HEX`.
     pub(crate) digest: String,
-    /// How long it is.
+    /// The size.
     pub(crate) bytes: usize,
 }
 
@@ -49,17 +49,17 @@ impl Blob {
     }
 }
 
-/// A layer: the blob that travels, and the digest of what it unpacks to.
+/// A layer: the compressed blob, and the digest of its uncompressed content.
 #[derive(Clone, Debug)]
 pub(crate) struct Layer {
     pub(crate) blob: Blob,
     diff_id: String,
 }
 
-/// An image that lies in the storage.
+/// An image in the storage.
 #[derive(Clone, Debug)]
 pub(crate) struct Image {
-    /// The manifest, or the index that leads to it: what a tag names.
+    /// The manifest or index that the tag points to.
     pub(crate) top: Blob,
     /// The configuration, whose digest is the id under which engines know the image.
     pub(crate) config: Blob,
@@ -79,7 +79,7 @@ impl Image {
         layers.chain([&self.config])
     }
 
-    /// One copy of it on the wire, without manifests and headers.
+    /// The size of one copy, without manifests and headers.
     pub(crate) fn wire_bytes(&self) -> u64 {
         self.blobs().map(|blob| blob.bytes as u64).sum()
     }
@@ -91,14 +91,14 @@ pub(crate) struct Storage {
 }
 
 impl Storage {
-    /// An empty one in `dir`.
+    /// Opens the storage in `dir`, creating the folder if needed.
     pub(crate) fn create(dir: &Path) -> Self {
         let dir = dir.to_owned();
         fs::create_dir_all(&dir).unwrap();
         Self { dir }
     }
 
-    /// What docker-registry calls its root directory.
+    /// docker-registry's `rootdirectory`.
     pub(crate) fn dir(&self) -> &Path {
         &self.dir
     }
@@ -124,7 +124,7 @@ impl Storage {
         fs::read_to_string(tag.join("current/link")).ok()
     }
 
-    /// Makes layers of `sizes` bytes of noise; `seed` says which noise.
+    /// Creates layers of `sizes` bytes of random data derived from `seed`.
     pub(crate) fn layers(&self, seed: u64, sizes: &[usize]) -> Vec<Layer> {
         let make = |(place, size): (u64, &usize)| {
             let name = format!("noise-{seed}-{place}");
@@ -149,8 +149,7 @@ impl Storage {
         }
     }
 
-    /// Makes an OCI index with an image for each of two architectures; the one for this lab's engines
-    /// (they run on `ours`, in Go's words) is returned.
+    /// Creates an OCI index with images for two architectures, and returns the image for `ours` (a `GOARCH` value).
     pub(crate) fn multi_arch(&self, repository: &str, ours: &str, layers: Vec<Layer>) -> Image {
         let types = (OCI_MANIFEST, OCI_CONFIG, OCI_LAYER);
         let other_layers = self.layers(77, &[30 * KIB]);
@@ -251,7 +250,7 @@ impl Storage {
     }
 }
 
-/// Says in `folder` which blob is meant.
+/// Writes a `link` file in `folder` that points to `blob`.
 fn link(folder: &Path, blob: &Blob) {
     fs::create_dir_all(folder).unwrap();
     fs::write(folder.join("link"), &blob.digest).unwrap();
@@ -283,7 +282,7 @@ fn tar_of(name: &str, content: &[u8]) -> Vec<u8> {
     tar
 }
 
-/// `content` as gzip writes it, without the time of day.
+/// Compresses `content` with gzip, without a timestamp.
 fn gzipped(content: Vec<u8>) -> Vec<u8> {
     let mut gzip = Command::new("gzip")
         .args(["-1", "-n", "-c"])

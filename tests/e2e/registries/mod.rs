@@ -1,17 +1,17 @@
-//! Container registries on the source's host, each of the kinds that clients meet.
+//! Container registries on the source's host, one of each common kind.
 //!
 //! | name | what |
 //! |---|---|
 //! | registry.test | for everybody; 443 and 5000 with TLS (5000 by address too), 80 without |
 //! | basic.test | for Alice and Bob, by password |
 //! | token.test, auth.test | by tokens: everybody may pull all but `private/…`, Alice may do all |
-//! | redir.test, cdn.test | for everybody; blobs are redirected to addresses signed for one use |
+//! | redir.test, cdn.test | for everybody; blobs are redirected to URLs signed for one use |
 //! | registry-1.docker.io, auth.docker.io, production.cloudflare.docker.com | tokens and redirections, as the real ones |
-//! | evil.test | says yes to everything, and has nothing |
-//! | site.test | no registry at all, over TLS |
+//! | evil.test | accepts every request and returns zeros |
+//! | site.test | not a registry, over TLS |
 //!
-//! The registries are real ones (docker-registry, all on one storage) behind nginx, whose certificates
-//! come from the lab's own public [`Authority`].
+//! The registries are real ones (docker-registry, all on one storage) behind nginx, whose certificates come from the
+//! lab's own public [`Authority`].
 
 mod authority;
 pub(crate) mod gate;
@@ -41,21 +41,21 @@ pub(crate) const NAMES: [&str; 12] = [
     "registry-1.docker.io", "auth.docker.io", "production.cloudflare.docker.com",
     "evil.test", "fault.test", SITE,
 ];
-/// A host that is no registry, with a certificate that no other name shares.
+/// A host that is not a registry, with a certificate that no other name shares.
 pub(crate) const SITE: &str = "site.test";
-/// The programs behind the names.
+/// The programs that the registries need.
 pub(crate) const PROGRAMS: [&str; 4] = ["docker-registry", "nginx", "htpasswd", "gzip"];
 /// How long the servers may take until all answer.
 const START_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// How a docker-registry behind nginx decides who may enter, and where it listens.
+/// The port and authentication of one docker-registry behind nginx.
 struct Backend {
     port: u16,
     /// The `auth` part of its configuration.
     auth: String,
 }
 
-/// The running registries and what they keep.
+/// The running registries and their storage.
 pub(crate) struct Registries {
     storage: Storage,
     dir: PathBuf,
@@ -69,21 +69,21 @@ pub(crate) struct Registries {
 /// One line of nginx's access log.
 #[derive(Clone, Debug, Deserialize)]
 pub(crate) struct Request {
-    /// The name that was asked for.
+    /// The name that was requested.
     pub(crate) host: String,
     /// The method.
     pub(crate) method: String,
     /// The path without the query.
     pub(crate) path: String,
-    /// The status of the answer.
+    /// The status of the response.
     pub(crate) status: u16,
     /// How many bytes of body were sent.
     pub(crate) body_bytes: u64,
     /// The `Range` header.
     pub(crate) range: String,
-    /// The address that asked.
+    /// The client's address.
     pub(crate) from: String,
-    /// Whether a credential came along: `0` or `1`.
+    /// Whether the request had a credential: `0` or `1`.
     pub(crate) credential: String,
 }
 
@@ -192,12 +192,12 @@ impl Registries {
         self.forget();
     }
 
-    /// Switches them off as a power cut would: their connections are reset.
+    /// Kills the servers, which resets their connections.
     pub(crate) fn switch_off(&mut self) {
         self.servers.clear();
     }
 
-    /// Where images are put.
+    /// The image storage.
     pub(crate) fn storage(&self) -> &Storage {
         &self.storage
     }
@@ -231,13 +231,13 @@ impl Registries {
         whole.lines().map(parse).collect()
     }
 
-    /// Forgets the requests so far.
+    /// Clears the access log.
     pub(crate) fn forget(&self) {
-        // nginx appends, so the file can be cut under it.
+        // nginx appends, so the file can be truncated while it runs.
         fs::File::create(self.dir.join("access.log")).unwrap();
     }
 
-    /// How many bytes of the blobs of `image` were sent, by whatever names they were asked for.
+    /// How many bytes of the blobs of `image` were sent, by whatever names they were requested.
     pub(crate) fn blob_bytes(&self, image: &Image) -> u64 {
         let of_image = |request: &Request| {
             let mut blobs = image.blobs();
@@ -252,8 +252,7 @@ impl Registries {
             .sum()
     }
 
-    /// Every token and signature that was handed out, and every password: what must never be seen
-    /// anywhere else.
+    /// Returns every issued token and signature, and every password. None of them may leak.
     pub(crate) fn secrets(&self) -> Vec<String> {
         let mut secrets = self.gate.secrets();
         for user in [ALICE, BOB] {
@@ -268,7 +267,7 @@ impl Registries {
     }
 }
 
-/// `curl` on `host`, silent, with nothing of the machine's own settings.
+/// `curl` on `host`, silent, with a clean environment.
 pub(crate) fn curl(host: &Host) -> Command {
     let mut command = host.command("env");
     command.args(["-i", "PATH=/usr/sbin:/usr/bin:/sbin:/bin", "curl", "-sS"]);
@@ -276,7 +275,7 @@ pub(crate) fn curl(host: &Host) -> Command {
     command
 }
 
-/// Lets in whoever is in the file of passwords.
+/// Returns the configuration for authentication with a password file.
 fn by_password(dir: &std::path::Path) -> String {
     let file = dir.join("passwords");
     fs::write(&file, "").unwrap();
@@ -293,7 +292,7 @@ fn by_password(dir: &std::path::Path) -> String {
     )
 }
 
-/// Lets in whoever has a token that `signer` signed.
+/// Returns the configuration for authentication with tokens that `signer` signed.
 fn by_token(realm: &str, service: &str, signer: &Identity) -> String {
     format!(
         "auth:\n  token:\n    realm: {realm}\n    service: {service}\n    issuer: {}\n    rootcertbundle: {}\n",

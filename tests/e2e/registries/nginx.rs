@@ -6,15 +6,15 @@ use super::authority::Identity;
 use super::gate::{self, CDN_HEADER, INTERNAL, REGISTRY_HEADER};
 use super::image::Storage;
 
-/// Where the registry for everybody listens, on the loopback of the source's host.
+/// The loopback port of the registry without authentication.
 pub(super) const OPEN: u16 = 5001;
-/// The one with passwords.
+/// The port of the registry with passwords.
 pub(super) const BASIC: u16 = 5002;
-/// The ones with tokens: token.test, and the one that looks like Docker Hub.
+/// The ports of the registries with tokens: token.test and the mock Docker Hub.
 pub(super) const TOKEN: u16 = 5003;
 pub(super) const HUB: u16 = 5004;
 
-/// One process, so that killing it ends it all; everything it writes stays in `dir`.
+/// Configures a single process, so that one kill stops the server. It writes only below `dir`.
 pub(super) fn configuration(
     dir: &Path,
     storage: &Storage,
@@ -118,14 +118,14 @@ http {{
     )
 }
 
-/// What the registries must know to write addresses that the world can use. A `location` that sets a
-/// header of its own inherits none of these.
+/// The headers that the registries need to build public URLs. A `location` that sets a header of its own inherits none
+/// of these.
 const FORWARDED: &str = "proxy_http_version 1.1;\n\
     proxy_set_header Host $http_host;\n\
     proxy_set_header X-Forwarded-Proto $scheme;\n\
     proxy_set_header Connection \"\";";
 
-/// The search of docker's first protocol, which docker-registry does not have.
+/// The search endpoint of docker's v1 API, which docker-registry lacks.
 const SEARCH: &str = r#"
     location = /v1/_ping { return 200 "true"; }
     location = /v1/search { default_type application/json; return 200

@@ -1,4 +1,4 @@
-//! Who may do what at the registries that want tokens, and the tokens that say so.
+//! Users, permissions and tokens of the registries with token authentication.
 
 use std::fs;
 use std::path::Path;
@@ -12,12 +12,12 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use serde_json::{Value, json};
 
-/// Who signs, as registries and tokens spell it.
+/// The issuer name in tokens and in the registries' configuration.
 pub(crate) const ISSUER: &str = "dfnode lab tokens";
-/// How long a token holds.
+/// The lifetime of a token.
 pub(super) const LIFETIME_SECS: u64 = 300;
 
-/// Somebody with a password, which nothing but the registries may ever see.
+/// A registry user. Only the registries may see the password.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct User {
     pub(crate) name: &'static str,
@@ -29,12 +29,12 @@ pub(crate) const ALICE: User = User {
     name: "alice",
     password: "alices-password-2f9c1e",
 };
-/// May pull what everybody may.
+/// May pull public images only.
 pub(crate) const BOB: User = User {
     name: "bob",
     password: "bobs-password-77d0ab",
 };
-/// Where only Alice may go.
+/// The prefix of repositories that only Alice may access.
 const PRIVATE: &str = "private/";
 
 /// The user who knows that password.
@@ -59,7 +59,7 @@ pub(crate) fn basic_header(name: &str, password: &str) -> String {
     format!("Basic {}", STANDARD.encode(format!("{name}:{password}")))
 }
 
-/// What of a scope (`repository:NAME:ACTION,ACTION`) `user` is granted.
+/// Returns the part of a scope (`repository:NAME:ACTION,ACTION`) that `user` is granted.
 fn granted(user: Option<User>, scope: &str) -> Option<Value> {
     let (kind, rest) = scope.split_once(':')?;
     let (name, actions) = rest.rsplit_once(':')?;
@@ -91,7 +91,7 @@ impl Signer {
         }
     }
 
-    /// A token that lets `user` do at `service` what the scopes ask for and the user may.
+    /// Returns a token for `service` with those requested scopes that `user` is granted.
     pub(super) fn token(&self, user: Option<User>, service: &str, scopes: &[String]) -> String {
         let now = unix_secs();
         let asked = scopes.iter().flat_map(|scope| scope.split(' '));
@@ -122,7 +122,7 @@ pub(super) fn unix_secs() -> u64 {
         .as_secs()
 }
 
-/// Something that nobody can guess and that never comes again.
+/// Returns a random, unique string.
 pub(super) fn nonce() -> String {
     let mut bytes = [0; 16];
     fs::File::open("/dev/urandom")

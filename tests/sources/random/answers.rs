@@ -1,5 +1,5 @@
-//! A server whose answers are odd at random. What it says of its bytes is true: a tag names one version, a
-//! `Content-Range` the part that follows, and nothing that is missing can be taken for the end.
+//! A server that misbehaves at random, but never mislabels data: an `ETag` identifies one version, `Content-Range`
+//! matches the body, and truncation is always detectable.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -13,16 +13,16 @@ use crate::server::Exchange;
 
 /// A date long past.
 const LONG_AGO: &str = "Wed, 21 Oct 2015 07:28:00 GMT";
-/// The longest that an answer stands still, milliseconds: longer than the nodes wait.
+/// The longest stall of a response, in milliseconds. It exceeds the nodes' timeouts.
 const MAX_PAUSE_MS: u64 = 1500;
 
 /// The size of each chunk of a chunked body.
 const CHUNK_BYTES: usize = 30_000;
 
-/// The number of answers that each case has received.
+/// The number of responses that each case has received.
 static TURNS: Mutex<BTreeMap<Case, u64>> = Mutex::new(BTreeMap::new());
 
-/// The address of a case.
+/// The URL path of a case.
 pub(crate) fn target(case: Case) -> String {
     format!("/{}/{}", case.seed, case.number)
 }
@@ -32,7 +32,7 @@ pub(crate) fn forget(case: Case) {
     TURNS.lock().unwrap().remove(&case);
 }
 
-/// One answer under construction.
+/// One response under construction.
 struct Answer<'a, 'b> {
     it: &'a mut Exchange<'b>,
     plan: Plan,
@@ -43,7 +43,7 @@ struct Answer<'a, 'b> {
 
 /// Answers one request of any case.
 pub(crate) fn answer(it: &mut Exchange<'_>) -> io::Result<()> {
-    // Nobody reads the log, and it would grow by a hundred thousand downloads.
+    // The log is unused here, and would grow with every download.
     it.state().log.clear();
     let mut words = it.request.path().split('/').skip(1).map(str::parse);
     let (Some(Ok(seed)), Some(Ok(number))) = (words.next(), words.next()) else {
@@ -79,7 +79,7 @@ pub(crate) fn answer(it: &mut Exchange<'_>) -> io::Result<()> {
 }
 
 impl Answer<'_, '_> {
-    /// Sends the answer of a correct server.
+    /// Sends the response of a correct server.
     fn usual(&mut self) -> io::Result<()> {
         let tag = self.headers.first().map(|(_, value)| value.clone());
         let asked = |name| self.it.request.header(name).map(str::to_owned);
@@ -106,7 +106,7 @@ impl Answer<'_, '_> {
         }
     }
 
-    /// Sends one of the answers that real servers should not send.
+    /// Sends one of the responses that real servers should not send.
     fn odd(&mut self) -> io::Result<()> {
         let all = self.content.len();
         let asked = self.it.request.range(all).unwrap_or(0..all);
@@ -214,7 +214,7 @@ impl Answer<'_, '_> {
         self.sized(status, 0..self.content.len())
     }
 
-    /// A part that says which one it is, and of how much if `tells_total`.
+    /// Sends a part with `Content-Range`, which includes the total length if `tells_total` is set.
     fn part(
         &mut self,
         status: &str,
@@ -232,8 +232,8 @@ impl Answer<'_, '_> {
         self.sized(status, start..end)
     }
 
-    /// Sends a part without `Content-Range`, which no client can use. Without `Range` in the request it would pass for the
-    /// whole: some servers call every file a part.
+    /// Sends a part without `Content-Range`, which no client can use. Without `Range` in the request it would pass for
+    /// the whole: some servers send whole files with status 206.
     fn unnamed_part(&mut self) -> io::Result<()> {
         let start = self.dice.place(self.content.len() + 1);
         self.sized("206 Partial Content", start..self.content.len())
@@ -283,12 +283,13 @@ impl Answer<'_, '_> {
         self.it.body(&self.content[middle..end])
     }
 
-    /// The first bytes in chunks, with a length beside that does not count; without the last chunk unless `ends`.
+    /// Sends the first `end` bytes chunked, sometimes with a `Content-Length` that must be ignored. Sends the final
+    /// chunk only if `ends` is set.
     fn chunked(&mut self, end: usize, ends: bool) -> io::Result<()> {
         self.headers
             .push(("Transfer-Encoding", "chunked".to_owned()));
         if self.dice.roll(2) == 0 {
-            // Where the length is that of some chunks, a reader that believes it sees nothing odd.
+            // A length on a chunk boundary looks valid to a client that wrongly trusts it.
             let length = match self.dice.roll(2) {
                 0 => self.dice.roll(4) * CHUNK_BYTES as u64,
                 _ => self.dice.roll(100_000),

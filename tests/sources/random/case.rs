@@ -5,13 +5,13 @@ use std::ops::Range;
 use crate::dice::Dice;
 use crate::files::noise;
 
-/// Around the edges of blocks (64 KiB) and of the first range (4 MiB).
+/// Sizes around the boundaries of a block (64 KiB) and of the first range (4 MiB).
 const EDGES: [u64; 9] = [
     0, 1, 2, 65_535, 65_536, 65_537, 4_194_303, 4_194_304, 4_194_305,
 ];
-/// Small files are below.
+/// The size limit of small files.
 const SMALL_BYTES: u64 = 200_000;
-/// Big files are above the first range, and below this.
+/// The size limit of big files, which may exceed the first range.
 const BIG_BYTES: u64 = 9_000_000;
 
 /// The validator that the server sends. It is always true: an equal strong tag means equal bytes.
@@ -37,22 +37,22 @@ pub(crate) struct Plan {
     pub(crate) tag: Tag,
     /// The server supports range requests.
     pub(crate) ranges: bool,
-    /// The percentage of answers that misbehave.
+    /// The percentage of responses that misbehave.
     pub(crate) odd: u64,
-    /// The answer from which on there is another version. Only with strong tags.
+    /// The number of the first response with the second version. Only set with strong tags.
     pub(crate) changes_at: Option<u64>,
     /// The node that each download runs on.
     pub(crate) nodes: Vec<usize>,
     /// Start all downloads at once instead of one after the other.
     pub(crate) at_once: bool,
-    /// The part that is asked for.
+    /// The part that is requested.
     pub(crate) part: Option<Range<usize>>,
     /// Pass the file's digest with the request.
     pub(crate) knows_digest: bool,
 }
 
 impl Case {
-    /// Choices of this case; each `purpose` has its own.
+    /// Returns this case's random generator for `purpose`.
     pub(crate) fn dice(self, purpose: u64) -> Dice {
         let mut dice = Dice::new(self.seed);
         let mixed = dice.roll(u64::MAX) ^ self.number;
@@ -102,7 +102,7 @@ impl Case {
         }
     }
 
-    /// The file in its first (0) or second (1) version. Both have the same length as often as not.
+    /// The file in its first (0) or second (1) version. Both have the same length in half of the cases.
     pub(crate) fn content(self, plan: &Plan, version: u64) -> Vec<u8> {
         let mut dice = self.dice(u64::MAX - 1 - version);
         let is_longer = version > 0 && dice.roll(2) == 0;

@@ -7,7 +7,7 @@
 //! DFNODE_RANDOM_SEED=7 DFNODE_RANDOM_CASE=123 cargo test … -- --nocapture                        # one case, as printed
 //! ```
 //! Two nodes of one cluster, in this process, download small files again and again: alone, several at once, one beside
-//! the other. What a file is like and how its server answers follows from the seed and the case's number.
+//! the other. Each file and its server's responses follow from the seed and the case's number.
 #![expect(
     clippy::unwrap_used,
     clippy::unwrap_in_result,
@@ -62,9 +62,9 @@ use self::case::{Case, Plan};
 use self::cluster::{Cluster, Got, get};
 use self::server::Source;
 
-/// Less than the cases that run at once may take, so that files are evicted all the time.
+/// Smaller than the concurrent cases need, so that files are evicted continuously.
 const CACHE_BYTES: u64 = 20_000_000;
-/// Downloads where nothing else is said.
+/// The default number of downloads.
 const USUAL_DOWNLOADS: u64 = 300;
 const USUAL_SEED: u64 = 1;
 /// Cases that run at once.
@@ -73,9 +73,9 @@ const AT_ONCE: usize = 48;
 const TIMEOUT: Duration = Duration::from_secs(6);
 /// The extra time after the timeout in which a download must end, even on a busy machine.
 const GRACE: Duration = Duration::from_secs(20);
-/// Failures after which there is enough to look at.
+/// The test stops after this many failures.
 const MAX_FAILURES: usize = 20;
-/// Downloads between two lines that say how far it is.
+/// The number of downloads between progress lines.
 const REPORT_EVERY: u64 = 1000;
 
 /// Counts of finished downloads.
@@ -138,7 +138,7 @@ async fn random_answers_never_give_a_wrong_byte() {
     let panics = panics.lock().unwrap();
     assert!(panics.is_empty(), "seed {seed}: {}", panics.join("\n"));
     assert!(tally.failures.is_empty(), "{}", tally.failures.join("\n"));
-    // Most answers are in order: a node that gives up each time would pass otherwise.
+    // Most responses are correct. Without this check, a node that always gives up would pass.
     assert!(
         only.is_some() || tally.whole * 2 > tally.done,
         "too few succeed"
@@ -172,7 +172,7 @@ impl Tally {
     }
 }
 
-/// Runs all downloads of a case and compares what they bring with what the server has.
+/// Runs all downloads of a case and compares the results with the server's content.
 async fn try_case(case: Case, nodes: [Handle; 2], base: String) -> Tally {
     let plan = case.plan();
     let url: Url = (base + &answers::target(case)).parse().unwrap();
@@ -220,7 +220,7 @@ fn request(plan: &Plan, url: Url, content: &[u8]) -> GetRequest {
     request
 }
 
-/// Says what is wrong, if anything is. Any error is right: the server may have failed each time.
+/// Describes the violation, if any. Errors are allowed, because every response may have failed.
 fn judge(
     plan: &Plan,
     versions: &[Vec<u8>; 2],

@@ -1,11 +1,11 @@
-//! Servers that break off, close, stall or take their time.
+//! Servers that reset, close, stall or respond slowly.
 
 use std::thread;
 use std::time::Duration;
 
 use crate::row::{Curl, Downloads, Row};
 
-/// Longer than a slow server needs, on a machine that does other things as well.
+/// The timeout for slow servers, with a margin for a busy machine.
 const LONG: Duration = Duration::from_mins(2);
 
 /// The rows of this theme.
@@ -49,7 +49,8 @@ pub(super) const ROWS: &[Row] = &[
         "httpie/cli#96",
         Downloads {
             curl: Curl::Fails,
-            // Each host has a name of its own, and asks whether the source chooses by it: without ranges that costs some bytes.
+            // Each host has its own `User-Agent` and checks whether the response depends on it. Without ranges, that
+            // check costs extra bytes.
             copies: [1.6, 2.2, 2.6],
             ..Downloads::of(|it| {
                 let (etag, content) = (it.etag(), it.content());

@@ -1,4 +1,4 @@
-//! Odd heads of answers, and odd addresses.
+//! Unusual response headers and URLs.
 
 use std::fmt::Write as _;
 use std::thread;

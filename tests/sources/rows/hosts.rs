@@ -1,4 +1,4 @@
-//! Hosts whose users have unusual surroundings.
+//! Clients in unusual environments.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
@@ -13,7 +13,7 @@ use crate::server::{Source, ordinary};
 use crate::special::expect;
 use crate::ways::content;
 
-/// A user that no system has.
+/// A uid without an account.
 const NOBODY: u32 = 54_321;
 
 /// The rows of this theme.
@@ -28,7 +28,7 @@ pub(super) const ROWS: &[Row] = &[Row::special(
 fn no_home(cluster: &Cluster) -> Result<String, String> {
     let file = content("no-home", 0, 3_000_000);
     let source = Source::start(ordinary, vec![Arc::new(file.clone())], None);
-    // Of the folder that tests get only its owner may see anything.
+    // The cluster's folder is accessible only to its owner.
     let place = tempfile::tempdir().unwrap();
     fs::set_permissions(place.path(), Permissions::from_mode(0o777)).unwrap();
     let program = place.path().join("dfnode");

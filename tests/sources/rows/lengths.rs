@@ -1,4 +1,4 @@
-//! Servers that tell the length of a file late, wrongly, twice or not at all.
+//! Servers that report the length of a file late, wrongly, twice or not at all.
 
 use crate::row::{Curl, Downloads, Ends, Row};
 use crate::server::ordinary;

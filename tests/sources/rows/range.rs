@@ -1,4 +1,4 @@
-//! Servers that treat `Range` in ways of their own.
+//! Servers with nonstandard handling of `Range`.
 
 use crate::row::{Downloads, Ends, Row};
 use crate::server::ordinary;

@@ -1,11 +1,11 @@
-//! Servers that send clients elsewhere.
+//! Servers that redirect.
 
 use std::thread;
 use std::time::Duration;
 
 use crate::row::{Downloads, Ends, Row};
 
-/// The lifetime of a signed address in these rows.
+/// The lifetime of a signed URL in these rows.
 const SIGNED_FOR: Duration = Duration::from_secs(2);
 
 /// `/files/模型 café.bin`, as requests write it.
@@ -45,7 +45,7 @@ pub(super) const ROWS: &[Row] = &[
         "whatwg/fetch#883; sqdshguy/wreq-js#218",
         Downloads::of(|it| match it.request.path() {
             "/files/data.bin" => it.redirect("302 Found", "/files/模型 café.bin"),
-            // Capital letters in escapes and small ones mean the same.
+            // Percent escapes are case-insensitive.
             path if path.eq_ignore_ascii_case(UTF8_PATH) => it.file(),
             _ => it.reply("404 Not Found", &[], b""),
         }),

@@ -1,4 +1,4 @@
-//! Servers that refuse, for a while or for good, and those that want to know who asks.
+//! Servers that refuse requests, temporarily or permanently, or require authentication.
 
 use std::time::{Duration, SystemTime};
 

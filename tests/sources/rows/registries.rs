@@ -1,4 +1,4 @@
-//! Registries as engines meet them through the proxy.
+//! Registries, accessed through the proxy.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::ways::content;
 
 /// A blob of the row's content.
 const BLOB: &str = "/v2/library/app/blobs/sha256:{digest}";
-/// Two hosts that pull the same.
+/// The copy limits when hosts share a layer.
 const SHARED: [f64; 3] = [1.3, 1.3, 1.5];
 /// Long enough for each download of the special rows.
 const LIMIT: Duration = Duration::from_mins(1);

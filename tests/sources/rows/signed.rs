@@ -1,4 +1,4 @@
-//! Addresses that are signed for each caller: they differ in signature and expiry, and mean one file.
+//! Signed URLs, which differ in signature and expiry but refer to the same file.
 
 use crate::row::{Downloads, Row};
 use crate::server::ordinary;
@@ -91,7 +91,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
 ];
 
-/// A store whose addresses are signed so.
+/// Returns a row for an object store that signs URLs like `target`.
 const fn signed(
     name: &'static str,
     server: &'static str,

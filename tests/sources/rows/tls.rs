@@ -64,7 +64,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
 ];
 
-/// A certificate that signs itself and its RSA key, as files.
+/// Writes a self-signed certificate and its RSA key.
 fn openssl_pair(cluster: &Cluster, name: &str) -> (PathBuf, PathBuf) {
     let place = |kind: &str| cluster.folder().join(format!("{name}-{kind}.pem"));
     let (certificate, key) = (place("certificate"), place("key"));
@@ -143,7 +143,7 @@ struct OldServer(Child);
 
 impl Drop for OldServer {
     fn drop(&mut self) {
-        // It has nothing to save.
+        // The process needs no clean shutdown.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
@@ -193,7 +193,7 @@ fn old(cluster: &Cluster) -> Result<String, String> {
 }
 
 fn new_authority(cluster: &Cluster) -> Result<String, String> {
-    // Where programs look for the system's authorities when this variable names a file.
+    // `SSL_CERT_FILE` makes this file the node's system trust store.
     let system = cluster.folder().join("system.pem");
     fs::write(&system, cluster.authority().pem()).unwrap();
     let variables = [("SSL_CERT_FILE", system.as_os_str())];
@@ -207,7 +207,7 @@ fn new_authority(cluster: &Cluster) -> Result<String, String> {
     expect(before.code.is_some_and(|code| code != 0), "before", &before)?;
     let mut trusted = fs::File::options().append(true).open(&system).unwrap();
     write!(trusted, "\n{}", newcomer.pem()).unwrap();
-    // Nobody expects it within the same moment.
+    // The node may take a moment to notice the change.
     thread::sleep(Duration::from_secs(2));
     let after = get(cluster, &node, &url, &[], LIMIT);
     expect(after.bytes.as_ref() == Some(&file), "afterwards", &after)?;

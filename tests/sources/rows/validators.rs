@@ -1,4 +1,4 @@
-//! Servers whose `ETag` and `Last-Modified` say little, nothing or something else each time.
+//! Servers whose `ETag` and `Last-Modified` are weak, missing or unstable.
 
 use crate::row::{Curl, Downloads, Ends, Row};
 use crate::server::ordinary;
@@ -168,7 +168,7 @@ pub(super) const ROWS: &[Row] = &[
             curl: Curl::Fails,
             copies: [3.3, 3.3, 4.3],
             ..Downloads::of(|it| {
-                // What is served first is no row's content: whoever ends with it has the old version.
+                // The first response is the old version, which differs from the row's content.
                 if it.turn > 0 {
                     return it.file();
                 }

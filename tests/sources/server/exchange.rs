@@ -1,4 +1,4 @@
-//! One request and its answer, as a script writes it.
+//! One request and its response, as a script writes it.
 
 use std::fmt::Write as _;
 use std::io;
@@ -12,7 +12,7 @@ use std::time::{Duration, SystemTime};
 use super::{Ending, LoggedRequest, Shared, State, Wire};
 use crate::http::Request;
 
-/// Written at once; between two slices the server notices that the client has left.
+/// The size of each write. The server notices a closed connection between writes.
 const SLICE_BYTES: usize = 64 * 1024;
 
 /// One request, and the means to answer it.
@@ -36,7 +36,7 @@ impl Exchange<'_> {
         self.shared.round.load(Ordering::SeqCst)
     }
 
-    /// The content as it is at present.
+    /// The current content.
     pub(crate) fn content(&self) -> Arc<Vec<u8>> {
         self.content_of(self.round())
     }
@@ -47,17 +47,17 @@ impl Exchange<'_> {
         Arc::clone(&contents[round.min(contents.len() - 1)])
     }
 
-    /// A strong `ETag` of the content: another one for other bytes.
+    /// A strong `ETag` derived from the content.
     pub(crate) fn etag(&self) -> String {
         format!("\"{}\"", &self.digest()[..16])
     }
 
-    /// The SHA-256 of the content as it is at present, in hex.
+    /// The SHA-256 of the current content, in hex.
     pub(crate) fn digest(&self) -> String {
         self.shared.digest()
     }
 
-    /// Returns the script's memory.
+    /// Returns the script's state.
     pub(crate) fn state(&self) -> MutexGuard<'_, State> {
         self.shared.state.lock().unwrap()
     }
@@ -107,7 +107,7 @@ impl Exchange<'_> {
         self.wire.flush()
     }
 
-    /// Writes a status line, such as `200 OK`, and headers. An empty `Date` is left out; none at all is the present one.
+    /// Writes a status line, such as `200 OK`, and headers. Adds the current `Date` unless `headers` has one.
     pub(crate) fn head(&mut self, status: &str, headers: &[(&str, &str)]) -> io::Result<()> {
         let mut head = format!("HTTP/1.1 {status}\r\n");
         if !headers.iter().any(|(name, _)| *name == "Date") {
@@ -140,7 +140,7 @@ impl Exchange<'_> {
         self.wire.flush()
     }
 
-    /// Writes bytes of a body at a pace.
+    /// Writes bytes of a body at a limited rate.
     pub(crate) fn body_slowly(&mut self, bytes: &[u8], bytes_per_sec: u32) -> io::Result<()> {
         self.pace = Some(bytes_per_sec);
         self.body(bytes)
@@ -153,7 +153,7 @@ impl Exchange<'_> {
         self.write(b"\r\n")
     }
 
-    /// A whole answer with its length.
+    /// A whole response with its length.
     pub(crate) fn reply(
         &mut self,
         status: &str,
@@ -219,7 +219,7 @@ impl Exchange<'_> {
         self.file()
     }
 
-    /// The content or the part that is asked for, under these headers and no others but those of framing.
+    /// Sends the content or the requested range, with only these headers and those for framing.
     pub(crate) fn ranged(&mut self, headers: &[(&str, &str)]) -> io::Result<()> {
         let content = self.content();
         if !self.is_ranged() {
@@ -234,7 +234,7 @@ impl Exchange<'_> {
         self.part("206 Partial Content", headers, range)
     }
 
-    /// A part of the content that says of itself which one it is.
+    /// Sends a part of the content with its `Content-Range`.
     pub(crate) fn part(
         &mut self,
         status: &str,
@@ -248,7 +248,7 @@ impl Exchange<'_> {
         self.reply(status, &headers, &content[range])
     }
 
-    /// An ordinary file server's answer that ends after so many bytes, with the connection: in order or by a reset.
+    /// Sends at most `bytes` of an ordinary response, then closes or resets the connection.
     pub(crate) fn cut_after(&mut self, bytes: usize, by_reset: bool) -> io::Result<()> {
         let (etag, content) = (self.etag(), self.content());
         let range = self.range();
@@ -272,12 +272,12 @@ impl Exchange<'_> {
         Ok(())
     }
 
-    /// Closes the connection in order once this answer is written.
+    /// Closes the connection gracefully once this response is written.
     pub(crate) fn close(&mut self) {
         self.ends = Ending::Close;
     }
 
-    /// Closes the connection after this answer and, with TLS, without the word that says so.
+    /// Closes the connection after this response, without a TLS `close_notify`.
     pub(crate) fn vanish(&mut self) {
         self.ends = Ending::Vanish;
     }

@@ -1,4 +1,4 @@
-//! An HTTP/1.1 server on loopback whose answers are written by a script, byte by byte where need be.
+//! An HTTP/1.1 server on loopback whose responses are written by a script, byte by byte where need be.
 //!
 //! The script decides everything that a client can see: status, headers, framing, pace, and how the connection ends.
 //! [`Exchange`] offers what an ordinary file server does, so that a script says only what is odd about its server.
@@ -20,10 +20,11 @@ pub(crate) use self::exchange::Exchange;
 use crate::files::sha256;
 use crate::http::Request;
 
-/// Writes the answer to one request. An error closes the connection.
+/// Writes the response to one request. An error closes the connection.
 pub(crate) type Script = fn(&mut Exchange<'_>) -> io::Result<()>;
 
-/// The kernel's send buffer of each connection. It is small, so that few bytes count as sent that the client never reads.
+/// The kernel's send buffer of each connection. It is small, so that few bytes count as sent that the client never
+/// reads.
 const SEND_BUFFER_BYTES: usize = 256 * 1024;
 
 /// The script of an ordinary file server.
@@ -46,7 +47,7 @@ struct Shared {
     round: AtomicUsize,
     sent: AtomicU64,
     state: Mutex<State>,
-    /// Those that are open, by their descriptors.
+    /// The open connections, by descriptor.
     connections: Mutex<BTreeMap<RawFd, TcpStream>>,
     stopping: AtomicBool,
     http: u16,
@@ -60,7 +61,7 @@ impl Shared {
     }
 }
 
-/// The memory of a script between requests.
+/// The state of a script between requests.
 #[derive(Default)]
 pub(crate) struct State {
     /// The requests so far, the current one included.
@@ -81,8 +82,8 @@ pub(crate) struct LoggedRequest {
 }
 
 impl Source {
-    /// Serves `contents`, the first of them until [`next_round`](Self::next_round), with a second port for TLS if there is
-    /// an identity for it.
+    /// Serves `contents`, the first of them until [`next_round`](Self::next_round), with a second port for TLS if there
+    /// is an identity for it.
     pub(crate) fn start(
         script: Script,
         contents: Vec<Arc<Vec<u8>>>,
@@ -132,7 +133,7 @@ impl Source {
         self.shared.state.lock().unwrap().log.clone()
     }
 
-    /// The SHA-256 of the content as it is at present, in hex.
+    /// The SHA-256 of the current content, in hex.
     pub(crate) fn digest(&self) -> String {
         self.shared.digest()
     }
@@ -162,7 +163,7 @@ impl Drop for Source {
     }
 }
 
-/// Ports of servers that ended. No other server may get one of them: nodes remember what was at a URL.
+/// The listeners of stopped servers. Their ports must not be reused, because nodes cache by URL.
 static USED_PORTS: Mutex<Vec<TcpListener>> = Mutex::new(Vec::new());
 
 fn accept(listener: TcpListener, tls: Option<&Arc<ServerConfig>>, shared: &Arc<Shared>) {
@@ -236,14 +237,14 @@ fn serve_connection(
         }
     }
     wire.get_mut().close_notify();
-    // The client reads what is under way before it sees the end; a reset would destroy it.
+    // Half-close, so that the client can read the data in flight. A reset would discard it.
     let _ = socket.shutdown(Shutdown::Write);
     socket.set_read_timeout(Some(Duration::from_secs(5)))?;
     let _ = io::copy(&mut &socket, &mut io::sink());
     Ok(())
 }
 
-/// The state of the connection after an answer.
+/// The state of the connection after a response.
 #[derive(Clone, Copy)]
 enum Ending {
     Open,
@@ -253,7 +254,7 @@ enum Ending {
 
 /// A connection, with TLS or without.
 trait Wire: Read + Write + Send {
-    /// Says that nothing follows, where the protocol has a word for it.
+    /// Sends `close_notify` on a TLS connection.
     fn close_notify(&mut self);
 }
 

@@ -1,4 +1,4 @@
-//! Outputs fed by hand.
+//! Tests that drive an `Output` directly, without a node.
 
 #[expect(
     dead_code,
@@ -49,7 +49,7 @@ fn summary(bytes: u64) -> GetSummary {
     }
 }
 
-/// What lies in the folder beside the cache.
+/// Returns the names in the folder, except the cache file.
 fn names(folder: &TempDir) -> Vec<String> {
     let names = fs::read_dir(folder.path())
         .unwrap()
@@ -71,7 +71,7 @@ fn a_file_appears_whole_or_not_at_all() {
     assert_eq!(names(&folder), ["out"]);
 }
 
-/// How long the file is that has no name yet, or a hidden one.
+/// Returns the length of the temporary file, which is unnamed or hidden.
 fn draft_length(folder: &TempDir) -> u64 {
     let open = fs::read_dir("/proc/self/fd").unwrap().flatten();
     let mut open = open.map(|entry| entry.path());
@@ -82,7 +82,7 @@ fn draft_length(folder: &TempDir) -> u64 {
     fs::metadata(draft.unwrap()).unwrap().len()
 }
 
-/// What lies behind a hole may be on the disk before it is filled.
+/// Data after a hole could reach the disk before the hole is filled.
 #[test]
 fn a_file_grows_only_from_its_front() {
     let folder = TempDir::new().unwrap();
@@ -117,7 +117,7 @@ fn a_download_whose_process_is_killed_leaves_nothing() {
     let mut output = Output::open(&path, None, CancellationToken::new()).unwrap();
     output.start(&started(&folder, CONTENT, 1)).unwrap();
     output.advance(&progress(0..5, 5)).unwrap();
-    // Killed, it drops nothing.
+    // A killed process runs no destructors.
     std::mem::forget(output);
     if supports_tmpfile(&folder) {
         assert_eq!(names(&folder), [""; 0]);
@@ -206,7 +206,7 @@ fn a_file_that_another_user_makes_meanwhile_gets_nothing() {
         let began = output.start(&started(&folder, CONTENT, 1));
         assert_eq!(began.is_err(), before_the_start, "{began:?}");
         let theirs = early.unwrap_or_else(make);
-        // Replacing it is fine, for those who can.
+        // Replacing the file is fine if the user has permission.
         let _ = began.and_then(|()| output.finish(&summary(10)));
         assert_eq!(theirs.metadata().unwrap().len(), 0);
         let found = fs::metadata(&path).unwrap();
@@ -300,7 +300,7 @@ fn a_stream_fails_after_writing_corrupt_bytes() {
     output.advance(&progress(0..0, 4)).unwrap();
     output.restart();
     output.start(&started(&folder, CONTENT, 1)).unwrap();
-    // What was written cannot be compared yet.
+    // Too few bytes are available to verify the part already written.
     output.advance(&progress(0..0, 3)).unwrap();
     let compared = output.advance(&progress(0..0, 6));
     assert!(matches!(compared, Err(OutputError::Changed)));
@@ -388,7 +388,7 @@ fn a_cancelled_write_stops() {
     assert!(names(&folder).is_empty() || names(&folder) == ["out"]);
 }
 
-/// A start whose bytes come through a pipe, and the end to put them in.
+/// Returns a `Started` event whose data comes through a pipe, and the pipe's write end.
 fn piped(version: u8, length: Option<u64>) -> (Started, io::PipeWriter) {
     let (reader, writer) = io::pipe().unwrap();
     let started = Started {
