@@ -1,4 +1,4 @@
-//! Asks a registry whether this client may have this blob.
+//! Checks with the registry that a client is authorized to read a blob.
 
 use std::time::Duration;
 
@@ -18,35 +18,35 @@ use crate::redirect::{self, Led};
 use crate::relay;
 use crate::upstream::{UpstreamError, copy};
 
-/// The longest body of a yes that is read so that its connection can be used again.
+/// Maximum size of a body that is drained to reuse its connection.
 const MAX_DRAINED_BYTES: u64 = 4096;
-/// How long that may take: the client waits meanwhile.
+/// Timeout for draining. The client waits meanwhile.
 const DRAIN_PATIENCE: Duration = Duration::from_millis(500);
 
-/// Pauses before a registry that fails is asked again: engines give a pull up at the first 5xx on a blob.
+/// Backoff between retries. The proxy retries because engines abort a pull at the first 5xx on a blob.
 const PAUSES: [Duration; 2] = [Duration::from_millis(200), Duration::from_millis(800)];
 
-/// What a registry says of a blob, whatever part of it is asked for.
+/// Statuses that refuse the blob regardless of the requested range.
 const IS_NO: &[StatusCode] = &[
     StatusCode::UNAUTHORIZED,
     StatusCode::NOT_FOUND,
     StatusCode::TOO_MANY_REQUESTS,
 ];
 
-/// What the registry said.
+/// The result of an authorization check.
 pub(crate) enum Verdict {
-    /// This client may have it.
+    /// The client is authorized.
     Yes {
-        /// Of the blob.
+        /// The blob's length.
         length: u64,
     },
-    /// It may not, or not now: this is the answer for it.
+    /// The client is refused, at least for now, and gets this response.
     No(Box<Response<Body>>),
-    /// The question cannot be asked in this way: only the request itself can.
+    /// The check was inconclusive, so the original request must be relayed.
     Unclear,
 }
 
-/// Asks, unless the answer is known. Of several who ask alike, one does.
+/// Authorizes a request from the cache or with the registry. Checks for the same key run one at a time.
 pub(crate) async fn ask(
     shared: &Shared,
     origin: &Origin,
@@ -77,7 +77,7 @@ pub(crate) async fn ask(
             debug!(host = %origin.authority, %error, "the registry is down; an earlier yes counts on");
             Verdict::Yes { length }
         }
-        // Who answers so late may answer the request itself: without us the client would wait for it, too.
+        // A slow registry may still answer the original request. The client would wait without a proxy too.
         (Err(UpstreamError::Silent(_)), None) => Verdict::Unclear,
         (Err(error), None) => {
             shared.stats.failures.add(1);
@@ -86,7 +86,7 @@ pub(crate) async fn ask(
     }
 }
 
-/// Whether a registry that is there failed, and may answer the next time.
+/// Whether the registry is reachable but failed in a way that a retry may fix.
 fn may_pass(answered: &Result<Led, UpstreamError>) -> bool {
     match answered {
         Ok(led) => led.answer.status().is_server_error(),
@@ -98,7 +98,7 @@ async fn understand(shared: &Shared, key: Key, led: Led) -> Verdict {
     let Led { mut answer, is_led } = led;
     match answer.status() {
         StatusCode::OK | StatusCode::PARTIAL_CONTENT => {
-            // A page that asks who one is comes with a 200 too.
+            // A login page also has status 200.
             let Some(length) = length_of(&answer) else {
                 return Verdict::Unclear;
             };
@@ -108,7 +108,7 @@ async fn understand(shared: &Shared, key: Key, led: Led) -> Verdict {
         }
         status => {
             shared.authorizations.remove(key);
-            // Where the registry has sent us is for the client to see. Anything else may be said of the one byte alone.
+            // The client must see redirects itself. Other statuses may apply only to the one-byte range.
             if is_led || !IS_NO.contains(&status) {
                 return Verdict::Unclear;
             }
@@ -119,8 +119,8 @@ async fn understand(shared: &Shared, key: Key, led: Led) -> Verdict {
     }
 }
 
-/// Asks for one byte of the very thing: a question by HEAD some registries answer otherwise, and a refusal shall come
-/// with its body. Where the registry sends for it is asked too: a redirect may lead to the blob or to a login page.
+/// Requests the blob's first byte. HEAD is unsuitable: some registries treat it differently, and a refusal needs its
+/// body. Redirects are followed, because they may lead to either the blob or a login page.
 async fn question(
     shared: &Shared,
     origin: &Origin,
@@ -136,7 +136,7 @@ async fn question(
     redirect::send(shared, origin, question).await
 }
 
-/// The length of the whole that an answer to the question is about, if it tells one.
+/// Returns the resource's length from the response to a first-byte request, if given.
 pub(crate) fn length_of(answer: &Response<Body>) -> Option<u64> {
     let held = held(answer.status(), answer.headers());
     let begins = matches!(held, Held::Whole { .. } | Held::Part { first: 0, .. });
@@ -148,7 +148,7 @@ async fn drain(answer: Response<Body>) {
     let length = answer.headers().get(CONTENT_LENGTH);
     let length = length.and_then(|length| length.to_str().ok()?.parse::<u64>().ok());
     if length.is_some_and(|length| length <= MAX_DRAINED_BYTES) {
-        // Only the connection is at stake.
+        // A failure only loses the connection.
         let _ = timeout(DRAIN_PATIENCE, answer.into_body().collect()).await;
     }
 }

@@ -1,4 +1,4 @@
-//! What registries allowed to whom, remembered for a while.
+//! A short-lived cache of registries' authorizations.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -10,18 +10,18 @@ use tokio::time::Instant;
 use crate::credential::Credential;
 use crate::origin::Origin;
 
-/// How long a registry's yes to one client and blob counts.
+/// How long an authorization for one client and blob is valid.
 const BLOB_AGE: Duration = Duration::from_mins(1);
-/// How long it counts while the registry cannot be asked.
+/// How long it is valid while the registry is unavailable.
 const LONG_AGE: Duration = Duration::from_mins(10);
-/// Answers remembered. Beyond, older ones make room: they are asked for again.
+/// Maximum number of entries. Stale entries are evicted first.
 const MAX_AUTHORIZATIONS: usize = 64 * 1024;
 
-/// Who wants which blob of which repository of which registry. A hash, so that no credential is stored.
+/// Identifies a credential, registry, repository and blob. It is a hash, so that no credential is stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Key([u8; 32]);
 
-/// The memory.
+/// Recent authorizations by [`Key`].
 #[derive(Debug)]
 pub(crate) struct AuthorizationCache {
     key: [u8; 32],
@@ -31,7 +31,7 @@ pub(crate) struct AuthorizationCache {
 #[derive(Debug, Clone, Copy)]
 struct Authorization {
     said_at: Instant,
-    /// Of the blob.
+    /// The blob's length.
     length: u64,
 }
 
@@ -43,12 +43,12 @@ impl AuthorizationCache {
         }
     }
 
-    /// What credentials are hashed with.
+    /// Returns the key for hashing credentials.
     pub(crate) const fn hash_key(&self) -> &[u8; 32] {
         &self.key
     }
 
-    /// The name of a question. `target` is the path with its query, which may say whose mirror is asked.
+    /// Computes a cache key. `target` is the path with its query, which may select the registry behind a mirror.
     pub(crate) fn key(&self, credential: Credential, origin: &Origin, target: &str) -> Key {
         let mut hasher = blake3::Hasher::new_keyed(&self.key);
         hasher.update(credential.as_bytes());
@@ -59,7 +59,7 @@ impl AuthorizationCache {
         Key(*hasher.finalize().as_bytes())
     }
 
-    /// The registry said yes just now, to a blob of this length.
+    /// Records an authorization for a blob of this length.
     pub(crate) fn add(&self, key: Key, length: u64) {
         let said_at = Instant::now();
         let mut authorizations = self.lock();
@@ -67,23 +67,23 @@ impl AuthorizationCache {
             authorizations.retain(|_, entry| said_at - entry.said_at < BLOB_AGE);
         }
         while authorizations.len() >= MAX_AUTHORIZATIONS {
-            // Keys are hashes, so this is a random one.
+            // Keys are hashes, so this evicts a random entry.
             authorizations.pop_first();
         }
         authorizations.insert(key, Authorization { said_at, length });
     }
 
-    /// Forgets a yes: the registry said no meanwhile.
+    /// Removes an authorization that the registry no longer confirms.
     pub(crate) fn remove(&self, key: Key) {
         self.lock().remove(&key);
     }
 
-    /// The blob's length, if a yes counts without asking again.
+    /// Returns the blob's length if the authorization needs no new check.
     pub(crate) fn fresh(&self, key: Key) -> Option<u64> {
         self.within(key, BLOB_AGE)
     }
 
-    /// The blob's length, if a yes counts while the registry cannot be asked.
+    /// Returns the blob's length if the authorization is still valid during a registry outage.
     pub(crate) fn known(&self, key: Key) -> Option<u64> {
         self.within(key, LONG_AGE)
     }

@@ -1,4 +1,4 @@
-//! The GET of a blob: the registry says who may have it, the node has it.
+//! Blob GETs: the registry authorizes the client, and the node supplies the bytes.
 
 use std::sync::Arc;
 
@@ -26,7 +26,7 @@ use crate::upstream;
 const DIGEST: HeaderName = HeaderName::from_static("docker-content-digest");
 const API_VERSION: HeaderName = HeaderName::from_static("docker-distribution-api-version");
 
-/// Answers with a blob.
+/// Serves a blob request.
 pub(crate) async fn serve(
     shared: &Arc<Shared>,
     origin: &Origin,
@@ -93,7 +93,7 @@ pub(crate) async fn serve(
     }
 }
 
-/// Asks the node for (a part of) something.
+/// Starts a download on the node and waits for its length.
 pub(crate) async fn open(
     shared: &Shared,
     get: GetRequest,
@@ -117,8 +117,8 @@ pub(crate) async fn open(
     })
 }
 
-/// Whether a node that has nothing yet may have something later: then the upstream need not give all of the answer. Six
-/// proxies that pass on the whole of a file since its coordinator has just died cost six copies of it.
+/// Whether the node may recover from this error, so that the upstream need not send the whole response. Otherwise every
+/// proxy would fetch its own copy when a task's coordinator dies.
 const fn may_go_on(error: &StreamError) -> bool {
     use StreamError::{Get, Stalled};
     matches!(
@@ -127,7 +127,7 @@ const fn may_go_on(error: &StreamError) -> bool {
     )
 }
 
-/// Why the node has no part in an answer.
+/// Why the node cannot serve a response.
 #[derive(Debug, Error)]
 pub(crate) enum Unopened {
     #[error("its length is not known")]
@@ -138,23 +138,23 @@ pub(crate) enum Unopened {
     Failed(#[from] StreamError),
 }
 
-/// A download that an answer is to come from. This caller may have it.
+/// A started download for an authorized client.
 #[derive(Debug)]
 pub(crate) struct Begun {
     pub(crate) stream: Box<ByteStream>,
-    /// `None` while it is late.
+    /// `None` if the node has not started to deliver.
     pub(crate) length: Option<u64>,
-    /// Why it has nothing to begin with.
+    /// The reason why it has not.
     pub(crate) late: Option<StreamError>,
 }
 
-/// Begins a download of (a part of) something.
+/// Starts a download of a resource or range on the node.
 pub(crate) async fn begin(
     shared: &Shared,
     mut get: GetRequest,
     range: Option<(u64, Option<u64>)>,
 ) -> Result<ByteStream, GetError> {
-    // The node fetches no more than it is asked for.
+    // The node fetches only the requested range, so prefetching requests everything.
     get.range = range.filter(|_| !shared.prefetch);
     let download = shared.node.get(shared.caller, get).await?;
     let mut stream = ByteStream::new(download, range, shared.patience.node);
@@ -162,19 +162,19 @@ pub(crate) async fn begin(
     Ok(stream)
 }
 
-/// What a part is one of.
+/// Metadata of the complete resource.
 pub(crate) struct Whole {
     pub(crate) length: u64,
-    /// How its bytes are known again.
+    /// Identifies the same content in upstream responses.
     pub(crate) sameness: Sameness,
-    /// The only one that the node may go on with.
+    /// The only version that the node may deliver.
     pub(crate) version: Option<VersionId>,
-    /// What the answer says of it, besides.
+    /// Additional response headers.
     pub(crate) about: HeaderMap,
 }
 
-/// The answer with the part that was asked for; `None` if the node is late and the upstream does not begin it so that the
-/// node can go on.
+/// Builds the response for the requested range. Returns `None` if the node is not ready and the upstream does not serve
+/// a first range that the node could continue.
 pub(crate) async fn part(
     shared: &Arc<Shared>,
     origin: &Origin,

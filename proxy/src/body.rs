@@ -1,4 +1,4 @@
-//! Bodies of requests and answers, whoever they come from.
+//! A common body type for requests and responses.
 
 use std::error::Error;
 
@@ -7,25 +7,25 @@ use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt as _, Empty, Full};
 use hyper::body::Incoming;
 
-/// What may go wrong while a body is sent.
+/// An error while streaming a body.
 pub(crate) type BodyError = Box<dyn Error + Send + Sync>;
 
-/// Any body.
+/// A boxed body.
 pub(crate) type Body = UnsyncBoxBody<Bytes, BodyError>;
 
-/// No bytes.
+/// Returns an empty body.
 pub(crate) fn empty() -> Body {
     Empty::new().map_err(|never| match never {}).boxed_unsync()
 }
 
-/// These bytes.
+/// Returns a body of `bytes`.
 pub(crate) fn full(bytes: impl Into<Bytes>) -> Body {
     Full::new(bytes.into())
         .map_err(|never| match never {})
         .boxed_unsync()
 }
 
-/// What comes from the other side, as it comes.
+/// Wraps a received body without buffering it.
 pub(crate) fn incoming(body: Incoming) -> Body {
     body.map_err(Into::into).boxed_unsync()
 }

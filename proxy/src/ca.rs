@@ -1,7 +1,7 @@
-//! The certificate authority of this host: who it is that opens a TLS connection.
+//! This host's certificate authority (CA) for TLS interception.
 //!
-//! It is made once, by a command that says so, and lies in the node's folder. Its key can stand in for any host
-//! towards whoever trusts it, so it is this user's alone and never leaves the folder.
+//! An explicit command creates it once, in the node's data directory. Its key can impersonate any host to clients that
+//! trust it, so only its owner may read the key and it never leaves that directory.
 
 use std::fs::{self, OpenOptions, Permissions};
 use std::io::{self, Write as _};
@@ -21,42 +21,42 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use time::{Duration, OffsetDateTime};
 
-/// The names of its files.
+/// The CA's file names.
 const CERTIFICATE_FILE: &str = "proxy-ca.crt";
 const KEY_FILE: &str = "proxy-ca.key";
-/// How long it is valid.
+/// Validity of the CA certificate.
 const CA_DAYS: i64 = 3650;
-/// How long a certificate of a host is valid; it is made anew long before its end.
+/// Validity of a host certificate. It is reissued long before it expires.
 const LEAF_DAYS: i64 = 90;
-/// Certificates are valid from before they are made: clocks differ.
+/// Certificates are backdated to allow for clock skew.
 const BACKDATED: Duration = Duration::days(2);
-/// The longest file that is read.
+/// Maximum size of a certificate or key file.
 const MAX_FILE_BYTES: u64 = 64 * 1024;
 
-/// Why there is no certificate authority.
+/// Why the certificate authority cannot be loaded or created.
 #[derive(Debug, thiserror::Error)]
 pub enum CaError {
     /// A file cannot be read or written.
     #[error("cannot use {path}")]
     File {
-        /// Which.
+        /// The file.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         #[source]
         source: io::Error,
     },
-    /// Others than its owner may read the key.
+    /// The key is accessible to users other than its owner.
     #[error("{0} may be read by others; whoever has it can stand in for any host: make a new one")]
     Open(PathBuf),
-    /// The files are there and are not what they should be.
+    /// A file has invalid content.
     #[error("{path} is damaged: {why}")]
     Damaged {
-        /// Which.
+        /// The file.
         path: PathBuf,
-        /// Why.
+        /// The problem.
         why: String,
     },
-    /// The cryptography fails.
+    /// Key generation or signing failed.
     #[error("cannot make a certificate: {0}")]
     Crypto(String),
 }
@@ -64,7 +64,7 @@ pub enum CaError {
 /// The certificate authority.
 pub struct Ca {
     key: KeyPair,
-    /// Stands for the certificate where others are signed: same name, same key.
+    /// A copy of the CA certificate with the same name and key, used for signing.
     issuer: Certificate,
     der: CertificateDer<'static>,
     pem: String,
@@ -77,17 +77,17 @@ impl std::fmt::Debug for Ca {
 }
 
 impl Ca {
-    /// Where its certificate lies in a node's folder.
+    /// Returns the certificate's path in a data directory.
     pub fn certificate_path(data: &Path) -> PathBuf {
         data.join(CERTIFICATE_FILE)
     }
 
-    /// Where its key lies.
+    /// Returns the key's path in a data directory.
     pub fn key_path(data: &Path) -> PathBuf {
         data.join(KEY_FILE)
     }
 
-    /// The one in this folder, if there is one.
+    /// Loads the CA from a data directory, if it has one.
     ///
     /// # Errors
     /// If its files cannot be read, another user may have put them there, or others may read the key as well.
@@ -125,7 +125,7 @@ impl Ca {
         }))
     }
 
-    /// The one in this folder, made if there is none.
+    /// Loads the CA from a data directory, or creates it there.
     ///
     /// # Errors
     /// As [`load`](Self::load), and if the folder cannot be written.
@@ -149,12 +149,12 @@ impl Ca {
         })
     }
 
-    /// Its certificate, for those who are to trust it.
+    /// Returns the CA certificate in PEM, for clients to trust.
     pub fn pem(&self) -> &str {
         &self.pem
     }
 
-    /// A certificate for a host, with its key, and the chain to show.
+    /// Issues a certificate chain and key for a host.
     pub(crate) fn leaf(&self, host: &str) -> Result<Leaf, CaError> {
         let mut params = CertificateParams::default();
         params.distinguished_name = DistinguishedName::new();
@@ -171,7 +171,7 @@ impl Ca {
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         params.use_authority_key_identifier_extension = true;
-        // Equal numbers of one issuer for different certificates would be refused by some clients.
+        // Some clients reject duplicate serial numbers from one issuer.
         params.serial_number = Some(serial());
         (params.not_before, params.not_after) = validity(LEAF_DAYS);
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(crypto)?;
@@ -185,7 +185,7 @@ impl Ca {
     }
 }
 
-/// Whether this is the certificate, in PEM, of some dfnode's authority.
+/// Whether `pem` is the certificate of a CA that dfnode created.
 pub fn is_own_certificate(pem: &[u8]) -> bool {
     CertificateDer::from_pem_slice(pem).is_ok_and(|der| {
         der.windows(OWN_AUTHORITY.len())
@@ -193,13 +193,13 @@ pub fn is_own_certificate(pem: &[u8]) -> bool {
     })
 }
 
-/// A certificate of a host.
+/// A host's certificate chain and key.
 pub(crate) struct Leaf {
     pub(crate) chain: Vec<CertificateDer<'static>>,
     pub(crate) key: PrivateKeyDer<'static>,
 }
 
-/// The authority's certificate as the key determines it, but for its dates.
+/// Builds the CA certificate. The key determines all of its fields except the dates.
 fn issuer(key: &KeyPair) -> Result<Certificate, CaError> {
     let mut params = CertificateParams::default();
     params.distinguished_name = DistinguishedName::new();
@@ -238,7 +238,7 @@ fn file(path: &Path) -> impl FnOnce(io::Error) -> CaError + use<> {
     move |source| CaError::File { path, source }
 }
 
-/// What a file says, and its mode.
+/// Returns a file's content and mode, or `None` if it does not exist.
 fn read(path: &Path) -> Result<Option<(String, u32)>, CaError> {
     let opened = match trusted_path::open(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -255,7 +255,7 @@ fn read(path: &Path) -> Result<Option<(String, u32)>, CaError> {
     Ok(Some((text, found.mode())))
 }
 
-/// Writes a file in one step, replacing what is there.
+/// Replaces a file atomically.
 fn write(path: &Path, bytes: &[u8], mode: u32) -> Result<(), CaError> {
     let draft = path.with_extension(format!("{:016x}", ambient::seed()));
     let written = OpenOptions::new()
@@ -264,7 +264,7 @@ fn write(path: &Path, bytes: &[u8], mode: u32) -> Result<(), CaError> {
         .mode(mode)
         .open(&draft)
         .and_then(|mut file| {
-            // Whatever the umask took away.
+            // Override the umask.
             file.set_permissions(Permissions::from_mode(mode))?;
             file.write_all(bytes)?;
             file.sync_all()

@@ -1,4 +1,4 @@
-//! What a proxy is told before it starts.
+//! The proxy's configuration.
 
 use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -13,53 +13,52 @@ use url::Url;
 
 /// The TCP port of the proxy.
 pub const PROXY_PORT: u16 = 65001;
-/// Where docker's images are when nothing else is said.
+/// Docker's default registry.
 const DOCKER_HUB: &str = "https://registry-1.docker.io";
-/// Connections at once: some hundreds of pulls of some tens of layers each.
+/// Default connection limit: enough for hundreds of pulls with tens of layers each.
 const MAX_CONNECTIONS: usize = 4096;
-/// The longest rule.
+/// Maximum length of a rule.
 const MAX_RULE_BYTES: usize = 4096;
 
-/// Everything that a proxy must know before it starts.
+/// The proxy's configuration.
 #[derive(Debug, Clone)]
 pub struct Config {
     /// Where to listen. Default: port 65001 of the loopback address.
     pub listen: SocketAddr,
-    /// The node's folder: the certificate authority lies in it.
+    /// The node's data directory, which holds the certificate authority.
     pub data: PathBuf,
-    /// Further hosts whose TLS connections are opened, as registries'. Default: none.
+    /// Additional hosts to intercept as registries. Default: none.
     pub registries: Vec<HostPattern>,
-    /// Which other URLs are shared; those of https only on hosts whose connections are opened. Default: none.
+    /// URLs to share besides blobs. For https, rules apply only to intercepted hosts. Default: none.
     pub rules: Vec<Rule>,
-    /// Whether a blob of which only a part was asked for, or whose client left, is fetched to its end. Default: no.
+    /// Whether to fetch the whole blob even if the client requests a range or disconnects. Default: no.
     pub prefetch: bool,
-    /// Where a request of docker's mirror mode goes, which does not say. Default: Docker Hub.
+    /// The registry for mirror requests that name none, such as docker's. Default: Docker Hub.
     pub mirror_upstream: Url,
-    /// A proxy that leads to the upstreams. Variables of the environment are not looked at: they may well name this
-    /// proxy. Default: none.
+    /// The upstream proxy. Environment variables are ignored, because they may point to this proxy. Default: none.
     pub upstream_proxy: Option<Url>,
     /// Hosts that are reached without that proxy. Default: none.
     pub upstream_direct: Vec<HostPattern>,
-    /// Further roots of trust for upstreams, PEM. The system's are trusted, but for those that dfnode made.
+    /// Additional trust roots for upstreams, in PEM. The system's roots are trusted too, except dfnode's own CAs.
     pub cacert: Vec<Vec<u8>>,
-    /// Connections at once: of clients, and of what they are joined to. Default: 4096.
+    /// Maximum number of concurrent client connections and tunnels. Default: 4096.
     pub max_connections: usize,
-    /// How long others may say nothing.
+    /// Timeouts.
     pub patience: Patience,
 }
 
-/// How long others may keep the proxy waiting. Nothing that a user sets: tests have less.
+/// The proxy's timeouts. Users cannot set them; tests shorten them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Patience {
-    /// A registry, for the head of its answer to a question that other clients wait behind. Default: 10 s.
+    /// Timeout for a registry's response head when other clients may be waiting for it too. Default: 10 s.
     ///
-    /// Shorter than clients wait themselves, longer than a busy registry takes.
+    /// Shorter than clients' own timeouts, but long enough for a busy registry.
     pub question: Duration,
-    /// The node, for any byte at all, before the upstream is asked itself. Default: 6 s.
+    /// How long the node may deliver nothing before the proxy fails over to the upstream. Default: 6 s.
     pub node: Duration,
-    /// A client, for the head of its next request: connections that nobody uses end then. Default: 5 min.
+    /// Timeout for a client's next request head, which closes idle connections. Default: 5 min.
     pub head: Duration,
-    /// A client of HTTP/2, for its answer to a ping, and between two pings. Default: 30 s.
+    /// Interval and timeout of HTTP/2 pings. Default: 30 s.
     pub ping: Duration,
 }
 
@@ -75,7 +74,7 @@ impl Default for Patience {
 }
 
 impl Config {
-    /// The defaults for a node with this folder.
+    /// Returns the defaults for a node with this data directory.
     ///
     /// # Panics
     /// Never: the default upstream is a URL.
@@ -96,24 +95,24 @@ impl Config {
     }
 }
 
-/// A regular expression that names URLs to be shared.
+/// A regular expression that matches URLs to share.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Rule(Regex);
 
-/// Not a rule.
+/// Why a rule is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ParseRuleError {
-    /// It is no regular expression.
+    /// The text is not a regular expression.
     #[error("`{0}` is no regular expression")]
     Regex(String),
-    /// It is longer than any sensible one.
+    /// The text exceeds the length limit.
     #[error("a rule may have at most {MAX_RULE_BYTES} bytes")]
     TooLong,
 }
 
 impl Rule {
-    /// Whether the rule names this URL, which is given without user info.
+    /// Whether the rule matches `url`, which must have no user info.
     pub(crate) fn matches(&self, url: &Url) -> bool {
         self.0.is_match(url.as_str())
     }

@@ -1,4 +1,4 @@
-//! CONNECT: which connections are opened, and which are passed on as they are.
+//! Handles CONNECT by either intercepting TLS or tunnelling.
 
 use std::io;
 use std::sync::Arc;
@@ -27,14 +27,14 @@ use crate::proxy::Shared;
 use crate::tunnel;
 use crate::upstream::UpstreamError;
 
-/// How long a client's handshake may take.
+/// Timeout for a client's TLS handshake.
 const HANDSHAKE_PATIENCE: Duration = Duration::from_secs(10);
 
-/// What becomes of a connection.
+/// How to handle a connection.
 enum Way {
-    /// It is opened, with one of these certificates.
+    /// Intercept it with a certificate from this cache.
     Open(Arc<Leaves>),
-    /// It is passed on to here.
+    /// Tunnel it to this stream.
     Pass(TcpStream),
 }
 
@@ -89,8 +89,8 @@ async fn choose(shared: &Shared, target: &Authority) -> Result<Way, UpstreamErro
     Ok(Way::Pass(shared.upstream.dialer().dial(target).await?))
 }
 
-/// Whether to open connections to `target`. It must talk TLS itself, with a certificate that is trusted: else its
-/// clients would see our errors in place of its own, and those that fall back to plain HTTP would not.
+/// Whether to intercept connections to `target`. It must serve TLS with a trusted certificate. Otherwise clients would
+/// see the proxy's errors instead of the target's, and would not fall back to plain HTTP.
 async fn may_open(shared: &Shared, target: &Authority) -> Result<bool, UpstreamError> {
     let hosts = &shared.hosts;
     let verdict = hosts.verdict(target);
@@ -134,7 +134,7 @@ async fn may_open(shared: &Shared, target: &Authority) -> Result<bool, UpstreamE
     Ok(verdict == Verdict::Registry)
 }
 
-/// Talks TLS with the client in the name of `target`, then serves what it asks.
+/// Terminates the client's TLS as `target`, then serves its requests.
 async fn open(shared: &Arc<Shared>, target: Authority, leaves: &Leaves, client: OnUpgrade) {
     let client = match client.await {
         Ok(client) => client,
@@ -167,7 +167,7 @@ async fn shake_hands(
     let acceptor =
         LazyConfigAcceptor::new(rustls::server::Acceptor::default(), TokioIo::new(client));
     let start = acceptor.await?;
-    // Whoever connects to an address may name no host.
+    // Clients that connect to an IP address may send no SNI.
     let asked = start
         .client_hello()
         .server_name()
@@ -176,7 +176,7 @@ async fn shake_hands(
     start.into_stream(config).await
 }
 
-/// Whether a handshake failed because the client does not know who signed our certificate.
+/// Whether a handshake failed because the client does not trust the proxy's certificate.
 fn is_distrust(error: &io::Error) -> bool {
     let alert = error
         .get_ref()

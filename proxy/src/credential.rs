@@ -1,22 +1,22 @@
-//! What a client proves itself with.
+//! Client credentials in request headers.
 
 use dfnode_node::get::HeaderRole;
 use hyper::header::{
     ACCEPT, ACCEPT_LANGUAGE, AUTHORIZATION, COOKIE, HeaderMap, HeaderName, USER_AGENT,
 };
 
-/// Headers that prove who asks, and that the node sends on.
+/// Credential headers, which the node forwards.
 const PROOFS: &[HeaderName] = &[AUTHORIZATION, COOKIE];
 
-/// Headers that make a request somebody else's, whom the node would not name.
+/// Headers that mark a request as made on behalf of a third party. The node does not forward them.
 const FOR_SOMEBODY_ELSE: &[&str] = &["forwarded", "x-forwarded-for"];
 
-/// A hash of what a client showed. Its key lives as long as the process: it is worth nothing elsewhere.
+/// A keyed hash of a client's credentials. The key is per process, so the hash is useless elsewhere.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Credential([u8; 32]);
 
 impl Credential {
-    /// What these headers prove.
+    /// Hashes the credential headers.
     pub(crate) fn of(headers: &HeaderMap, key: &[u8; 32]) -> Self {
         let mut hasher = blake3::Hasher::new_keyed(key);
         for name in PROOFS {
@@ -35,10 +35,10 @@ impl Credential {
     }
 }
 
-/// Whether every header is one whose meaning is known.
+/// Whether the proxy understands every header.
 ///
-/// Any other could make an upstream answer for something else than the path says, or for somebody else: such a
-/// request is passed on and nothing is concluded from its answer.
+/// An unknown header could make the upstream respond for a different resource or user. Such a request is relayed, and
+/// its response authorizes nothing.
 pub(crate) fn is_plain(headers: &HeaderMap) -> bool {
     headers.keys().all(|name| {
         let is_harmless = HeaderRole::of(name.as_str()) != HeaderRole::Credential;
@@ -46,7 +46,7 @@ pub(crate) fn is_plain(headers: &HeaderMap) -> bool {
     })
 }
 
-/// The headers that the node may send in this client's name.
+/// Returns the headers that the node may send on this client's behalf.
 pub(crate) fn for_source(headers: &HeaderMap) -> Vec<(String, String)> {
     let kept = [ACCEPT, ACCEPT_LANGUAGE, AUTHORIZATION, COOKIE, USER_AGENT];
     kept.iter()

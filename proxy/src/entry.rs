@@ -1,4 +1,4 @@
-//! What comes in on a connection: CONNECT, a whole URL, or a path as a mirror is asked for it.
+//! Dispatches requests by their form: CONNECT, an absolute URL, or a mirror path.
 
 use std::convert::Infallible;
 use std::pin::pin;
@@ -25,12 +25,12 @@ use crate::mirror;
 use crate::origin::Origin;
 use crate::proxy::Shared;
 
-/// The longest head of a request.
+/// Maximum size of a request head.
 const MAX_HEAD_BYTES: usize = 64 * 1024;
-/// Streams at once on one connection.
+/// Maximum number of concurrent HTTP/2 streams per connection.
 const MAX_STREAMS: u32 = 128;
 
-/// Serves a connection to the proxy itself, to its end.
+/// Serves a connection to the proxy's listener until it closes.
 pub(crate) async fn converse(shared: &Arc<Shared>, stream: TcpStream) {
     let service = |request: Request<Incoming>| {
         let shared = Arc::clone(shared);
@@ -41,7 +41,7 @@ pub(crate) async fn converse(shared: &Arc<Shared>, stream: TcpStream) {
     }
 }
 
-/// Serves what a client sends within a connection that was meant for `origin`, to its end.
+/// Serves an intercepted connection to `origin` until it closes.
 pub(crate) async fn converse_within<T>(shared: &Arc<Shared>, origin: Origin, stream: T)
 where
     T: Read + Write + Unpin + Send + 'static,
@@ -59,8 +59,8 @@ where
     }
 }
 
-/// Serves a connection to its end. One on which nothing was asked in time ends then: the server itself waits for ever
-/// for the bytes that tell the versions of HTTP apart.
+/// Serves a connection until it closes, or until its first request is overdue. hyper has no timeout for the initial
+/// bytes that determine the HTTP version.
 async fn serve<T, F>(
     shared: &Shared,
     stream: T,
@@ -87,7 +87,7 @@ where
 
 pub(crate) fn server(patience: Patience) -> auto::Builder<TokioExecutor> {
     let mut server = auto::Builder::new(TokioExecutor::new());
-    // Without `half_close`: a client that is gone must leave at once the turns that it holds.
+    // `half_close` stays off, so that a disconnected client releases its locks immediately.
     server
         .http1()
         .timer(TokioTimer::new())
@@ -128,7 +128,7 @@ async fn answer(shared: &Arc<Shared>, request: Request<Incoming>) -> Response<Bo
     let host = host.map(|host| host.as_str().rsplit('@').next().unwrap_or_default());
     let host = host.and_then(|host| HeaderValue::from_str(host).ok());
     let headers = request.headers_mut();
-    // A whole URL says whom it is for, whatever the header says.
+    // An absolute URL overrides the `Host` header.
     if let Some(host) = host {
         headers.insert(HOST, host);
     }
@@ -138,7 +138,7 @@ async fn answer(shared: &Arc<Shared>, request: Request<Incoming>) -> Response<Bo
     Box::pin(exchange::serve(shared, &origin, request)).await
 }
 
-/// Whether this proxy has passed the request on before.
+/// Whether this proxy has already forwarded the request.
 fn comes_from_here(shared: &Shared, request: &Request<Incoming>) -> bool {
     let name = shared.upstream.name();
     request

@@ -1,4 +1,4 @@
-//! The switchboard for one request, whatever way it came.
+//! Routes a request with a known origin to its handler.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::path;
 use crate::proxy::Shared;
 use crate::{blob, file, relay, token};
 
-/// Answers a request that is for `origin`.
+/// Serves a request for `origin`.
 pub(crate) async fn serve(
     shared: &Arc<Shared>,
     origin: &Origin,
@@ -33,8 +33,8 @@ pub(crate) async fn serve(
     }
 }
 
-/// Whether the request names no other host than the one it goes to: servers that know several hosts would answer
-/// for the other, and what that one allows means nothing here.
+/// Whether the URI and `Host` name only `origin`. Otherwise another virtual host could respond, and its authorization
+/// is not valid for `origin`.
 pub(crate) fn is_for(origin: &Origin, request: &Request<Body>) -> bool {
     let named = request
         .uri()

@@ -1,4 +1,4 @@
-//! Other URLs that a rule names: shared as the node shares what `dfnode get` asks for.
+//! Serves URLs that match a rule. They are shared like downloads of `dfnode get`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,7 +28,7 @@ use crate::range::Wanted;
 use crate::relay;
 use crate::upstream::{UpstreamError, copy, head};
 
-/// What an answer says of its content, whoever brings the bytes.
+/// Content headers copied from the upstream's response.
 const ABOUT: &[HeaderName] = &[
     CACHE_CONTROL,
     CONTENT_DISPOSITION,
@@ -40,7 +40,7 @@ const ABOUT: &[HeaderName] = &[
     VARY,
 ];
 
-/// Whether a rule names what is asked for.
+/// Whether a rule matches the request's URL.
 pub(crate) fn is_shared(shared: &Shared, origin: &Origin, request: &Request<Body>) -> bool {
     !shared.rules.is_empty()
         && url_of(origin, request)
@@ -50,7 +50,7 @@ pub(crate) fn is_shared(shared: &Shared, origin: &Origin, request: &Request<Body
 pub(crate) fn url_of(origin: &Origin, request: &Request<Body>) -> Option<Url> {
     let path = request.uri().path_and_query()?;
     let mut url = origin.url(path.as_str())?;
-    // A URL has no `..` and writes some signs in another way: for the upstream that may be something else.
+    // `Url` resolves `..` and re-encodes some characters, which could select another resource upstream.
     if (url.path(), url.query()) != (path.path(), path.query()) {
         return None;
     }
@@ -61,7 +61,7 @@ pub(crate) fn url_of(origin: &Origin, request: &Request<Body>) -> Option<Url> {
     Some(url)
 }
 
-/// Answers with a file.
+/// Serves a file request.
 pub(crate) async fn serve(
     shared: &Arc<Shared>,
     origin: &Origin,
@@ -75,7 +75,7 @@ pub(crate) async fn serve(
     let Some(url) = url_of(origin, &request) else {
         return relay::relay(shared, origin, request).await;
     };
-    // One byte in the client's own name: whether it may have it, and what it is.
+    // Request one byte with the client's headers, to authorize the client and get the metadata.
     let mut question = copy(&request);
     question.headers_mut().remove(HOST);
     question
@@ -89,7 +89,7 @@ pub(crate) async fn serve(
         Ok(answer) if can_be_shared(&answer, wanted) => {
             (answer.headers().clone(), authorise::length_of(&answer))
         }
-        // Who answers so late may answer the request itself: without us the client would wait for it, too.
+        // A slow upstream may still answer the original request. The client would wait without a proxy too.
         Ok(_) | Err(UpstreamError::Silent(_)) => {
             return relay::relay(shared, origin, request).await;
         }
@@ -101,7 +101,8 @@ pub(crate) async fn serve(
     let mut get = GetRequest::new(url);
     get.headers = for_source(request.headers());
     get.max_age = Some(Duration::ZERO);
-    // The source has just said so to this client: a host that has this need not ask again, nor wait for its coordinator.
+    // The source just confirmed this version to this client. A node that has it need not revalidate or wait for the
+    // coordinator.
     let seen = named_version(&about);
     get.seen = seen
         .filter(|_| !is_chosen(&about, &get.headers))
@@ -123,7 +124,7 @@ pub(crate) async fn serve(
                 && is_version(&about, length, found, is_private);
             is_it.then_some((length, found))
         }
-        // What a late node may go on with must have a name by now.
+        // A node that is not ready can take over later only if the version is already identified.
         (None, Some(told)) => seen.map(|_| (told, seen)),
         (None, None) => None,
     };
@@ -149,9 +150,9 @@ pub(crate) async fn serve(
     }
 }
 
-/// Whether the node can bring what an answer is about.
+/// Whether the node can serve the content that a response describes.
 ///
-/// Without a name for its version, a file can only be read whole, and is shared by those who ask for it at the same time.
+/// A file without a validator can only be read whole, and only concurrent requests share it.
 fn can_be_shared(answer: &Response<Body>, wanted: Wanted) -> bool {
     let headers = answer.headers();
     let is_content = matches!(
@@ -163,16 +164,16 @@ fn can_be_shared(answer: &Response<Body>, wanted: Wanted) -> bool {
     is_content && (has_name || is_whole) && !headers.contains_key(CONTENT_ENCODING)
 }
 
-/// What the bytes are called, if equal names mean equal bytes.
+/// Returns the `ETag` if it is strong.
 fn strong_etag(headers: &HeaderMap) -> Option<&str> {
     let etag = headers.get(ETAG)?.to_str().ok()?.trim();
     etag.starts_with('"').then_some(etag)
 }
 
-/// Whether the node's version is the one that the upstream has just described, as far as that can be told.
+/// Whether the node's version matches the upstream's headers, as far as they identify one.
 ///
-/// A date tells no two versions of one second apart, nor what is made for each caller from what one date has: whoever
-/// shows who it is gets by a date only what bears the date that it was told itself.
+/// A date distinguishes neither two versions within one second nor per-user content. A client with credentials
+/// therefore only gets a version identified by the date in its own response.
 fn is_version(
     about: &HeaderMap,
     length: u64,
@@ -188,7 +189,7 @@ fn is_version(
     !is_private || bears_date(about, length, version)
 }
 
-/// Whether the node knows its version by the date that the upstream told, and not only as what it once read.
+/// Whether the node's version id derives from the upstream's `Last-Modified`, rather than from a single read.
 fn bears_date(about: &HeaderMap, length: u64, version: Option<VersionId>) -> bool {
     let date = about.get(LAST_MODIFIED).and_then(|date| date.to_str().ok());
     date.is_some_and(|date| {
@@ -197,7 +198,7 @@ fn bears_date(about: &HeaderMap, length: u64, version: Option<VersionId>) -> boo
     })
 }
 
-/// How more bytes of the same are known.
+/// Chooses the validator for failover.
 fn sameness(about: &HeaderMap, length: u64, version: Option<VersionId>) -> Sameness {
     let etag = about.get(ETAG).filter(|_| strong_etag(about).is_some());
     let date = about

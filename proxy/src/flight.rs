@@ -1,15 +1,15 @@
-//! One at a time for each key: whoever comes while another is at it waits, and finds the answer there.
+//! Per-key async locks. Duplicate requests wait for the first one and then find its result in a cache.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::{Mutex as Turn, OwnedMutexGuard};
 
-/// Who is at what. There are never more keys than requests under way.
+/// One lock per key. There are never more keys than requests in progress.
 #[derive(Debug)]
 pub(crate) struct Flights<K: Ord>(Mutex<BTreeMap<K, Arc<Turn<()>>>>);
 
-/// A turn. It ends when it is dropped.
+/// Holds a key's lock until dropped.
 #[derive(Debug)]
 pub(crate) struct Flight<'a, K: Ord> {
     flights: &'a Flights<K>,
@@ -24,7 +24,7 @@ impl<K: Ord> Default for Flights<K> {
 }
 
 impl<K: Ord + Clone> Flights<K> {
-    /// Waits for the turn at `key`.
+    /// Acquires the lock for `key`.
     pub(crate) async fn enter(&self, key: K) -> Flight<'_, K> {
         let turn = Arc::clone(self.lock().entry(key.clone()).or_default());
         let mut flight = Flight {
@@ -54,7 +54,7 @@ impl<K: Ord> Drop for Flight<'_, K> {
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
         drop(self.turn.take());
-        // Nobody but the map knows of it: nobody waits.
+        // If the map holds the only reference, there are no waiters.
         if flights
             .get(&self.key)
             .is_some_and(|turn| Arc::strong_count(turn) == 1)

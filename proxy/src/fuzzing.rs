@@ -1,4 +1,4 @@
-//! What the fuzz targets run; `docs/fuzzing.md` lists them. Not part of any build that is used.
+//! The fuzz targets listed in `docs/fuzzing.md`. Compiled only for fuzzing and tests.
 
 use std::cell::OnceCell;
 use std::convert::Infallible;
@@ -48,7 +48,7 @@ fn text(bytes: &[u8]) -> &str {
     str::from_utf8(bytes).unwrap_or_default()
 }
 
-/// The paths of a registry: what is understood can be read in one way only, by anybody.
+/// Checks that every accepted blob path is unambiguous.
 pub fn path(bytes: &[u8]) {
     let path = text(bytes);
     let Some(digest) = path::blob(path) else {
@@ -67,7 +67,7 @@ pub fn path(bytes: &[u8]) {
     assert_eq!(url.path(), path, "a URL would mean another path");
 }
 
-/// Hosts and origins: what is read is written as it can be read again, and a URI goes where it says.
+/// Checks that hosts and origins round-trip, and that URIs keep their origin.
 pub fn origin(bytes: &[u8]) {
     let text = text(bytes);
     for default in [None, Some(443)] {
@@ -103,7 +103,7 @@ fn both_schemes(authority: &Authority) {
             assert_eq!(Origin::of_uri(&uri), Some(origin.clone()));
             assert_eq!(uri.path(), "/v2/x");
         }
-        // A URL may write an address in its usual form; it must then stay so, and keep scheme and port.
+        // `Url` may normalize an address. The result must be stable and keep the scheme and port.
         if let Some(url) = origin.url("/v2/x") {
             let seen = Origin::of_url(&url).expect("a URL with a host");
             assert_eq!(
@@ -116,7 +116,7 @@ fn both_schemes(authority: &Authority) {
     }
 }
 
-/// A `Range` header: what is wanted lies within the resource, and says what the header says.
+/// Checks that a parsed `Range` matches the header and stays within the resource.
 pub fn range(bytes: &[u8]) {
     let mut input = Input(bytes);
     let length = u64::from_le_bytes(input.array());
@@ -158,7 +158,7 @@ pub fn range(bytes: &[u8]) {
     assert_eq!(Wanted::of(&headers), None, "two ranges are the upstream's");
 }
 
-/// A registry's challenge: a stranger names no place outside its own domain.
+/// Checks that an unlisted registry's challenge cannot register a realm outside its domain.
 pub fn challenge(bytes: &[u8]) {
     let Ok(value) = HeaderValue::from_bytes(bytes) else {
         return;
@@ -187,7 +187,7 @@ pub fn challenge(bytes: &[u8]) {
     assert!(!opened || is_kin || hosts.is_listed(&place.authority));
 }
 
-/// A mirror's query: the registry is taken out of it and nothing else is lost; the registry is a host.
+/// Checks that only `ns` is removed from a mirror query, and that it yields a valid host.
 pub fn mirrored(bytes: &[u8]) {
     let query = text(bytes);
     let (namespace, rest) = mirror::split(query);
@@ -207,7 +207,7 @@ pub fn mirrored(bytes: &[u8]) {
     }
 }
 
-/// Settings that users write: hosts, rules, the login of a proxy on the way.
+/// Checks the parsing of host patterns, rules and upstream proxy credentials.
 pub fn settings(bytes: &[u8]) {
     let text = text(bytes);
     if let Ok(pattern) = text.parse::<HostPattern>() {
@@ -226,7 +226,7 @@ pub fn settings(bytes: &[u8]) {
     if let Some((user, password)) = text.split_once('\n') {
         let mut url = Url::parse("http://proxy:3128").expect("a URL");
         if url.set_username(user).is_ok() && url.set_password(Some(password)).is_ok() {
-            // What a URL writes as %XX is decoded, and only that.
+            // Only %XX escapes are decoded.
             let expected = [
                 decoded(url.username().as_bytes()),
                 b":".to_vec(),
@@ -275,10 +275,10 @@ thread_local! {
     static RUNTIME: OnceCell<Runtime> = const { OnceCell::new() };
 }
 
-/// Longer than any request of a fuzzer takes; one that takes it hangs.
+/// A request that takes this long counts as a hang.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// A connection's bytes, read by the very server that clients talk to, and the way that each request would go.
+/// Feeds bytes to the real HTTP server and checks the routing of each request.
 pub fn request(bytes: &[u8]) {
     let mut input = Input(bytes);
     let is_opened = input.byte().unwrap_or_default() % 2 == 1;
@@ -295,7 +295,7 @@ pub fn request(bytes: &[u8]) {
     }
 }
 
-/// The requests in what a client sends before it hangs up.
+/// Parses the requests that a client sends before it disconnects.
 fn requests(bytes: &[u8]) -> Vec<Request<Body>> {
     let heard: Arc<Mutex<Vec<Parts>>> = Arc::default();
     let ear = Arc::clone(&heard);
@@ -310,7 +310,7 @@ fn requests(bytes: &[u8]) -> Vec<Request<Body>> {
         client.shutdown().await.expect("it is open");
         let serving = entry::server(Patience::default());
         let serving = serving.serve_connection_with_upgrades(TokioIo::new(server), service);
-        // A connection that breaks is the client's doing.
+        // Connection errors are expected for bad input.
         let ended = timeout(PATIENCE, serving).await;
         assert!(ended.is_ok(), "a client that hung up is still waited for");
         drop(client);
@@ -329,7 +329,7 @@ fn requests(bytes: &[u8]) -> Vec<Request<Body>> {
         .collect()
 }
 
-/// The way of a request on a connection to the proxy itself.
+/// Checks the dispatch of a request to the proxy's listener.
 fn entered(mut request: Request<Body>) {
     let uri = request.uri().clone();
     if request.method() == Method::CONNECT {
@@ -366,7 +366,7 @@ fn entered(mut request: Request<Body>) {
     }
 }
 
-/// What is concluded from a request for an origin.
+/// Checks the values derived from a request for an origin.
 fn exchanged(origin: &Origin, request: &Request<Body>) {
     let uri = request.uri();
     let path_and_query = uri.path_and_query();
@@ -407,7 +407,7 @@ fn exchanged(origin: &Origin, request: &Request<Body>) {
     passed_on(request.headers());
 }
 
-/// What tells clients apart, and what the node may send in their name.
+/// Checks the credential hash and the headers passed to the node.
 fn credentials(headers: &HeaderMap) {
     const PROOFS: [&str; 2] = ["authorization", "cookie"];
     let proofs: HeaderMap = headers
@@ -425,7 +425,7 @@ fn credentials(headers: &HeaderMap) {
     }
 }
 
-/// What goes on to the upstream has nothing left that concerns the client's connection.
+/// Checks that no hop-by-hop header reaches the upstream.
 fn passed_on(headers: &HeaderMap) {
     let mut left = headers.clone();
     relay::strip(&mut left);

@@ -1,4 +1,4 @@
-//! Whose TLS connections are opened.
+//! Tracks which hosts' TLS connections to intercept.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use crate::origin::Authority;
 
-/// Public registries, and where their tokens come from.
+/// Public registries and their token servers.
 const PUBLIC: &[&str] = &[
     "registry-1.docker.io",
     "auth.docker.io",
@@ -34,31 +34,31 @@ const PUBLIC: &[&str] = &[
     "lscr.io",
     "container-registry.oracle.com",
 ];
-/// What the distribution specification calls a refusal.
+/// The distribution specification's error codes for denied access.
 const REFUSALS: &[&str] = &["UNAUTHORIZED", "DENIED"];
-/// Hosts remembered. Beyond, the oldest makes room.
+/// Maximum number of hosts remembered. The oldest is evicted first.
 const MAX_HOSTS: usize = 4096;
-/// How long a host counts as none of ours before it is asked again.
+/// How long a host counts as a non-registry before it is probed again.
 const OTHER_AGE: Duration = Duration::from_hours(1);
-/// The same, where it could not be asked.
+/// The same after a failed probe.
 const UNKNOWN_AGE: Duration = Duration::from_mins(1);
-/// How long a host is let through after a client refused our certificate for it, or the host asked for the client's.
+/// How long a host is tunnelled after a client rejected the proxy's certificate, or the host asked for the client's.
 const REJECTED_AGE: Duration = Duration::from_mins(10);
-/// How long a host counts as one that talks TLS as it should.
+/// How long a successful TLS handshake with a host is remembered.
 const SHAKEN_AGE: Duration = Duration::from_mins(10);
 
-/// What is known of a host.
+/// Whether a host is a registry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// Named by somebody who must know, or it answered as a registry.
+    /// The host is listed, is a registry's token server, or responded like a registry.
     Registry,
-    /// It did not.
+    /// The host did not respond like a registry.
     Other,
-    /// It could not be asked.
+    /// The probe failed.
     Unclear,
 }
 
-/// What is known of every host.
+/// Listed registries and cached probe results.
 #[derive(Debug)]
 pub(crate) struct Hosts {
     listed: Vec<HostPattern>,
@@ -73,7 +73,7 @@ struct Known {
 }
 
 impl Hosts {
-    /// `further`: hosts beside the public registries.
+    /// Lists the public registries and the hosts in `further`.
     pub(crate) fn new(further: &[HostPattern]) -> Self {
         let public = PUBLIC.iter().filter_map(|host| host.parse().ok());
         Self {
@@ -82,24 +82,24 @@ impl Hosts {
         }
     }
 
-    /// Whether somebody named the host beforehand.
+    /// Whether the host is a built-in or configured registry.
     pub(crate) fn is_listed(&self, host: &Authority) -> bool {
         self.listed.iter().any(|pattern| pattern.matches(host))
     }
 
-    /// Whether connections to this host could not be opened not long ago.
+    /// Whether interception failed recently for this host.
     pub(crate) fn is_rejected(&self, host: &Authority) -> bool {
         let known = self.lock();
         let at = known.rejected.get(host);
         at.is_some_and(|at| at.elapsed() < REJECTED_AGE)
     }
 
-    /// Connections to this host cannot be opened: a client refused our certificate for it, or it asks for the client's.
+    /// Records that interception failed: a client rejected the proxy's certificate, or the host asked for the client's.
     pub(crate) fn reject(&self, host: Authority) {
         remember(&mut self.lock().rejected, host, Instant::now(), |at| *at);
     }
 
-    /// What is known of a host, if it need not be asked.
+    /// Returns the host's classification, or `None` if it must be probed.
     pub(crate) fn verdict(&self, host: &Authority) -> Option<Verdict> {
         if self.is_listed(host) {
             return Some(Verdict::Registry);
@@ -114,20 +114,20 @@ impl Hosts {
         is_current.then_some(*verdict)
     }
 
-    /// A host answered, or did not.
+    /// Records a host's classification.
     pub(crate) fn judge(&self, host: Authority, verdict: Verdict) {
         let entry = (Instant::now(), verdict);
         remember(&mut self.lock().verdicts, host, entry, |(at, _)| *at);
     }
 
-    /// Whether a host was seen to talk TLS as it should, not long ago.
+    /// Whether a TLS handshake with the host succeeded recently.
     pub(crate) fn is_shaken(&self, host: &Authority) -> bool {
         let known = self.lock();
         let at = known.shaken.get(host);
         at.is_some_and(|at| at.elapsed() < SHAKEN_AGE)
     }
 
-    /// A host talked TLS as it should.
+    /// Records a successful TLS handshake.
     pub(crate) fn shake(&self, host: Authority) {
         remember(&mut self.lock().shaken, host, Instant::now(), |at| *at);
     }
@@ -137,8 +137,8 @@ impl Hosts {
     }
 }
 
-/// Whether only a registry answers a GET of `/v2/` like this, whatever its headers say: with an empty document, or with
-/// one of the errors of the distribution specification.
+/// Whether the status and body of `GET /v2/` identify a registry: an empty document, or an error from the distribution
+/// specification.
 pub(crate) fn is_registrys(status: StatusCode, body: &[u8]) -> bool {
     #[derive(Deserialize)]
     struct Errors {

@@ -1,4 +1,4 @@
-//! What this proxy shows as the certificate of each host, kept ready.
+//! A cache of the certificates that the proxy presents for intercepted hosts.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -11,9 +11,9 @@ use tokio::time::Instant;
 
 use crate::ca::Ca;
 
-/// Hosts whose certificates are kept.
+/// Maximum number of cached certificates.
 const MAX_HOSTS: usize = 1024;
-/// How long one is used: far shorter than it is valid.
+/// How long a certificate is cached. This is far shorter than its validity.
 const MAX_AGE: Duration = Duration::from_hours(24);
 
 /// Certificates by host.
@@ -33,7 +33,7 @@ impl Leaves {
         }
     }
 
-    /// How to talk TLS as `host`, a name or an address.
+    /// Returns the TLS server configuration for `host`, a name or an address.
     pub(crate) fn get(&self, host: &str) -> io::Result<Arc<ServerConfig>> {
         let now = Instant::now();
         let mut ready = self.ready.lock().unwrap_or_else(PoisonError::into_inner);

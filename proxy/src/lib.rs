@@ -1,14 +1,14 @@
-//! The HTTP(S) proxy that container engines pull through, image names unchanged.
+//! The HTTP(S) proxy that container engines pull through, with image names unchanged.
 //!
-//! It stands on [`dfnode_node`]'s handle, as the command line does. Whatever a client asks goes to the upstream as
-//! it is, streamed both ways; only the GET of a blob is different. For it the upstream is asked first whether this
-//! very client may have it, with the client's own headers, and then the bytes come from the node: verified, in
-//! order, while the swarm runs, and from the upstream itself where the swarm fails, within the same answer.
+//! The proxy uses [`dfnode_node`]'s handle, like the command line. It relays requests unchanged, streaming both ways,
+//! except for GETs of blobs and of URLs that match a rule. For those, the upstream first authorizes the client using
+//! the client's own headers. The node then streams verified bytes in order while it downloads. If the node fails, the
+//! upstream continues the same response.
 //!
-//! - [`Proxy`] listens; `entry` tells apart what comes in: CONNECT, a URL, or a mirror's path;
-//! - `connect` decides whether a TLS connection is opened (`hosts`, `probe`, `leaf`) or let through (`tunnel`);
-//! - `exchange` is the switchboard for one request: `blob`, `file`, `token` or just `relay`;
-//! - `upstream` is the way out, by the connections of [`dfnode_node::outbound`].
+//! - [`Proxy`] listens. `entry` dispatches CONNECT, absolute URLs and mirror paths.
+//! - `connect` intercepts TLS (`hosts`, `probe`, `leaf`) or tunnels it (`tunnel`).
+//! - `exchange` routes each request to `blob`, `file`, `token` or `relay`.
+//! - `upstream` sends requests through [`dfnode_node::outbound`].
 
 mod answer;
 mod authorise;

@@ -1,4 +1,4 @@
-//! The proxy as a registry mirror: clients ask for paths, and say in `ns`, or not at all, whose they are.
+//! Registry mirror mode: clients request paths and may name the registry in the `ns` query parameter.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -12,11 +12,11 @@ use crate::exchange;
 use crate::origin::{Authority, Origin, Scheme};
 use crate::proxy::Shared;
 
-/// What docker.io is called where its images are.
+/// Aliases of Docker Hub, and its registry host.
 const HUB_NAMES: &[&str] = &["docker.io", "index.docker.io", "registry.hub.docker.com"];
 const HUB: &str = "registry-1.docker.io";
 
-/// Answers a request that names no host but this one.
+/// Serves a request addressed to the proxy itself.
 pub(crate) async fn serve(shared: &Arc<Shared>, mut request: Request<Body>) -> Response<Body> {
     if !names_this_host(shared, request.headers().get(HOST)) {
         return answer::error(
@@ -57,7 +57,7 @@ pub(crate) async fn serve(shared: &Arc<Shared>, mut request: Request<Body>) -> R
     request.headers_mut().remove(HOST);
     let answer = exchange::serve(shared, &origin, request).await;
     if answer.status() == StatusCode::BAD_GATEWAY {
-        // Clients turn to the registry itself sooner.
+        // Clients fall back to the registry sooner on a 503.
         let (mut head, body) = answer.into_parts();
         head.status = StatusCode::SERVICE_UNAVAILABLE;
         return Response::from_parts(head, body);
@@ -65,7 +65,7 @@ pub(crate) async fn serve(shared: &Arc<Shared>, mut request: Request<Body>) -> R
     answer
 }
 
-/// The registry that a query names, and the query without that.
+/// Splits a query into the value of `ns` and the other parameters.
 pub(crate) fn split(query: &str) -> (Option<String>, String) {
     let mut namespace = None;
     let mut rest = Vec::new();
@@ -90,7 +90,7 @@ pub(crate) fn upstream_of(namespace: &str) -> Option<Origin> {
             .host()
             .parse::<IpAddr>()
             .is_ok_and(|ip| ip.is_loopback());
-    // As the clients themselves have it: registries on the same host speak plain HTTP.
+    // Like container engines, assume plain HTTP for registries on loopback.
     let scheme = if is_local {
         Scheme::Http
     } else {
@@ -99,7 +99,7 @@ pub(crate) fn upstream_of(namespace: &str) -> Option<Origin> {
     Some(Origin { scheme, authority })
 }
 
-/// Whether a request was meant for this host, and not sent here by a web page under a name of its own.
+/// Whether `Host` names this host. This protects a loopback listener from DNS rebinding.
 fn names_this_host(shared: &Shared, host: Option<&HeaderValue>) -> bool {
     if !shared.listen.ip().is_loopback() {
         return true;
@@ -117,7 +117,7 @@ fn names_this_host(shared: &Shared, host: Option<&HeaderValue>) -> bool {
             .is_ok_and(|ip| ip.is_loopback())
 }
 
-/// Whether a browser sends this in the name of a page: no engine says where its requests come from.
+/// Whether a browser sent the request for a web page. Container engines send neither of these headers.
 fn is_of_a_web_page(headers: &HeaderMap) -> bool {
     let of_the_user = |site: &HeaderValue| site == "none" || site == "same-origin";
     let mut sites = headers.get_all("sec-fetch-site").iter();

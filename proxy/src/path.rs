@@ -1,21 +1,21 @@
-//! The paths of a registry, as the distribution specification has them.
+//! Parses registry paths of the distribution specification.
 
 use dfnode_tracker::Digest;
 
-/// The longest name of a repository.
+/// Maximum length of a repository name.
 const MAX_NAME_BYTES: usize = 512;
 
-/// A blob as a path names it: `/v2/NAME/blobs/sha256:HEX`.
+/// Returns the digest in a blob path, `/v2/NAME/blobs/sha256:HEX`.
 ///
-/// Only names that every registry understands alike are known: a path that one side could read in another way is no one's
-/// blob. The whole path says who may have it, the digest what it is.
+/// Paths that registries could interpret differently are rejected. Authorization applies to the whole path; the digest
+/// identifies the content.
 pub(crate) fn blob(path: &str) -> Option<Digest> {
     let rest = path.strip_prefix("/v2/")?;
     let (name, last) = rest.rsplit_once("/blobs/")?;
     let digits = last
         .strip_prefix("sha256:")
         .filter(|_| is_repository(name))?;
-    // One spelling only: the registry's.
+    // Accept only the canonical lowercase form.
     let is_plain = digits
         .bytes()
         .all(|byte| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte));

@@ -1,4 +1,4 @@
-//! Asks a host, once, whether it is a registry.
+//! Probes whether a host is a registry.
 
 use std::time::Duration;
 
@@ -13,14 +13,14 @@ use crate::hosts::{Verdict, is_registrys};
 use crate::origin::Origin;
 use crate::upstream::Upstream;
 
-/// How long the answer may take: a client waits behind it.
+/// Timeout for the response. A client waits meanwhile.
 const PATIENCE: Duration = Duration::from_secs(3);
-/// The longest body that is looked at. A registry's has some dozen bytes.
+/// Maximum body size inspected. A registry sends a few dozen bytes.
 const MAX_BODY_BYTES: usize = 4096;
-/// What most registries say.
+/// A header that most registries send.
 const MARK: &str = "docker-distribution-api-version";
 
-/// Asks `origin` for what every registry has.
+/// Classifies `origin` by its response to `GET /v2/`.
 pub(crate) async fn ask(upstream: &Upstream, origin: &Origin) -> Verdict {
     let Some(uri) = origin.uri("/v2/") else {
         return Verdict::Other;
@@ -39,7 +39,7 @@ pub(crate) async fn ask(upstream: &Upstream, origin: &Origin) -> Verdict {
     }
 }
 
-/// Judges an answer without the mark, which the specification leaves to the registry.
+/// Classifies a response without the API version header, which is optional.
 async fn judge_unnamed(answer: Response<Incoming>) -> Verdict {
     let status = answer.status();
     let body = Limited::new(answer.into_body(), MAX_BODY_BYTES).collect();

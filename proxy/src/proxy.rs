@@ -1,4 +1,4 @@
-//! The proxy from start to stop.
+//! Starts and stops the proxy, and accepts connections.
 
 use std::io;
 use std::net::SocketAddr;
@@ -29,52 +29,52 @@ use crate::stats::Stats;
 use crate::token::Tokens;
 use crate::upstream::{Upstream, dial_config};
 
-/// Between two tries to take a connection when the system has no room.
+/// Delay after a failed `accept`, for example when file descriptors run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// How often a proxy without a certificate authority looks for one.
 const LOOK_AGAIN: Duration = Duration::from_secs(2);
-/// How long connections may take to end when the proxy stops.
+/// How long shutdown waits for connections to close.
 const FAREWELL: Duration = Duration::from_secs(2);
 
-/// Why the proxy does not start. Nothing of it is left running.
+/// Why the proxy failed to start. Nothing is left running.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The address cannot be had: another program listens there, or it is not this host's.
+    /// Binding failed: the address is in use or is not local.
     #[error(
         "cannot listen on {addr} for clients of the proxy; give another address with --proxy, or `--proxy off`"
     )]
     Bind {
-        /// Where.
+        /// The listen address.
         addr: SocketAddr,
-        /// Why.
+        /// The cause.
         #[source]
         source: io::Error,
     },
-    /// The certificate authority is there but cannot be used.
+    /// The certificate authority exists but is unusable.
     #[error(transparent)]
     Ca(#[from] CaError),
-    /// Upstreams cannot be judged.
+    /// The trust roots for upstreams cannot be loaded.
     #[error(transparent)]
     Trust(#[from] TrustError),
-    /// The proxy on the way to the upstreams is not one that can be used.
+    /// The upstream proxy URL is unusable.
     #[error(transparent)]
     UpstreamProxy(#[from] UnusableProxy),
-    /// The default upstream of the mirror mode is not one that can be used.
+    /// The mirror's default upstream URL is unusable.
     #[error("the mirror's upstream must be an http:// or https:// URL with a host")]
     MirrorUpstream,
 }
 
-/// A proxy that runs. Dropping it ends it at once.
+/// A running proxy. Dropping it stops it immediately.
 #[derive(Debug)]
 pub struct Proxy {
     shared: Arc<Shared>,
     addr: SocketAddr,
 }
 
-/// What every connection may use.
+/// State shared by all connections.
 pub(crate) struct Shared {
     pub(crate) node: Handle,
-    /// In whose name the node is asked.
+    /// The identity used for requests to the node.
     pub(crate) caller: Caller,
     pub(crate) listen: SocketAddr,
     pub(crate) upstream: Upstream,
@@ -88,7 +88,7 @@ pub(crate) struct Shared {
     pub(crate) patience: Patience,
     pub(crate) mirror: Origin,
     pub(crate) stats: Arc<Stats>,
-    /// Places for connections: of clients, and of what they are joined to.
+    /// Permits for client connections and tunnels.
     room: Arc<Semaphore>,
     leaves: Mutex<Certificates>,
     tasks: TaskTracker,
@@ -103,7 +103,7 @@ impl std::fmt::Debug for Shared {
     }
 }
 
-/// The certificate authority, once there is one.
+/// The certificate authority, loaded as soon as it exists.
 struct Certificates {
     data: PathBuf,
     provider: Arc<CryptoProvider>,
@@ -127,7 +127,7 @@ fn mirror(config: &Config) -> Result<Origin, StartError> {
 }
 
 impl Proxy {
-    /// What in these settings would stop a proxy, as far as it can be told without listening.
+    /// Validates the upstream URLs in `config` without listening.
     ///
     /// # Errors
     /// See [`StartError`].
@@ -197,16 +197,16 @@ impl Proxy {
         })
     }
 
-    /// Where it listens.
+    /// Returns the listen address.
     pub const fn addr(&self) -> SocketAddr {
         self.addr
     }
 
-    /// Stops, cutting what is under way after a short while.
+    /// Cancels all connections and waits briefly for them to close.
     pub async fn stop(self) {
         self.shared.stop.cancel();
         self.shared.tasks.close();
-        // What does not end in time is dropped with the runtime.
+        // Tasks that outlast the timeout are dropped with the runtime.
         let _ = tokio::time::timeout(FAREWELL, self.shared.tasks.wait()).await;
     }
 }
@@ -218,7 +218,7 @@ impl Drop for Proxy {
 }
 
 impl Shared {
-    /// A place for one more connection; `None`, and counted, if there is none.
+    /// Takes a connection permit. At the limit, counts a refusal and returns `None`.
     pub(crate) fn place(&self) -> Option<OwnedSemaphorePermit> {
         let place = Arc::clone(&self.room).try_acquire_owned().ok();
         if place.is_none() {
@@ -227,7 +227,7 @@ impl Shared {
         place
     }
 
-    /// Runs work beside a connection, until it ends or the proxy stops.
+    /// Spawns a task that is cancelled when the proxy stops.
     pub(crate) fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
         let stop = self.stop.clone();
         self.tasks.spawn(async move {
@@ -235,7 +235,7 @@ impl Shared {
         });
     }
 
-    /// The certificates to show, if there is an authority to sign them.
+    /// Returns the cache of host certificates, if a certificate authority exists.
     pub(crate) fn leaves(&self) -> Option<Arc<Leaves>> {
         let mut certificates = self.leaves.lock().unwrap_or_else(PoisonError::into_inner);
         if certificates.leaves.is_none() && certificates.looked.elapsed() >= LOOK_AGAIN {

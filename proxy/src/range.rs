@@ -1,20 +1,20 @@
-//! The part of a resource that a request asks for.
+//! Parses the `Range` request header.
 
 use hyper::header::{HeaderMap, RANGE};
 
-/// One range of bytes, as a client names it.
+/// A requested byte range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Wanted {
     /// Everything.
     All,
-    /// From a byte to another, both counted in, or to the end.
+    /// The first and the inclusive last offset; `None` means to the end.
     From(u64, Option<u64>),
-    /// The last so many bytes.
+    /// A suffix of this length.
     Last(u64),
 }
 
 impl Wanted {
-    /// What `headers` ask for; `None` if only the upstream can tell.
+    /// Parses `Range`. Returns `None` for invalid or multiple ranges, which are left to the upstream.
     pub(crate) fn of(headers: &HeaderMap) -> Option<Self> {
         let mut values = headers.get_all(RANGE).iter();
         let Some(value) = values.next() else {
@@ -39,7 +39,7 @@ impl Wanted {
         }
     }
 
-    /// First byte and the byte behind the last, of `length` bytes; `None` if there is no such part.
+    /// Returns the start and exclusive end within `length` bytes, or `None` if the range is unsatisfiable.
     pub(crate) fn within(self, length: u64) -> Option<(u64, u64)> {
         match self {
             Self::All => Some((0, length)),

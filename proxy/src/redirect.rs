@@ -1,4 +1,4 @@
-//! Following where an upstream sends, without what proves the client to another one.
+//! Follows redirects without leaking the client's credentials to other origins.
 
 use dfnode_node::source::{in_ascii, leave_origin};
 use hyper::header::{HOST, LOCATION};
@@ -12,18 +12,18 @@ use crate::proxy::Shared;
 use crate::relay;
 use crate::upstream::{UpstreamError, copy};
 
-/// Hops that an upstream may send us on.
+/// Maximum number of redirects followed.
 const MAX_REDIRECTS: usize = 5;
 
-/// What was answered in the end.
+/// The end of a redirect chain.
 pub(crate) struct Led {
-    /// The answer; a redirect if that cannot be followed.
+    /// The last response. It is a redirect if that could not be followed.
     pub(crate) answer: Response<Body>,
-    /// Whether another place gave it than the one that was asked.
+    /// Whether a redirect was followed.
     pub(crate) is_led: bool,
 }
 
-/// Sends a request without a body, and again to wherever it is sent. Each answer must come in time.
+/// Sends a request without a body and follows redirects. Each hop has a timeout.
 pub(crate) async fn send(
     shared: &Shared,
     origin: &Origin,
@@ -67,7 +67,7 @@ pub(crate) async fn send(
     })
 }
 
-/// Where an answer sends whoever asked for `url`.
+/// Returns the redirect target of a response from `url`.
 fn target(url: &Url, answer: &Response<Body>) -> Option<(Url, Origin)> {
     if !answer.status().is_redirection() {
         return None;

@@ -1,4 +1,4 @@
-//! Requests passed on as they are, and their answers: streamed both ways, nothing kept, nothing changed.
+//! Relays requests and responses unchanged, streaming both ways without caching.
 
 use hyper::header::{
     CONNECTION, CONTENT_LENGTH, HeaderMap, HeaderName, HeaderValue, PROXY_AUTHORIZATION, TE,
@@ -17,7 +17,7 @@ use crate::proxy::Shared;
 use crate::tunnel;
 use crate::upstream::UpstreamError;
 
-/// Headers that concern one connection only.
+/// Hop-by-hop headers.
 const HOP_BY_HOP: &[HeaderName] = &[
     CONNECTION,
     PROXY_AUTHORIZATION,
@@ -25,10 +25,10 @@ const HOP_BY_HOP: &[HeaderName] = &[
     TRANSFER_ENCODING,
     UPGRADE,
 ];
-/// Of those, the ones that have no constant.
+/// Hop-by-hop headers for which hyper has no constant.
 const HOP_BY_HOP_NAMES: &[&str] = &["keep-alive", "proxy-connection"];
 
-/// Passes a request on to `origin`, and its answer back.
+/// Relays a request to `origin` and returns the response.
 pub(crate) async fn relay(
     shared: &Shared,
     origin: &Origin,
@@ -51,7 +51,7 @@ pub(crate) async fn relay(
     }
 }
 
-/// Sends a request on; the answer is as it came, but for what concerned the connection.
+/// Forwards a request without its hop-by-hop headers and returns the response unchanged.
 pub(crate) async fn send(
     shared: &Shared,
     origin: &Origin,
@@ -79,7 +79,7 @@ pub(crate) async fn send(
     Ok(answer.map(body::incoming))
 }
 
-/// Asks `origin` in the name of a client while others wait for the answer too: it must come in time.
+/// Sends a request on a client's behalf, with a timeout because other clients may be waiting for the result.
 pub(crate) async fn ask(
     shared: &Shared,
     origin: &Origin,
@@ -94,8 +94,8 @@ pub(crate) async fn ask(
         .unwrap_or_else(|_| Err(UpstreamError::Silent(origin.authority.to_string())))
 }
 
-/// What the client is given; `client` is its connection and the place that a tunnel on it takes, if it wants one. The
-/// connection's own place ends with the request.
+/// Prepares the response for the client. For an upgrade, `client` holds the connection and a permit for the tunnel,
+/// because the connection's own permit is released with the request.
 fn finish(
     shared: &Shared,
     mut answer: Response<Body>,
@@ -115,15 +115,15 @@ fn finish(
         headers.extend(protocol.map(|protocol| (UPGRADE, protocol)));
         headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
     }
-    // The client's side has its own version of HTTP.
+    // The client's HTTP version is independent of the upstream's.
     *answer.version_mut() = Version::HTTP_11;
     answer
 }
 
-/// Removes what concerns one connection only.
+/// Removes hop-by-hop headers.
 pub(crate) fn strip(headers: &mut HeaderMap) {
     if headers.contains_key(TRANSFER_ENCODING) {
-        // The chunks say where the body ends, whatever length stands beside them (RFC 9112, section 6.3).
+        // Chunked framing overrides `Content-Length` (RFC 9112, section 6.3).
         headers.remove(CONTENT_LENGTH);
     }
     let named: Vec<HeaderName> = headers
@@ -141,7 +141,7 @@ pub(crate) fn strip(headers: &mut HeaderMap) {
     }
 }
 
-/// What the client wants to talk instead, if anything.
+/// Returns the protocol that the client wants to upgrade to, if any.
 pub(crate) fn protocol(headers: &HeaderMap) -> Option<HeaderValue> {
     let asks = headers
         .get_all(CONNECTION)

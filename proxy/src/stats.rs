@@ -1,10 +1,10 @@
-//! What the proxy counted since it started.
+//! The proxy's metrics.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use dfnode_node::MetricRow;
 
-/// A number that only grows.
+/// A monotonic counter.
 #[derive(Debug, Default)]
 pub(crate) struct Counter(AtomicU64);
 
@@ -18,7 +18,7 @@ impl Counter {
     }
 }
 
-/// Counters that every connection adds to.
+/// Counters shared by all connections.
 #[derive(Debug, Default)]
 pub(crate) struct Stats {
     pub(crate) connections: Counter,
@@ -38,7 +38,7 @@ pub(crate) struct Stats {
 }
 
 impl Stats {
-    /// The numbers of this moment, for the node's page.
+    /// Returns the current values for the node's metrics.
     pub(crate) fn rows(&self) -> Vec<MetricRow> {
         vec![
             (

@@ -1,4 +1,4 @@
-//! Requests for tokens: those that are alike at the same time share one answer, which is never kept.
+//! Coalesces identical concurrent token requests. Tokens are never cached.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
@@ -21,18 +21,18 @@ use crate::origin::{Authority, Origin, Scheme};
 use crate::proxy::Shared;
 use crate::relay;
 
-/// Places remembered that give tokens.
+/// Maximum number of token endpoints remembered.
 const MAX_REALMS: usize = 256;
-/// The longest form that is compared; a longer one goes its own way.
+/// Maximum size of a request body that is compared. Larger requests are relayed individually.
 const MAX_FORM_BYTES: usize = 16 * 1024;
-/// The longest answer that is shared; a longer one goes to whoever asked first.
+/// Maximum size of a shared response. A larger one goes only to the first requester.
 const MAX_TOKEN_BYTES: usize = 256 * 1024;
-/// The longest place that is remembered.
+/// Maximum length of a token endpoint's path.
 const MAX_PATH_BYTES: usize = 512;
-/// Headers that make no difference to a token.
+/// Headers that do not affect the token.
 const INDIFFERENT: &[HeaderName] = &[CONNECTION, TE, USER_AGENT];
 
-/// A token as it is shared.
+/// A buffered token response.
 #[derive(Debug, Clone)]
 struct Token {
     head: Arc<hyper::http::response::Parts>,
@@ -41,7 +41,7 @@ struct Token {
 
 type Awaited = watch::Receiver<Option<Token>>;
 
-/// Where tokens come from, and which are on their way.
+/// Known token endpoints (realms) and token requests in flight.
 #[derive(Debug)]
 pub(crate) struct Tokens {
     key: [u8; 32],
@@ -58,16 +58,16 @@ impl Tokens {
         }
     }
 
-    /// Whether tokens are given there.
+    /// Whether this is a known token endpoint.
     pub(crate) fn is_realm(&self, origin: &Origin, path: &str) -> bool {
         let place = (origin.clone(), path.to_owned());
         lock(&self.realms).contains(&place)
     }
 
-    /// Learns from the answer of a registry where its tokens come from.
+    /// Learns token endpoints from a registry's challenge and marks their hosts for interception.
     ///
-    /// Connections to there are opened as well, if it is a host of the same domain, or the registry is one that
-    /// somebody named: a registry that nobody knows shall not decide whose connections are opened.
+    /// The endpoint must be in the registry's domain unless the registry is listed, so that an unknown registry cannot
+    /// cause arbitrary hosts to be intercepted.
     pub(crate) fn learn(&self, hosts: &Hosts, from: &Origin, headers: &HeaderMap) {
         let values = headers.get_all(WWW_AUTHENTICATE).iter();
         for realm in values.filter_map(|value| realm_of(value.to_str().ok()?)) {
@@ -92,7 +92,7 @@ impl Tokens {
         }
     }
 
-    /// The name of a request: whatever could make its answer another one.
+    /// Hashes every part of a request that could affect its response.
     fn name(&self, origin: &Origin, request: &Request<Bytes>) -> [u8; 32] {
         let mut hasher = blake3::Hasher::new_keyed(&self.key);
         let mut field = |bytes: &[u8]| {
@@ -122,7 +122,7 @@ impl Tokens {
         *hasher.finalize().as_bytes()
     }
 
-    /// The answer on its way to an equal request; else this one is to bring it, for those who come meanwhile.
+    /// Joins an identical request in flight. If there is none, returns `Err` and the caller must fetch the token.
     fn join(&self, name: [u8; 32]) -> Result<Awaited, Bringer<'_>> {
         let mut on_their_way = lock(&self.on_their_way);
         if let Some(awaited) = on_their_way.get(&name) {
@@ -138,7 +138,7 @@ impl Tokens {
     }
 }
 
-/// Who fetches a token that others wait for. They are told nothing if it is dropped, and then fetch their own.
+/// The request that fetches a token for its waiters. If it is dropped without a result, they fetch their own.
 struct Bringer<'a> {
     tokens: &'a Tokens,
     name: [u8; 32],
@@ -151,7 +151,7 @@ impl Drop for Bringer<'_> {
     }
 }
 
-/// Answers a request for a token.
+/// Serves a token request.
 pub(crate) async fn serve(
     shared: &Arc<Shared>,
     origin: &Origin,
@@ -187,7 +187,7 @@ pub(crate) async fn serve(
     let (head, token) = match timeout(shared.patience.question, &mut fetching).await {
         Ok(fetched) => fetched,
         Err(_elapsed) => {
-            // Whoever waits for the same asks for itself.
+            // Release the waiters to send their own requests.
             bringer = None;
             fetching.await
         }
@@ -206,7 +206,7 @@ pub(crate) async fn serve(
     }
 }
 
-/// The upstream's own answer, read as far as it can be shared.
+/// Relays the request and buffers the response up to the size limit for sharing.
 async fn fetch(
     shared: &Shared,
     origin: &Origin,
@@ -219,7 +219,7 @@ async fn fetch(
 
 enum Gathered {
     All(Bytes),
-    /// It is too long, or broke: what came, and what follows.
+    /// The body is too long or failed. Holds the buffered bytes followed by the rest.
     More(Body),
 }
 
@@ -248,7 +248,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The place that a challenge names.
+/// Returns the realm URL of a Bearer challenge.
 pub(crate) fn realm_of(challenge: &str) -> Option<Url> {
     let (scheme, rest) = challenge.trim().split_once(' ')?;
     if !scheme.eq_ignore_ascii_case("bearer") {
@@ -259,7 +259,7 @@ pub(crate) fn realm_of(challenge: &str) -> Option<Url> {
     Url::parse(realm).ok()
 }
 
-/// Whether two hosts are of one domain.
+/// Whether two hosts belong to the same domain.
 pub(crate) fn are_kin(one: &Authority, two: &Authority) -> bool {
     let (one, two) = (one.host(), two.host());
     if one == two {
@@ -270,7 +270,7 @@ pub(crate) fn are_kin(one: &Authority, two: &Authority) -> bool {
         let labels: Vec<&str> = host.rsplitn(3, '.').collect();
         (!is_address && labels.len() == 3).then(|| format!("{}.{}", labels[1], labels[0]))
     };
-    // Of names as short as `a.b`, one may be the domain of the other.
+    // A two-label name such as `a.b` may be the other's parent domain.
     let is_below = |host: &str, domain: &str| {
         domain.contains('.')
             && host

@@ -13,13 +13,13 @@ use crate::origin::{Authority, Origin, Scheme};
 
 pub(crate) use dfnode_node::outbound::copy;
 
-/// How long the look-up of an upstream's name may take. Container engines wait fifteen seconds for a registry's first
-/// answer; within that, the connection and the handshake must have their time as well.
+/// DNS timeout for upstreams. Container engines wait 15 s for a registry's first response, which must also cover
+/// connecting and the handshake.
 const LOOKUP_LIMIT: Duration = Duration::from_secs(9);
-/// How long it may take to look the name up, to connect and to shake hands, for the same reason.
+/// Combined timeout for lookup, connect and handshake, for the same reason.
 const OPEN_LIMIT: Duration = Duration::from_secs(12);
 
-/// Why an upstream did not answer.
+/// Why an upstream request failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum UpstreamError {
     #[error(transparent)]
@@ -33,13 +33,13 @@ pub(crate) enum UpstreamError {
 }
 
 impl UpstreamError {
-    /// Whether the upstream answered, but not with TLS that this host accepts.
+    /// Whether the upstream was reached but TLS failed.
     pub(crate) const fn is_tls(&self) -> bool {
         matches!(self, Self::Http(HttpError::Tls(_)))
     }
 }
 
-/// How upstreams are reached.
+/// Returns the default dial settings for upstreams.
 pub(crate) fn dial_config() -> DialConfig {
     DialConfig {
         lookup_limit: LOOKUP_LIMIT,
@@ -47,7 +47,7 @@ pub(crate) fn dial_config() -> DialConfig {
     }
 }
 
-/// The way to every upstream. Clones share their connections.
+/// The HTTP client for all upstreams. Clones share their connections.
 #[derive(Debug, Clone)]
 pub(crate) struct Upstream {
     client: HttpClient,
@@ -60,18 +60,17 @@ impl Upstream {
         }
     }
 
-    /// The dialer behind it.
+    /// Returns the client's dialer.
     pub(crate) fn dialer(&self) -> &Dialer {
         self.client.dialer()
     }
 
-    /// What this proxy is called in `Via`.
+    /// Returns this proxy's `Via` name.
     pub(crate) fn name(&self) -> &str {
         self.dialer().name().unwrap_or_default()
     }
 
-    /// Whether `authority` can be reached and talks TLS with a certificate that is trusted. The connection waits for
-    /// the next request.
+    /// Checks that `authority` serves TLS with a trusted certificate, and pools the connection.
     pub(crate) async fn shake_hands(&self, authority: &Authority) -> Result<(), UpstreamError> {
         let origin = Origin {
             scheme: Scheme::Https,
@@ -91,7 +90,7 @@ impl Upstream {
     }
 }
 
-/// The head of a request, to be held while its body is on its way.
+/// Copies a request's head, for use after its body has been moved.
 pub(crate) fn head<B>(request: &Request<B>) -> Request<()> {
     copy(request).map(drop)
 }

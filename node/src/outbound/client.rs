@@ -1,4 +1,4 @@
-//! HTTP/1.1 requests, over connections that are kept for further ones.
+//! An HTTP/1.1 client with connection pooling.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -22,41 +22,41 @@ use super::pool::Pool;
 use super::socket::{Acknowledgement, Socket};
 use super::tls::{TlsError, TlsErrorKind, TlsTrust, tls_error};
 
-/// The longest head of an answer, and the most that is read at once.
+/// Maximum size of a response head, and of a single read.
 const MAX_HEAD_BYTES: usize = 256 * 1024;
-/// The most headers of an answer.
+/// Maximum number of response headers.
 const MAX_HEADERS: usize = 1000;
 /// How soon the server's host must acknowledge a request on a new connection.
 const NEW_ACKNOWLEDGED: Duration = Duration::from_secs(5);
-/// The same on a connection that was kept, which is more often dead, and easily replaced.
+/// The same for a pooled connection, which is more likely to be dead and is cheap to replace.
 const KEPT_ACKNOWLEDGED: Duration = Duration::from_secs(2);
 
-/// What may go wrong while a body is sent.
+/// An error while streaming a body.
 pub type BodyError = Box<dyn Error + Send + Sync>;
 /// The body of a request.
 pub type Body = UnsyncBoxBody<Bytes, BodyError>;
 
-/// Why a server did not answer.
+/// Why a request got no response.
 #[derive(Debug, thiserror::Error)]
 pub enum HttpError {
-    /// The request's URI is not absolute, or not of http or https.
+    /// The request's URI is not an absolute http or https URI.
     #[error("the request names no host that can be asked")]
     NoHost,
-    /// There is no connection.
+    /// Connecting failed.
     #[error(transparent)]
     Dial(#[from] DialError),
-    /// The connection cannot be encrypted.
+    /// The TLS handshake failed.
     #[error(transparent)]
     Tls(#[from] TlsError),
     /// The server asks its clients for certificates, and this host has none.
     #[error("{0} asks its clients for certificates")]
     WantsCertificate(Authority),
-    /// The connection broke before the answer began.
+    /// The connection broke before the response began.
     #[error("{host} does not answer: {cause}")]
     Broken {
-        /// Who was asked.
+        /// The server's host and port.
         host: String,
-        /// What happened.
+        /// The root cause.
         cause: String,
     },
 }
@@ -74,7 +74,7 @@ struct Shared {
     pool: Pool,
 }
 
-/// A connection that takes requests.
+/// An established HTTP connection.
 #[derive(Debug)]
 pub(super) struct Connection {
     requests: SendRequest<Body>,
@@ -83,7 +83,7 @@ pub(super) struct Connection {
 }
 
 impl HttpClient {
-    /// A client without connections.
+    /// Creates a client with an empty pool.
     pub fn new(dialer: Arc<Dialer>, trust: TlsTrust) -> Self {
         Self {
             shared: Arc::new(Shared {
@@ -94,13 +94,13 @@ impl HttpClient {
         }
     }
 
-    /// The dialer behind it.
+    /// Returns the client's dialer.
     pub fn dialer(&self) -> &Dialer {
         &self.shared.dialer
     }
 
-    /// Opens a connection to `origin`, which waits for the next request. A server that asks for a client certificate is an
-    /// error: a proxy cannot show that of its client.
+    /// Connects to `origin` and pools the connection. Fails if the server asks for a client certificate, because a
+    /// proxy cannot present its client's.
     ///
     /// # Errors
     /// See [`HttpError`].
@@ -114,10 +114,10 @@ impl HttpClient {
         Ok(())
     }
 
-    /// Sends a request whose URI is absolute, and returns the answer once its head is here.
+    /// Sends a request with an absolute URI and returns when the response head arrives.
     ///
-    /// A server may close a kept connection at any time, and a firewall may forget it. Then the request begins again, once,
-    /// on a new connection, unless the server may have acted on it. Silence alone is no reason: servers may think.
+    /// A server may close a pooled connection at any time, and a firewall may drop its state. The request is then
+    /// retried once on a new connection, unless the server may have acted on it. A slow response causes no retry.
     ///
     /// # Errors
     /// See [`HttpError`].
@@ -138,7 +138,7 @@ impl HttpClient {
                     *request.uri_mut() = uri;
                 }
             }
-            // What ended this one ends the others as well: a restart, or another host behind the name.
+            // The likely causes, a server restart or a DNS change, affect the other pooled connections too.
             self.shared.pool.clear(&origin);
             self.shared.dialer.forget(&origin.authority);
         }
@@ -149,7 +149,7 @@ impl HttpClient {
         Ok(answer)
     }
 
-    /// Adds to the error of a server that refused every safe cipher suite what the server offers instead.
+    /// If the server refused every safe cipher suite, adds what it offers instead to the error.
     ///
     /// This opens one more connection to the server.
     pub async fn explain(&self, mut error: HttpError) -> HttpError {
@@ -162,7 +162,7 @@ impl HttpClient {
         error
     }
 
-    /// What ended a request. With TLS 1.3 a server may refuse a client only after the handshake.
+    /// Classifies a request error. With TLS 1.3, a server's rejection can arrive after the handshake.
     fn broken(&self, origin: &Origin, error: &hyper::Error) -> HttpError {
         let io = error.source().and_then(<dyn Error>::downcast_ref);
         match io.and_then(tls_error) {
@@ -198,7 +198,7 @@ impl HttpClient {
     }
 }
 
-/// Begins to speak HTTP on a connection.
+/// Starts HTTP/1.1 on a stream.
 async fn start(
     origin: &Origin,
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
@@ -206,19 +206,19 @@ async fn start(
     let started = Builder::new()
         .max_buf_size(MAX_HEAD_BYTES)
         .max_headers(MAX_HEADERS)
-        // Old servers write both, and browsers read them.
+        // Old servers send both, and browsers accept them.
         .allow_spaces_after_header_name_in_responses(true)
         .allow_obsolete_multiline_headers_in_responses(true)
         .handshake(TokioIo::new(stream))
         .await;
     let (requests, connection) = started.map_err(|error| broken(origin, &error))?;
-    // Errors reach the request that waits for an answer.
+    // Connection errors are reported through the pending request.
     tokio::spawn(connection.with_upgrades());
     Ok(requests)
 }
 
 impl Connection {
-    /// Sends a request whose URI is absolute. If nothing of it was sent, it comes back with the error.
+    /// Sends a request with an absolute URI. The error includes the request if none of it was sent.
     async fn ask(
         &mut self,
         mut request: Request<Body>,
@@ -237,7 +237,7 @@ impl Connection {
             }
             None => *request.uri_mut() = path_of(request.uri()),
         }
-        // Of a long body, the server may take the rest later.
+        // Requests with a body get no deadline, because the server may read the body slowly.
         if request.body().is_end_stream() {
             self.acknowledgement.expect_within(acknowledged);
         }
@@ -248,7 +248,7 @@ impl Connection {
         })
     }
 
-    /// Waits until the last answer has been read to its end; false if the connection ended with it.
+    /// Waits until the last response is fully read. Returns whether the connection is still open.
     pub(super) async fn is_done(&mut self) -> bool {
         self.requests.ready().await.is_ok()
     }
@@ -258,7 +258,7 @@ impl Connection {
     }
 }
 
-/// What `Host` says to the server of an absolute URI.
+/// Returns the `Host` header for an absolute URI.
 fn host_header(uri: &Uri) -> Option<HeaderValue> {
     let authority = uri.authority()?.as_str();
     let host = authority.rsplit('@').next()?;
@@ -270,12 +270,12 @@ fn path_of(uri: &Uri) -> Uri {
     path.map_or_else(Uri::default, Uri::from)
 }
 
-/// Whether a request may reach the server twice.
+/// Whether it is safe to send a request twice.
 fn is_repeatable(request: &Request<Body>) -> bool {
     request.method().is_safe() && request.body().is_end_stream()
 }
 
-/// The head of a request once more.
+/// Copies a request's method, URI and headers. The copy has an empty body.
 pub fn copy<B>(request: &Request<B>) -> Request<Body> {
     let empty = Empty::new().map_err(|never| match never {});
     let mut again = Request::new(empty.boxed_unsync());

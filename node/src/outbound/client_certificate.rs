@@ -1,7 +1,7 @@
-//! Finds out whether a server asks its clients for certificates.
+//! Detects whether a server asks for client certificates.
 //!
-//! A client's certificate proves something to the upstream alone, within its own TLS connection. A proxy that opens the
-//! connection cannot pass that on, so such a server has to be reached through a tunnel.
+//! A client certificate authenticates only the TLS connection in which it is presented. An intercepting proxy cannot
+//! forward it, so such a server must be reached through a tunnel.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,7 +15,7 @@ use rustls::sign::CertifiedKey;
 pub(super) struct CertificateRequest(AtomicBool);
 
 impl CertificateRequest {
-    /// A configuration for one handshake that notes the request here.
+    /// Returns a configuration for one handshake that records a certificate request in `self`.
     ///
     /// Sessions are not resumed, because a server asks for a certificate only in a full handshake.
     pub(super) fn watch(self: &Arc<Self>, config: &ClientConfig) -> Arc<ClientConfig> {
@@ -31,7 +31,7 @@ impl CertificateRequest {
 }
 
 impl ResolvesClientCert for CertificateRequest {
-    /// Called for each `CertificateRequest`. The answer is that there is no certificate.
+    /// Records the `CertificateRequest` and offers no certificate.
     fn resolve(
         &self,
         _root_hint_subjects: &[&[u8]],

@@ -1,4 +1,4 @@
-//! Connections to other hosts: direct, or through the upstream proxy that leads there.
+//! Outgoing TCP connections, direct or through an upstream proxy.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -17,23 +17,23 @@ use super::lookup::{self, LookupError, Names};
 use super::origin::{Authority, Origin, Scheme};
 use super::socket::keep_alive;
 
-/// Addresses of one name that are tried.
+/// Maximum number of addresses tried per name.
 const MAX_ADDRESSES: usize = 8;
-/// Between the beginnings of two tries.
+/// Delay between the starts of two connection attempts.
 const STAGGER: Duration = Duration::from_millis(250);
 
-/// How connections are made.
+/// Settings for outgoing connections.
 #[derive(Debug, Clone)]
 pub struct DialConfig {
-    /// An HTTP proxy that leads to other hosts.
+    /// The upstream HTTP proxy.
     pub proxy: Option<Url>,
     /// Hosts that are reached without that proxy.
     pub direct: Vec<HostPattern>,
-    /// Where this process itself listens as a proxy, and what it is called in `Via`.
+    /// The listen address and `Via` name of this process's own proxy, for loop detection.
     pub own: Option<(SocketAddr, String)>,
-    /// The most that the look-up of a name may take, if that is less than the resolver's settings ask for.
+    /// Upper bound on the DNS timeout, which otherwise follows the resolver's settings.
     pub lookup_limit: Duration,
-    /// How long it may take to connect, once the addresses are known. Default: 5 s.
+    /// Connect timeout, excluding the DNS lookup. Default: 5 s.
     pub connect_limit: Duration,
 }
 
@@ -49,27 +49,27 @@ impl Default for DialConfig {
     }
 }
 
-/// Why there is no connection.
+/// Why connecting failed.
 #[derive(Debug, thiserror::Error)]
 pub enum DialError {
-    /// The name has no address, as far as can be told.
+    /// The DNS lookup failed.
     #[error("cannot find {0}: {1}")]
     Unknown(String, #[source] LookupError),
-    /// None of its addresses took the connection.
+    /// No address accepted the connection.
     #[error("cannot reach {0}: {1}")]
     Refused(String, #[source] io::Error),
-    /// None of its addresses answered.
+    /// The attempt timed out.
     #[error("cannot reach {0}: no answer within {1:?}")]
     Silent(String, Duration),
-    /// This process would be its own client.
+    /// The address is this process's own proxy.
     #[error("{0} leads back to this proxy")]
     Loop(String),
-    /// The upstream proxy does not connect to the host.
+    /// The upstream proxy did not open a tunnel to the host.
     #[error("the proxy on the way to {0} says: {1}")]
     Proxy(String, String),
 }
 
-/// Makes connections.
+/// Opens TCP connections.
 #[derive(Debug)]
 pub struct Dialer {
     config: DialConfig,
@@ -84,16 +84,18 @@ pub(super) struct Dialed {
     pub(super) forwarding: Option<Forwarding>,
 }
 
-/// A proxy at the other end of a connection that forwards each request by its whole URL.
+/// Marks a connection to a forward proxy, which expects absolute URLs in requests.
 #[derive(Debug)]
 pub(super) struct Forwarding {
-    /// What `Proxy-Authorization` says.
+    /// The `Proxy-Authorization` value.
     pub(super) login: Option<HeaderValue>,
 }
 
 impl Dialer {
+    /// Creates a dialer.
+    ///
     /// # Errors
-    /// If the proxy of `config` is none that can be used.
+    /// If the proxy URL in `config` is unusable.
     pub fn new(config: DialConfig) -> Result<Self, UnusableProxy> {
         Ok(Self {
             proxy: config.proxy.as_ref().map(HttpProxy::new).transpose()?,
@@ -102,7 +104,7 @@ impl Dialer {
         })
     }
 
-    /// What this process is called as a proxy.
+    /// Returns the `Via` name of this process's proxy.
     pub fn name(&self) -> Option<&str> {
         self.config.own.as_ref().map(|(_, name)| name.as_str())
     }
@@ -111,7 +113,7 @@ impl Dialer {
         self.config.connect_limit
     }
 
-    /// A connection on which `authority` sees every byte as it is written.
+    /// Opens a raw byte stream to `authority`, through a CONNECT tunnel if an upstream proxy applies.
     ///
     /// # Errors
     /// See [`DialError`].
@@ -127,8 +129,8 @@ impl Dialer {
         }
     }
 
-    /// A connection for requests to `origin`. A proxy passes plain HTTP on request by request: many refuse to connect
-    /// their clients to anything but port 443.
+    /// Opens a connection for requests to `origin`. An upstream proxy forwards plain HTTP request by request, because
+    /// many allow CONNECT only to port 443.
     pub(super) async fn dial_origin(&self, origin: &Origin) -> Result<Dialed, DialError> {
         let proxy = self.proxy_for(&origin.authority);
         let (stream, forwarding) = match proxy.filter(|_| origin.scheme == Scheme::Http) {
@@ -143,7 +145,7 @@ impl Dialer {
         Ok(Dialed { stream, forwarding })
     }
 
-    /// Where a connection to `authority` may lead; `None` if only a proxy knows, or nobody within `limit`.
+    /// Resolves `authority`. Returns `None` if it is reached through a proxy, or the lookup fails or exceeds `limit`.
     pub async fn addresses(&self, authority: &Authority, limit: Duration) -> Option<Vec<IpAddr>> {
         if self.proxy_for(authority).is_some() {
             return None;
@@ -152,7 +154,7 @@ impl Dialer {
         Some(found.iter().map(SocketAddr::ip).collect())
     }
 
-    /// Has the next connection to `authority` look its name up anew.
+    /// Drops the cached DNS result for `authority`.
     pub(super) fn forget(&self, authority: &Authority) {
         self.names.forget(authority.host());
     }
@@ -214,7 +216,7 @@ impl Dialer {
         Err(DialError::Refused(authority.to_string(), last))
     }
 
-    /// Whether a connection ends at this very listener.
+    /// Whether `stream` is connected to this process's own proxy.
     fn is_own(&self, stream: &TcpStream) -> bool {
         let Some((own, _)) = &self.config.own else {
             return false;
@@ -241,7 +243,7 @@ mod tests {
         let port = listener.local_addr().unwrap().port();
         let dialer = Dialer::new(DialConfig::default()).unwrap();
         let authority = Authority::parse(&format!("two.example:{port}"), None).unwrap();
-        // Nobody listens at the first.
+        // Nothing listens on the first address.
         let found = ["127.0.0.2:0", "127.0.0.1:0"].map(|address| address.parse().unwrap());
         let stream = dialer.connect(&authority, &found).await.unwrap();
         assert_eq!(stream.peer_addr().unwrap(), listener.local_addr().unwrap());

@@ -9,7 +9,8 @@ use tracing::debug;
 
 use super::origin::{Authority, Scheme};
 
-/// Where docker, podman and containerd look: each has a folder named `HOST:PORT`, or `HOST` for the usual port.
+/// Certificate directories of docker, podman and containerd. Subdirectories are named `HOST:PORT`, or `HOST` for the
+/// default port.
 const FOLDERS: &[&str] = &[
     "/etc/docker/certs.d",
     "/etc/containers/certs.d",
@@ -31,7 +32,7 @@ fn read(folder: &Path, authority: &Authority) -> Vec<CertificateDer<'static>> {
             continue;
         };
         let files = files.flatten().map(|file| file.path());
-        // Engines take files with other endings for keys and certificates of clients.
+        // Engines use other extensions for client keys and certificates.
         for file in files.filter(|file| file.extension().is_some_and(|end| end == "crt")) {
             match CertificateDer::pem_file_iter(&file)
                 .and_then(Iterator::collect::<Result<Vec<_>, _>>)

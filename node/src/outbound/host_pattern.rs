@@ -1,4 +1,4 @@
-//! Patterns that name hosts in settings.
+//! Host patterns for the configuration.
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::origin::Authority;
 
-/// Hosts by name: `registry.example`, `registry.example:5000`, or `.example` for all hosts below that name.
+/// Matches hosts: `registry.example`, `registry.example:5000`, or `.example` for a domain and its subdomains.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct HostPattern {
@@ -15,13 +15,13 @@ pub struct HostPattern {
     port: Option<u16>,
 }
 
-/// Not a host.
+/// The text is not a valid host pattern.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("`{0}` is no host; write for example registry.example, registry.example:5000 or .example")]
 pub struct ParseHostError(String);
 
 impl HostPattern {
-    /// Whether `authority` is one of them. Without a port, every port is meant.
+    /// Whether `authority` matches. A pattern without a port matches every port.
     pub fn matches(&self, authority: &Authority) -> bool {
         let host = authority.host();
         let is_host = match self.host.strip_prefix('.') {
@@ -46,10 +46,10 @@ impl FromStr for HostPattern {
             Some(rest) => (".", rest),
             None => ("", text),
         };
-        // Port 0 stands for none: nobody listens there.
+        // Port 0 means "no port", since no server can listen on it.
         let authority = Authority::parse(rest, Some(0)).ok_or_else(wrong)?;
         if !dot.is_empty() && authority.host().contains(':') {
-            // Nothing is below an address.
+            // An IPv6 address has no subdomains.
             return Err(wrong());
         }
         Ok(Self {

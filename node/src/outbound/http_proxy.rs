@@ -1,4 +1,4 @@
-//! An upstream proxy on the way to other hosts.
+//! The client side of an upstream HTTP proxy.
 
 use hyper::header::HeaderValue;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -7,19 +7,19 @@ use url::Url;
 
 use super::origin::{Authority, Origin, Scheme};
 
-/// The longest answer of a proxy to our CONNECT.
+/// Maximum size of a proxy's response to CONNECT.
 const MAX_REPLY_BYTES: usize = 16 * 1024;
 
-/// The URL names no proxy that can be used.
+/// The proxy URL is not an http URL with a host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the upstream proxy must be an http:// URL with a host")]
 pub struct UnusableProxy;
 
-/// A proxy that is spoken to over HTTP.
+/// An upstream HTTP proxy.
 #[derive(Debug)]
 pub(super) struct HttpProxy {
     pub(super) authority: Authority,
-    /// What `Proxy-Authorization` says.
+    /// The `Proxy-Authorization` value.
     pub(super) login: Option<HeaderValue>,
 }
 
@@ -36,8 +36,8 @@ impl HttpProxy {
         })
     }
 
-    /// Has the proxy connect `stream` to `authority`; else says what it answered. `name` is what this host is called in
-    /// `Via`, if it is a proxy itself.
+    /// Sends CONNECT for `authority` on `stream`. If the proxy refuses, the error is its status line. `name` is this
+    /// host's `Via` name, if it acts as a proxy itself.
     pub(super) async fn open_tunnel(
         &self,
         mut stream: TcpStream,
@@ -57,7 +57,7 @@ impl HttpProxy {
         let written = stream.write_all(&request).await;
         written.map_err(|error| error.to_string())?;
         let mut reply = Vec::new();
-        // Byte by byte: what follows the empty line is not ours to read.
+        // Read byte by byte, because everything after the empty line belongs to the tunnel.
         while !reply.ends_with(b"\r\n\r\n") {
             let byte = stream.read_u8().await;
             reply.push(byte.map_err(|error| error.to_string())?);
@@ -76,7 +76,7 @@ impl HttpProxy {
     }
 }
 
-/// User and password of a URL as a proxy wants them.
+/// Encodes a URL's user and password for Basic authentication.
 pub fn basic(url: &Url) -> String {
     let decoded = |text: &str| {
         let mut bytes = Vec::with_capacity(text.len());
@@ -84,7 +84,7 @@ pub fn basic(url: &Url) -> String {
         while let Some((first, others)) = rest.split_first() {
             let code = others
                 .get(..2)
-                // A sign would be read as part of a number.
+                // `from_str_radix` would accept a leading `+`.
                 .filter(|digits| digits.iter().all(u8::is_ascii_hexdigit))
                 .and_then(|digits| std::str::from_utf8(digits).ok())
                 .and_then(|digits| u8::from_str_radix(digits, 16).ok())

@@ -1,7 +1,7 @@
-//! Addresses of names, from the system's resolver.
+//! DNS lookups through the system resolver.
 //!
-//! The resolver asks the next name server only after seconds of silence (resolv.conf(5)), so a look-up has a time limit
-//! of its own, apart from the connection's.
+//! The resolver waits seconds before it tries the next name server (resolv.conf(5)), so lookups have their own timeout,
+//! separate from the connect timeout.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -15,33 +15,32 @@ use tokio::net::lookup_host;
 use tokio::time::{Instant, timeout};
 
 const RESOLVER_SETTINGS: &str = "/etc/resolv.conf";
-/// How long the resolver waits for a name server, and how often it asks all of them, if its settings do not say.
+/// The resolver's defaults for `timeout` (seconds) and `attempts`.
 const USUAL_TIMEOUT: u32 = 5;
 const USUAL_ATTEMPTS: u32 = 2;
-/// The most that its settings can say.
+/// The resolver's upper bounds for those options.
 const MAX_TIMEOUT: u32 = 30;
 const MAX_ATTEMPTS: u32 = 5;
-/// How long a look-up may take, whatever the resolver's settings say.
+/// Bounds on the lookup timeout, regardless of the resolver's settings.
 const SHORTEST_LIMIT: Duration = Duration::from_secs(5);
 const LONGEST_LIMIT: Duration = Duration::from_secs(30);
 
-/// Addresses taken from one name.
+/// Maximum number of addresses used per name.
 const MAX_ADDRESSES: usize = 256;
-/// Look-ups that are under way or kept.
+/// Maximum number of pending or cached lookups.
 const MAX_NAMES: usize = 1024;
-/// An answer that took so long is kept: to look the name up again would take as long. Any other is looked up anew each
-/// time, so that changes count at once.
+/// Lookups that take at least this long are cached. Faster ones are not, so that DNS changes apply immediately.
 const SLOW: Duration = Duration::from_secs(1);
-/// How long a slow answer is kept.
+/// How long a slow lookup is cached.
 const KEPT: Duration = Duration::from_secs(30);
 
-/// How long the system's resolver may take for one name, by its own settings.
+/// Returns the lookup timeout implied by the system resolver's settings.
 pub fn time_limit() -> Duration {
     let settings = fs::read_to_string(RESOLVER_SETTINGS).unwrap_or_default();
     limit_of(&settings)
 }
 
-/// The time in which the resolver asks each name server as often as `settings` say, for each name that it tries.
+/// Returns the time that the resolver needs for all attempts on all search domains in `settings`.
 fn limit_of(settings: &str) -> Duration {
     let (mut seconds, mut attempts, mut domains) = (USUAL_TIMEOUT, USUAL_ATTEMPTS, 0);
     for line in settings.lines() {
@@ -67,31 +66,29 @@ fn limit_of(settings: &str) -> Duration {
     Duration::from_secs(limit.into()).clamp(SHORTEST_LIMIT, LONGEST_LIMIT)
 }
 
-/// Why a name has no address; words for the user.
+/// Why a lookup failed. The message is shown to users.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum LookupError {
-    /// The resolver answered that there is none, or that it does not know.
+    /// The resolver returned an error.
     #[error("{0}")]
     Failed(String),
-    /// It did not answer.
+    /// The lookup timed out.
     #[error("no name server answered within {0:?}")]
     Silent(Duration),
 }
 
-/// Ports are 0.
+/// Resolved addresses, all with port 0.
 type Addresses = Arc<[SocketAddr]>;
 type Lookup = Shared<BoxFuture<'static, Result<Addresses, LookupError>>>;
 
-/// Looks names up. Callers who want the same name at the same time share one look-up, and a slow answer is kept for a
-/// while.
+/// Resolves names. Concurrent callers share one lookup per name, and slow lookups are cached briefly.
 #[derive(Debug, Default, Clone)]
 pub struct Names {
     begun: Arc<Mutex<BTreeMap<String, (Instant, Lookup)>>>,
 }
 
 impl Names {
-    /// The addresses of `host`, which may be one itself. A look-up that takes longer than `limit` goes on for later
-    /// callers.
+    /// Resolves `host`, which may be an IP address. A lookup that exceeds `limit` keeps running for later callers.
     ///
     /// # Errors
     /// See [`LookupError`].
@@ -103,7 +100,7 @@ impl Names {
         found.unwrap_or(Err(LookupError::Silent(limit)))
     }
 
-    /// Has the next caller look `host` up anew: nobody was reached where the last answer led.
+    /// Drops the cached result for `host`. Call this when its addresses are unreachable.
     pub fn forget(&self, host: &str) {
         self.lock().remove(host);
     }

@@ -1,11 +1,10 @@
-//! HTTP connections from this host to sources and registries, for the node and its proxy.
+//! Outgoing HTTP connections to sources and registries, for the node and its proxy.
 //!
-//! - [`HttpClient`] sends requests and keeps connections for further ones; a request that meets a dead connection
-//!   begins again on a new one.
-//! - [`Dialer`] finds the address of a name (`lookup`) and connects to it, through an upstream proxy if there is one.
-//! - `socket` notices when nobody acknowledges a request.
-//! - `trust` decides whose certificates are accepted; `engine_certificates` adds those that container engines trust for
-//!   one registry; `old_tls` finds out what a server offers that refuses all that TLS 1.2 and 1.3 consider safe.
+//! - [`HttpClient`] sends requests over pooled connections, and retries on a new connection if a pooled one is dead.
+//! - [`Dialer`] resolves a name (`lookup`) and connects, through an upstream proxy if there is one.
+//! - `socket` detects requests that TCP never acknowledges.
+//! - `trust` verifies server certificates; `engine_certificates` adds those that container engines trust per registry.
+//! - `old_tls` diagnoses servers that reject all safe TLS 1.2 and 1.3 parameters.
 
 mod client;
 mod client_certificate;

@@ -1,7 +1,7 @@
-//! What a server offers that refuses everything this host considers safe.
+//! Diagnoses servers that reject all safe TLS parameters.
 //!
-//! Such a server says no more than "handshake failure". Asked once more for all that TLS was before 1.3, it shows what it
-//! has: its version, its cipher suite, and its certificate.
+//! Such a server only reports "handshake failure". A second `ClientHello` with legacy versions and cipher suites makes
+//! it reveal its version, cipher suite and certificate.
 
 use std::time::Duration;
 
@@ -15,11 +15,11 @@ use super::origin::Authority;
 use super::tls::NO_CERTIFICATE;
 use crate::ambient;
 
-/// How long the server may take.
+/// Timeout for the whole diagnosis.
 const LIMIT: Duration = Duration::from_secs(3);
-/// The most that is read of its answer.
+/// Maximum number of handshake bytes read.
 const MAX_ANSWER_BYTES: usize = 64 * 1024;
-/// The longest part of one record.
+/// Maximum payload of a TLS record.
 const MAX_RECORD_BYTES: usize = 1 << 14;
 
 const HANDSHAKE: u8 = 22;
@@ -29,7 +29,7 @@ const KEY_EXCHANGE: u8 = 12;
 const CERTIFICATE_REQUEST: u8 = 13;
 const HELLO_DONE: u8 = 14;
 
-/// The cipher suites that this host speaks, then others, the better ones first.
+/// Supported cipher suites, then legacy ones, each in order of preference.
 const SAFE_SUITES: &[u16] = &[0xc02b, 0xc02f, 0xc02c, 0xc030, 0xcca9, 0xcca8];
 const OLD_SUITES: &[(u16, &str)] = &[
     (0x009e, "DHE_RSA_WITH_AES_128_GCM_SHA256"),
@@ -63,7 +63,7 @@ const SIGNATURES: &[u16] = &[
     0x0804, 0x0805, 0x0806, 0x0401, 0x0501, 0x0601, 0x0403, 0x0503, 0x0603, 0x0201, 0x0203,
 ];
 
-/// What a server showed of itself.
+/// The parameters that the server chose.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Offer {
     version: u16,
@@ -73,7 +73,7 @@ struct Offer {
     wants_certificate: bool,
 }
 
-/// Asks `host` what it offers, and says in words for the user why that is not enough; `None` if it does not tell.
+/// Probes `host` and explains to the user why its TLS is unsupported. Returns `None` if the probe is inconclusive.
 pub(super) async fn explain(dialer: &Dialer, host: &Authority) -> Option<String> {
     let answer = timeout(LIMIT, ask(dialer, host)).await.ok()??;
     read_offer(&answer)?.explain()
@@ -83,7 +83,7 @@ async fn ask(dialer: &Dialer, host: &Authority) -> Option<Vec<u8>> {
     let mut stream = dialer.dial(host).await.ok()?;
     stream.write_all(&client_hello(host.host())).await.ok()?;
     let mut answer = Vec::new();
-    // Handshake messages may be cut into records in any way.
+    // Handshake messages may be split across records at any point.
     loop {
         let mut head = [0; 5];
         if stream.read_exact(&mut head).await.is_err() || head[0] != HANDSHAKE {
@@ -137,7 +137,7 @@ impl Offer {
     }
 }
 
-/// Reads handshake messages; `None` if there is no answer to a hello among them.
+/// Parses handshake messages. Returns `None` without a valid `ServerHello`.
 fn read_offer(answer: &[u8]) -> Option<Offer> {
     let mut offer = None;
     for (kind, body) in messages(answer) {
@@ -152,7 +152,7 @@ fn read_offer(answer: &[u8]) -> Option<Offer> {
                 });
             }
             (CERTIFICATE, Some(offer)) => {
-                // Lengths of all and of the first, in three bytes each.
+                // Skip the lengths of the chain and of its first certificate, three bytes each.
                 let first = body.get(6..).unwrap_or_default();
                 offer.has_p521_key = has_p521_key(first);
             }
@@ -180,7 +180,7 @@ fn number(bytes: &[u8], at: usize) -> Option<u16> {
     Some(u16::from_be_bytes([bytes[0], bytes[1]]))
 }
 
-/// The whole handshake messages at the start of `bytes`: their kinds and bodies.
+/// Iterates over the type and body of each complete handshake message in `bytes`.
 fn messages(mut bytes: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
     std::iter::from_fn(move || {
         let [kind, high, middle, low, rest @ ..] = bytes else {
@@ -193,7 +193,7 @@ fn messages(mut bytes: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
     })
 }
 
-/// The first message of a client that speaks all of TLS up to 1.2.
+/// Builds a `ClientHello` for any TLS version up to 1.2.
 fn client_hello(host: &str) -> Vec<u8> {
     let mut extensions = Vec::new();
     if host.parse::<std::net::IpAddr>().is_err() {
@@ -216,7 +216,7 @@ fn client_hello(host: &str) -> Vec<u8> {
     hello.extend([1, 0]);
     hello.extend(with_length(&extensions));
 
-    // Its kind, and a length of three bytes.
+    // Message type and three-byte length.
     let message = [&[1, 0], &with_length(&hello)[..]].concat();
     [&[HANDSHAKE, 3, 1], &with_length(&message)[..]].concat()
 }
@@ -233,7 +233,7 @@ fn list(numbers: &[u16]) -> Vec<u8> {
         .collect()
 }
 
-/// `bytes` behind their length, which two bytes hold: nothing here is longer.
+/// Prefixes `bytes` with a two-byte length, which suffices for every field here.
 fn with_length(bytes: &[u8]) -> Vec<u8> {
     let length = u16::try_from(bytes.len()).unwrap_or(u16::MAX);
     [&length.to_be_bytes(), bytes].concat()
@@ -245,7 +245,7 @@ mod tests {
 
     use super::*;
 
-    /// What a server of TLS 1.0 with RSA key exchange answers.
+    /// Builds the handshake of a server that picks `version` and `suite`.
     fn old_server(version: u16, suite: u16) -> Vec<u8> {
         let mut hello = version.to_be_bytes().to_vec();
         hello.extend([7; 32]);

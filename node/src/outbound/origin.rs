@@ -1,4 +1,4 @@
-//! Who is asked: a host and a port, and the scheme that is spoken there.
+//! HTTP origins: scheme, host and port.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -7,7 +7,7 @@ use hyper::Uri;
 use rustls::pki_types::ServerName;
 use url::Url;
 
-/// The longest name of a host.
+/// Maximum length of a host name.
 const MAX_HOST_BYTES: usize = 253;
 
 /// A host and a port. The host is in lower case; an IPv6 address has no brackets.
@@ -17,7 +17,7 @@ pub struct Authority {
     port: u16,
 }
 
-/// What is spoken.
+/// A URL scheme.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Scheme {
     /// HTTP without encryption.
@@ -26,17 +26,17 @@ pub enum Scheme {
     Https,
 }
 
-/// Whom a request is for.
+/// The scheme, host and port that a request goes to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Origin {
-    /// What is spoken there.
+    /// The scheme.
     pub scheme: Scheme,
-    /// Where it is.
+    /// The host and port.
     pub authority: Authority,
 }
 
 impl Authority {
-    /// Reads `HOST[:PORT]`; `None` if it is nothing of the kind.
+    /// Parses `HOST[:PORT]`. Returns `None` if it is invalid.
     pub fn parse(text: &str, default_port: Option<u16>) -> Option<Self> {
         let (host, port) = match text.strip_prefix('[') {
             Some(rest) => {
@@ -74,7 +74,7 @@ impl Authority {
         self.port
     }
 
-    /// The name that its certificate must have.
+    /// Returns the name that the server's certificate must match.
     pub fn server_name(&self) -> Option<ServerName<'static>> {
         ServerName::try_from(self.host.clone()).ok()
     }
@@ -84,7 +84,7 @@ impl Authority {
     }
 }
 
-/// Whether `host` could be a name: what else it is, only its resolver knows.
+/// Whether `host` has the syntax of a DNS name.
 fn is_name(host: &str) -> bool {
     let is_label = |label: &str| {
         !label.is_empty()
@@ -92,7 +92,7 @@ fn is_name(host: &str) -> bool {
                 .bytes()
                 .all(|byte| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_')
     };
-    // A dot at the end keeps resolvers from trying the name below others.
+    // A trailing dot is valid; it disables the resolver's search domains.
     let labels = host.strip_suffix('.').unwrap_or(host);
     host.len() <= MAX_HOST_BYTES && labels.split('.').all(is_label)
 }
@@ -108,7 +108,7 @@ impl fmt::Display for Authority {
 }
 
 impl Scheme {
-    /// As a URL begins.
+    /// Returns the scheme as written in a URL.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Http => "http",
@@ -116,7 +116,7 @@ impl Scheme {
         }
     }
 
-    /// The port that goes without saying.
+    /// Returns the default port.
     pub const fn port(self) -> u16 {
         match self {
             Self::Http => 80,
@@ -126,7 +126,7 @@ impl Scheme {
 }
 
 impl Origin {
-    /// Whom a URI in absolute form is for.
+    /// Returns the origin of an absolute URI.
     pub fn of_uri(uri: &Uri) -> Option<Self> {
         let scheme = match uri.scheme_str()? {
             "http" => Scheme::Http,
@@ -134,13 +134,13 @@ impl Origin {
             _ => return None,
         };
         let host = uri.authority()?;
-        // Who is asked stands behind whatever is to prove who asks.
+        // Skip the user info.
         let text = host.as_str().rsplit('@').next()?;
         let authority = Authority::parse(text, Some(scheme.port()))?;
         Some(Self { scheme, authority })
     }
 
-    /// Whom a URL is for.
+    /// Returns the origin of a URL.
     pub fn of_url(url: &Url) -> Option<Self> {
         let scheme = match url.scheme() {
             "http" => Scheme::Http,
@@ -152,7 +152,7 @@ impl Origin {
         Some(Self { scheme, authority })
     }
 
-    /// A place of this origin. `path` begins with a slash.
+    /// Builds a URI on this origin. `path` starts with a slash.
     pub fn uri(&self, path: &str) -> Option<Uri> {
         Uri::builder()
             .scheme(self.scheme.as_str())
@@ -162,7 +162,7 @@ impl Origin {
             .ok()
     }
 
-    /// The same as a URL.
+    /// Builds a URL on this origin. `path` starts with a slash.
     pub fn url(&self, path: &str) -> Option<Url> {
         Url::parse(&format!(
             "{}://{}{path}",
@@ -177,7 +177,7 @@ impl Origin {
         Authority::parse(text, Some(self.scheme.port())).as_ref() == Some(&self.authority)
     }
 
-    /// The authority without a port that goes without saying.
+    /// Formats the authority, omitting a default port.
     fn short(&self) -> String {
         let text = self.authority.to_string();
         if self.authority.port == self.scheme.port() {

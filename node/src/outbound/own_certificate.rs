@@ -1,4 +1,4 @@
-//! A server's certificate that is itself trusted, whoever issued it.
+//! Verifies server certificates that are trusted directly, regardless of their issuer.
 
 use rustls::client::danger::ServerCertVerified;
 use rustls::client::verify_server_name;
@@ -7,7 +7,7 @@ use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, Error};
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
-/// Checks all that a certificate says of itself: its names, its time and its purpose.
+/// Checks a certificate's names, validity period and extended key usage.
 pub(super) fn verify(
     certificate: &CertificateDer<'_>,
     name: &ServerName<'_>,

@@ -1,4 +1,4 @@
-//! Connections that wait for further requests.
+//! A pool of idle connections.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -9,28 +9,28 @@ use tokio::time::{Instant, sleep};
 use super::client::Connection;
 use super::origin::Origin;
 
-/// Connections to one origin that are kept.
+/// Maximum number of idle connections per origin.
 const MAX_PER_ORIGIN: usize = 32;
-/// How long one is kept.
+/// How long an idle connection is kept.
 const KEPT: Duration = Duration::from_secs(50);
-/// Between two looks for connections that have been kept for long enough.
+/// Interval between sweeps for expired connections.
 const LOOK: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
 struct Kept {
     connections: BTreeMap<Origin, Vec<(Instant, Connection)>>,
-    /// Whether a task looks for those that have been kept for long enough.
+    /// Whether the expiry task is running.
     is_watched: bool,
 }
 
-/// Connections that are kept, by origin.
+/// Idle connections by origin.
 #[derive(Debug, Default)]
 pub(super) struct Pool {
     kept: Arc<Mutex<Kept>>,
 }
 
 impl Pool {
-    /// A connection to `origin` that seems to live: the one that was used last.
+    /// Takes the most recently used connection to `origin` that still appears open.
     pub(super) fn take(&self, origin: &Origin) -> Option<Connection> {
         let mut kept = lock(&self.kept);
         let connections = kept.connections.get_mut(origin)?;
@@ -42,12 +42,12 @@ impl Pool {
         None
     }
 
-    /// Keeps a connection that takes a request now.
+    /// Adds a connection that is ready for a request.
     pub(super) fn keep(&self, origin: Origin, connection: Connection) {
         keep(&self.kept, origin, connection);
     }
 
-    /// Keeps a connection once its answer has been read, if it lives on.
+    /// Adds a connection once its response has been read, if it is still open.
     pub(super) fn keep_when_ready(&self, origin: Origin, mut connection: Connection) {
         let kept = Arc::downgrade(&self.kept);
         tokio::spawn(async move {
@@ -59,7 +59,7 @@ impl Pool {
         });
     }
 
-    /// Ends all kept connections to `origin`.
+    /// Closes all idle connections to `origin`.
     pub(super) fn clear(&self, origin: &Origin) {
         lock(&self.kept).connections.remove(origin);
     }
@@ -81,7 +81,7 @@ fn keep(kept: &Arc<Mutex<Kept>>, origin: Origin, connection: Connection) {
     }
 }
 
-/// Ends connections that have been kept for long enough, until none is left.
+/// Closes expired connections periodically, until the pool is empty.
 async fn expire(kept: Weak<Mutex<Kept>>) {
     loop {
         sleep(LOOK).await;

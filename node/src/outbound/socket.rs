@@ -1,8 +1,7 @@
-//! A TCP connection that notices when nobody acknowledges a request.
+//! A TCP connection that detects unacknowledged requests.
 //!
-//! A server may think about a request for minutes; that is no reason to give the connection up. But its host acknowledges
-//! the request's bytes at once. Where nobody does, the bytes went nowhere: the server's host is gone, a firewall has
-//! forgotten the connection, or this host has lost the address that it spoke from.
+//! A server may take minutes to respond, but its kernel acknowledges the request immediately. A missing ACK means that
+//! the connection is dead: the server's host is gone, a firewall dropped its state, or this host lost its address.
 
 use std::io;
 use std::pin::Pin;
@@ -16,20 +15,20 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Sleep, sleep};
 
-/// How long a connection may be silent before the system asks the other end whether it is there. Shorter than the
-/// middleboxes that forget a silent connection take, and than [`HttpClient`](super::HttpClient) keeps one that nobody uses.
+/// Idle time before the first keepalive probe. Shorter than the idle timeouts of middleboxes and of the pool in
+/// [`HttpClient`](super::HttpClient).
 const PROBE_AFTER: Duration = Duration::from_secs(15);
-/// Between two such questions.
+/// Interval between keepalive probes.
 const PROBE_PAUSE: Duration = Duration::from_secs(10);
-/// Of them, how many may go without an answer.
+/// Number of unanswered probes that closes the connection.
 const PROBES: u32 = 4;
 
-/// Makes a connection fit for small messages, and has the system look whether the other end is still there.
+/// Enables `TCP_NODELAY` and TCP keepalive.
 ///
-/// This does not set `TCP_USER_TIMEOUT`, which would end the connection of a client that takes no bytes for a while, and
-/// which overrides the number of probes (tcp(7)).
+/// Does not set `TCP_USER_TIMEOUT`, which would disconnect a client that pauses reading, and which overrides the probe
+/// count (tcp(7)).
 pub fn keep_alive(stream: &TcpStream) {
-    // Each is a help only: a connection without it works.
+    // Best effort: the connection works without these options.
     let _ = stream.set_nodelay(true);
     let _ = sockopt::set_socket_keepalive(stream, true);
     let _ = sockopt::set_tcp_keepidle(stream, PROBE_AFTER);
@@ -37,12 +36,12 @@ pub fn keep_alive(stream: &TcpStream) {
     let _ = sockopt::set_tcp_keepcnt(stream, PROBES);
 }
 
-/// Says how soon the next bytes that a [`Socket`] sends must be acknowledged.
+/// Sets the ACK deadline for a [`Socket`]'s next write.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Acknowledgement(Arc<AtomicU32>);
 
 impl Acknowledgement {
-    /// Ends the connection if what is written next is not acknowledged within `limit`.
+    /// Closes the connection if the next write is not acknowledged within `limit`.
     pub(super) fn expect_within(&self, limit: Duration) {
         let millis = u32::try_from(limit.as_millis()).unwrap_or(u32::MAX);
         self.0.store(millis, Ordering::Relaxed);
@@ -58,7 +57,7 @@ impl Acknowledgement {
 pub(super) struct Socket {
     stream: TcpStream,
     expected: Acknowledgement,
-    /// When `TCP_USER_TIMEOUT` has done its work. It must not stay: it also ends connections that merely wait.
+    /// When to clear `TCP_USER_TIMEOUT`. If left set, it would also close connections that are merely waiting.
     until: Option<Pin<Box<Sleep>>>,
 }
 
@@ -75,18 +74,18 @@ impl Socket {
         self.expected.clone()
     }
 
-    /// Begins to watch the bytes that were just written, if they must be acknowledged.
+    /// Sets `TCP_USER_TIMEOUT` for the bytes just written, if they have a deadline.
     fn watch(&mut self, cx: &mut Context<'_>) {
         if let Some(millis) = self.expected.take() {
             let _ = sockopt::set_tcp_user_timeout(&self.stream, millis);
-            // The system counts from the first time that it repeats the bytes, not from when they were sent.
+            // The kernel counts from the first retransmission, not from the first send.
             let enough = Duration::from_millis(millis.into()) * 2;
             self.until = Some(Box::pin(sleep(enough)));
             self.unwatch(cx);
         }
     }
 
-    /// Stops to watch once that took long enough; else has the task woken then.
+    /// Clears `TCP_USER_TIMEOUT` if that is due, and otherwise schedules a wakeup.
     fn unwatch(&mut self, cx: &mut Context<'_>) {
         if let Some(until) = &mut self.until
             && until.as_mut().poll(cx).is_ready()

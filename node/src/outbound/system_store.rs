@@ -11,7 +11,7 @@ use tracing::debug;
 
 use super::trust::is_own;
 
-/// How old the store must be to be read again: every stranger's certificate asks for that.
+/// Minimum interval between reloads, because every untrusted certificate triggers one.
 const READ_AGAIN: Duration = Duration::from_secs(1);
 
 static STORE: Mutex<Option<(Instant, Arc<SystemStore>)>> = Mutex::new(None);
@@ -22,12 +22,12 @@ pub(super) struct SystemStore {
     pub(super) certificates: Vec<CertificateDer<'static>>,
 }
 
-/// The store as it was last read.
+/// Returns the cached store, loading it on first use.
 pub(super) fn current() -> Arc<SystemStore> {
     read_if_older(Duration::MAX)
 }
 
-/// The store as it is, unless it was read a moment ago. An unchanged store is the same one.
+/// Reloads the store unless it was just loaded. Returns the same `Arc` if nothing changed.
 pub(super) fn renewed() -> Arc<SystemStore> {
     read_if_older(READ_AGAIN)
 }

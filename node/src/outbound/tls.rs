@@ -23,11 +23,10 @@ use super::trust::{TrustError, read_all, trusting_named};
 pub(super) const NO_CERTIFICATE: &str =
     "the server asks for a client certificate, which dfnode does not have";
 
-/// Sets of engines' certificates that are kept ready.
+/// Maximum number of cached TLS configurations with container engines' certificates.
 const MAX_CONFIGS: usize = 16;
 
-/// Whom connections trust: the system's authorities, those that were named, and for each registry those that the host's
-/// container engines trust for it.
+/// The trust roots: the system's, the configured ones, and those that container engines trust for each registry.
 #[derive(Debug)]
 pub struct TlsTrust {
     named: Vec<CertificateDer<'static>>,
@@ -46,23 +45,23 @@ pub struct TlsError {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum TlsErrorKind {
-    /// The connection broke. Another one may not.
+    /// The connection broke. A retry may succeed.
     Broken,
-    /// This host does not accept what the server showed.
+    /// This host rejected the server's certificate or handshake.
     Distrust,
-    /// The server accepts nothing of what this host offers.
+    /// The server supports none of the offered TLS parameters.
     NothingInCommon,
 }
 
 impl TlsError {
-    /// Whether another try would end the same way.
+    /// Whether a retry would fail the same way.
     pub fn is_final(&self) -> bool {
         self.kind != TlsErrorKind::Broken
     }
 }
 
 impl TlsTrust {
-    /// Trusts the system and whom these PEM files name.
+    /// Trusts the system's roots and the certificates in these PEM files.
     ///
     /// # Errors
     /// See [`TrustError`].
@@ -75,7 +74,7 @@ impl TlsTrust {
         })
     }
 
-    /// Encrypts a connection to `authority`.
+    /// Performs the TLS handshake with `authority`.
     pub(super) async fn shake_hands(
         &self,
         authority: &Authority,
@@ -139,7 +138,7 @@ impl TlsTrust {
         Ok(config)
     }
 
-    /// The error of a connection to `authority` that TLS ended.
+    /// Converts a rustls error on a connection to `authority`.
     pub(super) fn failed(&self, authority: &Authority, error: &Error) -> TlsError {
         TlsError {
             host: authority.clone(),
@@ -160,7 +159,7 @@ impl TlsTrust {
         )
     }
 
-    /// What is wrong, and what the user can do about it.
+    /// Describes the problem and how the user can fix it.
     fn explain(&self, authority: &Authority, error: &Error) -> String {
         if let Error::InvalidCertificate(error) = error {
             return self.explain_certificate(authority, error);
@@ -233,7 +232,7 @@ fn kind_of(error: &Error) -> TlsErrorKind {
     }
 }
 
-/// The TLS library's own error behind one of the connection.
+/// Extracts the rustls error from an I/O error.
 pub(super) fn tls_error(error: &io::Error) -> Option<&Error> {
     error.get_ref()?.downcast_ref()
 }

@@ -1,7 +1,7 @@
-//! Whose certificates are accepted.
+//! Server certificate verification.
 //!
-//! A certificate is accepted if an authority that this host trusts issued it, or if it is itself among those that the
-//! system or the user named: `openssl req -x509` makes such a certificate, which calls itself an authority as well.
+//! A certificate is accepted if a trusted CA issued it, or if it is itself in the system store or configured by the
+//! user. The second case covers `openssl req -x509`, which marks a server's certificate as a CA.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -19,27 +19,27 @@ use rustls::{
 use super::own_certificate;
 use super::system_store::{self, SystemStore};
 
-/// How the certificate authorities of dfnode's proxies begin their names.
+/// The common name prefix of the CAs that dfnode's proxies create.
 ///
-/// A host's programs may trust one, so that the proxy can open their connections. A node does not: whoever had such
-/// a key could otherwise stand in for a source.
+/// Programs on a host may trust such a CA so that the proxy can intercept their connections. A node does not, because
+/// anyone with the key could then impersonate a source.
 pub const OWN_AUTHORITY: &str = "dfnode proxy CA";
 
-/// Why no further certificate can be trusted.
+/// Why the trust roots cannot be set up.
 #[derive(Debug, thiserror::Error)]
 pub enum TrustError {
-    /// It is no certificate, or one that cannot be used.
+    /// A PEM file has no certificate, or an unusable one.
     #[error("the file given with --cacert holds no PEM certificate, or one that cannot be used")]
     Certificate,
-    /// The TLS library does not start.
+    /// The TLS library failed to initialize.
     #[error("cannot set up TLS: {0}")]
     Tls(#[from] Error),
 }
 
-/// TLS towards servers that speak HTTP/1.1 and that the system or one of these PEM files vouches for.
+/// Builds a TLS configuration for HTTP/1.1 that trusts the system's roots and these PEM files.
 ///
-/// The system's certificates are read again when they do not vouch for a server, so a new one counts at once. Those that
-/// dfnode made do not count. A host without any still reads plain HTTP, and what the files vouch for.
+/// The system store is reloaded when a server is not trusted, so a new root applies immediately. dfnode's own CAs in
+/// that store are ignored. An empty store is not an error: plain HTTP and the given roots still work.
 ///
 /// # Errors
 /// See [`TrustError`].
@@ -47,7 +47,7 @@ pub fn trusting<'a>(pems: impl IntoIterator<Item = &'a [u8]>) -> Result<ClientCo
     trusting_named(read_all(pems)?)
 }
 
-/// The certificates of PEM files. Each file must have one, and all must be usable.
+/// Parses PEM files. Each must have at least one certificate, and all must be usable.
 pub(super) fn read_all<'a>(
     pems: impl IntoIterator<Item = &'a [u8]>,
 ) -> Result<Vec<CertificateDer<'static>>, TrustError> {
@@ -65,7 +65,7 @@ pub(super) fn read_all<'a>(
     Ok(all)
 }
 
-/// As [`trusting`], with certificates that were read before.
+/// Like [`trusting`], with parsed certificates.
 pub(super) fn trusting_named(
     named: Vec<CertificateDer<'static>>,
 ) -> Result<ClientConfig, TrustError> {
@@ -87,7 +87,7 @@ pub(super) fn is_own(certificate: &[u8]) -> bool {
         .any(|window| window == OWN_AUTHORITY.as_bytes())
 }
 
-/// Judges servers' certificates, by the system's store as it is when that matters.
+/// Verifies server certificates, and reloads the system store before it rejects one as untrusted.
 #[derive(Debug)]
 struct Verifier {
     named: Vec<CertificateDer<'static>>,
@@ -95,11 +95,11 @@ struct Verifier {
     judge: Mutex<Arc<Judge>>,
 }
 
-/// The same for one state of the system's store.
+/// The trust roots for one snapshot of the system store.
 #[derive(Debug)]
 struct Judge {
     system: Arc<SystemStore>,
-    /// None if there is no authority at all.
+    /// `None` if there are no roots.
     authorities: Option<Arc<WebPkiServerVerifier>>,
 }
 
@@ -130,7 +130,7 @@ impl Verifier {
         }
     }
 
-    /// The judge by today's system store, if that is another than `last` went by.
+    /// Reloads the system store. Returns new roots if it changed since `last`.
     fn renewed(&self, last: &Judge) -> Option<Arc<Judge>> {
         let system = system_store::renewed();
         if Arc::ptr_eq(&system, &last.system) {
@@ -165,7 +165,7 @@ impl ServerCertVerifier for Verifier {
             let verified =
                 authorities.verify_server_cert(certificate, intermediates, name, ocsp, now);
             verified.map_err(|error| {
-                // Whatever else is wrong with a stranger's own certificate, nobody vouches for it.
+                // Report an untrusted self-issued certificate as an unknown issuer, whatever else is wrong with it.
                 if is_distrust(&error) && own_certificate::is_self_issued(certificate) {
                     CertificateError::UnknownIssuer.into()
                 } else {
@@ -204,7 +204,7 @@ impl ServerCertVerifier for Verifier {
     }
 }
 
-/// Whether a further certificate in the store could have made a difference.
+/// Whether an additional trust root could fix this error.
 pub(super) const fn is_distrust(error: &Error) -> bool {
     matches!(
         error,
@@ -230,7 +230,7 @@ mod tests {
         params.self_signed(&key).unwrap().pem().into_bytes()
     }
 
-    /// What a host that trusts `named` says of a server that shows `shown`.
+    /// Verifies `shown` while trusting `named`.
     #[expect(
         clippy::unwrap_in_result,
         reason = "what is wrong with the test itself is no result"
@@ -259,7 +259,7 @@ mod tests {
         judge(&named, &named, "10.0.0.1").unwrap();
         let other = judge(&named, &named, "b.example").unwrap_err();
         assert!(other.to_string().contains("b.example"), "{other}");
-        // Another certificate with the same words.
+        // The same names with a different key.
         let alike = certificate(&["a.example", "10.0.0.1"], calls_itself_an_authority);
         let stranger = judge(&named, &alike, "a.example").unwrap_err();
         assert_eq!(stranger, CertificateError::UnknownIssuer.into());

@@ -1,4 +1,4 @@
-//! Hands a body over as it comes, and notices when it stops coming.
+//! Streams a response body to the receiver and detects stalls.
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use dfnode_tracker::SourceFailure;
@@ -13,21 +13,21 @@ use super::patience::Patience;
 use super::response::{Response, next_chunk};
 use crate::limits::{Limiter, SLICE_BYTES};
 
-/// What of a body is handed over.
+/// The part of a body to deliver.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Window {
-    /// Bytes at its start that nobody wants.
+    /// Number of leading bytes to discard.
     pub(super) skip: u64,
-    /// Bytes to hand over after those; `None` for all that comes.
+    /// Number of bytes to deliver after those; `None` for the rest.
     pub(super) take: Option<u64>,
-    /// Bytes that the whole body has, if the head told.
+    /// The announced length of the body.
     pub(super) body_bytes: Option<u64>,
-    /// Whether another request can go on where this body breaks off.
+    /// Whether another request can resume this body if it breaks.
     pub(super) can_resume: bool,
 }
 
 impl Window {
-    /// All of a body of that length.
+    /// Selects the whole body.
     pub(super) const fn all(body_bytes: Option<u64>) -> Self {
         Self {
             skip: 0,
@@ -38,7 +38,7 @@ impl Window {
     }
 }
 
-/// The last bytes of a body, for the body that overlaps with it.
+/// The last bytes of a body, kept for comparison with an overlapping body.
 #[derive(Debug)]
 pub(super) struct Tail {
     bytes: BytesMut,
@@ -46,7 +46,7 @@ pub(super) struct Tail {
 }
 
 impl Tail {
-    /// Of at most `keep` bytes.
+    /// Creates a tail of at most `keep` bytes.
     pub(super) fn of(keep: usize) -> Self {
         Self {
             bytes: BytesMut::new(),
@@ -61,7 +61,7 @@ impl Tail {
         self.bytes.extend_from_slice(fresh);
     }
 
-    /// Whether `bytes` come next after `at` bytes that were compared before.
+    /// Whether the tail contains `bytes` at offset `at`.
     pub(super) fn continues(&self, at: u64, bytes: &[u8]) -> bool {
         let start = usize::try_from(at).unwrap_or(usize::MAX);
         let end = start.saturating_add(bytes.len());
@@ -69,10 +69,10 @@ impl Tail {
     }
 }
 
-/// Why a body was not handed over to its end.
+/// Why delivery of a body stopped early.
 pub(super) enum Cut {
     Failed(SourceFailure),
-    /// Nobody receives any more.
+    /// The receiver was dropped.
     Unwanted,
 }
 
@@ -82,7 +82,7 @@ impl From<SourceFailure> for Cut {
     }
 }
 
-/// Where a body goes, and at which pace.
+/// The destination of a body, with its rate limits and timeouts.
 pub(super) struct Sink {
     pub(super) events: mpsc::Sender<SourceEvent>,
     pub(super) limits: Vec<Limiter>,
@@ -94,7 +94,7 @@ impl Sink {
         self.events.send(event).await.map_err(|_| Cut::Unwanted)
     }
 
-    /// Hands over what `window` shows of a body; returns how many bytes that was.
+    /// Delivers the `window` of a body and returns the number of bytes delivered.
     pub(super) async fn pump(
         &self,
         body: Response,
@@ -105,8 +105,7 @@ impl Sink {
             .await
     }
 
-    /// As [`pump`](Self::pump), where the bytes that are skipped must be those that `before` ended with. Keeps the
-    /// last bytes in `after`.
+    /// Like [`pump`](Self::pump), but checks the skipped bytes against `before` and keeps the last bytes in `after`.
     pub(super) async fn pump_between(
         &self,
         mut body: Response,

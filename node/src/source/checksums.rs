@@ -1,6 +1,6 @@
-//! What a server says its file hashes to.
+//! Checksums in response headers.
 //!
-//! A `Repr-Digest` with SHA-256 names the version. All others are compared with the whole, and name nothing.
+//! A SHA-256 `Repr-Digest` identifies the version. Other checksums only verify the complete file.
 
 use dfnode_tracker::Digest;
 use hyper::header::{self, HeaderMap};
@@ -8,9 +8,9 @@ use hyper::header::{self, HeaderMap};
 use super::head::text;
 use super::held::Held;
 
-/// The SHA-256 of the whole, as RFC 9530 writes it: `sha-256=:BASE64:`.
+/// Parses the file's SHA-256 in the RFC 9530 form `sha-256=:BASE64:`.
 ///
-/// Only the first line counts: all nodes must find the same, or they would call one version by two names.
+/// Only the first header line is used. All nodes must agree on this, or one version would get two ids.
 pub(super) fn naming(headers: &HeaderMap) -> Option<Digest> {
     let mut members = text(headers, "repr-digest")?.split(',');
     members.find_map(|member| {
@@ -20,12 +20,12 @@ pub(super) fn naming(headers: &HeaderMap) -> Option<Digest> {
     })
 }
 
-/// The surest of the checksums that stores and repositories send beside a file.
+/// Returns the strongest whole-file checksum among those that object stores and repositories send.
 pub(super) fn of_whole(headers: &HeaderMap, held: Held) -> Option<Digest> {
     let value = |name: &str| text(headers, name).map(str::trim);
     let of_artifactory = || value("x-checksum-sha256").and_then(sha256_in_hex);
     let of_s3 = || {
-        // That of an upload in parts is a digest of digests, `BASE64-5`.
+        // A multipart upload's checksum is a digest of digests, such as `BASE64-5`.
         let kind = value("x-amz-checksum-type").unwrap_or_default();
         let is_composite = kind.eq_ignore_ascii_case("composite");
         value("x-amz-checksum-sha256")
@@ -34,7 +34,7 @@ pub(super) fn of_whole(headers: &HeaderMap, held: Held) -> Option<Digest> {
     };
     let of_instance = || listed(headers, "digest", "sha-256").and_then(sha256);
     let of_google = || {
-        // It is that of the stored bytes, which may be compressed where these are not.
+        // The hash covers the stored bytes, which may be compressed even if the response is not.
         let stored = value("x-goog-stored-content-encoding").unwrap_or("identity");
         let sent = text(headers, header::CONTENT_ENCODING).map_or("identity", str::trim);
         listed(headers, "x-goog-hash", "md5")
@@ -57,7 +57,7 @@ pub(super) fn of_whole(headers: &HeaderMap, held: Held) -> Option<Digest> {
         .or_else(of_body)
 }
 
-/// The value of `name=value` in a list that may stand in several lines.
+/// Finds `name=value` in a list header, which may span several lines, and returns the value.
 fn listed<'a>(headers: &'a HeaderMap, header: &str, name: &str) -> Option<&'a str> {
     let lines = headers.get_all(header).into_iter();
     let mut members = lines.flat_map(|line| line.to_str().unwrap_or_default().split(','));
@@ -67,7 +67,7 @@ fn listed<'a>(headers: &'a HeaderMap, header: &str, name: &str) -> Option<&'a st
     })
 }
 
-/// Bytes as structured fields write them: `:BASE64:`.
+/// Strips the colons from a structured-field byte sequence, `:BASE64:`.
 fn unwrapped(value: &str) -> Option<&str> {
     value.strip_prefix(':')?.strip_suffix(':')
 }

@@ -1,4 +1,4 @@
-//! Connections to sources, and whom they trust.
+//! HTTP clients for sources, one per set of trust roots.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -20,16 +20,16 @@ use crate::outbound::{
     self, DialConfig, Dialer, HttpClient, HttpError, TlsTrust, TrustError, UnusableProxy,
 };
 
-/// Sets of roots that callers brought and that are kept ready.
+/// Maximum number of cached clients with caller-supplied roots.
 const MAX_CLIENTS: usize = 16;
 
 /// Why sources cannot be read at all.
 #[derive(Debug, thiserror::Error)]
 pub enum SourceSetupError {
-    /// Further roots of trust cannot be had.
+    /// The trust roots cannot be loaded.
     #[error(transparent)]
     Trust(#[from] TrustError),
-    /// The proxy is not one that can be used.
+    /// The proxy URL is unusable.
     #[error(transparent)]
     Proxy(#[from] UnusableProxy),
 }
@@ -47,7 +47,7 @@ pub(super) struct Clients {
 #[derive(Debug, Clone)]
 pub(super) struct Client {
     http: HttpClient,
-    /// What to call ourselves if the caller does not.
+    /// The default `User-Agent`.
     user_agent: Option<HeaderValue>,
 }
 
@@ -67,13 +67,13 @@ impl Clients {
         })
     }
 
-    /// Where requests for a URL go, as far as this host knows.
+    /// Resolves a URL's host, if this host connects to it directly.
     pub(super) async fn addresses(&self, url: &Url, limit: Duration) -> Option<Vec<IpAddr>> {
         let origin = Origin::of_url(url)?;
         self.dialer.addresses(&origin.authority, limit).await
     }
 
-    /// The client that trusts what this caller trusts.
+    /// Returns a client that also trusts the caller's `cacert`.
     pub(super) fn get(&self, cacert: Option<&[u8]>) -> Result<Client, SourceFailure> {
         let Some(pem) = cacert else {
             return Ok(self.common.clone());
@@ -106,7 +106,7 @@ impl Client {
         })
     }
 
-    /// Sends a GET, and returns the answer once its head is here.
+    /// Sends a GET and returns when the response head arrives.
     pub(super) async fn get(
         &self,
         url: &Url,
@@ -122,7 +122,7 @@ impl Client {
     }
 
     fn request(&self, url: &Url, headers: &HeaderMap) -> Option<Request<outbound::Body>> {
-        // Who asks is told in a header.
+        // The user info is sent in the `Authorization` header.
         let mut place = url.clone();
         place.set_username("").ok()?;
         place.set_password(None).ok()?;
@@ -149,7 +149,7 @@ impl Client {
     }
 }
 
-/// What it means for a download that a source did not answer.
+/// Classifies a request error as final or transient.
 fn failure(error: &HttpError) -> SourceFailure {
     let is_final = match error {
         HttpError::NoHost | HttpError::WantsCertificate(_) => true,

@@ -1,14 +1,14 @@
-//! Cookies that servers set on the way through their redirects.
+//! Cookies set during a redirect chain.
 //!
-//! Download pages set one and redirect to themselves: without it they would do so for ever. They live as long as one
-//! request, and each goes back only to the host that set it.
+//! Some download pages set a cookie and redirect to themselves, which loops forever without it. Cookies last for one
+//! request and are sent only to the host that set them.
 
 use hyper::header::{self, HeaderMap, HeaderValue};
 use url::Url;
 
-/// Cookies kept on one way; further ones are ignored.
+/// Maximum number of cookies per redirect chain. Extra ones are ignored.
 const MAX_COOKIES: usize = 32;
-/// The longest cookie kept: name and value.
+/// Maximum size of a cookie's name and value.
 const MAX_COOKIE_BYTES: usize = 4096;
 
 /// The cookies of one request.
@@ -18,14 +18,14 @@ pub(super) struct Cookies(Vec<Cookie>);
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Cookie {
     host: String,
-    /// It came by https: it does not go by http.
+    /// Whether it was set over https, and so must not be sent over http.
     is_secure: bool,
     name: String,
     value: String,
 }
 
 impl Cookies {
-    /// Takes what an answer of `url` sets.
+    /// Stores the cookies set by a response from `url`.
     pub(super) fn take(&mut self, url: &Url, answer: &HeaderMap) {
         let Some(host) = url.host_str() else { return };
         let values = answer.get_all(header::SET_COOKIE).into_iter();
@@ -51,7 +51,7 @@ impl Cookies {
         }
     }
 
-    /// The `Cookie` header for a request to `url`, with the caller's own in front.
+    /// Builds the `Cookie` header for `url`, with the caller's cookies first.
     pub(super) fn header(&self, url: &Url, own: Option<&HeaderValue>) -> Option<HeaderValue> {
         let is_for = |cookie: &&Cookie| {
             Some(cookie.host.as_str()) == url.host_str()

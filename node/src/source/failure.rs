@@ -1,4 +1,4 @@
-//! What a failed request means, in words for the user and without secrets.
+//! Classifies failed requests. The messages are for users and contain no secrets.
 
 use std::error::Error;
 use std::io;
@@ -10,9 +10,9 @@ use hyper::header::{self, HeaderMap};
 
 use crate::ambient;
 
-/// The longest wait that a source may ask for.
+/// Upper bound on `Retry-After`.
 const MAX_RETRY_AFTER: Duration = Duration::from_mins(10);
-/// The wait for a busy source that does not say how long.
+/// Retry delay for a busy source that sends no valid `Retry-After`.
 const DEFAULT_RETRY_AFTER: Duration = Duration::from_secs(2);
 
 pub(super) fn transient(what: impl Into<String>) -> SourceFailure {
@@ -23,7 +23,7 @@ pub(super) fn final_(what: impl Into<String>) -> SourceFailure {
     SourceFailure::Final { what: what.into() }
 }
 
-/// What a status means that brings no bytes.
+/// Classifies a response without content by its status.
 pub(super) fn of_status(status: StatusCode, headers: &HeaderMap, host: &str) -> SourceFailure {
     let code = status.as_u16();
     match code {
@@ -52,7 +52,7 @@ fn retry_after_ms(headers: &HeaderMap) -> u64 {
         if let Ok(seconds) = after.parse() {
             return Some(Duration::from_secs(seconds));
         }
-        // Against the source's own clock, so that ours may be wrong.
+        // Compare with the source's `Date`, so that clock skew does not matter.
         let date = text(header::DATE).and_then(|date| httpdate::parse_http_date(date).ok());
         let now =
             date.unwrap_or_else(|| UNIX_EPOCH + Duration::from_millis(ambient::unix_millis()));
@@ -63,14 +63,14 @@ fn retry_after_ms(headers: &HeaderMap) -> u64 {
     u64::try_from(wait.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// What it means that the body of an answer broke off.
+/// Classifies an error while reading a body.
 pub(super) fn of_error(error: &(dyn Error + 'static), host: &str) -> SourceFailure {
     let cause = root_cause(error);
     transient(format!("the connection to {host} broke: {cause}"))
 }
 
-/// What it means that a body broke off which ends with its connection. With TLS, that end must be announced: otherwise
-/// anybody on the way could cut the body short.
+/// Classifies an error in a body that is delimited by connection close. Over TLS this needs `close_notify`; otherwise
+/// anyone on the path could truncate the body.
 pub(super) fn of_unframed_error(error: &(dyn Error + 'static), host: &str) -> SourceFailure {
     let io = find::<io::Error>(error);
     if io.is_none_or(|error| error.kind() != io::ErrorKind::UnexpectedEof) {
@@ -82,7 +82,7 @@ pub(super) fn of_unframed_error(error: &(dyn Error + 'static), host: &str) -> So
     ))
 }
 
-/// Looks for a kind of error behind `error`, also within I/O errors, which hide theirs.
+/// Finds an `E` in the error chain, including errors wrapped in `io::Error`, which `source` skips.
 fn find<'a, E: Error + 'static>(error: &'a (dyn Error + 'static)) -> Option<&'a E> {
     let mut current = Some(error);
     while let Some(error) = current {

@@ -1,4 +1,4 @@
-//! Fuzz targets for what sources answer.
+//! Fuzz targets for source responses.
 
 use std::cell::OnceCell;
 
@@ -21,11 +21,11 @@ use super::patience::Patience;
 use super::response::Response;
 use crate::fuzzing::input::Input;
 
-/// The longest wait that a source is granted, milliseconds.
+/// Upper bound on the retry delay, in milliseconds.
 const MAX_WAIT_MS: u64 = 600_000;
 
-/// The head of an answer, one header a line behind two bytes of status: lengths and ranges make sense, and whatever a
-/// source says makes a version that peers accept.
+/// Checks that any response head yields consistent lengths and ranges, and a version that peers accept. The input is
+/// two bytes of status, then one header per line.
 pub fn head(bytes: &[u8]) {
     let mut input = Input(bytes);
     let status = u16::from_le_bytes(input.array());
@@ -89,7 +89,7 @@ thread_local! {
     static RUNTIME: OnceCell<Runtime> = const { OnceCell::new() };
 }
 
-/// A body in pieces: exactly what the window shows is handed over, or the read fails.
+/// Checks that a body in arbitrary chunks either delivers exactly its window or fails.
 pub fn body(bytes: &[u8]) {
     let mut input = Input(bytes);
     let [skip, take, told, keep, flags] = input.array();

@@ -1,4 +1,4 @@
-//! What the head of an answer tells of a resource.
+//! Extracts a resource's metadata from response headers.
 
 use std::time::Duration;
 
@@ -9,16 +9,16 @@ use super::checksums;
 use super::held::Held;
 use crate::get::HeaderRole;
 
-/// `Last-Modified` counts only when it lies further back than this: within a second a file may change twice,
+/// `Last-Modified` is a strong validator only if it is older than this, because a file can change twice within a second
 /// and clocks differ.
 const MIN_AGE_SECS: u64 = 60;
 
 /// A `Content-Range` of bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct ContentRange {
-    /// First and last byte; absent when the range asked for does not exist.
+    /// First and last byte; `None` for an unsatisfiable range.
     pub(super) span: Option<(u64, u64)>,
-    /// The length of the whole, if told.
+    /// The resource's length, if given.
     pub(super) total: Option<u64>,
 }
 
@@ -50,14 +50,14 @@ impl ContentRange {
     }
 }
 
-/// A number of bytes as headers write it: digits alone.
+/// Parses a byte count, accepting only digits.
 pub(super) fn number(text: &str) -> Option<u64> {
     let text = text.trim();
     let is_number = text.bytes().all(|byte| byte.is_ascii_digit());
     is_number.then(|| text.parse().ok())?
 }
 
-/// Reads the head of an answer that holds `held`.
+/// Parses the head of a response whose body contains `held`.
 pub(super) fn read(held: Held, headers: &HeaderMap, credentialed: bool) -> SourceHead {
     let digest = checksums::naming(headers);
     SourceHead {
@@ -75,7 +75,7 @@ pub(super) fn read(held: Held, headers: &HeaderMap, credentialed: bool) -> Sourc
     }
 }
 
-/// How long an answer may be used without asking again (RFC 9111, §4.2 and §5.2.2).
+/// Computes how long a response may be used without revalidation (RFC 9111, §4.2 and §5.2.2).
 pub(super) fn freshness(headers: &HeaderMap) -> Freshness {
     let seconds = |text: &str| {
         text.trim()
@@ -104,7 +104,7 @@ pub(super) fn freshness(headers: &HeaderMap) -> Freshness {
     let lifetime = if is_said("no-cache") || is_said("no-store") {
         Some(Duration::ZERO)
     } else {
-        // This cache is shared.
+        // dfnode is a shared cache, so `s-maxage` takes precedence.
         value("s-maxage")
             .or_else(|| value("max-age"))
             .or_else(|| expires(headers))
@@ -115,7 +115,7 @@ pub(super) fn freshness(headers: &HeaderMap) -> Freshness {
     }
 }
 
-/// The time between `Date` and `Expires`. What is no date lies in the past.
+/// Returns the time from `Date` to `Expires`. An invalid `Expires` means already expired.
 fn expires(headers: &HeaderMap) -> Option<Duration> {
     let expires = text(headers, header::EXPIRES)?;
     let date = |text: &str| httpdate::parse_http_date(text.trim()).ok();
@@ -126,7 +126,7 @@ fn expires(headers: &HeaderMap) -> Option<Duration> {
     Some(expires.duration_since(sent).unwrap_or_default())
 }
 
-/// The version that the head of an answer names, as nodes call it.
+/// Returns the version id that nodes derive from these response headers.
 pub fn named_version(headers: &HeaderMap) -> Option<VersionId> {
     read(Held::Unclear, headers, true).named()
 }
@@ -167,8 +167,8 @@ fn may_be_shared(headers: &HeaderMap) -> bool {
         && !names(header::VARY, &["authorization", "cookie", "*"])
 }
 
-/// Whether an answer was chosen by headers that the caller brought itself, and not only by those that tell tasks apart
-/// anyhow or prove who asks.
+/// Whether the response varies on a header that the caller supplied, other than standard credentials and headers that
+/// already distinguish tasks.
 pub fn is_chosen(answer: &HeaderMap, own: &[(String, String)]) -> bool {
     let values = answer.get_all(header::VARY).into_iter();
     let named = values.flat_map(|value| value.to_str().unwrap_or_default().split(','));

@@ -1,10 +1,10 @@
-//! Which headers are sent, and which of them are secrets.
+//! Filters request headers and recognizes secrets among them.
 
 use dfnode_tracker::SourceFailure;
 use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 use url::Url;
 
-/// Headers that belong to the URL, to one connection or to our own way of reading.
+/// Headers that callers cannot set, because the URL, the connection or the read strategy determines them.
 const NOT_THE_CALLERS: &[HeaderName] = &[
     header::HOST,
     header::CONNECTION,
@@ -21,7 +21,7 @@ const NOT_THE_CALLERS: &[HeaderName] = &[
     header::IF_UNMODIFIED_SINCE,
     header::ACCEPT_ENCODING,
 ];
-/// Headers that follow a redirect to another origin. Any other may be a secret, whatever its name.
+/// Headers kept on a cross-origin redirect. Any other header may be a secret, whatever its name.
 const FOR_ANY_ORIGIN: &[HeaderName] = &[
     header::ACCEPT,
     header::ACCEPT_CHARSET,
@@ -35,8 +35,8 @@ const FOR_ANY_ORIGIN: &[HeaderName] = &[
     header::IF_MODIFIED_SINCE,
     header::IF_UNMODIFIED_SINCE,
 ];
-/// Parts of names that mark a header as a secret. Services have too many names for a full list; a header
-/// that is wrongly held secret costs a second read, the other error costs the secret.
+/// Substrings of header names that indicate a secret. Services use too many names for a full list. A false positive
+/// costs a second read, whereas a false negative exposes the secret.
 const SECRET_MARKS: &[&str] = &[
     "auth",
     "cookie",
@@ -48,7 +48,7 @@ const SECRET_MARKS: &[&str] = &[
     "signature",
 ];
 
-/// Whether a request as this one tells the source who asks.
+/// Whether a request carries credentials.
 pub fn is_credentialed(url: &Url, headers: &[(String, String)]) -> bool {
     has_user_info(url) || headers.iter().any(|(name, _)| is_secret(name))
 }
@@ -62,7 +62,7 @@ fn is_secret(name: &str) -> bool {
     SECRET_MARKS.iter().any(|mark| name.contains(mark))
 }
 
-/// The caller's headers, as far as they are the caller's to say.
+/// Parses the caller's headers and drops those that callers cannot set.
 pub(super) fn of_caller(headers: &[(String, String)]) -> Result<HeaderMap, SourceFailure> {
     let mut map = HeaderMap::new();
     for (name, value) in headers {
@@ -83,7 +83,7 @@ pub(super) fn of_caller(headers: &[(String, String)]) -> Result<HeaderMap, Sourc
     Ok(map)
 }
 
-/// Drops what only the origin that it was given for may see: all that is not known to be of no one's.
+/// Removes all headers that are not known to be safe on a cross-origin redirect.
 pub fn leave_origin(headers: &mut HeaderMap) {
     let own: Vec<HeaderName> = headers
         .keys()
@@ -95,7 +95,7 @@ pub fn leave_origin(headers: &mut HeaderMap) {
     }
 }
 
-/// Whether a request has what only the origin that it was given for may see.
+/// Whether a request has user info or headers that other origins must not see.
 pub(super) fn is_for_one_origin(url: &Url, headers: &HeaderMap) -> bool {
     has_user_info(url) || headers.keys().any(|name| !FOR_ANY_ORIGIN.contains(name))
 }

@@ -1,38 +1,38 @@
-//! Which bytes of a resource an answer holds.
+//! Determines which bytes of a resource a response contains.
 //!
-//! Status, `Content-Range`, framing and length are judged together (RFC 9110, §14 and §15.3.7; RFC 9112, §6.3), because
-//! servers set any one of them wrongly: `rclone serve s3` and lakeFS answer a range request with status 200, the part
-//! and a `Content-Range`; others send a `Content-Length` beside chunked framing.
+//! Status, `Content-Range`, framing and length are evaluated together (RFC 9110, §14 and §15.3.7; RFC 9112, §6.3),
+//! because servers get each of them wrong. `rclone serve s3` and lakeFS answer a range request with status 200, the
+//! range and a `Content-Range`. Others send `Content-Length` with chunked framing.
 
 use hyper::StatusCode;
 use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 
 use super::head::{ContentRange, number};
 
-/// The bytes that an answer's body holds, as far as its head tells.
+/// The bytes in a response body, according to its head.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Held {
     /// The whole resource.
     Whole {
-        /// Its length. `None` if only the end of the body tells, which for an answer that is neither chunked nor of a
-        /// told length can be a broken connection.
+        /// The announced length. If there is none and the body is not chunked, a broken connection looks like the end
+        /// of the body.
         length: Option<u64>,
     },
-    /// One part. It need not be the part that was asked for, and it may be all of the resource:
-    /// see [`is_everything`](Self::is_everything).
+    /// One range. It may differ from the requested range, and may cover the whole resource: see
+    /// [`is_everything`](Self::is_everything).
     Part {
-        /// The place of the body's first byte in the resource.
+        /// Offset of the body's first byte in the resource.
         first: u64,
-        /// The place of its last byte.
+        /// Offset of its last byte.
         last: u64,
-        /// The length of the whole resource, if told.
+        /// The resource's length, if given.
         total: Option<u64>,
     },
     /// Nothing, because the resource is empty: status 416 with `Content-Range: bytes */0`.
     Empty,
-    /// Some bytes, but the head does not tell which, or contradicts itself: a part without `Content-Range`, several parts
-    /// in one body (`multipart/byteranges`), a `Content-Length` that differs from the range or from another
-    /// `Content-Length`. Never take them for the whole file.
+    /// The head is ambiguous or inconsistent: a 206 without `Content-Range`, `multipart/byteranges`, or a
+    /// `Content-Length` that differs from the range or from another `Content-Length`. Never treat the body as the whole
+    /// file.
     Unclear,
     /// No content: a redirect, an error, or a 304.
     Nothing,
@@ -52,7 +52,7 @@ impl Held {
         }
     }
 
-    /// The length of the whole resource, if told.
+    /// Returns the resource's length, if given.
     pub const fn total(&self) -> Option<u64> {
         match *self {
             Self::Whole { length } => length,
@@ -63,7 +63,7 @@ impl Held {
     }
 }
 
-/// Decides which bytes the answer with this head holds. It may be the answer to any GET, with `Range` or without.
+/// Determines which bytes the response to a GET contains, with or without `Range`.
 ///
 /// A `Content-Encoding` changes nothing: ranges and lengths count the encoded bytes, and these are the bytes that curl
 /// stores.
@@ -79,7 +79,7 @@ pub fn held(status: StatusCode, headers: &HeaderMap) -> Held {
     if matches!(status, StatusCode::NO_CONTENT | StatusCode::RESET_CONTENT) {
         return Held::Whole { length: Some(0) };
     }
-    // With any transfer coding the body ends where its framing says, whatever length is told beside it.
+    // Any transfer coding overrides `Content-Length`.
     let length = if headers.contains_key(header::TRANSFER_ENCODING) {
         One::Absent
     } else {
@@ -111,11 +111,11 @@ pub fn held(status: StatusCode, headers: &HeaderMap) -> Held {
 enum One<T> {
     Absent,
     Is(T),
-    /// It makes no sense, or is there several times with different values.
+    /// The header is invalid or has conflicting values.
     Unclear,
 }
 
-/// Reads a header of one value. The same value may be repeated, in lines of its own or in one (RFC 9112, §6.3).
+/// Parses a single-valued header. The same value may repeat, on one line or several (RFC 9112, §6.3).
 fn one_value<T: PartialEq>(
     headers: &HeaderMap,
     name: &HeaderName,

@@ -1,7 +1,7 @@
-//! Reads the web: what is asked for an extent, and what the answer means for it.
+//! The HTTP(S) reader: turns an extent into requests and interprets the responses.
 //!
-//! Servers are read by ranges as long as they keep to what they say, and by ever plainer requests where they do not: see
-//! [`Step`]. A read fails only if the plainest one would.
+//! It uses range requests while the server behaves consistently, and otherwise falls back to simpler requests: see
+//! [`Step`]. A read fails only if a plain GET would.
 
 mod first;
 mod part;
@@ -33,10 +33,10 @@ use super::schemes::Reader;
 use super::send::{Answered, Target, send};
 use super::{HeadAt, SourceConfig, SourceEvent, SourceRequest, SourceSetupError, sample};
 
-/// The schemes that are read here.
+/// The schemes that this reader handles.
 pub(super) const SCHEMES: &[&str] = &["http", "https"];
 
-/// A reader of the web.
+/// Creates the HTTP reader.
 pub(super) fn open(config: &SourceConfig) -> Result<Box<dyn Reader>, SourceSetupError> {
     Ok(Box::new(Http {
         patience: config.patience,
@@ -45,7 +45,7 @@ pub(super) fn open(config: &SourceConfig) -> Result<Box<dyn Reader>, SourceSetup
     }))
 }
 
-/// What all reads share.
+/// State shared by all reads.
 #[derive(Debug)]
 pub(super) struct Http {
     clients: Clients,
@@ -102,7 +102,7 @@ impl Http {
     }
 }
 
-/// One request of a caller, which may take several of ours.
+/// Context for one source request, which may take several HTTP requests.
 pub(super) struct Asking<'a> {
     http: &'a Http,
     request: &'a SourceRequest,
@@ -111,13 +111,13 @@ pub(super) struct Asking<'a> {
     key: Key,
 }
 
-/// An answer, and what its head tells.
+/// A response with its parsed head.
 pub(super) struct Answer {
     head: SourceHead,
     pub(super) response: Response,
     pub(super) host: String,
     pub(super) held: Held,
-    /// Whether it was chosen by the caller's own headers.
+    /// Whether the response varies on the caller's headers.
     is_chosen: bool,
     place: Option<Target>,
 }
@@ -128,7 +128,7 @@ impl Answer {
         fit(meta, range, said, is_conditional)
     }
 
-    /// Why it brings no content.
+    /// Returns the failure that the status indicates.
     pub(super) fn failure(&self) -> SourceFailure {
         of_status(self.response.status(), self.response.headers(), &self.host)
     }
@@ -139,7 +139,7 @@ impl Asking<'_> {
         self.http.patience
     }
 
-    /// One GET from the URL on, or from where redirects led before.
+    /// Sends one GET to `start`, an earlier redirect target, or else to the request's URL.
     pub(super) async fn get(
         &self,
         start: Option<&Target>,
@@ -152,7 +152,7 @@ impl Asking<'_> {
             host,
             place,
         } = sent.inspect_err(|failure| {
-            // The plainest request would meet the same.
+            // A plain GET would fail the same way.
             if matches!(failure, SourceFailure::Final { .. }) {
                 self.http.memory.note_plain(self.key, true);
             }
@@ -183,7 +183,7 @@ impl Asking<'_> {
         } = self.request;
         let mut told = read_head(held, headers, is_credentialed(url, own));
         if let Some(content) = content {
-            // Where redirects end is not always the same server, and its validators are not those of another.
+            // Redirects may end at different servers, whose validators differ.
             told.validators = Validators::default();
             told.digest = Some(content.digest.clone());
             told.checksum = None;
@@ -250,7 +250,7 @@ fn conditions(validators: &Validators, by_etag: HeaderName, by_date: HeaderName)
     }
 }
 
-/// Headers from values that are known to be fit for one; what is not is left out.
+/// Builds a header map, skipping absent and invalid values.
 fn headers<const N: usize>(list: [(HeaderName, Option<String>); N]) -> HeaderMap {
     let value = |text: String| HeaderValue::from_maybe_shared(Bytes::from(text)).ok();
     list.into_iter()

@@ -1,4 +1,4 @@
-//! Whether an answer is of the version that is read, and whether a source contradicts itself.
+//! Checks responses against the expected version and detects inconsistent sources.
 
 use std::mem::discriminant;
 use std::ops::Range;
@@ -9,18 +9,18 @@ use hyper::StatusCode;
 use super::body::Window;
 use super::held::Held;
 
-/// What an answer is worth to who wants a range of a known version.
+/// How a response matches the requested range and version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fit {
-    /// The window shows bytes of the version from the begin of the range on, at least one.
+    /// The window selects at least one byte of the version, from the start of the range.
     Good(Window),
-    /// It is of another version.
+    /// The response has another version.
     Other,
-    /// It brings nothing of the range, though the version may be there.
+    /// The response has no usable bytes, though the source may still have the version.
     Useless,
 }
 
-/// Judges an answer. `is_conditional`: the request named the version, so that an answer without a validator is of it.
+/// Classifies a response. If the request was conditional, a response without a validator counts as a match.
 pub(super) fn fit(
     meta: &Meta,
     range: &Range<u64>,
@@ -37,7 +37,7 @@ pub(super) fn fit(
         Held::Nothing | Held::Unclear => Fit::Useless,
         Held::Empty => Fit::Other,
         Held::Whole { .. } | Held::Part { .. } if !is_it => Fit::Other,
-        // Which length it has, and so whether it is the file or a packed form of it, nobody knows.
+        // Without a length, the body could be either the file or a compressed form of it.
         Held::Whole { length: None } if validators_agree(meta, head) != Some(true) => Fit::Useless,
         Held::Whole { length } => Fit::Good(Window {
             skip: range.start,
@@ -55,9 +55,9 @@ pub(super) fn fit(
     }
 }
 
-/// Whether an answer may be of the version that `meta` names.
+/// Whether a response is compatible with the version in `meta`.
 ///
-/// A validator that the answer leaves out says nothing: the request may have named it.
+/// A missing validator is not a mismatch, because the request may have been conditional.
 fn is_same(meta: &Meta, head: &SourceHead) -> bool {
     let lengths = meta
         .layout
@@ -74,16 +74,15 @@ fn is_same(meta: &Meta, head: &SourceHead) -> bool {
     lengths && digests && validators_agree(meta, head).unwrap_or(true)
 }
 
-/// Whether an answer that was sent because the condition failed, or was not looked at, is of the version
-/// all the same: then only what it says itself counts.
+/// Whether a response's own headers prove that it has the version. Used when the condition failed or was ignored.
 pub(super) fn is_proven_same(meta: &Meta, head: &SourceHead) -> bool {
-    // Of a version that nothing identifies, no two answers are known to be the same.
+    // A version without an identifier can never be matched.
     !meta.single
         && is_same(meta, head)
         && validators_agree(meta, head).unwrap_or_else(|| !meta.validators.are_strong())
 }
 
-/// `None` if there is no validator that both name.
+/// Compares validators. Returns `None` if the two share no kind of validator.
 fn validators_agree(meta: &Meta, head: &SourceHead) -> Option<bool> {
     let (known, told) = (&meta.validators, &head.validators);
     let agree = |known: &Option<String>, told: &Option<String>| {
@@ -95,7 +94,7 @@ fn validators_agree(meta: &Meta, head: &SourceHead) -> Option<bool> {
     agree(&known.etag, &told.etag).or_else(|| agree(&known.last_modified, &told.last_modified))
 }
 
-/// Heads of answers that were not of the version that was asked for.
+/// Heads of responses that had a different version than requested.
 #[derive(Debug, Default)]
 pub(super) struct Others(Vec<SourceHead>);
 
@@ -104,12 +103,12 @@ impl Others {
         self.0.push(head);
     }
 
-    /// Whether the source has several truths at once, such as one per server behind its name. If not, the content changed.
+    /// Whether the source serves several versions at once, such as one per backend. If not, the content changed.
     pub(super) fn contradict(&self, meta: &Meta) -> bool {
         let known = &meta.validators;
         let of_same_file = |head: &SourceHead| {
             let told = &head.validators;
-            // The same date and length under another tag: another server's copy.
+            // The same date and length with a different ETag indicates another server's copy.
             let is_copy = known.last_modified.is_some()
                 && known.last_modified == told.last_modified
                 && head.length == meta.layout.length();

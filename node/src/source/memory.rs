@@ -1,7 +1,6 @@
-//! What earlier answers taught about a resource: how it can be read, and from which server.
+//! Hints from earlier responses: how to read a resource, and from which server.
 //!
-//! Everything here is a hint of this host for its own requests. It is bounded and expires; without it a read is only
-//! slower.
+//! Hints are local to this host, bounded, and expire. Losing one only makes a read slower.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -14,28 +13,29 @@ use super::SourceRequest;
 use super::send::Target;
 use crate::ambient::Clock;
 
-/// Resources remembered.
+/// Maximum number of resources with hints.
 const MAX_RESOURCES: usize = 1024;
-/// How long what was learnt about one counts.
+/// How long a resource's hints are valid.
 const LASTS: Duration = Duration::from_mins(10);
-/// Requests with `Range` in a row that may fail for a reason that passes; then the next goes without.
+/// Consecutive transient failures of range requests that are tolerated before falling back to a plain GET.
 const MAX_TROUBLES: u32 = 2;
 
-/// How a resource is read, from the way that costs its server least to the one that every server understands.
+/// How to read a resource, ordered from the cheapest for the server to the most compatible.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Step {
-    /// By ranges, each with `If-Match`.
+    /// Range requests with a precondition.
     #[default]
     Conditional,
-    /// By ranges without a condition, because the server fails its own: each answer must bear the validator.
+    /// Range requests without one, because the server rejects its own validator. Each response must carry the
+    /// validator.
     Unconditional,
-    /// By one plain GET, because the server refuses ranges.
+    /// One plain GET, because the server refuses ranges.
     Whole,
-    /// By one plain GET whose validators mean nothing, because the server contradicts itself.
+    /// One plain GET with validators ignored, because the server is inconsistent.
     Once,
 }
 
-/// The name of a request as far as its answers are alike: its URL, headers and trust. A hash, for all may be secret.
+/// Identifies equivalent requests by URL, headers and trust roots. It is a hash because these may be secret.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Key([u8; 32]);
 
@@ -56,7 +56,7 @@ impl Key {
     }
 }
 
-/// A bounded memory of resources.
+/// A bounded cache of hints per resource.
 #[derive(Debug, Default)]
 pub(super) struct Memory(Mutex<BTreeMap<Key, Known>>);
 
@@ -65,27 +65,26 @@ struct Known {
     since: Now,
     step: Step,
     troubles: u32,
-    /// The version that this host was given last.
+    /// The version that this host last received.
     given: Option<VersionId>,
-    /// Where redirects led to that version.
+    /// The redirect target that served that version.
     place: Option<Target>,
     /// Whether a plain GET failed.
     has_failed: bool,
 }
 
 impl Memory {
-    /// How to read a resource.
+    /// Returns the strategy for reading a resource.
     pub(super) fn step(&self, key: Key) -> Step {
         self.look(key, |known| known.step).unwrap_or_default()
     }
 
-    /// Notes that a resource can only be read by `step`, or by what comes after it.
+    /// Falls back to `step`, unless a simpler strategy is already in use.
     pub(super) fn go_down(&self, key: Key, step: Step) {
         self.change(key, |known| known.step = known.step.max(step));
     }
 
-    /// Notes that a request with `Range` failed for a reason that may pass. Whether that is enough: the next request
-    /// goes without.
+    /// Records a transient failure of a range request. Returns whether to fall back to a plain GET.
     pub(super) fn has_trouble(&self, key: Key) -> bool {
         self.change(key, |known| {
             known.troubles += 1;
@@ -93,7 +92,7 @@ impl Memory {
         })
     }
 
-    /// Notes that this host was given a version, and where redirects led to it.
+    /// Records that this host received a version, and from which redirect target.
     pub(super) fn was_given(&self, key: Key, version: VersionId, place: Option<Target>) {
         self.change(key, |known| {
             (known.given, known.place) = (Some(version), place);
@@ -101,24 +100,24 @@ impl Memory {
         });
     }
 
-    /// Whether this host was given that version.
+    /// Whether this is the version that this host last received.
     pub(super) fn has_seen(&self, key: Key, version: VersionId) -> bool {
         self.look(key, |known| known.given == Some(version))
             .unwrap_or_default()
     }
 
-    /// Where redirects led to that version.
+    /// Returns the redirect target that served `version`.
     pub(super) fn place(&self, key: Key, version: VersionId) -> Option<Target> {
         let is_it = |known: &Known| known.place.clone().filter(|_| known.given == Some(version));
         self.look(key, is_it).flatten()
     }
 
-    /// Notes that the version is no longer where redirects led before.
+    /// Forgets the redirect target.
     pub(super) fn leave_place(&self, key: Key) {
         self.change(key, |known| known.place = None);
     }
 
-    /// Notes how a plain GET went.
+    /// Records the outcome of a plain GET.
     pub(super) fn note_plain(&self, key: Key, has_failed: bool) {
         self.change(key, |known| known.has_failed = has_failed);
     }

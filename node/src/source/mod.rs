@@ -1,12 +1,12 @@
-//! Reading sources: one part at a time, for a lease of the tracker.
+//! Reads from sources, one extent at a time.
 //!
-//! `schemes` knows which kinds of sources there are; `http` reads the web.
+//! `schemes` lists the kinds of sources; `http` reads HTTP(S).
 //!
-//! A read is a task of its own that hands over a [`SourceHead`], then the bytes, then how it ended, through
-//! a bounded channel: a slow receiver slows the source down. Dropping a [`SourceRead`] ends it.
+//! Each read runs as a tokio task and sends a [`SourceHead`], the bytes and the result through a bounded channel, so a
+//! slow receiver applies backpressure to the source. Dropping a [`SourceRead`] cancels it.
 //!
-//! A request's credentials go to the origin that they were given for and nowhere else, and no credential,
-//! user info or query is ever part of an error or a log line.
+//! Credentials go only to the origin that they were given for. Errors and log lines never contain credentials, user
+//! info or queries.
 
 mod body;
 mod checksums;
@@ -56,22 +56,21 @@ use crate::get::ContentName;
 use crate::limits::Limiter;
 use crate::outbound::HostPattern;
 
-/// Events that may wait for the receiver: with the largest reads of a socket some 10 MB.
+/// Capacity of a read's channel: about 10 MB at the largest socket read size.
 const MAX_WAITING_EVENTS: usize = 32;
 
 /// How sources are read.
 #[derive(Debug, Clone)]
 pub struct SourceConfig {
-    /// Further roots of trust, PEM. The system's own are always trusted.
+    /// Additional trust roots in PEM. The system's roots are always trusted.
     pub cacert: Vec<Vec<u8>>,
-    /// A proxy that leads to the sources. Proxy variables of the environment are not looked at: they may
-    /// well name this node.
+    /// The upstream proxy. Proxy environment variables are ignored, because they may point to this node.
     pub proxy: Option<Url>,
     /// Hosts that are read without that proxy.
     pub direct: Vec<HostPattern>,
-    /// When to give a source up.
+    /// Timeouts for sources.
     pub patience: Patience,
-    /// What to call ourselves if the caller does not.
+    /// The `User-Agent` sent if the caller sets none.
     pub user_agent: String,
 }
 
@@ -87,57 +86,55 @@ impl Default for SourceConfig {
     }
 }
 
-/// What to read.
+/// A request to read from a source.
 #[derive(Debug, Clone)]
 pub struct SourceRequest {
-    /// Where.
+    /// The resource's URL.
     pub url: Url,
     /// The caller's own headers.
     pub headers: Vec<(String, String)>,
-    /// Which part.
+    /// The extent to read.
     pub extent: Extent,
-    /// Where in the resource to begin with the extent's blocks: what lies before is here already.
+    /// Offset in the resource at which to start. The extent's earlier bytes are already present.
     pub from: u64,
-    /// Whether to ask as plainly as there is, and to believe nothing that the source says of versions: for one caller to
-    /// whom no other way is left.
+    /// Whether to use a plain GET and ignore the source's validators. This is a last resort for a single caller.
     pub plain: bool,
-    /// Further roots of trust of this caller, PEM.
+    /// The caller's additional trust roots in PEM.
     pub cacert: Option<Vec<u8>>,
-    /// The content's name, if it has one: then nothing that the source calls a version counts.
+    /// The name of content-addressed data. If set, the source's validators are ignored.
     pub content: Option<ContentName>,
-    /// Each limits how fast bytes are read.
+    /// Rate limits, all of which apply.
     pub limits: Vec<Limiter>,
 }
 
-/// What a read hands over, in this order.
+/// The events of a read, in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SourceEvent {
-    /// The source answered. Bytes follow, unless the extent only asked whether the version is current:
-    /// then this is another version.
+    /// The source responded, and bytes follow. For a validation, this describes a new version and no bytes follow.
     Head(HeadAt),
     /// The next bytes.
     Bytes(Bytes),
-    /// The version that was asked about is current.
+    /// The validated version is current.
     Unchanged(Confirmed),
-    /// Nothing follows. The number of bytes handed over, if all went well.
+    /// The last event. On success, holds the number of bytes delivered.
     End(Result<u64, SourceFailure>),
 }
 
-/// The head of an answer, and where its bytes begin.
+/// A response head and the offset of the bytes that follow it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HeadAt {
-    /// What the source told.
+    /// The resource's metadata.
     pub head: SourceHead,
-    /// The place in the resource of the first byte that follows.
+    /// Offset in the resource of the first byte that follows.
     pub offset: u64,
-    /// Whether the source chose what it gives by the caller's own headers, as `Vary` tells.
+    /// Whether `Vary` shows that the response depends on the caller's headers.
     pub is_chosen: bool,
 }
 
-/// What the source said of a version that it still has.
+/// The source's confirmation that a version is current.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Confirmed {
-    /// For how long that counts.
+    /// How long the confirmation is valid.
     pub freshness: Freshness,
     /// As in [`HeadAt`].
     pub is_chosen: bool,
@@ -156,7 +153,7 @@ struct Shared {
 }
 
 impl Source {
-    /// A reader of sources.
+    /// Creates a reader for all supported schemes.
     ///
     /// # Errors
     /// If a certificate or the proxy of `config` cannot be used.
@@ -170,7 +167,7 @@ impl Source {
         })
     }
 
-    /// Begins to read. Must be called within a tokio runtime.
+    /// Starts a read. Must be called within a tokio runtime.
     pub fn read(&self, request: SourceRequest) -> SourceRead {
         let (sender, events) = mpsc::channel(MAX_WAITING_EVENTS);
         let shared = Arc::clone(&self.shared);
@@ -181,7 +178,7 @@ impl Source {
         }
     }
 
-    /// Reads a few bytes of what `request` gives, whatever its extent.
+    /// Reads a small range of the resource, ignoring the request's extent.
     ///
     /// # Errors
     /// If the source fails, or does not send exactly these bytes.
@@ -194,13 +191,13 @@ impl Source {
         reader.sample(request, range).await
     }
 
-    /// The addresses of whoever answers for `url`, if they can be told within `limit`.
+    /// Resolves the host of `url`, if possible within `limit`.
     pub(crate) async fn addresses(&self, url: &Url, limit: Duration) -> Option<Vec<IpAddr>> {
         let reader = self.shared.readers.of(url).ok()?;
         reader.addresses(url, limit).await
     }
 
-    /// Whether the plainest request for this failed within the last minutes: another would fail, too.
+    /// Whether a plain GET for this request failed in the last few minutes, so that no fallback is left.
     pub fn is_exhausted(&self, request: &SourceRequest) -> bool {
         let reader = self.shared.readers.of(&request.url);
         reader.is_ok_and(|reader| reader.is_exhausted(request))
@@ -208,7 +205,7 @@ impl Source {
 }
 
 impl Shared {
-    /// Reads `request` and tells `events` about it to its end.
+    /// Performs the read and sends all of its events to `events`.
     async fn read(&self, request: &SourceRequest, events: mpsc::Sender<SourceEvent>) {
         let sink = Sink {
             events,
@@ -224,12 +221,12 @@ impl Shared {
             Err(Cut::Failed(failure)) => Err(failure),
             Err(Cut::Unwanted) => return,
         };
-        // If nobody receives any more, nobody wants to know how it ended.
+        // The receiver may already be gone.
         let _ = sink.tell(SourceEvent::End(end)).await;
     }
 }
 
-/// A read under way. Dropping it ends the read and, if need be, its connection.
+/// A read in progress. Dropping it cancels the read and closes its connection if necessary.
 #[derive(Debug)]
 pub struct SourceRead {
     events: mpsc::Receiver<SourceEvent>,

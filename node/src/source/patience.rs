@@ -1,20 +1,19 @@
-//! When to give a source up.
+//! Timeouts for sources.
 
 use std::time::Duration;
 
-/// How long a source may keep us waiting. What our own receivers and limits take does not count.
+/// Timeouts for sources. Time spent waiting for local receivers and rate limits does not count.
 ///
-/// There is no least rate: bytes that come slowly come, and what came is kept.
+/// There is no minimum rate: a slow source still makes progress, and received bytes are kept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Patience {
-    /// For a connection. Default: 5 s.
+    /// Connect timeout. Default: 5 s.
     pub connect: Duration,
-    /// From the request to the head of its answer: some servers make an archive first. Default: 5 min.
+    /// Timeout for the response head. It is long because some servers build an archive first. Default: 5 min.
     pub answer: Duration,
-    /// For the next byte of a body. Default: 5 min.
+    /// Timeout for the next byte of a body. Default: 5 min.
     pub silence: Duration,
-    /// The same, once the body has brought bytes and another request can go on behind them: the connection may be dead.
-    /// Default: 15 s.
+    /// Replaces `silence` once a resumable body has delivered bytes, since the connection may be dead. Default: 15 s.
     pub stall: Duration,
 }
 

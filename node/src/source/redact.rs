@@ -1,4 +1,4 @@
-//! URLs as they may be shown.
+//! Redacts URLs for messages and logs.
 
 use std::fmt;
 
@@ -29,7 +29,7 @@ impl fmt::Display for Redacted<'_> {
     }
 }
 
-/// Who answers for a URL: what an error may name.
+/// Returns a URL's host and port, which are safe to show in errors.
 pub(super) fn host_of(url: &Url) -> String {
     let host = url.host_str().unwrap_or("the source");
     url.port()

@@ -1,4 +1,4 @@
-//! A few bytes from the middle of a resource.
+//! Reads a small range of a resource.
 
 use std::ops::Range;
 
@@ -11,10 +11,10 @@ use super::held::Held;
 use super::http::{Answer, Asking, range_header};
 use super::response::next_chunk;
 
-/// What is skipped of an answer that has more than was asked for.
+/// Maximum number of bytes skipped in a response that starts before the requested range.
 const MAX_SKIPPED_BYTES: u64 = 1024 * 1024;
 
-/// Reads exactly `range` of what is asked for.
+/// Reads exactly `range` of the resource.
 pub(super) async fn run(asking: &Asking<'_>, range: Range<u64>) -> Result<Bytes, SourceFailure> {
     let answer = asking.get(None, &range_header(&range)).await?;
     let failure = answer.failure();

@@ -1,6 +1,6 @@
-//! Which schemes of URLs can be downloaded, and what reads each.
+//! The supported URL schemes and their readers.
 //!
-//! A further kind of source is a file with a [`Reader`] and a line in [`KINDS`].
+//! To add a scheme, implement [`Reader`] in a new file and add an entry to [`KINDS`].
 
 use std::fmt::Debug;
 use std::net::IpAddr;
@@ -18,25 +18,25 @@ use super::{SourceConfig, SourceRequest, SourceSetupError};
 
 /// Reads one kind of source.
 pub(super) trait Reader: Debug + Send + Sync {
-    /// Hands what `request` asks for to `sink`: a head, then bytes. Returns how many bytes that were.
+    /// Sends the head and then the requested bytes to `sink`. Returns the number of bytes.
     fn read<'a>(
         &'a self,
         request: &'a SourceRequest,
         sink: &'a Sink,
     ) -> BoxFuture<'a, Result<u64, Cut>>;
 
-    /// Reads exactly `range` of what `request` names, which is a few bytes.
+    /// Reads exactly `range` of the resource. The range is small.
     fn sample<'a>(
         &'a self,
         request: &'a SourceRequest,
         range: Range<u64>,
     ) -> BoxFuture<'a, Result<Bytes, SourceFailure>>;
 
-    /// The addresses of whoever answers for a URL, if they can be told within `limit`.
+    /// Resolves the host of `url`, if possible within `limit`.
     fn addresses<'a>(&'a self, url: &'a Url, limit: Duration)
     -> BoxFuture<'a, Option<Vec<IpAddr>>>;
 
-    /// Whether the plainest request for this failed lately, so that no other way is left to try.
+    /// Whether the simplest form of this request failed recently, so that no fallback is left.
     fn is_exhausted(&self, request: &SourceRequest) -> bool;
 }
 
@@ -51,7 +51,7 @@ const KINDS: &[Kind] = &[Kind {
     open: http::open,
 }];
 
-/// No source can be read by this URL.
+/// The URL's scheme is not supported.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("cannot download {scheme}:// URLs, only {}", known())]
 pub struct UnknownScheme {
@@ -59,10 +59,10 @@ pub struct UnknownScheme {
     pub scheme: String,
 }
 
-/// Whether there is a reader for a URL.
+/// Checks that a URL's scheme is supported.
 ///
 /// # Errors
-/// If there is none: the error names all that there are.
+/// If it is not. The message lists the supported schemes.
 pub fn check_scheme(url: &Url) -> Result<(), UnknownScheme> {
     kind_of(url).map(|_| ()).ok_or_else(|| UnknownScheme {
         scheme: url.scheme().to_owned(),

@@ -1,4 +1,4 @@
-//! Sends a request and follows where it is sent, without taking along what is for the first origin alone.
+//! Sends a request and follows redirects, without leaking credentials to other origins.
 
 use std::time::Duration;
 
@@ -18,25 +18,25 @@ use super::patience::Patience;
 use super::redact::host_of;
 use super::response::Response;
 
-/// Hops that a source may send us on.
+/// Maximum number of redirects followed.
 const MAX_REDIRECTS: usize = 10;
-/// The largest body of a redirect that is read so that its connection can be used again.
+/// Maximum size of an unwanted body that is drained to reuse its connection.
 const MAX_DRAINED_BYTES: u64 = 16 * 1024;
-/// How long that may take.
+/// Timeout for draining a body.
 const DRAIN_PATIENCE: Duration = Duration::from_millis(500);
 
-/// Where a request goes, and what may be shown there.
+/// A URL and the headers that may be sent to it.
 #[derive(Debug, Clone)]
 pub(super) struct Target {
     pub(super) url: Url,
     pub(super) headers: HeaderMap,
 }
 
-/// An answer that is no redirect, and who gave it.
+/// The response at the end of a redirect chain, and its host.
 pub(super) struct Answered {
     pub(super) response: Response,
     pub(super) host: String,
-    /// Where redirects led, if there were any.
+    /// The final redirect target, if there was a redirect.
     pub(super) place: Option<Target>,
 }
 
@@ -61,7 +61,7 @@ pub(super) async fn send(
         if let Some(cookie) = cookies.header(&url, headers.get(header::COOKIE)) {
             shown.insert(header::COOKIE, cookie);
         }
-        // With another cookie the same page may answer otherwise.
+        // The same URL with different cookies is not a loop.
         let asked = (url.clone(), shown.get(header::COOKIE).cloned());
         if seen.contains(&asked) {
             return Err(final_(format!("{host} redirects in a circle")));
@@ -105,7 +105,7 @@ pub(super) async fn send(
     )))
 }
 
-/// A redirect leads to HTTP or nowhere, whatever else can be downloaded.
+/// Allows redirects only to HTTP(S), whichever other schemes are supported.
 fn check_scheme(url: &Url) -> Result<(), SourceFailure> {
     if super::http::SCHEMES.contains(&url.scheme()) && url.has_host() {
         return Ok(());
@@ -139,8 +139,8 @@ fn next_url(from: &Url, response: &Response) -> Option<Result<Url, ()>> {
     })
 }
 
-/// A `Location` with all that is not ASCII escaped: many servers write it as they read it from their disk. The bytes stay
-/// what they are, whatever characters they stand for.
+/// Percent-encodes the non-ASCII bytes of a `Location`, without assuming a character encoding. Many servers send raw
+/// file names.
 pub fn in_ascii(location: &HeaderValue) -> String {
     let bytes = location.as_bytes().iter();
     bytes
@@ -154,14 +154,14 @@ pub fn in_ascii(location: &HeaderValue) -> String {
         .collect()
 }
 
-/// Reads what is left of an answer that nobody wants, if it is little.
+/// Reads and discards a small body so that its connection can be reused.
 pub(super) async fn drain(response: Response) {
     if response
         .size_hint()
         .exact()
         .is_some_and(|length| length <= MAX_DRAINED_BYTES)
     {
-        // Only the connection is at stake.
+        // A failure only loses the connection.
         let _ = timeout(DRAIN_PATIENCE, response.collect()).await;
     }
 }

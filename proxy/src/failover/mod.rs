@@ -1,4 +1,4 @@
-//! The body of a shared answer: from the node, and from the upstream itself where the node cannot go on.
+//! A response body that streams from the node and fails over to the upstream.
 
 mod sameness;
 mod upstream;
@@ -26,64 +26,64 @@ use crate::body::{Body, BodyError};
 use crate::origin::Origin;
 use crate::proxy::Shared;
 
-/// How long an upstream may send nothing before it is asked once more.
+/// How long an upstream may send nothing before the request is retried.
 const SILENCE: Duration = Duration::from_secs(30);
-/// What the upstream gives instead of a node that stands still, before the node is tried again; doubled each time. A
-/// whole cluster that stands still must not become as many copies.
+/// Bytes read from the upstream before a stalled node is tried again; doubles each time. This keeps a stalled cluster
+/// from fetching one copy per host.
 const FIRST_HOLE_BYTES: u64 = 4 * 1024 * 1024;
-/// How often in a row a node may stand still that nobody can go on for.
+/// Maximum consecutive node stalls when the upstream cannot take over.
 const MAX_WAITS: u32 = 6;
-/// When a node that gave up because of the source is asked again; doubled each time. What the upstream gives alone costs it
-/// another copy.
+/// Initial backoff before retrying a node whose source failed; doubles each time. Retrying matters because direct reads
+/// cost the upstream an extra copy.
 const FIRST_REST: Duration = Duration::from_secs(2);
 const MAX_REST: Duration = Duration::from_mins(1);
 
-/// Bytes of one answer, in their order.
+/// Streams one response body in order.
 pub(crate) struct FailoverBody {
     source: Source,
-    /// Until it cannot go on.
+    /// The node's stream, until it fails.
     node: Option<Box<ByteStream>>,
-    /// The node that was asked again, until it is seen to go on.
+    /// A retried download that has not made progress yet.
     trial: Option<Box<ByteStream>>,
-    /// How many bytes the node gave.
+    /// Number of bytes that the node delivered.
     of_node: u64,
     upstream: Option<Upstream>,
     at: u64,
     end: u64,
-    /// How much the upstream gives the next time that the node stands still.
+    /// Bytes to read from the upstream at the node's next stall.
     hole: u64,
-    /// Whether the upstream did not go on either since the last byte.
+    /// Whether the upstream has also failed since the last byte.
     is_last_try: bool,
-    /// Whether the upstream was found to have something else by now.
+    /// Whether the upstream is known to have another version.
     has_changed: bool,
-    /// How often the node stood still since the last byte while that was known.
+    /// Node stalls since the last byte, counted once `has_changed` is set.
     waits: u32,
     again: Again,
 }
 
-/// When a node that gave up is asked again.
+/// When to retry a failed node.
 enum Again {
     Never,
-    /// Once there is place for the file on this host.
+    /// Once this host has free space for the file.
     Place(RoomWatch),
-    /// It may fare better with the source by then, or find peers.
+    /// After a backoff, in which the source may recover or peers may appear.
     Later {
         at: Instant,
         rest: Duration,
     },
 }
 
-/// Whom to ask if the node cannot go on.
+/// The data needed to request the content again, from the upstream or the node.
 pub(crate) struct Source {
     pub(crate) shared: Arc<Shared>,
     pub(crate) origin: Origin,
-    /// The client's request, for asking in its name.
+    /// The client's request, for requests on its behalf.
     pub(crate) request: Request<()>,
-    /// What the node is asked for.
+    /// The request to the node.
     pub(crate) get: GetRequest,
-    /// What it was found to have, or is to have: it goes on with nothing else.
+    /// The only version that the node may deliver.
     pub(crate) version: Option<VersionId>,
-    /// Of the whole.
+    /// The resource's length.
     pub(crate) length: u64,
     pub(crate) sameness: Sameness,
 }
@@ -107,7 +107,8 @@ impl FailoverBody {
         }
     }
 
-    /// The upstream begins, since the node is late. `None` if it does not: then it shall say so itself.
+    /// Starts with the upstream because the node is not ready. Returns `None` if the upstream does not serve the range;
+    /// the request should then be relayed.
     pub(crate) async fn behind_upstream(
         source: Source,
         node: Box<ByteStream>,
@@ -121,7 +122,7 @@ impl FailoverBody {
         failover.leave_node(error).ok()?;
         let upstream = failover.upstream.as_mut()?;
         upstream.ask(&failover.source, failover.at).await.ok()?;
-        // What gives no parts gives all by itself.
+        // An upstream without range support must send the whole response.
         upstream.gives_parts().then_some(failover)
     }
 
@@ -153,8 +154,8 @@ impl FailoverBody {
             self.is_last_try = false;
             self.waits = 0;
             if let Some(node) = self.node.as_mut().filter(|_| self.at >= self.end) {
-                // What the upstream gave at the end the node still fetches, and checks the whole. Whoever sends this
-                // on knows the length and may not ask for an end.
+                // The node still fetches a tail that came from the upstream, and verifies the file. Skip here, because
+                // the consumer knows the length and may not poll again.
                 node.skip_to(self.end);
             }
             return Ok(Some(bytes));
@@ -162,7 +163,7 @@ impl FailoverBody {
         Ok(None)
     }
 
-    /// What came from the node: bytes, or `None` if they are to be had in another way.
+    /// Handles a read from the node. Returns `None` if the bytes must be requested again.
     fn hear(
         &mut self,
         came: Result<Option<Bytes>, StreamError>,
@@ -178,18 +179,18 @@ impl FailoverBody {
         }
     }
 
-    /// The node cannot go on: the upstream shall, from the same byte. A node that only stands still is tried again later.
+    /// Fails over to the upstream at the current offset. A node that only stalled is tried again later.
     fn leave_node(&mut self, error: &StreamError) -> Result<(), BodyError> {
         let at = self.at;
-        // Another version than the upstream's, of which the node gave nothing, is no reason that this shall not go on.
+        // A version mismatch is harmless if the node has delivered nothing.
         let is_unused = self.of_node == 0 && matches!(error, StreamError::Changed);
         if self.source.sameness.is_rotten(error) && !is_unused {
             warn!(host = %self.source.origin.authority, at, %error, "an answer is cut off: what was given cannot be continued");
             return Err(error.to_string().into());
         }
         let node = self.node.as_ref();
-        // One that has not even begun after the first hole is like one that failed: each further hole is a question more,
-        // which the upstream may answer otherwise by then.
+        // Treat a node that has not started after the first upstream range as failed. Every further range takes another
+        // request, and the upstream's response may change in between.
         let never_begins = node.is_some_and(|node| node.task().is_none());
         let stands_still = matches!(error, StreamError::Stalled(_))
             && !(never_begins && self.hole > FIRST_HOLE_BYTES);
@@ -226,7 +227,7 @@ impl FailoverBody {
                 Again::Place(self.source.shared.node.watch_place(task))
             }
             (
-                // A client's token may have run out; others who want the same may have fresh ones.
+                // This client's token may have expired while other clients have fresh ones.
                 StreamError::Get(
                     GetError::SourceFailed { .. }
                     | GetError::SourceRefused { .. }
@@ -246,8 +247,7 @@ impl FailoverBody {
         }
     }
 
-    /// Asks a node that gave up for the rest, once it may fare better, and returns to it once it does. Until then the
-    /// upstream goes on.
+    /// Retries a failed node when due, and switches back once it makes progress. The upstream continues meanwhile.
     async fn try_node_again(&mut self) -> Result<(), BodyError> {
         if let Some(trial) = &mut self.trial {
             trial.skip_to(self.at);
@@ -260,7 +260,7 @@ impl FailoverBody {
                 }
                 Err(error) => {
                     let task = self.trial.take().and_then(|trial| trial.task());
-                    // What else it has by now was not given to anybody; what does not hash to its name may have been.
+                    // No bytes of another version were sent, but bytes that fail the digest may have been.
                     let has_other = matches!(error, StreamError::Changed);
                     if self.source.sameness.is_rotten(&error) && !has_other {
                         return Err(error.to_string().into());
@@ -271,7 +271,7 @@ impl FailoverBody {
             return Ok(());
         }
         let left = self.end - self.at;
-        // Whatever is left, an upstream that gives nothing is no reason to do without the node.
+        // If the upstream is failing, retry the node even for a small remainder.
         let is_worth = left >= WORTH_BYTES || self.upstream.as_ref().is_some_and(Upstream::fails);
         if self.node.is_some() || !is_worth {
             return Ok(());
@@ -290,7 +290,7 @@ impl FailoverBody {
             Ok(mut node) => {
                 node.expect(source.version, source.length);
                 if matches!(self.again, Again::Place(_)) {
-                    // It lacked nothing else, and would read beside the upstream what that gives.
+                    // Only space was missing. Switch now, or the node would read the same bytes in parallel.
                     if node.started().await.is_ok() {
                         self.go_back_to(Box::new(node));
                     }
@@ -303,7 +303,7 @@ impl FailoverBody {
         Ok(())
     }
 
-    /// A node that was asked again goes on with the answer.
+    /// Switches to a retried download.
     fn go_back_to(&mut self, node: Box<ByteStream>) {
         info!(host = %self.source.origin.authority, at = self.at, "the node goes on with an answer");
         self.node = Some(node);
@@ -317,8 +317,8 @@ impl FailoverBody {
         }
     }
 
-    /// The next bytes while the upstream goes on; `None` if it is to be asked again. A node that stood still may come
-    /// first: an upstream may be slower than it to say anything.
+    /// Reads the next bytes during failover; `None` means call again. A stalled node races the upstream, which may be
+    /// slower to respond.
     async fn next_of_upstream(&mut self) -> Result<Option<Bytes>, BodyError> {
         self.try_node_again().await?;
         let Some(upstream) = &mut self.upstream else {
@@ -353,9 +353,9 @@ impl FailoverBody {
                     }
                 }
             }
-            // Once it is silent, the node may come first again.
+            // If the upstream goes silent, the node races it again.
             Some(_) => upstream.next(&self.source, self.at, patience).await,
-            // The node that is asked again may come first by then.
+            // Time out early enough for a retried node to take over.
             None => {
                 let silence = match &self.again {
                     _ if self.trial.is_some() => patience,
@@ -370,7 +370,7 @@ impl FailoverBody {
         came.or_else(|HasChanged| self.stay_with_node().map(|()| None))
     }
 
-    /// The upstream has something else: only the node can go on.
+    /// Switches to the node permanently, because the upstream has another version.
     fn stay_with_node(&mut self) -> Result<(), BodyError> {
         info!(host = %self.source.origin.authority, at = self.at, "the upstream has another version, or does not say");
         self.node = self.node.take().or_else(|| self.trial.take());
@@ -383,7 +383,7 @@ impl FailoverBody {
     }
 }
 
-/// The node's next bytes, however long they take.
+/// Waits for the node's next bytes, ignoring stalls.
 async fn patiently(node: &mut ByteStream) -> Result<Option<Bytes>, StreamError> {
     loop {
         match node.next().await {

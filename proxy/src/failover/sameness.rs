@@ -1,4 +1,4 @@
-//! How bytes of two hands are known to be of the same.
+//! Checks that the node and the upstream deliver the same content.
 
 use dfnode_node::get::{GetError, StreamError};
 use dfnode_node::source::held;
@@ -7,23 +7,23 @@ use hyper::header::{CONTENT_ENCODING, ETAG, HeaderValue, LAST_MODIFIED};
 
 use crate::body::Body;
 
-/// How bytes of the upstream are known to be of what an answer began with.
+/// Identifies the content that a response started with.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Sameness {
-    /// They are asked for by their digest.
+    /// The URL contains the content's digest.
     Digest,
-    /// The upstream calls them so, and nothing else.
+    /// A strong `ETag`.
     Etag(HeaderValue),
-    /// The upstream says that they are of this date, which was no longer young when they were read.
+    /// A `Last-Modified` date that was old enough to be a strong validator.
     Date(HeaderValue),
-    /// In no way.
+    /// Nothing identifies the content.
     Unknown,
 }
 
 impl Sameness {
-    /// Whether what was given is wrong, or of something that is no more.
+    /// Whether `error` means that the bytes already sent are corrupt or outdated.
     ///
-    /// Another version of what a digest names is the same from another authority.
+    /// For a digest, another version is the same content from another authority.
     pub(super) fn is_rotten(&self, error: &StreamError) -> bool {
         match error {
             StreamError::Get(GetError::DigestMismatch { .. }) | StreamError::Untrue => true,
@@ -32,9 +32,9 @@ impl Sameness {
         }
     }
 
-    /// Whether an answer is about the same, a whole of `length` bytes.
+    /// Whether a response has the same content, with a total of `length` bytes.
     ///
-    /// A condition in the question is not enough: many servers do not look at it.
+    /// A precondition in the request is not enough, because many servers ignore it.
     pub(super) fn holds(&self, answer: &Response<Body>, length: u64) -> bool {
         let headers = answer.headers();
         let told = held(answer.status(), headers).total();

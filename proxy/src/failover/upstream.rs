@@ -1,4 +1,4 @@
-//! What the upstream itself gives of an answer, asked for in the client's name.
+//! Reads part of a response directly from the upstream, on the client's behalf.
 
 use std::time::Duration;
 
@@ -15,38 +15,38 @@ use crate::body::Body;
 use crate::redirect;
 use crate::upstream::copy;
 
-/// Tries in a row without a byte.
+/// Maximum number of consecutive attempts that deliver nothing.
 const MAX_TRIES: u32 = 6;
-/// Half of the pause after the first try without a byte; each further one is twice as long.
+/// Backoff base. The first retry waits twice this long, and each later one doubles the wait.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 
-/// What is read from the upstream instead.
+/// A direct read from the upstream.
 pub(super) struct Upstream {
     part: Option<Part>,
-    /// Behind the last byte wanted of it.
+    /// Exclusive end of the range to read.
     until: u64,
-    /// Behind the last byte that it may give.
+    /// Exclusive end of the client's range.
     end: u64,
     tries: u32,
 }
 
-/// What an upstream gives.
+/// An upstream response being read.
 struct Part {
     body: Body,
-    /// Bytes of it that come before those wanted.
+    /// Number of leading bytes to discard.
     skip: u64,
-    /// Whether it is all there is, and not the part that was asked for.
+    /// Whether the upstream ignored the range and sends the whole resource.
     is_whole: bool,
-    /// Whether any was given on.
+    /// Whether any bytes were forwarded.
     flows: bool,
 }
 
-/// The upstream has something else by now, or does not say that it has the same: it need not be asked again.
+/// The upstream has other content, or does not confirm that it is the same. Retrying is pointless.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct HasChanged;
 
 impl Upstream {
-    /// What lies before `until` is wanted of it, and before `end` if it gives no parts.
+    /// Reads up to `until`, or up to `end` if the upstream ignores ranges.
     pub(super) const fn new(until: u64, end: u64) -> Self {
         Self {
             part: None,
@@ -64,30 +64,30 @@ impl Upstream {
         self.part.is_none() && self.tries >= MAX_TRIES
     }
 
-    /// Whether it was asked and gives nothing.
+    /// Whether the last attempt failed without delivering bytes.
     pub(super) const fn fails(&self) -> bool {
         self.part.is_none() && self.tries > 0
     }
 
-    /// Whether it gives the part that was asked for.
+    /// Whether the upstream honoured the range.
     pub(super) fn gives_parts(&self) -> bool {
         self.part.as_ref().is_some_and(|part| !part.is_whole)
     }
 
-    /// Whether it gives all, and asked again would begin with the first byte.
+    /// Whether the upstream sends the whole resource, so that a retry would start at byte 0.
     pub(super) fn gives_all(&self) -> bool {
         self.part.as_ref().is_some_and(|part| part.is_whole)
     }
 
-    /// Whether any of its bytes were given on.
+    /// Whether any bytes of the current response were forwarded.
     pub(super) fn flows(&self) -> bool {
         self.part.as_ref().is_some_and(|part| part.flows)
     }
 
-    /// The next bytes, from `at` on; `None` if it is to be asked again.
+    /// Reads the next bytes at offset `at`; `None` means call again.
     ///
     /// # Cancel safety
-    /// Dropping the future loses a try, and no byte.
+    /// Dropping the future uses up an attempt but loses no bytes.
     pub(super) async fn next(
         &mut self,
         source: &Source,
@@ -127,7 +127,7 @@ impl Upstream {
         self.tries += 1;
         self.part = source.ask(at, self.until).await?;
         if self.gives_all() {
-            // It gives no parts: each further hole would cost all that comes before.
+            // Without range support, every further request would transfer all earlier bytes again.
             self.until = self.end;
         }
         Ok(())
@@ -135,7 +135,7 @@ impl Upstream {
 }
 
 impl Source {
-    /// Asks the upstream for what lies between; `None` if it gives nothing of use.
+    /// Requests `at..end` from the upstream. Returns `None` if there is no usable response.
     async fn ask(&self, at: u64, end: u64) -> Result<Option<Part>, HasChanged> {
         let mut request = copy(&self.request);
         let headers = request.headers_mut();
@@ -157,7 +157,7 @@ impl Source {
     }
 }
 
-/// What an answer gives from `at` on, of a whole of `length` bytes.
+/// Validates a response for reading at offset `at` of a resource of `length` bytes.
 fn understand(
     answer: Response<Body>,
     at: u64,
@@ -209,7 +209,7 @@ mod tests {
         answer
     }
 
-    /// What is to be skipped of an answer to a question for what follows byte 10 of 100.
+    /// Returns how many bytes to skip in a response to a request for offset 10 of 100.
     fn skip(
         sameness: &Sameness,
         status: u16,

@@ -1,4 +1,4 @@
-//! Nobody gets a byte that the registry would refuse to this very client.
+//! A client never gets bytes that the registry would refuse it.
 
 use std::sync::atomic::Ordering::SeqCst;
 
@@ -38,7 +38,7 @@ async fn what_the_registry_refuses_is_refused_also_when_it_lies_here() {
             host.get_as(&url, "Basic Ym9iOng=").await.status,
             StatusCode::UNAUTHORIZED
         );
-        // The path counts, not only the digest.
+        // Authorization covers the path, not only the digest.
         let elsewhere = host
             .get_as(&registry.blob_url("public", &digest), ALICE)
             .await;
@@ -60,7 +60,7 @@ async fn a_manifest_that_names_a_layer_opens_nothing() {
     let host = world.host(0);
     let url = registry.blob_url("private/secret", &digest);
     assert!(host.get_as(&url, ALICE).await.body == bytes);
-    // Anybody may push a manifest that names a layer which his repository does not have.
+    // Anyone can push a manifest that lists a layer from another repository.
     registry.put_manifest("stranger", &[&digest]);
     let manifest = host
         .get(&registry.url("/v2/stranger/manifests/latest"))
@@ -86,7 +86,7 @@ async fn a_registry_of_the_attackers_own_gets_nothing() {
     assert!(world.host(0).get_as(&url, ALICE).await.body == bytes);
     for host in 0..2 {
         let got = world.host(host).get(&liar.blob_url("x", &digest)).await;
-        // It may have what the liar itself sends: a million zeros.
+        // The client may get the lying registry's own content: a million zeros.
         assert!(
             got.body.iter().all(|byte| *byte == 0),
             "a byte of the secret"
@@ -120,7 +120,7 @@ async fn a_liar_who_comes_first_spoils_nothing_for_others() {
     let digest = registry.put("a", &bytes);
     let wrong = content(24, 1_500_000);
     liar.put_as("x", &digest, &wrong);
-    // The liar's own client gets what it asked for, or an end.
+    // The lying registry's client gets that registry's bytes or an error.
     let lied = collect(world.host(0).client().get(liar.blob_url("x", &digest))).await;
     assert!(lied.is_err() || lied.is_ok_and(|got| got.body != bytes));
     for host in 0..2 {

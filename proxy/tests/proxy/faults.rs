@@ -1,4 +1,4 @@
-//! Sources and nodes that fail under a pull.
+//! Source and node failures during a pull.
 
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
@@ -53,7 +53,7 @@ async fn a_node_that_dies_under_a_pull_is_replaced_by_the_registry_within_the_an
         seen.extend_from_slice(&chunk);
     }
     assert!(seen == bytes);
-    // And the next one comes from the registry from the start.
+    // The next response comes entirely from the registry.
     let again = collect(client.get(registry.blob_url("a", &digest))).await;
     assert!(again.unwrap().body == bytes);
 }
@@ -88,7 +88,7 @@ async fn a_corrupt_source_is_never_taken_for_the_blob() {
     registry.put_as("a", &digest, &wrong.clone().into());
     let url = registry.blob_url("a", &digest);
     let client = world.host(0).client();
-    // As without a proxy, the client gets what the registry has, and notices; or the node does, in the middle of it.
+    // Either the client gets the corrupt bytes, as without a proxy, or the node detects them and aborts the body.
     let got = timeout(Duration::from_secs(30), collect(client.get(&url))).await;
     match got.unwrap() {
         Ok(got) => assert!(got.body == wrong),
@@ -103,19 +103,19 @@ async fn a_corrupt_source_is_never_taken_for_the_blob() {
     .await;
 }
 
-/// Less than the node and registries are given by default, far more than a test machine needs.
+/// Shorter than the default timeouts, but ample for a test machine.
 const SHORT: Duration = Duration::from_secs(1);
-/// Less than anything takes that waits as long as it does by default.
+/// A deadline that any wait for a default timeout would miss.
 const SOON: Duration = Duration::from_secs(5);
 const DATE: &str = "Wed, 21 Oct 2015 07:28:00 GMT";
 const LATER: &str = "Wed, 21 Oct 2015 07:28:01 GMT";
 
-/// A host whose node counts as one that stands still after a second, and that shares files.
+/// Starts a host that shares files and treats its node as stalled after one second.
 async fn impatient_world() -> World {
     world_of_patience(SHORT).await
 }
 
-/// The same, with a patience of its own.
+/// The same with a custom stall timeout.
 async fn world_of_patience(patience: Duration) -> World {
     let rule = "/shared$".parse().unwrap();
     World::start_with(1, |config| {
@@ -125,7 +125,7 @@ async fn world_of_patience(patience: Duration) -> World {
     .await
 }
 
-/// A registry whose bodies stand still after some blocks.
+/// Starts a registry whose bodies stall after a few blocks.
 async fn standing(world: &World, modified: Option<&'static str>) -> Registry {
     let kind = Kind {
         is_plain: true,
@@ -136,7 +136,7 @@ async fn standing(world: &World, modified: Option<&'static str>) -> Registry {
     world.registry(kind).await
 }
 
-/// Begins to read an answer; its first bytes.
+/// Sends a GET and returns the response and its first bytes.
 async fn begin(world: &World, url: &str) -> (reqwest::Response, Vec<u8>) {
     let mut answer = world.host(0).client().get(url).send().await.unwrap();
     assert_eq!(answer.status(), StatusCode::OK);
@@ -144,7 +144,7 @@ async fn begin(world: &World, url: &str) -> (reqwest::Response, Vec<u8>) {
     (answer, seen)
 }
 
-/// Reads an answer to its end or as far as it comes soon; whether that was the end.
+/// Reads the rest of a response. Returns whether it completed in time.
 async fn rest(mut answer: reqwest::Response, seen: &mut Vec<u8>) -> bool {
     let reading = async {
         while let Some(chunk) = answer.chunk().await? {
@@ -254,7 +254,7 @@ async fn a_registry_that_says_nothing_keeps_nobody_waiting() {
             })
             .await;
             registry.become_kind(|kind| kind.is_silent = false);
-            // It waits behind the first, who may not keep its turn for long.
+            // This request queues behind the first, which must time out.
             timeout(SOON, host.get(&url)).await
         };
         let (_stuck, got) = tokio::join!(timeout(SOON, host.get(&url)), second);
@@ -276,7 +276,7 @@ async fn a_registry_that_thinks_is_asked_once() {
     host.get(&url).await;
     let asked = registry.counts().requests.load(SeqCst);
     registry.become_kind(|kind| kind.is_silent = true);
-    // Longer than a request on a kept connection may go without an acknowledgement.
+    // Longer than the ACK timeout of a pooled connection.
     let thinking = timeout(Duration::from_secs(6), host.get(&url)).await;
     assert!(thinking.is_err(), "it has no answer yet");
     assert_eq!(registry.counts().requests.load(SeqCst), asked + 1);
@@ -308,16 +308,16 @@ async fn a_client_that_left_holds_up_nobody() {
     assert!(got.expect("it waits behind who left").body == bytes);
 }
 
-/// How the one is asked for that a late node is to go on with.
+/// The kind of resource that a late node takes over.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Thing {
     File,
     Blob,
-    /// The registry's yes is that to the manifest which lists it.
+    /// A blob whose manifest the client fetched first.
     ListedBlob,
 }
 
-/// A registry that is silent to nodes, and something there: its address.
+/// Starts a registry that does not respond to nodes. Returns it with the resource's URL.
 async fn slow_to_nodes(world: &World, thing: Thing, bytes: &Bytes) -> (Registry, String) {
     let kind = Kind {
         is_plain: true,
@@ -344,7 +344,7 @@ async fn slow_to_nodes(world: &World, thing: Thing, bytes: &Bytes) -> (Registry,
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_is_late_goes_on_behind_what_the_registry_gave_first() {
     for thing in [Thing::File, Thing::Blob, Thing::ListedBlob] {
-        // It has so long to begin once it can.
+        // The node has this long to start once the registry responds.
         let world = world_of_patience(3 * SHORT).await;
         let bytes = content(41, 40_000_000);
         let (registry, url) = slow_to_nodes(&world, thing, &bytes).await;
@@ -352,7 +352,7 @@ async fn a_node_that_is_late_goes_on_behind_what_the_registry_gave_first() {
         registry.go_on();
         assert!(rest(answer, &mut seen).await, "{thing:?}");
         assert!(seen == bytes, "{thing:?}");
-        // Two holes at most, of 4 MiB and of 8.
+        // At most two upstream ranges, of 4 and 8 MiB.
         let counts = registry.counts();
         let of_node = counts.node_bytes.load(SeqCst);
         let given = counts.blob_bytes.load(SeqCst) - of_node;
@@ -369,7 +369,7 @@ async fn the_rest_of_what_a_node_never_begins_is_one_question_to_the_registry() 
     let (answer, mut seen) = begin(&world, &url).await;
     assert!(rest(answer, &mut seen).await);
     assert!(seen == bytes);
-    // What it has, the first 4 MiB, and the rest.
+    // The one-byte check, the first 4 MiB, and the rest.
     assert_eq!(registry.counts().blob_requests.load(SeqCst), 3);
 }
 
@@ -424,7 +424,7 @@ async fn a_node_whose_source_failed_goes_on_once_it_fares_better() {
     registry.put_as("a", "shared", &bytes);
     let (mut answer, mut seen) = begin(&world, &registry.blob_url("a", "shared")).await;
     registry.become_kind(|kind| kind.to_nodes = ToNodes::Quick);
-    // The registry itself would need nine further questions, and stand still before each.
+    // Without the node, this would take nine more requests, each after a stall.
     while let Some(chunk) = answer.chunk().await.unwrap() {
         seen.extend_from_slice(&chunk);
     }

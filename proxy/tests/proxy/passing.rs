@@ -1,4 +1,4 @@
-//! What passes through as it is: tunnels, pushes, tokens, plain HTTP, other protocols.
+//! Traffic that passes unchanged: tunnels, pushes, tokens, plain HTTP and upgrades.
 
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
@@ -14,10 +14,10 @@ use tokio::time::timeout;
 use crate::registry::{Kind, content};
 use crate::world::{World, collect};
 
-/// What a client of HTTP/2 says first: the preface, and that it has no wishes.
+/// The HTTP/2 client preface and an empty SETTINGS frame.
 const H2_HELLO: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 
-/// Sends text to a proxy and reads until the head of the answer is there.
+/// Sends text to a proxy and reads the response head.
 async fn talk(addr: std::net::SocketAddr, text: &str) -> (TcpStream, String) {
     let mut stream = TcpStream::connect(addr).await.unwrap();
     stream.write_all(text.as_bytes()).await.unwrap();
@@ -53,7 +53,7 @@ async fn a_host_that_is_no_registry_shows_its_own_certificate() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_registry_that_wants_certificates_is_let_through() {
     let world = World::start_with(1, |config| {
-        // Also one that somebody named.
+        // This also holds for a configured registry.
         config.registries = vec!["localhost".parse().unwrap()];
     })
     .await;
@@ -122,7 +122,7 @@ async fn a_tunnel_to_what_speaks_no_tls_carries_bytes_and_passes_an_end_on() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let target = listener.local_addr().unwrap();
     tokio::spawn(async move {
-        // The first connection is the proxy's own look; whoever speaks no TLS drops it.
+        // The first connection is the proxy's TLS probe, which this server drops.
         loop {
             let (mut stream, _) = listener.accept().await.unwrap();
             tokio::spawn(async move {
@@ -310,12 +310,12 @@ async fn other_files_are_shared_where_a_rule_names_them() {
     assert!(registry.counts().blob_bytes.load(SeqCst) >= sent + 3_000_000);
 }
 
-/// Whether a proxy ends a connection on which it is sent just this, soon.
+/// Whether the proxy soon closes a connection that sends only `bytes`.
 async fn is_ended(addr: std::net::SocketAddr, bytes: &[u8]) -> bool {
     let mut stream = TcpStream::connect(addr).await.unwrap();
     stream.write_all(bytes).await.unwrap();
     let mut seen = Vec::new();
-    // An end is an end, also one without a farewell.
+    // A reset also counts as closed.
     timeout(Duration::from_secs(10), stream.read_to_end(&mut seen))
         .await
         .is_ok()
@@ -328,7 +328,7 @@ async fn a_client_that_asks_nothing_gives_its_place_back() {
     })
     .await;
     let addr = world.host(0).addr();
-    // Nothing, what may be either version, HTTP/2 without a request, and half a head.
+    // No bytes, an ambiguous HTTP version, HTTP/2 without a request, and a partial head.
     for bytes in [&b""[..], b"PRI *", H2_HELLO, b"GET /v2/ HT"] {
         let text = String::from_utf8_lossy(bytes);
         assert!(is_ended(addr, bytes).await, "{text:?}");

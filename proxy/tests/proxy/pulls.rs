@@ -1,4 +1,4 @@
-//! Blobs that many want, whole and in part.
+//! Whole and partial blob pulls by many clients.
 
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
@@ -90,7 +90,7 @@ async fn parts_are_given_as_they_are_asked_for() {
     ] {
         let got = collect(client.get(&url).header("range", range)).await;
         let got = got.unwrap();
-        // The last few bytes are the registry's own business.
+        // Suffix ranges are relayed to the registry.
         if range != "bytes=-7" {
             assert_eq!(got.status, StatusCode::PARTIAL_CONTENT, "{range}");
             let told = format!("bytes {}-{}/1000000", expected.start, expected.end - 1);
@@ -182,7 +182,7 @@ async fn a_second_registry_with_the_same_blob_shows_that_it_has_it_and_sends_no_
     let digest = one.put("a", &bytes);
     two.put("b", &bytes);
     assert!(world.host(0).get(&one.blob_url("a", &digest)).await.body == bytes);
-    // On the same host, and on another that has nothing of it yet.
+    // Pull on the same host, then on one with an empty cache.
     for host in 0..2 {
         let got = world.host(host).get(&two.blob_url("b", &digest)).await;
         assert!(got.body == bytes);

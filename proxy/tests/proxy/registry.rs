@@ -1,4 +1,4 @@
-//! A registry that counts: with TLS, tokens, redirects to a "CDN", and faults where a test wants them.
+//! A mock registry with counters, TLS, tokens, CDN redirects and fault injection.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -30,10 +30,10 @@ use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
 const CHUNK_BYTES: usize = 64 * 1024;
-/// What every registry says.
+/// The header that identifies a registry.
 const MARK: (&str, &str) = ("docker-distribution-api-version", "registry/2.0");
 
-/// The authority that every host of a test trusts, as it does those of the internet.
+/// A stand-in for a public CA, trusted by every test host.
 pub(crate) struct Internet {
     certificate: rcgen::Certificate,
     key: KeyPair,
@@ -87,7 +87,7 @@ impl Internet {
     }
 }
 
-/// What a registry is like.
+/// A mock registry's behaviour.
 #[expect(
     clippy::struct_excessive_bools,
     reason = "each is a trait of its own, and tests combine them"
@@ -96,76 +96,76 @@ impl Internet {
 pub(crate) struct Kind {
     /// Whether it speaks plain HTTP.
     pub(crate) is_plain: bool,
-    /// Who may read repositories that begin with `private`: their `Authorization`. `None`: there is no such thing.
+    /// The `Authorization` required for repositories that start with `private`, if any.
     pub(crate) reader: Option<String>,
-    /// Where blobs are sent to: the base of a CDN.
+    /// Base URL of the CDN to which blob requests are redirected.
     pub(crate) cdn: Option<String>,
-    /// Where tokens come from: the realm of its challenge.
+    /// The token endpoint in its challenge.
     pub(crate) realm: Option<String>,
-    /// Whether it is a CDN: it refuses an `Authorization`, and wants its signature.
+    /// Whether it is a CDN, which rejects `Authorization` and requires a signed URL.
     pub(crate) is_cdn: bool,
-    /// Whether it says yes to whatever it is asked, and sends zeros.
+    /// Whether it authorizes every request and sends zeros.
     pub(crate) is_liar: bool,
-    /// Whether it answers everything with a page where one is to say who one is.
+    /// Whether it answers every request with a login page.
     pub(crate) is_login: bool,
-    /// Whether it says nothing that registries say.
+    /// Whether it responds with 404, like a host that is not a registry.
     pub(crate) is_mute: bool,
-    /// Whether it leaves out the header that names it as a registry.
+    /// Whether it omits the API version header.
     pub(crate) is_unmarked: bool,
-    /// Whether it refuses every request for a part.
+    /// Whether it refuses range requests.
     pub(crate) refuses_parts: bool,
     /// Whether its TLS asks clients for certificates.
     pub(crate) wants_certificate: bool,
-    /// After how many bytes of a body its connections break, at each of the first so many bodies.
+    /// `(bytes, count)`: the first `count` bodies break after `bytes` bytes.
     pub(crate) breaks: Option<(usize, u64)>,
-    /// Whether it takes requests and answers none.
+    /// Whether it accepts requests but never responds.
     pub(crate) is_silent: bool,
-    /// How it treats nodes, whose User-Agent is their own; a client of the tests has none.
+    /// How it treats nodes, recognized by their `User-Agent`. Test clients send none.
     pub(crate) to_nodes: ToNodes,
-    /// After how many bytes its bodies stand still, until it is told to go on.
+    /// Offset at which bodies stall until resumed.
     pub(crate) stalls: Option<usize>,
-    /// Whether all its bits are the others.
+    /// Whether it inverts every bit of the content.
     pub(crate) is_inverted: bool,
-    /// The date that it gives its content in place of an `ETag`.
+    /// A `Last-Modified` to send instead of an `ETag`.
     pub(crate) modified: Option<&'static str>,
-    /// Between two chunks of 64 KiB.
+    /// Delay between 64 KiB chunks.
     pub(crate) pause: Duration,
 }
 
-/// How a registry treats the nodes among those who ask.
+/// How a registry treats requests from nodes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum ToNodes {
     #[default]
     AsToAll,
-    /// It answers none until it is told to go on.
+    /// Does not respond until resumed.
     Silent,
-    /// The same, and then it gives them something else, by another name.
+    /// Like `Silent`, then serves other content with another validator.
     SilentAndOther,
-    /// It fails.
+    /// Responds with status 500.
     Failing,
-    /// What it gives them does not stand still.
+    /// Never stalls.
     Quick,
 }
 
-/// What it was asked, in numbers.
+/// Request counters.
 #[derive(Debug, Default)]
 pub(crate) struct Counts {
     pub(crate) requests: AtomicU64,
     pub(crate) blob_requests: AtomicU64,
     pub(crate) blob_bytes: AtomicU64,
-    /// Of those, what nodes asked for.
+    /// The part of `blob_bytes` that nodes requested.
     pub(crate) node_bytes: AtomicU64,
     pub(crate) questions: AtomicU64,
     pub(crate) heads: AtomicU64,
     pub(crate) tokens: AtomicU64,
     pub(crate) pushed_bytes: AtomicU64,
     pub(crate) authorized_cdn: AtomicU64,
-    /// Each query that a blob was asked for with.
+    /// The query strings of blob requests.
     pub(crate) queries: Mutex<BTreeSet<String>>,
     bodies: AtomicU64,
 }
 
-/// A registry.
+/// A running mock registry.
 pub(crate) struct Registry {
     addr: SocketAddr,
     kind: Kind,
@@ -237,7 +237,7 @@ impl Registry {
         digest
     }
 
-    /// Puts whatever bytes under a digest.
+    /// Stores arbitrary bytes under a digest.
     pub(crate) fn put_as(&self, repository: &str, digest: &str, bytes: &Bytes) {
         let place = (repository.to_owned(), digest.to_owned());
         self.shared
@@ -278,17 +278,17 @@ impl Registry {
         &self.shared.counts
     }
 
-    /// Changes what it is like.
+    /// Changes the registry's behaviour.
     pub(crate) fn become_kind(&self, change: impl FnOnce(&mut Kind)) {
         change(&mut self.shared.kind.lock().unwrap());
     }
 
-    /// Lets bodies that stand still go on.
+    /// Resumes stalled responses.
     pub(crate) fn go_on(&self) {
         self.shared.goes_on.cancel();
     }
 
-    /// Ends it, and every connection.
+    /// Stops the registry and closes its connections.
     pub(crate) fn stop(&self) {
         self.stop.cancel();
     }
@@ -304,7 +304,7 @@ pub(crate) fn digest_of(bytes: &[u8]) -> String {
     format!("sha256:{}", hex::encode(digest(&SHA256, bytes)))
 }
 
-/// Bytes that are told apart by their seed.
+/// Returns pseudorandom bytes for a seed.
 pub(crate) fn content(seed: u64, length: usize) -> Bytes {
     let mut bytes = vec![0; length];
     let mut hasher = blake3::Hasher::new();
@@ -327,7 +327,7 @@ where
             Ok::<_, Infallible>(answer)
         }
     });
-    // A client that leaves is no fault.
+    // Clients may disconnect at any time.
     let _ = hyper::server::conn::http1::Builder::new()
         .serve_connection(stream, service)
         .with_upgrades()
@@ -636,7 +636,7 @@ fn text(status: StatusCode, text: &str) -> Response<Body> {
     answer
 }
 
-/// Talks an echo of bytes from here on.
+/// Upgrades the connection to an echo protocol.
 fn upgrade(request: &mut Request<Incoming>) -> Response<Body> {
     let client = hyper::upgrade::on(request);
     tokio::spawn(async move {

@@ -13,7 +13,7 @@ use tempfile::TempDir;
 
 use crate::registry::{Internet, Kind, Registry};
 
-/// No test waits longer for anything.
+/// Timeout for every wait in these tests.
 pub(crate) const PATIENCE: Duration = Duration::from_mins(1);
 
 pub(crate) struct World {
@@ -29,7 +29,7 @@ pub(crate) struct Host {
     ca: Ca,
 }
 
-/// What a client got.
+/// A fully read response.
 #[derive(Debug)]
 pub(crate) struct Got {
     pub(crate) status: StatusCode,
@@ -38,12 +38,12 @@ pub(crate) struct Got {
 }
 
 impl World {
-    /// So many hosts that know each other.
+    /// Starts a cluster of `hosts` hosts and waits until they know each other.
     pub(crate) async fn start(hosts: usize) -> Self {
         Self::start_with(hosts, |_| {}).await
     }
 
-    /// The same, with proxies that are told something of their own.
+    /// The same, with `tune` applied to each proxy's configuration.
     pub(crate) async fn start_with(hosts: usize, tune: impl Fn(&mut Config)) -> Self {
         log();
         let folder = tempfile::tempdir().unwrap();
@@ -118,7 +118,7 @@ impl Host {
         &self.handle
     }
 
-    /// A client that goes through the proxy and trusts it alone: what it is shown is the proxy's certificate.
+    /// A client that uses the proxy and trusts its CA but not the registries', so TLS works only when intercepted.
     pub(crate) fn client(&self) -> Client {
         self.client_trusting(self.ca.pem().as_bytes())
     }
@@ -162,7 +162,7 @@ pub(crate) async fn collect(request: RequestBuilder) -> Result<Got, reqwest::Err
     })
 }
 
-/// Waits until something is so.
+/// Waits until a condition holds.
 pub(crate) async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool) {
     let deadline = tokio::time::Instant::now() + PATIENCE;
     while !holds().await {
@@ -171,7 +171,7 @@ pub(crate) async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool)
     }
 }
 
-/// Shows the log when `DFNODE_TEST_LOG` says which part.
+/// Enables logging if `DFNODE_TEST_LOG` holds a filter.
 fn log() {
     if let Ok(filter) = std::env::var("DFNODE_TEST_LOG") {
         let _ = tracing_subscriber::fmt()

@@ -8,12 +8,12 @@ use tokio::net::{TcpListener, TcpStream};
 use super::*;
 use crate::outbound::DialConfig;
 
-/// What a server does with a connection once it has answered the first request on it.
+/// Server behaviour after the first response on a connection.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Then {
     Serve,
     Close,
-    /// It closes when the next request comes.
+    /// Closes the connection on the next request.
     Reset,
 }
 
@@ -85,7 +85,7 @@ async fn a_living_connection_is_used_again() {
     let client = client();
     for _ in 0..5 {
         assert_eq!(server.ask(&client, Method::GET).await.unwrap(), "ok");
-        // The pool learns of the answer's end in a task of its own.
+        // A background task returns the connection to the pool.
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     assert_eq!(server.connections.load(Ordering::Relaxed), 1);

@@ -1,4 +1,4 @@
-//! The first read of a resource, and the reads that bring all of it.
+//! The first read of a resource, and whole-file reads.
 
 use dfnode_tracker::{Meta, SourceFailure, SourceHead, Validators};
 use hyper::StatusCode;
@@ -12,11 +12,11 @@ use crate::source::memory::Step;
 use crate::source::response::Response;
 use crate::source::send::drain;
 
-/// What a probe asks for: the first piece of most files, so that the first lease is of the usual size.
+/// Size of the probe's range. This is one piece for most files, so the first lease has the usual size.
 const PROBE_BYTES: u64 = 4 * 1024 * 1024;
-/// Bytes that two answers without a strong validator have in common, to be compared.
+/// Overlap compared between two responses that have no strong validator.
 const OVERLAP_BYTES: u64 = 64 * 1024;
-/// What an answer says of the content's state besides its length, strong or not.
+/// Headers that must match between two such responses.
 const WORDS: [HeaderName; 5] = [
     header::ETAG,
     header::LAST_MODIFIED,
@@ -26,7 +26,7 @@ const WORDS: [HeaderName; 5] = [
 ];
 
 impl Read<'_> {
-    /// The first read of a task: nothing is known, and this same answer brings the first bytes.
+    /// Performs a task's first read, which fetches the metadata and the first bytes in one response.
     pub(super) async fn probe(&self) -> Result<u64, Cut> {
         let (memory, key) = self.memory();
         match memory.step(key) {
@@ -36,7 +36,7 @@ impl Read<'_> {
         let asked = range_header(&(0..PROBE_BYTES));
         let answer = match self.asking.get(None, &asked).await {
             Ok(answer) => answer,
-            // Some servers just hang up on a range.
+            // Some servers close the connection on a range request.
             Err(SourceFailure::Transient { .. }) if memory.has_trouble(key) => {
                 return self.plain(Step::Whole).await;
             }
@@ -61,7 +61,7 @@ impl Read<'_> {
         }
     }
 
-    /// An answer that begins the resource, of which it has the first `have` bytes.
+    /// Handles a response with the first `have` bytes of the resource.
     async fn first_part(&self, answer: Answer, have: u64, total: u64) -> Result<u64, Cut> {
         if have < total && !names_version(&answer.head) {
             return self.in_two_answers(answer, have, total).await;
@@ -69,7 +69,7 @@ impl Read<'_> {
         self.begin(answer, have).await
     }
 
-    /// The first `have` bytes of a version that can be gone on with, or that they are all of.
+    /// Delivers the first `have` bytes of a version that is either resumable or no longer than that.
     async fn begin(&self, answer: Answer, have: u64) -> Result<u64, Cut> {
         self.note_given(&answer);
         self.tell_head((answer.head, answer.is_chosen), 0).await?;
@@ -80,7 +80,7 @@ impl Read<'_> {
         self.sink.pump(answer.response, window, &answer.host).await
     }
 
-    /// An answer with all of the resource.
+    /// Delivers a response that contains the whole resource.
     async fn whole(&self, answer: Answer) -> Result<u64, Cut> {
         let length = answer.head.length;
         self.note_given(&answer);
@@ -96,7 +96,7 @@ impl Read<'_> {
         }
     }
 
-    /// The resource by a GET without any condition or range, as every server understands it.
+    /// Reads the resource with a plain GET (no condition, no range), which every server supports.
     pub(super) async fn plain(&self, step: Step) -> Result<u64, Cut> {
         let (memory, key) = self.memory();
         let read = self.plainly(step).await;
@@ -128,11 +128,11 @@ impl Read<'_> {
                 }
                 Some(last + 1)
             }
-            // It sends no more at once, but can be asked for the rest.
+            // The server caps its response size, but the rest can be requested.
             Held::Part { first: 0, last, .. } if names_version(&answer.head) => {
                 return self.begin(answer, last + 1).await;
             }
-            // Some servers call every answer a part.
+            // Some servers send status 206 for every response.
             Held::Unclear if is_just_called_part(&answer.response) => {
                 let as_whole = held(StatusCode::OK, answer.response.headers());
                 as_whole.total()
@@ -162,12 +162,11 @@ impl Read<'_> {
         Ok(answer.response.status() != StatusCode::RANGE_NOT_SATISFIABLE)
     }
 
-    /// The whole of a resource without a strong validator, of which `first` brings `have` bytes of `total`.
+    /// Reads a whole resource that has no strong validator. `first` contains `have` of its `total` bytes.
     ///
-    /// Nothing proves that two answers are of one state; so this is one reader's one read all the same, and all
-    /// that can be done is done: the rest is asked for at once, before the first answer's body is read, it must say of
-    /// itself all that the first said, and the end of the first must be its beginning, byte for byte. If not, one
-    /// answer must bring all, now and next time.
+    /// Nothing proves that two responses have the same version, so this counts as a single read by one node. To limit
+    /// the risk, the rest is requested before the first body is read, its headers must match, and the overlapping bytes
+    /// must be equal. Otherwise this and later reads fall back to a single response.
     async fn in_two_answers(&self, first: Answer, have: u64, total: u64) -> Result<u64, Cut> {
         let (memory, key) = self.memory();
         let from = have.saturating_sub(OVERLAP_BYTES);
@@ -209,14 +208,14 @@ impl Read<'_> {
             )
             .await;
         if matches!(more, Err(Cut::Failed(_))) {
-            // It changed, or did not wait until the first answer was read.
+            // The content changed, or the server timed out while the first body was being read.
             memory.go_down(key, Step::Once);
         }
         Ok(given + more?)
     }
 }
 
-/// Whether nothing but the status says that an answer is a part.
+/// Whether only the status marks a response as partial.
 fn is_just_called_part(response: &Response) -> bool {
     let headers = response.headers();
     let kind = headers.get(header::CONTENT_TYPE);
@@ -226,14 +225,14 @@ fn is_just_called_part(response: &Response) -> bool {
         && !is_in_parts
 }
 
-/// Whether two answers say the same of the content's state.
+/// Whether the headers of two responses describe the same content.
 fn says_the_same(one: &HeaderMap, two: &HeaderMap) -> bool {
     WORDS
         .iter()
         .all(|word| one.get_all(word).iter().eq(two.get_all(word).iter()))
 }
 
-/// Whether two parts with this head are known to be of one version.
+/// Whether the head identifies a version, so that ranges can be combined safely.
 fn names_version(head: &SourceHead) -> bool {
     head.digest.is_some() || head.validators.are_strong()
 }

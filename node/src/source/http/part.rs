@@ -15,13 +15,13 @@ use crate::source::memory::Step;
 use crate::source::redact::host_of;
 use crate::source::send::{Target, drain};
 
-/// Answers of other versions after which a version is no longer looked for: several servers may stand behind one name.
+/// Number of responses with another version after which to give up. Several servers may share one name.
 const MAX_OTHERS: usize = 5;
-/// The first of them are to requests with a condition: a server that fails it sends no bytes in vain.
+/// How many of those attempts are conditional. A failed condition transfers no body.
 const MAX_FAILED_CONDITIONS: usize = 3;
 
 impl Read<'_> {
-    /// A range of a version that is known.
+    /// Reads a range of a known version.
     pub(super) async fn part(&self, meta: &Meta, range: Range<u64>) -> Result<u64, Cut> {
         let (memory, key) = self.memory();
         let mut place = memory.place(key, meta.version);
@@ -53,7 +53,7 @@ impl Read<'_> {
                         debug!(%failure, "where redirects led before is no way any more");
                     }
                 }
-                // A signed address ends, a mirror goes away: the source names another.
+                // Signed URLs expire and mirrors disappear. Get a new redirect from the source.
                 memory.leave_place(key);
                 continue;
             }
@@ -77,7 +77,7 @@ impl Read<'_> {
                     if answer.held == Held::Nothing && is_busy && !memory.has_trouble(key) {
                         return Err(failure.into());
                     }
-                    // A server may dislike the condition, or else the range.
+                    // The server may be rejecting the condition or the range. Drop one of them.
                     if is_conditional && (answer.held == Held::Nothing || !by_range) {
                         has_condition = false;
                     } else {
@@ -97,7 +97,7 @@ impl Read<'_> {
         Err(SourceFailure::Changed.into())
     }
 
-    /// Hands over bytes of a known version, which begin at `offset`.
+    /// Delivers bytes of a known version, starting at `offset`.
     async fn give(
         &self,
         meta: &Meta,
@@ -113,14 +113,14 @@ impl Read<'_> {
         self.sink.pump(answer.response, window, &answer.host).await
     }
 
-    /// The source has several truths at once: from here on one answer must bring all.
+    /// Handles a source that serves several versions at once: later reads use a single response.
     fn contradicted(&self, meta: &Meta) -> SourceFailure {
         let (memory, key) = self.memory();
         memory.go_down(key, Step::Once);
         if memory.has_seen(key, meta.version) {
             return SourceFailure::Changed;
         }
-        // The version is not void for that: whoever was given it may well go on with it.
+        // The version stays valid, because the hosts that received it may be able to continue.
         final_(format!(
             "{} gives this host another copy of the file than it gives others",
             host_of(&self.asking.request.url)
@@ -128,7 +128,7 @@ impl Read<'_> {
     }
 }
 
-/// Asks for content only while it is the version.
+/// Builds the precondition that the version is unchanged.
 fn unchanged_headers(validators: &Validators) -> HeaderMap {
     conditions(validators, header::IF_MATCH, header::IF_UNMODIFIED_SINCE)
 }

@@ -1,4 +1,4 @@
-//! Whether a version is still what the source has.
+//! Revalidates a version with the source.
 
 use dfnode_tracker::{Meta, SourceFailure, Validators};
 use hyper::StatusCode;
@@ -16,10 +16,10 @@ use crate::source::send::drain;
 use crate::source::{Confirmed, SourceEvent, SourceRequest};
 
 impl Read<'_> {
-    /// Whether a version is still current, at the price of one byte at most.
+    /// Checks whether a version is still current, requesting one byte if the source supports ranges.
     pub(super) async fn validate(&self, meta: &Meta) -> Result<u64, Cut> {
         let (memory, key) = self.memory();
-        // By a date alone, a source may call unchanged what it would not give to this caller at all.
+        // Given only a date, a source may send 304 for content that it would not serve to this caller.
         let known = &meta.validators;
         let SourceRequest { url, headers, .. } = self.asking.request;
         let is_by_date_alone =
@@ -44,7 +44,7 @@ impl Read<'_> {
             Some(answer) if matches!(answer.failure(), SourceFailure::Busy { .. }) => {
                 return Err(answer.failure().into());
             }
-            // It may be the range that the source does not like.
+            // The source may be rejecting the range.
             Some(_) | None => self.asking.get(None, &conditions).await?,
         };
         let confirmed = Confirmed {
@@ -66,7 +66,7 @@ impl Read<'_> {
         }
         let tells_enough = !is_by_date_alone || answer.head.length.is_some();
         let is_same = tells_enough && is_proven_same(meta, &answer.head);
-        // An answer with the whole body is cut off here; one byte is read so that the connection lives on.
+        // Drop a large body, but read a small one so that the connection can be reused.
         drain(answer.response).await;
         if is_same {
             memory.was_given(key, meta.version, answer.place);
@@ -78,7 +78,7 @@ impl Read<'_> {
     }
 }
 
-/// Asks for content only if it is no longer the version.
+/// Builds the precondition that the version has changed.
 fn changed_headers(validators: &Validators) -> HeaderMap {
     conditions(validators, header::IF_NONE_MATCH, header::IF_MODIFIED_SINCE)
 }

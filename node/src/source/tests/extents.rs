@@ -1,4 +1,4 @@
-//! What each extent asks for and hands over.
+//! The requests and events for each kind of extent.
 
 use std::num::NonZeroU64;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -258,7 +258,7 @@ async fn a_date_alone_confirms_nothing_to_a_caller_with_credentials_without_date
         if request.contains("if-modified-since: ") {
             return vec![Step::Send(head(304, &DATES))];
         }
-        // What this caller is given is longer than what others are.
+        // Bob gets a longer file than other callers.
         let total = if request.contains("cookie: bob") {
             11
         } else {

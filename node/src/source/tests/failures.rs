@@ -1,4 +1,4 @@
-//! Redirects, refusals and everything else that goes wrong.
+//! Redirects, refusals and other failures.
 
 use std::io::{Read as _, Write as _};
 
@@ -238,8 +238,7 @@ async fn nonsense_is_final() {
     ));
 }
 
-/// Starts an HTTPS server that sends `answer`, then closes the connection without announcing that: its port, and its
-/// certificate.
+/// Starts an HTTPS server that sends `answer` and closes without `close_notify`. Returns its port and certificate.
 fn secure_server(answer: &'static [u8]) -> (u16, Vec<u8>) {
     let made = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
     let pem = made.cert.pem().into_bytes();

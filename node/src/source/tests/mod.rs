@@ -1,4 +1,4 @@
-//! Reads against a server whose every byte the test chooses.
+//! Tests against a scripted server.
 
 mod extents;
 mod failures;
@@ -14,7 +14,7 @@ use tokio::net::{TcpListener, TcpStream};
 
 use super::*;
 
-/// What a server does when it is asked.
+/// One action of the server in response to a request.
 #[derive(Clone)]
 enum Step {
     Send(Vec<u8>),
@@ -28,7 +28,7 @@ struct Server {
 }
 
 impl Server {
-    /// Answers each request by what `answer` makes of its head, in lower case.
+    /// Starts a server that passes each lowercased request head to `answer` and runs the resulting steps.
     async fn start(answer: impl Fn(&str) -> Vec<Step> + Send + Sync + 'static) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let addr = listener.local_addr().unwrap();
@@ -102,7 +102,7 @@ fn status(code: u16, headers: &[&str]) -> Vec<Step> {
     answer(code, headers, b"sorry")
 }
 
-/// Answers as a good server of `content` does.
+/// Serves `content` like a well-behaved server.
 fn good(request: &str, content: &[u8], etag: &str) -> Vec<Step> {
     let value = |name: &str| {
         let line = request
@@ -141,7 +141,7 @@ fn good(request: &str, content: &[u8], etag: &str) -> Vec<Step> {
     answer(206, &[&etag_header, &range], &content[first..=last])
 }
 
-/// Everything that a read handed over.
+/// All events of a read.
 #[derive(Debug, Default)]
 struct Outcome {
     head: Option<HeadAt>,

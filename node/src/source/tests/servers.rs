@@ -1,4 +1,4 @@
-//! Servers that contradict themselves: what a plain GET gives is given here, too.
+//! Inconsistent servers: a read must succeed whenever a plain GET does.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -11,7 +11,7 @@ fn blocks(length: u64, run: Range<u32>) -> Extent {
     Extent::Blocks { meta, run }
 }
 
-/// The whole of a file by as many reads as the driver makes of it: a probe, then the rest, anew where it changed.
+/// Downloads a file like the driver: probes, reads the rest, and restarts if the file changes.
 async fn download(source: &Source, url: Url) -> Result<Vec<u8>, SourceFailure> {
     let mut bytes = Vec::new();
     let mut asked = request(url, Extent::Probe);
@@ -51,7 +51,7 @@ fn is_ranged(request: &str) -> bool {
     request.contains("\r\nrange: ")
 }
 
-/// As a good server, but with this status instead of 206.
+/// Responds like a well-behaved server, but with status `code` instead of 206.
 fn ranged_as(code: &str, request: &str, content: &[u8]) -> Vec<Step> {
     let mut steps = good(request, content, "\"v1\"");
     if let Some(Step::Send(bytes)) = steps.first_mut()
@@ -114,7 +114,7 @@ async fn a_busy_server_is_not_asked_again_at_once() {
 #[tokio::test]
 async fn a_server_that_fails_its_own_tag_is_asked_without_condition() {
     let body = content(9 << 20);
-    // 412 can be another server's word, so it is looked for a few times.
+    // A 412 may come from another backend, so it is retried a few times.
     for (code, refused) in [(412, 3), (500, 1), (400, 1)] {
         let copy = body.clone();
         let server = Server::start(move |request| {
@@ -212,7 +212,7 @@ async fn a_tag_of_each_answer_makes_one_answer_bring_all() {
         outcome.head().validators,
         dfnode_tracker::Validators::default()
     );
-    // A host that was never given the version leaves it to those who were.
+    // A host that never received the version does not invalidate it for others.
     let other =
         collect(super::source().read(request(server.url("/"), blocks(9 << 20, 3..5)))).await;
     assert!(
