@@ -13,9 +13,9 @@ use crate::answer;
 use crate::authorization_cache::Key;
 use crate::body::Body;
 use crate::origin::Origin;
-use crate::proxy::Shared;
 use crate::redirect::{self, Led};
 use crate::relay;
+use crate::shared::Shared;
 use crate::upstream::{UpstreamError, copy};
 
 /// Maximum size of a body that is drained to reuse its connection.

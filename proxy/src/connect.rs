@@ -1,11 +1,13 @@
 //! Handles CONNECT by either intercepting TLS or tunnelling.
 
+use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_node::outbound::HttpError;
 use hyper::body::Incoming;
+use hyper::rt::{Read, Write};
 use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
@@ -18,12 +20,13 @@ use tracing::{debug, info, warn};
 
 use crate::answer;
 use crate::body::{self, Body};
-use crate::entry;
+use crate::exchange;
 use crate::hosts::Verdict;
 use crate::leaf::Leaves;
 use crate::origin::{Authority, Origin, Scheme};
 use crate::probe;
-use crate::proxy::Shared;
+use crate::server;
+use crate::shared::Shared;
 use crate::tunnel;
 use crate::upstream::UpstreamError;
 
@@ -147,7 +150,7 @@ async fn open(shared: &Arc<Shared>, target: Authority, leaves: &Leaves, client: 
                 scheme: Scheme::Https,
                 authority: target,
             };
-            entry::converse_within(shared, origin, TokioIo::new(stream)).await;
+            converse_within(shared, origin, TokioIo::new(stream)).await;
         }
         Ok(Err(error)) if is_distrust(&error) => {
             warn!(host = %target, "a client does not trust this proxy's certificate; the host is let through unopened for a while");
@@ -156,6 +159,24 @@ async fn open(shared: &Arc<Shared>, target: Authority, leaves: &Leaves, client: 
         }
         Ok(Err(error)) => debug!(host = %target, %error, "a client's handshake failed"),
         Err(_) => debug!(host = %target, "a client's handshake took too long"),
+    }
+}
+
+/// Serves an intercepted connection to `origin` until it closes.
+async fn converse_within<T>(shared: &Arc<Shared>, origin: Origin, stream: T)
+where
+    T: Read + Write + Unpin + Send + 'static,
+{
+    let origin = Arc::new(origin);
+    let service = |request: Request<Incoming>| {
+        let (shared, origin) = (Arc::clone(shared), Arc::clone(&origin));
+        async move {
+            let request = request.map(body::incoming);
+            Ok::<_, Infallible>(exchange::serve(&shared, &origin, request).await)
+        }
+    };
+    if let Err(error) = server::serve(shared.patience, stream, service).await {
+        debug!(host = %origin.authority, %error, "a client's connection broke");
     }
 }
 

@@ -8,7 +8,7 @@ use hyper::{Method, Request, Response};
 use crate::body::Body;
 use crate::origin::Origin;
 use crate::path;
-use crate::proxy::Shared;
+use crate::shared::Shared;
 use crate::{blob, file, relay, token};
 
 /// Serves a request for `origin`.

@@ -14,18 +14,17 @@ use hyper::header::{
 use hyper::{Request, Response, StatusCode};
 use tokio::time::Instant;
 use tracing::debug;
-use url::Url;
 
 use crate::answer;
 use crate::authorise;
-use crate::blob::{Whole, open, part};
 use crate::body::Body;
 use crate::credential::{for_source, is_plain};
+use crate::download::{Whole, open, part, url_of};
 use crate::failover::Sameness;
 use crate::origin::Origin;
-use crate::proxy::Shared;
 use crate::range::Wanted;
 use crate::relay;
+use crate::shared::Shared;
 use crate::upstream::{UpstreamError, copy, head};
 
 /// Content headers copied from the upstream's response.
@@ -45,20 +44,6 @@ pub(crate) fn is_shared(shared: &Shared, origin: &Origin, request: &Request<Body
     !shared.rules.is_empty()
         && url_of(origin, request)
             .is_some_and(|url| shared.rules.iter().any(|rule| rule.matches(&url)))
-}
-
-pub(crate) fn url_of(origin: &Origin, request: &Request<Body>) -> Option<Url> {
-    let path = request.uri().path_and_query()?;
-    let mut url = origin.url(path.as_str())?;
-    // `Url` resolves `..` and re-encodes some characters, which could select another resource upstream.
-    if (url.path(), url.query()) != (path.path(), path.query()) {
-        return None;
-    }
-    if url.port() == Some(origin.scheme.port()) {
-        // This fails only for URLs that cannot have a port.
-        let _ = url.set_port(None);
-    }
-    Some(url)
 }
 
 /// Serves a file request.
@@ -214,7 +199,6 @@ fn sameness(about: &HeaderMap, length: u64, version: Option<VersionId>) -> Samen
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::body;
 
     #[test]
     fn whoever_shows_who_it_is_gets_by_a_date_only_what_bears_it() {
@@ -240,23 +224,5 @@ mod tests {
             Some(VersionId::derive("read", b"1")),
             false
         ));
-    }
-
-    #[test]
-    fn what_a_url_would_write_otherwise_is_not_shared() {
-        let origin = Url::parse("https://a.example").unwrap();
-        let origin = Origin::of_url(&origin).unwrap();
-        let of = |path: &str| {
-            let mut request = Request::new(body::empty());
-            *request.uri_mut() = path.parse().unwrap();
-            url_of(&origin, &request).map(String::from)
-        };
-        assert_eq!(
-            of("/a%20b/c.bin?x=1&y=%2F").as_deref(),
-            Some("https://a.example/a%20b/c.bin?x=1&y=%2F")
-        );
-        for path in ["/a/../b", "/a/%2e%2E/b", "/a/./b", "/a/..", "/a?x='y'"] {
-            assert_eq!(of(path), None, "{path}");
-        }
     }
 }

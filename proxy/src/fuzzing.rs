@@ -24,9 +24,8 @@ use url::Url;
 use crate::body::{self, Body};
 use crate::config::{Patience, Rule};
 use crate::credential::{Credential, for_source, is_plain};
-use crate::entry;
+use crate::download::url_of;
 use crate::exchange::is_for;
-use crate::file::url_of;
 use crate::hosts::{Hosts, Verdict};
 use crate::mirror;
 use crate::origin::{Authority, Origin, Scheme};
@@ -34,7 +33,8 @@ use crate::path;
 use crate::probe::is_registry;
 use crate::range::Wanted;
 use crate::relay;
-use crate::token::{Tokens, are_kin, realm_of};
+use crate::server;
+use crate::token_state::{Tokens, are_kin, realm_of};
 
 #[path = "../../fuzz/input.rs"]
 pub mod input;
@@ -308,7 +308,7 @@ fn requests(bytes: &[u8]) -> Vec<Request<Body>> {
         let (mut client, server) = tokio::io::duplex(1 << 20);
         client.write_all(bytes).await.expect("there is room");
         client.shutdown().await.expect("it is open");
-        let serving = entry::server(Patience::default());
+        let serving = server::builder(Patience::default());
         let serving = serving.serve_connection_with_upgrades(TokioIo::new(server), service);
         // Connection errors are expected for bad input.
         let ended = timeout(PATIENCE, serving).await;

@@ -8,6 +8,8 @@
 //! - [`Proxy`] listens. `entry` dispatches CONNECT, absolute URLs and mirror paths.
 //! - `connect` intercepts TLS (`hosts`, `probe`, `leaf`) or tunnels it (`tunnel`).
 //! - `exchange` routes each request to `blob`, `file`, `token` or `relay`.
+//! - `download` builds the responses that come from the node, and `failover` streams their bodies.
+//! - `shared` holds the state that all handlers use, and `server` speaks HTTP to clients.
 //! - `upstream` sends requests through [`dfnode_node::outbound`].
 
 mod answer;
@@ -19,6 +21,7 @@ mod ca;
 mod config;
 mod connect;
 mod credential;
+mod download;
 mod entry;
 mod exchange;
 mod failover;
@@ -35,8 +38,11 @@ mod proxy;
 mod range;
 mod redirect;
 mod relay;
+mod server;
+mod shared;
 mod stats;
 mod token;
+mod token_state;
 mod tunnel;
 mod upstream;
 

@@ -10,7 +10,7 @@ use crate::answer;
 use crate::body::Body;
 use crate::exchange;
 use crate::origin::{Authority, Origin, Scheme};
-use crate::proxy::Shared;
+use crate::shared::Shared;
 
 /// Aliases of Docker Hub, and its registry host.
 const HUB_NAMES: &[&str] = &["docker.io", "index.docker.io", "registry.hub.docker.com"];

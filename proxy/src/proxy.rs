@@ -2,37 +2,24 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
-use dfnode_node::get::Caller;
 use dfnode_node::outbound::{DialConfig, Dialer, TlsTrust, TrustError, UnusableProxy, keep_alive};
 use dfnode_node::{Handle, ambient};
-use rustls::crypto::CryptoProvider;
 use tokio::net::TcpListener;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::{Instant, sleep};
-use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
-use tracing::{debug, info, warn};
+use tokio::time::sleep;
+use tracing::{info, warn};
 
-use crate::authorization_cache::{AuthorizationCache, Key};
 use crate::ca::{Ca, CaError};
-use crate::config::{Config, Patience, Rule};
+use crate::config::Config;
 use crate::entry;
-use crate::flight::Flights;
-use crate::hosts::Hosts;
-use crate::leaf::Leaves;
-use crate::origin::{Authority, Origin};
-use crate::stats::Stats;
-use crate::token::Tokens;
+use crate::origin::Origin;
+use crate::shared::Shared;
 use crate::upstream::{Upstream, dial_config};
 
 /// Delay after a failed `accept`, for example when file descriptors run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// How often a proxy without a certificate authority looks for one.
-const LOOK_AGAIN: Duration = Duration::from_secs(2);
 /// How long shutdown waits for connections to close.
 const FAREWELL: Duration = Duration::from_secs(2);
 
@@ -71,46 +58,6 @@ pub struct Proxy {
     addr: SocketAddr,
 }
 
-/// State shared by all connections.
-pub(crate) struct Shared {
-    pub(crate) node: Handle,
-    /// The identity used for requests to the node.
-    pub(crate) caller: Caller,
-    pub(crate) listen: SocketAddr,
-    pub(crate) upstream: Upstream,
-    pub(crate) hosts: Hosts,
-    pub(crate) probing: Flights<Authority>,
-    pub(crate) authorizations: AuthorizationCache,
-    pub(crate) asking: Flights<Key>,
-    pub(crate) tokens: Tokens,
-    pub(crate) rules: Vec<Rule>,
-    pub(crate) prefetch: bool,
-    pub(crate) patience: Patience,
-    pub(crate) mirror: Origin,
-    pub(crate) stats: Arc<Stats>,
-    /// Permits for client connections and tunnels.
-    room: Arc<Semaphore>,
-    leaves: Mutex<Certificates>,
-    tasks: TaskTracker,
-    stop: CancellationToken,
-}
-
-impl std::fmt::Debug for Shared {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Shared")
-            .field("listen", &self.listen)
-            .finish_non_exhaustive()
-    }
-}
-
-/// The certificate authority, loaded as soon as it exists.
-struct Certificates {
-    data: PathBuf,
-    provider: Arc<CryptoProvider>,
-    leaves: Option<Arc<Leaves>>,
-    looked: Instant,
-}
-
 fn dialer(config: &Config, listen: SocketAddr) -> Result<Dialer, StartError> {
     let name = format!("dfnode-{:08x}", ambient::seed() >> 32);
     let config = DialConfig {
@@ -143,7 +90,6 @@ impl Proxy {
     /// # Errors
     /// See [`StartError`]; nothing is left running.
     pub async fn start(config: Config, node: Handle) -> Result<Self, StartError> {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
         let bind = |source| StartError::Bind {
             addr: config.listen,
             source,
@@ -153,35 +99,11 @@ impl Proxy {
         let trust = TlsTrust::new(config.cacert.iter().map(Vec::as_slice))?;
         let dialer = Arc::new(dialer(&config, listen)?);
         let ca = Ca::load(&config.data)?;
-        let stats = Arc::new(Stats::default());
-        let shown = Arc::clone(&stats);
+        let upstream = Upstream::new(dialer, trust);
         let mirror = mirror(&config)?;
-        let shared = Arc::new(Shared {
-            caller: Caller { uid: 0 },
-            listen,
-            upstream: Upstream::new(dialer, trust),
-            hosts: Hosts::new(&config.registries),
-            probing: Flights::default(),
-            authorizations: AuthorizationCache::new(),
-            asking: Flights::default(),
-            tokens: Tokens::new(),
-            rules: config.rules,
-            prefetch: config.prefetch,
-            patience: config.patience,
-            mirror,
-            stats,
-            room: Arc::new(Semaphore::new(config.max_connections)),
-            leaves: Mutex::new(Certificates {
-                leaves: ca.map(|ca| Arc::new(Leaves::new(ca, Arc::clone(&provider)))),
-                data: config.data,
-                provider,
-                looked: Instant::now(),
-            }),
-            tasks: TaskTracker::new(),
-            stop: CancellationToken::new(),
-            node,
-        });
-        shared.node.show_metrics(move || shown.rows());
+        let shared = Arc::new(Shared::new(config, node, listen, upstream, mirror, ca));
+        let stats = Arc::clone(&shared.stats);
+        shared.node.show_metrics(move || stats.rows());
         if shared.leaves().is_none() {
             info!(
                 "no certificate authority yet (dfnode ca install): TLS connections pass unopened, mirror mode works"
@@ -214,43 +136,6 @@ impl Proxy {
 impl Drop for Proxy {
     fn drop(&mut self) {
         self.shared.stop.cancel();
-    }
-}
-
-impl Shared {
-    /// Takes a connection permit. At the limit, counts a refusal and returns `None`.
-    pub(crate) fn place(&self) -> Option<OwnedSemaphorePermit> {
-        let place = Arc::clone(&self.room).try_acquire_owned().ok();
-        if place.is_none() {
-            self.stats.refused.add(1);
-        }
-        place
-    }
-
-    /// Spawns a task that is cancelled when the proxy stops.
-    pub(crate) fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
-        let stop = self.stop.clone();
-        self.tasks.spawn(async move {
-            let _ = stop.run_until_cancelled(work).await;
-        });
-    }
-
-    /// Returns the cache of host certificates, if a certificate authority exists.
-    pub(crate) fn leaves(&self) -> Option<Arc<Leaves>> {
-        let mut certificates = self.leaves.lock().unwrap_or_else(PoisonError::into_inner);
-        if certificates.leaves.is_none() && certificates.looked.elapsed() >= LOOK_AGAIN {
-            certificates.looked = Instant::now();
-            match Ca::load(&certificates.data) {
-                Ok(Some(ca)) => {
-                    info!("found a certificate authority: registries' TLS connections are opened");
-                    let leaves = Leaves::new(ca, Arc::clone(&certificates.provider));
-                    certificates.leaves = Some(Arc::new(leaves));
-                }
-                Ok(None) => {}
-                Err(error) => debug!(%error, "the certificate authority cannot be used"),
-            }
-        }
-        certificates.leaves.clone()
     }
 }
 

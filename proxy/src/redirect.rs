@@ -8,8 +8,8 @@ use url::Url;
 
 use crate::body::Body;
 use crate::origin::{Origin, Scheme};
-use crate::proxy::Shared;
 use crate::relay;
+use crate::shared::Shared;
 use crate::upstream::{UpstreamError, copy};
 
 /// Maximum number of redirects followed.

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use crate::answer;
 use crate::body::{self, Body};
 use crate::origin::Origin;
-use crate::proxy::Shared;
+use crate::shared::Shared;
 use crate::tunnel;
 use crate::upstream::UpstreamError;
 

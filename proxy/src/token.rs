@@ -1,155 +1,25 @@
 //! Coalesces identical concurrent token requests. Tokens are never cached.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use dfnode_node::ambient;
 use futures::{StreamExt as _, stream};
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::Frame;
-use hyper::header::{CONNECTION, HeaderMap, HeaderName, TE, USER_AGENT, WWW_AUTHENTICATE};
 use hyper::{Method, Request, Response};
-use tokio::sync::watch;
 use tokio::time::timeout;
-use url::Url;
 
 use crate::body::{self, Body, BodyError};
-use crate::hosts::{Hosts, Verdict};
-use crate::origin::{Authority, Origin, Scheme};
-use crate::proxy::Shared;
+use crate::origin::Origin;
 use crate::relay;
+use crate::shared::Shared;
+use crate::token_state::Token;
 
-/// Maximum number of token endpoints remembered.
-const MAX_REALMS: usize = 256;
 /// Maximum size of a request body that is compared. Larger requests are relayed individually.
 const MAX_FORM_BYTES: usize = 16 * 1024;
 /// Maximum size of a shared response. A larger one goes only to the first requester.
 const MAX_TOKEN_BYTES: usize = 256 * 1024;
-/// Maximum length of a token endpoint's path.
-const MAX_PATH_BYTES: usize = 512;
-/// Headers that do not affect the token.
-const INDIFFERENT: &[HeaderName] = &[CONNECTION, TE, USER_AGENT];
-
-/// A buffered token response.
-#[derive(Debug, Clone)]
-struct Token {
-    head: Arc<hyper::http::response::Parts>,
-    body: Bytes,
-}
-
-type Awaited = watch::Receiver<Option<Token>>;
-
-/// Known token endpoints (realms) and token requests in flight.
-#[derive(Debug)]
-pub(crate) struct Tokens {
-    key: [u8; 32],
-    realms: Mutex<BTreeSet<(Origin, String)>>,
-    on_their_way: Mutex<BTreeMap<[u8; 32], Awaited>>,
-}
-
-impl Tokens {
-    pub(crate) fn new() -> Self {
-        Self {
-            key: ambient::random_bytes(),
-            realms: Mutex::default(),
-            on_their_way: Mutex::default(),
-        }
-    }
-
-    /// Whether this is a known token endpoint.
-    pub(crate) fn is_realm(&self, origin: &Origin, path: &str) -> bool {
-        let place = (origin.clone(), path.to_owned());
-        lock(&self.realms).contains(&place)
-    }
-
-    /// Learns token endpoints from a registry's challenge and marks their hosts for interception.
-    ///
-    /// The endpoint must be in the registry's domain unless the registry is listed, so that an unknown registry cannot
-    /// cause arbitrary hosts to be intercepted.
-    pub(crate) fn learn(&self, hosts: &Hosts, from: &Origin, headers: &HeaderMap) {
-        let values = headers.get_all(WWW_AUTHENTICATE).iter();
-        for realm in values.filter_map(|value| realm_of(value.to_str().ok()?)) {
-            let Some(origin) = Origin::of_url(&realm) else {
-                continue;
-            };
-            let is_trusted =
-                hosts.is_listed(&from.authority) || are_kin(&from.authority, &origin.authority);
-            if !is_trusted || realm.path().len() > MAX_PATH_BYTES {
-                continue;
-            }
-            if origin.scheme == Scheme::Https
-                && hosts.verdict(&origin.authority) != Some(Verdict::Registry)
-            {
-                hosts.judge(origin.authority.clone(), Verdict::Registry);
-            }
-            let mut realms = lock(&self.realms);
-            if realms.len() >= MAX_REALMS {
-                realms.pop_first();
-            }
-            realms.insert((origin, realm.path().to_owned()));
-        }
-    }
-
-    /// Hashes every part of a request that could affect its response.
-    fn name(&self, origin: &Origin, request: &Request<Bytes>) -> [u8; 32] {
-        let mut hasher = blake3::Hasher::new_keyed(&self.key);
-        let mut field = |bytes: &[u8]| {
-            hasher.update(&(bytes.len() as u64).to_le_bytes());
-            hasher.update(bytes);
-        };
-        field(origin.to_string().as_bytes());
-        field(request.method().as_str().as_bytes());
-        let path = request.uri().path_and_query();
-        field(
-            path.map(hyper::http::uri::PathAndQuery::as_str)
-                .unwrap_or_default()
-                .as_bytes(),
-        );
-        field(request.body());
-        let mut headers: Vec<(&str, &[u8])> = request
-            .headers()
-            .iter()
-            .filter(|(name, _)| !INDIFFERENT.contains(name))
-            .map(|(name, value)| (name.as_str(), value.as_bytes()))
-            .collect();
-        headers.sort_unstable();
-        for (name, value) in headers {
-            field(name.as_bytes());
-            field(value);
-        }
-        *hasher.finalize().as_bytes()
-    }
-
-    /// Joins an identical request in flight. If there is none, returns `Err` and the caller must fetch the token.
-    fn join(&self, name: [u8; 32]) -> Result<Awaited, Bringer<'_>> {
-        let mut on_their_way = lock(&self.on_their_way);
-        if let Some(awaited) = on_their_way.get(&name) {
-            return Ok(awaited.clone());
-        }
-        let (sender, awaited) = watch::channel(None);
-        on_their_way.insert(name, awaited);
-        Err(Bringer {
-            tokens: self,
-            name,
-            sender,
-        })
-    }
-}
-
-/// The request that fetches a token for its waiters. If it is dropped without a result, they fetch their own.
-struct Bringer<'a> {
-    tokens: &'a Tokens,
-    name: [u8; 32],
-    sender: watch::Sender<Option<Token>>,
-}
-
-impl Drop for Bringer<'_> {
-    fn drop(&mut self) {
-        lock(&self.tokens.on_their_way).remove(&self.name);
-    }
-}
 
 /// Serves a token request.
 pub(crate) async fn serve(
@@ -198,7 +68,7 @@ pub(crate) async fn serve(
                 head: Arc::new(head.clone()),
                 body: body.clone(),
             };
-            bringer.sender.send_replace(Some(token));
+            bringer.publish(token);
             Response::from_parts(head, body::full(body))
         }
         (None, Gathered::All(body)) => Response::from_parts(head, body::full(body)),
@@ -244,100 +114,9 @@ async fn gather(mut body: Body, limit: usize) -> Gathered {
     Gathered::All(seen.freeze())
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-/// Returns the realm URL of a Bearer challenge.
-pub(crate) fn realm_of(challenge: &str) -> Option<Url> {
-    let (scheme, rest) = challenge.trim().split_once(' ')?;
-    if !scheme.eq_ignore_ascii_case("bearer") {
-        return None;
-    }
-    let (_, rest) = rest.split_once("realm=\"")?;
-    let (realm, _) = rest.split_once('"')?;
-    Url::parse(realm).ok()
-}
-
-/// Whether two hosts belong to the same domain.
-pub(crate) fn are_kin(one: &Authority, two: &Authority) -> bool {
-    let (one, two) = (one.host(), two.host());
-    if one == two {
-        return true;
-    }
-    let domain = |host: &str| -> Option<String> {
-        let is_address = host.parse::<std::net::IpAddr>().is_ok();
-        let labels: Vec<&str> = host.rsplitn(3, '.').collect();
-        (!is_address && labels.len() == 3).then(|| format!("{}.{}", labels[1], labels[0]))
-    };
-    // A two-label name such as `a.b` may be the other's parent domain.
-    let is_below = |host: &str, domain: &str| {
-        domain.contains('.')
-            && host
-                .strip_suffix(domain)
-                .is_some_and(|front| front.ends_with('.'))
-    };
-    domain(one).is_some_and(|shared| domain(two) == Some(shared))
-        || is_below(one, two)
-        || is_below(two, one)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn kin(one: &str, two: &str) -> bool {
-        let host = |text| Authority::parse(text, Some(443)).unwrap();
-        are_kin(&host(one), &host(two))
-    }
-
-    #[test]
-    fn a_realm_is_read_from_a_challenge() {
-        let realm = |text| realm_of(text).map(|url| url.to_string());
-        assert_eq!(
-            realm("Bearer realm=\"https://auth.example/token\",service=\"r\"").as_deref(),
-            Some("https://auth.example/token")
-        );
-        for text in [
-            "Basic realm=\"https://a/\"",
-            "Bearer",
-            "Bearer realm=x",
-            "Bearer realm=\"\"",
-        ] {
-            assert_eq!(realm(text), None, "{text}");
-        }
-    }
-
-    #[test]
-    fn hosts_of_one_domain_are_kin() {
-        assert!(kin("registry.gitlab.example", "auth.gitlab.example"));
-        assert!(kin("registry.gitlab.example", "gitlab.example"));
-        assert!(kin("ghcr.io", "ghcr.io"));
-        assert!(!kin("registry.evil.example", "www.bank.example"));
-        assert!(!kin("10.0.0.1", "11.0.0.1"));
-        assert!(!kin("evil.test", "bank.test"));
-    }
-
-    #[test]
-    fn only_a_known_registry_or_kin_names_a_realm() {
-        let tokens = Tokens::new();
-        let hosts = Hosts::new(&["listed.example".parse().unwrap()]);
-        let challenge = |realm: &str| {
-            let mut headers = HeaderMap::new();
-            let value = format!("Bearer realm=\"{realm}\",service=\"r\"");
-            headers.insert(WWW_AUTHENTICATE, value.parse().unwrap());
-            headers
-        };
-        let origin = |text: &str| Origin::of_url(&Url::parse(text).unwrap()).unwrap();
-        let realm = origin("https://auth.other.example");
-        let bank = challenge("https://auth.other.example/token");
-        tokens.learn(&hosts, &origin("https://evil.test"), &bank);
-        assert!(!tokens.is_realm(&realm, "/token"));
-        assert_eq!(hosts.verdict(&realm.authority), None);
-        tokens.learn(&hosts, &origin("https://listed.example"), &bank);
-        assert!(tokens.is_realm(&realm, "/token") && !tokens.is_realm(&realm, "/other"));
-        assert_eq!(hosts.verdict(&realm.authority), Some(Verdict::Registry));
-    }
 
     #[tokio::test]
     async fn what_is_too_long_is_passed_on_whole() {

@@ -21,10 +21,9 @@ use tracing::{info, warn};
 
 pub(crate) use self::sameness::Sameness;
 use self::upstream::{HasChanged, Upstream};
-use crate::blob::begin;
 use crate::body::{Body, BodyError};
 use crate::origin::Origin;
-use crate::proxy::Shared;
+use crate::shared::Shared;
 
 /// How long an upstream may send nothing before the request is retried.
 const SILENCE: Duration = Duration::from_secs(30);
@@ -286,7 +285,7 @@ impl FailoverBody {
             return Ok(());
         }
         let rest = Some((self.at, Some(self.end - 1)));
-        match begin(&source.shared, source.get.clone(), rest).await {
+        match source.shared.download(source.get.clone(), rest).await {
             Ok(mut node) => {
                 node.expect(source.version, source.length);
                 if matches!(self.again, Again::Place(_)) {

@@ -1,0 +1,190 @@
+//! Builds responses from downloads on the node, for both blobs and files.
+
+use std::sync::Arc;
+
+use dfnode_node::get::{ByteStream, GetError, GetRequest, StreamError};
+use dfnode_tracker::VersionId;
+use hyper::header::{
+    ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_RANGE, HeaderMap, HeaderName, HeaderValue,
+};
+use hyper::{Request, Response, StatusCode};
+use thiserror::Error;
+use url::Url;
+
+use crate::body::{self, Body};
+use crate::failover::{FailoverBody, Sameness, Source};
+use crate::origin::Origin;
+use crate::range::Wanted;
+use crate::shared::Shared;
+
+/// Returns the URL for the node to download, or `None` if a `Url` cannot represent the request exactly.
+pub(crate) fn url_of(origin: &Origin, request: &Request<Body>) -> Option<Url> {
+    let path = request.uri().path_and_query()?;
+    let mut url = origin.url(path.as_str())?;
+    // `Url` resolves `..` and re-encodes some characters, which could select another resource upstream.
+    if (url.path(), url.query()) != (path.path(), path.query()) {
+        return None;
+    }
+    if url.port() == Some(origin.scheme.port()) {
+        // This fails only for URLs that cannot have a port.
+        let _ = url.set_port(None);
+    }
+    Some(url)
+}
+
+/// Starts a download on the node and waits for its length.
+pub(crate) async fn open(
+    shared: &Shared,
+    get: GetRequest,
+    wanted: Wanted,
+) -> Result<Begun, Unopened> {
+    let range = match wanted {
+        Wanted::From(first, last) => Some((first, last)),
+        Wanted::All | Wanted::Last(_) => None,
+    };
+    let mut stream = Box::new(shared.download(get, range).await?);
+    let (length, late) = match stream.started().await {
+        Ok(Some(length)) => (Some(length), None),
+        Ok(None) => return Err(Unopened::NoLength),
+        Err(error) if may_go_on(&error) => (None, Some(error)),
+        Err(error) => return Err(error.into()),
+    };
+    Ok(Begun {
+        stream,
+        length,
+        late,
+    })
+}
+
+/// Whether the node may recover from this error, so that the upstream need not send the whole response. Otherwise every
+/// proxy would fetch its own copy when a task's coordinator dies.
+const fn may_go_on(error: &StreamError) -> bool {
+    use StreamError::{Get, Stalled};
+    matches!(
+        error,
+        Stalled(_) | Get(GetError::SourceFailed { .. } | GetError::NoSource | GetError::NoSpace)
+    )
+}
+
+/// Why the node cannot serve a response.
+#[derive(Debug, Error)]
+pub(crate) enum Unopened {
+    #[error("its length is not known")]
+    NoLength,
+    #[error(transparent)]
+    Refused(#[from] GetError),
+    #[error(transparent)]
+    Failed(#[from] StreamError),
+}
+
+/// A started download for an authorized client.
+#[derive(Debug)]
+pub(crate) struct Begun {
+    pub(crate) stream: Box<ByteStream>,
+    /// `None` if the node has not started to deliver.
+    pub(crate) length: Option<u64>,
+    /// The reason why it has not.
+    pub(crate) late: Option<StreamError>,
+}
+
+/// Metadata of the complete resource.
+pub(crate) struct Whole {
+    pub(crate) length: u64,
+    /// Identifies the same content in upstream responses.
+    pub(crate) sameness: Sameness,
+    /// The only version that the node may deliver.
+    pub(crate) version: Option<VersionId>,
+    /// Additional response headers.
+    pub(crate) about: HeaderMap,
+}
+
+/// Builds the response for the requested range. Returns `None` if the node is not ready and the upstream does not serve
+/// a first range that the node could continue.
+pub(crate) async fn part(
+    shared: &Arc<Shared>,
+    origin: &Origin,
+    request: Request<()>,
+    get: GetRequest,
+    begun: Begun,
+    wanted: Wanted,
+    whole: Whole,
+) -> Option<Response<Body>> {
+    let Whole {
+        length,
+        sameness,
+        version,
+        about,
+    } = whole;
+    let mut answer = Response::new(body::empty());
+    *answer.headers_mut() = about;
+    answer
+        .headers_mut()
+        .insert(ACCEPT_RANGES, HeaderValue::from_static("bytes"));
+    let Some((first, end)) = wanted.within(length) else {
+        *answer.status_mut() = StatusCode::RANGE_NOT_SATISFIABLE;
+        set(
+            answer.headers_mut(),
+            CONTENT_RANGE,
+            format!("bytes */{length}"),
+        );
+        set(answer.headers_mut(), CONTENT_LENGTH, "0".to_owned());
+        return Some(answer);
+    };
+    if wanted != Wanted::All {
+        *answer.status_mut() = StatusCode::PARTIAL_CONTENT;
+        let range = format!("bytes {first}-{}/{length}", end.saturating_sub(1));
+        set(answer.headers_mut(), CONTENT_RANGE, range);
+    }
+    set(
+        answer.headers_mut(),
+        CONTENT_LENGTH,
+        (end - first).to_string(),
+    );
+    let source = Source {
+        shared: Arc::clone(shared),
+        origin: origin.clone(),
+        request,
+        get,
+        version,
+        length,
+        sameness,
+    };
+    let failover = match begun.late {
+        None => FailoverBody::new(source, begun.stream, first..end),
+        Some(error) => {
+            FailoverBody::behind_upstream(source, begun.stream, &error, first..end).await?
+        }
+    };
+    shared.stats.blobs.add(1);
+    *answer.body_mut() = failover.into_body();
+    Some(answer)
+}
+
+fn set(headers: &mut HeaderMap, name: HeaderName, value: String) {
+    if let Ok(value) = HeaderValue::try_from(value) {
+        headers.insert(name, value);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_a_url_would_write_otherwise_is_not_shared() {
+        let origin = Url::parse("https://a.example").unwrap();
+        let origin = Origin::of_url(&origin).unwrap();
+        let of = |path: &str| {
+            let mut request = Request::new(body::empty());
+            *request.uri_mut() = path.parse().unwrap();
+            url_of(&origin, &request).map(String::from)
+        };
+        assert_eq!(
+            of("/a%20b/c.bin?x=1&y=%2F").as_deref(),
+            Some("https://a.example/a%20b/c.bin?x=1&y=%2F")
+        );
+        for path in ["/a/../b", "/a/%2e%2E/b", "/a/./b", "/a/..", "/a?x='y'"] {
+            assert_eq!(of(path), None, "{path}");
+        }
+    }
+}

@@ -1,0 +1,67 @@
+//! The HTTP/1.1 and HTTP/2 server for client connections, both direct and intercepted.
+
+use std::convert::Infallible;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use hyper::body::Incoming;
+use hyper::rt::{Read, Write};
+use hyper::service::service_fn;
+use hyper::{Request, Response};
+use hyper_util::rt::{TokioExecutor, TokioTimer};
+use hyper_util::server::conn::auto;
+use tokio::time::timeout;
+
+use crate::body::{Body, BodyError};
+use crate::config::Patience;
+
+/// Maximum size of a request head.
+const MAX_HEAD_BYTES: usize = 64 * 1024;
+/// Maximum number of concurrent HTTP/2 streams per connection.
+const MAX_STREAMS: u32 = 128;
+
+/// Serves a connection until it closes, or until its first request is overdue. hyper has no timeout for the initial
+/// bytes that determine the HTTP version.
+pub(crate) async fn serve<T, F>(
+    patience: Patience,
+    stream: T,
+    service: impl Fn(Request<Incoming>) -> F,
+) -> Result<(), BodyError>
+where
+    T: Read + Write + Unpin + Send + 'static,
+    F: Future<Output = Result<Response<Body>, Infallible>> + Send + 'static,
+{
+    let has_asked = Arc::new(AtomicBool::new(false));
+    let asked = Arc::clone(&has_asked);
+    let service = service_fn(move |request| {
+        asked.store(true, Ordering::Relaxed);
+        service(request)
+    });
+    let serving = builder(patience);
+    let mut connection = pin!(serving.serve_connection_with_upgrades(stream, service));
+    match timeout(patience.head, connection.as_mut()).await {
+        Ok(ended) => ended,
+        Err(_) if has_asked.load(Ordering::Relaxed) => connection.await,
+        Err(_) => Err("nothing was asked on it".into()),
+    }
+}
+
+pub(crate) fn builder(patience: Patience) -> auto::Builder<TokioExecutor> {
+    let mut server = auto::Builder::new(TokioExecutor::new());
+    // `half_close` stays off, so that a disconnected client releases its locks immediately.
+    server
+        .http1()
+        .timer(TokioTimer::new())
+        .header_read_timeout(patience.head)
+        .max_buf_size(MAX_HEAD_BYTES);
+    server
+        .http2()
+        .timer(TokioTimer::new())
+        .keep_alive_interval(patience.ping)
+        .keep_alive_timeout(patience.ping)
+        .max_concurrent_streams(MAX_STREAMS)
+        .max_header_list_size(u32::try_from(MAX_HEAD_BYTES).unwrap_or(u32::MAX))
+        .adaptive_window(true);
+    server
+}

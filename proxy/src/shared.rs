@@ -1,0 +1,156 @@
+//! State shared by all connections. This module must not depend on any request handler.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use dfnode_node::Handle;
+use dfnode_node::get::{ByteStream, Caller, GetError, GetRequest};
+use rustls::crypto::CryptoProvider;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tracing::{debug, info};
+
+use crate::authorization_cache::{AuthorizationCache, Key};
+use crate::ca::Ca;
+use crate::config::{Config, Patience, Rule};
+use crate::flight::Flights;
+use crate::hosts::Hosts;
+use crate::leaf::Leaves;
+use crate::origin::{Authority, Origin};
+use crate::stats::Stats;
+use crate::token_state::Tokens;
+use crate::upstream::Upstream;
+
+/// How often a proxy without a certificate authority looks for one.
+const LOOK_AGAIN: Duration = Duration::from_secs(2);
+
+/// State shared by all connections.
+pub(crate) struct Shared {
+    pub(crate) node: Handle,
+    /// The identity used for requests to the node.
+    pub(crate) caller: Caller,
+    pub(crate) listen: SocketAddr,
+    pub(crate) upstream: Upstream,
+    pub(crate) hosts: Hosts,
+    pub(crate) probing: Flights<Authority>,
+    pub(crate) authorizations: AuthorizationCache,
+    pub(crate) asking: Flights<Key>,
+    pub(crate) tokens: Tokens,
+    pub(crate) rules: Vec<Rule>,
+    pub(crate) prefetch: bool,
+    pub(crate) patience: Patience,
+    pub(crate) mirror: Origin,
+    pub(crate) stats: Arc<Stats>,
+    /// Permits for client connections and tunnels.
+    room: Arc<Semaphore>,
+    leaves: Mutex<Certificates>,
+    pub(crate) tasks: TaskTracker,
+    pub(crate) stop: CancellationToken,
+}
+
+impl std::fmt::Debug for Shared {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Shared")
+            .field("listen", &self.listen)
+            .finish_non_exhaustive()
+    }
+}
+
+/// The certificate authority, loaded as soon as it exists.
+struct Certificates {
+    data: PathBuf,
+    provider: Arc<CryptoProvider>,
+    leaves: Option<Arc<Leaves>>,
+    looked: Instant,
+}
+
+impl Shared {
+    pub(crate) fn new(
+        config: Config,
+        node: Handle,
+        listen: SocketAddr,
+        upstream: Upstream,
+        mirror: Origin,
+        ca: Option<Ca>,
+    ) -> Self {
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        Self {
+            caller: Caller { uid: 0 },
+            listen,
+            upstream,
+            hosts: Hosts::new(&config.registries),
+            probing: Flights::default(),
+            authorizations: AuthorizationCache::new(),
+            asking: Flights::default(),
+            tokens: Tokens::new(),
+            rules: config.rules,
+            prefetch: config.prefetch,
+            patience: config.patience,
+            mirror,
+            stats: Arc::default(),
+            room: Arc::new(Semaphore::new(config.max_connections)),
+            leaves: Mutex::new(Certificates {
+                leaves: ca.map(|ca| Arc::new(Leaves::new(ca, Arc::clone(&provider)))),
+                data: config.data,
+                provider,
+                looked: Instant::now(),
+            }),
+            tasks: TaskTracker::new(),
+            stop: CancellationToken::new(),
+            node,
+        }
+    }
+
+    /// Starts a download of a resource or range on the node.
+    pub(crate) async fn download(
+        &self,
+        mut get: GetRequest,
+        range: Option<(u64, Option<u64>)>,
+    ) -> Result<ByteStream, GetError> {
+        // The node fetches only the requested range, so prefetching requests everything.
+        get.range = range.filter(|_| !self.prefetch);
+        let download = self.node.get(self.caller, get).await?;
+        let mut stream = ByteStream::new(download, range, self.patience.node);
+        stream.set_lingers(self.prefetch);
+        Ok(stream)
+    }
+
+    /// Takes a connection permit. At the limit, counts a refusal and returns `None`.
+    pub(crate) fn place(&self) -> Option<OwnedSemaphorePermit> {
+        let place = Arc::clone(&self.room).try_acquire_owned().ok();
+        if place.is_none() {
+            self.stats.refused.add(1);
+        }
+        place
+    }
+
+    /// Spawns a task that is cancelled when the proxy stops.
+    pub(crate) fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
+        let stop = self.stop.clone();
+        self.tasks.spawn(async move {
+            let _ = stop.run_until_cancelled(work).await;
+        });
+    }
+
+    /// Returns the cache of host certificates, if a certificate authority exists.
+    pub(crate) fn leaves(&self) -> Option<Arc<Leaves>> {
+        let mut certificates = self.leaves.lock().unwrap_or_else(PoisonError::into_inner);
+        if certificates.leaves.is_none() && certificates.looked.elapsed() >= LOOK_AGAIN {
+            certificates.looked = Instant::now();
+            match Ca::load(&certificates.data) {
+                Ok(Some(ca)) => {
+                    info!("found a certificate authority: registries' TLS connections are opened");
+                    let leaves = Leaves::new(ca, Arc::clone(&certificates.provider));
+                    certificates.leaves = Some(Arc::new(leaves));
+                }
+                Ok(None) => {}
+                Err(error) => debug!(%error, "the certificate authority cannot be used"),
+            }
+        }
+        certificates.leaves.clone()
+    }
+}
