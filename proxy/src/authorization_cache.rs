@@ -30,7 +30,7 @@ pub(crate) struct AuthorizationCache {
 
 #[derive(Debug, Clone, Copy)]
 struct Authorization {
-    said_at: Instant,
+    granted_at: Instant,
     /// The blob's length.
     length: u64,
 }
@@ -61,16 +61,16 @@ impl AuthorizationCache {
 
     /// Records an authorization for a blob of this length.
     pub(crate) fn add(&self, key: Key, length: u64) {
-        let said_at = Instant::now();
+        let granted_at = Instant::now();
         let mut authorizations = self.lock();
         if authorizations.len() >= MAX_AUTHORIZATIONS {
-            authorizations.retain(|_, entry| said_at - entry.said_at < BLOB_AGE);
+            authorizations.retain(|_, entry| granted_at - entry.granted_at < BLOB_AGE);
         }
         while authorizations.len() >= MAX_AUTHORIZATIONS {
             // Keys are hashes, so this evicts a random entry.
             authorizations.pop_first();
         }
-        authorizations.insert(key, Authorization { said_at, length });
+        authorizations.insert(key, Authorization { granted_at, length });
     }
 
     /// Removes an authorization that the registry no longer confirms.
@@ -91,7 +91,7 @@ impl AuthorizationCache {
     fn within(&self, key: Key, age: Duration) -> Option<u64> {
         let authorizations = self.lock();
         let entry = authorizations.get(&key)?;
-        (entry.said_at.elapsed() < age).then_some(entry.length)
+        (entry.granted_at.elapsed() < age).then_some(entry.length)
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Key, Authorization>> {

@@ -8,13 +8,13 @@ use hyper::header::{CONTENT_TYPE, ETAG, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Request, Response};
 use tracing::debug;
 
-use crate::authorise::{self, Verdict};
+use crate::authorize::{self, Verdict};
 use crate::body::Body;
 use crate::credential::{Credential, for_source, is_plain};
 use crate::download::{Whole, open, part, url_of};
-use crate::failover::Sameness;
+use crate::failover::Validator;
 use crate::origin::Origin;
-use crate::range::Wanted;
+use crate::range::RequestedRange;
 use crate::relay;
 use crate::shared::Shared;
 use crate::upstream;
@@ -30,8 +30,10 @@ pub(crate) async fn serve(
     digest: Digest,
 ) -> Response<Body> {
     let headers = request.headers();
-    let wanted = match Wanted::of(headers) {
-        Some(wanted @ (Wanted::All | Wanted::From(..))) if is_plain(headers) => wanted,
+    let wanted = match RequestedRange::of(headers) {
+        Some(wanted @ (RequestedRange::All | RequestedRange::From(..))) if is_plain(headers) => {
+            wanted
+        }
         Some(_) | None => return relay::relay(shared, origin, request).await,
     };
     let Some(url) = url_of(origin, &request) else {
@@ -42,23 +44,23 @@ pub(crate) async fn serve(
     let target = target.map_or("", |target| target.as_str());
     let key = shared.authorizations.key(credential, origin, target);
     let head = upstream::head(&request);
-    let length = match authorise::ask(shared, origin, &head, key).await {
-        Verdict::Yes { length } => length,
-        Verdict::No(answer) => return *answer,
+    let length = match authorize::ask(shared, origin, &head, key).await {
+        Verdict::Allowed { length } => length,
+        Verdict::Denied(answer) => return *answer,
         Verdict::Unclear => return relay::relay(shared, origin, request).await,
     };
     let mut get = GetRequest::new(url.clone());
     get.headers = for_source(head.headers());
     get.content = Some(ContentName::new(digest.clone(), &url));
-    let begun = match open(shared, get.clone(), wanted).await {
-        Ok(begun) => begun,
+    let started = match open(shared, get.clone(), wanted).await {
+        Ok(started) => started,
         Err(error) => {
             debug!(%digest, %error, "the node does not have it; passed on");
             shared.stats.fallbacks.add(1);
             return relay::relay(shared, origin, request).await;
         }
     };
-    if begun.length.is_some_and(|found| found != length) {
+    if started.length.is_some_and(|found| found != length) {
         debug!(%digest, "the registry said yes to something else; passed on");
         shared.authorizations.remove(key);
         shared.stats.fallbacks.add(1);
@@ -79,11 +81,11 @@ pub(crate) async fn serve(
     }
     let whole = Whole {
         length,
-        sameness: Sameness::Digest,
-        version: begun.stream.version(),
+        validator: Validator::Digest,
+        version: started.stream.version(),
         about,
     };
-    match part(shared, origin, head, get, begun, wanted, whole).await {
+    match part(shared, origin, head, get, started, wanted, whole).await {
         Some(answer) => answer,
         None => relay::relay(shared, origin, request).await,
     }

@@ -44,16 +44,16 @@ pub struct Config {
     /// Maximum number of concurrent client connections and tunnels. Default: 4096.
     pub max_connections: usize,
     /// Timeouts.
-    pub patience: Patience,
+    pub timeouts: Timeouts,
 }
 
 /// The proxy's timeouts. Users cannot set them; tests shorten them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Patience {
+pub struct Timeouts {
     /// Timeout for a registry's response head when other clients may be waiting for it too. Default: 10 s.
     ///
     /// Shorter than clients' own timeouts, but long enough for a busy registry.
-    pub question: Duration,
+    pub response: Duration,
     /// How long the node may deliver nothing before the proxy fails over to the upstream. Default: 6 s.
     pub node: Duration,
     /// Timeout for a client's next request head, which closes idle connections. Default: 5 min.
@@ -62,10 +62,10 @@ pub struct Patience {
     pub ping: Duration,
 }
 
-impl Default for Patience {
+impl Default for Timeouts {
     fn default() -> Self {
         Self {
-            question: Duration::from_secs(10),
+            response: Duration::from_secs(10),
             node: Duration::from_secs(6),
             head: Duration::from_mins(5),
             ping: Duration::from_secs(30),
@@ -90,7 +90,7 @@ impl Config {
             upstream_direct: Vec::new(),
             cacert: Vec::new(),
             max_connections: MAX_CONNECTIONS,
-            patience: Patience::default(),
+            timeouts: Timeouts::default(),
         }
     }
 }

@@ -18,11 +18,11 @@ use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 use tracing::{debug, info, warn};
 
-use crate::answer;
 use crate::body::{self, Body};
+use crate::error_response;
 use crate::exchange;
 use crate::hosts::Verdict;
-use crate::leaf::Leaves;
+use crate::leaf::LeafCache;
 use crate::origin::{Authority, Origin, Scheme};
 use crate::probe;
 use crate::server;
@@ -31,14 +31,14 @@ use crate::tunnel;
 use crate::upstream::UpstreamError;
 
 /// Timeout for a client's TLS handshake.
-const HANDSHAKE_PATIENCE: Duration = Duration::from_secs(10);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How to handle a connection.
-enum Way {
+enum Route {
     /// Intercept it with a certificate from this cache.
-    Open(Arc<Leaves>),
+    Intercept(Arc<LeafCache>),
     /// Tunnel it to this stream.
-    Pass(TcpStream),
+    Tunnel(TcpStream),
 }
 
 /// Answers a CONNECT.
@@ -48,68 +48,68 @@ pub(crate) async fn serve(shared: &Arc<Shared>, mut request: Request<Incoming>) 
         .authority()
         .and_then(|target| Authority::parse(target.as_str(), None));
     let Some(target) = target else {
-        return answer::error(StatusCode::BAD_REQUEST, "CONNECT needs a host and a port");
+        return error_response::error(StatusCode::BAD_REQUEST, "CONNECT needs a host and a port");
     };
-    let Some(place) = shared.place() else {
-        return answer::no_room();
+    let Some(permit) = shared.try_permit() else {
+        return error_response::too_many_connections();
     };
-    let way = match choose(shared, &target).await {
-        Ok(way) => way,
+    let route = match choose(shared, &target).await {
+        Ok(route) => route,
         Err(error) => {
             shared.stats.failures.add(1);
-            return answer::unreachable(&error.to_string());
+            return error_response::unreachable(&error.to_string());
         }
     };
     let client = hyper::upgrade::on(&mut request);
-    match way {
-        Way::Open(leaves) => {
+    match route {
+        Route::Intercept(leaves) => {
             let owned = Arc::clone(shared);
             shared.spawn(async move {
-                open(&owned, target, &leaves, client).await;
-                drop(place);
+                intercept(&owned, target, &leaves, client).await;
+                drop(permit);
             });
         }
-        Way::Pass(stream) => {
+        Route::Tunnel(stream) => {
             shared.stats.tunnels.add(1);
             debug!(host = %target, "tunnel");
             shared.spawn(async move {
                 tunnel::join(client, stream).await;
-                drop(place);
+                drop(permit);
             });
         }
     }
     Response::new(body::empty())
 }
 
-async fn choose(shared: &Shared, target: &Authority) -> Result<Way, UpstreamError> {
+async fn choose(shared: &Shared, target: &Authority) -> Result<Route, UpstreamError> {
     if let Some(leaves) = shared
         .leaves()
         .filter(|_| !shared.hosts.is_rejected(target))
-        && may_open(shared, target).await?
+        && should_intercept(shared, target).await?
     {
-        return Ok(Way::Open(leaves));
+        return Ok(Route::Intercept(leaves));
     }
-    Ok(Way::Pass(shared.upstream.dialer().dial(target).await?))
+    Ok(Route::Tunnel(shared.upstream.dialer().dial(target).await?))
 }
 
 /// Whether to intercept connections to `target`. It must serve TLS with a trusted certificate. Otherwise clients would
 /// see the proxy's errors instead of the target's, and would not fall back to plain HTTP.
-async fn may_open(shared: &Shared, target: &Authority) -> Result<bool, UpstreamError> {
+async fn should_intercept(shared: &Shared, target: &Authority) -> Result<bool, UpstreamError> {
     let hosts = &shared.hosts;
     let verdict = hosts.verdict(target);
     if matches!(verdict, Some(Verdict::Other | Verdict::Unclear)) {
         return Ok(false);
     }
-    if verdict.is_some() && hosts.is_shaken(target) {
+    if verdict.is_some() && hosts.has_recent_handshake(target) {
         return Ok(true);
     }
-    match shared.upstream.shake_hands(target).await {
-        Ok(()) => hosts.shake(target.clone()),
+    match shared.upstream.handshake(target).await {
+        Ok(()) => hosts.record_handshake(target.clone()),
         Err(error) if error.is_tls() => {
             if verdict.is_some() {
                 warn!(host = %target, %error, "passed on unopened; if it is to be trusted, name its certificate with --cacert");
             } else {
-                hosts.judge(target.clone(), Verdict::Unclear);
+                hosts.set_verdict(target.clone(), Verdict::Unclear);
             }
             return Ok(false);
         }
@@ -123,7 +123,7 @@ async fn may_open(shared: &Shared, target: &Authority) -> Result<bool, UpstreamE
     if verdict.is_some() {
         return Ok(true);
     }
-    let _flight = shared.probing.enter(target.clone()).await;
+    let _guard = shared.probing.enter(target.clone()).await;
     if let Some(verdict) = hosts.verdict(target) {
         return Ok(verdict == Verdict::Registry);
     }
@@ -133,24 +133,24 @@ async fn may_open(shared: &Shared, target: &Authority) -> Result<bool, UpstreamE
     };
     let verdict = probe::ask(&shared.upstream, &origin).await;
     debug!(host = %target, ?verdict, "asked whether it is a registry");
-    hosts.judge(target.clone(), verdict);
+    hosts.set_verdict(target.clone(), verdict);
     Ok(verdict == Verdict::Registry)
 }
 
 /// Terminates the client's TLS as `target`, then serves its requests.
-async fn open(shared: &Arc<Shared>, target: Authority, leaves: &Leaves, client: OnUpgrade) {
+async fn intercept(shared: &Arc<Shared>, target: Authority, leaves: &LeafCache, client: OnUpgrade) {
     let client = match client.await {
         Ok(client) => client,
         Err(error) => return debug!(%error, "a client left before its connection was open"),
     };
-    match timeout(HANDSHAKE_PATIENCE, shake_hands(&target, leaves, client)).await {
+    match timeout(HANDSHAKE_TIMEOUT, handshake(&target, leaves, client)).await {
         Ok(Ok(stream)) => {
             shared.stats.opened.add(1);
             let origin = Origin {
                 scheme: Scheme::Https,
                 authority: target,
             };
-            converse_within(shared, origin, TokioIo::new(stream)).await;
+            serve_intercepted(shared, origin, TokioIo::new(stream)).await;
         }
         Ok(Err(error)) if is_distrust(&error) => {
             warn!(host = %target, "a client does not trust this proxy's certificate; the host is let through unopened for a while");
@@ -163,7 +163,7 @@ async fn open(shared: &Arc<Shared>, target: Authority, leaves: &Leaves, client: 
 }
 
 /// Serves an intercepted connection to `origin` until it closes.
-async fn converse_within<T>(shared: &Arc<Shared>, origin: Origin, stream: T)
+async fn serve_intercepted<T>(shared: &Arc<Shared>, origin: Origin, stream: T)
 where
     T: Read + Write + Unpin + Send + 'static,
 {
@@ -175,14 +175,14 @@ where
             Ok::<_, Infallible>(exchange::serve(&shared, &origin, request).await)
         }
     };
-    if let Err(error) = server::serve(shared.patience, stream, service).await {
+    if let Err(error) = server::serve(shared.timeouts, stream, service).await {
         debug!(host = %origin.authority, %error, "a client's connection broke");
     }
 }
 
-async fn shake_hands(
+async fn handshake(
     target: &Authority,
-    leaves: &Leaves,
+    leaves: &LeafCache,
     client: Upgraded,
 ) -> io::Result<TlsStream<TokioIo<Upgraded>>> {
     let acceptor =

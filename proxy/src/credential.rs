@@ -6,10 +6,10 @@ use hyper::header::{
 };
 
 /// Credential headers, which the node forwards.
-const PROOFS: &[HeaderName] = &[AUTHORIZATION, COOKIE];
+const CREDENTIAL_HEADERS: &[HeaderName] = &[AUTHORIZATION, COOKIE];
 
 /// Headers that mark a request as made on behalf of a third party. The node does not forward them.
-const FOR_SOMEBODY_ELSE: &[&str] = &["forwarded", "x-forwarded-for"];
+const FORWARDING_HEADERS: &[&str] = &["forwarded", "x-forwarded-for"];
 
 /// A keyed hash of a client's credentials. The key is per process, so the hash is useless elsewhere.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -19,7 +19,7 @@ impl Credential {
     /// Hashes the credential headers.
     pub(crate) fn of(headers: &HeaderMap, key: &[u8; 32]) -> Self {
         let mut hasher = blake3::Hasher::new_keyed(key);
-        for name in PROOFS {
+        for name in CREDENTIAL_HEADERS {
             for value in headers.get_all(name) {
                 for field in [name.as_str().as_bytes(), value.as_bytes()] {
                     hasher.update(&(field.len() as u64).to_le_bytes());
@@ -42,7 +42,8 @@ impl Credential {
 pub(crate) fn is_plain(headers: &HeaderMap) -> bool {
     headers.keys().all(|name| {
         let is_harmless = HeaderRole::of(name.as_str()) != HeaderRole::Credential;
-        PROOFS.contains(name) || (is_harmless && !FOR_SOMEBODY_ELSE.contains(&name.as_str()))
+        CREDENTIAL_HEADERS.contains(name)
+            || (is_harmless && !FORWARDING_HEADERS.contains(&name.as_str()))
     })
 }
 

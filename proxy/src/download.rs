@@ -12,9 +12,9 @@ use thiserror::Error;
 use url::Url;
 
 use crate::body::{self, Body};
-use crate::failover::{FailoverBody, Sameness, Source};
+use crate::failover::{FailoverBody, Source, Validator};
 use crate::origin::Origin;
-use crate::range::Wanted;
+use crate::range::RequestedRange;
 use crate::shared::Shared;
 
 /// Returns the URL for the node to download, or `None` if a `Url` cannot represent the request exactly.
@@ -36,20 +36,20 @@ pub(crate) fn url_of(origin: &Origin, request: &Request<Body>) -> Option<Url> {
 pub(crate) async fn open(
     shared: &Shared,
     get: GetRequest,
-    wanted: Wanted,
-) -> Result<Begun, Unopened> {
+    wanted: RequestedRange,
+) -> Result<Started, OpenError> {
     let range = match wanted {
-        Wanted::From(first, last) => Some((first, last)),
-        Wanted::All | Wanted::Last(_) => None,
+        RequestedRange::From(first, last) => Some((first, last)),
+        RequestedRange::All | RequestedRange::Last(_) => None,
     };
     let mut stream = Box::new(shared.download(get, range).await?);
     let (length, late) = match stream.started().await {
         Ok(Some(length)) => (Some(length), None),
-        Ok(None) => return Err(Unopened::NoLength),
-        Err(error) if may_go_on(&error) => (None, Some(error)),
+        Ok(None) => return Err(OpenError::NoLength),
+        Err(error) if is_recoverable(&error) => (None, Some(error)),
         Err(error) => return Err(error.into()),
     };
-    Ok(Begun {
+    Ok(Started {
         stream,
         length,
         late,
@@ -58,7 +58,7 @@ pub(crate) async fn open(
 
 /// Whether the node may recover from this error, so that the upstream need not send the whole response. Otherwise every
 /// proxy would fetch its own copy when a task's coordinator dies.
-const fn may_go_on(error: &StreamError) -> bool {
+const fn is_recoverable(error: &StreamError) -> bool {
     use StreamError::{Get, Stalled};
     matches!(
         error,
@@ -68,7 +68,7 @@ const fn may_go_on(error: &StreamError) -> bool {
 
 /// Why the node cannot serve a response.
 #[derive(Debug, Error)]
-pub(crate) enum Unopened {
+pub(crate) enum OpenError {
     #[error("its length is not known")]
     NoLength,
     #[error(transparent)]
@@ -79,7 +79,7 @@ pub(crate) enum Unopened {
 
 /// A started download for an authorized client.
 #[derive(Debug)]
-pub(crate) struct Begun {
+pub(crate) struct Started {
     pub(crate) stream: Box<ByteStream>,
     /// `None` if the node has not started to deliver.
     pub(crate) length: Option<u64>,
@@ -91,7 +91,7 @@ pub(crate) struct Begun {
 pub(crate) struct Whole {
     pub(crate) length: u64,
     /// Identifies the same content in upstream responses.
-    pub(crate) sameness: Sameness,
+    pub(crate) validator: Validator,
     /// The only version that the node may deliver.
     pub(crate) version: Option<VersionId>,
     /// Additional response headers.
@@ -105,13 +105,13 @@ pub(crate) async fn part(
     origin: &Origin,
     request: Request<()>,
     get: GetRequest,
-    begun: Begun,
-    wanted: Wanted,
+    started: Started,
+    wanted: RequestedRange,
     whole: Whole,
 ) -> Option<Response<Body>> {
     let Whole {
         length,
-        sameness,
+        validator,
         version,
         about,
     } = whole;
@@ -130,7 +130,7 @@ pub(crate) async fn part(
         set(answer.headers_mut(), CONTENT_LENGTH, "0".to_owned());
         return Some(answer);
     };
-    if wanted != Wanted::All {
+    if wanted != RequestedRange::All {
         *answer.status_mut() = StatusCode::PARTIAL_CONTENT;
         let range = format!("bytes {first}-{}/{length}", end.saturating_sub(1));
         set(answer.headers_mut(), CONTENT_RANGE, range);
@@ -147,12 +147,12 @@ pub(crate) async fn part(
         get,
         version,
         length,
-        sameness,
+        validator,
     };
-    let failover = match begun.late {
-        None => FailoverBody::new(source, begun.stream, first..end),
+    let failover = match started.late {
+        None => FailoverBody::new(source, started.stream, first..end),
         Some(error) => {
-            FailoverBody::behind_upstream(source, begun.stream, &error, first..end).await?
+            FailoverBody::behind_upstream(source, started.stream, &error, first..end).await?
         }
     };
     shared.stats.blobs.add(1);

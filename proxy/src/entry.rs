@@ -10,9 +10,9 @@ use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 use tracing::debug;
 
-use crate::answer;
 use crate::body::{self, Body};
 use crate::connect;
+use crate::error_response;
 use crate::exchange;
 use crate::mirror;
 use crate::origin::Origin;
@@ -20,19 +20,19 @@ use crate::server;
 use crate::shared::Shared;
 
 /// Serves a connection to the proxy's listener until it closes.
-pub(crate) async fn converse(shared: &Arc<Shared>, stream: TcpStream) {
+pub(crate) async fn serve_connection(shared: &Arc<Shared>, stream: TcpStream) {
     let service = |request: Request<Incoming>| {
         let shared = Arc::clone(shared);
         async move { Ok::<_, Infallible>(answer(&shared, request).await) }
     };
-    if let Err(error) = server::serve(shared.patience, TokioIo::new(stream), service).await {
+    if let Err(error) = server::serve(shared.timeouts, TokioIo::new(stream), service).await {
         debug!(%error, "a client's connection broke");
     }
 }
 
 async fn answer(shared: &Arc<Shared>, request: Request<Incoming>) -> Response<Body> {
     if comes_from_here(shared, &request) {
-        return answer::error(
+        return error_response::error(
             StatusCode::LOOP_DETECTED,
             "the request came back to this proxy",
         );
@@ -44,7 +44,7 @@ async fn answer(shared: &Arc<Shared>, request: Request<Incoming>) -> Response<Bo
         return Box::pin(mirror::serve(shared, request.map(body::incoming))).await;
     }
     let Some(origin) = Origin::of_uri(request.uri()) else {
-        return answer::error(
+        return error_response::error(
             StatusCode::BAD_REQUEST,
             "only http and https URLs are forwarded",
         );

@@ -15,20 +15,20 @@ use hyper::{Request, Response, StatusCode};
 use tokio::time::Instant;
 use tracing::debug;
 
-use crate::answer;
-use crate::authorise;
+use crate::authorize;
 use crate::body::Body;
 use crate::credential::{for_source, is_plain};
 use crate::download::{Whole, open, part, url_of};
-use crate::failover::Sameness;
+use crate::error_response;
+use crate::failover::Validator;
 use crate::origin::Origin;
-use crate::range::Wanted;
+use crate::range::RequestedRange;
 use crate::relay;
 use crate::shared::Shared;
 use crate::upstream::{UpstreamError, copy, head};
 
 /// Content headers copied from the upstream's response.
-const ABOUT: &[HeaderName] = &[
+const CONTENT_HEADERS: &[HeaderName] = &[
     CACHE_CONTROL,
     CONTENT_DISPOSITION,
     CONTENT_LANGUAGE,
@@ -53,8 +53,10 @@ pub(crate) async fn serve(
     request: Request<Body>,
 ) -> Response<Body> {
     let headers = request.headers();
-    let wanted = match Wanted::of(headers) {
-        Some(wanted @ (Wanted::All | Wanted::From(..))) if is_plain(headers) => wanted,
+    let wanted = match RequestedRange::of(headers) {
+        Some(wanted @ (RequestedRange::All | RequestedRange::From(..))) if is_plain(headers) => {
+            wanted
+        }
         Some(_) | None => return relay::relay(shared, origin, request).await,
     };
     let Some(url) = url_of(origin, &request) else {
@@ -72,7 +74,7 @@ pub(crate) async fn serve(
     shared.stats.authorisations.add(1);
     let (about, told) = match relay::ask(shared, origin, question).await {
         Ok(answer) if can_be_shared(&answer, wanted) => {
-            (answer.headers().clone(), authorise::length_of(&answer))
+            (answer.headers().clone(), authorize::length_of(&answer))
         }
         // A slow upstream may still answer the original request. The client would wait without a proxy too.
         Ok(_) | Err(UpstreamError::Silent(_)) => {
@@ -80,7 +82,7 @@ pub(crate) async fn serve(
         }
         Err(error) => {
             shared.stats.failures.add(1);
-            return answer::unreachable(&error.to_string());
+            return error_response::unreachable(&error.to_string());
         }
     };
     let mut get = GetRequest::new(url);
@@ -93,8 +95,8 @@ pub(crate) async fn serve(
         .filter(|_| !is_chosen(&about, &get.headers))
         .map(|version| (version, Instant::now()));
     let is_private = is_credentialed(&get.url, &get.headers) || Signature::of(&get.url).is_there();
-    let begun = match open(shared, get.clone(), wanted).await {
-        Ok(begun) => begun,
+    let started = match open(shared, get.clone(), wanted).await {
+        Ok(started) => started,
         Err(error) => {
             debug!(host = %origin.authority, %error, "the node does not have a file; passed on");
             shared.stats.fallbacks.add(1);
@@ -102,8 +104,8 @@ pub(crate) async fn serve(
         }
     };
     get.seen = None;
-    let found = begun.stream.version();
-    let known = match (begun.length, told) {
+    let found = started.stream.version();
+    let known = match (started.length, told) {
         (Some(length), told) => {
             let is_it = told.is_none_or(|told| told == length)
                 && is_version(&about, length, found, is_private);
@@ -118,18 +120,18 @@ pub(crate) async fn serve(
         return relay::relay(shared, origin, request).await;
     };
     let mut kept = HeaderMap::new();
-    for name in ABOUT {
+    for name in CONTENT_HEADERS {
         for value in about.get_all(name) {
             kept.append(name, value.clone());
         }
     }
     let whole = Whole {
         length,
-        sameness: sameness(&about, length, version),
+        validator: validator(&about, length, version),
         version,
         about: kept,
     };
-    match part(shared, origin, head(&request), get, begun, wanted, whole).await {
+    match part(shared, origin, head(&request), get, started, wanted, whole).await {
         Some(answer) => answer,
         None => relay::relay(shared, origin, request).await,
     }
@@ -138,14 +140,14 @@ pub(crate) async fn serve(
 /// Whether the node can serve the content that a response describes.
 ///
 /// A file without a validator can only be read whole, and only concurrent requests share it.
-fn can_be_shared(answer: &Response<Body>, wanted: Wanted) -> bool {
+fn can_be_shared(answer: &Response<Body>, wanted: RequestedRange) -> bool {
     let headers = answer.headers();
     let is_content = matches!(
         answer.status(),
         StatusCode::OK | StatusCode::PARTIAL_CONTENT
     );
     let has_name = strong_etag(headers).is_some() || headers.contains_key(LAST_MODIFIED);
-    let is_whole = wanted == Wanted::All && authorise::length_of(answer).is_some();
+    let is_whole = wanted == RequestedRange::All && authorize::length_of(answer).is_some();
     is_content && (has_name || is_whole) && !headers.contains_key(CONTENT_ENCODING)
 }
 
@@ -171,11 +173,11 @@ fn is_version(
     if let Some(etag) = strong_etag(about) {
         return version == Some(VersionId::derive("etag", etag.as_bytes()));
     }
-    !is_private || bears_date(about, length, version)
+    !is_private || matches_date(about, length, version)
 }
 
 /// Whether the node's version id derives from the upstream's `Last-Modified`, rather than from a single read.
-fn bears_date(about: &HeaderMap, length: u64, version: Option<VersionId>) -> bool {
+fn matches_date(about: &HeaderMap, length: u64, version: Option<VersionId>) -> bool {
     let date = about.get(LAST_MODIFIED).and_then(|date| date.to_str().ok());
     date.is_some_and(|date| {
         let name = format!("{}|{length}", date.trim());
@@ -184,15 +186,15 @@ fn bears_date(about: &HeaderMap, length: u64, version: Option<VersionId>) -> boo
 }
 
 /// Chooses the validator for failover.
-fn sameness(about: &HeaderMap, length: u64, version: Option<VersionId>) -> Sameness {
+fn validator(about: &HeaderMap, length: u64, version: Option<VersionId>) -> Validator {
     let etag = about.get(ETAG).filter(|_| strong_etag(about).is_some());
     let date = about
         .get(LAST_MODIFIED)
-        .filter(|_| bears_date(about, length, version));
+        .filter(|_| matches_date(about, length, version));
     match (etag, date) {
-        (Some(etag), _) => Sameness::Etag(etag.clone()),
-        (None, Some(date)) => Sameness::Date(date.clone()),
-        (None, None) => Sameness::Unknown,
+        (Some(etag), _) => Validator::Etag(etag.clone()),
+        (None, Some(date)) => Validator::Date(date.clone()),
+        (None, None) => Validator::Unknown,
     }
 }
 

@@ -22,7 +22,7 @@ use tokio::time::timeout;
 use url::Url;
 
 use crate::body::{self, Body};
-use crate::config::{Patience, Rule};
+use crate::config::{Rule, Timeouts};
 use crate::credential::{Credential, for_source, is_plain};
 use crate::download::url_of;
 use crate::exchange::is_for;
@@ -31,10 +31,10 @@ use crate::mirror;
 use crate::origin::{Authority, Origin, Scheme};
 use crate::path;
 use crate::probe::is_registry;
-use crate::range::Wanted;
+use crate::range::RequestedRange;
 use crate::relay;
 use crate::server;
-use crate::token_state::{Tokens, are_kin, realm_of};
+use crate::token_state::{Tokens, is_same_domain, realm_of};
 
 #[path = "../../fuzz/input.rs"]
 pub mod input;
@@ -77,7 +77,7 @@ pub fn origin(bytes: &[u8]) {
             let again = Authority::parse(&authority.to_string(), None);
             assert_eq!(again.as_ref(), Some(&authority));
             let _ = authority.server_name();
-            assert!(are_kin(&authority, &authority));
+            assert!(is_same_domain(&authority, &authority));
             both_schemes(&authority);
         }
     }
@@ -125,7 +125,7 @@ pub fn range(bytes: &[u8]) {
     };
     let mut headers = HeaderMap::new();
     headers.insert(RANGE, value.clone());
-    let wanted = Wanted::of(&headers);
+    let wanted = RequestedRange::of(&headers);
     if let Some(wanted) = wanted {
         for length in [length, length % 1000, 0, u64::MAX] {
             let Some((first, end)) = wanted.within(length) else {
@@ -133,29 +133,35 @@ pub fn range(bytes: &[u8]) {
             };
             assert!(first < end && end <= length);
             match wanted {
-                Wanted::All => unreachable!("there is a header"),
-                Wanted::From(from, last) => {
+                RequestedRange::All => unreachable!("there is a header"),
+                RequestedRange::From(from, last) => {
                     assert_eq!(first, from);
                     assert!(end == length || last == Some(end - 1));
                 }
-                Wanted::Last(count) => assert!(end == length && end - first == count.min(length)),
+                RequestedRange::Last(count) => {
+                    assert!(end == length && end - first == count.min(length));
+                }
             }
         }
         let shown = match wanted {
-            Wanted::All => unreachable!("there is a header"),
-            Wanted::From(first, last) => {
+            RequestedRange::All => unreachable!("there is a header"),
+            RequestedRange::From(first, last) => {
                 format!(
                     "bytes={first}-{}",
                     last.map_or(String::new(), |last| last.to_string())
                 )
             }
-            Wanted::Last(count) => format!("bytes=-{count}"),
+            RequestedRange::Last(count) => format!("bytes=-{count}"),
         };
         headers.insert(RANGE, shown.parse().expect("a plain value"));
-        assert_eq!(Wanted::of(&headers), Some(wanted));
+        assert_eq!(RequestedRange::of(&headers), Some(wanted));
     }
     headers.append(RANGE, value);
-    assert_eq!(Wanted::of(&headers), None, "two ranges are the upstream's");
+    assert_eq!(
+        RequestedRange::of(&headers),
+        None,
+        "two ranges are the upstream's"
+    );
 }
 
 /// Checks that an unlisted registry's challenge cannot register a realm outside its domain.
@@ -181,10 +187,10 @@ pub fn challenge(bytes: &[u8]) {
     };
     let learnt = tokens.is_realm(&place, realm.path());
     let host = place.authority.host();
-    let is_kin = host == "stranger.example" || host.ends_with(".stranger.example");
-    assert!(!learnt || is_kin, "{host} was learnt from a stranger");
+    let is_in_domain = host == "stranger.example" || host.ends_with(".stranger.example");
+    assert!(!learnt || is_in_domain, "{host} was learnt from a stranger");
     let opened = hosts.verdict(&place.authority) == Some(Verdict::Registry);
-    assert!(!opened || is_kin || hosts.is_listed(&place.authority));
+    assert!(!opened || is_in_domain || hosts.is_listed(&place.authority));
 }
 
 /// Checks that only `ns` is removed from a mirror query, and that it yields a valid host.
@@ -276,7 +282,7 @@ thread_local! {
 }
 
 /// A request that takes this long counts as a hang.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Feeds bytes to the real HTTP server and checks the routing of each request.
 pub fn request(bytes: &[u8]) {
@@ -308,10 +314,10 @@ fn requests(bytes: &[u8]) -> Vec<Request<Body>> {
         let (mut client, server) = tokio::io::duplex(1 << 20);
         client.write_all(bytes).await.expect("there is room");
         client.shutdown().await.expect("it is open");
-        let serving = server::builder(Patience::default());
+        let serving = server::builder(Timeouts::default());
         let serving = serving.serve_connection_with_upgrades(TokioIo::new(server), service);
         // Connection errors are expected for bad input.
-        let ended = timeout(PATIENCE, serving).await;
+        let ended = timeout(TIMEOUT, serving).await;
         assert!(ended.is_ok(), "a client that hung up is still waited for");
         drop(client);
     };
@@ -401,7 +407,7 @@ fn exchanged(origin: &Origin, request: &Request<Body>) {
         }
     }
     credentials(request.headers());
-    if let Some(range) = Wanted::of(request.headers()) {
+    if let Some(range) = RequestedRange::of(request.headers()) {
         let _ = range.within(1000);
     }
     passed_on(request.headers());
@@ -409,10 +415,10 @@ fn exchanged(origin: &Origin, request: &Request<Body>) {
 
 /// Checks the credential hash and the headers passed to the node.
 fn credentials(headers: &HeaderMap) {
-    const PROOFS: [&str; 2] = ["authorization", "cookie"];
+    const CREDENTIAL_HEADERS: [&str; 2] = ["authorization", "cookie"];
     let proofs: HeaderMap = headers
         .iter()
-        .filter(|(name, _)| PROOFS.contains(&name.as_str()))
+        .filter(|(name, _)| CREDENTIAL_HEADERS.contains(&name.as_str()))
         .map(|(name, value)| (name.clone(), value.clone()))
         .collect();
     assert!(Credential::of(headers, &[3; 32]) == Credential::of(&proofs, &[3; 32]));

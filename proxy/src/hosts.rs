@@ -45,7 +45,7 @@ const UNKNOWN_AGE: Duration = Duration::from_mins(1);
 /// How long a host is tunnelled after a client rejected the proxy's certificate, or the host asked for the client's.
 const REJECTED_AGE: Duration = Duration::from_mins(10);
 /// How long a successful TLS handshake with a host is remembered.
-const SHAKEN_AGE: Duration = Duration::from_mins(10);
+const HANDSHAKE_AGE: Duration = Duration::from_mins(10);
 
 /// Whether a host is a registry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -69,7 +69,7 @@ pub(crate) struct Hosts {
 struct Known {
     verdicts: BTreeMap<Authority, (Instant, Verdict)>,
     rejected: BTreeMap<Authority, Instant>,
-    shaken: BTreeMap<Authority, Instant>,
+    handshakes: BTreeMap<Authority, Instant>,
 }
 
 impl Hosts {
@@ -115,21 +115,21 @@ impl Hosts {
     }
 
     /// Records a host's classification.
-    pub(crate) fn judge(&self, host: Authority, verdict: Verdict) {
+    pub(crate) fn set_verdict(&self, host: Authority, verdict: Verdict) {
         let entry = (Instant::now(), verdict);
         remember(&mut self.lock().verdicts, host, entry, |(at, _)| *at);
     }
 
     /// Whether a TLS handshake with the host succeeded recently.
-    pub(crate) fn is_shaken(&self, host: &Authority) -> bool {
+    pub(crate) fn has_recent_handshake(&self, host: &Authority) -> bool {
         let known = self.lock();
-        let at = known.shaken.get(host);
-        at.is_some_and(|at| at.elapsed() < SHAKEN_AGE)
+        let at = known.handshakes.get(host);
+        at.is_some_and(|at| at.elapsed() < HANDSHAKE_AGE)
     }
 
     /// Records a successful TLS handshake.
-    pub(crate) fn shake(&self, host: Authority) {
-        remember(&mut self.lock().shaken, host, Instant::now(), |at| *at);
+    pub(crate) fn record_handshake(&self, host: Authority) {
+        remember(&mut self.lock().handshakes, host, Instant::now(), |at| *at);
     }
 
     fn lock(&self) -> MutexGuard<'_, Known> {
@@ -139,7 +139,7 @@ impl Hosts {
 
 /// Whether the status and body of `GET /v2/` identify a registry: an empty document, or an error from the distribution
 /// specification.
-pub(crate) fn is_registrys(status: StatusCode, body: &[u8]) -> bool {
+pub(crate) fn is_registry_response(status: StatusCode, body: &[u8]) -> bool {
     #[derive(Deserialize)]
     struct Errors {
         errors: Vec<Error>,
@@ -203,7 +203,7 @@ mod tests {
     fn a_registry_without_the_mark_is_known_by_its_answer() {
         let of = |status, body: &str| {
             let status = StatusCode::from_u16(status).unwrap();
-            is_registrys(status, body.as_bytes())
+            is_registry_response(status, body.as_bytes())
         };
         let refusal = r#"{"errors":[{"code":"UNAUTHORIZED","message":"x","detail":null}]}"#;
         assert!(of(200, "{}\n") && of(200, "") && of(401, refusal));
@@ -224,8 +224,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn what_was_found_out_is_remembered_for_a_while() {
         let hosts = Hosts::new(&[]);
-        hosts.judge(host("a"), Verdict::Registry);
-        hosts.judge(host("b"), Verdict::Other);
+        hosts.set_verdict(host("a"), Verdict::Registry);
+        hosts.set_verdict(host("b"), Verdict::Other);
         hosts.reject(host("a"));
         assert!(hosts.is_rejected(&host("a")) && !hosts.is_rejected(&host("b")));
         tokio::time::advance(OTHER_AGE).await;
@@ -238,7 +238,7 @@ mod tests {
     fn clients_cannot_fill_the_memory() {
         let hosts = Hosts::new(&[]);
         for number in 0..MAX_HOSTS + 10 {
-            hosts.judge(host(&format!("h{number}")), Verdict::Other);
+            hosts.set_verdict(host(&format!("h{number}")), Verdict::Other);
         }
         assert_eq!(hosts.lock().verdicts.len(), MAX_HOSTS);
     }

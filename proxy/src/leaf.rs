@@ -18,13 +18,13 @@ const MAX_AGE: Duration = Duration::from_hours(24);
 
 /// Certificates by host.
 #[derive(Debug)]
-pub(crate) struct Leaves {
+pub(crate) struct LeafCache {
     ca: Ca,
     provider: Arc<CryptoProvider>,
     ready: Mutex<BTreeMap<String, (Instant, Arc<ServerConfig>)>>,
 }
 
-impl Leaves {
+impl LeafCache {
     pub(crate) fn new(ca: Ca, provider: Arc<CryptoProvider>) -> Self {
         Self {
             ca,

@@ -12,9 +12,8 @@
 //! - `shared` holds the state that all handlers use, and `server` speaks HTTP to clients.
 //! - `upstream` sends requests through [`dfnode_node::outbound`].
 
-mod answer;
-mod authorise;
 mod authorization_cache;
+mod authorize;
 mod blob;
 mod body;
 mod ca;
@@ -23,13 +22,14 @@ mod connect;
 mod credential;
 mod download;
 mod entry;
+mod error_response;
 mod exchange;
 mod failover;
 mod file;
-mod flight;
 #[cfg(any(fuzzing, test))]
 pub mod fuzzing;
 mod hosts;
+mod keyed_lock;
 mod leaf;
 mod mirror;
 mod path;
@@ -47,7 +47,7 @@ mod tunnel;
 mod upstream;
 
 pub use ca::{Ca, CaError, is_own_certificate};
-pub use config::{Config, PROXY_PORT, ParseRuleError, Patience, Rule};
+pub use config::{Config, PROXY_PORT, ParseRuleError, Rule, Timeouts};
 pub use dfnode_node::outbound::{HostPattern, ParseHostError};
 pub use proxy::{Proxy, StartError};
 

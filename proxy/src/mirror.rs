@@ -6,8 +6,8 @@ use std::sync::Arc;
 use hyper::header::{HOST, HeaderMap, HeaderValue, ORIGIN};
 use hyper::{Request, Response, StatusCode, Uri};
 
-use crate::answer;
 use crate::body::Body;
+use crate::error_response;
 use crate::exchange;
 use crate::origin::{Authority, Origin, Scheme};
 use crate::shared::Shared;
@@ -19,20 +19,20 @@ const HUB: &str = "registry-1.docker.io";
 /// Serves a request addressed to the proxy itself.
 pub(crate) async fn serve(shared: &Arc<Shared>, mut request: Request<Body>) -> Response<Body> {
     if !names_this_host(shared, request.headers().get(HOST)) {
-        return answer::error(
+        return error_response::error(
             StatusCode::MISDIRECTED_REQUEST,
             "this is the proxy of this host alone",
         );
     }
     if is_of_a_web_page(request.headers()) {
-        return answer::error(
+        return error_response::error(
             StatusCode::FORBIDDEN,
             "a web page may not use the mirror of this host",
         );
     }
     let uri = request.uri();
     if uri.path() != "/v2" && !uri.path().starts_with("/v2/") {
-        return answer::error(
+        return error_response::error(
             StatusCode::NOT_FOUND,
             "this is a proxy; its status page is elsewhere (dfnode status)",
         );
@@ -43,7 +43,7 @@ pub(crate) async fn serve(shared: &Arc<Shared>, mut request: Request<Body>) -> R
         Some(namespace) => upstream_of(&namespace),
     };
     let Some(origin) = origin else {
-        return answer::error(StatusCode::NOT_FOUND, "ns names no registry");
+        return error_response::error(StatusCode::NOT_FOUND, "ns names no registry");
     };
     let path = if query.is_empty() {
         uri.path().to_owned()
@@ -51,7 +51,7 @@ pub(crate) async fn serve(shared: &Arc<Shared>, mut request: Request<Body>) -> R
         format!("{}?{query}", uri.path())
     };
     let Ok(path) = path.parse::<Uri>() else {
-        return answer::error(StatusCode::BAD_REQUEST, "the path makes no sense");
+        return error_response::error(StatusCode::BAD_REQUEST, "the path makes no sense");
     };
     *request.uri_mut() = path;
     request.headers_mut().remove(HOST);

@@ -9,16 +9,16 @@ use hyper::{Method, Request, Response};
 use tokio::time::timeout;
 
 use crate::body;
-use crate::hosts::{Verdict, is_registrys};
+use crate::hosts::{Verdict, is_registry_response};
 use crate::origin::Origin;
 use crate::upstream::Upstream;
 
 /// Timeout for the response. A client waits meanwhile.
-const PATIENCE: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum body size inspected. A registry sends a few dozen bytes.
 const MAX_BODY_BYTES: usize = 4096;
 /// A header that most registries send.
-const MARK: &str = "docker-distribution-api-version";
+const API_VERSION: &str = "docker-distribution-api-version";
 
 /// Classifies `origin` by its response to `GET /v2/`.
 pub(crate) async fn ask(upstream: &Upstream, origin: &Origin) -> Verdict {
@@ -32,20 +32,20 @@ pub(crate) async fn ask(upstream: &Upstream, origin: &Origin) -> Verdict {
         USER_AGENT,
         HeaderValue::from_static(concat!("dfnode/", env!("CARGO_PKG_VERSION"))),
     );
-    match timeout(PATIENCE, upstream.send(request)).await {
+    match timeout(TIMEOUT, upstream.send(request)).await {
         Ok(Ok(answer)) if is_registry(answer.headers()) => Verdict::Registry,
-        Ok(Ok(answer)) => judge_unnamed(answer).await,
+        Ok(Ok(answer)) => classify_by_body(answer).await,
         Ok(Err(_)) | Err(_) => Verdict::Unclear,
     }
 }
 
 /// Classifies a response without the API version header, which is optional.
-async fn judge_unnamed(answer: Response<Incoming>) -> Verdict {
+async fn classify_by_body(answer: Response<Incoming>) -> Verdict {
     let status = answer.status();
     let body = Limited::new(answer.into_body(), MAX_BODY_BYTES).collect();
-    match timeout(PATIENCE, body).await {
+    match timeout(TIMEOUT, body).await {
         Ok(body) => {
-            let is_theirs = body.is_ok_and(|body| is_registrys(status, &body.to_bytes()));
+            let is_theirs = body.is_ok_and(|body| is_registry_response(status, &body.to_bytes()));
             if is_theirs {
                 Verdict::Registry
             } else {
@@ -57,7 +57,7 @@ async fn judge_unnamed(answer: Response<Incoming>) -> Verdict {
 }
 
 pub(crate) fn is_registry(headers: &HeaderMap) -> bool {
-    headers.contains_key(MARK)
+    headers.contains_key(API_VERSION)
         || headers
             .get_all(WWW_AUTHENTICATE)
             .iter()
@@ -79,7 +79,7 @@ mod tests {
             headers.insert(name, HeaderValue::from_static(value));
             is_registry(&headers)
         };
-        assert!(with(MARK, "registry/2.0"));
+        assert!(with(API_VERSION, "registry/2.0"));
         assert!(with(
             "www-authenticate",
             "Bearer realm=\"https://a/t\",service=\"r\""

@@ -21,7 +21,7 @@ use crate::upstream::{Upstream, dial_config};
 /// Delay after a failed `accept`, for example when file descriptors run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// How long shutdown waits for connections to close.
-const FAREWELL: Duration = Duration::from_secs(2);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Why the proxy failed to start. Nothing is left running.
 #[derive(Debug, thiserror::Error)]
@@ -129,7 +129,7 @@ impl Proxy {
         self.shared.stop.cancel();
         self.shared.tasks.close();
         // Tasks that outlast the timeout are dropped with the runtime.
-        let _ = tokio::time::timeout(FAREWELL, self.shared.tasks.wait()).await;
+        let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, self.shared.tasks.wait()).await;
     }
 }
 
@@ -148,15 +148,15 @@ async fn accept(shared: Arc<Shared>, listener: TcpListener) {
         };
         match accepted {
             Ok((stream, _)) => {
-                let Some(place) = shared.place() else {
+                let Some(permit) = shared.try_permit() else {
                     continue;
                 };
                 shared.stats.connections.add(1);
                 keep_alive(&stream);
                 let own = Arc::clone(&shared);
                 shared.spawn(async move {
-                    entry::converse(&own, stream).await;
-                    drop(place);
+                    entry::serve_connection(&own, stream).await;
+                    drop(permit);
                 });
             }
             Err(error) => {

@@ -4,7 +4,7 @@ use hyper::header::{HeaderMap, RANGE};
 
 /// A requested byte range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Wanted {
+pub(crate) enum RequestedRange {
     /// Everything.
     All,
     /// The first and the inclusive last offset; `None` means to the end.
@@ -13,7 +13,7 @@ pub(crate) enum Wanted {
     Last(u64),
 }
 
-impl Wanted {
+impl RequestedRange {
     /// Parses `Range`. Returns `None` for invalid or multiple ranges, which are left to the upstream.
     pub(crate) fn of(headers: &HeaderMap) -> Option<Self> {
         let mut values = headers.get_all(RANGE).iter();
@@ -59,18 +59,21 @@ mod tests {
 
     use super::*;
 
-    fn of(text: &str) -> Option<Wanted> {
+    fn of(text: &str) -> Option<RequestedRange> {
         let mut headers = HeaderMap::new();
         headers.insert(RANGE, text.parse().unwrap());
-        Wanted::of(&headers)
+        RequestedRange::of(&headers)
     }
 
     #[test]
     fn ranges_are_read_or_left_to_the_upstream() {
-        assert_eq!(Wanted::of(&HeaderMap::new()), Some(Wanted::All));
-        assert_eq!(of("bytes=5-"), Some(Wanted::From(5, None)));
-        assert_eq!(of("bytes=5-9"), Some(Wanted::From(5, Some(9))));
-        assert_eq!(of("bytes=-9"), Some(Wanted::Last(9)));
+        assert_eq!(
+            RequestedRange::of(&HeaderMap::new()),
+            Some(RequestedRange::All)
+        );
+        assert_eq!(of("bytes=5-"), Some(RequestedRange::From(5, None)));
+        assert_eq!(of("bytes=5-9"), Some(RequestedRange::From(5, Some(9))));
+        assert_eq!(of("bytes=-9"), Some(RequestedRange::Last(9)));
         for text in [
             "bytes=1-2,4-5",
             "bytes=9-5",
@@ -85,12 +88,15 @@ mod tests {
 
     #[test]
     fn a_part_beyond_the_end_does_not_exist() {
-        assert_eq!(Wanted::From(9, None).within(10), Some((9, 10)));
-        assert_eq!(Wanted::From(10, None).within(10), None);
-        assert_eq!(Wanted::Last(20).within(10), Some((0, 10)));
-        assert_eq!(Wanted::Last(0).within(10), None);
-        assert_eq!(Wanted::All.within(0), Some((0, 0)));
-        assert_eq!(Wanted::From(0, Some(u64::MAX)).within(10), Some((0, 10)));
+        assert_eq!(RequestedRange::From(9, None).within(10), Some((9, 10)));
+        assert_eq!(RequestedRange::From(10, None).within(10), None);
+        assert_eq!(RequestedRange::Last(20).within(10), Some((0, 10)));
+        assert_eq!(RequestedRange::Last(0).within(10), None);
+        assert_eq!(RequestedRange::All.within(0), Some((0, 0)));
+        assert_eq!(
+            RequestedRange::From(0, Some(u64::MAX)).within(10),
+            Some((0, 10))
+        );
     }
 
     proptest! {

@@ -16,11 +16,11 @@ use crate::upstream::{UpstreamError, copy};
 const MAX_REDIRECTS: usize = 5;
 
 /// The end of a redirect chain.
-pub(crate) struct Led {
+pub(crate) struct FinalResponse {
     /// The last response. It is a redirect if that could not be followed.
     pub(crate) answer: Response<Body>,
     /// Whether a redirect was followed.
-    pub(crate) is_led: bool,
+    pub(crate) was_redirected: bool,
 }
 
 /// Sends a request without a body and follows redirects. Each hop has a timeout.
@@ -28,7 +28,7 @@ pub(crate) async fn send(
     shared: &Shared,
     origin: &Origin,
     mut request: Request<Body>,
-) -> Result<Led, UpstreamError> {
+) -> Result<FinalResponse, UpstreamError> {
     let path = request
         .uri()
         .path_and_query()
@@ -38,10 +38,13 @@ pub(crate) async fn send(
     request.headers_mut().remove(HOST);
     let mut answer = relay::ask(shared, &origin, copy(&request)).await?;
     for hop in 0..MAX_REDIRECTS {
-        let is_led = hop > 0;
+        let was_redirected = hop > 0;
         let next = url.as_ref().and_then(|url| target(url, &answer));
         let Some((next, target)) = next else {
-            return Ok(Led { answer, is_led });
+            return Ok(FinalResponse {
+                answer,
+                was_redirected,
+            });
         };
         if target != origin {
             leave_origin(request.headers_mut());
@@ -49,7 +52,10 @@ pub(crate) async fn send(
         let uri = target.uri(&path_of(&next));
         let is_downgrade = (origin.scheme, target.scheme) == (Scheme::Https, Scheme::Http);
         let Some(uri) = uri.filter(|_| !is_downgrade) else {
-            return Ok(Led { answer, is_led });
+            return Ok(FinalResponse {
+                answer,
+                was_redirected,
+            });
         };
         *request.uri_mut() = uri;
         (url, origin) = (Some(next), target);
@@ -57,13 +63,16 @@ pub(crate) async fn send(
             Ok(next) => answer = next,
             Err(error) => {
                 debug!(host = %origin.authority, %error, "where an upstream sends cannot be asked");
-                return Ok(Led { answer, is_led });
+                return Ok(FinalResponse {
+                    answer,
+                    was_redirected,
+                });
             }
         }
     }
-    Ok(Led {
+    Ok(FinalResponse {
         answer,
-        is_led: true,
+        was_redirected: true,
     })
 }
 

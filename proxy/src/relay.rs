@@ -10,8 +10,8 @@ use hyper_util::rt::TokioIo;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 
-use crate::answer;
 use crate::body::{self, Body};
+use crate::error_response;
 use crate::origin::Origin;
 use crate::shared::Shared;
 use crate::tunnel;
@@ -37,16 +37,16 @@ pub(crate) async fn relay(
     let upgrade = protocol(request.headers());
     let client = match &upgrade {
         None => None,
-        Some(_) => match shared.place() {
-            Some(place) => Some((hyper::upgrade::on(&mut request), place)),
-            None => return answer::no_room(),
+        Some(_) => match shared.try_permit() {
+            Some(permit) => Some((hyper::upgrade::on(&mut request), permit)),
+            None => return error_response::too_many_connections(),
         },
     };
     match send(shared, origin, request, upgrade).await {
         Ok(answer) => finish(shared, answer, client),
         Err(error) => {
             shared.stats.failures.add(1);
-            answer::unreachable(&error.to_string())
+            error_response::unreachable(&error.to_string())
         }
     }
 }
@@ -86,7 +86,7 @@ pub(crate) async fn ask(
     question: Request<Body>,
 ) -> Result<Response<Body>, UpstreamError> {
     let asked = timeout(
-        shared.patience.question,
+        shared.timeouts.response,
         send(shared, origin, question, None),
     );
     asked
@@ -103,13 +103,13 @@ fn finish(
 ) -> Response<Body> {
     let protocol = answer.headers().get(UPGRADE).cloned();
     strip(answer.headers_mut());
-    if let (StatusCode::SWITCHING_PROTOCOLS, Some((client, place))) = (answer.status(), client) {
+    if let (StatusCode::SWITCHING_PROTOCOLS, Some((client, permit))) = (answer.status(), client) {
         let there = hyper::upgrade::on(&mut answer);
         shared.spawn(async move {
             if let Ok(there) = there.await {
                 tunnel::join(client, TokioIo::new(there)).await;
             }
-            drop(place);
+            drop(permit);
         });
         let headers = answer.headers_mut();
         headers.extend(protocol.map(|protocol| (UPGRADE, protocol)));

@@ -14,7 +14,7 @@ use hyper_util::server::conn::auto;
 use tokio::time::timeout;
 
 use crate::body::{Body, BodyError};
-use crate::config::Patience;
+use crate::config::Timeouts;
 
 /// Maximum size of a request head.
 const MAX_HEAD_BYTES: usize = 64 * 1024;
@@ -24,7 +24,7 @@ const MAX_STREAMS: u32 = 128;
 /// Serves a connection until it closes, or until its first request is overdue. hyper has no timeout for the initial
 /// bytes that determine the HTTP version.
 pub(crate) async fn serve<T, F>(
-    patience: Patience,
+    timeouts: Timeouts,
     stream: T,
     service: impl Fn(Request<Incoming>) -> F,
 ) -> Result<(), BodyError>
@@ -38,28 +38,28 @@ where
         asked.store(true, Ordering::Relaxed);
         service(request)
     });
-    let serving = builder(patience);
+    let serving = builder(timeouts);
     let mut connection = pin!(serving.serve_connection_with_upgrades(stream, service));
-    match timeout(patience.head, connection.as_mut()).await {
+    match timeout(timeouts.head, connection.as_mut()).await {
         Ok(ended) => ended,
         Err(_) if has_asked.load(Ordering::Relaxed) => connection.await,
         Err(_) => Err("nothing was asked on it".into()),
     }
 }
 
-pub(crate) fn builder(patience: Patience) -> auto::Builder<TokioExecutor> {
+pub(crate) fn builder(timeouts: Timeouts) -> auto::Builder<TokioExecutor> {
     let mut server = auto::Builder::new(TokioExecutor::new());
     // `half_close` stays off, so that a disconnected client releases its locks immediately.
     server
         .http1()
         .timer(TokioTimer::new())
-        .header_read_timeout(patience.head)
+        .header_read_timeout(timeouts.head)
         .max_buf_size(MAX_HEAD_BYTES);
     server
         .http2()
         .timer(TokioTimer::new())
-        .keep_alive_interval(patience.ping)
-        .keep_alive_timeout(patience.ping)
+        .keep_alive_interval(timeouts.ping)
+        .keep_alive_timeout(timeouts.ping)
         .max_concurrent_streams(MAX_STREAMS)
         .max_header_list_size(u32::try_from(MAX_HEAD_BYTES).unwrap_or(u32::MAX))
         .adaptive_window(true);

@@ -16,17 +16,17 @@ use tracing::{debug, info};
 
 use crate::authorization_cache::{AuthorizationCache, Key};
 use crate::ca::Ca;
-use crate::config::{Config, Patience, Rule};
-use crate::flight::Flights;
+use crate::config::{Config, Rule, Timeouts};
 use crate::hosts::Hosts;
-use crate::leaf::Leaves;
+use crate::keyed_lock::KeyedLocks;
+use crate::leaf::LeafCache;
 use crate::origin::{Authority, Origin};
 use crate::stats::Stats;
 use crate::token_state::Tokens;
 use crate::upstream::Upstream;
 
 /// How often a proxy without a certificate authority looks for one.
-const LOOK_AGAIN: Duration = Duration::from_secs(2);
+const CA_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// State shared by all connections.
 pub(crate) struct Shared {
@@ -36,17 +36,17 @@ pub(crate) struct Shared {
     pub(crate) listen: SocketAddr,
     pub(crate) upstream: Upstream,
     pub(crate) hosts: Hosts,
-    pub(crate) probing: Flights<Authority>,
+    pub(crate) probing: KeyedLocks<Authority>,
     pub(crate) authorizations: AuthorizationCache,
-    pub(crate) asking: Flights<Key>,
+    pub(crate) authorizing: KeyedLocks<Key>,
     pub(crate) tokens: Tokens,
     pub(crate) rules: Vec<Rule>,
     pub(crate) prefetch: bool,
-    pub(crate) patience: Patience,
+    pub(crate) timeouts: Timeouts,
     pub(crate) mirror: Origin,
     pub(crate) stats: Arc<Stats>,
     /// Permits for client connections and tunnels.
-    room: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     leaves: Mutex<Certificates>,
     pub(crate) tasks: TaskTracker,
     pub(crate) stop: CancellationToken,
@@ -64,7 +64,7 @@ impl std::fmt::Debug for Shared {
 struct Certificates {
     data: PathBuf,
     provider: Arc<CryptoProvider>,
-    leaves: Option<Arc<Leaves>>,
+    leaves: Option<Arc<LeafCache>>,
     looked: Instant,
 }
 
@@ -83,18 +83,18 @@ impl Shared {
             listen,
             upstream,
             hosts: Hosts::new(&config.registries),
-            probing: Flights::default(),
+            probing: KeyedLocks::default(),
             authorizations: AuthorizationCache::new(),
-            asking: Flights::default(),
+            authorizing: KeyedLocks::default(),
             tokens: Tokens::new(),
             rules: config.rules,
             prefetch: config.prefetch,
-            patience: config.patience,
+            timeouts: config.timeouts,
             mirror,
             stats: Arc::default(),
-            room: Arc::new(Semaphore::new(config.max_connections)),
+            permits: Arc::new(Semaphore::new(config.max_connections)),
             leaves: Mutex::new(Certificates {
-                leaves: ca.map(|ca| Arc::new(Leaves::new(ca, Arc::clone(&provider)))),
+                leaves: ca.map(|ca| Arc::new(LeafCache::new(ca, Arc::clone(&provider)))),
                 data: config.data,
                 provider,
                 looked: Instant::now(),
@@ -114,18 +114,18 @@ impl Shared {
         // The node fetches only the requested range, so prefetching requests everything.
         get.range = range.filter(|_| !self.prefetch);
         let download = self.node.get(self.caller, get).await?;
-        let mut stream = ByteStream::new(download, range, self.patience.node);
+        let mut stream = ByteStream::new(download, range, self.timeouts.node);
         stream.set_lingers(self.prefetch);
         Ok(stream)
     }
 
     /// Takes a connection permit. At the limit, counts a refusal and returns `None`.
-    pub(crate) fn place(&self) -> Option<OwnedSemaphorePermit> {
-        let place = Arc::clone(&self.room).try_acquire_owned().ok();
-        if place.is_none() {
+    pub(crate) fn try_permit(&self) -> Option<OwnedSemaphorePermit> {
+        let permit = Arc::clone(&self.permits).try_acquire_owned().ok();
+        if permit.is_none() {
             self.stats.refused.add(1);
         }
-        place
+        permit
     }
 
     /// Spawns a task that is cancelled when the proxy stops.
@@ -137,14 +137,14 @@ impl Shared {
     }
 
     /// Returns the cache of host certificates, if a certificate authority exists.
-    pub(crate) fn leaves(&self) -> Option<Arc<Leaves>> {
+    pub(crate) fn leaves(&self) -> Option<Arc<LeafCache>> {
         let mut certificates = self.leaves.lock().unwrap_or_else(PoisonError::into_inner);
-        if certificates.leaves.is_none() && certificates.looked.elapsed() >= LOOK_AGAIN {
+        if certificates.leaves.is_none() && certificates.looked.elapsed() >= CA_POLL_INTERVAL {
             certificates.looked = Instant::now();
             match Ca::load(&certificates.data) {
                 Ok(Some(ca)) => {
                     info!("found a certificate authority: registries' TLS connections are opened");
-                    let leaves = Leaves::new(ca, Arc::clone(&certificates.provider));
+                    let leaves = LeafCache::new(ca, Arc::clone(&certificates.provider));
                     certificates.leaves = Some(Arc::new(leaves));
                 }
                 Ok(None) => {}

@@ -38,8 +38,8 @@ pub(crate) async fn serve(
         }
     };
     let request = Request::from_parts(head, form);
-    let mut bringer = match shared.tokens.join(shared.tokens.name(origin, &request)) {
-        Err(bringer) => Some(bringer),
+    let mut leader = match shared.tokens.join(shared.tokens.name(origin, &request)) {
+        Err(leader) => Some(leader),
         Ok(mut awaited) => {
             let token = awaited.wait_for(Option::is_some).await;
             let token = token.ok().and_then(|token| token.clone());
@@ -54,21 +54,21 @@ pub(crate) async fn serve(
         }
     };
     let mut fetching = pin!(fetch(shared, origin, request));
-    let (head, token) = match timeout(shared.patience.question, &mut fetching).await {
+    let (head, token) = match timeout(shared.timeouts.response, &mut fetching).await {
         Ok(fetched) => fetched,
         Err(_elapsed) => {
             // Release the waiters to send their own requests.
-            bringer = None;
+            leader = None;
             fetching.await
         }
     };
-    match (bringer, token) {
-        (Some(bringer), Gathered::All(body)) => {
+    match (leader, token) {
+        (Some(leader), Gathered::All(body)) => {
             let token = Token {
                 head: Arc::new(head.clone()),
                 body: body.clone(),
             };
-            bringer.publish(token);
+            leader.publish(token);
             Response::from_parts(head, body::full(body))
         }
         (None, Gathered::All(body)) => Response::from_parts(head, body::full(body)),

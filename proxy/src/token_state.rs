@@ -18,7 +18,7 @@ const MAX_REALMS: usize = 256;
 /// Maximum length of a token endpoint's path.
 const MAX_PATH_BYTES: usize = 512;
 /// Headers that do not affect the token.
-const INDIFFERENT: &[HeaderName] = &[CONNECTION, TE, USER_AGENT];
+const IGNORED_HEADERS: &[HeaderName] = &[CONNECTION, TE, USER_AGENT];
 
 /// A buffered token response.
 #[derive(Debug, Clone)]
@@ -34,7 +34,7 @@ type Awaited = watch::Receiver<Option<Token>>;
 pub(crate) struct Tokens {
     key: [u8; 32],
     realms: Mutex<BTreeSet<(Origin, String)>>,
-    on_their_way: Mutex<BTreeMap<[u8; 32], Awaited>>,
+    in_flight: Mutex<BTreeMap<[u8; 32], Awaited>>,
 }
 
 impl Tokens {
@@ -42,7 +42,7 @@ impl Tokens {
         Self {
             key: ambient::random_bytes(),
             realms: Mutex::default(),
-            on_their_way: Mutex::default(),
+            in_flight: Mutex::default(),
         }
     }
 
@@ -62,15 +62,15 @@ impl Tokens {
             let Some(origin) = Origin::of_url(&realm) else {
                 continue;
             };
-            let is_trusted =
-                hosts.is_listed(&from.authority) || are_kin(&from.authority, &origin.authority);
+            let is_trusted = hosts.is_listed(&from.authority)
+                || is_same_domain(&from.authority, &origin.authority);
             if !is_trusted || realm.path().len() > MAX_PATH_BYTES {
                 continue;
             }
             if origin.scheme == Scheme::Https
                 && hosts.verdict(&origin.authority) != Some(Verdict::Registry)
             {
-                hosts.judge(origin.authority.clone(), Verdict::Registry);
+                hosts.set_verdict(origin.authority.clone(), Verdict::Registry);
             }
             let mut realms = lock(&self.realms);
             if realms.len() >= MAX_REALMS {
@@ -99,7 +99,7 @@ impl Tokens {
         let mut headers: Vec<(&str, &[u8])> = request
             .headers()
             .iter()
-            .filter(|(name, _)| !INDIFFERENT.contains(name))
+            .filter(|(name, _)| !IGNORED_HEADERS.contains(name))
             .map(|(name, value)| (name.as_str(), value.as_bytes()))
             .collect();
         headers.sort_unstable();
@@ -111,14 +111,14 @@ impl Tokens {
     }
 
     /// Joins an identical request in flight. If there is none, returns `Err` and the caller must fetch the token.
-    pub(crate) fn join(&self, name: [u8; 32]) -> Result<Awaited, Bringer<'_>> {
-        let mut on_their_way = lock(&self.on_their_way);
-        if let Some(awaited) = on_their_way.get(&name) {
+    pub(crate) fn join(&self, name: [u8; 32]) -> Result<Awaited, Leader<'_>> {
+        let mut in_flight = lock(&self.in_flight);
+        if let Some(awaited) = in_flight.get(&name) {
             return Ok(awaited.clone());
         }
         let (sender, awaited) = watch::channel(None);
-        on_their_way.insert(name, awaited);
-        Err(Bringer {
+        in_flight.insert(name, awaited);
+        Err(Leader {
             tokens: self,
             name,
             sender,
@@ -127,22 +127,22 @@ impl Tokens {
 }
 
 /// The request that fetches a token for its waiters. If it is dropped without a result, they fetch their own.
-pub(crate) struct Bringer<'a> {
+pub(crate) struct Leader<'a> {
     tokens: &'a Tokens,
     name: [u8; 32],
     sender: watch::Sender<Option<Token>>,
 }
 
-impl Bringer<'_> {
+impl Leader<'_> {
     /// Sends the token to all waiters.
     pub(crate) fn publish(&self, token: Token) {
         self.sender.send_replace(Some(token));
     }
 }
 
-impl Drop for Bringer<'_> {
+impl Drop for Leader<'_> {
     fn drop(&mut self) {
-        lock(&self.tokens.on_their_way).remove(&self.name);
+        lock(&self.tokens.in_flight).remove(&self.name);
     }
 }
 
@@ -162,7 +162,7 @@ pub(crate) fn realm_of(challenge: &str) -> Option<Url> {
 }
 
 /// Whether two hosts belong to the same domain.
-pub(crate) fn are_kin(one: &Authority, two: &Authority) -> bool {
+pub(crate) fn is_same_domain(one: &Authority, two: &Authority) -> bool {
     let (one, two) = (one.host(), two.host());
     if one == two {
         return true;
@@ -188,9 +188,9 @@ pub(crate) fn are_kin(one: &Authority, two: &Authority) -> bool {
 mod tests {
     use super::*;
 
-    fn kin(one: &str, two: &str) -> bool {
+    fn same_domain(one: &str, two: &str) -> bool {
         let host = |text| Authority::parse(text, Some(443)).unwrap();
-        are_kin(&host(one), &host(two))
+        is_same_domain(&host(one), &host(two))
     }
 
     #[test]
@@ -212,12 +212,15 @@ mod tests {
 
     #[test]
     fn hosts_of_one_domain_are_kin() {
-        assert!(kin("registry.gitlab.example", "auth.gitlab.example"));
-        assert!(kin("registry.gitlab.example", "gitlab.example"));
-        assert!(kin("ghcr.io", "ghcr.io"));
-        assert!(!kin("registry.evil.example", "www.bank.example"));
-        assert!(!kin("10.0.0.1", "11.0.0.1"));
-        assert!(!kin("evil.test", "bank.test"));
+        assert!(same_domain(
+            "registry.gitlab.example",
+            "auth.gitlab.example"
+        ));
+        assert!(same_domain("registry.gitlab.example", "gitlab.example"));
+        assert!(same_domain("ghcr.io", "ghcr.io"));
+        assert!(!same_domain("registry.evil.example", "www.bank.example"));
+        assert!(!same_domain("10.0.0.1", "11.0.0.1"));
+        assert!(!same_domain("evil.test", "bank.test"));
     }
 
     #[test]

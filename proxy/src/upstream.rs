@@ -71,7 +71,7 @@ impl Upstream {
     }
 
     /// Checks that `authority` serves TLS with a trusted certificate, and pools the connection.
-    pub(crate) async fn shake_hands(&self, authority: &Authority) -> Result<(), UpstreamError> {
+    pub(crate) async fn handshake(&self, authority: &Authority) -> Result<(), UpstreamError> {
         let origin = Origin {
             scheme: Scheme::Https,
             authority: authority.clone(),

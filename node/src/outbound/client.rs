@@ -19,7 +19,7 @@ use super::dial::{DialError, Dialer, Forwarding};
 use super::old_tls;
 use super::origin::{Authority, Origin, Scheme};
 use super::pool::Pool;
-use super::socket::{Acknowledgement, Socket};
+use super::socket::{AckDeadline, Socket};
 use super::tls::{TlsError, TlsErrorKind, TlsTrust, tls_error};
 
 /// Maximum size of a response head, and of a single read.
@@ -27,9 +27,9 @@ const MAX_HEAD_BYTES: usize = 256 * 1024;
 /// Maximum number of response headers.
 const MAX_HEADERS: usize = 1000;
 /// How soon the server's host must acknowledge a request on a new connection.
-const NEW_ACKNOWLEDGED: Duration = Duration::from_secs(5);
+const NEW_ACK_TIMEOUT: Duration = Duration::from_secs(5);
 /// The same for a pooled connection, which is more likely to be dead and is cheap to replace.
-const KEPT_ACKNOWLEDGED: Duration = Duration::from_secs(2);
+const POOLED_ACK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// An error while streaming a body.
 pub type BodyError = Box<dyn Error + Send + Sync>;
@@ -78,7 +78,7 @@ struct Shared {
 #[derive(Debug)]
 pub(super) struct Connection {
     requests: SendRequest<Body>,
-    acknowledgement: Acknowledgement,
+    ack_deadline: AckDeadline,
     forwarding: Option<Forwarding>,
 }
 
@@ -126,7 +126,7 @@ impl HttpClient {
         let origin = Origin::of_uri(&uri).ok_or(HttpError::NoHost)?;
         if let Some(mut connection) = self.shared.pool.take(&origin) {
             let copy = is_repeatable(&request).then(|| copy(&request));
-            match connection.ask(request, KEPT_ACKNOWLEDGED).await {
+            match connection.ask(request, POOLED_ACK_TIMEOUT).await {
                 Ok(answer) => {
                     self.shared.pool.keep_when_ready(origin, connection);
                     return Ok(answer);
@@ -143,7 +143,7 @@ impl HttpClient {
             self.shared.dialer.forget(&origin.authority);
         }
         let mut connection = self.connect(&origin, None).await?;
-        let answer = connection.ask(request, NEW_ACKNOWLEDGED).await;
+        let answer = connection.ask(request, NEW_ACK_TIMEOUT).await;
         let answer = answer.map_err(|(error, _unsent)| self.broken(&origin, &error))?;
         self.shared.pool.keep_when_ready(origin, connection);
         Ok(answer)
@@ -154,7 +154,7 @@ impl HttpClient {
     /// This opens one more connection to the server.
     pub async fn explain(&self, mut error: HttpError) -> HttpError {
         if let HttpError::Tls(tls) = &mut error
-            && tls.kind == TlsErrorKind::NothingInCommon
+            && tls.kind == TlsErrorKind::Incompatible
             && let Some(what) = old_tls::explain(&self.shared.dialer, &tls.host).await
         {
             tls.what = what;
@@ -179,20 +179,20 @@ impl HttpClient {
         let Shared { dialer, trust, .. } = &*self.shared;
         let dialed = dialer.dial_origin(origin).await?;
         let socket = Socket::new(dialed.stream);
-        let acknowledgement = socket.acknowledgement();
+        let ack_deadline = socket.ack_deadline();
         let requests = match origin.scheme {
             Scheme::Http => start(origin, socket).await?,
             Scheme::Https => {
                 let limit = dialer.connect_limit();
                 let stream = trust
-                    .shake_hands(&origin.authority, socket, limit, request)
+                    .handshake(&origin.authority, socket, limit, request)
                     .await?;
                 start(origin, stream).await?
             }
         };
         Ok(Connection {
             requests,
-            acknowledgement,
+            ack_deadline,
             forwarding: dialed.forwarding,
         })
     }
@@ -239,7 +239,7 @@ impl Connection {
         }
         // Requests with a body get no deadline, because the server may read the body slowly.
         if request.body().is_end_stream() {
-            self.acknowledgement.expect_within(acknowledged);
+            self.ack_deadline.expect_within(acknowledged);
         }
         let asked = self.requests.try_send_request(request).await;
         asked.map_err(|mut error| {

@@ -16,8 +16,8 @@ use tokio::time::{Instant, timeout};
 
 const RESOLVER_SETTINGS: &str = "/etc/resolv.conf";
 /// The resolver's defaults for `timeout` (seconds) and `attempts`.
-const USUAL_TIMEOUT: u32 = 5;
-const USUAL_ATTEMPTS: u32 = 2;
+const DEFAULT_TIMEOUT: u32 = 5;
+const DEFAULT_ATTEMPTS: u32 = 2;
 /// The resolver's upper bounds for those options.
 const MAX_TIMEOUT: u32 = 30;
 const MAX_ATTEMPTS: u32 = 5;
@@ -32,7 +32,7 @@ const MAX_NAMES: usize = 1024;
 /// Lookups that take at least this long are cached. Faster ones are not, so that DNS changes apply immediately.
 const SLOW: Duration = Duration::from_secs(1);
 /// How long a slow lookup is cached.
-const KEPT: Duration = Duration::from_secs(30);
+const CACHE_TTL: Duration = Duration::from_secs(30);
 
 /// Returns the lookup timeout implied by the system resolver's settings.
 pub fn time_limit() -> Duration {
@@ -42,18 +42,18 @@ pub fn time_limit() -> Duration {
 
 /// Returns the time that the resolver needs for all attempts on all search domains in `settings`.
 fn limit_of(settings: &str) -> Duration {
-    let (mut seconds, mut attempts, mut domains) = (USUAL_TIMEOUT, USUAL_ATTEMPTS, 0);
+    let (mut seconds, mut attempts, mut domains) = (DEFAULT_TIMEOUT, DEFAULT_ATTEMPTS, 0);
     for line in settings.lines() {
         let mut words = line.split_whitespace();
         match words.next() {
             Some("options") => {
                 for option in words {
                     let number = |name| option.strip_prefix(name)?.parse::<u32>().ok();
-                    if let Some(said) = number("timeout:") {
-                        seconds = said.clamp(1, MAX_TIMEOUT);
+                    if let Some(value) = number("timeout:") {
+                        seconds = value.clamp(1, MAX_TIMEOUT);
                     }
-                    if let Some(said) = number("attempts:") {
-                        attempts = said.clamp(1, MAX_ATTEMPTS);
+                    if let Some(value) = number("attempts:") {
+                        attempts = value.clamp(1, MAX_ATTEMPTS);
                     }
                 }
             }
@@ -84,7 +84,7 @@ type Lookup = Shared<BoxFuture<'static, Result<Addresses, LookupError>>>;
 /// Resolves names. Concurrent callers share one lookup per name, and slow lookups are cached briefly.
 #[derive(Debug, Default, Clone)]
 pub struct Names {
-    begun: Arc<Mutex<BTreeMap<String, (Instant, Lookup)>>>,
+    lookups: Arc<Mutex<BTreeMap<String, (Instant, Lookup)>>>,
 }
 
 impl Names {
@@ -106,13 +106,13 @@ impl Names {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, (Instant, Lookup)>> {
-        self.begun.lock().unwrap_or_else(PoisonError::into_inner)
+        self.lookups.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn look_up(&self, host: &str) -> Lookup {
-        let mut begun = self.lock();
-        begun.retain(|_, (since, lookup)| lookup.peek().is_none() || since.elapsed() < KEPT);
-        if let Some((_, lookup)) = begun.get(host) {
+        let mut lookups = self.lock();
+        lookups.retain(|_, (since, lookup)| lookup.peek().is_none() || since.elapsed() < CACHE_TTL);
+        if let Some((_, lookup)) = lookups.get(host) {
             return lookup.clone();
         }
         let (names, name) = (self.clone(), host.to_owned());
@@ -128,8 +128,8 @@ impl Names {
             .map(|done| done.unwrap_or_else(|error| Err(LookupError::Failed(error.to_string()))))
             .boxed()
             .shared();
-        if begun.len() < MAX_NAMES {
-            begun.insert(host.to_owned(), (Instant::now(), lookup.clone()));
+        if lookups.len() < MAX_NAMES {
+            lookups.insert(host.to_owned(), (Instant::now(), lookup.clone()));
         }
         lookup
     }
@@ -187,7 +187,7 @@ mod tests {
         for _ in 0..2 {
             assert_eq!(names.find("localhost", limit).await.unwrap(), known);
         }
-        tokio::time::advance(KEPT).await;
+        tokio::time::advance(CACHE_TTL).await;
         assert_ne!(names.find("localhost", limit).await.unwrap(), known);
     }
 }

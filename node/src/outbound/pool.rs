@@ -12,12 +12,12 @@ use super::origin::Origin;
 /// Maximum number of idle connections per origin.
 const MAX_PER_ORIGIN: usize = 32;
 /// How long an idle connection is kept.
-const KEPT: Duration = Duration::from_secs(50);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(50);
 /// Interval between sweeps for expired connections.
-const LOOK: Duration = Duration::from_secs(10);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
-struct Kept {
+struct Idle {
     connections: BTreeMap<Origin, Vec<(Instant, Connection)>>,
     /// Whether the expiry task is running.
     is_watched: bool,
@@ -26,16 +26,16 @@ struct Kept {
 /// Idle connections by origin.
 #[derive(Debug, Default)]
 pub(super) struct Pool {
-    kept: Arc<Mutex<Kept>>,
+    idle: Arc<Mutex<Idle>>,
 }
 
 impl Pool {
     /// Takes the most recently used connection to `origin` that still appears open.
     pub(super) fn take(&self, origin: &Origin) -> Option<Connection> {
-        let mut kept = lock(&self.kept);
-        let connections = kept.connections.get_mut(origin)?;
+        let mut idle = lock(&self.idle);
+        let connections = idle.connections.get_mut(origin)?;
         while let Some((since, connection)) = connections.pop() {
-            if since.elapsed() < KEPT && connection.is_ready() {
+            if since.elapsed() < IDLE_TIMEOUT && connection.is_ready() {
                 return Some(connection);
             }
         }
@@ -44,36 +44,36 @@ impl Pool {
 
     /// Adds a connection that is ready for a request.
     pub(super) fn keep(&self, origin: Origin, connection: Connection) {
-        keep(&self.kept, origin, connection);
+        keep(&self.idle, origin, connection);
     }
 
     /// Adds a connection once its response has been read, if it is still open.
     pub(super) fn keep_when_ready(&self, origin: Origin, mut connection: Connection) {
-        let kept = Arc::downgrade(&self.kept);
+        let idle = Arc::downgrade(&self.idle);
         tokio::spawn(async move {
             if connection.is_done().await
-                && let Some(kept) = kept.upgrade()
+                && let Some(idle) = idle.upgrade()
             {
-                keep(&kept, origin, connection);
+                keep(&idle, origin, connection);
             }
         });
     }
 
     /// Closes all idle connections to `origin`.
     pub(super) fn clear(&self, origin: &Origin) {
-        lock(&self.kept).connections.remove(origin);
+        lock(&self.idle).connections.remove(origin);
     }
 }
 
-fn lock(kept: &Mutex<Kept>) -> MutexGuard<'_, Kept> {
-    kept.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock(idle: &Mutex<Idle>) -> MutexGuard<'_, Idle> {
+    idle.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn keep(kept: &Arc<Mutex<Kept>>, origin: Origin, connection: Connection) {
-    let mut all = lock(kept);
+fn keep(idle: &Arc<Mutex<Idle>>, origin: Origin, connection: Connection) {
+    let mut all = lock(idle);
     if !all.is_watched {
         all.is_watched = true;
-        tokio::spawn(expire(Arc::downgrade(kept)));
+        tokio::spawn(expire(Arc::downgrade(idle)));
     }
     let connections = all.connections.entry(origin).or_default();
     if connections.len() < MAX_PER_ORIGIN {
@@ -82,16 +82,17 @@ fn keep(kept: &Arc<Mutex<Kept>>, origin: Origin, connection: Connection) {
 }
 
 /// Closes expired connections periodically, until the pool is empty.
-async fn expire(kept: Weak<Mutex<Kept>>) {
+async fn expire(idle: Weak<Mutex<Idle>>) {
     loop {
-        sleep(LOOK).await;
-        let Some(kept) = kept.upgrade() else {
+        sleep(SWEEP_INTERVAL).await;
+        let Some(idle) = idle.upgrade() else {
             return;
         };
-        let mut all = lock(&kept);
+        let mut all = lock(&idle);
         all.connections.retain(|_, connections| {
-            connections
-                .retain(|(since, connection)| since.elapsed() < KEPT && connection.is_ready());
+            connections.retain(|(since, connection)| {
+                since.elapsed() < IDLE_TIMEOUT && connection.is_ready()
+            });
             !connections.is_empty()
         });
         if all.connections.is_empty() {

@@ -38,9 +38,9 @@ pub fn keep_alive(stream: &TcpStream) {
 
 /// Sets the ACK deadline for a [`Socket`]'s next write.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Acknowledgement(Arc<AtomicU32>);
+pub(super) struct AckDeadline(Arc<AtomicU32>);
 
-impl Acknowledgement {
+impl AckDeadline {
     /// Closes the connection if the next write is not acknowledged within `limit`.
     pub(super) fn expect_within(&self, limit: Duration) {
         let millis = u32::try_from(limit.as_millis()).unwrap_or(u32::MAX);
@@ -56,7 +56,7 @@ impl Acknowledgement {
 #[derive(Debug)]
 pub(super) struct Socket {
     stream: TcpStream,
-    expected: Acknowledgement,
+    expected: AckDeadline,
     /// When to clear `TCP_USER_TIMEOUT`. If left set, it would also close connections that are merely waiting.
     until: Option<Pin<Box<Sleep>>>,
 }
@@ -65,12 +65,12 @@ impl Socket {
     pub(super) fn new(stream: TcpStream) -> Self {
         Self {
             stream,
-            expected: Acknowledgement::default(),
+            expected: AckDeadline::default(),
             until: None,
         }
     }
 
-    pub(super) fn acknowledgement(&self) -> Acknowledgement {
+    pub(super) fn ack_deadline(&self) -> AckDeadline {
         self.expected.clone()
     }
 
@@ -163,8 +163,8 @@ mod tests {
         let limit = |socket: &Socket| sockopt::tcp_user_timeout(&socket.stream).unwrap();
         socket.write_all(b"body").await.unwrap();
         assert_eq!(limit(&socket), 0);
-        let acknowledgement = socket.acknowledgement();
-        acknowledgement.expect_within(Duration::from_millis(50));
+        let ack_deadline = socket.ack_deadline();
+        ack_deadline.expect_within(Duration::from_millis(50));
         socket.write_all(b"head").await.unwrap();
         assert_eq!(limit(&socket), 50);
         let answer = tokio::spawn(async move {

@@ -12,7 +12,7 @@ use tracing::debug;
 use super::trust::is_own;
 
 /// Minimum interval between reloads, because every untrusted certificate triggers one.
-const READ_AGAIN: Duration = Duration::from_secs(1);
+const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 
 static STORE: Mutex<Option<(Instant, Arc<SystemStore>)>> = Mutex::new(None);
 
@@ -29,7 +29,7 @@ pub(super) fn current() -> Arc<SystemStore> {
 
 /// Reloads the store unless it was just loaded. Returns the same `Arc` if nothing changed.
 pub(super) fn renewed() -> Arc<SystemStore> {
-    read_if_older(READ_AGAIN)
+    read_if_older(RELOAD_INTERVAL)
 }
 
 fn read_if_older(age: Duration) -> Arc<SystemStore> {

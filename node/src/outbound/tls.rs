@@ -48,9 +48,9 @@ pub(super) enum TlsErrorKind {
     /// The connection broke. A retry may succeed.
     Broken,
     /// This host rejected the server's certificate or handshake.
-    Distrust,
+    Untrusted,
     /// The server supports none of the offered TLS parameters.
-    NothingInCommon,
+    Incompatible,
 }
 
 impl TlsError {
@@ -75,7 +75,7 @@ impl TlsTrust {
     }
 
     /// Performs the TLS handshake with `authority`.
-    pub(super) async fn shake_hands(
+    pub(super) async fn handshake(
         &self,
         authority: &Authority,
         socket: Socket,
@@ -89,11 +89,11 @@ impl TlsTrust {
         };
         let Some(name) = authority.server_name() else {
             let what = "no certificate can have such a name".to_owned();
-            return Err(failed(what, TlsErrorKind::Distrust));
+            return Err(failed(what, TlsErrorKind::Untrusted));
         };
         let config = self
             .config_for(authority)
-            .map_err(|error| failed(error.to_string(), TlsErrorKind::Distrust))?;
+            .map_err(|error| failed(error.to_string(), TlsErrorKind::Untrusted))?;
         let config = match request {
             Some(request) => request.watch(&config),
             None => config,
@@ -226,9 +226,9 @@ fn kind_of(error: &Error) -> TlsErrorKind {
         ) | Error::PeerIncompatible(_)
     );
     if has_nothing_in_common {
-        TlsErrorKind::NothingInCommon
+        TlsErrorKind::Incompatible
     } else {
-        TlsErrorKind::Distrust
+        TlsErrorKind::Untrusted
     }
 }
 

@@ -92,18 +92,18 @@ pub(super) fn is_own(certificate: &[u8]) -> bool {
 struct Verifier {
     named: Vec<CertificateDer<'static>>,
     provider: Arc<CryptoProvider>,
-    judge: Mutex<Arc<Judge>>,
+    snapshot: Mutex<Arc<TrustSnapshot>>,
 }
 
 /// The trust roots for one snapshot of the system store.
 #[derive(Debug)]
-struct Judge {
+struct TrustSnapshot {
     system: Arc<SystemStore>,
     /// `None` if there are no roots.
     authorities: Option<Arc<WebPkiServerVerifier>>,
 }
 
-impl Judge {
+impl TrustSnapshot {
     fn new(
         system: Arc<SystemStore>,
         named: &[CertificateDer<'static>],
@@ -122,23 +122,23 @@ impl Judge {
 
 impl Verifier {
     fn new(named: Vec<CertificateDer<'static>>, provider: Arc<CryptoProvider>) -> Self {
-        let judge = Judge::new(system_store::current(), &named, &provider);
+        let snapshot = TrustSnapshot::new(system_store::current(), &named, &provider);
         Self {
             named,
             provider,
-            judge: Mutex::new(Arc::new(judge)),
+            snapshot: Mutex::new(Arc::new(snapshot)),
         }
     }
 
     /// Reloads the system store. Returns new roots if it changed since `last`.
-    fn renewed(&self, last: &Judge) -> Option<Arc<Judge>> {
+    fn renewed(&self, last: &TrustSnapshot) -> Option<Arc<TrustSnapshot>> {
         let system = system_store::renewed();
         if Arc::ptr_eq(&system, &last.system) {
             return None;
         }
-        let judge = Arc::new(Judge::new(system, &self.named, &self.provider));
-        *self.judge.lock().unwrap_or_else(PoisonError::into_inner) = Arc::clone(&judge);
-        Some(judge)
+        let snapshot = Arc::new(TrustSnapshot::new(system, &self.named, &self.provider));
+        *self.snapshot.lock().unwrap_or_else(PoisonError::into_inner) = Arc::clone(&snapshot);
+        Some(snapshot)
     }
 
     fn algorithms(&self) -> &WebPkiSupportedAlgorithms {
@@ -155,12 +155,12 @@ impl ServerCertVerifier for Verifier {
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let verify = |judge: &Judge| {
-            let mut known = judge.system.certificates.iter().chain(&self.named);
+        let verify = |snapshot: &TrustSnapshot| {
+            let mut known = snapshot.system.certificates.iter().chain(&self.named);
             if known.any(|known| known == certificate) {
                 return own_certificate::verify(certificate, name, now);
             }
-            let authorities = judge.authorities.as_ref();
+            let authorities = snapshot.authorities.as_ref();
             let authorities = authorities.ok_or(CertificateError::UnknownIssuer)?;
             let verified =
                 authorities.verify_server_cert(certificate, intermediates, name, ocsp, now);
@@ -173,12 +173,13 @@ impl ServerCertVerifier for Verifier {
                 }
             })
         };
-        let judge = Arc::clone(&self.judge.lock().unwrap_or_else(PoisonError::into_inner));
-        let first = verify(&judge);
+        let snapshot = Arc::clone(&self.snapshot.lock().unwrap_or_else(PoisonError::into_inner));
+        let first = verify(&snapshot);
         if !matches!(&first, Err(error) if is_distrust(error)) {
             return first;
         }
-        self.renewed(&judge).map_or(first, |judge| verify(&judge))
+        self.renewed(&snapshot)
+            .map_or(first, |snapshot| verify(&snapshot))
     }
 
     fn verify_tls12_signature(
@@ -235,7 +236,7 @@ mod tests {
         clippy::unwrap_in_result,
         reason = "what is wrong with the test itself is no result"
     )]
-    fn judge(named: &[u8], shown: &[u8], name: &str) -> Result<(), Error> {
+    fn verify(named: &[u8], shown: &[u8], name: &str) -> Result<(), Error> {
         let provider = Arc::new(ring::default_provider());
         let verifier = Verifier::new(read_all([named]).expect("certificates"), provider);
         let shown = CertificateDer::from_pem_slice(shown).expect("a certificate");
@@ -255,13 +256,13 @@ mod tests {
     #[test]
     fn a_named_certificate_is_the_servers_own() {
         let named = certificate(&["a.example", "10.0.0.1"], calls_itself_an_authority);
-        judge(&named, &named, "a.example").unwrap();
-        judge(&named, &named, "10.0.0.1").unwrap();
-        let other = judge(&named, &named, "b.example").unwrap_err();
+        verify(&named, &named, "a.example").unwrap();
+        verify(&named, &named, "10.0.0.1").unwrap();
+        let other = verify(&named, &named, "b.example").unwrap_err();
         assert!(other.to_string().contains("b.example"), "{other}");
         // The same names with a different key.
         let alike = certificate(&["a.example", "10.0.0.1"], calls_itself_an_authority);
-        let stranger = judge(&named, &alike, "a.example").unwrap_err();
+        let stranger = verify(&named, &alike, "a.example").unwrap_err();
         assert_eq!(stranger, CertificateError::UnknownIssuer.into());
     }
 
@@ -273,7 +274,11 @@ mod tests {
                 params.not_before = rcgen::date_time_ymd(first, 1, 1);
                 params.not_after = rcgen::date_time_ymd(last, 1, 1);
             });
-            assert_eq!(judge(&named, &named, "a.example").is_ok(), right, "{first}");
+            assert_eq!(
+                verify(&named, &named, "a.example").is_ok(),
+                right,
+                "{first}"
+            );
         }
     }
 
@@ -286,7 +291,7 @@ mod tests {
             let named = certificate(&["a.example"], |params| {
                 params.extended_key_usages = vec![purpose];
             });
-            assert_eq!(judge(&named, &named, "a.example").is_ok(), right);
+            assert_eq!(verify(&named, &named, "a.example").is_ok(), right);
         }
     }
 

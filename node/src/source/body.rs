@@ -9,8 +9,8 @@ use tokio::time::timeout;
 
 use super::SourceEvent;
 use super::failure::{final_, of_error, of_unframed_error, transient};
-use super::patience::Patience;
 use super::response::{Response, next_chunk};
+use super::timeouts::Patience;
 use crate::limits::{Limiter, SLICE_BYTES};
 
 /// The part of a body to deliver.
@@ -70,13 +70,13 @@ impl Tail {
 }
 
 /// Why delivery of a body stopped early.
-pub(super) enum Cut {
+pub(super) enum ReadError {
     Failed(SourceFailure),
     /// The receiver was dropped.
-    Unwanted,
+    Cancelled,
 }
 
-impl From<SourceFailure> for Cut {
+impl From<SourceFailure> for ReadError {
     fn from(failure: SourceFailure) -> Self {
         Self::Failed(failure)
     }
@@ -90,8 +90,11 @@ pub(super) struct Sink {
 }
 
 impl Sink {
-    pub(super) async fn tell(&self, event: SourceEvent) -> Result<(), Cut> {
-        self.events.send(event).await.map_err(|_| Cut::Unwanted)
+    pub(super) async fn emit(&self, event: SourceEvent) -> Result<(), ReadError> {
+        self.events
+            .send(event)
+            .await
+            .map_err(|_| ReadError::Cancelled)
     }
 
     /// Delivers the `window` of a body and returns the number of bytes delivered.
@@ -100,7 +103,7 @@ impl Sink {
         body: Response,
         window: Window,
         host: &str,
-    ) -> Result<u64, Cut> {
+    ) -> Result<u64, ReadError> {
         self.pump_between(body, window, host, None, &mut Tail::of(0))
             .await
     }
@@ -113,7 +116,7 @@ impl Sink {
         host: &str,
         before: Option<&Tail>,
         after: &mut Tail,
-    ) -> Result<u64, Cut> {
+    ) -> Result<u64, ReadError> {
         let (mut skip, mut read, mut given) = (window.skip, 0_u64, 0_u64);
         while window.take != Some(given) {
             let can_be_stalled = window.can_resume && read > 0;
@@ -137,7 +140,7 @@ impl Sink {
             }
             given += bytes.len() as u64;
             after.see(&bytes);
-            self.hand_over(bytes).await?;
+            self.deliver(bytes).await?;
         }
         let expected = window.take.or_else(|| {
             window
@@ -152,7 +155,7 @@ impl Sink {
         }
     }
 
-    async fn hand_over(&self, mut bytes: Bytes) -> Result<(), Cut> {
+    async fn deliver(&self, mut bytes: Bytes) -> Result<(), ReadError> {
         let is_limited = self.limits.iter().any(|limit| !limit.is_unlimited());
         let slice = if is_limited { SLICE_BYTES } else { bytes.len() };
         while !bytes.is_empty() {
@@ -160,7 +163,7 @@ impl Sink {
             for limit in &self.limits {
                 limit.take(slice.len() as u64).await;
             }
-            self.tell(SourceEvent::Bytes(slice)).await?;
+            self.emit(SourceEvent::Bytes(slice)).await?;
         }
         Ok(())
     }

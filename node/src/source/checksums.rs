@@ -11,7 +11,7 @@ use super::held::Held;
 /// Parses the file's SHA-256 in the RFC 9530 form `sha-256=:BASE64:`.
 ///
 /// Only the first header line is used. All nodes must agree on this, or one version would get two ids.
-pub(super) fn naming(headers: &HeaderMap) -> Option<Digest> {
+pub(super) fn version_digest(headers: &HeaderMap) -> Option<Digest> {
     let mut members = text(headers, "repr-digest")?.split(',');
     members.find_map(|member| {
         let (name, digest) = member.trim().split_once('=')?;
@@ -180,11 +180,14 @@ mod tests {
     #[test]
     fn only_a_sha256_names_a_version() {
         let value = format!("sha-512=:AAAA:, sha-256=:{EMPTY_SHA}:");
-        let named = naming(&headers(&[("repr-digest", &value)])).expect("a digest");
+        let named = version_digest(&headers(&[("repr-digest", &value)])).expect("a digest");
         assert!(named.to_string().starts_with("sha256:e3b0c442"));
-        assert_eq!(naming(&headers(&[("repr-digest", "sha-256=:47DE:")])), None);
         assert_eq!(
-            naming(&headers(&[("digest", &format!("sha-256={EMPTY_SHA}"))])),
+            version_digest(&headers(&[("repr-digest", "sha-256=:47DE:")])),
+            None
+        );
+        assert_eq!(
+            version_digest(&headers(&[("digest", &format!("sha-256={EMPTY_SHA}"))])),
             None
         );
     }

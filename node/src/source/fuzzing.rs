@@ -13,12 +13,12 @@ use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
 
 use super::SourceEvent;
-use super::body::{Cut, Sink, Tail, Window};
+use super::body::{ReadError, Sink, Tail, Window};
 use super::failure::of_status;
 use super::head::{ContentRange, read};
 use super::held::{Held, held};
-use super::patience::Patience;
 use super::response::Response;
+use super::timeouts::Patience;
 use crate::fuzzing::input::Input;
 
 /// Upper bound on the retry delay, in milliseconds.
@@ -185,8 +185,8 @@ fn pump(
         }
     }
     let ended = pumped.map_err(|cut| match cut {
-        Cut::Failed(failure) => failure,
-        Cut::Unwanted => unreachable!("the receiver is there"),
+        ReadError::Failed(failure) => failure,
+        ReadError::Cancelled => unreachable!("the receiver is there"),
     });
     (given, ended, after)
 }

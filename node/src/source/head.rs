@@ -59,7 +59,7 @@ pub(super) fn number(text: &str) -> Option<u64> {
 
 /// Parses the head of a response whose body contains `held`.
 pub(super) fn read(held: Held, headers: &HeaderMap, credentialed: bool) -> SourceHead {
-    let digest = checksums::naming(headers);
+    let digest = checksums::version_digest(headers);
     SourceHead {
         length: held.total(),
         validators: validators(headers),

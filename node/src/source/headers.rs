@@ -5,7 +5,7 @@ use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 use url::Url;
 
 /// Headers that callers cannot set, because the URL, the connection or the read strategy determines them.
-const NOT_THE_CALLERS: &[HeaderName] = &[
+const RESERVED_HEADERS: &[HeaderName] = &[
     header::HOST,
     header::CONNECTION,
     header::TE,
@@ -71,7 +71,7 @@ pub(super) fn of_caller(headers: &[(String, String)]) -> Result<HeaderMap, Sourc
         };
         let parsed = HeaderName::from_bytes(name.trim().as_bytes()).map_err(|_| bad())?;
         let mut value = HeaderValue::from_str(value.trim()).map_err(|_| bad())?;
-        if !NOT_THE_CALLERS.contains(&parsed) {
+        if !RESERVED_HEADERS.contains(&parsed) {
             value.set_sensitive(is_secret(name));
             map.append(parsed, value);
         }

@@ -1,7 +1,7 @@
 //! The HTTP(S) reader: turns an extent into requests and interprets the responses.
 //!
 //! It uses range requests while the server behaves consistently, and otherwise falls back to simpler requests: see
-//! [`Step`]. A read fails only if a plain GET would.
+//! [`Strategy`]. A read fails only if a plain GET would.
 
 mod first;
 mod part;
@@ -19,18 +19,18 @@ use hyper::StatusCode;
 use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 use url::Url;
 
-use super::body::{Cut, Sink};
+use super::body::{ReadError, Sink};
 use super::client::{Client, Clients};
 use super::failure::of_status;
 use super::head::{ContentRange, is_chosen, read as read_head};
 use super::headers::{is_credentialed, of_caller};
 use super::held::{Held, held};
-use super::judge::{Fit, fit};
-use super::memory::{Key, Memory, Step};
-use super::patience::Patience;
+use super::hints::{Hints, Key, Strategy};
 use super::response::Response;
 use super::schemes::Reader;
-use super::send::{Answered, Target, send};
+use super::send::{FinalResponse, Target, send};
+use super::timeouts::Patience;
+use super::version_match::{Fit, fit};
 use super::{HeadAt, SourceConfig, SourceEvent, SourceRequest, SourceSetupError, sample};
 
 /// The schemes that this reader handles.
@@ -41,7 +41,7 @@ pub(super) fn open(config: &SourceConfig) -> Result<Box<dyn Reader>, SourceSetup
     Ok(Box::new(Http {
         patience: config.patience,
         clients: Clients::new(config.clone())?,
-        memory: Memory::default(),
+        hints: Hints::default(),
     }))
 }
 
@@ -50,7 +50,7 @@ pub(super) fn open(config: &SourceConfig) -> Result<Box<dyn Reader>, SourceSetup
 pub(super) struct Http {
     clients: Clients,
     patience: Patience,
-    memory: Memory,
+    hints: Hints,
 }
 
 impl Reader for Http {
@@ -58,10 +58,10 @@ impl Reader for Http {
         &'a self,
         request: &'a SourceRequest,
         sink: &'a Sink,
-    ) -> BoxFuture<'a, Result<u64, Cut>> {
+    ) -> BoxFuture<'a, Result<u64, ReadError>> {
         async move {
-            let asking = self.ask(request)?;
-            Read { asking, sink }.run().await
+            let context = self.ask(request)?;
+            Read { context, sink }.run().await
         }
         .boxed()
     }
@@ -83,13 +83,13 @@ impl Reader for Http {
     }
 
     fn is_exhausted(&self, request: &SourceRequest) -> bool {
-        self.memory.has_failed(Key::of(request))
+        self.hints.has_failed(Key::of(request))
     }
 }
 
 impl Http {
-    fn ask<'a>(&'a self, request: &'a SourceRequest) -> Result<Asking<'a>, SourceFailure> {
-        Ok(Asking {
+    fn ask<'a>(&'a self, request: &'a SourceRequest) -> Result<RequestContext<'a>, SourceFailure> {
+        Ok(RequestContext {
             http: self,
             request,
             client: self.clients.get(request.cacert.as_deref())?,
@@ -103,7 +103,7 @@ impl Http {
 }
 
 /// Context for one source request, which may take several HTTP requests.
-pub(super) struct Asking<'a> {
+pub(super) struct RequestContext<'a> {
     http: &'a Http,
     request: &'a SourceRequest,
     client: Client,
@@ -112,17 +112,17 @@ pub(super) struct Asking<'a> {
 }
 
 /// A response with its parsed head.
-pub(super) struct Answer {
+pub(super) struct ParsedResponse {
     head: SourceHead,
     pub(super) response: Response,
     pub(super) host: String,
     pub(super) held: Held,
     /// Whether the response varies on the caller's headers.
     is_chosen: bool,
-    place: Option<Target>,
+    redirect: Option<Target>,
 }
 
-impl Answer {
+impl ParsedResponse {
     fn fit(&self, meta: &Meta, range: &Range<u64>, is_conditional: bool) -> Fit {
         let said = (self.response.status(), self.held, &self.head);
         fit(meta, range, said, is_conditional)
@@ -134,7 +134,7 @@ impl Answer {
     }
 }
 
-impl Asking<'_> {
+impl RequestContext<'_> {
     pub(super) const fn patience(&self) -> Patience {
         self.http.patience
     }
@@ -144,28 +144,28 @@ impl Asking<'_> {
         &self,
         start: Option<&Target>,
         extra: &HeaderMap,
-    ) -> Result<Answer, SourceFailure> {
+    ) -> Result<ParsedResponse, SourceFailure> {
         let start = start.unwrap_or(&self.start);
         let sent = send(&self.client, self.http.patience, start, extra).await;
-        let Answered {
+        let FinalResponse {
             response,
             host,
-            place,
+            redirect,
         } = sent.inspect_err(|failure| {
             // A plain GET would fail the same way.
             if matches!(failure, SourceFailure::Final { .. }) {
-                self.http.memory.note_plain(self.key, true);
+                self.http.hints.note_plain(self.key, true);
             }
         })?;
         let held = held(response.status(), response.headers());
-        let mut answer = Answer {
+        let mut answer = ParsedResponse {
             head: self.head(held, response.headers()),
             is_chosen: self.request.content.is_none()
                 && is_chosen(response.headers(), &self.request.headers),
             response,
             host,
             held,
-            place,
+            redirect,
         };
         if answer.response.status() == StatusCode::RANGE_NOT_SATISFIABLE {
             let range = ContentRange::of(answer.response.headers());
@@ -194,23 +194,23 @@ impl Asking<'_> {
 }
 
 struct Read<'a> {
-    asking: Asking<'a>,
+    context: RequestContext<'a>,
     sink: &'a Sink,
 }
 
 impl Read<'_> {
-    async fn run(&self) -> Result<u64, Cut> {
+    async fn run(&self) -> Result<u64, ReadError> {
         let SourceRequest {
             extent,
             from,
             plain,
             ..
-        } = self.asking.request;
+        } = self.context.request;
         match extent {
-            Extent::Probe if *plain => self.plain(Step::Once).await,
+            Extent::Probe if *plain => self.plain(Strategy::Once).await,
             Extent::Probe => self.probe().await,
             Extent::Blocks { run, .. } if run.is_empty() => Ok(0),
-            Extent::Blocks { meta, .. } if meta.single => self.plain(Step::Once).await,
+            Extent::Blocks { meta, .. } if meta.single => self.plain(Strategy::Once).await,
             Extent::Blocks { meta, run } => {
                 let range = meta.layout.range_of_run(run);
                 let from = (*from).clamp(range.start, range.end);
@@ -220,21 +220,21 @@ impl Read<'_> {
         }
     }
 
-    const fn memory(&self) -> (&Memory, Key) {
-        (&self.asking.http.memory, self.asking.key)
+    const fn hints(&self) -> (&Hints, Key) {
+        (&self.context.http.hints, self.context.key)
     }
 
-    async fn tell_head(
+    async fn emit_head(
         &self,
         (head, is_chosen): (SourceHead, bool),
         offset: u64,
-    ) -> Result<(), Cut> {
+    ) -> Result<(), ReadError> {
         let head = HeadAt {
             head,
             offset,
             is_chosen,
         };
-        self.sink.tell(SourceEvent::Head(head)).await
+        self.sink.emit(SourceEvent::Head(head)).await
     }
 }
 

@@ -18,10 +18,8 @@ pub(crate) mod fuzzing;
 mod head;
 mod headers;
 mod held;
+mod hints;
 mod http;
-mod judge;
-mod memory;
-mod patience;
 mod redact;
 mod response;
 mod sample;
@@ -29,6 +27,8 @@ mod schemes;
 mod send;
 #[cfg(test)]
 mod tests;
+mod timeouts;
+mod version_match;
 
 use std::net::IpAddr;
 use std::ops::Range;
@@ -45,12 +45,12 @@ pub use self::client::SourceSetupError;
 pub use self::head::{is_chosen, named_version};
 pub use self::headers::{is_credentialed, leave_origin};
 pub use self::held::{Held, held};
-pub use self::patience::Patience;
 pub use self::redact::Redacted;
 pub use self::schemes::{UnknownScheme, check_scheme};
 pub use self::send::in_ascii;
+pub use self::timeouts::Patience;
 
-use self::body::{Cut, Sink};
+use self::body::{ReadError, Sink};
 use self::schemes::Readers;
 use crate::get::ContentName;
 use crate::limits::Limiter;
@@ -218,11 +218,11 @@ impl Shared {
         };
         let end = match end {
             Ok(bytes) => Ok(bytes),
-            Err(Cut::Failed(failure)) => Err(failure),
-            Err(Cut::Unwanted) => return,
+            Err(ReadError::Failed(failure)) => Err(failure),
+            Err(ReadError::Cancelled) => return,
         };
         // The receiver may already be gone.
-        let _ = sink.tell(SourceEvent::End(end)).await;
+        let _ = sink.emit(SourceEvent::End(end)).await;
     }
 }
 

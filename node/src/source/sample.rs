@@ -8,17 +8,20 @@ use tokio::time::timeout;
 
 use super::failure::{final_, of_error, transient};
 use super::held::Held;
-use super::http::{Answer, Asking, range_header};
+use super::http::{ParsedResponse, RequestContext, range_header};
 use super::response::next_chunk;
 
 /// Maximum number of bytes skipped in a response that starts before the requested range.
 const MAX_SKIPPED_BYTES: u64 = 1024 * 1024;
 
 /// Reads exactly `range` of the resource.
-pub(super) async fn run(asking: &Asking<'_>, range: Range<u64>) -> Result<Bytes, SourceFailure> {
-    let answer = asking.get(None, &range_header(&range)).await?;
+pub(super) async fn run(
+    context: &RequestContext<'_>,
+    range: Range<u64>,
+) -> Result<Bytes, SourceFailure> {
+    let answer = context.get(None, &range_header(&range)).await?;
     let failure = answer.failure();
-    let Answer {
+    let ParsedResponse {
         mut response,
         host,
         held,
@@ -37,7 +40,7 @@ pub(super) async fn run(asking: &Asking<'_>, range: Range<u64>) -> Result<Bytes,
     let whole = usize::try_from(skip + range.end - range.start).unwrap_or(usize::MAX);
     let mut bytes = BytesMut::new();
     while bytes.len() < whole {
-        let chunk = timeout(asking.patience().silence, next_chunk(&mut response))
+        let chunk = timeout(context.patience().silence, next_chunk(&mut response))
             .await
             .map_err(|_| transient(format!("{host} sends nothing")))?
             .map_err(|error| of_error(&*error, &host))?;

@@ -12,7 +12,7 @@ use dfnode_tracker::SourceFailure;
 use futures::future::BoxFuture;
 use url::Url;
 
-use super::body::{Cut, Sink};
+use super::body::{ReadError, Sink};
 use super::http;
 use super::{SourceConfig, SourceRequest, SourceSetupError};
 
@@ -23,7 +23,7 @@ pub(super) trait Reader: Debug + Send + Sync {
         &'a self,
         request: &'a SourceRequest,
         sink: &'a Sink,
-    ) -> BoxFuture<'a, Result<u64, Cut>>;
+    ) -> BoxFuture<'a, Result<u64, ReadError>>;
 
     /// Reads exactly `range` of the resource. The range is small.
     fn sample<'a>(

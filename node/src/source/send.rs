@@ -14,16 +14,16 @@ use super::client::Client;
 use super::cookies::Cookies;
 use super::failure::{final_, transient};
 use super::headers::{is_for_one_origin, leave_origin};
-use super::patience::Patience;
 use super::redact::host_of;
 use super::response::Response;
+use super::timeouts::Patience;
 
 /// Maximum number of redirects followed.
 const MAX_REDIRECTS: usize = 10;
 /// Maximum size of an unwanted body that is drained to reuse its connection.
 const MAX_DRAINED_BYTES: u64 = 16 * 1024;
 /// Timeout for draining a body.
-const DRAIN_PATIENCE: Duration = Duration::from_millis(500);
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A URL and the headers that may be sent to it.
 #[derive(Debug, Clone)]
@@ -33,11 +33,11 @@ pub(super) struct Target {
 }
 
 /// The response at the end of a redirect chain, and its host.
-pub(super) struct Answered {
+pub(super) struct FinalResponse {
     pub(super) response: Response,
     pub(super) host: String,
     /// The final redirect target, if there was a redirect.
-    pub(super) place: Option<Target>,
+    pub(super) redirect: Option<Target>,
 }
 
 /// Sends a GET with `extra` headers, following redirects.
@@ -46,7 +46,7 @@ pub(super) async fn send(
     patience: Patience,
     start: &Target,
     extra: &HeaderMap,
-) -> Result<Answered, SourceFailure> {
+) -> Result<FinalResponse, SourceFailure> {
     let Target {
         mut url,
         mut headers,
@@ -79,10 +79,10 @@ pub(super) async fn send(
         let response = answered?;
         let Some(next) = next_url(&url, &response) else {
             let headers = shown;
-            return Ok(Answered {
+            return Ok(FinalResponse {
                 response,
                 host,
-                place: (hops > 0).then_some(Target { url, headers }),
+                redirect: (hops > 0).then_some(Target { url, headers }),
             });
         };
         let next =
@@ -162,6 +162,6 @@ pub(super) async fn drain(response: Response) {
         .is_some_and(|length| length <= MAX_DRAINED_BYTES)
     {
         // A failure only loses the connection.
-        let _ = timeout(DRAIN_PATIENCE, response.collect()).await;
+        let _ = timeout(DRAIN_TIMEOUT, response.collect()).await;
     }
 }

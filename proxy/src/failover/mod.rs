@@ -1,7 +1,7 @@
 //! A response body that streams from the node and fails over to the upstream.
 
-mod sameness;
 mod upstream;
+mod validator;
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -19,23 +19,23 @@ use tokio::select;
 use tokio::time::Instant;
 use tracing::{info, warn};
 
-pub(crate) use self::sameness::Sameness;
 use self::upstream::{HasChanged, Upstream};
+pub(crate) use self::validator::Validator;
 use crate::body::{Body, BodyError};
 use crate::origin::Origin;
 use crate::shared::Shared;
 
 /// How long an upstream may send nothing before the request is retried.
-const SILENCE: Duration = Duration::from_secs(30);
+const UPSTREAM_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Bytes read from the upstream before a stalled node is tried again; doubles each time. This keeps a stalled cluster
 /// from fetching one copy per host.
-const FIRST_HOLE_BYTES: u64 = 4 * 1024 * 1024;
+const INITIAL_FAILOVER_BYTES: u64 = 4 * 1024 * 1024;
 /// Maximum consecutive node stalls when the upstream cannot take over.
-const MAX_WAITS: u32 = 6;
+const MAX_STALLS: u32 = 6;
 /// Initial backoff before retrying a node whose source failed; doubles each time. Retrying matters because direct reads
 /// cost the upstream an extra copy.
-const FIRST_REST: Duration = Duration::from_secs(2);
-const MAX_REST: Duration = Duration::from_mins(1);
+const INITIAL_BACKOFF: Duration = Duration::from_secs(2);
+const MAX_BACKOFF: Duration = Duration::from_mins(1);
 
 /// Streams one response body in order.
 pub(crate) struct FailoverBody {
@@ -45,30 +45,30 @@ pub(crate) struct FailoverBody {
     /// A retried download that has not made progress yet.
     trial: Option<Box<ByteStream>>,
     /// Number of bytes that the node delivered.
-    of_node: u64,
+    node_bytes: u64,
     upstream: Option<Upstream>,
     at: u64,
     end: u64,
     /// Bytes to read from the upstream at the node's next stall.
-    hole: u64,
+    failover_bytes: u64,
     /// Whether the upstream has also failed since the last byte.
     is_last_try: bool,
     /// Whether the upstream is known to have another version.
     has_changed: bool,
     /// Node stalls since the last byte, counted once `has_changed` is set.
-    waits: u32,
-    again: Again,
+    stalls: u32,
+    retry: Retry,
 }
 
 /// When to retry a failed node.
-enum Again {
+enum Retry {
     Never,
     /// Once this host has free space for the file.
-    Place(RoomWatch),
+    FreeSpace(RoomWatch),
     /// After a backoff, in which the source may recover or peers may appear.
     Later {
         at: Instant,
-        rest: Duration,
+        backoff: Duration,
     },
 }
 
@@ -84,7 +84,7 @@ pub(crate) struct Source {
     pub(crate) version: Option<VersionId>,
     /// The resource's length.
     pub(crate) length: u64,
-    pub(crate) sameness: Sameness,
+    pub(crate) validator: Validator,
 }
 
 impl FailoverBody {
@@ -96,13 +96,13 @@ impl FailoverBody {
             upstream: None,
             at: range.start,
             end: range.end,
-            hole: FIRST_HOLE_BYTES,
+            failover_bytes: INITIAL_FAILOVER_BYTES,
             is_last_try: false,
             has_changed: false,
-            waits: 0,
+            stalls: 0,
             trial: None,
-            of_node: 0,
-            again: Again::Never,
+            node_bytes: 0,
+            retry: Retry::Never,
         }
     }
 
@@ -118,11 +118,11 @@ impl FailoverBody {
         if failover.at >= failover.end {
             return None;
         }
-        failover.leave_node(error).ok()?;
+        failover.fail_over(error).ok()?;
         let upstream = failover.upstream.as_mut()?;
         upstream.ask(&failover.source, failover.at).await.ok()?;
         // An upstream without range support must send the whole response.
-        upstream.gives_parts().then_some(failover)
+        upstream.sends_range().then_some(failover)
     }
 
     pub(crate) fn into_body(self) -> Body {
@@ -145,13 +145,13 @@ impl FailoverBody {
                 let Some(node) = &mut self.node else {
                     return Err("neither the node nor the upstream goes on".into());
                 };
-                let came = node.next().await;
-                self.hear(came)?
+                let read = node.next().await;
+                self.handle_node_read(read)?
             };
             let Some(bytes) = bytes else { continue };
             self.at += bytes.len() as u64;
             self.is_last_try = false;
-            self.waits = 0;
+            self.stalls = 0;
             if let Some(node) = self.node.as_mut().filter(|_| self.at >= self.end) {
                 // The node still fetches a tail that came from the upstream, and verifies the file. Skip here, because
                 // the consumer knows the length and may not poll again.
@@ -163,27 +163,27 @@ impl FailoverBody {
     }
 
     /// Handles a read from the node. Returns `None` if the bytes must be requested again.
-    fn hear(
+    fn handle_node_read(
         &mut self,
-        came: Result<Option<Bytes>, StreamError>,
+        read: Result<Option<Bytes>, StreamError>,
     ) -> Result<Option<Bytes>, BodyError> {
-        match came {
+        match read {
             Ok(Some(bytes)) => {
                 self.source.shared.stats.blob_bytes.add(bytes.len() as u64);
-                self.of_node += bytes.len() as u64;
+                self.node_bytes += bytes.len() as u64;
                 Ok(Some(bytes))
             }
             Ok(None) => Err("the node's file is shorter than it was".into()),
-            Err(error) => self.leave_node(&error).map(|()| None),
+            Err(error) => self.fail_over(&error).map(|()| None),
         }
     }
 
     /// Fails over to the upstream at the current offset. A node that only stalled is tried again later.
-    fn leave_node(&mut self, error: &StreamError) -> Result<(), BodyError> {
+    fn fail_over(&mut self, error: &StreamError) -> Result<(), BodyError> {
         let at = self.at;
         // A version mismatch is harmless if the node has delivered nothing.
-        let is_unused = self.of_node == 0 && matches!(error, StreamError::Changed);
-        if self.source.sameness.is_rotten(error) && !is_unused {
+        let is_unused = self.node_bytes == 0 && matches!(error, StreamError::Changed);
+        if self.source.validator.is_invalidated_by(error) && !is_unused {
             warn!(host = %self.source.origin.authority, at, %error, "an answer is cut off: what was given cannot be continued");
             return Err(error.to_string().into());
         }
@@ -191,11 +191,11 @@ impl FailoverBody {
         // Treat a node that has not started after the first upstream range as failed. Every further range takes another
         // request, and the upstream's response may change in between.
         let never_begins = node.is_some_and(|node| node.task().is_none());
-        let stands_still = matches!(error, StreamError::Stalled(_))
-            && !(never_begins && self.hole > FIRST_HOLE_BYTES);
+        let is_stalled = matches!(error, StreamError::Stalled(_))
+            && !(never_begins && self.failover_bytes > INITIAL_FAILOVER_BYTES);
         if self.has_changed {
-            self.waits += 1;
-            if stands_still && self.waits < MAX_WAITS {
+            self.stalls += 1;
+            if is_stalled && self.stalls < MAX_STALLS {
                 return Ok(());
             }
             warn!(host = %self.source.origin.authority, at, %error, "an answer is cut off: the upstream has another version");
@@ -204,26 +204,26 @@ impl FailoverBody {
         info!(host = %self.source.origin.authority, at, %error, "the upstream itself goes on with an answer");
         self.source.shared.stats.fallbacks.add(1);
         let mut until = self.end;
-        if stands_still {
-            until = until.min(at.saturating_add(self.hole));
-            self.hole = self.hole.saturating_mul(2);
+        if is_stalled {
+            until = until.min(at.saturating_add(self.failover_bytes));
+            self.failover_bytes = self.failover_bytes.saturating_mul(2);
         } else {
             let task = self.node.take().and_then(|node| node.task());
-            self.again = self.when_again(error, task);
+            self.retry = self.next_retry(error, task);
         }
         self.upstream = Some(Upstream::new(until, self.end));
         Ok(())
     }
 
-    fn when_again(&mut self, error: &StreamError, task: Option<TaskId>) -> Again {
-        let before = std::mem::replace(&mut self.again, Again::Never);
+    fn next_retry(&mut self, error: &StreamError, task: Option<TaskId>) -> Retry {
+        let before = std::mem::replace(&mut self.retry, Retry::Never);
         match (error, before) {
-            (StreamError::Get(GetError::NoSpace), Again::Place(mut place)) => {
-                place.lost(self.of_node);
-                Again::Place(place)
+            (StreamError::Get(GetError::NoSpace), Retry::FreeSpace(mut space)) => {
+                space.lost(self.node_bytes);
+                Retry::FreeSpace(space)
             }
             (StreamError::Get(GetError::NoSpace), _) => {
-                Again::Place(self.source.shared.node.watch_place(task))
+                Retry::FreeSpace(self.source.shared.node.watch_place(task))
             }
             (
                 // This client's token may have expired while other clients have fresh ones.
@@ -235,14 +235,14 @@ impl FailoverBody {
                 | StreamError::Stalled(_),
                 before,
             ) => {
-                let rest = match before {
-                    Again::Later { rest, .. } => MAX_REST.min(rest * 2),
-                    Again::Never | Again::Place(_) => FIRST_REST,
+                let backoff = match before {
+                    Retry::Later { backoff, .. } => MAX_BACKOFF.min(backoff * 2),
+                    Retry::Never | Retry::FreeSpace(_) => INITIAL_BACKOFF,
                 };
-                let at = Instant::now() + rest;
-                Again::Later { at, rest }
+                let at = Instant::now() + backoff;
+                Retry::Later { at, backoff }
             }
-            _ => Again::Never,
+            _ => Retry::Never,
         }
     }
 
@@ -261,10 +261,10 @@ impl FailoverBody {
                     let task = self.trial.take().and_then(|trial| trial.task());
                     // No bytes of another version were sent, but bytes that fail the digest may have been.
                     let has_other = matches!(error, StreamError::Changed);
-                    if self.source.sameness.is_rotten(&error) && !has_other {
+                    if self.source.validator.is_invalidated_by(&error) && !has_other {
                         return Err(error.to_string().into());
                     }
-                    self.again = self.when_again(&error, task);
+                    self.retry = self.next_retry(&error, task);
                 }
             }
             return Ok(());
@@ -276,19 +276,19 @@ impl FailoverBody {
             return Ok(());
         }
         let source = &self.source;
-        let is_due = match &mut self.again {
-            Again::Never => false,
-            Again::Place(place) => place.is_there(source.length, left).await,
-            Again::Later { at, .. } => Instant::now() >= *at,
+        let is_due = match &mut self.retry {
+            Retry::Never => false,
+            Retry::FreeSpace(space) => space.is_there(source.length, left).await,
+            Retry::Later { at, .. } => Instant::now() >= *at,
         };
         if !is_due {
             return Ok(());
         }
-        let rest = Some((self.at, Some(self.end - 1)));
-        match source.shared.download(source.get.clone(), rest).await {
+        let remaining = Some((self.at, Some(self.end - 1)));
+        match source.shared.download(source.get.clone(), remaining).await {
             Ok(mut node) => {
                 node.expect(source.version, source.length);
-                if matches!(self.again, Again::Place(_)) {
+                if matches!(self.retry, Retry::FreeSpace(_)) {
                     // Only space was missing. Switch now, or the node would read the same bytes in parallel.
                     if node.started().await.is_ok() {
                         self.go_back_to(Box::new(node));
@@ -297,7 +297,7 @@ impl FailoverBody {
                     self.trial = Some(Box::new(node));
                 }
             }
-            Err(_) => self.again = Again::Never,
+            Err(_) => self.retry = Retry::Never,
         }
         Ok(())
     }
@@ -335,38 +335,40 @@ impl FailoverBody {
             self.return_to_node();
             return Ok(None);
         }
-        let patience = if upstream.gives_all() {
-            SILENCE
+        let stall_timeout = if upstream.sends_whole() {
+            UPSTREAM_IDLE_TIMEOUT
         } else {
-            self.source.shared.patience.node
+            self.source.shared.timeouts.node
         };
-        let came = match &mut self.node {
-            Some(node) if !upstream.flows() => {
+        let read = match &mut self.node {
+            Some(node) if !upstream.has_delivered() => {
                 node.skip_to(self.at);
                 select! {
                     biased;
-                    came = upstream.next(&self.source, self.at, SILENCE) => came,
-                    came = patiently(node) => {
+                    read = upstream.next(&self.source, self.at, UPSTREAM_IDLE_TIMEOUT) => read,
+                    read = next_ignoring_stalls(node) => {
                         self.return_to_node();
-                        return self.hear(came);
+                        return self.handle_node_read(read);
                     }
                 }
             }
             // If the upstream goes silent, the node races it again.
-            Some(_) => upstream.next(&self.source, self.at, patience).await,
+            Some(_) => upstream.next(&self.source, self.at, stall_timeout).await,
             // Time out early enough for a retried node to take over.
             None => {
-                let silence = match &self.again {
-                    _ if self.trial.is_some() => patience,
-                    Again::Later { at, .. } if self.end - self.at >= WORTH_BYTES => patience
+                let silence = match &self.retry {
+                    _ if self.trial.is_some() => stall_timeout,
+                    Retry::Later { at, .. } if self.end - self.at >= WORTH_BYTES => stall_timeout
                         .max(at.saturating_duration_since(Instant::now()))
-                        .min(SILENCE),
-                    Again::Later { .. } | Again::Place(_) | Again::Never => SILENCE,
+                        .min(UPSTREAM_IDLE_TIMEOUT),
+                    Retry::Later { .. } | Retry::FreeSpace(_) | Retry::Never => {
+                        UPSTREAM_IDLE_TIMEOUT
+                    }
                 };
                 upstream.next(&self.source, self.at, silence).await
             }
         };
-        came.or_else(|HasChanged| self.stay_with_node().map(|()| None))
+        read.or_else(|HasChanged| self.stay_with_node().map(|()| None))
     }
 
     /// Switches to the node permanently, because the upstream has another version.
@@ -383,11 +385,11 @@ impl FailoverBody {
 }
 
 /// Waits for the node's next bytes, ignoring stalls.
-async fn patiently(node: &mut ByteStream) -> Result<Option<Bytes>, StreamError> {
+async fn next_ignoring_stalls(node: &mut ByteStream) -> Result<Option<Bytes>, StreamError> {
     loop {
         match node.next().await {
             Err(StreamError::Stalled(_)) => {}
-            came => return came,
+            read => return read,
         }
     }
 }

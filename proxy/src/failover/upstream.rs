@@ -10,7 +10,7 @@ use hyper::{Response, StatusCode};
 use tokio::time::{sleep, timeout};
 
 use super::Source;
-use super::sameness::Sameness;
+use super::validator::Validator;
 use crate::body::Body;
 use crate::redirect;
 use crate::upstream::copy;
@@ -38,7 +38,7 @@ struct Part {
     /// Whether the upstream ignored the range and sends the whole resource.
     is_whole: bool,
     /// Whether any bytes were forwarded.
-    flows: bool,
+    has_delivered: bool,
 }
 
 /// The upstream has other content, or does not confirm that it is the same. Retrying is pointless.
@@ -70,18 +70,18 @@ impl Upstream {
     }
 
     /// Whether the upstream honoured the range.
-    pub(super) fn gives_parts(&self) -> bool {
+    pub(super) fn sends_range(&self) -> bool {
         self.part.as_ref().is_some_and(|part| !part.is_whole)
     }
 
     /// Whether the upstream sends the whole resource, so that a retry would start at byte 0.
-    pub(super) fn gives_all(&self) -> bool {
+    pub(super) fn sends_whole(&self) -> bool {
         self.part.as_ref().is_some_and(|part| part.is_whole)
     }
 
     /// Whether any bytes of the current response were forwarded.
-    pub(super) fn flows(&self) -> bool {
-        self.part.as_ref().is_some_and(|part| part.flows)
+    pub(super) fn has_delivered(&self) -> bool {
+        self.part.as_ref().is_some_and(|part| part.has_delivered)
     }
 
     /// Reads the next bytes at offset `at`; `None` means call again.
@@ -114,7 +114,7 @@ impl Upstream {
         if bytes.is_empty() {
             return Ok(None);
         }
-        part.flows = true;
+        part.has_delivered = true;
         self.tries = 0;
         source.shared.stats.fallback_bytes.add(bytes.len() as u64);
         Ok(Some(bytes))
@@ -126,7 +126,7 @@ impl Upstream {
         }
         self.tries += 1;
         self.part = source.ask(at, self.until).await?;
-        if self.gives_all() {
+        if self.sends_whole() {
             // Without range support, every further request would transfer all earlier bytes again.
             self.until = self.end;
         }
@@ -144,27 +144,27 @@ impl Source {
         };
         headers.insert(RANGE, range);
         headers.insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
-        match self.sameness.clone() {
-            Sameness::Digest => None,
-            Sameness::Etag(etag) => headers.insert(IF_MATCH, etag),
-            Sameness::Date(date) => headers.insert(IF_UNMODIFIED_SINCE, date),
-            Sameness::Unknown => return Err(HasChanged),
+        match self.validator.clone() {
+            Validator::Digest => None,
+            Validator::Etag(etag) => headers.insert(IF_MATCH, etag),
+            Validator::Date(date) => headers.insert(IF_UNMODIFIED_SINCE, date),
+            Validator::Unknown => return Err(HasChanged),
         };
         match redirect::send(&self.shared, &self.origin, request).await {
-            Ok(led) => understand(led.answer, at, self.length, &self.sameness),
+            Ok(last) => interpret(last.answer, at, self.length, &self.validator),
             Err(_) => Ok(None),
         }
     }
 }
 
 /// Validates a response for reading at offset `at` of a resource of `length` bytes.
-fn understand(
+fn interpret(
     answer: Response<Body>,
     at: u64,
     length: u64,
-    sameness: &Sameness,
+    validator: &Validator,
 ) -> Result<Option<Part>, HasChanged> {
-    let is_named = *sameness == Sameness::Digest;
+    let is_named = *validator == Validator::Digest;
     let first = match held(answer.status(), answer.headers()) {
         Held::Whole { .. } => None,
         Held::Part { first, .. } => Some(first),
@@ -180,7 +180,7 @@ fn understand(
             };
         }
     };
-    if !sameness.holds(&answer, length) {
+    if !validator.holds(&answer, length) {
         return if is_named { Ok(None) } else { Err(HasChanged) };
     }
     let skip = at.checked_sub(first.unwrap_or(0));
@@ -188,7 +188,7 @@ fn understand(
         is_whole: first.is_none(),
         body: answer.into_body(),
         skip,
-        flows: false,
+        has_delivered: false,
     }))
 }
 
@@ -211,17 +211,17 @@ mod tests {
 
     /// Returns how many bytes to skip in a response to a request for offset 10 of 100.
     fn skip(
-        sameness: &Sameness,
+        validator: &Validator,
         status: u16,
         headers: &[(&'static str, &'static str)],
     ) -> Result<Option<u64>, HasChanged> {
-        let part = understand(answer(status, headers), 10, 100, sameness)?;
+        let part = interpret(answer(status, headers), 10, 100, validator)?;
         Ok(part.map(|part| part.skip))
     }
 
     #[test]
     fn a_file_is_continued_only_with_what_bears_its_name_and_length() {
-        let etag = Sameness::Etag(HeaderValue::from_static("\"1\""));
+        let etag = Validator::Etag(HeaderValue::from_static("\"1\""));
         let range = ("content-range", "bytes 10-99/100");
         assert_eq!(skip(&etag, 206, &[range, ("etag", "\"1\"")]), Ok(Some(0)));
         let whole = ("content-length", "100");
@@ -249,7 +249,7 @@ mod tests {
 
     #[test]
     fn a_file_without_a_name_is_continued_only_with_what_is_of_its_date() {
-        let date = Sameness::Date(HeaderValue::from_static(DATE));
+        let date = Validator::Date(HeaderValue::from_static(DATE));
         let range = ("content-range", "bytes 10-99/100");
         let later = ("last-modified", "Wed, 21 Oct 2015 07:28:01 GMT");
         assert_eq!(
@@ -258,20 +258,21 @@ mod tests {
         );
         assert_eq!(skip(&date, 206, &[range, later]), Err(HasChanged));
         assert_eq!(skip(&date, 206, &[range]), Err(HasChanged));
-        assert_eq!(skip(&Sameness::Unknown, 206, &[range]), Err(HasChanged));
+        assert_eq!(skip(&Validator::Unknown, 206, &[range]), Err(HasChanged));
     }
 
     #[test]
     fn a_blob_is_continued_unless_its_length_is_another() {
-        let blob = |headers: &[(&'static str, &'static str)]| skip(&Sameness::Digest, 206, headers);
+        let blob =
+            |headers: &[(&'static str, &'static str)]| skip(&Validator::Digest, 206, headers);
         assert_eq!(blob(&[("content-range", "bytes 10-99/100")]), Ok(Some(0)));
         assert_eq!(blob(&[("content-range", "bytes 10-99/*")]), Ok(Some(0)));
         assert_eq!(blob(&[("content-range", "bytes 10-99/101")]), Ok(None));
-        assert_eq!(skip(&Sameness::Digest, 200, &[]), Ok(Some(10)));
+        assert_eq!(skip(&Validator::Digest, 200, &[]), Ok(Some(10)));
         assert_eq!(
-            skip(&Sameness::Digest, 200, &[("content-length", "99")]),
+            skip(&Validator::Digest, 200, &[("content-length", "99")]),
             Ok(None)
         );
-        assert_eq!(skip(&Sameness::Digest, 412, &[]), Ok(None));
+        assert_eq!(skip(&Validator::Digest, 412, &[]), Ok(None));
     }
 }

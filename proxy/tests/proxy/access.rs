@@ -189,14 +189,14 @@ async fn a_login_page_is_no_yes() {
     let url = registry.blob_url("private/secret", &digest);
     let host = world.host(0);
     assert!(host.get_as(&url, ALICE).await.body == bytes);
-    registry.become_kind(|kind| {
+    registry.configure(|kind| {
         kind.reader = None;
         kind.cdn = Some(login.url("/login"));
     });
     let sent_on = host.get(&url).await;
     assert_eq!(sent_on.status, StatusCode::TEMPORARY_REDIRECT);
     assert!(login.counts().requests.load(SeqCst) > 0);
-    registry.become_kind(|kind| kind.is_login = true);
+    registry.configure(|kind| kind.is_login = true);
     let page = host.get(&url).await;
     assert_eq!(
         (page.status, &page.body[..]),

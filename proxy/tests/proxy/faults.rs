@@ -70,9 +70,9 @@ async fn a_registry_that_is_gone_is_no_obstacle_for_who_was_let_in() {
     assert!(collect(client.get(&url)).await.unwrap().body == bytes);
     registry.stop();
     assert!(collect(client.get(&url)).await.unwrap().body == bytes);
-    let stranger = client.get(&url).header("authorization", "Bearer bob");
+    let untrusting_client = client.get(&url).header("authorization", "Bearer bob");
     assert_eq!(
-        collect(stranger).await.unwrap().status,
+        collect(untrusting_client).await.unwrap().status,
         StatusCode::BAD_GATEWAY
     );
 }
@@ -111,22 +111,22 @@ const DATE: &str = "Wed, 21 Oct 2015 07:28:00 GMT";
 const LATER: &str = "Wed, 21 Oct 2015 07:28:01 GMT";
 
 /// Starts a host that shares files and treats its node as stalled after one second.
-async fn impatient_world() -> World {
-    world_of_patience(SHORT).await
+async fn short_timeout_world() -> World {
+    world_with_stall_timeout(SHORT).await
 }
 
 /// The same with a custom stall timeout.
-async fn world_of_patience(patience: Duration) -> World {
+async fn world_with_stall_timeout(stall: Duration) -> World {
     let rule = "/shared$".parse().unwrap();
     World::start_with(1, |config| {
         config.rules = vec![Clone::clone(&rule)];
-        config.patience.node = patience;
+        config.timeouts.node = stall;
     })
     .await
 }
 
 /// Starts a registry whose bodies stall after a few blocks.
-async fn standing(world: &World, modified: Option<&'static str>) -> Registry {
+async fn stalling_registry(world: &World, modified: Option<&'static str>) -> Registry {
     let kind = Kind {
         is_plain: true,
         stalls: Some(300_000),
@@ -157,25 +157,25 @@ async fn rest(mut answer: reqwest::Response, seen: &mut Vec<u8>) -> bool {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_file_goes_on_from_the_source_that_still_gives_it_its_date() {
-    let world = impatient_world().await;
-    let registry = standing(&world, Some(DATE)).await;
+    let world = short_timeout_world().await;
+    let registry = stalling_registry(&world, Some(DATE)).await;
     let bytes = content(34, 2_000_000);
     registry.put_as("a", "shared", &bytes);
     let (answer, mut seen) = begin(&world, &registry.blob_url("a", "shared")).await;
-    registry.become_kind(|kind| kind.stalls = None);
+    registry.configure(|kind| kind.stalls = None);
     assert!(rest(answer, &mut seen).await);
     assert!(seen == bytes);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_file_that_changed_while_the_node_stood_still_is_not_two_versions() {
-    let world = impatient_world().await;
-    let registry = standing(&world, Some(DATE)).await;
+    let world = short_timeout_world().await;
+    let registry = stalling_registry(&world, Some(DATE)).await;
     let bytes = content(35, 2_000_000);
     registry.put_as("a", "shared", &bytes);
     let (answer, mut seen) = begin(&world, &registry.blob_url("a", "shared")).await;
     registry.put_as("a", "shared", &content(36, 2_000_000));
-    registry.become_kind(|kind| {
+    registry.configure(|kind| {
         kind.stalls = None;
         kind.modified = Some(LATER);
     });
@@ -186,34 +186,34 @@ async fn a_file_that_changed_while_the_node_stood_still_is_not_two_versions() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_goes_on_need_not_wait_for_a_registry_that_says_nothing() {
-    let world = impatient_world().await;
-    let registry = standing(&world, None).await;
+    let world = short_timeout_world().await;
+    let registry = stalling_registry(&world, None).await;
     let bytes = content(37, 2_000_000);
     let digest = registry.put("a", &bytes);
     let (answer, mut seen) = begin(&world, &registry.blob_url("a", &digest)).await;
     let asked = registry.counts().requests.load(SeqCst);
-    registry.become_kind(|kind| kind.is_silent = true);
+    registry.configure(|kind| kind.is_silent = true);
     crate::world::eventually("the registry is asked to go on", async || {
         registry.counts().requests.load(SeqCst) > asked
     })
     .await;
-    registry.go_on();
+    registry.resume();
     assert!(rest(answer, &mut seen).await);
     assert!(seen == bytes);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_a_registry_gave_at_the_end_the_node_still_fetches_and_checks() {
-    let world = impatient_world().await;
-    let registry = standing(&world, None).await;
+    let world = short_timeout_world().await;
+    let registry = stalling_registry(&world, None).await;
     let bytes = content(40, 2_000_000);
     let digest = registry.put("a", &bytes);
     let url = registry.blob_url("a", &digest);
     let (answer, mut seen) = begin(&world, &url).await;
-    registry.become_kind(|kind| kind.stalls = None);
+    registry.configure(|kind| kind.stalls = None);
     assert!(rest(answer, &mut seen).await);
     assert!(seen == bytes);
-    registry.go_on();
+    registry.resume();
     crate::world::eventually("the node is at rest", async || {
         world.host(0).node().status().await.downloads == 0
     })
@@ -228,11 +228,11 @@ async fn a_registry_that_says_nothing_keeps_nobody_waiting() {
     let rule = "/shared$".parse().unwrap();
     let world = World::start_with(1, |config| {
         config.rules = vec![Clone::clone(&rule)];
-        config.patience.question = SHORT;
+        config.timeouts.response = SHORT;
     })
     .await;
     let registry = world.registry(Kind::default()).await;
-    registry.become_kind(|kind| {
+    registry.configure(|kind| {
         kind.reader = Some("Bearer alice".to_owned());
         kind.realm = Some(registry.url("/token"));
     });
@@ -246,14 +246,14 @@ async fn a_registry_that_says_nothing_keeps_nobody_waiting() {
         registry.blob_url("a", "shared"),
         registry.url("/token?service=registry"),
     ] {
-        registry.become_kind(|kind| kind.is_silent = true);
+        registry.configure(|kind| kind.is_silent = true);
         let asked = registry.counts().requests.load(SeqCst);
         let second = async {
             crate::world::eventually("the registry is asked", async || {
                 registry.counts().requests.load(SeqCst) > asked
             })
             .await;
-            registry.become_kind(|kind| kind.is_silent = false);
+            registry.configure(|kind| kind.is_silent = false);
             // This request queues behind the first, which must time out.
             timeout(SOON, host.get(&url)).await
         };
@@ -275,7 +275,7 @@ async fn a_registry_that_thinks_is_asked_once() {
     let url = registry.url("/v2/");
     host.get(&url).await;
     let asked = registry.counts().requests.load(SeqCst);
-    registry.become_kind(|kind| kind.is_silent = true);
+    registry.configure(|kind| kind.is_silent = true);
     // Longer than the ACK timeout of a pooled connection.
     let thinking = timeout(Duration::from_secs(6), host.get(&url)).await;
     assert!(thinking.is_err(), "it has no answer yet");
@@ -302,7 +302,7 @@ async fn a_client_that_left_holds_up_nobody() {
         registry.counts().requests.load(SeqCst) > 0
     })
     .await;
-    registry.become_kind(|kind| kind.is_silent = false);
+    registry.configure(|kind| kind.is_silent = false);
     drop(left);
     let got = timeout(SOON, world.host(0).get(&url)).await;
     assert!(got.expect("it waits behind who left").body == bytes);
@@ -310,7 +310,7 @@ async fn a_client_that_left_holds_up_nobody() {
 
 /// The kind of resource that a late node takes over.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Thing {
+enum Resource {
     File,
     Blob,
     /// A blob whose manifest the client fetched first.
@@ -318,21 +318,21 @@ enum Thing {
 }
 
 /// Starts a registry that does not respond to nodes. Returns it with the resource's URL.
-async fn slow_to_nodes(world: &World, thing: Thing, bytes: &Bytes) -> (Registry, String) {
+async fn slow_to_nodes(world: &World, resource: Resource, bytes: &Bytes) -> (Registry, String) {
     let kind = Kind {
         is_plain: true,
         to_nodes: ToNodes::Silent,
         ..Kind::default()
     };
     let registry = world.registry(kind).await;
-    let name = match thing {
-        Thing::File => {
+    let name = match resource {
+        Resource::File => {
             registry.put_as("a", "shared", bytes);
             "shared".to_owned()
         }
-        Thing::Blob | Thing::ListedBlob => registry.put("a", bytes),
+        Resource::Blob | Resource::ListedBlob => registry.put("a", bytes),
     };
-    if thing == Thing::ListedBlob {
+    if resource == Resource::ListedBlob {
         registry.put_manifest("a", &[&name]);
         let manifest = registry.url("/v2/a/manifests/latest");
         assert_eq!(world.host(0).get(&manifest).await.status, StatusCode::OK);
@@ -343,29 +343,29 @@ async fn slow_to_nodes(world: &World, thing: Thing, bytes: &Bytes) -> (Registry,
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_is_late_goes_on_behind_what_the_registry_gave_first() {
-    for thing in [Thing::File, Thing::Blob, Thing::ListedBlob] {
+    for resource in [Resource::File, Resource::Blob, Resource::ListedBlob] {
         // The node has this long to start once the registry responds.
-        let world = world_of_patience(3 * SHORT).await;
+        let world = world_with_stall_timeout(3 * SHORT).await;
         let bytes = content(41, 40_000_000);
-        let (registry, url) = slow_to_nodes(&world, thing, &bytes).await;
+        let (registry, url) = slow_to_nodes(&world, resource, &bytes).await;
         let (answer, mut seen) = begin(&world, &url).await;
-        registry.go_on();
-        assert!(rest(answer, &mut seen).await, "{thing:?}");
-        assert!(seen == bytes, "{thing:?}");
+        registry.resume();
+        assert!(rest(answer, &mut seen).await, "{resource:?}");
+        assert!(seen == bytes, "{resource:?}");
         // At most two upstream ranges, of 4 and 8 MiB.
         let counts = registry.counts();
         let of_node = counts.node_bytes.load(SeqCst);
         let given = counts.blob_bytes.load(SeqCst) - of_node;
-        assert!(given < 13 << 20, "{given} bytes of {thing:?}");
-        assert!(of_node > 20_000_000, "{of_node} bytes of {thing:?}");
+        assert!(given < 13 << 20, "{given} bytes of {resource:?}");
+        assert!(of_node > 20_000_000, "{of_node} bytes of {resource:?}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_rest_of_what_a_node_never_begins_is_one_question_to_the_registry() {
-    let world = impatient_world().await;
+    let world = short_timeout_world().await;
     let bytes = content(47, 40_000_000);
-    let (registry, url) = slow_to_nodes(&world, Thing::File, &bytes).await;
+    let (registry, url) = slow_to_nodes(&world, Resource::File, &bytes).await;
     let (answer, mut seen) = begin(&world, &url).await;
     assert!(rest(answer, &mut seen).await);
     assert!(seen == bytes);
@@ -375,16 +375,16 @@ async fn the_rest_of_what_a_node_never_begins_is_one_question_to_the_registry() 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_a_registry_has_replaced_while_the_node_was_late_comes_from_it_whole() {
-    let world = impatient_world().await;
-    let (registry, url) = slow_to_nodes(&world, Thing::File, &content(44, 2_000_000)).await;
+    let world = short_timeout_world().await;
+    let (registry, url) = slow_to_nodes(&world, Resource::File, &content(44, 2_000_000)).await;
     let newer = content(45, 3_000_000);
     let replaces = async {
         crate::world::eventually("the registry is asked what it has", async || {
-            registry.counts().questions.load(SeqCst) > 0
+            registry.counts().access_checks.load(SeqCst) > 0
         })
         .await;
         registry.put_as("a", "shared", &newer);
-        registry.become_kind(|kind| kind.modified = Some(LATER));
+        registry.configure(|kind| kind.modified = Some(LATER));
     };
     let host = world.host(0);
     let (got, ()) = tokio::join!(host.get(&url), replaces);
@@ -394,15 +394,15 @@ async fn what_a_registry_has_replaced_while_the_node_was_late_comes_from_it_whol
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_registry_that_refuses_what_it_allowed_while_the_node_was_late_says_so_itself() {
-    let world = impatient_world().await;
+    let world = short_timeout_world().await;
     let bytes = content(46, 2_000_000);
-    let (registry, url) = slow_to_nodes(&world, Thing::Blob, &bytes).await;
+    let (registry, url) = slow_to_nodes(&world, Resource::Blob, &bytes).await;
     let refuses = async {
         crate::world::eventually("the registry is asked", async || {
-            registry.counts().questions.load(SeqCst) > 0
+            registry.counts().access_checks.load(SeqCst) > 0
         })
         .await;
-        registry.become_kind(|kind| kind.is_mute = true);
+        registry.configure(|kind| kind.is_mute = true);
     };
     let host = world.host(0);
     let (got, ()) = tokio::join!(host.get(&url), refuses);
@@ -423,7 +423,7 @@ async fn a_node_whose_source_failed_goes_on_once_it_fares_better() {
     let bytes = content(42, 40_000_000);
     registry.put_as("a", "shared", &bytes);
     let (mut answer, mut seen) = begin(&world, &registry.blob_url("a", "shared")).await;
-    registry.become_kind(|kind| kind.to_nodes = ToNodes::Quick);
+    registry.configure(|kind| kind.to_nodes = ToNodes::Quick);
     // Without the node, this would take nine more requests, each after a stall.
     while let Some(chunk) = answer.chunk().await.unwrap() {
         seen.extend_from_slice(&chunk);
@@ -436,12 +436,12 @@ async fn a_node_whose_source_failed_goes_on_once_it_fares_better() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_late_node_that_has_another_version_is_left_alone() {
-    let world = impatient_world().await;
+    let world = short_timeout_world().await;
     let bytes = content(43, 20_000_000);
-    let (registry, url) = slow_to_nodes(&world, Thing::File, &bytes).await;
-    registry.become_kind(|kind| kind.to_nodes = ToNodes::SilentAndOther);
+    let (registry, url) = slow_to_nodes(&world, Resource::File, &bytes).await;
+    registry.configure(|kind| kind.to_nodes = ToNodes::SilentAndOther);
     let (answer, mut seen) = begin(&world, &url).await;
-    registry.go_on();
+    registry.resume();
     assert!(rest(answer, &mut seen).await);
     assert!(seen == bytes);
     assert!(registry.counts().node_bytes.load(SeqCst) > 0);

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use dfnode_node::outbound::trusting;
 use reqwest::{Client, StatusCode};
 
-use crate::registry::{Internet, Kind, Registry, content};
+use crate::registry::{Kind, PublicCa, Registry, content};
 use crate::world::{World, collect};
 
 fn client() -> Client {
@@ -18,9 +18,9 @@ fn client() -> Client {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn docker_finds_the_configured_registry_behind_the_mirror() {
-    let internet = Internet::new();
+    let public_ca = PublicCa::new();
     let hub = Registry::start(
-        &internet,
+        &public_ca,
         Kind {
             is_plain: true,
             ..Kind::default()

@@ -40,8 +40,10 @@ async fn a_host_that_is_no_registry_shows_its_own_certificate() {
             ..Kind::default()
         })
         .await;
-    let stranger = world.host(0).stranger(&world.internet);
-    let got = collect(stranger.get(site.url("/x"))).await.unwrap();
+    let untrusting_client = world.host(0).untrusting_client(&world.public_ca);
+    let got = collect(untrusting_client.get(site.url("/x")))
+        .await
+        .unwrap();
     assert_eq!(got.status, StatusCode::NOT_FOUND);
     assert!(
         collect(world.host(0).client().get(site.url("/x")))
@@ -62,11 +64,11 @@ async fn a_registry_that_wants_certificates_is_let_through() {
         ..Kind::default()
     };
     let registry = world.registry(kind).await;
-    let stranger = world.host(0).stranger(&world.internet);
+    let untrusting_client = world.host(0).untrusting_client(&world.public_ca);
     for host in ["127.0.0.1", "localhost"] {
         let url = registry.url("/v2/").replace("127.0.0.1", host);
         for _ in 0..2 {
-            let got = collect(stranger.get(&url)).await.unwrap();
+            let got = collect(untrusting_client.get(&url)).await.unwrap();
             assert_eq!(got.status, StatusCode::OK, "{host}");
         }
     }
@@ -93,10 +95,14 @@ async fn a_registry_that_does_not_name_itself_is_opened() {
 async fn a_client_that_does_not_trust_the_proxy_is_let_through_the_next_time() {
     let world = World::start(1).await;
     let registry = world.registry(Kind::default()).await;
-    let stranger = world.host(0).stranger(&world.internet);
-    assert!(collect(stranger.get(registry.url("/v2/"))).await.is_err());
+    let untrusting_client = world.host(0).untrusting_client(&world.public_ca);
+    assert!(
+        collect(untrusting_client.get(registry.url("/v2/")))
+            .await
+            .is_err()
+    );
     crate::world::eventually("the host is let through", async || {
-        collect(stranger.get(registry.url("/v2/")))
+        collect(untrusting_client.get(registry.url("/v2/")))
             .await
             .is_ok_and(|got| got.status == StatusCode::OK)
     })
@@ -228,7 +234,7 @@ async fn plain_http_is_forwarded_and_its_blobs_are_shared() {
 async fn equal_token_requests_at_the_same_time_are_one_and_none_is_kept() {
     let world = World::start(1).await;
     let registry = world.registry(Kind::default()).await;
-    registry.become_kind(|kind| {
+    registry.configure(|kind| {
         kind.reader = Some("Bearer alice".to_owned());
         kind.realm = Some(registry.url("/token"));
     });
@@ -324,7 +330,7 @@ async fn is_ended(addr: std::net::SocketAddr, bytes: &[u8]) -> bool {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_asks_nothing_gives_its_place_back() {
     let world = World::start_with(1, |config| {
-        config.patience.head = Duration::from_secs(1);
+        config.timeouts.head = Duration::from_secs(1);
     })
     .await;
     let addr = world.host(0).addr();
@@ -338,7 +344,7 @@ async fn a_client_that_asks_nothing_gives_its_place_back() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_of_http_2_that_is_gone_gives_its_place_back() {
     let world = World::start_with(1, |config| {
-        config.patience.ping = Duration::from_secs(1);
+        config.timeouts.ping = Duration::from_secs(1);
     })
     .await;
     assert!(is_ended(world.host(0).addr(), H2_HELLO).await);

@@ -120,7 +120,7 @@ async fn simultaneous_pulls_ask_the_registry_once_for_each_credential_and_blob()
     for got in join_all(gets).await {
         assert!(got.body == bytes);
     }
-    assert_eq!(registry.counts().questions.load(SeqCst), 1);
+    assert_eq!(registry.counts().access_checks.load(SeqCst), 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -139,7 +139,7 @@ async fn a_pull_asks_once_for_each_layer() {
             assert!(host.get(&registry.blob_url("a", digest)).await.body == layer);
         }
     }
-    assert_eq!(registry.counts().questions.load(SeqCst), 2);
+    assert_eq!(registry.counts().access_checks.load(SeqCst), 2);
 }
 
 #[tokio::test(flavor = "multi_thread")]

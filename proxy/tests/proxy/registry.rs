@@ -34,12 +34,12 @@ const CHUNK_BYTES: usize = 64 * 1024;
 const MARK: (&str, &str) = ("docker-distribution-api-version", "registry/2.0");
 
 /// A stand-in for a public CA, trusted by every test host.
-pub(crate) struct Internet {
+pub(crate) struct PublicCa {
     certificate: rcgen::Certificate,
     key: KeyPair,
 }
 
-impl Internet {
+impl PublicCa {
     pub(crate) fn new() -> Self {
         let mut params = CertificateParams::default();
         params
@@ -155,7 +155,7 @@ pub(crate) struct Counts {
     pub(crate) blob_bytes: AtomicU64,
     /// The part of `blob_bytes` that nodes requested.
     pub(crate) node_bytes: AtomicU64,
-    pub(crate) questions: AtomicU64,
+    pub(crate) access_checks: AtomicU64,
     pub(crate) heads: AtomicU64,
     pub(crate) tokens: AtomicU64,
     pub(crate) pushed_bytes: AtomicU64,
@@ -179,13 +179,13 @@ struct Shared {
     blobs: Mutex<BTreeMap<(String, String), Bytes>>,
     manifests: Mutex<BTreeMap<String, Bytes>>,
     addr: SocketAddr,
-    goes_on: CancellationToken,
+    resumed: CancellationToken,
 }
 
 type Body = UnsyncBoxBody<Bytes, std::io::Error>;
 
 impl Registry {
-    pub(crate) async fn start(internet: &Internet, kind: Kind) -> Self {
+    pub(crate) async fn start(public_ca: &PublicCa, kind: Kind) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let addr = listener.local_addr().unwrap();
         let shared = Arc::new(Shared {
@@ -194,10 +194,10 @@ impl Registry {
             blobs: Mutex::default(),
             manifests: Mutex::default(),
             addr,
-            goes_on: CancellationToken::new(),
+            resumed: CancellationToken::new(),
         });
         let stop = CancellationToken::new();
-        let acceptor = (!kind.is_plain).then(|| internet.acceptor(kind.wants_certificate));
+        let acceptor = (!kind.is_plain).then(|| public_ca.acceptor(kind.wants_certificate));
         let (served, stopped) = (Arc::clone(&shared), stop.clone());
         tokio::spawn(async move {
             loop {
@@ -212,10 +212,10 @@ impl Registry {
                         match acceptor {
                             Some(acceptor) => {
                                 if let Ok(stream) = acceptor.accept(accepted).await {
-                                    converse(served, TokioIo::new(stream)).await;
+                                    serve_connection(served, TokioIo::new(stream)).await;
                                 }
                             }
-                            None => converse(served, TokioIo::new(accepted)).await,
+                            None => serve_connection(served, TokioIo::new(accepted)).await,
                         }
                     };
                     tokio::select! { () = stopped.cancelled() => {}, () = serving => {} }
@@ -279,13 +279,13 @@ impl Registry {
     }
 
     /// Changes the registry's behaviour.
-    pub(crate) fn become_kind(&self, change: impl FnOnce(&mut Kind)) {
+    pub(crate) fn configure(&self, change: impl FnOnce(&mut Kind)) {
         change(&mut self.shared.kind.lock().unwrap());
     }
 
     /// Resumes stalled responses.
-    pub(crate) fn go_on(&self) {
-        self.shared.goes_on.cancel();
+    pub(crate) fn resume(&self) {
+        self.shared.resumed.cancel();
     }
 
     /// Stops the registry and closes its connections.
@@ -313,7 +313,7 @@ pub(crate) fn content(seed: u64, length: usize) -> Bytes {
     bytes.into()
 }
 
-async fn converse<T>(shared: Arc<Shared>, stream: T)
+async fn serve_connection<T>(shared: Arc<Shared>, stream: T)
 where
     T: hyper::rt::Read + hyper::rt::Write + Unpin + Send + 'static,
 {
@@ -352,9 +352,9 @@ async fn answer(shared: &Arc<Shared>, mut request: Request<Incoming>) -> Respons
     match kind.to_nodes {
         _ if !is_of_node(&request) => {}
         ToNodes::AsToAll => {}
-        ToNodes::Silent => shared.goes_on.cancelled().await,
+        ToNodes::Silent => shared.resumed.cancelled().await,
         ToNodes::SilentAndOther => {
-            shared.goes_on.cancelled().await;
+            shared.resumed.cancelled().await;
             kind.modified = Some("Wed, 21 Oct 2015 07:28:00 GMT");
             kind.is_inverted = true;
         }
@@ -461,7 +461,7 @@ fn blob(
         .get(RANGE)
         .map(|range| range.to_str().unwrap());
     if range == Some("bytes=0-0") {
-        counts.questions.fetch_add(1, Ordering::SeqCst);
+        counts.access_checks.fetch_add(1, Ordering::SeqCst);
     }
     if range.is_some() && kind.refuses_parts {
         return text(StatusCode::FORBIDDEN, "no parts");
@@ -591,15 +591,15 @@ fn send(
         .enumerate()
         .map(|(number, chunk)| (number * CHUNK_BYTES, Bytes::copy_from_slice(chunk)))
         .collect();
-    let goes_on = shared.goes_on.clone();
+    let resumed = shared.resumed.clone();
     let frames = stream::iter(chunks).then(move |(at, chunk)| {
-        let goes_on = goes_on.clone();
+        let resumed = resumed.clone();
         async move {
             if !pause.is_zero() {
                 sleep(pause).await;
             }
             if at >= stalls {
-                goes_on.cancelled().await;
+                resumed.cancelled().await;
             }
             Ok(Frame::data(chunk))
         }

@@ -11,13 +11,13 @@ use dfnode_proxy::{Ca, Config, Proxy};
 use reqwest::{Client, RequestBuilder, Response, StatusCode};
 use tempfile::TempDir;
 
-use crate::registry::{Internet, Kind, Registry};
+use crate::registry::{Kind, PublicCa, Registry};
 
 /// Timeout for every wait in these tests.
-pub(crate) const PATIENCE: Duration = Duration::from_mins(1);
+pub(crate) const TIMEOUT: Duration = Duration::from_mins(1);
 
 pub(crate) struct World {
-    pub(crate) internet: Internet,
+    pub(crate) public_ca: PublicCa,
     hosts: Vec<Host>,
     folder: TempDir,
 }
@@ -48,9 +48,9 @@ impl World {
         log();
         let folder = tempfile::tempdir().unwrap();
         let keys = ClusterKeys::new(Token::generate());
-        let internet = Internet::new();
+        let public_ca = PublicCa::new();
         let mut world = Self {
-            internet,
+            public_ca,
             hosts: Vec::new(),
             folder,
         };
@@ -69,13 +69,13 @@ impl World {
             config.control = false;
             config.store.cache_bytes = 1 << 30;
             config.store.free_floor_bytes = 0;
-            config.source.cacert = vec![world.internet.pem()];
+            config.source.cacert = vec![world.public_ca.pem()];
             let node = Node::start(config).await.unwrap();
             first = first.or_else(|| Some(node.listen_addr()));
             let ca = Ca::load_or_create(&data).unwrap();
             let mut config = Config::new(data);
             config.listen = "127.0.0.1:0".parse().unwrap();
-            config.cacert = vec![world.internet.pem()];
+            config.cacert = vec![world.public_ca.pem()];
             tune(&mut config);
             let handle = node.handle();
             let proxy = Proxy::start(config, handle.clone()).await.unwrap();
@@ -97,7 +97,7 @@ impl World {
     }
 
     pub(crate) async fn registry(&self, kind: Kind) -> Registry {
-        Registry::start(&self.internet, kind).await
+        Registry::start(&self.public_ca, kind).await
     }
 
     pub(crate) fn host(&self, number: usize) -> &Host {
@@ -124,8 +124,8 @@ impl Host {
     }
 
     /// A client that goes through the proxy and does not trust it.
-    pub(crate) fn stranger(&self, internet: &Internet) -> Client {
-        self.client_trusting(&internet.pem())
+    pub(crate) fn untrusting_client(&self, public_ca: &PublicCa) -> Client {
+        self.client_trusting(&public_ca.pem())
     }
 
     fn client_trusting(&self, pem: &[u8]) -> Client {
@@ -134,7 +134,7 @@ impl Host {
             .tls_backend_preconfigured(trusting([pem]).unwrap())
             .proxy(proxy)
             .redirect(reqwest::redirect::Policy::none())
-            .timeout(PATIENCE)
+            .timeout(TIMEOUT)
             .build()
             .unwrap()
     }
@@ -164,7 +164,7 @@ pub(crate) async fn collect(request: RequestBuilder) -> Result<Got, reqwest::Err
 
 /// Waits until a condition holds.
 pub(crate) async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool) {
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
     while !holds().await {
         assert!(tokio::time::Instant::now() < deadline, "in vain: {what}");
         tokio::time::sleep(Duration::from_millis(20)).await;

@@ -4,11 +4,11 @@ use dfnode_tracker::{Meta, SourceFailure, SourceHead, Validators};
 use hyper::StatusCode;
 use hyper::header::{self, HeaderMap, HeaderName};
 
-use super::{Answer, Read, range_header};
-use crate::source::body::{Cut, Tail, Window};
+use super::{ParsedResponse, Read, range_header};
+use crate::source::body::{ReadError, Tail, Window};
 use crate::source::failure::final_;
 use crate::source::held::{Held, held};
-use crate::source::memory::Step;
+use crate::source::hints::Strategy;
 use crate::source::response::Response;
 use crate::source::send::drain;
 
@@ -17,7 +17,7 @@ const PROBE_BYTES: u64 = 4 * 1024 * 1024;
 /// Overlap compared between two responses that have no strong validator.
 const OVERLAP_BYTES: u64 = 64 * 1024;
 /// Headers that must match between two such responses.
-const WORDS: [HeaderName; 5] = [
+const COMPARED_HEADERS: [HeaderName; 5] = [
     header::ETAG,
     header::LAST_MODIFIED,
     header::CONTENT_TYPE,
@@ -27,18 +27,18 @@ const WORDS: [HeaderName; 5] = [
 
 impl Read<'_> {
     /// Performs a task's first read, which fetches the metadata and the first bytes in one response.
-    pub(super) async fn probe(&self) -> Result<u64, Cut> {
-        let (memory, key) = self.memory();
-        match memory.step(key) {
-            Step::Conditional | Step::Unconditional => {}
-            step @ (Step::Whole | Step::Once) => return self.plain(step).await,
+    pub(super) async fn probe(&self) -> Result<u64, ReadError> {
+        let (hints, key) = self.hints();
+        match hints.strategy(key) {
+            Strategy::Conditional | Strategy::Unconditional => {}
+            strategy @ (Strategy::Whole | Strategy::Once) => return self.plain(strategy).await,
         }
         let asked = range_header(&(0..PROBE_BYTES));
-        let answer = match self.asking.get(None, &asked).await {
+        let answer = match self.context.get(None, &asked).await {
             Ok(answer) => answer,
             // Some servers close the connection on a range request.
-            Err(SourceFailure::Transient { .. }) if memory.has_trouble(key) => {
-                return self.plain(Step::Whole).await;
+            Err(SourceFailure::Transient { .. }) if hints.record_range_failure(key) => {
+                return self.plain(Strategy::Whole).await;
             }
             Err(failure) => return Err(failure.into()),
         };
@@ -52,27 +52,32 @@ impl Read<'_> {
             Held::Part { .. } | Held::Unclear | Held::Nothing => {
                 let failure = answer.failure();
                 let is_busy = matches!(failure, SourceFailure::Busy { .. });
-                if answer.held == Held::Nothing && is_busy && !memory.has_trouble(key) {
+                if answer.held == Held::Nothing && is_busy && !hints.record_range_failure(key) {
                     return Err(failure.into());
                 }
                 drain(answer.response).await;
-                self.plain(Step::Whole).await
+                self.plain(Strategy::Whole).await
             }
         }
     }
 
     /// Handles a response with the first `have` bytes of the resource.
-    async fn first_part(&self, answer: Answer, have: u64, total: u64) -> Result<u64, Cut> {
+    async fn first_part(
+        &self,
+        answer: ParsedResponse,
+        have: u64,
+        total: u64,
+    ) -> Result<u64, ReadError> {
         if have < total && !names_version(&answer.head) {
-            return self.in_two_answers(answer, have, total).await;
+            return self.read_overlapping(answer, have, total).await;
         }
         self.begin(answer, have).await
     }
 
     /// Delivers the first `have` bytes of a version that is either resumable or no longer than that.
-    async fn begin(&self, answer: Answer, have: u64) -> Result<u64, Cut> {
+    async fn begin(&self, answer: ParsedResponse, have: u64) -> Result<u64, ReadError> {
         self.note_given(&answer);
-        self.tell_head((answer.head, answer.is_chosen), 0).await?;
+        self.emit_head((answer.head, answer.is_chosen), 0).await?;
         let window = Window {
             can_resume: true,
             ..Window::all(Some(have))
@@ -81,35 +86,35 @@ impl Read<'_> {
     }
 
     /// Delivers a response that contains the whole resource.
-    async fn whole(&self, answer: Answer) -> Result<u64, Cut> {
+    async fn whole(&self, answer: ParsedResponse) -> Result<u64, ReadError> {
         let length = answer.head.length;
         self.note_given(&answer);
-        self.tell_head((answer.head, answer.is_chosen), 0).await?;
+        self.emit_head((answer.head, answer.is_chosen), 0).await?;
         let window = Window::all(length);
         self.sink.pump(answer.response, window, &answer.host).await
     }
 
-    fn note_given(&self, answer: &Answer) {
-        let (memory, key) = self.memory();
+    fn note_given(&self, answer: &ParsedResponse) {
+        let (hints, key) = self.hints();
         if let Some(meta) = Meta::of(&answer.head, [0; 32]).filter(|meta| !meta.single) {
-            memory.was_given(key, meta.version, answer.place.clone());
+            hints.record_version(key, meta.version, answer.redirect.clone());
         }
     }
 
     /// Reads the resource with a plain GET (no condition, no range), which every server supports.
-    pub(super) async fn plain(&self, step: Step) -> Result<u64, Cut> {
-        let (memory, key) = self.memory();
-        let read = self.plainly(step).await;
+    pub(super) async fn plain(&self, strategy: Strategy) -> Result<u64, ReadError> {
+        let (hints, key) = self.hints();
+        let read = self.plainly(strategy).await;
         let has_failed = match &read {
-            Ok(_) | Err(Cut::Unwanted) => false,
-            Err(Cut::Failed(failure)) => !matches!(failure, SourceFailure::Transient { .. }),
+            Ok(_) | Err(ReadError::Cancelled) => false,
+            Err(ReadError::Failed(failure)) => !matches!(failure, SourceFailure::Transient { .. }),
         };
-        memory.note_plain(key, has_failed);
+        hints.note_plain(key, has_failed);
         read
     }
 
-    async fn plainly(&self, step: Step) -> Result<u64, Cut> {
-        let mut answer = self.asking.get(None, &HeaderMap::new()).await?;
+    async fn plainly(&self, strategy: Strategy) -> Result<u64, ReadError> {
+        let mut answer = self.context.get(None, &HeaderMap::new()).await?;
         let host = &answer.host;
         let length = match answer.held {
             Held::Nothing => return Err(answer.failure().into()),
@@ -133,7 +138,7 @@ impl Read<'_> {
                 return self.begin(answer, last + 1).await;
             }
             // Some servers send status 206 for every response.
-            Held::Unclear if is_just_called_part(&answer.response) => {
+            Held::Unclear if is_bare_206(&answer.response) => {
                 let as_whole = held(StatusCode::OK, answer.response.headers());
                 as_whole.total()
             }
@@ -143,10 +148,10 @@ impl Read<'_> {
                 return Err(final_(what).into());
             }
         };
-        let (memory, key) = self.memory();
-        memory.go_down(key, step);
+        let (hints, key) = self.hints();
+        hints.fall_back(key, strategy);
         (answer.head.length, answer.head.ranges) = (length, false);
-        if step == Step::Once && self.asking.request.content.is_none() {
+        if strategy == Strategy::Once && self.context.request.content.is_none() {
             answer.head.validators = Validators::default();
             answer.head.checksum = answer.head.digest.take().or(answer.head.checksum);
         }
@@ -156,7 +161,7 @@ impl Read<'_> {
     /// Whether the resource has bytes from `end` on.
     async fn has_more(&self, end: u64) -> Result<bool, SourceFailure> {
         let answer = self
-            .asking
+            .context
             .get(None, &range_header(&(end..end + 1)))
             .await?;
         Ok(answer.response.status() != StatusCode::RANGE_NOT_SATISFIABLE)
@@ -167,26 +172,31 @@ impl Read<'_> {
     /// Nothing proves that two responses have the same version, so this counts as a single read by one node. To limit
     /// the risk, the rest is requested before the first body is read, its headers must match, and the overlapping bytes
     /// must be equal. Otherwise this and later reads fall back to a single response.
-    async fn in_two_answers(&self, first: Answer, have: u64, total: u64) -> Result<u64, Cut> {
-        let (memory, key) = self.memory();
+    async fn read_overlapping(
+        &self,
+        first: ParsedResponse,
+        have: u64,
+        total: u64,
+    ) -> Result<u64, ReadError> {
+        let (hints, key) = self.hints();
         let from = have.saturating_sub(OVERLAP_BYTES);
         let asked = range_header(&(from..total));
-        let rest = self.asking.get(first.place.as_ref(), &asked).await?;
+        let rest = self.context.get(first.redirect.as_ref(), &asked).await?;
         let wanted = Held::Part {
             first: from,
             last: total - 1,
             total: Some(total),
         };
         let (one, two) = (first.response.headers(), rest.response.headers());
-        if rest.held != wanted || !says_the_same(one, two) {
+        if rest.held != wanted || !headers_match(one, two) {
             drop((first, rest));
-            return self.plain(Step::Once).await;
+            return self.plain(Strategy::Once).await;
         }
         let head = SourceHead {
             ranges: false,
             ..first.head
         };
-        self.tell_head((head, first.is_chosen), 0).await?;
+        self.emit_head((head, first.is_chosen), 0).await?;
         let mut seam = Tail::of(usize::try_from(have - from).unwrap_or(usize::MAX));
         let window = Window::all(Some(have));
         let given = self
@@ -207,16 +217,16 @@ impl Read<'_> {
                 &mut Tail::of(0),
             )
             .await;
-        if matches!(more, Err(Cut::Failed(_))) {
+        if matches!(more, Err(ReadError::Failed(_))) {
             // The content changed, or the server timed out while the first body was being read.
-            memory.go_down(key, Step::Once);
+            hints.fall_back(key, Strategy::Once);
         }
         Ok(given + more?)
     }
 }
 
 /// Whether only the status marks a response as partial.
-fn is_just_called_part(response: &Response) -> bool {
+fn is_bare_206(response: &Response) -> bool {
     let headers = response.headers();
     let kind = headers.get(header::CONTENT_TYPE);
     let is_in_parts = kind.is_some_and(|kind| kind.as_bytes().starts_with(b"multipart/byteranges"));
@@ -226,8 +236,8 @@ fn is_just_called_part(response: &Response) -> bool {
 }
 
 /// Whether the headers of two responses describe the same content.
-fn says_the_same(one: &HeaderMap, two: &HeaderMap) -> bool {
-    WORDS
+fn headers_match(one: &HeaderMap, two: &HeaderMap) -> bool {
+    COMPARED_HEADERS
         .iter()
         .all(|word| one.get_all(word).iter().eq(two.get_all(word).iter()))
 }

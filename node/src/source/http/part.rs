@@ -6,30 +6,30 @@ use dfnode_tracker::{Meta, SourceFailure, Validators};
 use hyper::header::{self, HeaderMap};
 use tracing::debug;
 
-use super::{Answer, Read, conditions, range_header};
-use crate::source::body::{Cut, Window};
+use super::{ParsedResponse, Read, conditions, range_header};
+use crate::source::body::{ReadError, Window};
 use crate::source::failure::final_;
 use crate::source::held::Held;
-use crate::source::judge::{Fit, Others};
-use crate::source::memory::Step;
+use crate::source::hints::Strategy;
 use crate::source::redact::host_of;
 use crate::source::send::{Target, drain};
+use crate::source::version_match::{Fit, Mismatches};
 
 /// Number of responses with another version after which to give up. Several servers may share one name.
-const MAX_OTHERS: usize = 5;
+const MAX_MISMATCHES: usize = 5;
 /// How many of those attempts are conditional. A failed condition transfers no body.
 const MAX_FAILED_CONDITIONS: usize = 3;
 
 impl Read<'_> {
     /// Reads a range of a known version.
-    pub(super) async fn part(&self, meta: &Meta, range: Range<u64>) -> Result<u64, Cut> {
-        let (memory, key) = self.memory();
-        let mut place = memory.place(key, meta.version);
-        let mut others = Others::default();
-        let mut by_range = meta.ranges && memory.step(key) < Step::Whole;
-        let mut has_condition = memory.step(key) != Step::Unconditional;
+    pub(super) async fn part(&self, meta: &Meta, range: Range<u64>) -> Result<u64, ReadError> {
+        let (hints, key) = self.hints();
+        let mut redirect = hints.redirect(key, meta.version);
+        let mut others = Mismatches::default();
+        let mut by_range = meta.ranges && hints.strategy(key) < Strategy::Whole;
+        let mut has_condition = hints.strategy(key) != Strategy::Unconditional;
         let mut count = 0;
-        while count < MAX_OTHERS {
+        while count < MAX_MISMATCHES {
             let is_conditional = has_condition && count < MAX_FAILED_CONDITIONS;
             let mut asked = HeaderMap::new();
             if is_conditional {
@@ -38,13 +38,13 @@ impl Read<'_> {
             if by_range {
                 asked.extend(range_header(&range));
             }
-            let asked = self.asking.get(place.as_ref(), &asked).await;
-            if let Some(place) = place.take() {
+            let asked = self.context.get(redirect.as_ref(), &asked).await;
+            if let Some(redirect) = redirect.take() {
                 match asked {
                     Ok(answer) => {
                         if let Fit::Good(window) = answer.fit(meta, &range, is_conditional) {
                             return self
-                                .give(meta, range.start, answer, window, Some(place))
+                                .give(meta, range.start, answer, window, Some(redirect))
                                 .await;
                         }
                         drain(answer.response).await;
@@ -54,14 +54,14 @@ impl Read<'_> {
                     }
                 }
                 // Signed URLs expire and mirrors disappear. Get a new redirect from the source.
-                memory.leave_place(key);
+                hints.forget_redirect(key);
                 continue;
             }
             let answer = asked?;
             match answer.fit(meta, &range, is_conditional) {
                 Fit::Good(window) => {
                     if !is_conditional && by_range {
-                        memory.go_down(key, Step::Unconditional);
+                        hints.fall_back(key, Strategy::Unconditional);
                     }
                     return self.give(meta, range.start, answer, window, None).await;
                 }
@@ -74,7 +74,7 @@ impl Read<'_> {
                 Fit::Useless if is_conditional || by_range => {
                     let failure = answer.failure();
                     let is_busy = matches!(failure, SourceFailure::Busy { .. });
-                    if answer.held == Held::Nothing && is_busy && !memory.has_trouble(key) {
+                    if answer.held == Held::Nothing && is_busy && !hints.record_range_failure(key) {
                         return Err(failure.into());
                     }
                     // The server may be rejecting the condition or the range. Drop one of them.
@@ -102,28 +102,28 @@ impl Read<'_> {
         &self,
         meta: &Meta,
         offset: u64,
-        answer: Answer,
+        answer: ParsedResponse,
         window: Window,
-        place: Option<Target>,
-    ) -> Result<u64, Cut> {
-        let (memory, key) = self.memory();
-        memory.was_given(key, meta.version, answer.place.or(place));
-        self.tell_head((answer.head, answer.is_chosen), offset)
+        redirect: Option<Target>,
+    ) -> Result<u64, ReadError> {
+        let (hints, key) = self.hints();
+        hints.record_version(key, meta.version, answer.redirect.or(redirect));
+        self.emit_head((answer.head, answer.is_chosen), offset)
             .await?;
         self.sink.pump(answer.response, window, &answer.host).await
     }
 
     /// Handles a source that serves several versions at once: later reads use a single response.
     fn contradicted(&self, meta: &Meta) -> SourceFailure {
-        let (memory, key) = self.memory();
-        memory.go_down(key, Step::Once);
-        if memory.has_seen(key, meta.version) {
+        let (hints, key) = self.hints();
+        hints.fall_back(key, Strategy::Once);
+        if hints.has_seen(key, meta.version) {
             return SourceFailure::Changed;
         }
         // The version stays valid, because the hosts that received it may be able to continue.
         final_(format!(
             "{} gives this host another copy of the file than it gives others",
-            host_of(&self.asking.request.url)
+            host_of(&self.context.request.url)
         ))
     }
 }

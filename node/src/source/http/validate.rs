@@ -4,24 +4,24 @@ use dfnode_tracker::{Meta, SourceFailure, Validators};
 use hyper::StatusCode;
 use hyper::header::{self, HeaderMap};
 
-use super::{Answer, Read, conditions, range_header};
-use crate::source::body::Cut;
+use super::{ParsedResponse, Read, conditions, range_header};
+use crate::source::body::ReadError;
 use crate::source::failure::transient;
 use crate::source::head::freshness;
 use crate::source::headers::is_credentialed;
 use crate::source::held::Held;
-use crate::source::judge::is_proven_same;
-use crate::source::memory::Step;
+use crate::source::hints::Strategy;
 use crate::source::send::drain;
+use crate::source::version_match::is_proven_same;
 use crate::source::{Confirmed, SourceEvent, SourceRequest};
 
 impl Read<'_> {
     /// Checks whether a version is still current, requesting one byte if the source supports ranges.
-    pub(super) async fn validate(&self, meta: &Meta) -> Result<u64, Cut> {
-        let (memory, key) = self.memory();
+    pub(super) async fn validate(&self, meta: &Meta) -> Result<u64, ReadError> {
+        let (hints, key) = self.hints();
         // Given only a date, a source may send 304 for content that it would not serve to this caller.
         let known = &meta.validators;
-        let SourceRequest { url, headers, .. } = self.asking.request;
+        let SourceRequest { url, headers, .. } = self.context.request;
         let is_by_date_alone =
             is_credentialed(url, headers) && known.etag.is_none() && known.last_modified.is_some();
         let conditions = if is_by_date_alone {
@@ -30,12 +30,12 @@ impl Read<'_> {
             changed_headers(known)
         };
         let mut answer = None;
-        if memory.step(key) < Step::Whole {
+        if hints.strategy(key) < Strategy::Whole {
             let mut asked = conditions.clone();
             asked.extend(range_header(&(0..1)));
-            answer = Some(self.asking.get(None, &asked).await?);
+            answer = Some(self.context.get(None, &asked).await?);
         }
-        let is_told = |answer: &Answer| {
+        let is_told = |answer: &ParsedResponse| {
             let is_unchanged = answer.response.status() == StatusCode::NOT_MODIFIED;
             is_unchanged || !matches!(answer.held, Held::Nothing | Held::Unclear)
         };
@@ -45,15 +45,15 @@ impl Read<'_> {
                 return Err(answer.failure().into());
             }
             // The source may be rejecting the range.
-            Some(_) | None => self.asking.get(None, &conditions).await?,
+            Some(_) | None => self.context.get(None, &conditions).await?,
         };
         let confirmed = Confirmed {
             freshness: freshness(answer.response.headers()),
             is_chosen: answer.is_chosen,
         };
         if answer.response.status() == StatusCode::NOT_MODIFIED {
-            memory.was_given(key, meta.version, answer.place);
-            self.sink.tell(SourceEvent::Unchanged(confirmed)).await?;
+            hints.record_version(key, meta.version, answer.redirect);
+            self.sink.emit(SourceEvent::Unchanged(confirmed)).await?;
             return Ok(0);
         }
         match answer.held {
@@ -69,11 +69,11 @@ impl Read<'_> {
         // Drop a large body, but read a small one so that the connection can be reused.
         drain(answer.response).await;
         if is_same {
-            memory.was_given(key, meta.version, answer.place);
-            self.sink.tell(SourceEvent::Unchanged(confirmed)).await?;
+            hints.record_version(key, meta.version, answer.redirect);
+            self.sink.emit(SourceEvent::Unchanged(confirmed)).await?;
             return Ok(0);
         }
-        self.tell_head((answer.head, answer.is_chosen), 0).await?;
+        self.emit_head((answer.head, answer.is_chosen), 0).await?;
         Err(SourceFailure::Changed.into())
     }
 }

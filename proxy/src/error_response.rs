@@ -42,7 +42,7 @@ pub(crate) fn unreachable(what: &str) -> Response<Body> {
 }
 
 /// Builds the 503 for an exceeded connection limit.
-pub(crate) fn no_room() -> Response<Body> {
+pub(crate) fn too_many_connections() -> Response<Body> {
     error(
         StatusCode::SERVICE_UNAVAILABLE,
         "too many connections at once",

@@ -9,11 +9,11 @@ use hyper::{Request, Response, StatusCode};
 use tokio::time::{sleep, timeout};
 use tracing::debug;
 
-use crate::answer;
 use crate::authorization_cache::Key;
 use crate::body::Body;
+use crate::error_response;
 use crate::origin::Origin;
-use crate::redirect::{self, Led};
+use crate::redirect::{self, FinalResponse};
 use crate::relay;
 use crate::shared::Shared;
 use crate::upstream::{UpstreamError, copy};
@@ -21,13 +21,13 @@ use crate::upstream::{UpstreamError, copy};
 /// Maximum size of a body that is drained to reuse its connection.
 const MAX_DRAINED_BYTES: u64 = 4096;
 /// Timeout for draining. The client waits meanwhile.
-const DRAIN_PATIENCE: Duration = Duration::from_millis(500);
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Backoff between retries. The proxy retries because engines abort a pull at the first 5xx on a blob.
-const PAUSES: [Duration; 2] = [Duration::from_millis(200), Duration::from_millis(800)];
+const RETRY_DELAYS: [Duration; 2] = [Duration::from_millis(200), Duration::from_millis(800)];
 
 /// Statuses that refuse the blob regardless of the requested range.
-const IS_NO: &[StatusCode] = &[
+const REFUSALS: &[StatusCode] = &[
     StatusCode::UNAUTHORIZED,
     StatusCode::NOT_FOUND,
     StatusCode::TOO_MANY_REQUESTS,
@@ -36,12 +36,12 @@ const IS_NO: &[StatusCode] = &[
 /// The result of an authorization check.
 pub(crate) enum Verdict {
     /// The client is authorized.
-    Yes {
+    Allowed {
         /// The blob's length.
         length: u64,
     },
     /// The client is refused, at least for now, and gets this response.
-    No(Box<Response<Body>>),
+    Denied(Box<Response<Body>>),
     /// The check was inconclusive, so the original request must be relayed.
     Unclear,
 }
@@ -54,48 +54,53 @@ pub(crate) async fn ask(
     key: Key,
 ) -> Verdict {
     if let Some(length) = shared.authorizations.fresh(key) {
-        return Verdict::Yes { length };
+        return Verdict::Allowed { length };
     }
-    let _flight = shared.asking.enter(key).await;
+    let _guard = shared.authorizing.enter(key).await;
     if let Some(length) = shared.authorizations.fresh(key) {
-        return Verdict::Yes { length };
+        return Verdict::Allowed { length };
     }
     shared.stats.authorisations.add(1);
     let known = shared.authorizations.known(key);
     let mut answered = question(shared, origin, request).await;
-    for pause in PAUSES {
-        if !may_pass(&answered) || known.is_some() {
+    for pause in RETRY_DELAYS {
+        if !is_transient(&answered) || known.is_some() {
             break;
         }
         sleep(pause).await;
         answered = question(shared, origin, request).await;
     }
     match (answered, known) {
-        (Ok(led), Some(length)) if led.answer.status().is_server_error() => Verdict::Yes { length },
-        (Ok(led), _) => understand(shared, key, led).await,
+        (Ok(last), Some(length)) if last.answer.status().is_server_error() => {
+            Verdict::Allowed { length }
+        }
+        (Ok(last), _) => interpret(shared, key, last).await,
         (Err(error), Some(length)) => {
             debug!(host = %origin.authority, %error, "the registry is down; an earlier yes counts on");
-            Verdict::Yes { length }
+            Verdict::Allowed { length }
         }
         // A slow registry may still answer the original request. The client would wait without a proxy too.
         (Err(UpstreamError::Silent(_)), None) => Verdict::Unclear,
         (Err(error), None) => {
             shared.stats.failures.add(1);
-            Verdict::No(Box::new(answer::unreachable(&error.to_string())))
+            Verdict::Denied(Box::new(error_response::unreachable(&error.to_string())))
         }
     }
 }
 
 /// Whether the registry is reachable but failed in a way that a retry may fix.
-fn may_pass(answered: &Result<Led, UpstreamError>) -> bool {
+fn is_transient(answered: &Result<FinalResponse, UpstreamError>) -> bool {
     match answered {
-        Ok(led) => led.answer.status().is_server_error(),
+        Ok(last) => last.answer.status().is_server_error(),
         Err(error) => matches!(error, UpstreamError::Http(HttpError::Broken { .. })),
     }
 }
 
-async fn understand(shared: &Shared, key: Key, led: Led) -> Verdict {
-    let Led { mut answer, is_led } = led;
+async fn interpret(shared: &Shared, key: Key, last: FinalResponse) -> Verdict {
+    let FinalResponse {
+        mut answer,
+        was_redirected,
+    } = last;
     match answer.status() {
         StatusCode::OK | StatusCode::PARTIAL_CONTENT => {
             // A login page also has status 200.
@@ -104,17 +109,17 @@ async fn understand(shared: &Shared, key: Key, led: Led) -> Verdict {
             };
             shared.authorizations.add(key, length);
             drain(answer).await;
-            Verdict::Yes { length }
+            Verdict::Allowed { length }
         }
         status => {
             shared.authorizations.remove(key);
             // The client must see redirects itself. Other statuses may apply only to the one-byte range.
-            if is_led || !IS_NO.contains(&status) {
+            if was_redirected || !REFUSALS.contains(&status) {
                 return Verdict::Unclear;
             }
             shared.stats.refusals.add(1);
             relay::strip(answer.headers_mut());
-            Verdict::No(Box::new(answer))
+            Verdict::Denied(Box::new(answer))
         }
     }
 }
@@ -125,7 +130,7 @@ async fn question(
     shared: &Shared,
     origin: &Origin,
     request: &Request<()>,
-) -> Result<Led, UpstreamError> {
+) -> Result<FinalResponse, UpstreamError> {
     let mut question = copy(request);
     question
         .headers_mut()
@@ -149,6 +154,6 @@ async fn drain(answer: Response<Body>) {
     let length = length.and_then(|length| length.to_str().ok()?.parse::<u64>().ok());
     if length.is_some_and(|length| length <= MAX_DRAINED_BYTES) {
         // A failure only loses the connection.
-        let _ = timeout(DRAIN_PATIENCE, answer.into_body().collect()).await;
+        let _ = timeout(DRAIN_TIMEOUT, answer.into_body().collect()).await;
     }
 }

@@ -3,40 +3,40 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use tokio::sync::{Mutex as Turn, OwnedMutexGuard};
+use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 
 /// One lock per key. There are never more keys than requests in progress.
 #[derive(Debug)]
-pub(crate) struct Flights<K: Ord>(Mutex<BTreeMap<K, Arc<Turn<()>>>>);
+pub(crate) struct KeyedLocks<K: Ord>(Mutex<BTreeMap<K, Arc<AsyncMutex<()>>>>);
 
 /// Holds a key's lock until dropped.
 #[derive(Debug)]
-pub(crate) struct Flight<'a, K: Ord> {
-    flights: &'a Flights<K>,
+pub(crate) struct KeyGuard<'a, K: Ord> {
+    locks: &'a KeyedLocks<K>,
     key: K,
     turn: Option<OwnedMutexGuard<()>>,
 }
 
-impl<K: Ord> Default for Flights<K> {
+impl<K: Ord> Default for KeyedLocks<K> {
     fn default() -> Self {
         Self(Mutex::default())
     }
 }
 
-impl<K: Ord + Clone> Flights<K> {
+impl<K: Ord + Clone> KeyedLocks<K> {
     /// Acquires the lock for `key`.
-    pub(crate) async fn enter(&self, key: K) -> Flight<'_, K> {
+    pub(crate) async fn enter(&self, key: K) -> KeyGuard<'_, K> {
         let turn = Arc::clone(self.lock().entry(key.clone()).or_default());
-        let mut flight = Flight {
-            flights: self,
+        let mut guard = KeyGuard {
+            locks: self,
             key,
             turn: None,
         };
-        flight.turn = Some(turn.lock_owned().await);
-        flight
+        guard.turn = Some(turn.lock_owned().await);
+        guard
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<K, Arc<Turn<()>>>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<K, Arc<AsyncMutex<()>>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -46,20 +46,16 @@ impl<K: Ord + Clone> Flights<K> {
     }
 }
 
-impl<K: Ord> Drop for Flight<'_, K> {
+impl<K: Ord> Drop for KeyGuard<'_, K> {
     fn drop(&mut self) {
-        let mut flights = self
-            .flights
-            .0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut locks = self.locks.0.lock().unwrap_or_else(PoisonError::into_inner);
         drop(self.turn.take());
         // If the map holds the only reference, there are no waiters.
-        if flights
+        if locks
             .get(&self.key)
             .is_some_and(|turn| Arc::strong_count(turn) == 1)
         {
-            flights.remove(&self.key);
+            locks.remove(&self.key);
         }
     }
 }
@@ -72,13 +68,13 @@ mod tests {
 
     #[tokio::test]
     async fn one_at_a_time_and_nothing_is_left() {
-        let flights = Arc::new(Flights::<u8>::default());
+        let locks = Arc::new(KeyedLocks::<u8>::default());
         let inside = Arc::new(AtomicU32::new(0));
         let mut tasks = tokio::task::JoinSet::new();
         for _ in 0..20 {
-            let (flights, inside) = (Arc::clone(&flights), Arc::clone(&inside));
+            let (locks, inside) = (Arc::clone(&locks), Arc::clone(&inside));
             tasks.spawn(async move {
-                let _flight = flights.enter(7).await;
+                let _guard = locks.enter(7).await;
                 assert_eq!(inside.fetch_add(1, Ordering::SeqCst), 0);
                 tokio::task::yield_now().await;
                 inside.fetch_sub(1, Ordering::SeqCst);
@@ -87,16 +83,16 @@ mod tests {
         while let Some(ended) = tasks.join_next().await {
             ended.unwrap();
         }
-        assert_eq!(flights.len(), 0);
+        assert_eq!(locks.len(), 0);
     }
 
     #[tokio::test]
     async fn who_gives_up_waiting_leaves_nothing() {
-        let flights = Flights::<u8>::default();
-        let first = flights.enter(7).await;
-        let second = tokio::time::timeout(std::time::Duration::from_millis(5), flights.enter(7));
+        let locks = KeyedLocks::<u8>::default();
+        let first = locks.enter(7).await;
+        let second = tokio::time::timeout(std::time::Duration::from_millis(5), locks.enter(7));
         assert!(second.await.is_err());
         drop(first);
-        assert_eq!(flights.len(), 0);
+        assert_eq!(locks.len(), 0);
     }
 }

@@ -9,7 +9,7 @@ use crate::body::Body;
 
 /// Identifies the content that a response started with.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Sameness {
+pub(crate) enum Validator {
     /// The URL contains the content's digest.
     Digest,
     /// A strong `ETag`.
@@ -20,11 +20,11 @@ pub(crate) enum Sameness {
     Unknown,
 }
 
-impl Sameness {
+impl Validator {
     /// Whether `error` means that the bytes already sent are corrupt or outdated.
     ///
     /// For a digest, another version is the same content from another authority.
-    pub(super) fn is_rotten(&self, error: &StreamError) -> bool {
+    pub(super) fn is_invalidated_by(&self, error: &StreamError) -> bool {
         match error {
             StreamError::Get(GetError::DigestMismatch { .. }) | StreamError::Untrue => true,
             StreamError::Changed => *self != Self::Digest,
@@ -56,8 +56,8 @@ mod tests {
 
     #[test]
     fn another_version_of_a_digest_is_the_same_and_of_a_file_is_not() {
-        let date = Sameness::Date(HeaderValue::from_static("Wed, 21 Oct 2015 07:28:00 GMT"));
-        assert!(date.is_rotten(&StreamError::Changed));
-        assert!(!Sameness::Digest.is_rotten(&StreamError::Changed));
+        let date = Validator::Date(HeaderValue::from_static("Wed, 21 Oct 2015 07:28:00 GMT"));
+        assert!(date.is_invalidated_by(&StreamError::Changed));
+        assert!(!Validator::Digest.is_invalidated_by(&StreamError::Changed));
     }
 }

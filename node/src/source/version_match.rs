@@ -96,9 +96,9 @@ fn validators_agree(meta: &Meta, head: &SourceHead) -> Option<bool> {
 
 /// Heads of responses that had a different version than requested.
 #[derive(Debug, Default)]
-pub(super) struct Others(Vec<SourceHead>);
+pub(super) struct Mismatches(Vec<SourceHead>);
 
-impl Others {
+impl Mismatches {
     pub(super) fn add(&mut self, head: SourceHead) {
         self.0.push(head);
     }

@@ -16,13 +16,13 @@ use crate::ambient::Clock;
 /// Maximum number of resources with hints.
 const MAX_RESOURCES: usize = 1024;
 /// How long a resource's hints are valid.
-const LASTS: Duration = Duration::from_mins(10);
+const HINT_TTL: Duration = Duration::from_mins(10);
 /// Consecutive transient failures of range requests that are tolerated before falling back to a plain GET.
-const MAX_TROUBLES: u32 = 2;
+const MAX_RANGE_FAILURES: u32 = 2;
 
 /// How to read a resource, ordered from the cheapest for the server to the most compatible.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Step {
+pub(super) enum Strategy {
     /// Range requests with a precondition.
     #[default]
     Conditional,
@@ -58,45 +58,45 @@ impl Key {
 
 /// A bounded cache of hints per resource.
 #[derive(Debug, Default)]
-pub(super) struct Memory(Mutex<BTreeMap<Key, Known>>);
+pub(super) struct Hints(Mutex<BTreeMap<Key, Known>>);
 
 #[derive(Debug)]
 struct Known {
     since: Now,
-    step: Step,
-    troubles: u32,
+    strategy: Strategy,
+    range_failures: u32,
     /// The version that this host last received.
     given: Option<VersionId>,
     /// The redirect target that served that version.
-    place: Option<Target>,
+    redirect: Option<Target>,
     /// Whether a plain GET failed.
     has_failed: bool,
 }
 
-impl Memory {
+impl Hints {
     /// Returns the strategy for reading a resource.
-    pub(super) fn step(&self, key: Key) -> Step {
-        self.look(key, |known| known.step).unwrap_or_default()
+    pub(super) fn strategy(&self, key: Key) -> Strategy {
+        self.look(key, |known| known.strategy).unwrap_or_default()
     }
 
-    /// Falls back to `step`, unless a simpler strategy is already in use.
-    pub(super) fn go_down(&self, key: Key, step: Step) {
-        self.change(key, |known| known.step = known.step.max(step));
+    /// Falls back to `strategy`, unless a simpler strategy is already in use.
+    pub(super) fn fall_back(&self, key: Key, strategy: Strategy) {
+        self.change(key, |known| known.strategy = known.strategy.max(strategy));
     }
 
     /// Records a transient failure of a range request. Returns whether to fall back to a plain GET.
-    pub(super) fn has_trouble(&self, key: Key) -> bool {
+    pub(super) fn record_range_failure(&self, key: Key) -> bool {
         self.change(key, |known| {
-            known.troubles += 1;
-            known.troubles > MAX_TROUBLES
+            known.range_failures += 1;
+            known.range_failures > MAX_RANGE_FAILURES
         })
     }
 
     /// Records that this host received a version, and from which redirect target.
-    pub(super) fn was_given(&self, key: Key, version: VersionId, place: Option<Target>) {
+    pub(super) fn record_version(&self, key: Key, version: VersionId, redirect: Option<Target>) {
         self.change(key, |known| {
-            (known.given, known.place) = (Some(version), place);
-            (known.troubles, known.has_failed) = (0, false);
+            (known.given, known.redirect) = (Some(version), redirect);
+            (known.range_failures, known.has_failed) = (0, false);
         });
     }
 
@@ -107,14 +107,19 @@ impl Memory {
     }
 
     /// Returns the redirect target that served `version`.
-    pub(super) fn place(&self, key: Key, version: VersionId) -> Option<Target> {
-        let is_it = |known: &Known| known.place.clone().filter(|_| known.given == Some(version));
+    pub(super) fn redirect(&self, key: Key, version: VersionId) -> Option<Target> {
+        let is_it = |known: &Known| {
+            known
+                .redirect
+                .clone()
+                .filter(|_| known.given == Some(version))
+        };
         self.look(key, is_it).flatten()
     }
 
     /// Forgets the redirect target.
-    pub(super) fn leave_place(&self, key: Key) {
-        self.change(key, |known| known.place = None);
+    pub(super) fn forget_redirect(&self, key: Key) {
+        self.change(key, |known| known.redirect = None);
     }
 
     /// Records the outcome of a plain GET.
@@ -151,16 +156,16 @@ impl Known {
     fn new() -> Self {
         Self {
             since: Clock::now(),
-            step: Step::default(),
-            troubles: 0,
+            strategy: Strategy::default(),
+            range_failures: 0,
             given: None,
-            place: None,
+            redirect: None,
             has_failed: false,
         }
     }
 
     fn is_old(&self) -> bool {
-        Clock::now().saturating_since(self.since) >= LASTS
+        Clock::now().saturating_since(self.since) >= HINT_TTL
     }
 }
 
@@ -172,23 +177,23 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn what_was_learnt_expires() {
-        let memory = Memory::default();
-        memory.go_down(KEY, Step::Once);
-        memory.go_down(KEY, Step::Unconditional);
-        assert_eq!(memory.step(KEY), Step::Once);
-        tokio::time::advance(LASTS).await;
-        assert_eq!(memory.step(KEY), Step::Conditional);
+        let hints = Hints::default();
+        hints.fall_back(KEY, Strategy::Once);
+        hints.fall_back(KEY, Strategy::Unconditional);
+        assert_eq!(hints.strategy(KEY), Strategy::Once);
+        tokio::time::advance(HINT_TTL).await;
+        assert_eq!(hints.strategy(KEY), Strategy::Conditional);
     }
 
     #[test]
     fn the_oldest_resource_makes_room() {
-        let memory = Memory::default();
+        let hints = Hints::default();
         for at in 0..=MAX_RESOURCES {
             let mut key = [0; 32];
             key[..8].copy_from_slice(&at.to_le_bytes());
-            memory.go_down(Key(key), Step::Whole);
+            hints.fall_back(Key(key), Strategy::Whole);
         }
-        let known = memory.0.lock().unwrap();
+        let known = hints.0.lock().unwrap();
         assert_eq!(known.len(), MAX_RESOURCES);
     }
 }
