@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_yes_is_for_one_client_one_registry_and_one_repository() {
+    async fn authorizations_are_per_client_registry_and_repository() {
         let authorizations = AuthorizationCache::new();
         let alice = key(
             &authorizations,
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_yes_grows_old() {
+    async fn authorizations_expire() {
         let authorizations = AuthorizationCache::new();
         let key = key(&authorizations, "https://r.example/", "a", "alice");
         authorizations.add(key, 5);

@@ -278,7 +278,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_made_once_and_found_again() {
+    fn the_ca_is_created_once_and_reloaded() {
         let folder = tempfile::tempdir().unwrap();
         assert!(Ca::load(folder.path()).unwrap().is_none());
         let made = Ca::load_or_create(folder.path()).unwrap();
@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_others_may_read_is_not_used() {
+    fn a_key_readable_by_others_is_rejected() {
         let folder = tempfile::tempdir().unwrap();
         Ca::load_or_create(folder.path()).unwrap();
         let path = Ca::key_path(folder.path());
@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn files_that_do_not_belong_together_are_an_error() {
+    fn mismatched_certificate_and_key_are_rejected() {
         let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         Ca::load_or_create(one.path()).unwrap();
         Ca::load_or_create(two.path()).unwrap();
@@ -311,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leaf_is_trusted_by_who_trusts_the_authority_and_for_its_host_alone() {
+    fn a_leaf_verifies_only_for_its_host() {
         use rustls::client::danger::ServerCertVerifier as _;
         use rustls::pki_types::{ServerName, UnixTime};
         let folder = tempfile::tempdir().unwrap();

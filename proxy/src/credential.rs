@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_proves_something_makes_a_difference() {
+    fn only_credential_headers_affect_the_hash() {
         let of = |list: &[(&'static str, &str)]| Credential::of(&headers(list), KEY);
         assert_eq!(
             of(&[("user-agent", "a")]),

@@ -171,7 +171,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_url_would_write_otherwise_is_not_shared() {
+    fn paths_changed_by_normalization_are_not_shared() {
         let origin = Url::parse("https://a.example").unwrap();
         let origin = Origin::of_url(&origin).unwrap();
         let of = |path: &str| {

@@ -203,7 +203,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whoever_shows_who_it_is_gets_by_a_date_only_what_bears_it() {
+    fn credentialed_clients_require_a_matching_dated_version() {
         const DATE: &str = "Wed, 21 Oct 2015 07:28:00 GMT";
         let mut about = HeaderMap::new();
         about.insert(LAST_MODIFIED, HeaderValue::from_static(DATE));

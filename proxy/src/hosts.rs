@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn a_registry_without_the_mark_is_known_by_its_answer() {
+    fn registries_are_recognized_by_their_body() {
         let of = |status, body: &str| {
             let status = StatusCode::from_u16(status).unwrap();
             is_registry_response(status, body.as_bytes())
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_was_found_out_is_remembered_for_a_while() {
+    async fn negative_verdicts_and_rejections_expire() {
         let hosts = Hosts::new(&[]);
         hosts.set_verdict(host("a"), Verdict::Registry);
         hosts.set_verdict(host("b"), Verdict::Other);

@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn one_at_a_time_and_nothing_is_left() {
+    async fn locks_are_exclusive_and_cleaned_up() {
         let locks = Arc::new(KeyedLocks::<u8>::default());
         let inside = Arc::new(AtomicU32::new(0));
         let mut tasks = tokio::task::JoinSet::new();
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_gives_up_waiting_leaves_nothing() {
+    async fn cancelled_waiters_leave_no_entry() {
         let locks = KeyedLocks::<u8>::default();
         let first = locks.enter(7).await;
         let second = tokio::time::timeout(std::time::Duration::from_millis(5), locks.enter(7));

@@ -54,7 +54,7 @@ mod tests {
     }
 
     #[test]
-    fn what_could_be_read_in_two_ways_is_nothing() {
+    fn ambiguous_paths_are_not_blobs() {
         for path in [
             format!("/v2/a/../b/blobs/sha256:{HEX}"),
             format!("/v2/a//b/blobs/sha256:{HEX}"),

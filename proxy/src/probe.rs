@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_registry_is_known_by_its_words() {
+    fn registries_are_recognized_by_their_headers() {
         let with = |name: &'static str, value: &'static str| {
             let mut headers = HeaderMap::new();
             headers.insert(name, HeaderValue::from_static(value));

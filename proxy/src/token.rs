@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn what_is_too_long_is_passed_on_whole() {
+    async fn oversized_bodies_are_relayed_intact() {
         let long = body::full(vec![7; 100]);
         let Gathered::More(more) = gather(long, 10).await else {
             panic!("too long")

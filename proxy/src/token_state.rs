@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn hosts_of_one_domain_are_kin() {
+    fn hosts_in_one_domain_are_recognized() {
         assert!(same_domain(
             "registry.gitlab.example",
             "auth.gitlab.example"
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_known_registry_or_kin_names_a_realm() {
+    fn foreign_realms_require_a_listed_registry() {
         let tokens = Tokens::new();
         let hosts = Hosts::new(&["listed.example".parse().unwrap()]);
         let challenge = |realm: &str| {

@@ -238,7 +238,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_dead_address_does_not_hold_up_the_next() {
+    async fn dialing_skips_a_dead_address() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
         let dialer = Dialer::new(DialConfig::default()).unwrap();
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_proxy_connects_to_tls_hosts_and_forwards_plain_requests() {
+    async fn upstream_proxy_tunnels_https_and_forwards_http() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let there = listener.local_addr().unwrap();
         let dialer = Dialer::new(DialConfig {

@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_folder_counts_for_its_host_and_port_alone() {
+    fn engine_certificates_apply_per_host_and_port() {
         let folder = tempfile::tempdir().unwrap();
         let write = |host: &str, file: &str| {
             let made = rcgen::generate_simple_self_signed([host.to_owned()]).unwrap();

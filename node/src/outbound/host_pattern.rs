@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn a_host_means_every_port_unless_it_says_one() {
+    fn patterns_without_a_port_match_every_port() {
         assert!(matches("a.example", "a.example:5000"));
         assert!(matches("A.example:5000", "a.example:5000"));
         assert!(!matches("a.example:5000", "a.example"));
@@ -106,14 +106,14 @@ mod tests {
     }
 
     #[test]
-    fn a_dot_means_all_below() {
+    fn a_leading_dot_matches_subdomains() {
         assert!(matches(".example", "a.b.example"));
         assert!(matches(".example", "example"));
         assert!(!matches(".example", "badexample"));
     }
 
     #[test]
-    fn what_is_no_host_is_an_error() {
+    fn invalid_host_patterns_are_rejected() {
         for text in ["", ".", "a b", "http://a", "a:99999", "a/b", ".[::1]"] {
             assert!(text.parse::<HostPattern>().is_err(), "{text}");
         }

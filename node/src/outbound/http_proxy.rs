@@ -128,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_login_is_written_as_proxies_read_it() {
+    fn credentials_are_encoded_for_basic_auth() {
         let url = Url::parse("http://al%40ice:s%3Aecret@proxy:3128").unwrap();
         assert_eq!(basic(&url), base64(b"al@ice:s:ecret"));
         let url = Url::parse("http://al%+fice:100%@proxy:3128").unwrap();

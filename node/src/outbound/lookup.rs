@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_address_is_its_own_answer_and_a_fast_one_is_not_kept() {
+    async fn literals_and_fast_lookups_are_not_cached() {
         let names = Names::default();
         let limit = Duration::from_secs(30);
         let found = names.find("10.0.0.1", limit).await.unwrap();
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_slow_answer_is_kept_for_a_while() {
+    async fn slow_lookups_are_cached_briefly() {
         let names = Names::default();
         let known: Addresses = ["10.0.0.1:0".parse().unwrap()].into();
         let answer = Arc::clone(&known);

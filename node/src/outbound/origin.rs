@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn an_origin_goes_by_its_port() {
+    fn an_origin_includes_its_port() {
         let origin = Origin::of_uri(&"https://u:p@A.example/x".parse().unwrap()).unwrap();
         assert_eq!(origin.to_string(), "https://a.example:443");
         assert!(origin.is_named("a.example") && origin.is_named("A.EXAMPLE:443"));

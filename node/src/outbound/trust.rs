@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn a_named_certificate_is_the_servers_own() {
+    fn a_configured_server_certificate_is_trusted() {
         let named = certificate(&["a.example", "10.0.0.1"], calls_itself_an_authority);
         verify(&named, &named, "a.example").unwrap();
         verify(&named, &named, "10.0.0.1").unwrap();
@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn an_authority_of_ours_is_known_by_its_name() {
+    fn own_cas_are_recognized_by_name() {
         let named = |name: &str| {
             let pem = certificate(&[], |params| {
                 params.distinguished_name.push(DnType::CommonName, name);

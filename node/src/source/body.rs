@@ -204,7 +204,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_tail_is_the_end_of_what_was_seen(body in proptest::collection::vec(any::<u8>(), 0..60), keep in 0_usize..20, chunk in 1_usize..30) {
+        fn a_tail_keeps_the_last_bytes(body in proptest::collection::vec(any::<u8>(), 0..60), keep in 0_usize..20, chunk in 1_usize..30) {
             let mut tail = Tail::of(keep);
             body.chunks(chunk).for_each(|bytes| tail.see(bytes));
             let end = &body[body.len().saturating_sub(keep)..];

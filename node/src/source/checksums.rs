@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn a_checksum_of_something_else_is_none() {
+    fn checksums_of_other_bytes_are_ignored() {
         assert_eq!(
             found(&[("x-amz-checksum-sha256", &format!("{EMPTY_SHA}-5"))]),
             None

@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cookie_goes_back_to_its_host_alone() {
+    fn cookies_return_only_to_their_host() {
         let mut cookies = Cookies::default();
         set(&mut cookies, "https://a/x", "ok=1; Path=/; Secure");
         set(&mut cookies, "http://b/", "other=2");

@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn retry_after_is_read_in_both_forms_and_bounded() {
+    fn retry_after_is_parsed_and_capped() {
         assert_eq!(retry_after_ms(&HeaderMap::new()), 2_000);
         assert_eq!(
             retry_after_ms(&headers(&[(header::RETRY_AFTER, "7")])),

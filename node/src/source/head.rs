@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn a_content_range_is_read_or_is_nonsense() {
+    fn content_ranges_are_parsed_or_rejected() {
         let whole = |first, last, total| {
             Some(ContentRange {
                 span: Some((first, last)),
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_private_is_not_public() {
+    fn private_responses_are_not_public() {
         let public =
             |list: &[(&'static str, &str)]| read(Held::Unclear, &headers(list), false).public;
         assert!(public(&[
@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_is_chosen_by_what_the_caller_brought_and_vary_names() {
+    fn vary_on_caller_headers_is_detected() {
         let own = ["User-Agent", "X-Device", "Authorization", "X-Request-Id"]
             .map(|name| (name.to_owned(), "x".to_owned()));
         let of = |vary: &str| is_chosen(&headers(&[("vary", vary)]), &own);
@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_counts_as_long_as_the_source_says() {
+    fn freshness_follows_the_cache_headers() {
         let of = |list: &[(&'static str, &str)]| {
             let told = freshness(&headers(list));
             (

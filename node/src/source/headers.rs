@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_is_known_by_its_name_or_place() {
+    fn credentials_are_detected_in_headers_and_urls() {
         let plain = Url::parse("http://h/x").expect("a URL");
         let with_user = Url::parse("http://me@h/x").expect("a URL");
         assert!(is_credentialed(&with_user, &[]));
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn what_leaves_the_origin_has_only_what_anybody_sends() {
+    fn cross_origin_requests_keep_only_safe_headers() {
         let list = headers(&[
             ("Authorization", "Bearer x"),
             ("Accept", "text/plain"),
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_header_that_cannot_be_sent_is_named_without_its_value() {
+    fn invalid_header_errors_omit_the_value() {
         let failure =
             of_caller(&headers(&[("Authorization", "secret\nvalue")])).expect_err("not valid");
         assert!(

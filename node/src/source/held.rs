@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_says_more_than_the_status() {
+    fn content_range_overrides_the_status() {
         const RANGE: &str = "content-range";
         let (tenth, length) = ((RANGE, "bytes 0-9/100"), ("content-length", "10"));
         assert_eq!(of(206, &[tenth, length]), part(0, 9, Some(100)));

@@ -176,7 +176,7 @@ mod tests {
     const KEY: Key = Key([1; 32]);
 
     #[tokio::test(start_paused = true)]
-    async fn what_was_learnt_expires() {
+    async fn hints_expire() {
         let hints = Hints::default();
         hints.fall_back(KEY, Strategy::Once);
         hints.fall_back(KEY, Strategy::Unconditional);

@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_may_be_secret_is_not_shown() {
+    fn user_info_and_query_are_redacted() {
         let url =
             Url::parse("https://me:pass@h.example:8443/a/b?X-Amz-Signature=s#f").expect("a URL");
         assert_eq!(Redacted(&url).to_string(), "https://h.example:8443/a/b?…");

@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_unknown_scheme_is_told_with_the_known_ones() {
+    fn unknown_scheme_errors_list_supported_schemes() {
         let check = |url: &str| check_scheme(&url.parse().expect("a URL"));
         assert_eq!(check("HTTPS://h/x"), Ok(()));
         let error = check("gopher://h/x").expect_err("unknown").to_string();

@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_continued_only_with_what_bears_its_name_and_length() {
+    fn file_failover_requires_matching_etag_and_length() {
         let etag = Validator::Etag(HeaderValue::from_static("\"1\""));
         let range = ("content-range", "bytes 10-99/100");
         assert_eq!(skip(&etag, 206, &[range, ("etag", "\"1\"")]), Ok(Some(0)));
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_without_a_name_is_continued_only_with_what_is_of_its_date() {
+    fn failover_without_etag_requires_a_matching_date() {
         let date = Validator::Date(HeaderValue::from_static(DATE));
         let range = ("content-range", "bytes 10-99/100");
         let later = ("last-modified", "Wed, 21 Oct 2015 07:28:01 GMT");
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn a_blob_is_continued_unless_its_length_is_another() {
+    fn blob_failover_rejects_a_different_length() {
         let blob =
             |headers: &[(&'static str, &'static str)]| skip(&Validator::Digest, 206, headers);
         assert_eq!(blob(&[("content-range", "bytes 10-99/100")]), Ok(Some(0)));

@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn another_version_of_a_digest_is_the_same_and_of_a_file_is_not() {
+    fn version_changes_invalidate_files_but_not_blobs() {
         let date = Validator::Date(HeaderValue::from_static("Wed, 21 Oct 2015 07:28:00 GMT"));
         assert!(date.is_invalidated_by(&StreamError::Changed));
         assert!(!Validator::Digest.is_invalidated_by(&StreamError::Changed));

@@ -18,7 +18,7 @@ fn private() -> Kind {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_the_registry_refuses_is_refused_also_when_it_lies_here() {
+async fn cached_blobs_still_require_authorization() {
     let world = World::start(2).await;
     let registry = world.registry(private()).await;
     let bytes = content(20, 800_000);
@@ -52,7 +52,7 @@ async fn what_the_registry_refuses_is_refused_also_when_it_lies_here() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_manifest_that_names_a_layer_opens_nothing() {
+async fn a_manifest_does_not_authorize_its_layers() {
     let world = World::start(1).await;
     let registry = world.registry(private()).await;
     let bytes = content(28, 300_000);
@@ -71,7 +71,7 @@ async fn a_manifest_that_names_a_layer_opens_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_registry_of_the_attackers_own_gets_nothing() {
+async fn a_malicious_registry_cannot_unlock_cached_blobs() {
     let world = World::start(2).await;
     let registry = world.registry(private()).await;
     let liar = world
@@ -95,7 +95,7 @@ async fn a_registry_of_the_attackers_own_gets_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_registry_that_knows_a_part_gets_no_more_than_that() {
+async fn partial_content_does_not_unlock_a_blob() {
     let world = World::start(1).await;
     let registry = world.registry(private()).await;
     let liar = world.registry(Kind::default()).await;
@@ -112,7 +112,7 @@ async fn a_registry_that_knows_a_part_gets_no_more_than_that() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_liar_who_comes_first_spoils_nothing_for_others() {
+async fn a_lying_registry_cannot_poison_the_cache() {
     let world = World::start(2).await;
     let registry = world.registry(Kind::default()).await;
     let liar = world.registry(Kind::default()).await;
@@ -131,7 +131,7 @@ async fn a_liar_who_comes_first_spoils_nothing_for_others() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_host_header_does_not_say_who_allows() {
+async fn foreign_host_headers_bypass_the_cache() {
     let world = World::start(1).await;
     let registry = world.registry(Kind::default()).await;
     let bytes = content(25, 200_000);
@@ -175,7 +175,7 @@ async fn a_head_is_answered_by_the_registry_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_login_page_is_no_yes() {
+async fn a_login_page_is_not_an_authorization() {
     let world = World::start(1).await;
     let registry = world.registry(private()).await;
     let login = world

@@ -13,7 +13,7 @@ use crate::registry::{Kind, Registry, ToNodes, content};
 use crate::world::{World, collect};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_source_that_breaks_off_costs_no_client_its_answer() {
+async fn pulls_survive_broken_source_connections() {
     let world = World::start(2).await;
     let registry = world
         .registry(Kind {
@@ -31,7 +31,7 @@ async fn a_source_that_breaks_off_costs_no_client_its_answer() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_dies_under_a_pull_is_replaced_by_the_registry_within_the_answer() {
+async fn responses_fail_over_when_the_node_dies() {
     let mut world = World::start(1).await;
     let registry = world
         .registry(Kind {
@@ -59,7 +59,7 @@ async fn a_node_that_dies_under_a_pull_is_replaced_by_the_registry_within_the_an
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_registry_that_is_gone_is_no_obstacle_for_who_was_let_in() {
+async fn authorized_clients_survive_a_registry_outage() {
     let world = World::start(1).await;
     let registry = world.registry(Kind::default()).await;
     let bytes = content(32, 900_000);
@@ -78,7 +78,7 @@ async fn a_registry_that_is_gone_is_no_obstacle_for_who_was_let_in() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_corrupt_source_is_never_taken_for_the_blob() {
+async fn corrupt_blobs_are_not_cached() {
     let world = World::start(1).await;
     let registry = world.registry(Kind::default()).await;
     let bytes = content(33, 700_000);
@@ -156,7 +156,7 @@ async fn rest(mut answer: reqwest::Response, seen: &mut Vec<u8>) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_file_goes_on_from_the_source_that_still_gives_it_its_date() {
+async fn files_fail_over_when_the_date_matches() {
     let world = short_timeout_world().await;
     let registry = stalling_registry(&world, Some(DATE)).await;
     let bytes = content(34, 2_000_000);
@@ -168,7 +168,7 @@ async fn a_file_goes_on_from_the_source_that_still_gives_it_its_date() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_file_that_changed_while_the_node_stood_still_is_not_two_versions() {
+async fn failover_never_mixes_versions() {
     let world = short_timeout_world().await;
     let registry = stalling_registry(&world, Some(DATE)).await;
     let bytes = content(35, 2_000_000);
@@ -185,7 +185,7 @@ async fn a_file_that_changed_while_the_node_stood_still_is_not_two_versions() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_goes_on_need_not_wait_for_a_registry_that_says_nothing() {
+async fn a_recovered_node_overtakes_a_silent_registry() {
     let world = short_timeout_world().await;
     let registry = stalling_registry(&world, None).await;
     let bytes = content(37, 2_000_000);
@@ -203,7 +203,7 @@ async fn a_node_that_goes_on_need_not_wait_for_a_registry_that_says_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_registry_gave_at_the_end_the_node_still_fetches_and_checks() {
+async fn the_node_completes_its_download_after_failover() {
     let world = short_timeout_world().await;
     let registry = stalling_registry(&world, None).await;
     let bytes = content(40, 2_000_000);
@@ -224,7 +224,7 @@ async fn what_a_registry_gave_at_the_end_the_node_still_fetches_and_checks() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_registry_that_says_nothing_keeps_nobody_waiting() {
+async fn unanswered_requests_do_not_block_other_clients() {
     let rule = "/shared$".parse().unwrap();
     let world = World::start_with(1, |config| {
         config.rules = vec![Clone::clone(&rule)];
@@ -263,7 +263,7 @@ async fn a_registry_that_says_nothing_keeps_nobody_waiting() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_registry_that_thinks_is_asked_once() {
+async fn slow_requests_are_not_retried() {
     let world = World::start(1).await;
     let registry = world
         .registry(Kind {
@@ -342,7 +342,7 @@ async fn slow_to_nodes(world: &World, resource: Resource, bytes: &Bytes) -> (Reg
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_is_late_goes_on_behind_what_the_registry_gave_first() {
+async fn a_late_node_takes_over_the_response() {
     for resource in [Resource::File, Resource::Blob, Resource::ListedBlob] {
         // The node has this long to start once the registry responds.
         let world = world_with_stall_timeout(3 * SHORT).await;
@@ -362,7 +362,7 @@ async fn a_node_that_is_late_goes_on_behind_what_the_registry_gave_first() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_rest_of_what_a_node_never_begins_is_one_question_to_the_registry() {
+async fn unstarted_downloads_fail_over_in_two_requests() {
     let world = short_timeout_world().await;
     let bytes = content(47, 40_000_000);
     let (registry, url) = slow_to_nodes(&world, Resource::File, &bytes).await;
@@ -374,7 +374,7 @@ async fn the_rest_of_what_a_node_never_begins_is_one_question_to_the_registry() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_registry_has_replaced_while_the_node_was_late_comes_from_it_whole() {
+async fn files_replaced_before_failover_are_relayed_whole() {
     let world = short_timeout_world().await;
     let (registry, url) = slow_to_nodes(&world, Resource::File, &content(44, 2_000_000)).await;
     let newer = content(45, 3_000_000);
@@ -393,7 +393,7 @@ async fn what_a_registry_has_replaced_while_the_node_was_late_comes_from_it_whol
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_registry_that_refuses_what_it_allowed_while_the_node_was_late_says_so_itself() {
+async fn refusals_before_failover_reach_the_client() {
     let world = short_timeout_world().await;
     let bytes = content(46, 2_000_000);
     let (registry, url) = slow_to_nodes(&world, Resource::Blob, &bytes).await;
@@ -410,7 +410,7 @@ async fn a_registry_that_refuses_what_it_allowed_while_the_node_was_late_says_so
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_whose_source_failed_goes_on_once_it_fares_better() {
+async fn the_node_resumes_when_its_source_recovers() {
     let rule = "/shared$".parse().unwrap();
     let world = World::start_with(1, |config| config.rules = vec![Clone::clone(&rule)]).await;
     let kind = Kind {
@@ -435,7 +435,7 @@ async fn a_node_whose_source_failed_goes_on_once_it_fares_better() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_late_node_that_has_another_version_is_left_alone() {
+async fn late_nodes_with_another_version_are_ignored() {
     let world = short_timeout_world().await;
     let bytes = content(43, 20_000_000);
     let (registry, url) = slow_to_nodes(&world, Resource::File, &bytes).await;

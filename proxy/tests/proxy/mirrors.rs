@@ -46,7 +46,7 @@ async fn docker_finds_the_configured_registry_behind_the_mirror() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn containerd_names_the_registry_and_shares_with_the_proxys_clients() {
+async fn mirror_and_proxy_clients_share_blobs() {
     let world = World::start(1).await;
     let registry = world
         .registry(Kind {
@@ -71,7 +71,7 @@ async fn containerd_names_the_registry_and_shares_with_the_proxys_clients() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_registry_that_is_not_there_makes_the_client_look_elsewhere() {
+async fn the_mirror_returns_503_for_unreachable_registries() {
     let world = World::start(1).await;
     let base = format!("http://{}", world.host(0).addr());
     let gone = client().get(format!("{base}/v2/a/manifests/latest?ns=127.0.0.1:1"));

@@ -32,7 +32,7 @@ async fn talk(addr: std::net::SocketAddr, text: &str) -> (TcpStream, String) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_host_that_is_no_registry_shows_its_own_certificate() {
+async fn non_registry_hosts_are_not_intercepted() {
     let world = World::start(1).await;
     let site = world
         .registry(Kind {
@@ -53,7 +53,7 @@ async fn a_host_that_is_no_registry_shows_its_own_certificate() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_registry_that_wants_certificates_is_let_through() {
+async fn registries_requesting_client_certificates_are_tunnelled() {
     let world = World::start_with(1, |config| {
         // This also holds for a configured registry.
         config.registries = vec!["localhost".parse().unwrap()];
@@ -75,7 +75,7 @@ async fn a_registry_that_wants_certificates_is_let_through() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_registry_that_does_not_name_itself_is_opened() {
+async fn registries_without_the_version_header_are_intercepted() {
     let world = World::start(1).await;
     let kind = Kind {
         is_unmarked: true,
@@ -92,7 +92,7 @@ async fn a_registry_that_does_not_name_itself_is_opened() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_that_does_not_trust_the_proxy_is_let_through_the_next_time() {
+async fn certificate_rejection_switches_the_host_to_tunnelling() {
     let world = World::start(1).await;
     let registry = world.registry(Kind::default()).await;
     let untrusting_client = world.host(0).untrusting_client(&world.public_ca);
@@ -110,7 +110,7 @@ async fn a_client_that_does_not_trust_the_proxy_is_let_through_the_next_time() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_upstream_that_is_not_there_is_named_in_the_reason() {
+async fn the_reason_phrase_names_an_unreachable_upstream() {
     let world = World::start(1).await;
     let text = "CONNECT 127.0.0.1:1 HTTP/1.1\r\nHost: 127.0.0.1:1\r\n\r\n";
     let (_, answer) = talk(world.host(0).addr(), text).await;
@@ -123,7 +123,7 @@ async fn an_upstream_that_is_not_there_is_named_in_the_reason() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_tunnel_to_what_speaks_no_tls_carries_bytes_and_passes_an_end_on() {
+async fn plain_tunnels_forward_bytes_and_half_closes() {
     let world = World::start(1).await;
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let target = listener.local_addr().unwrap();
@@ -152,7 +152,7 @@ async fn a_tunnel_to_what_speaks_no_tls_carries_bytes_and_passes_an_end_on() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nonsense_is_answered_or_cut_off() {
+async fn invalid_requests_get_client_errors() {
     let world = World::start(1).await;
     let addr = world.host(0).addr();
     for (text, status) in [
@@ -173,7 +173,7 @@ async fn nonsense_is_answered_or_cut_off() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_request_that_would_come_back_here_is_refused() {
+async fn proxy_loops_are_refused() {
     let world = World::start(1).await;
     let addr = world.host(0).addr();
     let text = format!("CONNECT {addr} HTTP/1.1\r\nHost: {addr}\r\n\r\n");
@@ -213,7 +213,7 @@ async fn a_push_is_streamed_chunk_by_chunk() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn plain_http_is_forwarded_and_its_blobs_are_shared() {
+async fn blobs_over_plain_http_are_shared() {
     let world = World::start(2).await;
     let registry = world
         .registry(Kind {
@@ -231,7 +231,7 @@ async fn plain_http_is_forwarded_and_its_blobs_are_shared() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn equal_token_requests_at_the_same_time_are_one_and_none_is_kept() {
+async fn token_requests_are_coalesced_but_not_cached() {
     let world = World::start(1).await;
     let registry = world.registry(Kind::default()).await;
     registry.configure(|kind| {
@@ -281,7 +281,7 @@ async fn another_protocol_passes_through_an_opened_connection() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn other_files_are_shared_where_a_rule_names_them() {
+async fn files_matching_a_rule_are_shared() {
     let rule = "^http://127\\.0\\.0\\.1(:\\d+)?/v2/a/blobs/shared"
         .parse()
         .unwrap();
@@ -328,7 +328,7 @@ async fn is_ended(addr: std::net::SocketAddr, bytes: &[u8]) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_that_asks_nothing_gives_its_place_back() {
+async fn connections_without_a_request_time_out() {
     let world = World::start_with(1, |config| {
         config.timeouts.head = Duration::from_secs(1);
     })
@@ -342,7 +342,7 @@ async fn a_client_that_asks_nothing_gives_its_place_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_of_http_2_that_is_gone_gives_its_place_back() {
+async fn unresponsive_http2_clients_are_disconnected() {
     let world = World::start_with(1, |config| {
         config.timeouts.ping = Duration::from_secs(1);
     })
@@ -351,7 +351,7 @@ async fn a_client_of_http_2_that_is_gone_gives_its_place_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_tunnel_takes_a_place_whatever_it_began_as() {
+async fn upgraded_connections_count_toward_the_limit() {
     let world = World::start_with(1, |config| config.max_connections = 2).await;
     let registry = world
         .registry(Kind {

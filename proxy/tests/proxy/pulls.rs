@@ -75,7 +75,7 @@ async fn a_redirecting_registry_is_followed_without_its_credentials() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn parts_are_given_as_they_are_asked_for() {
+async fn range_requests_return_the_requested_bytes() {
     let world = World::start(1).await;
     let registry = world.registry(Kind::default()).await;
     let bytes = content(4, 1_000_000);
@@ -105,7 +105,7 @@ async fn parts_are_given_as_they_are_asked_for() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn simultaneous_pulls_ask_the_registry_once_for_each_credential_and_blob() {
+async fn concurrent_pulls_share_one_authorization_check() {
     let world = World::start(1).await;
     let registry = world
         .registry(Kind {
@@ -158,7 +158,7 @@ async fn a_blob_with_a_query_is_shared() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_layer_comes_from_a_registry_that_gives_no_parts() {
+async fn pulls_work_without_range_support() {
     let world = World::start(1).await;
     let kind = Kind {
         refuses_parts: true,
@@ -172,7 +172,7 @@ async fn a_layer_comes_from_a_registry_that_gives_no_parts() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_second_registry_with_the_same_blob_shows_that_it_has_it_and_sends_no_copy() {
+async fn a_second_registry_only_proves_its_content() {
     let world = World::start(2).await;
     let (one, two) = (
         world.registry(Kind::default()).await,
@@ -192,7 +192,7 @@ async fn a_second_registry_with_the_same_blob_shows_that_it_has_it_and_sends_no_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_that_leaves_and_comes_again_gets_the_rest() {
+async fn clients_can_resume_an_interrupted_pull() {
     let world = World::start(1).await;
     let registry = world
         .registry(Kind {

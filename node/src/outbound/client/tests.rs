@@ -80,7 +80,7 @@ fn client() -> HttpClient {
 }
 
 #[tokio::test]
-async fn a_living_connection_is_used_again() {
+async fn open_connections_are_reused() {
     let server = Server::start(Then::Serve).await;
     let client = client();
     for _ in 0..5 {
@@ -93,7 +93,7 @@ async fn a_living_connection_is_used_again() {
 }
 
 #[tokio::test]
-async fn a_request_on_a_dead_connection_begins_again() {
+async fn requests_on_dead_connections_are_retried() {
     for then in [Then::Close, Then::Reset] {
         let server = Server::start(then).await;
         let client = client();
@@ -104,7 +104,7 @@ async fn a_request_on_a_dead_connection_begins_again() {
 }
 
 #[tokio::test]
-async fn what_the_server_may_have_done_is_not_repeated() {
+async fn a_sent_post_is_not_retried() {
     let server = Server::start(Then::Reset).await;
     let client = client();
     server.ask(&client, Method::POST).await.unwrap();
@@ -118,7 +118,7 @@ async fn what_the_server_may_have_done_is_not_repeated() {
 }
 
 #[tokio::test]
-async fn a_proxy_is_told_the_whole_url() {
+async fn upstream_proxies_get_absolute_urls() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let proxy = format!("http://user:pass@{}", listener.local_addr().unwrap());
     let served = tokio::spawn(async move {

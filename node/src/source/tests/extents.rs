@@ -8,7 +8,7 @@ use crate::ambient::Clock;
 use crate::limits::ByteRate;
 
 #[tokio::test]
-async fn the_first_get_is_the_probe_and_brings_the_first_piece() {
+async fn the_probe_fetches_the_first_piece() {
     let body = content(5 << 20);
     let copy = body.clone();
     let server = Server::start(move |request| good(request, &copy, "\"v1\"")).await;
@@ -55,7 +55,7 @@ async fn a_source_without_ranges_streams_the_whole() {
 }
 
 #[tokio::test]
-async fn a_source_without_a_strong_validator_is_read_once_in_two_answers_that_overlap() {
+async fn weak_validators_cause_two_overlapping_reads() {
     let body = content(5 << 20);
     for etag in ["W/\"v1\"", ""] {
         let copy = body.clone();
@@ -71,7 +71,7 @@ async fn a_source_without_a_strong_validator_is_read_once_in_two_answers_that_ov
 }
 
 #[tokio::test]
-async fn two_answers_that_say_different_things_are_not_put_together() {
+async fn responses_with_different_headers_are_not_combined() {
     let (body, turn) = (content(5 << 20), AtomicU32::new(0));
     let copy = body.clone();
     let server = Server::start(move |request| {
@@ -87,7 +87,7 @@ async fn two_answers_that_say_different_things_are_not_put_together() {
 }
 
 #[tokio::test]
-async fn two_answers_that_do_not_overlap_are_void_and_next_time_one_brings_all() {
+async fn overlap_mismatch_falls_back_to_one_response() {
     let (old, turn) = (content(5 << 20), AtomicU32::new(0));
     let mut new = old.clone();
     new[4_128_800] ^= 1;
@@ -108,7 +108,7 @@ async fn two_answers_that_do_not_overlap_are_void_and_next_time_one_brings_all()
 }
 
 #[tokio::test]
-async fn a_body_without_a_length_ends_where_it_ends() {
+async fn bodies_of_unknown_length_are_read_completely() {
     let server = Server::start(|_| {
         let chunks = b"3\r\nabc\r\n2\r\nde\r\n0\r\n\r\n".to_vec();
         vec![
@@ -140,7 +140,7 @@ async fn an_empty_file_is_empty_in_either_form() {
 }
 
 #[tokio::test]
-async fn a_part_of_unknown_total_is_asked_for_again_as_a_whole() {
+async fn unknown_total_falls_back_to_plain_get() {
     let server = Server::start(|request| {
         if request.contains("range:") {
             answer(206, &["Content-Range: bytes 0-3/*"], b"abcd")
@@ -157,7 +157,7 @@ async fn a_part_of_unknown_total_is_asked_for_again_as_a_whole() {
 }
 
 #[tokio::test]
-async fn a_run_of_blocks_is_read_exactly_and_only_of_its_version() {
+async fn block_reads_match_their_range_and_version() {
     let body = content(1 << 19);
     let copy = body.clone();
     let server = Server::start(move |request| good(request, &copy, "\"v1\"")).await;
@@ -180,7 +180,7 @@ async fn a_run_of_blocks_is_read_exactly_and_only_of_its_version() {
 }
 
 #[tokio::test]
-async fn a_source_that_ignores_conditions_is_caught_by_what_it_says() {
+async fn changes_are_detected_despite_ignored_preconditions() {
     let other_tag = |_: &str| {
         answer(
             206,
@@ -210,7 +210,7 @@ async fn a_source_that_ignores_conditions_is_caught_by_what_it_says() {
 }
 
 #[tokio::test]
-async fn a_source_without_ranges_is_skipped_through_to_the_run() {
+async fn leading_bytes_are_skipped_without_range_support() {
     let body = content(1 << 19);
     for ranges in [false, true] {
         let copy = body.clone();
@@ -249,7 +249,7 @@ async fn a_version_is_confirmed_without_a_body() {
 }
 
 #[tokio::test]
-async fn a_date_alone_confirms_nothing_to_a_caller_with_credentials_without_date_and_length() {
+async fn credentialed_validation_compares_date_and_length() {
     const DATES: [&str; 2] = [
         "Last-Modified: Wed, 21 Oct 2015 07:28:00 GMT",
         "Date: Thu, 22 Oct 2015 07:28:00 GMT",
@@ -295,7 +295,7 @@ async fn a_date_alone_confirms_nothing_to_a_caller_with_credentials_without_date
 }
 
 #[tokio::test]
-async fn a_slow_receiver_or_limit_is_not_held_against_the_source() {
+async fn backpressure_does_not_trigger_source_timeouts() {
     let server = Server::start(|request| good(request, &content(300_000), "\"v\"")).await;
     let mut asked = request(server.url("/"), Extent::Probe);
     asked.limits = vec![Limiter::new(ByteRate::per_sec(

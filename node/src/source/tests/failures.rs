@@ -6,7 +6,7 @@ use super::*;
 use crate::outbound::TrustError;
 
 #[tokio::test]
-async fn each_status_means_what_the_tracker_needs_to_know() {
+async fn statuses_map_to_source_failures() {
     let cases: [(u16, &[&str], SourceFailure); 9] = [
         (401, &[], SourceFailure::Refused { status: 401 }),
         (403, &[], SourceFailure::Refused { status: 403 }),
@@ -56,7 +56,7 @@ async fn each_status_means_what_the_tracker_needs_to_know() {
 }
 
 #[tokio::test]
-async fn redirects_are_followed_without_taking_headers_to_another_origin() {
+async fn cross_origin_redirects_drop_private_headers() {
     let target = Server::start(|request| good(request, b"there", "\"t\"")).await;
     let elsewhere = format!("Location: {}", target.url("/final"));
     let server = Server::start(move |request| {
@@ -94,7 +94,7 @@ async fn redirects_are_followed_without_taking_headers_to_another_origin() {
 }
 
 #[tokio::test]
-async fn redirects_in_a_circle_and_to_nowhere_are_final() {
+async fn redirect_loops_and_invalid_targets_are_final() {
     let circle = Server::start(|request| {
         let next = if request.starts_with("get /a ") {
             "/b"
@@ -133,7 +133,7 @@ async fn redirects_in_a_circle_and_to_nowhere_are_final() {
 }
 
 #[tokio::test]
-async fn an_early_end_and_a_stall_are_worth_another_try() {
+async fn truncation_and_stalls_are_transient() {
     let early = Server::start(|_| {
         vec![
             Step::Send(head(200, &["Content-Length: 100"])),
@@ -172,7 +172,7 @@ async fn an_early_end_and_a_stall_are_worth_another_try() {
 }
 
 #[tokio::test]
-async fn bytes_that_come_slowly_come() {
+async fn slow_sources_succeed_and_silent_ones_fail() {
     let trickle = Server::start(|_| {
         let mut steps = vec![Step::Send(head(200, &["Content-Length: 1000"]))];
         steps.extend((0..10).flat_map(|_| {
@@ -196,7 +196,7 @@ async fn bytes_that_come_slowly_come() {
 }
 
 #[tokio::test]
-async fn nobody_there_is_told_with_the_host_and_without_the_query() {
+async fn connect_errors_name_the_host_without_secrets() {
     let closed = std::net::TcpListener::bind("127.0.0.1:0")
         .unwrap()
         .local_addr()
@@ -213,7 +213,7 @@ async fn nobody_there_is_told_with_the_host_and_without_the_query() {
 }
 
 #[tokio::test]
-async fn nonsense_is_final() {
+async fn invalid_responses_are_final() {
     let other_range =
         Server::start(|_| answer(206, &["Content-Range: bytes 7-9/10"], b"abc")).await;
     assert!(matches!(
@@ -267,7 +267,7 @@ fn secure_server(answer: &'static [u8]) -> (u16, Vec<u8>) {
 }
 
 #[tokio::test]
-async fn a_body_may_be_cut_short_where_nothing_tells_its_end() {
+async fn unframed_tls_bodies_require_close_notify() {
     let (port, pem) = secure_server(b"HTTP/1.1 200 OK\r\n\r\nsecret");
     let url = format!("https://localhost:{port}/").parse().unwrap();
     let mut asked = request(url, Extent::Probe);
@@ -280,7 +280,7 @@ async fn a_body_may_be_cut_short_where_nothing_tells_its_end() {
 }
 
 #[tokio::test]
-async fn a_certificate_must_be_trusted_and_cacert_is_how() {
+async fn untrusted_certificates_require_cacert() {
     let (port, pem) = secure_server(b"HTTP/1.1 200 OK\r\nContent-Length: 6\r\n\r\nsecret");
     let url: Url = format!("https://localhost:{port}/").parse().unwrap();
     let outcome = probe(url.clone()).await;

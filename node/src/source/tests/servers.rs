@@ -104,7 +104,7 @@ async fn a_server_that_refuses_ranges_is_asked_without() {
 }
 
 #[tokio::test]
-async fn a_busy_server_is_not_asked_again_at_once() {
+async fn busy_servers_are_not_retried_immediately() {
     let server = Server::start(|_| status(503, &["Retry-After: 1"])).await;
     let outcome = probe(server.url("/")).await;
     assert!(matches!(outcome.failure(), SourceFailure::Busy { .. }));
@@ -112,7 +112,7 @@ async fn a_busy_server_is_not_asked_again_at_once() {
 }
 
 #[tokio::test]
-async fn a_server_that_fails_its_own_tag_is_asked_without_condition() {
+async fn broken_preconditions_fall_back_to_unconditional_ranges() {
     let body = content(9 << 20);
     // A 412 may come from another backend, so it is retried a few times.
     for (code, refused) in [(412, 3), (500, 1), (400, 1)] {
@@ -135,7 +135,7 @@ async fn a_server_that_fails_its_own_tag_is_asked_without_condition() {
 }
 
 #[tokio::test]
-async fn a_mirror_that_gave_the_version_is_gone_on_with() {
+async fn the_redirect_target_is_reused() {
     let (body, turn) = (content(9 << 20), AtomicUsize::new(0));
     let copy = body.clone();
     let server = Server::start(move |request| {
@@ -179,7 +179,7 @@ async fn a_mirror_that_went_away_is_replaced() {
 }
 
 #[tokio::test]
-async fn a_tag_of_each_server_behind_one_name_is_looked_for() {
+async fn reads_retry_until_the_backend_etag_matches() {
     let (body, turn) = (content(9 << 20), AtomicUsize::new(0));
     let copy = body.clone();
     let server = Server::start(move |request| {
@@ -196,7 +196,7 @@ async fn a_tag_of_each_server_behind_one_name_is_looked_for() {
 }
 
 #[tokio::test]
-async fn a_tag_of_each_answer_makes_one_answer_bring_all() {
+async fn unstable_etags_fall_back_to_one_response() {
     let (body, turn) = (content(9 << 20), AtomicUsize::new(0));
     let copy = body.clone();
     let server = Server::start(move |request| {
@@ -222,7 +222,7 @@ async fn a_tag_of_each_answer_makes_one_answer_bring_all() {
 }
 
 #[tokio::test]
-async fn an_answer_with_more_or_less_than_the_range_is_used() {
+async fn larger_and_smaller_ranges_are_accepted() {
     let body = content(1 << 20);
     let copy = body.clone();
     let more = Server::start(move |_| {
@@ -243,7 +243,7 @@ async fn an_answer_with_more_or_less_than_the_range_is_used() {
 }
 
 #[tokio::test]
-async fn a_read_begins_in_the_middle_of_a_block() {
+async fn reads_can_start_inside_a_block() {
     let body = content(1 << 20);
     let copy = body.clone();
     let server = Server::start(move |request| good(request, &copy, "\"v1\"")).await;
@@ -271,7 +271,7 @@ async fn a_length_beside_chunks_means_nothing() {
 }
 
 #[tokio::test]
-async fn a_plain_answer_that_calls_itself_a_part_is_understood() {
+async fn plain_gets_accept_status_206() {
     let all: &[&[&str]] = &[
         &["Content-Range: bytes 0-5/6"],
         &["Content-Range: bytes 0-5/*"],
@@ -299,7 +299,7 @@ async fn a_plain_answer_that_calls_itself_a_part_is_understood() {
 }
 
 #[tokio::test]
-async fn a_way_with_cookies_and_plain_letters_is_followed() {
+async fn redirects_support_cookies_and_non_ascii_locations() {
     let server = Server::start(|request| {
         if !request.contains("cookie: ok=1") {
             return status(302, &["Set-Cookie: ok=1; Path=/", "Location: /"]);
