@@ -76,7 +76,7 @@ pub(crate) async fn ask(
         }
         (Ok(last), _) => interpret(shared, key, last).await,
         (Err(error), Some(length)) => {
-            debug!(host = %origin.authority, %error, "the registry is down; an earlier yes counts on");
+            debug!(host = %origin.authority, %error, "the registry is down; using a cached authorization");
             Verdict::Allowed { length }
         }
         // A slow registry may still answer the original request. The client would wait without a proxy too.

@@ -55,13 +55,13 @@ pub(crate) async fn serve(
     let started = match open(shared, get.clone(), wanted).await {
         Ok(started) => started,
         Err(error) => {
-            debug!(%digest, %error, "the node does not have it; passed on");
+            debug!(%digest, %error, "the node cannot serve the blob; relaying the request");
             shared.stats.fallbacks.add(1);
             return relay::relay(shared, origin, request).await;
         }
     };
     if started.length.is_some_and(|found| found != length) {
-        debug!(%digest, "the registry said yes to something else; passed on");
+        debug!(%digest, "the registry authorized a blob of another length; relaying the request");
         shared.authorizations.remove(key);
         shared.stats.fallbacks.add(1);
         return relay::relay(shared, origin, request).await;

@@ -46,7 +46,7 @@ pub enum CaError {
         source: io::Error,
     },
     /// The key is accessible to users other than its owner.
-    #[error("{0} may be read by others; whoever has it can stand in for any host: make a new one")]
+    #[error("{0} may be read by others; the key can impersonate any host, so create a new one")]
     Open(PathBuf),
     /// A file has invalid content.
     #[error("{path} is damaged: {why}")]
@@ -114,7 +114,7 @@ impl Ca {
         if !der.windows(spki.len()).any(|window| window == spki) {
             return Err(damaged(
                 &path,
-                "it is not that of the key beside it".to_owned(),
+                "it does not match the private key".to_owned(),
             ));
         }
         Ok(Some(Self {

@@ -104,7 +104,7 @@ pub struct Rule(Regex);
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ParseRuleError {
     /// The text is not a regular expression.
-    #[error("`{0}` is no regular expression")]
+    #[error("`{0}` is not a valid regular expression")]
     Regex(String),
     /// The text exceeds the length limit.
     #[error("a rule may have at most {MAX_RULE_BYTES} bytes")]

@@ -107,14 +107,14 @@ async fn should_intercept(shared: &Shared, target: &Authority) -> Result<bool, U
         Ok(()) => hosts.record_handshake(target.clone()),
         Err(error) if error.is_tls() => {
             if verdict.is_some() {
-                warn!(host = %target, %error, "passed on unopened; if it is to be trusted, name its certificate with --cacert");
+                warn!(host = %target, %error, "tunnelling without interception; to trust the host, pass its certificate with --cacert");
             } else {
                 hosts.set_verdict(target.clone(), Verdict::Unclear);
             }
             return Ok(false);
         }
         Err(error @ UpstreamError::Http(HttpError::WantsCertificate(_))) => {
-            info!(host = %target, %error, "passed on unopened: only its client can show one");
+            info!(host = %target, %error, "tunnelling without interception, so that clients can present certificates");
             hosts.reject(target.clone());
             return Ok(false);
         }
@@ -153,7 +153,7 @@ async fn intercept(shared: &Arc<Shared>, target: Authority, leaves: &LeafCache, 
             serve_intercepted(shared, origin, TokioIo::new(stream)).await;
         }
         Ok(Err(error)) if is_distrust(&error) => {
-            warn!(host = %target, "a client does not trust this proxy's certificate; the host is let through unopened for a while");
+            warn!(host = %target, "a client does not trust this proxy's certificate; tunnelling to this host temporarily");
             shared.stats.rejected.add(1);
             shared.hosts.reject(target);
         }

@@ -98,7 +98,7 @@ pub(crate) async fn serve(
     let started = match open(shared, get.clone(), wanted).await {
         Ok(started) => started,
         Err(error) => {
-            debug!(host = %origin.authority, %error, "the node does not have a file; passed on");
+            debug!(host = %origin.authority, %error, "the node cannot serve the file; relaying the request");
             shared.stats.fallbacks.add(1);
             return relay::relay(shared, origin, request).await;
         }

@@ -51,7 +51,7 @@ pub(crate) async fn serve(shared: &Arc<Shared>, mut request: Request<Body>) -> R
         format!("{}?{query}", uri.path())
     };
     let Ok(path) = path.parse::<Uri>() else {
-        return error_response::error(StatusCode::BAD_REQUEST, "the path makes no sense");
+        return error_response::error(StatusCode::BAD_REQUEST, "the path is invalid");
     };
     *request.uri_mut() = path;
     request.headers_mut().remove(HOST);

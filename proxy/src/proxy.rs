@@ -106,11 +106,11 @@ impl Proxy {
         shared.node.show_metrics(move || stats.rows());
         if shared.leaves().is_none() {
             info!(
-                "no certificate authority yet (dfnode ca install): TLS connections pass unopened, mirror mode works"
+                "no certificate authority yet (dfnode ca install): TLS connections are tunnelled, mirror mode works"
             );
         }
         if !listen.ip().is_loopback() {
-            warn!(%listen, "whoever reaches this address can use this host's network through the proxy");
+            warn!(%listen, "anyone who can reach this address can use this host's network through the proxy");
         }
         tokio::spawn(accept(Arc::clone(&shared), listener));
         Ok(Self {
@@ -160,7 +160,7 @@ async fn accept(shared: Arc<Shared>, listener: TcpListener) {
                 });
             }
             Err(error) => {
-                warn!(%error, "cannot take a connection to the proxy");
+                warn!(%error, "cannot accept a connection to the proxy");
                 sleep(ACCEPT_PAUSE).await;
             }
         }

@@ -62,7 +62,7 @@ pub(crate) async fn send(
         match relay::ask(shared, &origin, copy(&request)).await {
             Ok(next) => answer = next,
             Err(error) => {
-                debug!(host = %origin.authority, %error, "where an upstream sends cannot be asked");
+                debug!(host = %origin.authority, %error, "cannot follow a redirect");
                 return Ok(FinalResponse {
                     answer,
                     was_redirected,

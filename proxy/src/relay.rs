@@ -61,7 +61,7 @@ pub(crate) async fn send(
     let (mut parts, request_body) = request.into_parts();
     let path = parts.uri.path_and_query().map_or("/", |path| path.as_str());
     let uri = origin.uri(path);
-    parts.uri = uri.ok_or_else(|| UpstreamError::Broken("the path makes no sense".to_owned()))?;
+    parts.uri = uri.ok_or_else(|| UpstreamError::Broken("the path is invalid".to_owned()))?;
     parts.version = Version::HTTP_11;
     strip(&mut parts.headers);
     if let Some(protocol) = upgrade {

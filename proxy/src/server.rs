@@ -43,7 +43,7 @@ where
     match timeout(timeouts.head, connection.as_mut()).await {
         Ok(ended) => ended,
         Err(_) if has_asked.load(Ordering::Relaxed) => connection.await,
-        Err(_) => Err("nothing was asked on it".into()),
+        Err(_) => Err("no request arrived in time".into()),
     }
 }
 

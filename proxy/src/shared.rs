@@ -143,7 +143,9 @@ impl Shared {
             certificates.looked = Instant::now();
             match Ca::load(&certificates.data) {
                 Ok(Some(ca)) => {
-                    info!("found a certificate authority: registries' TLS connections are opened");
+                    info!(
+                        "found a certificate authority: registries' TLS connections are intercepted"
+                    );
                     let leaves = LeafCache::new(ca, Arc::clone(&certificates.provider));
                     certificates.leaves = Some(Arc::new(leaves));
                 }

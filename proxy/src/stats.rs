@@ -48,17 +48,17 @@ impl Stats {
             ),
             (
                 "proxy_connections_refused",
-                "Of those, the ones for which there was no room",
+                "Connections refused at the connection limit",
                 self.refused.get(),
             ),
             (
                 "proxy_tunnels",
-                "TLS connections let through untouched",
+                "TLS connections tunnelled without interception",
                 self.tunnels.get(),
             ),
             (
                 "proxy_intercepted",
-                "TLS connections opened to share what they carry",
+                "TLS connections intercepted",
                 self.opened.get(),
             ),
             (
@@ -78,32 +78,32 @@ impl Stats {
             ),
             (
                 "proxy_shared",
-                "Answers that came from the node",
+                "Responses served by the node",
                 self.blobs.get(),
             ),
             (
                 "proxy_shared_bytes",
-                "Bytes of those answers that came from the node",
+                "Response bytes served by the node",
                 self.blob_bytes.get(),
             ),
             (
                 "proxy_fallbacks",
-                "Answers that the upstream had to give, in whole or from some byte on",
+                "Responses that fell back to the upstream, in whole or in part",
                 self.fallbacks.get(),
             ),
             (
                 "proxy_fallback_bytes",
-                "Bytes that came from an upstream within such answers",
+                "Bytes read from upstreams during failover",
                 self.fallback_bytes.get(),
             ),
             (
                 "proxy_authorisations",
-                "Questions to registries whether a client may have a blob",
+                "Authorization checks sent to upstreams",
                 self.authorisations.get(),
             ),
             (
                 "proxy_refusals",
-                "Of those, the ones answered with no",
+                "Authorization checks that were refused",
                 self.refusals.get(),
             ),
             (

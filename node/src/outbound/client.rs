@@ -40,7 +40,7 @@ pub type Body = UnsyncBoxBody<Bytes, BodyError>;
 #[derive(Debug, thiserror::Error)]
 pub enum HttpError {
     /// The request's URI is not an absolute http or https URI.
-    #[error("the request names no host that can be asked")]
+    #[error("the request has no valid http or https host")]
     NoHost,
     /// Connecting failed.
     #[error(transparent)]

@@ -65,7 +65,7 @@ pub enum DialError {
     #[error("{0} leads back to this proxy")]
     Loop(String),
     /// The upstream proxy did not open a tunnel to the host.
-    #[error("the proxy on the way to {0} says: {1}")]
+    #[error("the upstream proxy did not connect to {0}: {1}")]
     Proxy(String, String),
 }
 

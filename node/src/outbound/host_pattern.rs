@@ -17,7 +17,9 @@ pub struct HostPattern {
 
 /// The text is not a valid host pattern.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("`{0}` is no host; write for example registry.example, registry.example:5000 or .example")]
+#[error(
+    "`{0}` is not a valid host; use for example registry.example, registry.example:5000 or .example"
+)]
 pub struct ParseHostError(String);
 
 impl HostPattern {

@@ -62,7 +62,7 @@ impl HttpProxy {
             let byte = stream.read_u8().await;
             reply.push(byte.map_err(|error| error.to_string())?);
             if reply.len() > MAX_REPLY_BYTES {
-                return Err("more than an answer".to_owned());
+                return Err("response head too large".to_owned());
             }
         }
         let line = reply.split(|byte| *byte == b'\r').next();

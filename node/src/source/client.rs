@@ -114,7 +114,8 @@ impl Client {
     ) -> Result<Response, SourceFailure> {
         let host = host_of(url);
         let request = self.request(url, headers);
-        let request = request.ok_or_else(|| final_(format!("{host} cannot be asked for this URL")));
+        let request = request
+            .ok_or_else(|| final_(format!("cannot build a request to {host} from this URL")));
         match self.http.send(request?).await {
             Ok(answer) => Ok(answer.map(|body| body.map_err(Into::into).boxed())),
             Err(error) => Err(failure(&self.http.explain(error).await)),

@@ -67,7 +67,7 @@ pub(super) fn of_caller(headers: &[(String, String)]) -> Result<HeaderMap, Sourc
     let mut map = HeaderMap::new();
     for (name, value) in headers {
         let bad = || SourceFailure::Final {
-            what: format!("`{name}` is no valid header of a request"),
+            what: format!("`{name}` is not a valid request header"),
         };
         let parsed = HeaderName::from_bytes(name.trim().as_bytes()).map_err(|_| bad())?;
         let mut value = HeaderValue::from_str(value.trim()).map_err(|_| bad())?;

@@ -35,7 +35,7 @@ pub(super) async fn run(
     };
     let skip = range.start.checked_sub(first);
     let Some(skip) = skip.filter(|skip| *skip <= MAX_SKIPPED_BYTES) else {
-        return Err(final_(format!("{host} does not send parts")));
+        return Err(final_(format!("{host} does not support range requests")));
     };
     let whole = usize::try_from(skip + range.end - range.start).unwrap_or(usize::MAX);
     let mut bytes = BytesMut::new();

@@ -85,13 +85,12 @@ pub(super) async fn send(
                 redirect: (hops > 0).then_some(Target { url, headers }),
             });
         };
-        let next =
-            next.map_err(|()| final_(format!("{host} redirects to something that is no URL")))?;
+        let next = next.map_err(|()| final_(format!("{host} redirects to an invalid URL")))?;
         cookies.take(&url, response.headers());
         drain(response).await;
         if is_own && url.scheme() == "https" && next.scheme() == "http" {
             return Err(final_(format!(
-                "{host} redirects from https to http what has headers for it alone; it is not followed"
+                "{host} redirects from https to http; the redirect is not followed because the request has private headers"
             )));
         }
         if next.origin() != url.origin() {

@@ -143,7 +143,7 @@ impl FailoverBody {
                 self.next_of_upstream().await?
             } else {
                 let Some(node) = &mut self.node else {
-                    return Err("neither the node nor the upstream goes on".into());
+                    return Err("neither the node nor the upstream can continue".into());
                 };
                 let read = node.next().await;
                 self.handle_node_read(read)?
@@ -184,7 +184,7 @@ impl FailoverBody {
         // A version mismatch is harmless if the node has delivered nothing.
         let is_unused = self.node_bytes == 0 && matches!(error, StreamError::Changed);
         if self.source.validator.is_invalidated_by(error) && !is_unused {
-            warn!(host = %self.source.origin.authority, at, %error, "an answer is cut off: what was given cannot be continued");
+            warn!(host = %self.source.origin.authority, at, %error, "aborting a response: the bytes already sent are corrupt or outdated");
             return Err(error.to_string().into());
         }
         let node = self.node.as_ref();
@@ -198,10 +198,10 @@ impl FailoverBody {
             if is_stalled && self.stalls < MAX_STALLS {
                 return Ok(());
             }
-            warn!(host = %self.source.origin.authority, at, %error, "an answer is cut off: the upstream has another version");
-            return Err("only the node has this version, and it does not go on".into());
+            warn!(host = %self.source.origin.authority, at, %error, "aborting a response: the upstream has another version");
+            return Err("only the node has this version, and it cannot continue".into());
         }
-        info!(host = %self.source.origin.authority, at, %error, "the upstream itself goes on with an answer");
+        info!(host = %self.source.origin.authority, at, %error, "the upstream itself goes on with the response");
         self.source.shared.stats.fallbacks.add(1);
         let mut until = self.end;
         if is_stalled {
@@ -304,7 +304,7 @@ impl FailoverBody {
 
     /// Switches to a retried download.
     fn go_back_to(&mut self, node: Box<ByteStream>) {
-        info!(host = %self.source.origin.authority, at = self.at, "the node goes on with an answer");
+        info!(host = %self.source.origin.authority, at = self.at, "continuing a response from the node");
         self.node = Some(node);
         self.upstream = None;
     }
@@ -330,7 +330,7 @@ impl FailoverBody {
         if upstream.is_given_up() {
             self.node = self.node.take().or_else(|| self.trial.take());
             if self.node.is_none() || std::mem::replace(&mut self.is_last_try, true) {
-                return Err("the upstream does not go on either".into());
+                return Err("failover to the upstream failed".into());
             }
             self.return_to_node();
             return Ok(None);
@@ -373,7 +373,7 @@ impl FailoverBody {
 
     /// Switches to the node permanently, because the upstream has another version.
     fn stay_with_node(&mut self) -> Result<(), BodyError> {
-        info!(host = %self.source.origin.authority, at = self.at, "the upstream has another version, or does not say");
+        info!(host = %self.source.origin.authority, at = self.at, "the upstream has another version, or sends no validator");
         self.node = self.node.take().or_else(|| self.trial.take());
         if self.node.is_none() {
             return Err("the upstream has another version by now".into());

@@ -50,7 +50,7 @@ impl Read<'_> {
                         drain(answer.response).await;
                     }
                     Err(failure) => {
-                        debug!(%failure, "where redirects led before is no way any more");
+                        debug!(%failure, "the cached redirect target failed; retrying the original URL");
                     }
                 }
                 // Signed URLs expire and mirrors disappear. Get a new redirect from the source.
