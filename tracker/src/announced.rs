@@ -1,8 +1,8 @@
-//! Which of its files a node announces to all members by gossip.
+//! Selects the files that a node announces to all members by gossip.
 //!
-//! An announcement costs every member some packets, and gossip keeps a limited number of each node's. So a node
-//! announces the files that others most probably want from it: large ones, and of these the recent ones. Hosts that want
-//! any other file ask its coordinator.
+//! An announcement costs every member a few packets, and gossip keeps a limited number per node. A node therefore
+//! announces the files that others are most likely to want: large and recent ones. Any other file is found through its
+//! coordinator.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,12 +10,13 @@ use dfnode_gossip::Now;
 
 use crate::ids::TaskId;
 
-/// Files that one node announces at most. Gossip keeps four times as many events of one origin, withdrawn ones included.
+/// Maximum number of files that a node announces. Gossip keeps four times as many events per origin, including
+/// withdrawn ones.
 pub(crate) const MAX_ANNOUNCED: usize = 512;
-/// A file is announced if it has at least so many bytes for each member that hears of it: its download then costs those who
-/// take part ten times what the announcement costs the others.
+/// Minimum file size per cluster member for an announcement. At this size the download costs its participants ten times
+/// what the announcement costs everyone else.
 const BYTES_PER_MEMBER: u64 = 4 << 20;
-/// A file that is whole this much later counts as much as one of twice its size.
+/// A file completed this much later has the same priority as one twice its size.
 const SECONDS_PER_DOUBLING: u64 = 3600;
 
 /// The files that this node announces.
@@ -28,16 +29,16 @@ pub(crate) struct Announced {
 /// Whether a file is announced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Admission {
-    /// It is not worth it.
+    /// The file's priority is too low.
     Refused,
-    /// It is.
+    /// The file is announced.
     Admitted,
-    /// It is, in the place of another.
+    /// The file is announced and evicts the given one.
     Instead(TaskId),
 }
 
 impl Announced {
-    /// Takes up a file of so many bytes that is whole since then, to be announced to so many members.
+    /// Decides whether to announce a file of size `bytes`, completed at `whole_since`, to `members` members.
     pub(crate) fn admit(
         &mut self,
         whole_since: Now,
@@ -45,7 +46,7 @@ impl Announced {
         bytes: u64,
         members: usize,
     ) -> Admission {
-        // Whoever is alone now has company later.
+        // Count at least one member, because others may join later.
         if bytes < (members.max(1) as u64).saturating_mul(BYTES_PER_MEMBER) {
             return Admission::Refused;
         }
@@ -54,7 +55,7 @@ impl Announced {
         let is_full = self.worth.len() >= MAX_ANNOUNCED && !self.worth.contains_key(&task);
         let mut admission = Admission::Admitted;
         if is_full && let Some((lowest, other)) = self.by_worth.first().copied() {
-            // Each exchange costs two announcements, so a little more is not enough.
+            // A replacement costs two announcements, so require a clear margin.
             if worth < lowest + SECONDS_PER_DOUBLING {
                 return Admission::Refused;
             }
@@ -67,7 +68,7 @@ impl Announced {
         admission
     }
 
-    /// Whether the file was announced; it is no more.
+    /// Removes the file. Returns whether it was announced.
     pub(crate) fn remove(&mut self, task: &TaskId) -> bool {
         let worth = self.worth.remove(task);
         worth.is_some_and(|worth| self.by_worth.remove(&(worth, *task)))

@@ -1,4 +1,4 @@
-//! Sets of blocks: what somebody has, wants or has been given.
+//! Sets of block indices.
 
 use std::ops::Range;
 
@@ -30,12 +30,12 @@ impl BlockSet {
         set
     }
 
-    /// The memory it takes.
+    /// Heap size in bytes.
     pub(crate) const fn bytes(&self) -> usize {
         self.words.len() * 8
     }
 
-    /// Adds a block; `false` if it was there already or lies beyond [`MAX_BLOCKS`].
+    /// Adds a block. Returns `false` if it was already present or is beyond [`MAX_BLOCKS`].
     pub fn insert(&mut self, block: BlockIndex) -> bool {
         if block.0 >= MAX_BLOCKS {
             return false;
@@ -50,7 +50,7 @@ impl BlockSet {
         fresh
     }
 
-    /// Adds every block of a run that lies within [`MAX_BLOCKS`].
+    /// Adds every block of `run` below [`MAX_BLOCKS`].
     pub fn insert_run(&mut self, run: Range<u32>) {
         let run = run.start..run.end.min(MAX_BLOCKS);
         if run.is_empty() {
@@ -67,7 +67,7 @@ impl BlockSet {
         }
     }
 
-    /// Takes every block of a run out; costs no more than the set is large, however long the run.
+    /// Removes every block of `run`. The cost is bounded by the size of the set, not of the run.
     pub fn remove_run(&mut self, run: Range<u32>) {
         let end = index_of(self.words.len());
         for (word, mask) in masks(run.start..run.end.min(end)) {
@@ -88,7 +88,7 @@ impl BlockSet {
         }
     }
 
-    /// Takes out every block of another set.
+    /// Removes every block of another set.
     pub fn subtract(&mut self, other: &Self) {
         for (mine, theirs) in self.words.iter_mut().zip(&other.words) {
             self.count -= (theirs & *mine).count_ones();
@@ -96,7 +96,7 @@ impl BlockSet {
         }
     }
 
-    /// Takes a block out; `false` if it was not in.
+    /// Removes a block. Returns whether it was present.
     pub fn remove(&mut self, block: BlockIndex) -> bool {
         let (word, bit) = place(block);
         let Some(bits) = self.words.get_mut(word) else {
@@ -143,7 +143,8 @@ impl BlockSet {
         })
     }
 
-    /// The blocks that are in this set and in all of `within`, and in none of `without`: lowest first, 64 at a step.
+    /// Iterates, lowest first, over the blocks that are in this set, in all of `within` and in none of `without`.
+    /// Compares 64 blocks at a time.
     pub(crate) fn iter_matching<'a, const W: usize, const O: usize>(
         &'a self,
         within: [&'a Self; W],
@@ -191,10 +192,10 @@ impl BlockSet {
         runs
     }
 
-    /// Rebuilds a set from runs of a peer or a disk.
+    /// Builds a set from runs received from a peer or read from disk.
     ///
-    /// `None` if a run is empty, not within `limit` blocks, or not behind the one before it: so the work is bounded by
-    /// the limit, however many runs a peer sends.
+    /// Returns `None` if a run is empty, exceeds `limit` or starts before the previous one ends. The work is therefore
+    /// bounded by `limit`, however many runs a peer sends.
     pub fn from_runs(runs: &[Range<u32>], limit: u32) -> Option<Self> {
         let mut set = Self::new();
         let mut behind = 0;
@@ -219,7 +220,7 @@ impl FromIterator<BlockIndex> for BlockSet {
     }
 }
 
-/// The words that a run touches, and which of their bits it means.
+/// The index and bit mask of each word that `run` covers.
 fn masks(run: Range<u32>) -> impl Iterator<Item = (usize, u64)> {
     let words = if run.is_empty() {
         0..0

@@ -1,4 +1,4 @@
-//! What every part of the tracker shares while one input is handled.
+//! State shared by all parts of the tracker while it handles one input.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -12,7 +12,7 @@ use crate::output::{BlameReason, Output};
 use crate::slots::Slots;
 use crate::view::View;
 
-/// Chance from a seed: equal seed, equal run.
+/// A seeded, deterministic random number generator.
 #[derive(Debug)]
 pub(crate) struct Rng(u64);
 
@@ -36,24 +36,24 @@ impl Rng {
         if end == 0 { 0 } else { number % end }
     }
 
-    /// One of several, each alike.
+    /// Picks an element uniformly at random.
     pub(crate) fn choose<T: Copy>(&mut self, among: &[T]) -> Option<T> {
         among.get(self.place(among)?).copied()
     }
 
-    /// Where one of several stands, each alike.
+    /// Picks an index into `among` uniformly at random.
     pub(crate) fn place<T>(&mut self, among: &[T]) -> Option<usize> {
         let at = usize::try_from(self.below(among.len() as u64)).ok()?;
         (at < among.len()).then_some(at)
     }
 }
 
-/// What the tracker knows of an open link: those of all tasks stand in one line.
+/// The latest activity on an open link. It is tracked per link because the blocks of all tasks share one queue.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct LinkActivity {
-    /// When bytes of a block last came over it.
+    /// When block data was last received.
     pub(crate) moved: Now,
-    /// When its peer last took bytes of a block.
+    /// When the peer last acknowledged block data.
     pub(crate) taken: Now,
 }
 
@@ -66,7 +66,7 @@ impl LinkActivity {
     }
 }
 
-/// The surroundings of one input: the time, who is there, and where effects go.
+/// The context of one input: the current time, the membership and the output queues.
 pub(crate) struct Context<'a> {
     pub(crate) now: Now,
     pub(crate) view: &'a View,
@@ -79,7 +79,7 @@ pub(crate) struct Context<'a> {
     pub(crate) announced: &'a mut Announced,
     pub(crate) rng: &'a mut Rng,
     pub(crate) out: &'a mut VecDeque<Output>,
-    /// What this node says to itself: it may be the coordinator of its own task.
+    /// Messages from this node to itself, since it may be the coordinator of its own task.
     pub(crate) to_self: &'a mut VecDeque<Message>,
     /// Peers to isolate once the input is handled.
     pub(crate) blamed: &'a mut Vec<(PeerId, BlameReason)>,
@@ -94,7 +94,7 @@ impl Context<'_> {
         }
     }
 
-    /// The coordinators of a task, best first, among those whom this node has not isolated: see [`View::coordinators`].
+    /// The coordinators of a task, best first, excluding isolated peers. See [`View::coordinators`].
     pub(crate) fn coordinators(&self, task: &TaskId) -> Vec<PeerId> {
         self.view.coordinators(task, |peer| self.is_isolated(peer))
     }
@@ -103,7 +103,7 @@ impl Context<'_> {
         self.isolated.contains_key(peer)
     }
 
-    /// Whether a peer was found to sign digests that the source does not have.
+    /// Whether `peer` is isolated for signing digests that do not match the source.
     pub(crate) fn signs_falsely(&self, peer: &PeerId) -> bool {
         self.isolated.get(peer) == Some(&BlameReason::FalseDigest)
     }

@@ -16,15 +16,15 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// All of it.
+    /// The value of `quarters` for a complete file.
     pub const COMPLETE: u8 = 4;
 
-    /// The body of the event.
+    /// Encodes the event body.
     pub fn encode(&self) -> Bytes {
         encode_body(self).into()
     }
 
-    /// Reads the body of an event; `None` if it is none.
+    /// Decodes an event body. Returns `None` if it is malformed.
     pub fn decode(body: &[u8]) -> Option<Self> {
         decode_body(body)
             .ok()

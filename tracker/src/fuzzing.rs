@@ -1,4 +1,4 @@
-//! What the fuzz targets run; `docs/fuzzing.md` lists them. Not part of any build that is used.
+//! The bodies of the fuzz targets listed in `docs/fuzzing.md`. Compiled only for fuzzing and tests.
 
 use crate::wire::{MAX_MESSAGE_BYTES, decode, decode_body, encode, encode_body, encoded_len};
 use crate::{
@@ -18,10 +18,10 @@ pub use machine::machine;
 
 /// Sets larger than this take too long to be counted at each run.
 const MAX_COUNTED: u32 = 1 << 16;
-/// Blocks looked at one by one; larger versions are looked at in places.
+/// The number of blocks checked at each end of a layout.
 const MAX_LOOKED_AT: u32 = 64;
 
-/// A message: what is read is sound, and means the same once written again.
+/// Checks that a decoded message is valid and round-trips.
 pub fn message(bytes: &[u8]) {
     let Ok(Some(message)) = decode(bytes) else {
         return;
@@ -34,7 +34,7 @@ pub fn message(bytes: &[u8]) {
     }
 }
 
-/// What every message has that is read, and every one that this program writes.
+/// Asserts the invariants of every message that is decoded or sent.
 fn sound(message: &Message) {
     let bytes = encode(message);
     assert!(bytes.len() <= MAX_MESSAGE_BYTES);
@@ -47,7 +47,7 @@ fn sound(message: &Message) {
     }
 }
 
-/// Sets of blocks as they travel: what is unpacked lies within the version, and packs to the same set.
+/// Checks that an unpacked block set is within the version and round-trips.
 pub fn holds(bytes: &[u8]) {
     let mut input = Input(bytes);
     let limit = u32::from_le_bytes(input.array());
@@ -78,7 +78,7 @@ pub fn holds(bytes: &[u8]) {
     assert!(!set.contains(set.first_absent(0)));
 }
 
-/// Texts and bodies that name things: digests, a task's progress, a stream's length.
+/// Checks the parsers of digests, progress events and metadata.
 pub fn names(bytes: &[u8]) {
     if let Some(progress) = Progress::decode(bytes) {
         assert!(progress.quarters <= Progress::COMPLETE);
@@ -96,7 +96,7 @@ pub fn names(bytes: &[u8]) {
     }
 }
 
-/// The blocks of a sound layout tile the file.
+/// Asserts that the blocks of a valid layout tile the file.
 fn layout(layout: &Layout) {
     assert!(layout.is_sound());
     let blocks = layout.blocks().unwrap_or(MAX_BLOCKS);
@@ -117,7 +117,7 @@ fn layout(layout: &Layout) {
     }
 }
 
-/// The versions that a message speaks of.
+/// Every [`Meta`] in a message.
 fn metas(message: &mut Message) -> Vec<&mut Meta> {
     fn of(lease: &mut Lease) -> Option<&mut Meta> {
         match &mut lease.extent {

@@ -1,4 +1,4 @@
-//! Sets of blocks as they travel.
+//! The wire encoding of block sets.
 
 use std::ops::Range;
 
@@ -8,7 +8,7 @@ use crate::blocks::BlockSet;
 use crate::ids::BlockIndex;
 use crate::layout::MAX_BLOCKS;
 
-/// Blocks as they travel: whichever form is shortest.
+/// A block set on the wire, in the shortest of several encodings.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Holds {
     /// No block.
@@ -46,7 +46,7 @@ impl Holds {
         Self::Bits(bits)
     }
 
-    /// Unpacks what a peer sent. `None` if it names blocks that the version cannot have.
+    /// Unpacks a set received from a peer. Returns `None` if it contains blocks outside the version.
     pub fn unpack(&self, blocks: Option<u32>) -> Option<BlockSet> {
         let limit = blocks.unwrap_or(MAX_BLOCKS);
         match self {

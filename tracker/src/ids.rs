@@ -1,4 +1,4 @@
-//! The names of things: a task, one version of its bytes, and places within it.
+//! Identifiers of tasks, versions, pieces and blocks, and digests.
 
 use std::fmt;
 use std::str::FromStr;
@@ -15,12 +15,12 @@ const DIGEST_CONTEXT: &str = "dfnode 1 task digest";
 /// The first bytes of a task's id: enough to tell the files of a cluster apart, at a quarter of the length.
 pub type TaskPrefix = [u8; 8];
 
-/// What a cluster shares: the same id on every host that asks for the same bytes.
+/// Identifies a shared file. All hosts that request the same content compute the same id.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct TaskId([u8; 32]);
 
 impl TaskId {
-    /// Names a task by bytes that came over the wire or from disk.
+    /// Creates an id from bytes received from a peer or read from disk.
     pub const fn from_bytes(bytes: [u8; 32]) -> Self {
         Self(bytes)
     }
@@ -72,7 +72,7 @@ impl TaskId {
     }
 }
 
-/// How an id begins.
+/// The first eight bytes of an id.
 pub(crate) fn prefix_of(id: &[u8; 32]) -> [u8; 8] {
     let mut prefix = [0; 8];
     prefix.copy_from_slice(&id[..8]);
@@ -96,11 +96,11 @@ impl fmt::Debug for TaskId {
 /// Everything that decides whether two requests for a URL are one task.
 #[derive(Debug, Clone)]
 pub struct Selector<'a> {
-    /// The URL as asked for.
+    /// The requested URL.
     pub url: &'a Url,
     /// Names of query parameters that do not select content (signatures, expiry times).
     pub filter: &'a [String],
-    /// The user's own separation of equal URLs.
+    /// A user-chosen tag that separates tasks with equal URLs.
     pub tag: &'a str,
     /// Headers that select content (`Accept`, `Accept-Language`, …), names in any case.
     pub headers: &'a [(&'a str, &'a str)],
@@ -109,7 +109,7 @@ pub struct Selector<'a> {
 }
 
 impl Selector<'_> {
-    /// The URL without fragment and user info, its query sorted and without what does not select content.
+    /// The URL without fragment and user info. The query is sorted and keeps only parameters that select content.
     fn canonical_url(&self) -> String {
         let signature = Signature::of(self.url);
         let mut pairs: Vec<(String, String)> = self
@@ -139,7 +139,7 @@ impl Selector<'_> {
 pub struct VersionId([u8; 32]);
 
 impl VersionId {
-    /// Names a version by bytes that came over the wire or from disk.
+    /// Creates an id from bytes received from a peer or read from disk.
     pub const fn from_bytes(bytes: [u8; 32]) -> Self {
         Self(bytes)
     }
@@ -153,11 +153,10 @@ impl VersionId {
         Self(*hasher.finalize().as_bytes())
     }
 
-    /// The version of content that is named by `digest`, as `authority` (`scheme://host:port`) gives it.
+    /// The version of the content with `digest`, as served by `authority` (`scheme://host:port`).
     ///
-    /// The bytes are the same wherever they come from, if nobody lies. Whether somebody does is known only when the
-    /// whole was hashed, and whether a place has them at all only from the place itself: so what one says is kept
-    /// apart from what another says.
+    /// Honest authorities serve identical bytes. But wrong bytes are detected only once the whole file is hashed, and
+    /// only an authority itself can prove that it has the content. Each authority therefore gets its own version.
     pub fn of_content(digest: &Digest, authority: &str) -> Self {
         Self::derive("content", format!("{digest} {authority}").as_bytes())
     }
@@ -204,7 +203,7 @@ impl BlockDigest {
         Self(*blake3::hash(bytes).as_bytes())
     }
 
-    /// Enough of it to tell whether two nodes mean the same bytes.
+    /// A prefix long enough to check that two nodes expect the same bytes.
     pub const fn tag(&self) -> DigestTag {
         let bytes = &self.0;
         DigestTag([
@@ -213,7 +212,7 @@ impl BlockDigest {
     }
 }
 
-/// The first bytes of a [`BlockDigest`]: what is compared, not what is believed.
+/// The first bytes of a [`BlockDigest`]. Used to compare digests, never to verify data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DigestTag(pub [u8; 8]);
 
@@ -223,7 +222,7 @@ impl fmt::Debug for BlockDigest {
     }
 }
 
-/// A digest of the whole content that somebody other than a peer vouches for.
+/// A digest of the whole content, supplied by the caller or the source.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Digest {
     /// SHA-256, as OCI names content.
@@ -244,13 +243,13 @@ impl fmt::Display for Digest {
     }
 }
 
-/// Why a text is no digest.
+/// An error from parsing a [`Digest`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ParseDigestError {
     /// The part before the colon is missing or unknown.
     #[error("a digest is written sha256:HEX, blake3:HEX or md5:HEX, not `{0}`")]
     Algorithm(String),
-    /// The part behind the colon is not the right number of hexadecimal digits.
+    /// The part after the colon is not the right number of hexadecimal digits.
     #[error("`{0}` is not the right number of hexadecimal digits for this digest")]
     Hex(String),
 }

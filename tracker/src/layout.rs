@@ -11,19 +11,19 @@ const MIB: u64 = 1024 * KIB;
 
 /// The smallest block: below it, messages cost more than the finer grain gains.
 pub const MIN_BLOCK_BYTES: u32 = 32 * 1024;
-/// Blocks of small files are not larger than this, so that a file has the more of them the longer it is.
+/// The largest block of a small file. Longer files first get more blocks, and only then larger ones.
 const USUAL_BLOCK_BYTES: u64 = 256 * KIB;
 /// The largest block, and so the largest buffer that a peer's stream can fill.
 pub const MAX_BLOCK_BYTES: u32 = 4 * 1024 * 1024;
-/// The largest piece, from the seeds' rule.
+/// The largest piece.
 pub const MAX_PIECE_BYTES: u32 = 15 * 1024 * 1024;
 /// Blocks that one version may have: bounds every bitmap. 64 TiB at the largest block.
 pub const MAX_BLOCKS: u32 = 1 << 24;
-/// What a file is cut into when its length is not known before its end.
+/// The block and piece sizes for a file of unknown length.
 const UNKNOWN_BLOCK_BYTES: u32 = 256 * 1024;
 const UNKNOWN_PIECE_BYTES: u32 = 4 * 1024 * 1024;
 
-/// The cut of one version. Equal on every node: it follows from the length alone.
+/// The division of a version into pieces and blocks. It depends only on the length, so all nodes agree on it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Layout {
     length: Option<u64>,
@@ -32,11 +32,14 @@ pub struct Layout {
 }
 
 impl Layout {
-    /// Cuts `length` bytes: pieces by the seeds' rule; blocks of at most 256 KiB so that a small file has about
-    /// 320 to 640, and larger ones, up to 4 MiB, where it would have more than 2,560.
+    /// The layout for a file of `length` bytes.
     ///
-    /// With fewer blocks a swarm waits for whole blocks at each hop; with more, what each costs (messages, hand-overs
-    /// between threads, a signature) outweighs the gain. A host whose processors are the limit feels it first.
+    /// Pieces are 4 MiB for files up to 200 MiB and grow by 1 MiB per further 100 MiB. A small file has about 320 to
+    /// 640 blocks of at most 256 KiB. Blocks grow, up to 4 MiB, where a file would have more than 2,560.
+    ///
+    /// With fewer blocks, the swarm waits longer for a whole block at each hop. With more, the per-block overhead
+    /// (messages, thread handoffs, signatures) outweighs the gain, especially on CPU-bound hosts.
+    ///
     /// Returns `None` if the file would have more than [`MAX_BLOCKS`].
     pub fn of_length(length: u64) -> Option<Self> {
         let piece_bytes = if length <= 200 * MIB {
@@ -58,7 +61,7 @@ impl Layout {
         (layout.count(length)? <= u64::from(MAX_BLOCKS)).then_some(layout)
     }
 
-    /// The cut of a stream whose length its end will tell.
+    /// The layout for a stream of unknown length.
     pub const fn of_stream() -> Self {
         Self {
             length: None,
@@ -67,7 +70,7 @@ impl Layout {
         }
     }
 
-    /// The same cut, once a stream's end told its length.
+    /// The same layout with the stream's final length.
     #[must_use]
     pub const fn ended_at(self, length: u64) -> Self {
         Self {
@@ -76,7 +79,7 @@ impl Layout {
         }
     }
 
-    /// Whether every number in a layout that a peer sent is one that this type can have made.
+    /// Whether a layout received from a peer is one that the constructors can produce.
     pub fn is_sound(&self) -> bool {
         let stream = Self::of_stream();
         let cut_as_stream =
@@ -129,7 +132,7 @@ impl Layout {
             .and_then(|length| u32::try_from(length.div_ceil(u64::from(self.piece_bytes))).ok())
     }
 
-    /// The piece that a block lies in.
+    /// The piece that contains `block`.
     pub const fn piece_of(&self, block: BlockIndex) -> PieceIndex {
         PieceIndex(block.0 / self.blocks_per_piece())
     }
@@ -141,7 +144,7 @@ impl Layout {
         first..self.blocks().map_or(end, |blocks| end.min(blocks))
     }
 
-    /// The bytes that a block covers; empty for a block behind the end.
+    /// The byte range of a block; empty for a block past the end.
     pub fn range_of(&self, block: BlockIndex) -> Range<u64> {
         let piece = u64::from(self.piece_of(block).0) * u64::from(self.piece_bytes);
         let within = u64::from(block.0 % self.blocks_per_piece()) * u64::from(self.block_bytes);

@@ -1,4 +1,4 @@
-//! The signed digests of one version: what each block must hash to, and who says so.
+//! The signed block digests of one version, and their signers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -17,10 +17,10 @@ pub(crate) type BatchIndex = u32;
 /// Why a batch is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum BadBatch {
-    /// It names another version, or blocks that cannot be.
+    /// The batch is for another version, or its blocks are out of range.
     #[error("the batch does not belong to this version")]
     Misplaced,
-    /// The signature is not its signer's.
+    /// The signature is invalid.
     #[error("the batch is not signed by its signer")]
     Signature,
     /// The same signer signed two digests for one block.
@@ -28,8 +28,8 @@ pub(crate) enum BadBatch {
     Contradiction,
 }
 
-/// The digests known for one version. A block's first signed digest holds; a second signer who disagrees is kept
-/// out, so that no peer can replace a digest that data was already verified against.
+/// The known digests of one version. The first signed digest of a block wins, so that no peer can replace a digest that
+/// data was already verified against.
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
     batches: Vec<SignedBatch>,
@@ -52,7 +52,7 @@ impl Ledger {
         &self.known
     }
 
-    /// The batches that speak for blocks of these runs.
+    /// The batches that provide the digests for `runs`.
     pub(crate) fn batches_of(&self, runs: &[Range<u32>]) -> BTreeSet<BatchIndex> {
         runs.iter()
             .filter(|run| !run.is_empty())
@@ -61,7 +61,7 @@ impl Ledger {
             .collect()
     }
 
-    /// The batch that speaks for a block.
+    /// The batch that provides the digest for `block`.
     pub(crate) fn batch_of(&self, block: BlockIndex) -> Option<BatchIndex> {
         self.by_block.get(&block.0).map(|(_, batch)| *batch)
     }
@@ -70,14 +70,14 @@ impl Ledger {
         self.batches.get(index as usize)
     }
 
-    /// Who signed the digest that a block was verified against.
+    /// The signer of the digest that a block was verified against.
     pub(crate) fn signer(&self, block: BlockIndex) -> Option<PeerId> {
         self.batch_of(block)
             .and_then(|index| self.batch(index))
             .map(|batch| batch.signer)
     }
 
-    /// Adds a batch that a peer sent. `Ok(None)` if it says nothing new.
+    /// Adds a batch received from a peer. Returns `Ok(None)` if it covers no new block.
     pub(crate) fn add(
         &mut self,
         (task, version): (&TaskId, &VersionId),
@@ -114,7 +114,7 @@ impl Ledger {
         index
     }
 
-    /// Takes back what `signer` said of blocks that `keep` does not name: its word is worth nothing any more.
+    /// Removes the digests signed by `signer`, except for blocks that `keep` accepts.
     pub(crate) fn distrust(&mut self, signer: &PeerId, keep: impl Fn(BlockIndex) -> bool) {
         let batches = &self.batches;
         self.by_block.retain(|block, (_, index)| {
@@ -126,7 +126,7 @@ impl Ledger {
         self.known = self.by_block.keys().copied().map(BlockIndex).collect();
     }
 
-    /// Replaces the digest of a block by what the source itself gave.
+    /// Removes a block's digest, so that the digest of the source's bytes can replace it.
     pub(crate) fn correct(&mut self, block: BlockIndex) {
         self.by_block.remove(&block.0);
         self.known.remove(block);
@@ -148,7 +148,7 @@ impl Ledger {
     }
 }
 
-/// Whether a peer's key signed these bytes, by Ed25519.
+/// Verifies a peer's Ed25519 signature over `bytes`.
 pub fn verify_signature(signer: &PeerId, bytes: &[u8], signature: &[u8]) -> bool {
     let Ok(key) = ed25519_dalek::VerifyingKey::from_bytes(signer.as_bytes()) else {
         return false;

@@ -1,8 +1,8 @@
-//! Tasks, pieces and blocks; the Tracker, coordinators and leases; the swarm session: who sends which block to whom.
+//! Download scheduling: tasks, pieces and blocks, coordinators and leases, and the block exchange between peers.
 //!
-//! Pure: no socket, file, clock or ambient chance. Every machine is driven by `handle_*`, drained by
-//! `poll_output` and told the time; equal seeds and inputs give equal outputs, so the code that runs in
-//! production is the code that is simulated.
+//! The crate does no I/O and uses no clock or system randomness. Its state machines take inputs and the current time
+//! through `handle_*` and return effects through `poll_output`. Equal seeds and inputs give equal outputs, so the
+//! simulator runs the production code.
 
 mod announced;
 mod blocks;

@@ -1,4 +1,4 @@
-//! What nodes say to each other about tasks. Byte layout and bounds: `wire`; meaning: docs/protocol.md.
+//! The messages of the task protocol. See `wire` for the encoding and limits, and docs/protocol.md for the semantics.
 
 use std::net::SocketAddr;
 use std::ops::Range;
@@ -12,60 +12,60 @@ use crate::ids::{BlockDigest, BlockIndex, DigestTag, TaskId, TaskPrefix, Version
 use crate::meta::{Meta, SourceFailure};
 use crate::scope::Part;
 
-/// Peers that one answer of a coordinator names at most.
+/// Maximum number of peers in a coordinator's response.
 pub const MAX_PEERS_NAMED: usize = 8;
-/// Members of its zone that one [`Border`] names at most, and those of other zones.
+/// Maximum length of each peer list in a [`Border`].
 pub const MAX_BORDER_PEERS: usize = 16;
-/// Digests that one signed batch holds at most.
+/// Maximum number of digests in a signed batch.
 pub const MAX_BATCH_DIGESTS: usize = 256;
 
 /// A message between two nodes.
 ///
-/// `Register` to `InventoryNoted` may come twice, late or never: each is asked again by a deadline. The rest
-/// belongs to a link, which delivers in order or breaks.
+/// The variants from `Register` to `InventoryNoted` may be duplicated, delayed or lost, and are retried after a
+/// timeout. The others need a link, which delivers them in order or fails.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Message {
     /// A node tells a coordinator that it wants or holds a task.
     Register(Register),
-    /// The coordinator's answer, and its word when something changes for a registrant.
+    /// The coordinator's response, or an unsolicited update for a registrant.
     Registered(Registered),
-    /// A reader tells the coordinator how far its lease is.
+    /// A reader reports the progress of its lease to the coordinator.
     LeaseReport(LeaseReport),
     /// A registrant no longer wants nor holds the task.
     Leave(TaskId),
-    /// A coordinator asks another rank what it holds of a task.
+    /// A coordinator asks another rank for its table.
     CoordinatorProbe(CoordinatorProbe),
     /// The other rank's answer, or rank 1's copy to rank 2.
     CoordinatorState(CoordinatorState),
-    /// A coordinator tells a registrant who brings blocks into its zone. Only where registrants stand in several.
+    /// A coordinator tells a registrant about its zone's gateways. Sent only if registrants span several zones.
     Border(Border),
-    /// A reader tells the coordinator what a lease report has no field for.
+    /// A reader sends additional fields for a lease report.
     ReadDetail(ReadDetail),
-    /// A holder lists files that it has whole and nobody downloads from it.
+    /// A holder lists its complete, idle files.
     Inventory(Inventory),
-    /// The coordinator has noted the inventory of this number.
+    /// The coordinator acknowledges the inventory with this request id.
     InventoryNoted(u64),
-    /// First word of a session on a link, and again when the sender's version changes.
+    /// Opens a session on a link. Sent again when the sender's version changes.
     Hello(Hello),
     /// Digests for blocks that are or will be offered.
     Batches(Batches),
-    /// The sender got further blocks.
+    /// The sender has new blocks.
     Have(Have),
-    /// The sender would upload one block.
+    /// The sender offers to upload one block.
     Offer(UploadOffer),
-    /// The receiver of an offer names the block.
+    /// The sender accepts an offer and requests a block.
     Want(Want),
-    /// The receiver of an offer has no use for it now.
+    /// The sender declines an offer.
     Decline(Decline),
-    /// Who declined an offer has use for one now.
+    /// The sender declined an offer earlier and can accept one now.
     Room(TaskId),
-    /// The asker no longer needs the block that it wanted, or its holder had taken the offer back: it may be asked for again.
+    /// The requester no longer needs the block, or the holder's offer has expired. The block may be requested again.
     Cancel(Cancel),
-    /// The wanted block cannot be sent: ask elsewhere.
+    /// The sender cannot provide the requested block.
     Refuse(Cancel),
     /// The sender ends its session for this task on this link.
     Bye(TaskId),
-    /// The sender wants to know what these blocks must hash to.
+    /// The sender requests the digests of these blocks.
     AskDigests(AskDigests),
 }
 
@@ -74,13 +74,13 @@ pub enum Message {
 pub struct Register {
     /// The task.
     pub task: TaskId,
-    /// Repeated by the answer.
+    /// The request id, echoed in the response.
     pub request: u64,
-    /// The version that the registrant has or had part in.
+    /// The version that the registrant knows.
     pub meta: Option<Meta>,
-    /// What it holds of that version.
+    /// The blocks that it holds of that version.
     pub holds: Holds,
-    /// What its neighbours hold of it: a coordinator that is new to the task need not have it read again.
+    /// The blocks that its neighbours hold, so that a new coordinator does not lease them again.
     pub nearby: Holds,
     /// Whether it still wants blocks.
     pub wants: bool,
@@ -96,16 +96,16 @@ pub struct Register {
     pub stalled: bool,
     /// Where to reach the registrant, for neighbours that do not know it yet.
     pub addr: Option<SocketAddr>,
-    /// The parts that its callers want, if they do not want the whole: it reads no block that none of them touches.
+    /// The parts that its callers want; empty for the whole file. It reads only blocks that overlap a part.
     pub parts: Vec<Part>,
 }
 
 /// See [`Message::Inventory`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Inventory {
-    /// Repeated by the acknowledgement.
+    /// The request id, echoed in the response.
     pub request: u64,
-    /// How the names of the files begin.
+    /// The prefixes of the files' task ids.
     pub files: Vec<TaskPrefix>,
 }
 
@@ -114,20 +114,20 @@ pub struct Inventory {
 pub struct Registered {
     /// The task.
     pub task: TaskId,
-    /// The request that this answers; 0 when the coordinator speaks first.
+    /// The id of the request, or 0 for an unsolicited update.
     pub request: u64,
-    /// What came of it.
+    /// The result.
     pub outcome: Outcome,
 }
 
-/// What a coordinator says to a registrant.
+/// A coordinator's response or update to a registrant.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[expect(
     clippy::large_enum_variant,
-    reason = "an outcome is made, sent and gone; boxing its usual variant would only cost"
+    reason = "outcomes are short-lived, and the large variant is the common one"
 )]
 pub enum Outcome {
-    /// The registrant is known.
+    /// The registration is accepted.
     Welcome {
         /// Peers to exchange blocks with.
         peers: Vec<PeerRef>,
@@ -137,27 +137,27 @@ pub enum Outcome {
         lease: Option<Lease>,
         /// Whether to announce the task by gossip.
         announce: bool,
-        /// How many leases on the source are out, at least one as long as something that is wanted here is unread: a
-        /// reader leaves that much of its link to its own.
+        /// The number of active leases; at least one while a block that the registrant wants is unread. A reader uses
+        /// it to reserve bandwidth for its own read.
         readers: u32,
     },
     /// Another node is the coordinator now.
     Redirect {
-        /// Who.
+        /// The new coordinator.
         coordinator: PeerId,
     },
     /// The coordinator cannot grant yet (it is new, or asks the other ranks first): keep waiting.
     NotYet,
-    /// The source gave the whole task up: no reader can succeed.
+    /// The task has failed because no reader can read the source.
     Failed {
-        /// Why.
+        /// The reason.
         failure: SourceFailure,
     },
-    /// The coordinator wants to know whether the registrant lives and what it holds: register again, now.
+    /// A liveness check: the registrant must register again immediately and report its blocks.
     Report,
-    /// The lease was given to somebody else: stop reading under it.
+    /// The lease is revoked, and the reader must stop.
     LeaseGone {
-        /// Which.
+        /// The lease id.
         lease: u64,
     },
     /// The coordinator has no room for a further task or registrant.
@@ -167,18 +167,18 @@ pub enum Outcome {
 /// A peer and one way to reach it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerRef {
-    /// Who.
+    /// The peer.
     pub peer: PeerId,
-    /// Where, as the coordinator knows it.
+    /// Its address, if the coordinator knows one.
     pub addr: Option<SocketAddr>,
 }
 
-/// A permission, for a time, to read part of the source.
+/// A temporary permission to read part of the source.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lease {
     /// Chosen at random by the coordinator.
     pub id: u64,
-    /// What to read.
+    /// The part to read.
     pub extent: Extent,
 }
 
@@ -189,9 +189,9 @@ pub enum Extent {
     Probe,
     /// Blocks of a known version.
     Blocks {
-        /// The version, validators and cut.
+        /// The version, validators and layout.
         meta: Meta,
-        /// Which blocks.
+        /// The blocks to read.
         run: Range<u32>,
     },
     /// A conditional request: is this version still current?
@@ -201,8 +201,8 @@ pub enum Extent {
     },
 }
 
-/// What a reader reports as unspread whose link is much slower than those of others: it should read no more while
-/// somebody else can.
+/// The `unspread` value of a reader whose link is much slower than others'. It gets no lease while another node can
+/// read.
 pub(crate) const NEVER_SPREADS: u32 = u32::MAX;
 
 /// See [`Message::LeaseReport`].
@@ -212,12 +212,12 @@ pub struct LeaseReport {
     pub task: TaskId,
     /// The lease.
     pub lease: u64,
-    /// Every block of the extent below this one is read, verified and with a neighbour, if there are any. A read that is
-    /// done is reported again until that is so of all of it.
+    /// Every block of the extent below this one is read, verified and held by a neighbour, if there are neighbours. A
+    /// finished read is reported repeatedly until this covers the whole extent.
     pub read_to: u32,
-    /// Bytes received so far, verified or not: shows life within a block.
+    /// Bytes received so far, verified or not. Shows progress within a block.
     pub bytes: u64,
-    /// What the probe learnt.
+    /// The metadata that the probe found.
     pub meta: Option<Meta>,
     /// Blocks of this reader that no neighbour has yet: above an extent's worth it gets no further lease.
     /// `u32::MAX` if its link is much slower than those of others.
@@ -231,7 +231,7 @@ pub struct LeaseReport {
 pub enum LeaseEnd {
     /// The extent is read, or the version is confirmed.
     Done,
-    /// The source failed this reader.
+    /// The read failed.
     Failed(SourceFailure),
     /// The reader gives the rest back (its caller left).
     Returned,
@@ -244,11 +244,10 @@ pub struct ReadDetail {
     pub task: TaskId,
     /// The lease.
     pub lease: u64,
-    /// Every block of the extent below this one has been read. [`LeaseReport::read_to`] also waits until a neighbour has
-    /// them.
+    /// Every block of the extent below this one has been read. [`LeaseReport::read_to`] also waits until a neighbour
+    /// has them.
     pub done_to: u32,
-    /// How much longer the source lets its answer be used without asking again, milliseconds. Set if the source has just
-    /// said so; zero for `no-cache`.
+    /// The remaining freshness lifetime in milliseconds, if the source has just specified one. Zero for `no-cache`.
     pub fresh_for_ms: Option<u64>,
 }
 
@@ -257,7 +256,7 @@ pub struct ReadDetail {
 pub struct CoordinatorProbe {
     /// The task.
     pub task: TaskId,
-    /// Repeated by the answer.
+    /// The request id, echoed in the response.
     pub request: u64,
 }
 
@@ -268,7 +267,7 @@ pub struct CoordinatorState {
     pub task: TaskId,
     /// The probe that this answers; 0 for a copy.
     pub request: u64,
-    /// What the sender holds, if it holds a table.
+    /// The sender's table, if it has one.
     pub table: Option<TableCopy>,
 }
 
@@ -279,7 +278,7 @@ pub struct TableCopy {
     pub meta: Option<Meta>,
     /// Blocks that no lease covers yet.
     pub unread: Holds,
-    /// Leases out, with their holders and the first block that each has not read.
+    /// The outstanding leases, each with its holder and its first unread block.
     pub leases: Vec<(PeerId, Lease, u32)>,
     /// How long ago the version was known to be current, milliseconds.
     pub validated_ms: u64,
@@ -290,7 +289,7 @@ pub struct TableCopy {
 pub struct Border {
     /// The task.
     pub task: TaskId,
-    /// The gateways of the receiver's zone, itself among them; none if it is none.
+    /// The gateways of the receiver's zone, including the receiver. Empty if the receiver is not a gateway.
     pub gateways: Vec<PeerRef>,
     /// Peers in other zones to exchange blocks with.
     pub outside: Vec<PeerRef>,
@@ -303,11 +302,11 @@ pub struct Hello {
     pub task: TaskId,
     /// The version that the sender holds or wants, once it knows one.
     pub meta: Option<Meta>,
-    /// What it holds.
+    /// The blocks that it holds.
     pub holds: Holds,
     /// Whether it wants the rest.
     pub wants: bool,
-    /// Milliseconds since it began: progress is judged against each node's own start.
+    /// Milliseconds since its download started. Progress is measured from each node's own start.
     pub age_ms: u64,
 }
 
@@ -325,7 +324,7 @@ pub struct Batches {
 pub struct SignedBatch {
     /// The version.
     pub version: VersionId,
-    /// Who read them.
+    /// The node that read the blocks.
     pub signer: PeerId,
     /// The first block.
     pub first: BlockIndex,
@@ -353,9 +352,9 @@ pub struct Have {
     pub task: TaskId,
     /// The version.
     pub version: VersionId,
-    /// The blocks that are new since the last word.
+    /// The blocks gained since the last `Hello` or `Have`.
     pub runs: Vec<Range<u32>>,
-    /// The length of a stream, told once its end is reached.
+    /// The length of a stream, once it has ended.
     pub length: Option<u64>,
     /// Whether the sender still wants blocks.
     pub wants: bool,
@@ -368,9 +367,9 @@ pub struct UploadOffer {
     pub task: TaskId,
     /// The version.
     pub version: VersionId,
-    /// The offerer's number for this offer.
+    /// The offer id, chosen by the sender.
     pub grant: u32,
-    /// Blocks that the offerer would rather send, because few have them.
+    /// Rare blocks that the sender prefers to upload.
     pub suggest: Vec<BlockIndex>,
 }
 
@@ -381,12 +380,12 @@ pub struct Want {
     pub task: TaskId,
     /// The version.
     pub version: VersionId,
-    /// The offer that this takes up.
+    /// The id of the accepted offer.
     pub grant: u32,
     /// The block to send.
     pub block: BlockIndex,
-    /// What its bytes are to hash to, shortened: who knows it by another digest refuses, instead of being taken for
-    /// one who alters bytes.
+    /// A prefix of the expected digest. A holder with a different digest refuses the request, so that it is not blamed
+    /// for altering the block.
     pub digest: DigestTag,
 }
 
@@ -397,16 +396,16 @@ pub struct Decline {
     pub task: TaskId,
     /// The offer that this declines.
     pub grant: u32,
-    /// Why.
+    /// The reason.
     pub reason: DeclineReason,
 }
 
-/// Why an offer is of no use.
+/// Why an offer was declined.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DeclineReason {
-    /// The offerer has nothing that is to be asked for now; [`Message::Room`] follows if that changes.
+    /// The offerer has no block that can be requested now. [`Message::Room`] follows if that changes.
     Nothing,
-    /// As many blocks as may be inbound are inbound; [`Message::Room`] follows.
+    /// All download slots are in use. [`Message::Room`] follows.
     Full,
 }
 
@@ -421,13 +420,13 @@ pub struct Cancel {
     pub block: BlockIndex,
 }
 
-/// A time as messages tell it.
+/// Converts a duration to milliseconds, saturating.
 pub(crate) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 impl Message {
-    /// The kind's name, for figures and logs.
+    /// The name of the message kind, for statistics and logs.
     pub const fn name(&self) -> &'static str {
         match self {
             Self::Register(_) => "register",
@@ -477,7 +476,7 @@ impl Message {
         })
     }
 
-    /// Whether the message belongs to a link: it is lost with it, and never sent without it.
+    /// Whether the message can be sent only over a link. It is lost if the link fails.
     pub const fn needs_link(&self) -> bool {
         match self {
             Self::Register(_)
@@ -506,9 +505,10 @@ impl Message {
 }
 
 impl SignedBatch {
-    /// What the signature covers.
+    /// The bytes that the signature covers.
     ///
-    /// The task is in it: two tasks may have versions of one name, such as the same `ETag`, and other bytes.
+    /// They include the task, because two tasks with different content can share a version id, for example through
+    /// equal `ETag` values.
     pub fn signing_bytes(
         task: &TaskId,
         version: &VersionId,
@@ -526,7 +526,7 @@ impl SignedBatch {
         bytes
     }
 
-    /// The blocks that the batch speaks of.
+    /// The blocks that the batch covers.
     pub fn run(&self) -> Range<u32> {
         let count = u32::try_from(self.digests.len()).unwrap_or(u32::MAX);
         self.first.0..self.first.0.saturating_add(count)

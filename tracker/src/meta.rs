@@ -1,4 +1,4 @@
-//! What is known of a version: its cut, and what the source said that identifies it.
+//! Version metadata: layout, validators and freshness. Also the failures of source reads.
 
 use std::time::Duration;
 
@@ -11,12 +11,12 @@ use crate::layout::Layout;
 /// The longest validator kept; a longer one counts as none.
 pub const MAX_VALIDATOR_BYTES: usize = 256;
 
-/// What the source says that tells one state of a resource from the next.
+/// The HTTP validators that distinguish versions of a resource.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Validators {
     /// The strong `ETag`, quotes included. A weak one is never kept here.
     pub etag: Option<String>,
-    /// `Last-Modified` as sent, if it lies more than 60 s before `Date`.
+    /// `Last-Modified` as sent, if it is more than 60 s before `Date`.
     pub last_modified: Option<String>,
 }
 
@@ -27,25 +27,25 @@ impl Validators {
     }
 }
 
-/// How long a source lets its answer be used without asking again (RFC 9111).
+/// How long a response may be used without revalidation (RFC 9111).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Freshness {
-    /// How old the answer was when it came: a cache in between may have kept it.
+    /// The age of the response on arrival. An intermediate cache may have stored it.
     pub age: Duration,
-    /// How long it counts from the moment it was made, if the source says so: zero for `no-cache`.
+    /// The freshness lifetime, if the source specified one. Zero for `no-cache`.
     pub lifetime: Option<Duration>,
 }
 
 impl Freshness {
-    /// How much longer the answer may be used, if the source says so.
+    /// The remaining lifetime, if the source specified one.
     pub(crate) fn rest(&self) -> Option<Duration> {
         let lifetime = self.lifetime?;
         Some(lifetime.saturating_sub(self.age))
     }
 }
 
-/// Whether a version may be used without asking the source: it was confirmed at `validated`, the source lets it be used
-/// for `fresh_for` from then on, if it said anything, and the caller accepts this age.
+/// Whether a version confirmed at `validated` is within both the caller's `max_age` and the source's lifetime
+/// `fresh_for`, if any.
 pub(crate) fn is_fresh(
     now: Now,
     validated: Option<Now>,
@@ -58,30 +58,30 @@ pub(crate) fn is_fresh(
     })
 }
 
-/// What the head of a source's answer told.
+/// The relevant fields of a source's response head.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SourceHead {
-    /// The length of the whole resource, if told.
+    /// The length of the whole resource, if known.
     pub length: Option<u64>,
-    /// The validators, already judged strong.
+    /// The strong validators.
     pub validators: Validators,
     /// Whether the source answers range requests (it sent 206, or `Accept-Ranges: bytes`).
     pub ranges: bool,
-    /// The digest of the whole, when the source vouches for one (`Repr-Digest`, an OCI name). It names the version.
+    /// The file digest, if the source provides one (`Repr-Digest`, an OCI name). It determines the version id.
     pub digest: Option<Digest>,
-    /// A digest of the whole that is compared with it and does not name the version: nodes that do not read it must
-    /// call the version the same.
+    /// A file digest used only for verification. It does not affect the version id, which must be the same on nodes
+    /// that ignore it.
     pub checksum: Option<Digest>,
-    /// How long the answer may be used.
+    /// How long the response may be used.
     pub freshness: Freshness,
-    /// Who gives it, `scheme://host:port`, where `digest` is the content's name and not the source's word.
+    /// The serving authority (`scheme://host:port`), if the content was requested by `digest`.
     pub authority: Option<String>,
-    /// Whether the source gave this to a request without credentials, and forbade no sharing.
+    /// Whether the request had no credentials and the response allows sharing.
     pub public: bool,
 }
 
 impl SourceHead {
-    /// Of a file that everybody may read, in parts, for tests.
+    /// The head of a public file with range support, for tests.
     #[cfg(any(fuzzing, test))]
     pub(crate) fn of_file(length: u64) -> Self {
         Self {
@@ -96,8 +96,7 @@ impl SourceHead {
         }
     }
 
-    /// The version, if it has a name of its own: by digest and authority if the digest is its name, by digest if one is
-    /// known, else by the strong `ETag`.
+    /// Derives the version id from the first available of: digest and authority, digest, strong `ETag`.
     pub fn named(&self) -> Option<VersionId> {
         let by_digest = self.digest.as_ref().map(|digest| match &self.authority {
             Some(authority) => VersionId::of_content(digest, authority),
@@ -111,30 +110,31 @@ impl SourceHead {
     }
 }
 
-/// A version as nodes tell each other of it.
+/// The metadata of a version, as exchanged between nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Meta {
-    /// Which version.
+    /// The version id.
     pub version: VersionId,
-    /// How its bytes are cut.
+    /// The division into pieces and blocks.
     pub layout: Layout,
-    /// What further reads must match.
+    /// The validators that further reads must match.
     pub validators: Validators,
-    /// The digest of the whole, if the source vouches for one.
+    /// The file digest, if the source provides one.
     pub digest: Option<Digest>,
-    /// Whether the source gives it to anybody.
+    /// Whether the source serves the version without credentials.
     pub public: bool,
     /// Whether the source can be read in parts.
     pub ranges: bool,
-    /// Whether one response is the whole version: no validator, no range or no length to read it by again.
+    /// Whether the version must come from a single response, because it lacks the validator or length needed to read it
+    /// again.
     pub single: bool,
 }
 
 impl Meta {
-    /// Names the version that `head` describes.
+    /// Builds the metadata for the version that `head` describes.
     ///
-    /// As [`SourceHead::named`], else by `Last-Modified` and length. Without any, the version is this one read, `nonce`:
-    /// another read may give other bytes.
+    /// The version id comes from [`SourceHead::named`], or else from `Last-Modified` and the length. Failing that, it
+    /// is derived from `nonce`, because another read may return different bytes.
     pub fn of(head: &SourceHead, nonce: [u8; 32]) -> Option<Self> {
         let layout = match head.length {
             Some(length) => Layout::of_length(length)?,
@@ -160,7 +160,7 @@ impl Meta {
         })
     }
 
-    /// Whether a peer's word for a version can be used at all.
+    /// Whether metadata received from a peer is valid.
     pub fn is_sound(&self) -> bool {
         let fits = |text: &Option<String>| {
             text.as_ref()
@@ -172,7 +172,7 @@ impl Meta {
     }
 }
 
-/// The most bytes of words about a failure that one node tells another.
+/// Maximum length of a failure message sent to another node.
 const MAX_FAILURE_BYTES: usize = 512;
 
 /// Why a read of the source ended before its extent did.
@@ -184,28 +184,28 @@ pub enum SourceFailure {
         /// The HTTP status.
         status: u16,
     },
-    /// 404: nobody finds it.
+    /// 404: the resource does not exist for any caller.
     #[error("the source has nothing at this URL (status 404)")]
     NotFound,
-    /// 429 or 503: come again later.
-    #[error("the source is busy (status {status}), asking for {retry_after_ms} ms of patience")]
+    /// 429 or 503: retry later.
+    #[error("the source is busy (status {status}); retry after {retry_after_ms} ms")]
     Busy {
         /// The HTTP status.
         status: u16,
-        /// `Retry-After`, or the reader's own patience where none was sent.
+        /// `Retry-After`, or the reader's default delay if the header is absent.
         retry_after_ms: u64,
     },
-    /// Another status, a reset, a stall or a timeout: a further try may succeed.
+    /// Another status, a reset, a stall or a timeout. A retry may succeed.
     #[error("{what}")]
     Transient {
-        /// In words for the user.
+        /// A message for the user.
         what: String,
     },
-    /// A certificate that is not trusted, a redirect loop, an answer that makes no sense: a further try of this host will
-    /// not help; another's may.
+    /// An untrusted certificate, a redirect loop or a malformed response. Retrying on this host will not help, but
+    /// another host may succeed.
     #[error("{what}")]
     Final {
-        /// In words for the user.
+        /// A message for the user.
         what: String,
     },
     /// The resource is no longer the version that the lease names (412, or another validator).
@@ -214,12 +214,12 @@ pub enum SourceFailure {
 }
 
 impl SourceFailure {
-    /// Whether it is a no to one reader, which says nothing about others.
+    /// Whether the failure is specific to one reader.
     pub(crate) const fn is_readers_own(&self) -> bool {
         matches!(self, Self::Refused { .. } | Self::Final { .. })
     }
 
-    /// Whether its words are few and of one line: others print them.
+    /// Whether the message is one short line. Other nodes print it.
     pub(crate) fn is_sound(&self) -> bool {
         match self {
             Self::Transient { what } | Self::Final { what } => {
@@ -229,7 +229,7 @@ impl SourceFailure {
         }
     }
 
-    /// The same in words that others accept.
+    /// Sanitizes and truncates the message so that other nodes accept it.
     pub(crate) fn in_short(mut self) -> Self {
         if let Self::Transient { what } | Self::Final { what } = &mut self {
             *what = what.replace(char::is_control, " ");

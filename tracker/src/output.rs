@@ -1,4 +1,4 @@
-//! What the tracker asks of the node that owns it, and what it tells local callers.
+//! The tracker's outputs: effects for the driver and events for local callers.
 
 use std::ops::Range;
 
@@ -9,7 +9,7 @@ use crate::ids::{BlockIndex, TaskId, VersionId};
 use crate::message::{Lease, Message, PeerRef, SignedBatch};
 use crate::meta::{Meta, SourceFailure};
 
-/// One effect that the machine wants; to be performed in order.
+/// An effect for the driver to perform. Outputs must be performed in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[expect(
     clippy::large_enum_variant,
@@ -18,39 +18,39 @@ use crate::meta::{Meta, SourceFailure};
 pub enum Output {
     /// Send a message: over the link if one is up, else sealed in a packet unless it needs a link.
     Send {
-        /// To whom.
+        /// The receiver.
         to: PeerId,
-        /// What.
+        /// The message.
         message: Message,
     },
-    /// Make a link to this peer and tell how that ended.
+    /// Open a link to this peer and report the result.
     Connect {
-        /// Whom to dial.
+        /// The peer to dial.
         peer: PeerRef,
     },
     /// Read the source under this lease.
     ReadSource {
         /// The task.
         task: TaskId,
-        /// What to read.
+        /// The lease to read under.
         lease: Lease,
     },
-    /// Stop a read; its parked blocks are of no use.
+    /// Stop a read and discard its parked blocks.
     StopSource {
         /// The task.
         task: TaskId,
         /// The lease's id.
         lease: u64,
     },
-    /// Upload a block on a stream of its own and tell how that ended.
+    /// Upload a block on its own stream and report the result.
     SendBlock {
-        /// To whom.
+        /// The receiver.
         to: PeerId,
         /// The task.
         task: TaskId,
         /// The version.
         version: VersionId,
-        /// Which block.
+        /// The block.
         block: BlockIndex,
     },
     /// The receiver no longer wants this block.
@@ -59,7 +59,7 @@ pub enum Output {
         to: PeerId,
         /// The task.
         task: TaskId,
-        /// Which block.
+        /// The block.
         block: BlockIndex,
     },
     /// This node no longer wants a block that is arriving.
@@ -68,25 +68,25 @@ pub enum Output {
         from: PeerId,
         /// The task.
         task: TaskId,
-        /// Which block.
+        /// The block.
         block: BlockIndex,
     },
-    /// The parked block matched its digest: store it and let it be read, at once.
+    /// The parked block matched its digest. Store it and make it readable immediately.
     Keep {
         /// The task.
         task: TaskId,
         /// The version.
         version: VersionId,
-        /// Which block.
+        /// The block.
         block: BlockIndex,
         /// Where the parked bytes came from.
         origin: Origin,
     },
-    /// The parked block is of no use: throw its bytes away.
+    /// Discard the parked block.
     Drop {
         /// The task.
         task: TaskId,
-        /// Which block.
+        /// The block.
         block: BlockIndex,
         /// Where the parked bytes came from.
         origin: Origin,
@@ -100,39 +100,39 @@ pub enum Output {
     },
     /// Sign with the node's key and hand the signature back.
     Sign {
-        /// Repeated by the answer.
+        /// The request id, echoed in the response.
         request: u64,
-        /// What to sign.
+        /// The bytes to sign.
         bytes: Vec<u8>,
     },
-    /// Hand this to the gossip machine.
+    /// Publish a gossip event.
     Publish {
         /// The task, or the accused peer.
         subject: Subject,
-        /// Which slot.
+        /// The event kind.
         kind: EventKind,
-        /// Its value.
+        /// The event body.
         body: Bytes,
     },
-    /// Take back what was handed to the gossip machine, if it is there.
+    /// Withdraw a gossip event, if it was published.
     Withdraw {
-        /// The task.
+        /// The task, or the accused peer.
         subject: Subject,
-        /// Which slot.
+        /// The event kind.
         kind: EventKind,
     },
-    /// Something that local callers and the store must know.
+    /// Notify local callers and the store.
     Task {
         /// The task.
         task: TaskId,
-        /// What happened.
+        /// The event.
         event: TaskEvent,
     },
-    /// Have nothing to do with this peer until its probation.
+    /// Isolate this peer until its probation.
     Blame {
-        /// Who.
+        /// The peer.
         peer: PeerId,
-        /// Why.
+        /// The reason.
         reason: BlameReason,
     },
 }
@@ -146,26 +146,26 @@ pub enum Origin {
     Source(u64),
 }
 
-/// News of a task.
+/// A change in a task's state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TaskEvent {
     /// The version is known, or its length became known: reserve its file.
     Meta(Meta),
-    /// The source has a newer version: what was got of the older one is void.
+    /// The source has a newer version. All blocks of the old one are invalid.
     Restarted,
-    /// The version is what the source has, as the newest caller understands "now"; blocks may still be missing.
+    /// The version is fresh enough for the newest caller. Blocks may still be missing.
     Current,
     /// Every block is here and verified.
     Complete,
-    /// The task cannot be got.
+    /// The download failed.
     Failed(TaskFailure),
     /// No coordinator answers, and this node reads the source as if it were the only one.
     Alone,
-    /// That is over.
+    /// This node has a coordinator again.
     NotAlone,
 }
 
-/// Why a task cannot be got by this node.
+/// Why a download failed on this node.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TaskFailure {
     /// The source failed and no peer has what is missing.
@@ -187,7 +187,7 @@ pub enum TaskFailure {
 pub enum BlameReason {
     /// It sent a block whose bytes do not match the signed digest.
     AlteredBytes,
-    /// It signed a digest that the source's bytes do not have.
+    /// It signed a digest that does not match the source's bytes.
     FalseDigest,
     /// It broke the protocol.
     Violation,
@@ -196,7 +196,7 @@ pub enum BlameReason {
 }
 
 impl BlameReason {
-    /// The reason in words for `dfnode peers`.
+    /// The reason as shown by `dfnode peers`.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::AlteredBytes => "sent altered bytes",
@@ -207,11 +207,11 @@ impl BlameReason {
     }
 }
 
-/// What a read of the source must yield once its head is known.
+/// The blocks that a source read must deliver, determined from its response head.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReadPlan {
-    /// The version, and the layout to cut by.
+    /// The version and its layout.
     pub meta: Meta,
-    /// The blocks to report, lowest first; up to `u32::MAX` for a stream, which ends when it ends.
+    /// The blocks to report, lowest first. Ends at `u32::MAX` for a stream of unknown length.
     pub run: Range<u32>,
 }

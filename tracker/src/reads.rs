@@ -1,4 +1,4 @@
-//! This node's own reads of the source: what they bring, what is signed, what the coordinator is told.
+//! The state of one local source read: its progress, unsigned digests and report timer.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -9,16 +9,16 @@ use crate::ids::{BlockDigest, BlockIndex, VersionId};
 use crate::message::{Extent, Lease};
 use crate::meta::Meta;
 
-/// Digests are signed once so many have come together, or half of what is here while that is less: a crowd waits for
-/// the first blocks one by one …
+/// The number of digests per signature. While few blocks are held, batches are about half that many blocks instead,
+/// because the swarm is waiting for each one.
 pub(crate) const SIGN_BLOCKS: usize = 8;
-/// … or the oldest has waited this long.
+/// Maximum time that a digest waits to be signed.
 const SIGN_DELAY: Duration = Duration::from_millis(10);
-/// Reports of progress come no closer than this.
+/// Minimum interval between progress reports.
 const MIN_REPORT_PERIOD: Duration = Duration::from_millis(50);
-/// How often a reader tells its coordinator how far it is.
+/// The regular interval between progress reports.
 pub(crate) const REPORT_PERIOD: Duration = Duration::from_millis(250);
-/// Without an answer to its reports for this long, a reader takes its coordinator for dead.
+/// A reader considers its coordinator dead if its reports go unanswered for this long.
 pub(crate) const COORDINATOR_PATIENCE: Duration = Duration::from_millis(900);
 
 /// Why this node reads.
@@ -26,11 +26,11 @@ pub(crate) const COORDINATOR_PATIENCE: Duration = Duration::from_millis(900);
 pub(crate) enum Purpose {
     /// The coordinator gave a lease.
     Leased,
-    /// The caller's own right to the version must be shown.
+    /// The source must authorize the caller for this version.
     Clearance,
-    /// The whole did not match its digest: each block is compared with the source.
+    /// The file digest did not match, so blocks are compared with the source.
     Arbitration,
-    /// Nobody that holds the rest is dealt with here: it is read without a lease.
+    /// All holders of the missing blocks are isolated or unreachable, so this node reads without a lease.
     Cornered,
 }
 
@@ -45,16 +45,16 @@ pub(crate) struct Read {
     pub(crate) bytes: u64,
     pub(crate) report_at: Now,
     pub(crate) answered: Now,
-    /// Whether the source has named the version under it.
+    /// Whether the source has confirmed the version during this read.
     pub(crate) is_confirmed: bool,
-    /// Whether the coordinator has been told what the probe learnt.
+    /// Whether the metadata has been reported to the coordinator.
     pub(crate) told_meta: bool,
     unsigned: Vec<BlockDigest>,
     unsigned_first: BlockIndex,
     sign_at: Option<Now>,
 }
 
-/// Digests on their way to be signed.
+/// Digests waiting for a signature.
 #[derive(Debug)]
 pub(crate) struct Unsigned {
     pub(crate) version: VersionId,
@@ -86,7 +86,7 @@ impl Read {
         }
     }
 
-    /// Blocks of a whole piece, as far as the cut is known.
+    /// The number of blocks per piece, or 1 if the layout is unknown.
     pub(crate) fn blocks_per_piece(&self) -> u32 {
         let meta = self.meta.as_ref();
         meta.map_or(1, |meta| meta.layout.blocks_per_piece())
@@ -107,7 +107,8 @@ impl Read {
         }
     }
 
-    /// Notes the digest of a block that was read, where `held` are here already. Returns what is due to be signed.
+    /// Records the digest of a block that was read. `held` is the number of blocks already held. Returns the digests
+    /// that are due for signing.
     pub(crate) fn block(
         &mut self,
         now: Now,
@@ -137,7 +138,7 @@ impl Read {
         })
     }
 
-    /// Every block up to this one has been read.
+    /// Records that every block up to and including `block` has been read.
     pub(crate) fn note_done(&mut self, block: BlockIndex) {
         self.done_to = self.done_to.max(block.0.saturating_add(1));
         if let Some(meta) = &self.meta {
@@ -146,12 +147,13 @@ impl Read {
         }
     }
 
-    /// Whether the coordinator should hear of progress: it leases again what it was not told of, should this node die.
+    /// Whether a progress report may be sent. Early reports matter because unreported blocks are leased again if this
+    /// node dies.
     pub(crate) fn may_report(&self, now: Now) -> bool {
         now + REPORT_PERIOD >= self.report_at + MIN_REPORT_PERIOD
     }
 
-    /// Everything that waits to be signed.
+    /// Takes all unsigned digests.
     pub(crate) fn take_unsigned(&mut self) -> Option<Unsigned> {
         self.sign_at = None;
         let version = self.meta.as_ref()?.version;
@@ -163,7 +165,7 @@ impl Read {
         })
     }
 
-    /// What is due to be signed because it waited long enough.
+    /// Takes the unsigned digests if [`SIGN_DELAY`] has passed.
     pub(crate) fn due_unsigned(&mut self, now: Now) -> Option<Unsigned> {
         if self.sign_at.is_some_and(|at| now >= at) {
             self.take_unsigned()

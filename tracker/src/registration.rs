@@ -1,4 +1,4 @@
-//! A node's side of its task's coordinator: finding it, keeping to it, and doing without.
+//! The client side of coordination: finding a task's coordinator, staying registered, and falling back to acting alone.
 
 use std::time::Duration;
 
@@ -8,41 +8,40 @@ use crate::context::Context;
 use crate::ids::TaskId;
 use crate::message::Outcome;
 
-/// How long a coordinator has to answer, try by try, before the next rank is asked.
+/// The response timeout of each attempt. After the last one, the next rank is tried.
 const PATIENCE: [Duration; 3] = [
     Duration::from_millis(100),
     Duration::from_millis(100),
     Duration::from_millis(200),
 ];
-/// In place of tries: the coordinator has no room, so that further ones are in vain.
+/// A sentinel attempt count: the coordinator is full, so retries are pointless.
 const NO_ROOM: u32 = u32::MAX;
-/// A registrant to which nothing comes for this long asks its coordinator again.
+/// A registrant that receives no block for this long registers again.
 const STALL: Duration = Duration::from_millis(500);
-/// A coordinator that says "not yet" is asked again after this long.
+/// The retry delay after `NotYet`.
 const NOT_YET_PAUSE: Duration = Duration::from_millis(200);
-/// Holders register again this often, and whoever else has nothing to ask, so that no coordinator forgets the task.
+/// The keepalive interval of a registration, so that the coordinator's table does not expire.
 const HOLDER_PERIOD: Duration = Duration::from_mins(5);
-/// Without an answer from any coordinator for this long, a node is alone.
+/// A node may act alone after this long without a response from any coordinator.
 const ALONE_AFTER: Duration = Duration::from_secs(1);
-/// How often a node that is alone draws lots for acting itself.
+/// How often a node without a coordinator decides at random whether to act alone.
 const ALONE_PERIOD: Duration = Duration::from_secs(1);
-/// A node that acts for itself asks the task's first rank this often whether it answers again: until then it reads what
-/// others read, too.
+/// How often a node that acts alone probes rank 1. Until rank 1 responds, the node duplicates other nodes' reads.
 const LOOK_UP_PERIOD: Duration = Duration::from_secs(1);
-/// Redirects followed in a row; views that disagree for longer are waited out.
+/// Maximum number of consecutive redirects. After that, the node backs off to let the views converge.
 const MAX_REDIRECTS: u32 = 3;
 
-/// What the owner must do next.
+/// The next action for the task to take.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// Send a register message with this request number.
+    /// Send a `Register` message.
     Ask {
-        /// To whom.
+        /// The receiver.
         coordinator: PeerId,
-        /// The number.
+        /// The request id.
         request: u64,
     },
-    /// No coordinator answers and the lot fell on this node: act as a coordinator for itself.
+    /// No coordinator responds, and this node was randomly selected to be its own.
     ActAlone,
 }
 
@@ -50,7 +49,7 @@ pub(crate) enum Step {
 #[derive(Debug)]
 #[expect(
     clippy::struct_excessive_bools,
-    reason = "each is a fact of its own, told at another time"
+    reason = "the flags are independent, not states of one machine"
 )]
 pub(crate) struct Registration {
     task: TaskId,
@@ -62,19 +61,19 @@ pub(crate) struct Registration {
     next: Now,
     /// When a coordinator last answered.
     answered: Now,
-    /// Since when nobody has answered what was asked.
+    /// When the first unanswered request was sent.
     unheard: Option<Now>,
     redirects: u32,
-    /// Whether a coordinator led elsewhere since one last answered: what it says now is no sign that anybody will.
+    /// Whether a redirect was received since the last `Welcome`. If so, `NotYet` does not reset `unheard`.
     led: bool,
     acting: bool,
-    /// When the first rank is asked next, while this node acts for itself.
+    /// When to probe rank 1 next, while acting alone.
     look_up: Now,
-    /// What it was asked under.
+    /// The request id of that probe.
     look_up_request: u64,
-    /// Whether the ranks were asked again after this node alone could not read the source.
+    /// Whether the ranks were already retried after a source read failed while acting alone.
     reconsidered: bool,
-    /// Whether the coordinator was last told, if of anything, that nobody here waits for the task.
+    /// Whether the last registration, if any, said that no local caller is waiting.
     knows_rest: bool,
 }
 
@@ -99,17 +98,17 @@ impl Registration {
         }
     }
 
-    /// Whether this node does without the ranks.
+    /// Whether this node acts as its own coordinator because no rank responds.
     pub(crate) const fn acts_alone(&self) -> bool {
         self.acting
     }
 
-    /// Whether no coordinator believes that somebody here waits for the task.
+    /// Whether no coordinator considers this node to be waiting for the task.
     pub(crate) const fn knows_rest(&self) -> bool {
         self.knows_rest && !self.acting
     }
 
-    /// A coordinator asks what is here of a task at rest. The number under which it is told.
+    /// Prepares the reply to a coordinator's `Report` for a task at rest. Returns the request id to use.
     pub(crate) fn report_to(&mut self, cx: &mut Context<'_>, coordinator: PeerId) -> u64 {
         self.coordinator = Some(coordinator);
         self.request = cx.rng.next() | 1;
@@ -129,14 +128,14 @@ impl Registration {
         }
     }
 
-    /// Ask now, whatever the deadline: something changed that the coordinator must know.
+    /// Schedules an immediate registration, to report a state change.
     pub(crate) const fn hurry(&mut self, now: Now) {
         self.next = now;
         self.asked = None;
         self.request = 0;
     }
 
-    /// A new local caller: earlier failures to reach coordinators count no more.
+    /// Forgets earlier failures to reach coordinators and registers again, as for a new caller.
     pub(crate) fn renew(&mut self, now: Now) {
         self.unheard = None;
         self.led = false;
@@ -145,8 +144,8 @@ impl Registration {
         self.hurry(now);
     }
 
-    /// A node that acts for itself alone cannot read the source: the ranks may answer by now, and name holders.
-    /// `false` if they were asked for this reason before.
+    /// Retries the ranks after a source read failed while acting alone; they may be back and know holders. Returns
+    /// `false` if this node is not acting alone or has already retried.
     pub(crate) fn reconsider(&mut self, now: Now) -> bool {
         let reconsiders = self.acting && !self.reconsidered;
         if reconsiders {
@@ -158,11 +157,11 @@ impl Registration {
         reconsiders
     }
 
-    /// The members changed, or who of them is isolated: if the task's first coordinator did, go there.
+    /// Handles a change in membership or isolation. Switches coordinator if rank 1 changed.
     pub(crate) fn view_changed(&mut self, cx: &mut Context<'_>) {
         let soon = cx.now + Duration::from_micros(cx.rng.below(50_000));
         let Some(coordinator) = self.coordinator else {
-            // Whom no rank answered waits for long, and who is back may be one of them.
+            // Cut the long backoff short, because one of the ranks may have returned.
             self.next = self.next.min(soon);
             return;
         };
@@ -173,12 +172,12 @@ impl Registration {
             self.asked = None;
             self.request = 0;
             self.unanswered.clear();
-            // Spread, so that a thousand holders do not all come in one millisecond.
+            // Add jitter, so that the holders do not all register at once.
             self.next = self.next.min(soon);
         }
     }
 
-    /// The deadline passed. `gained` is when the last block came, `None` for one that only holds.
+    /// Handles the timer. `gained` is when the last block arrived, or `None` if this node is not downloading.
     pub(crate) fn handle_timeout(
         &mut self,
         cx: &mut Context<'_>,
@@ -199,7 +198,7 @@ impl Registration {
             && self.coordinator.is_some()
             && let Some(gained) = gained
         {
-            // Blocks come: there is nothing to ask, but a coordinator forgets tasks of which nobody speaks.
+            // While blocks arrive, only the keepalive is needed.
             let due = (gained + STALL).min(self.answered + HOLDER_PERIOD);
             if cx.now < due {
                 self.next = due;
@@ -224,7 +223,8 @@ impl Registration {
         })
     }
 
-    /// The rank to ask, beside acting alone, whether it answers again: whoever answers is the coordinator from then on.
+    /// Returns the rank to probe, if this node acts alone and a probe is due. A rank that responds becomes the
+    /// coordinator.
     fn looks_up(&mut self, cx: &mut Context<'_>) -> Option<PeerId> {
         if !self.acting || cx.now < self.look_up {
             return None;
@@ -263,7 +263,7 @@ impl Registration {
         if let Some(silent) = self.coordinator.take() {
             self.unanswered.push(silent);
             if silent == cx.view.me() {
-                // This node itself has no room for a table: back to the ranks.
+                // This node cannot create a table either, so try the ranks again.
                 self.acting = false;
                 self.next = cx.now;
                 return None;
@@ -279,13 +279,13 @@ impl Registration {
             .map_or(Duration::ZERO, |since| cx.now.saturating_since(since));
         if wants && silent_for >= ALONE_AFTER {
             self.next = cx.now + ALONE_PERIOD;
-            // Of those who are alone for the same task, about three act in the first second, and twice as many in each
-            // further one: how many they are nobody knows, but all may be.
+            // About three of the nodes without a coordinator act alone in the first second, and the number doubles
+            // every second. Their total is unknown, so assume that it is the whole cluster.
             let all = peers.max(cx.view.others()) as u64;
             let doublings = silent_for.as_secs().saturating_sub(1).min(32);
             if cx.rng.below(all + 1) < 3 << doublings {
                 self.acting = true;
-                // One for all: an answer that took longer than a period counts as well.
+                // All probes will share one new request id, so that late responses count.
                 self.look_up_request = 0;
                 self.look_up = cx.now + LOOK_UP_PERIOD;
                 self.next = cx.now;
@@ -301,7 +301,7 @@ impl Registration {
         None
     }
 
-    /// Whether an answer belongs to what was asked, or is the coordinator's own word.
+    /// Whether a message responds to the pending request or is an update from the current coordinator.
     pub(crate) fn accepts(
         &mut self,
         now: Now,
@@ -319,7 +319,7 @@ impl Registration {
                     self.look_up = now + NOT_YET_PAUSE;
                     return false;
                 }
-                // A rank that leads elsewhere or has no room is none to return to.
+                // Keep acting alone unless the rank accepts the registration.
                 Outcome::Redirect { .. }
                 | Outcome::Busy
                 | Outcome::Failed { .. }
@@ -334,18 +334,18 @@ impl Registration {
         true
     }
 
-    /// Whether a question waits for its answer.
+    /// Whether a request is pending.
     pub(crate) const fn is_asking(&self) -> bool {
         self.asked.is_some()
     }
 
-    /// A coordinator answered for itself. A redirect is no such answer: it may lead, again and again, to one who is
-    /// dead or isolated here.
+    /// Records a response from a coordinator. Redirects do not count, because they may keep pointing to a dead or
+    /// isolated node.
     pub(crate) const fn heard(&mut self) {
         self.unheard = None;
     }
 
-    /// The coordinator wants to know what is read and held here. One that has no room for it is not told again.
+    /// Handles `Report` by registering again, unless the coordinator is full.
     pub(crate) fn report_wanted(&mut self, now: Now) {
         if self.asked != Some(NO_ROOM) {
             self.heard();
@@ -355,7 +355,7 @@ impl Registration {
 
     pub(crate) fn welcomed(&mut self, now: Now, wants: bool) {
         self.led = false;
-        // Another coordinator answers: the next time alone is another matter.
+        // Once a real coordinator responds, allow another retry of the ranks.
         self.reconsidered &= self.acting;
         self.answered = now;
         self.knows_rest = !wants;
@@ -366,7 +366,7 @@ impl Registration {
         self.next = now + if wants { STALL } else { HOLDER_PERIOD };
     }
 
-    /// The coordinator gave the task up, and still takes this node for one that waits.
+    /// Handles `Failed`. The coordinator still considers this node to be waiting.
     pub(crate) fn failed(&mut self, now: Now) {
         self.welcomed(now, false);
         self.knows_rest = false;
@@ -381,7 +381,8 @@ impl Registration {
         self.next = now + NOT_YET_PAUSE;
     }
 
-    /// The coordinator has no room: like one that does not answer, it is passed over. Who only holds comes again much later.
+    /// Handles `Busy` by skipping the coordinator like an unresponsive one. A node that is not downloading retries much
+    /// later.
     pub(crate) fn full(&mut self, now: Now, wants: bool) {
         self.asked = Some(NO_ROOM);
         self.next = now + if wants { NOT_YET_PAUSE } else { HOLDER_PERIOD };
@@ -403,7 +404,7 @@ impl Registration {
         }
     }
 
-    /// The coordinator was told something that it answers at once; if it does not within this time, it is asked.
+    /// Schedules a registration at `by` in case the coordinator has not responded by then.
     pub(crate) fn expect_answer(&mut self, by: Now) {
         if self.asked.is_none() {
             self.request = 0;
@@ -411,7 +412,7 @@ impl Registration {
         }
     }
 
-    /// A reader's reports get no answer: the coordinator is dead.
+    /// Moves on to the next rank because lease reports go unanswered.
     pub(crate) fn coordinator_is_silent(&mut self, now: Now) {
         if let Some(silent) = self.coordinator.take() {
             self.unanswered.push(silent);

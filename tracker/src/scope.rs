@@ -1,26 +1,26 @@
-//! Which bytes of a task its local callers want, together.
+//! The union of the byte ranges that a task's callers want.
 
 use crate::blocks::BlockSet;
 use crate::layout::Layout;
 
-/// Parts that are told apart; callers who want more of them at once get the whole.
+/// Maximum number of parts. With more, the whole file is fetched.
 pub(crate) const MAX_PARTS: usize = 64;
 
-/// First and last byte, both counted in; without the last, to the end.
+/// An inclusive byte range. Without a last byte, it extends to the end of the file.
 pub type Part = (u64, Option<u64>);
 
-/// What a task's callers want of it.
+/// The bytes that a task's callers want.
 #[derive(Debug, Default)]
 pub(crate) enum Scope {
     /// Every byte.
     #[default]
     Whole,
-    /// These parts, in no order; none as long as nobody wants any.
+    /// These parts, unordered. Empty until a caller adds one.
     Parts(Vec<Part>),
 }
 
 impl Scope {
-    /// What a registrant says that it wants: of no part, the whole.
+    /// The scope of a registration. An empty list means the whole file.
     pub(crate) fn of(parts: Vec<Part>) -> Self {
         if parts.is_empty() {
             Self::Whole
@@ -29,7 +29,7 @@ impl Scope {
         }
     }
 
-    /// The parts; none for the whole.
+    /// The parts; empty for the whole file.
     pub(crate) fn parts(&self) -> &[Part] {
         match self {
             Self::Whole => &[],
@@ -37,7 +37,7 @@ impl Scope {
         }
     }
 
-    /// A further caller wants a part, or with `None` the whole.
+    /// Adds a part, or the whole file for `None`.
     pub(crate) fn add(&mut self, part: Option<Part>) {
         match (self, part) {
             (Self::Parts(parts), Some(part)) if parts.contains(&part) => {}
@@ -46,8 +46,7 @@ impl Scope {
         }
     }
 
-    /// The blocks that none of the parts touches. Empty while the length is not known: such a stream is read from its
-    /// start.
+    /// The blocks that overlap no part. Empty if the length is unknown, because a stream is read from its start.
     pub(crate) fn outside(&self, layout: &Layout) -> BlockSet {
         let (Self::Parts(parts), Some(blocks), Some(length)) =
             (self, layout.blocks(), layout.length())

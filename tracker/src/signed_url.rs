@@ -1,15 +1,15 @@
-//! Signed URLs: which query parameters prove that a caller may read, and select nothing.
+//! Recognises the query parameters of signed URLs, which authorize a request but do not select content.
 //!
-//! Two hosts that get one object by URLs of their own signatures share one task, so the task's name leaves these
-//! parameters out. A URL that has them is as good as a password, so what it opens is not public. Both follow from one table.
+//! The task id omits these parameters, so that hosts with differently signed URLs for one object share a task. A signed
+//! URL is also a credential, so its content is not public. One table of schemes decides both.
 
 use url::Url;
 
-/// A way to sign URLs. It is recognised by parameters that no other URL has together.
+/// A URL signing scheme, recognised by a distinctive combination of parameters.
 struct Scheme {
-    /// All of them must be there. They prove something themselves, so they are left out as well.
+    /// The parameters that must all be present. They are part of the signature.
     marks: &'static [Mark],
-    /// What else belongs to the signature.
+    /// The optional parameters of the signature.
     others: &'static [&'static str],
 }
 
@@ -19,12 +19,12 @@ struct Mark {
     value: Value,
 }
 
-/// What the value of a mark looks like, where the name alone is too common.
+/// The required format of a mark's value, for names that are too common on their own.
 enum Value {
     Any,
-    /// A point in time, in seconds or milliseconds since 1970 or in hexadecimal digits.
+    /// A Unix timestamp, in decimal seconds or milliseconds or in hexadecimal.
     Time,
-    /// A point in time, a sign, and a hash.
+    /// A timestamp, a separator and a hash.
     TimeAndHash,
     StartsWith(&'static str),
 }
@@ -49,13 +49,12 @@ const fn starts(name: &'static str, front: &'static str) -> Mark {
     Mark { name, value }
 }
 
-/// Every scheme that is known. A name without capitals counts in any case; one with capitals is sent, and understood, only
-/// as it stands here.
+/// The known schemes. Lowercase names match case-insensitively; names with capitals must match exactly.
 ///
-/// Parameters that change what is sent (`response-content-type`, `versionId`, `generation`, `x-id`, `rsct`) are missing
-/// on purpose.
+/// Parameters that affect the response (`response-content-type`, `versionId`, `generation`, `x-id`, `rsct`) are
+/// deliberately omitted.
 const SCHEMES: &[Scheme] = &[
-    // AWS signature version 4: S3 and whatever speaks it (R2, Spaces, B2, MinIO, Ceph).
+    // AWS signature version 4: S3 and compatible stores (R2, Spaces, B2, MinIO, Ceph).
     Scheme {
         marks: &[any("x-amz-signature")],
         others: &[
@@ -74,12 +73,12 @@ const SCHEMES: &[Scheme] = &[
         marks: &[any("AWSAccessKeyId"), any("Signature")],
         others: &["Expires", "x-amz-security-token"],
     },
-    // CloudFront, with a canned policy or one of its own.
+    // CloudFront, with a canned or custom policy.
     Scheme {
         marks: &[any("Key-Pair-Id"), any("Signature")],
         others: &["Expires", "Policy", "Hash-Algorithm"],
     },
-    // Hugging Face names the reader beside either of these.
+    // Hugging Face adds a user id to the AWS signature.
     Scheme {
         marks: &[any("x-xet-cas-uid"), any("x-amz-signature")],
         others: &["x-xet-session-id"],
@@ -118,7 +117,7 @@ const SCHEMES: &[Scheme] = &[
         marks: &[any("sr"), any("se"), any("sig")],
         others: AZURE,
     },
-    // GitHub's release assets have a token of GitHub's beside Azure's signature; files of private repositories that alone.
+    // GitHub: release assets add a token to Azure's signature. Files of private repositories have only a token.
     Scheme {
         marks: &[starts("jwt", "eyJ")],
         others: &[],
@@ -175,7 +174,7 @@ const SCHEMES: &[Scheme] = &[
             "x-tos-security-token",
         ],
     },
-    // Backblaze B2 and Baidu BOS write the header's value into the URL.
+    // Backblaze B2 and Baidu BOS put the `Authorization` header's value in the URL.
     Scheme {
         marks: &[any("authorization")],
         others: &["x-bce-security-token"],
@@ -251,7 +250,7 @@ const SCHEMES: &[Scheme] = &[
         marks: &[any("sig"), time("exp")],
         others: &[],
     },
-    // nginx's secure_link, as its manual has it.
+    // nginx's secure_link, with the parameter names from its manual.
     Scheme {
         marks: &[any("md5"), time("expires")],
         others: &[],
@@ -274,7 +273,7 @@ const SCHEMES: &[Scheme] = &[
         marks: &[any("access_token")],
         others: &[],
     },
-    // Signatures of nobody in particular.
+    // Generic signatures.
     Scheme {
         marks: &[any("Signature")],
         others: &["Expires"],
@@ -290,17 +289,17 @@ const AZURE: &[&str] = &[
     "skt", "ske", "sks", "skv", "skdutid", "sduoid", "saoid", "suoid", "scid", "srh", "srq",
 ];
 
-/// A parameter that shows a URL to be signed in a way that is not known. It stays in the task's name.
+/// A parameter that indicates an unknown signing scheme. It remains part of the task id.
 const UNKNOWN_SIGNATURE: &str = "signature";
 
-/// What a URL's query proves.
+/// The signing schemes found in a URL's query.
 pub struct Signature {
     schemes: Vec<&'static Scheme>,
     is_unknown: bool,
 }
 
 impl Signature {
-    /// Looks for every scheme that is known: a URL may be signed for a CDN and for the store behind it.
+    /// Finds all matching schemes. A URL may be signed both for a CDN and for the store behind it.
     pub fn of(url: &Url) -> Self {
         let pairs: Vec<_> = url.query_pairs().collect();
         let has = |mark: &Mark| {
@@ -315,7 +314,7 @@ impl Signature {
         }
     }
 
-    /// Whether the URL is signed: whoever holds it holds the right to read.
+    /// Whether the URL is signed, and therefore a credential.
     pub const fn is_there(&self) -> bool {
         !self.schemes.is_empty() || self.is_unknown
     }
@@ -351,7 +350,7 @@ impl Value {
 
 /// Decimal digits of the seconds since 1970, from 2001 to 2286.
 const SECONDS_DIGITS: usize = 10;
-/// Letters of the shortest hash that a CDN takes.
+/// The length of the shortest hash that a CDN accepts.
 const SHORTEST_HASH: usize = 16;
 
 fn is_time(value: &str) -> bool {
@@ -364,7 +363,7 @@ fn is_time(value: &str) -> bool {
     }
 }
 
-/// Whether a parameter is the one that the table means by `known`.
+/// Whether `parameter` matches the table entry `known`.
 fn is_named(known: &str, parameter: &str) -> bool {
     if known.bytes().any(|byte| byte.is_ascii_uppercase()) {
         known == parameter
@@ -496,8 +495,8 @@ mod tests {
         }
     }
 
-    /// Ids that nodes of commit 1520573 compute. A cache keeps its files, and a cluster of both reads one copy, only if
-    /// they stay.
+    /// The ids that commit 1520573 computes. If they changed, caches would lose their files and mixed clusters would
+    /// read the source twice.
     #[test]
     fn names_of_tasks_are_frozen() {
         for (url, expected) in [

@@ -1,15 +1,15 @@
-//! Transfers that this host has under way, shared out among its tasks.
+//! The host's transfer slots, shared fairly among its tasks.
 
 use std::collections::BTreeMap;
 
 use crate::ids::TaskId;
 
-/// A task that comes to a host without free places does not wait: beyond its places the host has one transfer for each
-/// such task, up to so many times its places in all.
+/// A task without transfers gets one even if all slots are taken, until the total reaches this multiple of the slot
+/// count.
 const CROWD: usize = 4;
 
-/// The places of one direction. A task whose transfer ends would otherwise take its place again at once, and small
-/// tasks beside a big one would stand still.
+/// The slots of one direction. Each task is limited to an equal share; otherwise a large task would immediately reuse
+/// each slot that it frees and starve small tasks.
 #[derive(Debug)]
 pub(crate) struct SlotPool {
     max: usize,
@@ -30,17 +30,17 @@ impl SlotPool {
         self.taken
     }
 
-    /// What a task may take at most, even if it is alone.
+    /// The most slots that one task can use.
     pub(crate) const fn max(&self) -> usize {
         self.max
     }
 
-    /// What a task has taken.
+    /// The number of slots that `task` uses.
     pub(crate) fn of(&self, task: &TaskId) -> usize {
         self.by_task.get(task).copied().unwrap_or_default()
     }
 
-    /// How many more transfers `task` may start: its equal share of the places, as far as others left them.
+    /// How many more transfers `task` may start, limited by its equal share and by the free slots.
     pub(crate) fn free(&self, task: &TaskId) -> usize {
         let own = self.of(task);
         if own == 0 && self.taken >= self.max {
@@ -58,7 +58,7 @@ impl SlotPool {
         *self.by_task.entry(task).or_default() += 1;
     }
 
-    /// The task is gone, with all that it had.
+    /// Releases all slots of `task`.
     pub(crate) fn forget(&mut self, task: &TaskId) {
         self.taken -= self.by_task.remove(task).unwrap_or_default();
     }
@@ -76,7 +76,7 @@ impl SlotPool {
     }
 }
 
-/// Both directions.
+/// The upload and download slots.
 #[derive(Debug)]
 pub(crate) struct Slots {
     pub(crate) uploads: SlotPool,
@@ -84,7 +84,7 @@ pub(crate) struct Slots {
 }
 
 impl Slots {
-    /// The task is gone.
+    /// Releases all slots of `task`.
     pub(crate) fn forget(&mut self, task: &TaskId) {
         self.uploads.forget(task);
         self.downloads.forget(task);
@@ -107,11 +107,11 @@ mod tests {
             places.take(task(1));
         }
         assert_eq!(places.free(&task(1)), 0);
-        // One that comes later does not wait for a place, …
+        // A new task gets a slot immediately.
         assert_eq!(places.free(&task(2)), 1);
         places.take(task(2));
         assert_eq!(places.taken(), 13);
-        // … and what the first gives back goes to it, until both have the same.
+        // It also gets the slots that the first task releases, until their shares are equal.
         places.give_back(&task(1), 2);
         assert_eq!((places.free(&task(1)), places.free(&task(2))), (0, 1));
         places.take(task(2));

@@ -1,4 +1,4 @@
-//! The Tracker's verbs, after the first interface between a peer and its supernode.
+//! The [`Tracker`] trait, modelled on Dragonfly's first API between a peer and its supernode.
 
 use dfnode_gossip::{Now, PeerId};
 
@@ -7,32 +7,32 @@ use crate::output::BlameReason;
 use crate::session::Arrival;
 use crate::task::Wish;
 
-/// What a peer asks of its tracker: there, a supernode; here, a machine in the same process.
+/// The operations that a peer calls on its tracker, which runs in the same process.
 ///
-/// `PullPiece`, the fifth verb, is answered within the session: when a neighbour offers an upload, the machine itself
-/// chooses the block, because only then is it known who has a slot free.
+/// Dragonfly's fifth operation, `PullPiece`, is internal to the session. The tracker chooses a block when a neighbour
+/// offers an upload, because only then does it know which neighbour has a free slot.
 pub trait Tracker {
-    /// A local caller wants a task. Its news come as [`crate::Output::Task`].
+    /// Registers a local caller for a task. Its events are emitted as [`crate::Output::Task`].
     fn register(&mut self, now: Now, task: TaskId, wish: Wish);
-    /// A whole block came from a peer and was hashed; its bytes are parked until the machine says keep or drop.
+    /// Reports a block that was received from a peer and hashed. Its bytes stay parked until `Keep` or `Drop`.
     fn report_piece(&mut self, now: Now, report: PieceReport) -> Arrival;
-    /// The last local caller of a task left: what is held is still served, nothing more is fetched.
+    /// Reports that the last local caller left. The download stops, but held blocks are still served.
     fn service_down(&mut self, now: Now, task: &TaskId);
-    /// A peer did what no correct peer does.
+    /// Reports a misbehaving peer, which is then isolated.
     fn report_error(&mut self, now: Now, peer: PeerId, reason: BlameReason);
 }
 
 /// See [`Tracker::report_piece`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PieceReport {
-    /// Who sent it.
+    /// The sender.
     pub from: PeerId,
     /// The task.
     pub task: TaskId,
     /// The version that the sender named.
     pub version: VersionId,
-    /// Which block.
+    /// The block.
     pub block: BlockIndex,
-    /// What its bytes hash to.
+    /// The digest of the received bytes.
     pub digest: BlockDigest,
 }

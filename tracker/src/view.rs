@@ -8,7 +8,7 @@ use dfnode_gossip::{Member, PeerId, Zone};
 use crate::ids::{TaskId, prefix_of};
 use crate::message::PeerRef;
 
-/// Ranks of coordinators that a task has.
+/// The number of ranked coordinators per task.
 pub(crate) const COORDINATOR_RANKS: usize = 3;
 
 /// The first bytes of a member's id.
@@ -49,7 +49,7 @@ impl View {
         self.leech
     }
 
-    /// A member joined or changed. Whether it knows nothing of what was said to it before: it is new, or began anew.
+    /// Adds or updates a member. Returns whether it is new or has restarted.
     pub(crate) fn up(&mut self, member: &Member) -> bool {
         if member.peer == self.me {
             return false;
@@ -68,7 +68,7 @@ impl View {
         self.members.remove(peer);
     }
 
-    /// How many members there are beside this node.
+    /// The number of members other than this node.
     pub(crate) fn others(&self) -> usize {
         self.members.len()
     }
@@ -77,7 +77,7 @@ impl View {
         *peer == self.me || self.members.contains_key(peer)
     }
 
-    /// The member whose id begins so.
+    /// The member whose id starts with `prefix`.
     pub(crate) fn find(&self, prefix: PeerPrefix) -> Option<PeerId> {
         let mut lowest = [0; 32];
         lowest[..prefix.len()].copy_from_slice(&prefix);
@@ -91,17 +91,17 @@ impl View {
         self.members.get(peer).is_some_and(|known| known.leech)
     }
 
-    /// Where a member stands. One that gossip has not told of yet is taken for near.
+    /// The zone of `peer`. An unknown peer is assumed to be in this node's zone.
     pub(crate) fn zone_of(&self, peer: &PeerId) -> Zone {
         self.members.get(peer).map_or(self.zone, |known| known.zone)
     }
 
-    /// Whether a member is known to stand in another zone than this node.
+    /// Whether `peer` is known to be in another zone.
     pub(crate) fn is_far(&self, peer: &PeerId) -> bool {
         self.zone_of(peer) != self.zone
     }
 
-    /// Whom and where, as told to others.
+    /// The id and address of `peer`, for sending to other nodes.
     pub(crate) fn peer_ref(&self, peer: PeerId) -> PeerRef {
         PeerRef {
             peer,
@@ -111,9 +111,8 @@ impl View {
 
     /// The coordinators of a task, best first, by rendezvous hashing.
     ///
-    /// Every node computes them alike from its own view, so nobody has to be asked; when a member leaves, only
-    /// the tasks that it was coordinator to move. Leeches are coordinators only where nobody else is. Whom this node has `shunned`
-    /// is none: it neither hears it nor speaks to it.
+    /// Every node computes them from its own view, without communication. When a member leaves, only the tasks that it
+    /// coordinated move. Leeches rank last, and `shunned` peers are skipped.
     pub(crate) fn coordinators(
         &self,
         task: &TaskId,
@@ -128,9 +127,9 @@ impl View {
     }
 }
 
-/// The members that suit a task best, by rendezvous hashing: its coordinators, and who follows them.
+/// The `count` best-ranked members for a task: its coordinators and their successors.
 ///
-/// For a world that tells each node of a few others only: these it must know to find the coordinators that all find.
+/// A simulation that gives each node a partial view must include these, so that all nodes agree on the coordinators.
 pub fn best_coordinators(
     task: &TaskId,
     members: impl Iterator<Item = PeerId>,
@@ -148,7 +147,7 @@ fn best_of(
     let mut best: Vec<(bool, u64, PeerId)> = Vec::with_capacity(count + 1);
     for (willing, peer) in willing {
         let candidate = (willing, score(task, &peer), peer);
-        // Few get this far, so that `shunned` is asked of few.
+        // Check the score first, so that `shunned` is rarely called.
         let too_bad = best.len() == count && best.last().is_some_and(|worst| *worst >= candidate);
         if too_bad || shunned(&peer) {
             continue;
@@ -160,10 +159,10 @@ fn best_of(
     best.into_iter().map(|(_, _, peer)| peer).collect()
 }
 
-/// How well a member suits a task: uniform, and equal wherever it is computed.
+/// The rendezvous score of a task and a member. It is uniform and the same on every node.
 ///
-/// Both ids are uniform already (hashes and public keys), so mixing 64 bits of each is enough; a cryptographic
-/// hash over 10,000 members would cost milliseconds per task.
+/// Both ids are already uniform (hashes and public keys), so cheap mixing is enough. A cryptographic hash over 10,000
+/// members would cost milliseconds per task.
 fn score(task: &TaskId, peer: &PeerId) -> u64 {
     let word = |bytes: &[u8; 32], at: usize| {
         let mut word = [0; 8];

@@ -1,7 +1,7 @@
-//! Bytes and messages: version ‖ kind ‖ length ‖ body, the body as bincode.
+//! The message encoding: version ‖ kind ‖ length ‖ body, with the body in bincode.
 //!
-//! The one place that names bincode, so that another codec can take its place. Unknown kinds are
-//! skipped: a newer node may say more than an older one understands.
+//! Only this module uses bincode, so that the codec can be replaced. Unknown kinds are skipped for compatibility with
+//! newer nodes.
 
 use dfnode_gossip::PeerId;
 use serde::{Serialize, de::DeserializeOwned};
@@ -21,20 +21,20 @@ pub const PROTOCOL_VERSION: u8 = 1;
 pub const MAX_MESSAGE_BYTES: usize = 4 * 1024 * 1024;
 /// version ‖ kind ‖ length (little endian).
 const HEADER_BYTES: usize = 1 + 1 + 4;
-/// Batches in one message.
+/// Maximum number of batches per message.
 pub(crate) const MAX_BATCHES: usize = 64;
-/// Runs of blocks whose digests one message asks for.
+/// Maximum number of runs per digest request.
 pub(crate) const MAX_ASKED_RUNS: usize = 256;
-/// Leases that one registrant or table may name.
+/// Maximum number of leases per registration or table copy.
 const MAX_LEASES: usize = 64;
-/// Suggestions in one offer.
+/// Maximum number of suggestions per offer.
 const MAX_SUGGESTED: usize = 16;
 
-/// Why bytes are no message. The sender's fault in each case.
+/// An error from decoding a message. The sender is always at fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum WireError {
-    /// Fewer bytes than the header, or than it announces, or more.
-    #[error("the message is cut or has bytes to spare")]
+    /// The header is incomplete, or the length does not match it.
+    #[error("the message is truncated or has trailing bytes")]
     Length,
     /// A protocol version that this node does not speak.
     #[error("the peer speaks protocol version {0}, this node speaks {PROTOCOL_VERSION}")]
@@ -48,7 +48,7 @@ fn config() -> impl bincode::config::Config {
     bincode::config::standard().with_limit::<MAX_MESSAGE_BYTES>()
 }
 
-/// Encodes a value that travels or is stored as a body.
+/// Encodes a value for the wire or for storage.
 pub fn encode_body<T: Serialize>(value: &T) -> Vec<u8> {
     bincode::serde::encode_to_vec(value, bincode::config::standard()).unwrap_or_default()
 }
@@ -129,7 +129,7 @@ kinds! {
     26 => AskDigests,
 }
 
-/// How many bytes [`encode`] makes of a message, without making them where that is easily told.
+/// The length of [`encode`]'s output. Frequent message kinds are measured without encoding them.
 pub fn encoded_len(message: &Message) -> usize {
     const ID: usize = 32;
     const TAG: usize = 8;
@@ -173,7 +173,7 @@ fn runs_len(runs: &[std::ops::Range<u32>]) -> usize {
     varint_len(runs.len() as u64) + ends.map(|end| varint_len(end.into())).sum::<usize>()
 }
 
-/// Bytes of one of bincode's variable integers.
+/// The encoded length of a bincode varint.
 const fn varint_len(number: u64) -> usize {
     match number {
         0..=250 => 1,
@@ -183,7 +183,7 @@ const fn varint_len(number: u64) -> usize {
     }
 }
 
-/// Whether every number in a decoded message is one that a correct node can have sent.
+/// Whether every value in a decoded message is within the protocol's limits.
 fn is_sound(message: &Message) -> bool {
     match message {
         Message::Register(m) => {

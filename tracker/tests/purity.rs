@@ -1,8 +1,8 @@
-//! The machines stay pure: no runtime, no socket, no HTTP beneath them.
+//! Checks that the state machines depend on no runtime, socket or HTTP crate.
 
 use std::process::Command;
 
-/// What would bring a clock, a socket or a thread of its own.
+/// Crates that bring their own clock, sockets or threads.
 const IMPURE: &[&str] = &[
     "tokio", "quinn", "libp2p", "reqwest", "hyper", "mio", "socket2",
 ];

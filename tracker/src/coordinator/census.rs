@@ -1,4 +1,4 @@
-//! What is done when registrants wait for blocks that nobody may hold any more.
+//! Detects lost blocks by asking the registrants which blocks they hold.
 
 use std::time::Duration;
 
@@ -10,20 +10,20 @@ use crate::blocks::BlockSet;
 use crate::context::Context;
 use crate::message::Outcome;
 
-/// How long a registrant has to say that it lives, when it matters.
+/// How long a registrant has to respond to a liveness check.
 pub(super) const REPORT_PATIENCE: Duration = Duration::from_millis(500);
-/// A registrant that said what it holds within this time is not asked again.
+/// A registrant that reported its blocks within this time is not asked again.
 pub(super) const FRESH: Duration = Duration::from_millis(300);
-/// Registrants asked at once whether they live.
+/// Maximum number of registrants polled in one census.
 const MAX_ASKED: usize = 256;
 
 impl Table {
-    /// Registrants wait for blocks that nobody may hold any more: asks all whether they live and what they hold.
+    /// Starts a census if the registrant `waiting` may be stalled on blocks that no node holds any more.
     pub(super) fn begin_census(&mut self, cx: &mut Context<'_>, waiting: &PeerId) {
         let recent = self
             .census_ended
             .is_some_and(|at| cx.now.saturating_since(at) < FRESH);
-        // Unless all that it wants has been read, what it waits for comes from the source.
+        // While some of its blocks are unread, the registrant is only waiting for the source.
         let may_be_lost = self.leases.meta.is_some()
             && self
                 .registrants
@@ -50,7 +50,7 @@ impl Table {
         }
     }
 
-    /// Ends the count as soon as all have answered.
+    /// Ends the census early if every registrant has responded.
     pub(super) fn end_census_if_all_spoke(&mut self, cx: &mut Context<'_>, rules: SourceRules) {
         let open = self.census_until.is_some();
         if open && self.registrants.values().all(|known| known.asked.is_none()) {
@@ -58,7 +58,7 @@ impl Table {
         }
     }
 
-    /// Who did not answer is gone; what nobody holds is to be read again.
+    /// Drops the registrants that did not respond, and marks blocks that no node holds as unread.
     pub(super) fn end_census(&mut self, cx: &mut Context<'_>, rules: SourceRules) {
         self.census_until = None;
         self.census_ended = Some(cx.now);

@@ -1,4 +1,4 @@
-//! What one coordinator knows of a source as another is told, and what becomes of it there.
+//! Exports lease state to other coordinators and merges theirs.
 
 use std::ops::Range;
 
@@ -19,7 +19,7 @@ impl Leases {
                 .iter()
                 .map(|(id, out)| (out.holder, self.own_lease(*id, out), out.read_to))
                 .collect(),
-            // There is no field for how long the source lets the version be used: if it said so, it is asked again.
+            // The copy has no field for the freshness lifetime. If the source set one, force a revalidation.
             validated_ms: match self.fresh_for {
                 Some(_) => u64::MAX,
                 None => self.validated_ms(now),
@@ -42,8 +42,8 @@ impl Leases {
         })
     }
 
-    /// Whether a copy is of a later moment than what is known here: ranks keep copies of long ago, and what was read since
-    /// would be read again.
+    /// Whether `copy` is newer than the local state. Ranks keep stale copies, and adopting one would cause blocks to be
+    /// read twice.
     pub(super) fn is_behind(&self, now: Now, copy: &TableCopy) -> bool {
         let (Some(ours), Some(theirs)) = (&self.meta, &copy.meta) else {
             return self.meta.is_none();
@@ -91,9 +91,11 @@ impl Leases {
         }
     }
 
-    /// Another coordinator's word while leases are granted here: what was read or is being read there need not be leased.
+    /// Merges another coordinator's copy while this one is active, so that blocks read or leased there are not leased
+    /// again.
     ///
-    /// `is_known`: who registered here says itself what it reads, and knows better.
+    /// Skips the leases of holders for which `is_known` is true: they are registered here, and their own reports are
+    /// more accurate.
     pub(super) fn hear(&mut self, now: Now, copy: TableCopy, is_known: impl Fn(&PeerId) -> bool) {
         let (Some(theirs), Some(mut left)) = (&copy.meta, copy.unread.unpack(None)) else {
             return;
@@ -124,7 +126,7 @@ impl Leases {
         self.unread.subtract(&read);
     }
 
-    /// A holder says what it reads: what it does not name of the leases that another coordinator told of is over.
+    /// Revokes the inherited leases of `holder` that are missing from `named`, its own list of open leases.
     pub(super) fn note_ended(&mut self, holder: &PeerId, named: &[Lease]) {
         let over: Vec<u64> = self
             .out

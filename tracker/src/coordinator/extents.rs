@@ -1,8 +1,9 @@
-//! How much of the source one lease covers.
+//! Decides how much of the source a lease covers.
 //!
-//! Each lease is one request. Sources count requests, judge the credentials when a request begins, and may take long to
-//! answer one. So a lease is as long as it can be without holding up anybody: a single reader gets everything, several
-//! readers get shares that shrink towards the end, and a host that finds nothing unread takes over part of a long lease.
+//! Each lease is one request. Sources count requests, check credentials when a request starts, and may be slow to
+//! respond. A lease is therefore as long as possible without delaying other hosts: a single reader gets everything,
+//! several readers get shares that shrink towards the end, and a host that finds no unread blocks takes over part of a
+//! long lease.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -17,18 +18,19 @@ use crate::blocks::BlockSet;
 use crate::ids::{BlockIndex, PieceIndex, TaskId};
 use crate::meta::Meta;
 
-/// Each of several readers gets this fraction of an equal share of what is unread, so that all of them end together.
+/// With several readers, a lease is an equal share of the unread pieces divided by this, so that all readers finish
+/// together.
 const SHARE_DIVISOR: u32 = 4;
-/// Content named by its digest is divided at once if an equal share has at least so many pieces: registries expect a
-/// token, and a token is valid for about a minute.
+/// Content-addressed files are divided up front if an equal share has at least this many pieces, because a registry
+/// token is valid for only about a minute.
 const LARGE_SHARE: u32 = 16;
-/// So many pieces that are left of a lease are worth another request.
+/// A lease is split if more than this many pieces remain.
 const WORTH_PIECES: u32 = 4;
-/// So is a single piece that would take its reader this long.
+/// A lease with more than one piece left is also split if its reader would need this long to finish.
 const WORTH_TIME: Duration = Duration::from_secs(10);
-/// How long a read must last before its speed tells how long the rest will take.
+/// How long a read must run before its rate is used to estimate the remaining time.
 const TELLING_TIME: Duration = Duration::from_secs(1);
-/// Hosts that wait for the same blocks of a silent source at most.
+/// Maximum number of hosts that request the same blocks from an unresponsive source.
 pub(super) const MAX_WAITING: usize = 3;
 
 impl Table {
@@ -44,7 +46,7 @@ impl Table {
         let outside = known.outside(meta);
         let first = self.leases.unread.minus(&outside).next();
         if !meta.ranges {
-            // One answer brings everything.
+            // Without ranges, one response carries the whole file.
             return Some(first?.0..meta.layout.blocks()?);
         }
         if self.leases.held_by(to) == 0
@@ -66,7 +68,7 @@ impl Table {
         Some(first.0..(first.0..end).find(is_outside).unwrap_or(end))
     }
 
-    /// The most pieces that a registrant's next lease should have.
+    /// The maximum number of pieces in a registrant's next lease.
     fn share(&self, rules: SourceRules, meta: &Meta, to: &PeerId, known: &Registrant) -> u32 {
         let reads = |(peer, other): &(&PeerId, &Registrant)| {
             *peer == to || other.may_read() && other.wants_all() && self.is_reader(peer)
@@ -98,20 +100,20 @@ fn is_content(task: &TaskId, meta: &Meta) -> bool {
 }
 
 impl Leases {
-    /// The leases under which blocks are being read, where several hosts can read parts of the source.
+    /// The leases that are reading blocks. Empty unless several hosts can share the reading.
     pub(super) fn reads(&self) -> impl Iterator<Item = (u64, &Out)> {
         let can_share = self.can_share();
         let out = self.out.iter().map(|(id, out)| (*id, out));
         out.filter(move |(_, out)| can_share && out.ended.is_none() && !out.run.is_empty())
     }
 
-    /// Whether one host can read on where another stopped.
+    /// Whether one host can resume where another stopped.
     pub(super) fn can_share(&self) -> bool {
         let meta = self.meta.as_ref();
         meta.is_some_and(|meta| meta.ranges && !meta.single)
     }
 
-    /// Whether somebody else reads blocks that a lease covers.
+    /// Whether lease `id` overlaps another active lease.
     pub(super) fn is_shared(&self, id: u64) -> bool {
         let Some(own) = self.out.get(&id) else {
             return false;
@@ -121,7 +123,7 @@ impl Leases {
         })
     }
 
-    /// What is left of all leases, in pieces.
+    /// The number of pieces that remain in all leases.
     fn pieces_out(&self, meta: &Meta) -> u32 {
         let rests = self
             .reads()
@@ -136,7 +138,7 @@ impl Leases {
         held.any(|out| !out.is_probe)
     }
 
-    /// The end of what a lease alone covers: another one may have been given blocks further down.
+    /// The end of the blocks that only this lease covers. Another lease may have taken over its tail.
     pub(super) fn own_end(&self, id: u64, out: &Out) -> u32 {
         let others = self.reads().filter(|(other, _)| *other != id);
         let starts = others.map(|(_, other)| other.run.start);
@@ -144,7 +146,7 @@ impl Leases {
         next.unwrap_or(u32::MAX).min(out.run.end)
     }
 
-    /// Whether more than a piece is left of some lease: what is missing may come from there.
+    /// Whether any lease has more than a piece left, so that missing blocks may still arrive from it.
     pub(super) fn reads_on(&self) -> bool {
         let piece = self
             .meta
@@ -166,13 +168,13 @@ impl Leases {
         })
     }
 
-    /// Whether the source has sent nothing to those who asked for the first piece, and few did.
+    /// Whether all probes are stalled and fewer than [`MAX_WAITING`] are running.
     pub(super) fn probe_is_silent(&self, now: Now) -> bool {
         let mut out = self.out.values().filter(|out| out.ended.is_none());
         out.all(|out| out.is_silent(now)) && self.readers() < MAX_WAITING
     }
 
-    /// Whether the source sends nothing to those who read a lease's next block, and few do.
+    /// Whether all reads of the lease's next block are stalled and fewer than [`MAX_WAITING`] are running.
     fn is_silent(&self, now: Now, out: &Out) -> bool {
         let next = out.reached();
         let waiting = || {
@@ -184,7 +186,7 @@ impl Leases {
             && waiting().count() < MAX_WAITING
     }
 
-    /// The blocks that a host was to read to which the source sends nothing.
+    /// The remaining blocks of the earliest stalled lease.
     fn silent_run(&self, now: Now, outside: &BlockSet) -> Option<Range<u32>> {
         let silent = self.reads().filter(|(_, out)| self.is_silent(now, out));
         let wanted = silent.filter(|(_, out)| !outside.contains(BlockIndex(out.reached())));
@@ -198,22 +200,22 @@ impl Leases {
         rest > self.least_distance(now, meta, id, out)
     }
 
-    /// How far behind a lease's reader the blocks must lie that another host reads in its place.
+    /// How many blocks ahead of a lease's reader another host must start when it takes over.
     fn least_distance(&self, now: Now, meta: &Meta, id: u64, out: &Out) -> u32 {
         let piece = meta.layout.blocks_per_piece();
         let rest = self.own_end(id, out).saturating_sub(out.reached());
         let done = out.reached().saturating_sub(out.run.start);
         let took = now.saturating_since(out.began);
-        // The rest takes rest / done as long as what was read. The first blocks do not tell: they wait for the answer.
+        // The remaining time is `took * rest / done`. Early estimates are skewed by the response latency.
         let is_slow = done > 0 && took >= TELLING_TIME && took * rest >= WORTH_TIME * done;
         if is_slow { piece } else { piece * WORTH_PIECES }
     }
 
-    /// Blocks of another reader's lease for a host that wants blocks and finds nothing unread: the second half of the
-    /// longest rest, or the first of the parts that its callers want.
+    /// Picks blocks from another reader's lease for a host that finds none unread: the second half of the longest
+    /// remainder, or the first part that the host's callers want.
     ///
-    /// The other reader is told nothing. It ends its read where the blocks that follow are with its neighbours; if this
-    /// one brings nothing, the other one reads on and nothing is lost.
+    /// The original reader is not notified. It stops when it reaches blocks that its neighbours have. If the new reader
+    /// delivers nothing, the original one continues and nothing is lost.
     fn take_over(
         &self,
         now: Now,
@@ -256,7 +258,7 @@ mod tests {
     const NOW: Now = Now::from_micros(60_000_000);
     const RULES: SourceRules = SourceRules { readers: 16 };
 
-    /// A table of a layer with so many bytes that all of some hosts want, the first of which read its first piece.
+    /// A table for a layer of size `bytes` that all hosts want. The first host has read the first piece.
     fn of_layer(bytes: u64, hosts: u8, is_named: bool) -> (Table, Meta, Vec<PeerId>) {
         let digest = Digest::Sha256([1; 32]);
         let task = if is_named {
@@ -281,7 +283,7 @@ mod tests {
         (table, meta, hosts)
     }
 
-    /// Gives each host its first lease, and tells how many pieces each got.
+    /// Gives each host its first lease and returns the lengths in pieces.
     fn first_leases(bytes: u64, hosts: u8, is_named: bool) -> Vec<u32> {
         let (mut table, meta, hosts) = of_layer(bytes, hosts, is_named);
         let lengths = (1..).zip(hosts).map(|(id, host)| {

@@ -1,4 +1,4 @@
-//! Readers that fail or fall silent: what is tried again, and when a task is given up.
+//! Handles failed and unresponsive readers: retries, backoff, and giving up on a task.
 
 use std::time::Duration;
 
@@ -11,44 +11,46 @@ use crate::context::Context;
 use crate::message::Outcome;
 use crate::meta::SourceFailure;
 
-/// Failures in a row, without a byte between them, after which a task is given up.
+/// A task fails after this many consecutive failures without any data.
 const MAX_FAILURES: u32 = 5;
-/// Failures in a row without a whole block, whatever they brought: a block of 4 MiB in answers of 4 KiB.
+/// A task fails after this many consecutive failures without a complete block. This allows for a 4 MiB block delivered
+/// in 4 KiB responses.
 const MAX_BROKEN_OFF: u32 = 1000;
-/// A task is given up without a byte for this long, however few failures there were: a read waits five minutes for one.
+/// A task fails after this long without data, regardless of the failure count. A single read times out after five
+/// minutes.
 const NO_BYTE_PATIENCE: Duration = Duration::from_secs(290);
-/// A source that has shown a file is tried for at least so long without a byte: a cable that is out for some seconds would
-/// make each reader of the file go on alone, and cost as many copies.
+/// Minimum time to keep retrying once the version is known. Otherwise a network outage of a few seconds would make
+/// every reader fall back to downloading its own copy.
 const KNOWN_PATIENCE: Duration = Duration::from_secs(15);
-/// The first pause after a failure that may pass; doubled with each further one.
+/// The backoff after the first transient failure. It doubles with each further failure.
 const FIRST_PAUSE: Duration = Duration::from_millis(250);
-/// No pause is longer than the first, doubled so often.
+/// Maximum number of times that the backoff doubles.
 const MAX_DOUBLINGS: u32 = 3;
-/// Who comes so long after a failure asks a source of which nothing is known any more.
+/// Failures older than this are forgotten.
 const FAILURES_TTL: Duration = Duration::from_mins(2);
-/// A source that asks for more patience than this is not waited for.
+/// The task fails if the source's `Retry-After` exceeds this.
 const MAX_RETRY_AFTER: Duration = Duration::from_mins(1);
-/// Versions that one table may see before it gives up.
+/// A table gives up after this many version changes.
 const MAX_VERSIONS: u32 = 4;
-/// A source that could not be asked whether a version is current is not asked again for so long.
+/// After a failed validation, the cached version is served for this long without another attempt.
 const STALE_IF_DOWN: Duration = Duration::from_secs(10);
 
-/// Failures in a row, without a block between them.
+/// Consecutive failures since the last complete block.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Failing {
-    /// Those without a byte between them.
+    /// Failures since the last byte.
     count: u32,
-    /// All of them.
+    /// Failures since the last complete block.
     broken_off: u32,
-    /// When the last byte came before them, or else when the first failed read began.
+    /// When the last byte arrived, or else when the first failed read started.
     since: Option<Now>,
     last: Option<Now>,
-    /// Failures that were final for who read.
+    /// Failures that were permanent for their reader.
     finals: u32,
 }
 
 impl Failing {
-    /// A read failed for which the source last sent something at `flowed`.
+    /// Records the failure of a read that last received data at `flowed`.
     fn add(&mut self, now: Now, flowed: Now) {
         let is_old = |last| flowed.saturating_since(last) >= FAILURES_TTL;
         if self.last.is_some_and(is_old) {
@@ -60,7 +62,7 @@ impl Failing {
         self.last = Some(now);
     }
 
-    /// The source sent something, be it less than a block.
+    /// Records that the source sent data, even if less than a block.
     pub(super) const fn note_bytes(&mut self) {
         self.count = 0;
         self.since = None;
@@ -70,7 +72,7 @@ impl Failing {
         FIRST_PAUSE * (1 << self.count.min(MAX_DOUBLINGS))
     }
 
-    /// Whether it is enough, of failures and of time.
+    /// Whether the retry limits have been reached.
     fn is_over(&self, now: Now, patience: Duration) -> bool {
         let lasts = self.since.map(|since| now.saturating_since(since));
         let lasts = lasts.unwrap_or_default();
@@ -94,7 +96,7 @@ impl Table {
         match failure {
             SourceFailure::Refused { .. } => self.pass_over(cx, from, failure),
             SourceFailure::Final { .. } => {
-                // It may be this host's own trouble: its trust, its proxy, what its caller signed.
+                // The cause may be specific to this host: its trust store, its proxy or its caller's signature.
                 self.leases.failing.finals += 1;
                 let is_last = validating && !self.leases.is_validating();
                 if is_last || self.leases.failing.finals >= MAX_FAILURES {
@@ -127,7 +129,7 @@ impl Table {
                 }
             }
             SourceFailure::Busy { .. } | SourceFailure::Transient { .. } if validating => {
-                // The source is down: what was current when it was last up is the best there is.
+                // The source is down, so serve the last known version.
                 self.source_is_down(cx, Some(&from));
             }
             SourceFailure::Busy { retry_after_ms, .. } => {
@@ -141,7 +143,7 @@ impl Table {
         }
     }
 
-    /// Others may be able to read what this node cannot.
+    /// Stops leasing to `from`. Other nodes may still be able to read the source.
     fn pass_over(&mut self, cx: &mut Context<'_>, from: PeerId, failure: &SourceFailure) {
         if self.leases.refused.len() < MAX_REGISTRANTS {
             self.leases.refused.insert(from);
@@ -149,7 +151,7 @@ impl Table {
         if let Some(known) = self.registrants.get_mut(&from) {
             known.can_read = false;
         }
-        // What was wrong before the source answered is of no interest any more.
+        // A definite refusal supersedes an earlier transient failure.
         let known = self.leases.failed.as_ref();
         if !known.is_some_and(|(known, _)| known.is_readers_own()) {
             self.leases.failed = Some((failure.clone(), None));
@@ -157,7 +159,7 @@ impl Table {
         self.fail_if_hopeless(cx);
     }
 
-    /// Nobody confirms the version for now: whoever waits for that gets what there is.
+    /// Abandons validation for now and gives the cached version to the waiting registrants.
     fn source_is_down(&mut self, cx: &mut Context<'_>, except: Option<&PeerId>) {
         self.end_validations(cx);
         self.leases.not_before = Some(cx.now + STALE_IF_DOWN);
@@ -172,7 +174,7 @@ impl Table {
         wait: Duration,
         too_long: bool,
     ) {
-        // Who read beside the first to fail tells of the same outage: it counts once, however many readers there are.
+        // Concurrent readers report the same outage, so count it only once.
         if let Some(at) = self.leases.not_before.filter(|at| cx.now < *at) {
             let asked_for = matches!(failure, SourceFailure::Busy { .. });
             self.leases.not_before = Some(if asked_for { at.max(cx.now + wait) } else { at });
@@ -180,7 +182,7 @@ impl Table {
                 return;
             }
         }
-        // What others get from the source counts as well.
+        // Data received by other readers also counts as progress.
         let out = self.leases.out.values().filter(|out| out.bytes > 0);
         let others = out.map(|out| out.flowed).chain(self.leases.brought);
         let flowed = others.fold(flowed, Now::max);
@@ -196,7 +198,7 @@ impl Table {
         }
     }
 
-    /// Nobody can get the rest from the source: tells all who still want it.
+    /// Fails the task and notifies every registrant that still wants it.
     fn give_up(&mut self, cx: &mut Context<'_>, failure: &SourceFailure) {
         self.leases.failing = Failing::default();
         self.leases.refused.clear();
@@ -233,9 +235,9 @@ impl Table {
         }
     }
 
-    /// Ends the waiting of registrants when blocks are unread, nobody reads and nobody may.
+    /// Fails waiting registrants if they need unread blocks, no read is running and none of them can read.
     pub(super) fn fail_if_hopeless(&mut self, cx: &mut Context<'_>) {
-        // Who wants a part that has been read waits for peers, and reads for nobody else.
+        // A registrant whose part has been read only waits for peers. It does not read for others.
         let lacking: Vec<PeerId> = self
             .registrants
             .iter()
@@ -260,19 +262,19 @@ impl Table {
         };
         match self.leases.failure() {
             Some(failure) if failure.is_readers_own() => {
-                // The source said no to these callers: whoever comes next may show other credentials.
+                // The source refused only these callers. A later one may have other credentials.
                 self.tell_failed(cx, &failure);
                 self.leases.failed = None;
                 self.leases.failing = Failing::default();
                 self.leases.refused.clear();
             }
             Some(failure) => self.give_up(cx, &failure),
-            // No verdict on the source: whoever comes next may read it.
+            // The source has not failed, so a later registrant may still read it.
             None => self.tell_failed_to(cx, &nobody(), lacking),
         }
     }
 
-    /// Takes leases back from readers that fell silent, and grants again after a pause.
+    /// Revokes the leases of unresponsive readers, and resumes granting when the backoff ends.
     pub(super) fn expire_leases(&mut self, cx: &mut Context<'_>, rules: SourceRules) {
         self.leases.end_spreading(cx.now);
         if self.leases.validation_ends().is_some_and(|at| cx.now >= at) {
@@ -289,7 +291,7 @@ impl Table {
         for (id, holder) in silent {
             self.leases.revoke(id);
             self.tell(cx, holder, 0, Outcome::LeaseGone { lease: id });
-            // Until it shows that it lives it gets no other, and is named to nobody.
+            // Until the holder responds, it gets no lease and is left out of peer lists.
             if let Some(known) = self.registrants.get_mut(&holder) {
                 known.asked = Some(cx.now);
                 self.tell(cx, holder, 0, Outcome::Report);

@@ -1,4 +1,4 @@
-//! Who is given a lease on the source, and when.
+//! Decides which registrant gets a lease on the source, and when.
 
 use std::time::Duration;
 
@@ -12,21 +12,21 @@ use crate::blocks::BlockSet;
 use crate::context::Context;
 use crate::message::{Extent, Lease, LeaseEnd, LeaseReport, Outcome};
 
-/// Below this many readers each gets its next lease shortly before the one that it reads ends, so that it does not wait
-/// for the source's next answer. In a crowd others read meanwhile.
+/// With fewer readers than this, each gets its next lease shortly before the current one ends, to hide the source's
+/// latency. With more, the other readers keep the source busy.
 const FEW_READERS: usize = 8;
-/// The probe's reader gets its next lease after this long, even if the first piece takes longer: the source judges
-/// credentials when a request begins, and these are fresh. A crowd has registered by then.
+/// The probe's reader gets its next lease after this long even if the first piece is incomplete, so that the request
+/// starts while its credentials are still valid. Hosts that started together have registered by then.
 const PROBE_HEAD_START: Duration = Duration::from_secs(1);
 
-/// How long the search for somebody to read is not repeated after it found nobody, where parts alone are wanted. Who
-/// registers is served at once all the same.
+/// Backoff after a search found no eligible reader, when only parts of the file are wanted. New registrations are still
+/// served immediately.
 const FUTILE_PAUSE: Duration = Duration::from_millis(100);
 
-/// How hard a task may press its source.
+/// Limits on the load that a task puts on its source.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct SourceRules {
-    /// Readers of one task at once.
+    /// Maximum number of concurrent readers per task.
     pub(crate) readers: usize,
 }
 
@@ -82,7 +82,7 @@ impl Table {
         Some(lease)
     }
 
-    /// Whether a registrant reads nothing, or one of a few readers is about to end what it reads.
+    /// Whether `peer` holds no lease, or is one of few readers and about to finish its only lease.
     fn has_use_for_more(&self, now: Now, peer: &PeerId) -> bool {
         let out = self.leases.out.values();
         let mut held = out.filter(|out| out.holder == *peer && out.ended.is_none());
@@ -94,7 +94,7 @@ impl Table {
         };
         let known = self.registrants.get(peer);
         let outside = known.map(|known| known.outside(meta)).unwrap_or_default();
-        // Of the probe's piece a reader that wants none of it reads the head alone.
+        // A reader that wants nothing from the probe's piece reads only the response head.
         let left = outside.first_absent(first.reached()).0;
         let rest = first.run.end.saturating_sub(left);
         let ends_soon = rest <= meta.layout.blocks_per_piece() / 2;
@@ -103,11 +103,11 @@ impl Table {
         (ends_soon || is_late) && readers.take(FEW_READERS).count() < FEW_READERS
     }
 
-    /// Whether a reader's fresh blocks have left it, so that it should read more.
+    /// Whether `reader` has passed on enough of its blocks to get another lease.
     ///
-    /// A reader that cannot spread what it has would only pile up blocks that others wait for. If that holds for
-    /// all of them, the source is better read by somebody than by nobody. A weak one reads no more while others
-    /// can and somebody's reads bring blocks: a piece of four MiB may take it longer than them the file.
+    /// A reader that cannot upload its blocks would only accumulate data that others wait for. It still gets a lease if
+    /// no better reader is available. A reader with a weak link gets none while stronger readers exist and reads make
+    /// progress: one 4 MiB piece may take it longer than the whole file takes them.
     fn may_read_on(&self, now: Now, reader: &PeerId, extent_blocks: u32) -> bool {
         let is_weak = self
             .registrants
@@ -139,7 +139,7 @@ impl Table {
                 .any(|(peer, known)| better(peer, known))
     }
 
-    /// Whether the version must be shown to be current before it is served to somebody with this patience.
+    /// Whether the version must be validated before it is served to this registrant.
     fn must_validate(&self, now: Now, known: &Registrant) -> bool {
         self.leases.wants_validation(now)
             && !self.leases.has_unread_for(known)
@@ -148,15 +148,15 @@ impl Table {
             && !self.leases.is_fresh(now, known.max_age)
     }
 
-    /// Gives leases to registrants chosen by chance, as long as there is something to read.
+    /// Grants leases to randomly chosen registrants while there is something to read.
     pub(super) fn grant_others(&mut self, cx: &mut Context<'_>, rules: SourceRules) {
         let now = cx.now;
         let has_work = |table: &Self| table.leases.has_work() || table.leases.has_shareable(now);
         if self.role != Role::Active || self.leases.readers() >= rules.readers || !has_work(self) {
             return;
         }
-        // Where parts alone are wanted the rest stays unread for ever, and each look at all who wait costs as much as
-        // they want parts.
+        // If only parts are wanted, the rest stays unread forever, and each search costs time proportional to the
+        // number of parts.
         let wants_all = self
             .registrants
             .values()
@@ -188,7 +188,7 @@ impl Table {
         }
     }
 
-    /// A reader tells how far it is.
+    /// Handles a reader's progress report.
     pub(super) fn report(
         &mut self,
         cx: &mut Context<'_>,
@@ -198,7 +198,8 @@ impl Table {
     ) {
         self.last_used = cx.now;
         if let Role::HandedOver { to, .. } = self.role {
-            // Who missed the word of it would be at rest here while its lease is given to somebody else there.
+            // A reader that missed the handover would keep reporting here while the new coordinator reassigns its
+            // lease.
             self.tell(cx, from, 0, Outcome::Redirect { coordinator: to });
             return;
         }
@@ -213,7 +214,7 @@ impl Table {
             .is_none_or(|out| out.holder != from)
         {
             if report.end.is_none() {
-                // Before it grants it may not have heard of all leases yet.
+                // A coordinator that is not active yet may not know all leases.
                 let outcome = if self.role == Role::Active {
                     Outcome::LeaseGone {
                         lease: report.lease,
@@ -227,7 +228,7 @@ impl Table {
         }
         let first_meta = self.learn(cx, &report);
         self.note_failing(&from, &report);
-        // Where one answer is the whole version, nothing stays of one that breaks off.
+        // An interrupted single-response version cannot be resumed, so its bytes do not count as progress.
         let is_kept = self.leases.meta.as_ref().is_none_or(|meta| !meta.single);
         if let Some(out) = self.leases.out.get_mut(&report.lease) {
             out.reported = cx.now;
@@ -258,13 +259,13 @@ impl Table {
         match report.end {
             None => {}
             Some(LeaseEnd::Done) if first_meta => {
-                // A probe that was answered by a validation: nothing was read that could have to spread.
+                // The reader turned the probe into a validation, so there are no blocks to spread.
                 self.lease_done(cx, report.lease);
                 self.leases.out.remove(&report.lease);
             }
             Some(LeaseEnd::Done) => {
-                // It has the blocks that somebody else waits for, and would be given them again at once: it gets none until it
-                // registers again.
+                // The reader already has the blocks that another reader waits for and would be leased them again
+                // immediately. It gets no lease until it registers again.
                 let is_needless = report.bytes == 0 && self.leases.is_shared(report.lease);
                 ends = self.lease_done(cx, report.lease);
                 if is_needless && let Some(known) = self.registrants.get_mut(&from) {
@@ -275,8 +276,8 @@ impl Table {
                 let before = self.leases.unread.len();
                 let returned = self.leases.revoke(report.lease);
                 let has_read = returned.is_some_and(|out| out.reached() > out.run.start);
-                // It came to blocks that others have read, or else it would return the next lease too: then it gets none
-                // until it registers again.
+                // Unless the reader stopped at blocks that others have read, it would return the next lease too. In
+                // that case it gets none until it registers again.
                 let may_go_on = has_read && self.leases.unread.len() == before;
                 if !may_go_on && let Some(known) = self.registrants.get_mut(&from) {
                     known.can_read = false;
@@ -299,7 +300,7 @@ impl Table {
         self.grant_others(cx, rules);
     }
 
-    /// Notes whether the source fails a reader: others are not left out for one who cannot read either.
+    /// Records whether a reader's requests fail, so that a failing reader is not preferred over others.
     fn note_failing(&mut self, from: &PeerId, report: &LeaseReport) {
         let known = self.registrants.get_mut(from);
         let (Some(known), Some(out)) = (known, self.leases.out.get(&report.lease)) else {
@@ -309,7 +310,7 @@ impl Table {
         known.fails |= matches!(report.end, Some(LeaseEnd::Failed(_)));
     }
 
-    /// Takes up what a probe learnt. Whether it is news for those who wait.
+    /// Adopts the metadata in a probe's report. Returns whether the version has just become known.
     fn learn(&mut self, cx: &mut Context<'_>, report: &LeaseReport) -> bool {
         let Some(meta) = &report.meta else {
             return false;
@@ -322,7 +323,7 @@ impl Table {
         }
         let probed = |out: &&mut Out| !out.is_validation();
         let Some(out) = self.leases.out.get_mut(&report.lease).filter(probed) else {
-            // What a validation names is what this coordinator knew, and forgot for a reason.
+            // A validation only repeats a version that this coordinator has deliberately discarded.
             return false;
         };
         let end = if meta.single || !meta.ranges {
@@ -349,7 +350,7 @@ impl Table {
         true
     }
 
-    /// The source answered one of several who asked for the first piece: the others need not wait any more.
+    /// Cancels the other probes once one of them has a response.
     fn end_other_probes(&mut self, cx: &mut Context<'_>, answered: u64) {
         let others = self.leases.out.extract_if(.., |id, out| {
             *id != answered && out.ended.is_none() && out.lease.extent == Extent::Probe
@@ -359,7 +360,7 @@ impl Table {
         }
     }
 
-    /// Tells everybody who waits for the version, with leases where due: in order of chance, not of arrival.
+    /// Sends the version, and leases where due, to all waiting registrants in random order.
     fn welcome_waiting(&mut self, cx: &mut Context<'_>, rules: SourceRules, except: PeerId) {
         let mut waiting: Vec<(u64, PeerId)> = self
             .registrants
@@ -375,7 +376,7 @@ impl Table {
         }
     }
 
-    /// All of a lease is read. Whether that is news.
+    /// Handles a completed lease. Returns `false` for a repeated report.
     fn lease_done(&mut self, cx: &mut Context<'_>, id: u64) -> bool {
         let validation = self
             .leases
@@ -397,14 +398,14 @@ impl Table {
         is_news
     }
 
-    /// Whoever still asks whether the version is current need not.
+    /// Cancels all outstanding validations.
     pub(super) fn end_validations(&mut self, cx: &mut Context<'_>) {
         for (lease, holder) in self.leases.end_validations() {
             self.tell(cx, holder, 0, Outcome::LeaseGone { lease });
         }
     }
 
-    /// The version is current: those who waited for that word get it.
+    /// Sends the version to the registrants that were waiting for its validation.
     pub(super) fn release_validated(&mut self, cx: &mut Context<'_>, except: Option<&PeerId>) {
         let mut waiting = self.registrants.wanting();
         waiting.retain(|peer| Some(peer) != except);

@@ -1,4 +1,4 @@
-//! What a table knows of its source: the version, what is unread, and who reads what.
+//! A table's source state: the version, the unread blocks and the outstanding leases.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -12,50 +12,51 @@ use crate::blocks::BlockSet;
 use crate::message::{Extent, Lease, ReadDetail};
 use crate::meta::{Meta, SourceFailure, is_fresh};
 
-/// Without a report for this long, the unread rest of a lease goes to somebody else. Readers report every 250 ms.
+/// A lease is revoked after this long without a report. Readers report every 250 ms.
 pub(super) const LEASE_PATIENCE: Duration = Duration::from_secs(1);
-/// Blocks that do not leave their reader for so long are not waited for: others will say that they miss them.
+/// How long a finished lease stays open for its blocks to reach a neighbour. After that, a loss is detected when
+/// registrants report missing blocks.
 const SPREAD_PATIENCE: Duration = Duration::from_secs(3);
-/// Reads that are over and not spread which are waited for: of one holder, and of all.
+/// Maximum number of finished leases kept open until their blocks spread: per holder, and in total.
 const MAX_SPREADING_EACH: usize = 4;
 const MAX_SPREADING: usize = 32;
-/// Leases that others told of, beyond which no more are noted.
+/// Leases granted by other coordinators are recorded only while the table has fewer leases than this.
 pub(super) const MAX_TOLD: usize = 64;
-/// Whoever could read better is waited for only while leases bring a block this often.
+/// A weak reader is skipped only if some lease delivered a block within this time.
 const GETS_ON: Duration = Duration::from_secs(2);
-/// Without a byte from the source for this long, another host is asked for the same blocks as well.
+/// After this long without data from the source, the same blocks are also leased to another host.
 const SILENT_SOURCE: Duration = Duration::from_secs(10);
-/// For this long a failure also answers those who come after it: they asked at the same moment.
+/// For this long, a failure is also returned to new registrants, whose requests count as concurrent.
 const FAILURE_TTL: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Clone)]
 pub(super) struct Out {
     pub(super) holder: PeerId,
     pub(super) lease: Lease,
-    /// Blocks to read; of a probe or a stream not known before its head is.
+    /// The blocks to read. For a probe or a stream, unknown until the response head arrives.
     pub(super) run: Range<u32>,
-    /// Every block below this one has been read and has left its reader.
+    /// Every block below this one has been read and has reached a neighbour of the reader.
     pub(super) read_to: u32,
     /// Every block below this one has been read.
     pub(super) done_to: u32,
-    /// Bytes that the source sent for it, as its reader counts them.
+    /// Bytes received from the source, as reported by the reader.
     pub(super) bytes: u64,
-    /// When its reader first told of some, or else when the lease was granted. A lease may be granted before its reader
-    /// has use for it.
+    /// When the reader first reported data, or else when the lease was granted. A lease may be granted before the
+    /// reader starts on it.
     pub(super) began: Now,
-    /// What the source had sent by then: the rate of a read is that of the bytes after these.
+    /// The byte count at `began`. Only later bytes count towards the rate.
     pub(super) bytes_at_begin: u64,
-    /// When the source last sent some, or else when the lease was granted.
+    /// When the source last sent data, or else when the lease was granted.
     pub(super) flowed: Now,
-    /// Whether it began without knowing the version.
+    /// Whether the lease was granted before the version was known.
     pub(super) is_probe: bool,
-    /// Whether its run was cut behind its reader's back: somebody else has read what follows.
+    /// Whether `run` was truncated, without notifying the reader, because another host read the following blocks.
     pub(super) is_cut: bool,
     pub(super) granted: Now,
     pub(super) reported: Now,
-    /// Since when all of it is read, and only has to leave its reader.
+    /// When the read finished. The lease stays open until its blocks have spread.
     pub(super) ended: Option<Now>,
-    /// Whether another coordinator granted it, and its holder has not spoken of it here: it may be over.
+    /// Whether another coordinator granted the lease and its holder has not confirmed it here. It may have ended.
     pub(super) hearsay: bool,
 }
 
@@ -64,18 +65,18 @@ impl Out {
         matches!(self.lease.extent, Extent::Validate { .. })
     }
 
-    /// The block that its reader is at.
+    /// The next block that the reader will read.
     pub(super) fn reached(&self) -> u32 {
         self.done_to.max(self.read_to).max(self.run.start)
     }
 
-    /// Whether the source has sent nothing for it for a while.
+    /// Whether the source has sent no data for [`SILENT_SOURCE`].
     pub(super) fn is_silent(&self, now: Now) -> bool {
         now.saturating_since(self.flowed) >= SILENT_SOURCE
     }
 }
 
-/// What a table knows of its source.
+/// A table's source state.
 #[derive(Debug)]
 pub(super) struct Leases {
     pub(super) meta: Option<Meta>,
@@ -84,16 +85,16 @@ pub(super) struct Leases {
     pub(super) refused: BTreeSet<PeerId>,
     /// When the source last confirmed the version.
     pub(super) validated: Option<Now>,
-    /// How long it lets the version be used from then on, if it said so.
+    /// The freshness lifetime from `validated`, if the source specified one.
     pub(super) fresh_for: Option<Duration>,
     pub(super) not_before: Option<Now>,
     pub(super) failing: Failing,
-    /// The last failure that ended a wait, and when it was told to all, if it was.
+    /// The last terminal failure, and when it was broadcast to the registrants, if it was.
     pub(super) failed: Option<(SourceFailure, Option<Now>)>,
     pub(super) versions: u32,
-    /// What was read while registrants were asked what they hold.
+    /// The blocks read during the current census.
     pub(super) fresh: BlockSet,
-    /// When a read last brought a block.
+    /// When a read last delivered a block.
     pub(super) brought: Option<Now>,
     /// How long the fastest read took for a fixed number of bytes: see `slow_readers`.
     pub(super) fastest: Option<Duration>,
@@ -118,7 +119,7 @@ impl Leases {
         }
     }
 
-    /// What its sets of blocks take.
+    /// The memory used by the block sets, in bytes.
     pub(super) const fn bytes(&self) -> usize {
         self.unread.bytes() + self.fresh.bytes()
     }
@@ -152,7 +153,7 @@ impl Leases {
         );
     }
 
-    /// A holder brings its version to a table that knows none.
+    /// Adopts a holder's version when the table has none.
     pub(super) fn adopt_meta(&mut self, now: Now, meta: Meta, validated_ms: u64) {
         self.unread = if meta.single {
             BlockSet::new()
@@ -164,14 +165,14 @@ impl Leases {
         self.meta = Some(meta);
     }
 
-    /// A registrant reads under a lease that another coordinator gave.
+    /// Records a lease listed in a registration. Another coordinator may have granted it.
     pub(super) fn note_lease(&mut self, now: Now, holder: PeerId, lease: Lease) {
         if let Some(out) = self.out.get_mut(&lease.id) {
             let was_heard = std::mem::replace(&mut out.hearsay, false);
             out.reported = now;
             if let Extent::Blocks { run, .. } = &lease.extent {
                 out.read_to = out.read_to.max(run.start);
-                // Of its own leases this coordinator knows better what was given to others since.
+                // Do not extend a lease granted here: its tail may have been reassigned.
                 if was_heard || out.run.is_empty() {
                     out.run.end = out.run.end.max(run.end);
                 }
@@ -187,7 +188,7 @@ impl Leases {
         }
     }
 
-    /// Notes what a reader says beside its reports.
+    /// Applies a reader's [`ReadDetail`].
     pub(super) fn note_detail(&mut self, now: Now, from: &PeerId, detail: &ReadDetail) {
         let out = self.out.get_mut(&detail.lease);
         let Some(out) = out.filter(|out| out.holder == *from) else {
@@ -200,8 +201,7 @@ impl Leases {
         }
     }
 
-    /// Whether the source has confirmed the version recently enough for a caller who accepts this age, and lets it be used
-    /// for so long.
+    /// Whether the last validation is within both `max_age` and the source's freshness lifetime.
     pub(super) fn is_fresh(&self, now: Now, max_age: Duration) -> bool {
         is_fresh(now, self.validated, self.fresh_for, max_age)
     }
@@ -212,12 +212,12 @@ impl Leases {
         }
     }
 
-    /// The version as far as registrants may rely on it: nothing while it must be validated first.
+    /// The version to send to registrants, or `None` while it is being validated.
     pub(super) fn current_meta(&self) -> Option<Meta> {
         self.meta.clone().filter(|_| !self.is_validating())
     }
 
-    /// Takes back every lease of a node. Whether it had one.
+    /// Revokes every lease of `peer`. Returns whether it had any.
     pub(super) fn revoke_of(&mut self, peer: &PeerId) -> bool {
         let ids: Vec<u64> = self
             .out
@@ -231,14 +231,14 @@ impl Leases {
         !ids.is_empty()
     }
 
-    /// Takes a lease back; what it has not read is unread again.
+    /// Revokes a lease and marks its remaining blocks as unread.
     pub(super) fn revoke(&mut self, id: u64) -> Option<Out> {
         let out = self.out.remove(&id)?;
         let Some(meta) = &self.meta else {
             return Some(out);
         };
         if meta.single && !out.is_validation() {
-            // Nobody can go on where this reader stopped: the next read is another version.
+            // The read cannot be resumed, so the next one yields a new version.
             self.forget_version();
             return Some(out);
         }
@@ -262,7 +262,7 @@ impl Leases {
         meta.is_none_or(|meta| self.unread.has_beyond(&known.outside(meta)))
     }
 
-    /// What no lease covers and nobody in `held` has is unread.
+    /// Marks as unread every block that is neither leased nor in `held`.
     pub(super) fn return_lost(&mut self, held: &BlockSet) {
         let Some(meta) = &self.meta else { return };
         let Some(blocks) = meta.layout.blocks() else {
@@ -316,19 +316,20 @@ impl Leases {
         self.meta.is_none() || !self.unread.is_empty()
     }
 
-    /// Whether reads have brought blocks of late.
+    /// Whether any read delivered a block recently.
     pub(super) fn gets_on(&self, now: Now) -> bool {
         self.brought
             .is_some_and(|at| now.saturating_since(at) < GETS_ON)
     }
 
-    /// Reads under way.
+    /// The number of reads in progress.
     pub(super) fn readers(&self) -> usize {
         let out = self.out.values();
         out.filter(|out| out.ended.is_none()).count()
     }
 
-    /// A read is over. Whether that is news: until its blocks have left the reader, it says so again and again.
+    /// Marks a read as finished. Returns `false` for a duplicate: the reader repeats its report until the blocks have
+    /// spread.
     pub(super) fn end(&mut self, now: Now, id: u64) -> bool {
         let Some(holder) = self.out.get(&id).map(|out| out.holder) else {
             return false;
@@ -358,7 +359,7 @@ impl Leases {
         is_news
     }
 
-    /// What has not spread by now is waited for no more, whatever its holder says.
+    /// Drops finished leases whose blocks have not spread in time, even if the holder still reports.
     pub(super) fn end_spreading(&mut self, now: Now) {
         let lasts = |at: Now| now.saturating_since(at) < SPREAD_PATIENCE;
         self.out.retain(|_, out| out.ended.is_none_or(lasts));
@@ -371,7 +372,7 @@ impl Leases {
     }
 }
 
-/// The moment that was so long ago.
+/// The instant `age_ms` before `now`.
 pub(super) fn before(now: Now, age_ms: u64) -> Option<Now> {
     now.as_micros()
         .checked_sub(age_ms.checked_mul(1000)?)

@@ -1,8 +1,8 @@
-//! The coordinator of a task: who is interested, and who reads which part of the source.
+//! The coordinator of a task tracks the interested nodes and assigns parts of the source to readers.
 //!
-//! Any node can be a coordinator for any task; nothing here outlives the process, and a successor rebuilds it from what
-//! registrants say. Rank 1 alone grants: before its first grant it asks the other ranks what they hold, and a
-//! successor first gives registrants a second to come back with their holds and leases.
+//! Any node can coordinate any task. The state is not persisted; a successor rebuilds it from registrations. Only rank
+//! 1 grants leases. Before its first grant it asks the other ranks for their state, and a successor first gives
+//! registrants a second to report their blocks and leases.
 
 mod census;
 mod copies;
@@ -35,12 +35,13 @@ use crate::message::{
     Registered,
 };
 
-/// Tasks that one node is coordinator to at most.
+/// Maximum number of tasks that one node coordinates.
 const MAX_TABLES: usize = 4096;
-/// What all tables' sets of blocks may take. A few bytes from a peer can stand for all blocks of a file of terabytes.
-/// Beyond, no table is begun, and what registrants hold is not noted: they are served and not named as holders.
+/// Memory limit for the block sets of all tables. A few bytes from a peer can expand to the bitmap of a terabyte file.
+/// Above the limit, no table is created and registrants' blocks are not recorded: registrants are still served, but not
+/// listed as holders.
 pub(crate) const MAX_TABLE_BYTES: usize = 256 << 20;
-/// A table of which nobody spoke for this long is forgotten; holders register every five minutes.
+/// A table expires after this long without a message. Holders register every five minutes.
 const TABLE_TTL: Duration = Duration::from_mins(15);
 
 /// All tables of one node.
@@ -58,7 +59,7 @@ impl Coordinators {
         }
     }
 
-    /// A node wants or holds a task; `holders` are peers that have said elsewhere that they hold all of it.
+    /// Handles a registration. `holders` are peers known from gossip or inventories to hold the whole file.
     pub(crate) fn handle_register(
         &mut self,
         cx: &mut Context<'_>,
@@ -84,14 +85,14 @@ impl Coordinators {
         if self.bytes() >= MAX_TABLE_BYTES {
             (register.holds, register.nearby) = (Holds::Nothing, Holds::Nothing);
             register.parts = Vec::new();
-            // A version that is news here would bring the set of what is unread of it.
+            // A new version would allocate a set of unread blocks.
             let known = self.tables.get(&register.task);
             register.meta = register
                 .meta
                 .filter(|_| known.is_some_and(|table| table.leases.meta.is_some()));
         }
         let rules = self.rules;
-        // Who knows the version says so itself.
+        // Holders need to be asked only if the registrant does not know the version.
         let asked = if register.wants && register.meta.is_none() {
             holders
         } else {
@@ -104,14 +105,14 @@ impl Coordinators {
         });
     }
 
-    /// No coordinator answers: this node acts as one for itself.
+    /// Makes this node its own coordinator, because no rank responds.
     pub(crate) fn act_alone(&mut self, cx: &mut Context<'_>, task: TaskId) {
         if self.tables.contains(&task) || self.make_place(cx.now, true) {
             self.tables.change_or_begin(cx.now, task, Table::act_alone);
         }
     }
 
-    /// This node did without the ranks, and one of them answers now: whoever asks here is shown there.
+    /// Stops acting alone because a rank responds again, and redirects registrants to rank 1.
     pub(crate) fn stop_acting_alone(&mut self, cx: &mut Context<'_>, task: &TaskId) {
         let first = cx.coordinators(task).first().copied();
         if let Some(first) = first.filter(|first| *first != cx.view.me()) {
@@ -131,7 +132,7 @@ impl Coordinators {
     ) {
         let task = report.task;
         if report.meta.is_some() && self.bytes() >= MAX_TABLE_BYTES {
-            // The set of what is unread has no room here: its readers do without this coordinator.
+            // There is no memory for the unread set, so the readers must continue without this coordinator.
             self.tables.remove(&task);
         }
         let rules = self.rules;
@@ -140,7 +141,7 @@ impl Coordinators {
             table.report(cx, rules, from, report);
         });
         if known.is_none() {
-            // This node has begun anew, or forgot: the reader says what it reads, and reads on.
+            // This node restarted or dropped the table. The reader registers its leases again and continues.
             cx.send(
                 from,
                 Message::Registered(Registered {
@@ -164,8 +165,8 @@ impl Coordinators {
             .change(task, |table| table.drop_registrant(cx, rules, &from));
     }
 
-    /// Another rank asks what this node holds of a task. One that could not be a coordinator for it now keeps silent: the other
-    /// would give way, and nobody grant.
+    /// Handles another rank's request for this node's table. A node that cannot coordinate the task does not respond:
+    /// the other rank would yield to it, and no node would grant leases.
     pub(crate) fn handle_probe(
         &mut self,
         cx: &mut Context<'_>,
@@ -185,7 +186,7 @@ impl Coordinators {
             table: copy,
         };
         cx.send(from, Message::CoordinatorState(state));
-        // A better rank takes over: registrants are shown the way. Asked by a worse one, this node goes on.
+        // Hand over to a better rank. A probe from a worse rank changes nothing.
         if is_better(cx, &probe.task, &from) {
             self.tables.change(&probe.task, |table| {
                 if table.acts() {
@@ -195,7 +196,7 @@ impl Coordinators {
         }
     }
 
-    /// Another rank's answer, or rank 1's copy.
+    /// Handles a response to a probe, or a backup copy from rank 1.
     pub(crate) fn handle_state(
         &mut self,
         cx: &mut Context<'_>,
@@ -221,14 +222,14 @@ impl Coordinators {
         }
     }
 
-    /// A member is gone: its leases go to others, and this node may have become a coordinator.
+    /// Removes a departed member from all tables and reassigns its leases.
     pub(crate) fn handle_down(&mut self, cx: &mut Context<'_>, peer: &PeerId) {
         let rules = self.rules;
         self.tables
             .change_all(|table| table.drop_registrant(cx, rules, peer));
     }
 
-    /// A member came: tables that it is now the first coordinator of go to it.
+    /// Hands over the tables for which the new member is rank 1.
     pub(crate) fn handle_new(&mut self, cx: &mut Context<'_>, peer: &PeerId) {
         self.tables.change_all(|table| {
             if table.acts() && cx.coordinators(&table.task).first() == Some(peer) {
@@ -257,8 +258,8 @@ impl Coordinators {
         self.forget_unused(cx.now);
     }
 
-    /// Who wants or holds a task speaks to its coordinator at least every five minutes, and readers report: a table that hears of
-    /// none of them costs nothing to forget.
+    /// Drops expired tables. This is safe because readers report regularly, and registrants contact their coordinator
+    /// at least every five minutes.
     fn forget_unused(&mut self, now: Now) {
         while let Some((used, task)) = self.tables.least_recent()
             && now >= used + TABLE_TTL
@@ -267,7 +268,7 @@ impl Coordinators {
         }
     }
 
-    /// What all tables' sets of blocks take.
+    /// The memory used by the block sets of all tables, in bytes.
     pub(crate) const fn bytes(&self) -> usize {
         self.tables.bytes()
     }
@@ -276,13 +277,13 @@ impl Coordinators {
         self.tables.len() >= MAX_TABLES || self.bytes() >= MAX_TABLE_BYTES
     }
 
-    /// Whether there would be place for one more table, if somebody wanted blocks.
+    /// Whether another table fits, if necessary by evicting an idle one.
     fn has_place(&self) -> bool {
         !self.is_full() || self.tables.by_use().any(Table::is_idle)
     }
 
-    /// Whether there is place for one more table. For one who wants blocks, a table that nobody waits at makes way:
-    /// holders come again.
+    /// Returns whether another table fits. If the registrant `wants` blocks, evicts an idle table when necessary; its
+    /// holders will register again.
     fn make_place(&mut self, now: Now, wants: bool) -> bool {
         self.forget_unused(now);
         if wants && self.is_full() {
@@ -294,27 +295,27 @@ impl Coordinators {
         !self.is_full()
     }
 
-    /// All tables, whatever this node is to them.
+    /// The number of tables, in any role.
     pub(crate) fn len(&self) -> usize {
         self.tables.len()
     }
 
-    /// Leases that tables know of.
+    /// The number of leases in all tables.
     pub(crate) fn leases(&self) -> usize {
         self.sum(|table| table.leases.out.len())
     }
 
-    /// Registrants, over all tables.
+    /// The number of registrants in all tables.
     pub(crate) fn registrants(&self) -> usize {
         self.sum(|table| table.registrants.len())
     }
 
-    /// Tables that this node acts on as a coordinator.
+    /// The number of tables for which this node is the active coordinator.
     pub(crate) fn acting(&self) -> usize {
         self.sum(|table| usize::from(table.role == Role::Active))
     }
 
-    /// Looks at each table: for figures that somebody asks for, not for work.
+    /// Sums over all tables. Takes linear time, so use it only for statistics.
     fn sum(&self, count: impl Fn(&Table) -> usize) -> usize {
         self.tables.by_use().map(count).sum()
     }

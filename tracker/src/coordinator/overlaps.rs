@@ -1,7 +1,7 @@
-//! Leases that cover the same blocks: which reader goes on, and what has to be read again.
+//! Resolves overlapping leases: which reader continues, and which blocks must be read again.
 //!
-//! A lease that was taken over in part, or that a silent source holds up, shares blocks with another one. Each reader goes
-//! on with its open answer until it meets what the other one has read; whoever is behind there stops.
+//! Leases overlap when one is partly taken over or is stalled by the source. Each reader continues with its open
+//! response until it meets the other one. The reader that is behind at that point stops.
 
 use std::cmp::Ordering;
 use std::ops::Range;
@@ -15,7 +15,7 @@ use crate::context::Context;
 use crate::message::Outcome;
 
 impl Leases {
-    /// Blocks that a reader leaves are unread again, but for those that another lease covers.
+    /// Marks `run` as unread, except for blocks that another lease covers.
     pub(super) fn give_back(&mut self, run: Range<u32>) {
         let blocks = self.meta.as_ref().and_then(|meta| meta.layout.blocks());
         let mut left = BlockSet::new();
@@ -26,9 +26,9 @@ impl Leases {
         self.unread.unite(&left);
     }
 
-    /// All of a run has been read: leases that reach into it from below end there.
+    /// Truncates the leases that extend from below into `run`, which has been read completely.
     ///
-    /// A reader that meets fewer blocks than a piece reads them again: another request would cost more.
+    /// A run shorter than a piece is read twice instead, because another request would cost more.
     pub(super) fn cut_at(&mut self, run: &Range<u32>) {
         let piece = self
             .meta
@@ -51,8 +51,8 @@ impl Leases {
         }
     }
 
-    /// The leases that are of no use after a reader's last report: its own if it has come to where somebody else read on,
-    /// or those of others that it has left behind.
+    /// The leases made redundant by the latest report on `id`: that lease if it reached blocks that another host has
+    /// read, or the leases that it has overtaken.
     fn overtaken(&self, now: Now, id: u64) -> Vec<u64> {
         let Some((_, one)) = self.reads().find(|(known, _)| *known == id) else {
             return Vec::new();
@@ -80,7 +80,7 @@ impl Leases {
 }
 
 impl Table {
-    /// Ends leases whose blocks somebody else reads, or has read. Returns who has to stop.
+    /// Ends leases whose blocks another host is reading or has read. Returns their holders.
     pub(super) fn end_overtaken(&mut self, cx: &mut Context<'_>, id: u64) -> Vec<PeerId> {
         let mut stopped = Vec::new();
         for lease in self.leases.overtaken(cx.now, id) {
@@ -107,7 +107,7 @@ mod tests {
 
     const NOW: Now = Now::from_micros(60_000_000);
 
-    /// Two readers of which the second took over blocks of the first, and how far each is.
+    /// Two overlapping leases, each given as its run and its reader's position.
     fn two(first: (Range<u32>, u32), second: (Range<u32>, u32)) -> Leases {
         let meta = Meta::of(&SourceHead::of_file(100_000_000), [1; 32]).expect("a small file");
         let mut leases = Leases::new();

@@ -1,4 +1,4 @@
-//! Who wants or holds a task, as its coordinator knows them.
+//! The coordinator's records of the nodes that want or hold a task.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -12,42 +12,42 @@ use crate::message::NEVER_SPREADS;
 use crate::meta::Meta;
 use crate::scope::Scope;
 
-/// Who does not say for so long that no block comes, got some.
+/// A registrant counts as stalled for this long after it reports a stall.
 pub(super) const AGAIN: Duration = Duration::from_secs(2);
-/// Peers that announce one task by gossip.
+/// Maximum number of peers that announce one task by gossip.
 const MAX_ANNOUNCERS: usize = 2;
 
 /// One node that wants or holds the task.
 #[derive(Debug)]
 #[expect(
     clippy::struct_excessive_bools,
-    reason = "each is a fact of its own about the registrant, no state of one machine"
+    reason = "the flags are independent, not states of one machine"
 )]
 pub(super) struct Registrant {
     pub(super) heard: Now,
-    /// When it last said what it holds.
+    /// When it last reported its blocks.
     pub(super) told: Now,
     pub(super) addr: Option<SocketAddr>,
     pub(super) wants: bool,
     pub(super) can_read: bool,
-    /// What it held when it last registered, of the table's version.
+    /// The blocks of the table's version that it held when it last registered.
     holds: BlockSet,
-    /// What its neighbours held then.
+    /// The blocks that its neighbours held at that time.
     nearby: BlockSet,
-    /// What it wants.
+    /// The parts that it wants.
     scope: Scope,
-    /// How often it was named to others.
+    /// How often it was included in a peer list.
     pub(super) named: u32,
     pub(super) announces: bool,
-    /// Its fresh blocks have not left it yet: no further lease.
+    /// The number of its blocks that no neighbour has yet. A high count delays its next lease.
     pub(super) unspread: u32,
-    /// The source failed its last read, and it has brought nothing since.
+    /// Whether its last read failed and it has delivered no block since.
     pub(super) fails: bool,
-    /// Others had to read the rest of its lease, since the source's bytes come to it too slowly.
+    /// Whether it read so slowly that another host had to finish its lease.
     pub(super) is_slow: bool,
-    /// Since when it has said again and again that no block comes, and when it did so last.
+    /// The first and the latest of its consecutive stall reports.
     pub(super) stalled: Option<(Now, Now)>,
-    /// When it was asked whether it lives.
+    /// When the pending liveness check was sent.
     pub(super) asked: Option<Now>,
     /// The oldest validation that it accepts.
     pub(super) max_age: Duration,
@@ -89,7 +89,7 @@ impl Registrant {
         matches!(self.scope, Scope::Whole)
     }
 
-    /// Whether it said a moment ago that no block comes.
+    /// Whether it recently reported a stall.
     pub(super) fn stalls(&self, now: Now) -> bool {
         self.stalled
             .is_some_and(|(_, last)| now.saturating_since(last) < AGAIN)
@@ -105,34 +105,34 @@ impl Registrant {
         self.holds.bytes() + self.nearby.bytes() + parts
     }
 
-    /// Whether its link holds back whatever it reads.
+    /// Whether its connection is too slow for it to be a useful reader.
     pub(super) const fn is_weak(&self) -> bool {
         self.unspread == NEVER_SPREADS || self.is_slow
     }
 
-    /// Whether it may be given a lease: it wants blocks, can read, and owes no sign of life.
+    /// Whether it is eligible for a lease: it wants blocks, can read, and has no pending liveness check.
     pub(super) const fn may_read(&self) -> bool {
         self.wants && self.can_read && self.asked.is_none()
     }
 }
 
-/// All registrants of a table: by name, and in a row to draw lots from.
+/// The registrants of a table, indexed by id and listed for random sampling.
 #[derive(Debug, Default)]
 pub(super) struct Registrants {
     by_peer: BTreeMap<PeerId, Registrant>,
     row: Vec<PeerId>,
     announcers: usize,
-    /// What all their sets of blocks take.
+    /// The memory used by the registrants' block sets, in bytes.
     bytes: usize,
 }
 
 impl Registrants {
-    /// What all their sets of blocks take.
+    /// The memory used by the registrants' block sets, in bytes.
     pub(super) const fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Notes what a registrant says that it and its neighbours hold, and what it wants.
+    /// Records the blocks that a registrant and its neighbours hold, and the parts that it wants.
     pub(super) fn note(&mut self, peer: &PeerId, [holds, nearby]: [BlockSet; 2], scope: Scope) {
         let Some(known) = self.by_peer.get_mut(peer) else {
             return;
@@ -142,7 +142,7 @@ impl Registrants {
         self.bytes = self.bytes + known.bytes() - before;
     }
 
-    /// Nobody holds anything of the table's next version.
+    /// Clears all recorded blocks after a version change.
     pub(super) fn hold_nothing(&mut self) {
         for known in self.by_peer.values_mut() {
             (known.holds, known.nearby) = (BlockSet::new(), BlockSet::new());
@@ -175,7 +175,7 @@ impl Registrants {
         self.by_peer.values()
     }
 
-    /// The registrant of that name, entered if it was not.
+    /// Returns the record for `peer`, creating it if necessary.
     pub(super) fn enter(&mut self, now: Now, peer: PeerId) -> &mut Registrant {
         self.by_peer.entry(peer).or_insert_with(|| {
             let announces = self.announcers < MAX_ANNOUNCERS;
@@ -185,7 +185,7 @@ impl Registrants {
         })
     }
 
-    /// Whether it was there.
+    /// Removes `peer`. Returns whether it was registered.
     pub(super) fn remove(&mut self, peer: &PeerId) -> bool {
         let Some(gone) = self.by_peer.remove(peer) else {
             return false;
@@ -198,12 +198,12 @@ impl Registrants {
         true
     }
 
-    /// Empties the table, and tells who was in it.
+    /// Removes all registrants and returns their ids.
     pub(super) fn take(&mut self) -> Vec<PeerId> {
         std::mem::take(self).by_peer.into_keys().collect()
     }
 
-    /// Those who want blocks.
+    /// The registrants that want blocks.
     pub(super) fn wanting(&self) -> Vec<PeerId> {
         self.iter()
             .filter(|(_, known)| known.wants)
@@ -211,7 +211,7 @@ impl Registrants {
             .collect()
     }
 
-    /// Up to `count` different registrants, each alike; all of them if there are no more.
+    /// Samples up to `count` distinct registrants uniformly. Returns all of them if there are at most `count`.
     pub(super) fn some(&self, rng: &mut Rng, count: usize) -> Vec<PeerId> {
         if self.row.len() <= count {
             return self.by_peer.keys().copied().collect();
@@ -219,7 +219,7 @@ impl Registrants {
         some_of(&self.row, rng, count)
     }
 
-    /// Every block that a registrant said it holds which owes no sign of life.
+    /// The blocks held by registrants that have no pending liveness check.
     pub(super) fn held_for_sure(&self) -> BlockSet {
         let mut held = BlockSet::new();
         for known in self.values().filter(|known| known.asked.is_none()) {
@@ -228,7 +228,7 @@ impl Registrants {
         held
     }
 
-    /// Every block that some registrant said it or a neighbour of it holds.
+    /// The blocks held by any registrant or its neighbours.
     pub(super) fn held(&self) -> BlockSet {
         let mut held = BlockSet::new();
         for known in self.values() {
@@ -239,7 +239,7 @@ impl Registrants {
     }
 }
 
-/// Up to `count` different ones of a row, each alike; all of them if there are no more.
+/// Samples up to `count` distinct peers uniformly. Returns all of them if there are at most `count`.
 pub(super) fn some_of(row: &[PeerId], rng: &mut Rng, count: usize) -> Vec<PeerId> {
     let mut drawn: Vec<PeerId> = if row.len() <= count {
         row.to_vec()

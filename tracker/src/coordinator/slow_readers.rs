@@ -1,6 +1,6 @@
-//! Readers that are far slower than others at the same source: another host reads the rest of their lease as well.
+//! Detects readers that are much slower than others, so that a second host can read the rest of their lease.
 //!
-//! Without this, one host with a bad link holds up everybody who waits for its last piece.
+//! Otherwise one host with a bad connection would delay every host that waits for its last piece.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -12,28 +12,28 @@ use super::leases::{Leases, Out};
 use crate::blocks::BlockSet;
 use crate::ids::BlockIndex;
 
-/// A read is judged only after this long, and only if its rest takes this much longer than others would need.
+/// A read counts as slow only after this long, and only if it would finish this much later than another host.
 const SLOW_AFTER: Duration = Duration::from_secs(3);
 /// Hosts share a source's link unevenly: only a read that needs this many times as long as the fastest one is slow.
 const TIMES_SLOWER: u32 = 3;
-/// A read's rate is known once it brought this many bytes.
+/// A read's rate is measured once it has delivered this many bytes.
 const RATED_BYTES: u64 = 1 << 20;
 
-/// How long a number of bytes takes at the rate of a read that brought `done` bytes in `took`.
+/// The time to read `bytes` at a rate of `done` bytes per `took`.
 fn time_for(bytes: u64, done: u64, took: Duration) -> Duration {
     let micros = took.as_micros() * u128::from(bytes) / u128::from(done.max(1));
     Duration::from_micros(u64::try_from(micros).unwrap_or(u64::MAX))
 }
 
 impl Out {
-    /// Bytes that came since its reader first told of some.
+    /// Bytes received since the reader first reported data.
     const fn rated_bytes(&self) -> u64 {
         self.bytes.saturating_sub(self.bytes_at_begin)
     }
 }
 
 impl Leases {
-    /// Remembers how fast the source is for the host that reads fastest.
+    /// Updates the fastest observed read rate.
     pub(super) fn note_rate(&mut self, now: Now, id: u64) {
         let rated = |out: &&Out| out.rated_bytes() >= RATED_BYTES;
         let Some(out) = self.out.get(&id).filter(rated) else {
@@ -69,7 +69,7 @@ impl Leases {
         now.saturating_since(help.granted) < SLOW_AFTER && self.is_slow(now, slow.0, slow.1)
     }
 
-    /// Whether a lease's reader is slow, and nobody who reads the same blocks is faster.
+    /// Whether every reader of the lease's next block is slow and another reader may be added.
     pub(super) fn wants_help(&self, now: Now, id: u64, out: &Out) -> bool {
         let next = out.reached();
         let same = || {
@@ -81,7 +81,7 @@ impl Leases {
             && same().count() < MAX_WAITING
     }
 
-    /// What a slow reader has left, for a host that finds nothing unread.
+    /// The remaining blocks of a slow reader, for a host that finds none unread.
     pub(super) fn slow_run(&self, now: Now, outside: &BlockSet) -> Option<Range<u32>> {
         let slow = self
             .reads()

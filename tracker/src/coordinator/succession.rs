@@ -1,4 +1,4 @@
-//! How a table finds out whether this node is to grant, and passes the office on.
+//! Coordinator failover: when this node becomes active for a task, and how it hands over.
 
 use std::time::Duration;
 
@@ -11,23 +11,23 @@ use crate::context::Context;
 use crate::ids::TaskId;
 use crate::message::{CoordinatorProbe, CoordinatorState, Message, Outcome, TableCopy};
 
-/// How long the other ranks have to answer before the first grant.
+/// How long to wait for the other ranks before the first grant.
 const RANKS_PATIENCE: Duration = Duration::from_millis(150);
-/// How long rank 1 has to answer a lower rank that was asked in its place.
+/// How long a lower rank that received a registration waits for the better ranks to respond.
 const FIRST_RANK_PATIENCE: Duration = Duration::from_millis(300);
-/// How long holders have to tell the version, before the source is asked for it.
+/// How long to wait for holders to report the version before probing the source.
 const HOLDERS_PATIENCE: Duration = Duration::from_millis(300);
-/// Holders that are asked for it.
+/// The number of holders that are asked for the version.
 const ASKED_HOLDERS: usize = 3;
 /// How long a successor waits for registrants before it grants.
 const SUCCESSION: Duration = Duration::from_secs(1);
-/// Who grants in a better rank's place asks so often whether that one answers again: two coordinators grant all twice.
+/// How often a stand-in coordinator probes the better ranks. Two active coordinators would lease everything twice.
 const LOOK_UP_PERIOD: Duration = Duration::from_secs(1);
-/// For so long registrants are shown to a better rank that spoke, before it is asked again.
+/// How long registrants are redirected to a better rank before it is probed again.
 const HANDED_OVER: Duration = Duration::from_secs(1);
 
 impl Table {
-    /// What a successor needs to go on. `None` if this node has nothing to tell.
+    /// The state that a successor needs, or `None` if this node has none.
     pub(super) fn copy(&self, now: Now) -> Option<TableCopy> {
         let told = matches!(
             self.role,
@@ -41,7 +41,7 @@ impl Table {
         self.leases.adopt(now, copy);
     }
 
-    /// This node learnt from another rank what that one holds.
+    /// Handles another rank's response to a probe.
     pub(super) fn rank_answered(
         &mut self,
         cx: &mut Context<'_>,
@@ -67,7 +67,7 @@ impl Table {
                     && self.leases.is_behind(cx.now, &copy)
                 {
                     self.adopt(cx.now, copy);
-                    // Who registered meanwhile said what it holds.
+                    // Account for the blocks of nodes that registered in the meantime.
                     self.keep_held();
                 }
                 self.begin_if_informed(cx, rules);
@@ -85,7 +85,7 @@ impl Table {
         }
     }
 
-    /// Another rank's word that comes while leases are granted here: what was leased there would be leased a second time.
+    /// Merges another rank's copy while this node is active, so that no block is leased twice.
     fn hear(&mut self, now: Now, copy: TableCopy) {
         let registrants = &self.registrants;
         self.leases
@@ -93,7 +93,7 @@ impl Table {
         self.keep_held();
     }
 
-    /// A better rank lives: it is told what was granted here, and whoever came here is shown the way.
+    /// Sends the table to a better rank and redirects the registrants to it.
     pub(super) fn give_way(&mut self, cx: &mut Context<'_>, to: PeerId) {
         let state = CoordinatorState {
             task: self.task,
@@ -104,9 +104,9 @@ impl Table {
         self.hand_over(cx, to);
     }
 
-    /// Finds out whether this node is to act for the task, if it does not do so already.
+    /// Starts to determine whether this node should coordinate the task, unless it already does.
     ///
-    /// A small file is read whole by whoever asks the source for its version, so `holders` are asked first.
+    /// `holders` are asked for the version first, because probing the source reads all of a small file.
     pub(super) fn take_over(&mut self, cx: &mut Context<'_>, holders: &[PeerId]) {
         if !matches!(self.role, Role::Idle | Role::Backup) {
             return;
@@ -117,7 +117,7 @@ impl Table {
             let others = cx.coordinators(&self.task).into_iter().skip(1);
             (others.collect(), RANKS_PATIENCE)
         } else {
-            // Any better rank that lives acts before this one, or knows who does.
+            // Any live better rank takes precedence, or knows the active coordinator.
             (better, FIRST_RANK_PATIENCE)
         };
         self.ask_holders(cx, holders);
@@ -150,7 +150,7 @@ impl Table {
         }
     }
 
-    /// Somebody told what it holds, or that it holds nothing.
+    /// Records that a holder responded or left.
     pub(super) fn holder_answered(
         &mut self,
         cx: &mut Context<'_>,
@@ -162,7 +162,7 @@ impl Table {
         }
     }
 
-    /// The first rank grants once it has heard all that others could tell it.
+    /// Activates rank 1 once the other ranks and the holders have responded.
     fn begin_if_informed(&mut self, cx: &mut Context<'_>, rules: SourceRules) {
         let knows_version = self.leases.meta.is_some() || self.reporting.is_empty();
         let as_first = matches!(self.role, Role::Asking { as_first: true, .. });
@@ -171,16 +171,16 @@ impl Table {
         }
     }
 
-    /// No rank answers this node: it grants to itself.
+    /// Activates the table because no rank responds to this node.
     pub(super) fn act_alone(&mut self) {
         if !self.acts() {
             self.role = Role::Active;
-            // The registration looks up the ranks by itself.
+            // The registration probes the ranks itself.
             self.look_up = None;
         }
     }
 
-    /// Asks other ranks what they hold; each may answer once.
+    /// Asks `ranks` for their tables. One response from each is accepted.
     fn ask(&mut self, cx: &mut Context<'_>, ranks: Vec<PeerId>) {
         self.waiting.clear();
         for rank in ranks {
@@ -195,7 +195,7 @@ impl Table {
         }
     }
 
-    /// What is due in the office that this node holds.
+    /// Handles the timeouts of the current role.
     pub(super) fn handle_role_timeout(&mut self, cx: &mut Context<'_>, rules: SourceRules) {
         match self.role {
             Role::Asking {
@@ -224,18 +224,18 @@ impl Table {
         }
     }
 
-    /// Asks the better ranks, if there are any, whether they live.
+    /// Probes the better ranks, if there are any.
     fn look_up_better(&mut self, cx: &mut Context<'_>) {
         let better = better_ranks(cx, &self.task);
         self.look_up = None;
         if !better.is_empty() {
             self.look_up = Some(cx.now + LOOK_UP_PERIOD);
-            // Under the number of before: an answer to an earlier question is as good.
+            // Reuse the request id, so that a response to an earlier probe also counts.
             self.ask(cx, better);
         }
     }
 
-    /// Whether this node is about to grant, or grants.
+    /// Whether this node is the active coordinator or about to become it.
     pub(super) const fn acts(&self) -> bool {
         matches!(
             self.role,
@@ -243,7 +243,8 @@ impl Table {
         )
     }
 
-    /// A better rank that took over may have died since, or is none any more: what it copied here is what is left.
+    /// Falls back to `Backup` once the handover expires or its target no longer outranks this node. The target may have
+    /// died, leaving only the copy stored here.
     pub(super) fn doubt_successor(&mut self, cx: &Context<'_>) {
         if let Role::HandedOver { to, until } = self.role
             && (cx.now >= until || !is_better(cx, &self.task, &to))
@@ -252,8 +253,7 @@ impl Table {
         }
     }
 
-    /// Rank 1's copy, or that of a rank that gives way to this one. It also shows that whom this node handed over to goes
-    /// on without it.
+    /// Stores or merges a copy from rank 1, from a rank that yields to this node, or from the target of a handover.
     pub(super) fn keep_copy(&mut self, cx: &Context<'_>, from: &PeerId, copy: TableCopy) {
         let from_successor =
             |role: &Role| matches!(role, Role::HandedOver { to, .. } if to == from);
@@ -315,14 +315,14 @@ impl Table {
     }
 }
 
-/// The coordinators of a task that are better than this node: all of them, if it is none.
+/// The coordinators that outrank this node; all of them if this node has no rank.
 fn better_ranks(cx: &Context<'_>, task: &TaskId) -> Vec<PeerId> {
     let me = cx.view.me();
     let ranks = cx.coordinators(task).into_iter();
     ranks.take_while(|rank| *rank != me).collect()
 }
 
-/// Whether another is a better coordinator for a task than this node.
+/// Whether `other` outranks this node for `task`.
 pub(super) fn is_better(cx: &Context<'_>, task: &TaskId, other: &PeerId) -> bool {
     better_ranks(cx, task).contains(other)
 }

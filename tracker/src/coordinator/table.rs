@@ -1,4 +1,4 @@
-//! One task's table: its registrants, and this node's own office as a coordinator.
+//! The coordinator's table for one task: the registrants and this node's role.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,33 +15,33 @@ use crate::ids::TaskId;
 use crate::message::{MAX_PEERS_NAMED, Message, Outcome, PeerRef, Register, Registered};
 use crate::scope::Scope;
 
-/// Registrants that a table knows at most; further ones are served but not named to others.
+/// Maximum number of registrants per table. Further ones are served but left out of peer lists.
 pub(super) const MAX_REGISTRANTS: usize = 16_384;
-/// Registrants that are looked at to name some of them: all, if there are no more.
+/// The number of registrants sampled to build a peer list.
 const LOOKED_AT: usize = 64;
 /// Changes are copied to rank 2 after this long.
 const COPY_DELAY: Duration = Duration::from_millis(50);
-/// While registrants come, rank 2 is told this often even if nothing changes, so that it does not forget.
+/// While registrations arrive, rank 2 gets a copy this often even without changes, so that its table does not expire.
 const COPY_PERIOD: Duration = Duration::from_mins(5);
 
-/// What this node is to the task.
+/// This node's coordinator role for the task.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Role {
-    /// Nothing yet.
+    /// No role yet.
     Idle,
-    /// It keeps rank 1's copy.
+    /// Stores rank 1's copy.
     Backup,
-    /// It asks the other ranks before it acts.
+    /// Probes the other ranks before becoming active.
     Asking {
         until: Now,
-        /// Whether it believes itself rank 1.
+        /// Whether this node is rank 1 in its own view.
         as_first: bool,
     },
-    /// Rank 1 is gone; registrants have until then to come back.
+    /// Rank 1 is gone. Waits for the registrants to register here.
     Recovering { until: Now },
-    /// It grants.
+    /// Grants leases.
     Active,
-    /// A better rank took over: for a moment nobody need ask it again whether it lives.
+    /// A better rank took over. It is assumed to be alive until `until`.
     HandedOver { to: PeerId, until: Now },
 }
 
@@ -49,24 +49,24 @@ pub(super) enum Role {
 pub(super) struct Table {
     pub(super) task: TaskId,
     pub(super) role: Role,
-    /// Under which number other ranks are asked; a late answer counts too.
+    /// The request id of probes to other ranks. Late responses count too.
     pub(super) asked: u64,
-    /// Who of them has not answered.
+    /// The ranks that have not responded.
     pub(super) waiting: BTreeSet<PeerId>,
     /// Holders that were asked for the version, and have not answered.
     pub(super) reporting: BTreeSet<PeerId>,
-    /// When a better rank is asked next whether it answers again, while this node grants in its place.
+    /// When to probe the better ranks next, while this node stands in for them.
     pub(super) look_up: Option<Now>,
     pub(super) registrants: Registrants,
     pub(super) zones: Zones,
     pub(super) leases: Leases,
     pub(super) last_used: Now,
-    /// Set while blocks seem lost and registrants are asked what they hold.
+    /// The deadline of the running census, if any.
     pub(super) census_until: Option<Now>,
     pub(super) census_ended: Option<Now>,
     pub(super) copy_at: Option<Now>,
     copied: Now,
-    /// Until when nobody is looked for who could read.
+    /// The search for readers is suspended until this time.
     pub(super) futile_until: Option<Now>,
 }
 
@@ -91,12 +91,12 @@ impl Table {
         }
     }
 
-    /// What its sets of blocks take.
+    /// The memory used by the block sets, in bytes.
     pub(super) const fn bytes(&self) -> usize {
         self.registrants.bytes() + self.leases.bytes()
     }
 
-    /// Whether nobody waits for anything here.
+    /// Whether there are no leases and no registrant wants blocks.
     pub(super) fn is_idle(&self) -> bool {
         self.leases.out.is_empty() && self.registrants.values().all(|known| !known.wants)
     }
@@ -118,7 +118,7 @@ impl Table {
         );
     }
 
-    /// A node wants or holds the task.
+    /// Handles a registration.
     pub(super) fn register(
         &mut self,
         cx: &mut Context<'_>,
@@ -173,11 +173,11 @@ impl Table {
         self.grant_others(cx, rules);
     }
 
-    /// Notes what a registrant says of itself.
+    /// Records the state reported in a registration.
     fn enter(&mut self, cx: &mut Context<'_>, from: PeerId, register: Register) {
         let version = register.meta.as_ref().map(|meta| meta.version);
-        // A reader that is out will tell what the source has now; a holder knows what it had. A stream that nobody reads any
-        // more will never be whole.
+        // An active reader will report the current version, whereas a holder's may be stale. A stream without a reader
+        // can never be completed.
         let meta = register.meta.as_ref();
         let can_be_whole = meta.is_some_and(|meta| !meta.single || meta.layout.length().is_some());
         let is_witness =
@@ -221,7 +221,7 @@ impl Table {
         known.addr = register.addr.or(known.addr);
         known.wants = register.wants;
         if !register.can_read {
-            // Once it says again that it can, another caller has come, who may show the source something else.
+            // The next `can_read` will be for a new caller, which may have other credentials.
             self.leases.refused.remove(&from);
         }
         known.can_read = register.can_read && !self.leases.refused.contains(&from);
@@ -244,7 +244,7 @@ impl Table {
         self.answer(cx, to, request, lease, peers);
     }
 
-    /// Shows a reader that its coordinator lives and knows of it.
+    /// Acknowledges a report, so that the reader knows that its coordinator is alive.
     pub(super) fn acknowledge(&self, cx: &mut Context<'_>, to: PeerId) {
         self.answer(cx, to, 0, None, Vec::new());
     }
@@ -259,7 +259,7 @@ impl Table {
     ) {
         let known = self.registrants.get(&to);
         let announce = known.is_some_and(|known| known.announces);
-        // What is unread will be read, be it after a pause that the source asked for.
+        // Unread blocks count as one reader: they will be read, possibly after a backoff.
         let will_be_read = known.is_some_and(|known| self.leases.has_unread_for(known));
         let readers = self.leases.readers().max(usize::from(will_be_read));
         let outcome = Outcome::Welcome {
@@ -272,9 +272,10 @@ impl Table {
         self.tell(cx, to, request, outcome);
     }
 
-    /// Peers for a registrant: those named least so far, so that the swarm becomes a near-regular random graph.
+    /// Picks peers for a registrant. Prefers those listed least often, so that the swarm forms a near-regular random
+    /// graph.
     ///
-    /// A registrant that lacks blocks is named holders of them first.
+    /// Holders of blocks that the registrant lacks come first.
     fn sample(&mut self, cx: &mut Context<'_>, to: PeerId, holders: &[PeerId]) -> Vec<PeerRef> {
         let lacking_holds = self
             .registrants
@@ -282,7 +283,7 @@ impl Table {
             .map(|known| known.holds().clone())
             .unwrap_or_default();
         let isolated = cx.isolated;
-        // Who waits in vain is named holders in other zones: what it lacks may lie with nobody who brings it across.
+        // A stalled registrant also gets holders in other zones, because no gateway may be fetching its blocks.
         let waits = self
             .registrants
             .get(&to)
@@ -306,7 +307,7 @@ impl Table {
             })
             .collect();
         ranked.sort_unstable();
-        // Half of the places go to holders of what is lacking, so that a late crowd still spreads among itself.
+        // Reserve only half of the list for holders, so that late joiners also exchange blocks with each other.
         let giving = ranked
             .iter()
             .take_while(|(useless, ..)| !useless)
@@ -332,7 +333,7 @@ impl Table {
         chosen.into_iter().map(|peer| self.name(cx, peer)).collect()
     }
 
-    /// Whom and where, as far as this coordinator knows.
+    /// The id and best known address of `peer`.
     pub(super) fn name(&self, cx: &Context<'_>, peer: PeerId) -> PeerRef {
         let mut named = cx.view.peer_ref(peer);
         named.addr = named
@@ -360,14 +361,14 @@ impl Table {
         }
     }
 
-    /// What the leases of somebody lost returned may have spread since its last report: what others hold is not read
-    /// again. What others know to be near may be what was lost.
+    /// Removes blocks that registrants hold from the unread set, since a lost reader may have spread them after its
+    /// last report. Blocks reported as nearby do not count: the lost reader may be their only holder.
     pub(super) fn keep_spread(&mut self) {
         let held = self.registrants.held_for_sure();
         self.leases.unread.subtract(&held);
     }
 
-    /// What registrants and their neighbours hold is not read again.
+    /// Removes blocks that registrants or their neighbours hold from the unread set.
     pub(super) fn keep_held(&mut self) {
         let held = self.registrants.held();
         self.leases.unread.subtract(&held);

@@ -1,7 +1,7 @@
-//! All tables of a node, in order of their deadlines and of their last use.
+//! A node's tables, indexed by deadline and by last use.
 //!
-//! A table changes only within [`Tables::change`] or [`Tables::change_all`], which then note its deadline, last use and
-//! size. So no question about all tables has to look at each of them.
+//! A table is modified only through [`Tables::change`] or [`Tables::change_all`], which update the indexes and the
+//! total size. Queries therefore need not scan all tables.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +16,7 @@ struct Entry {
     noted: Noted,
 }
 
-/// What the order and the sums know of a table.
+/// The values under which a table is currently indexed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Noted {
     due: Option<Now>,
@@ -56,12 +56,12 @@ impl Tables {
         self.by_task.get(task).map(|entry| &entry.table)
     }
 
-    /// All of them, least recently used first.
+    /// All tables, least recently used first.
     pub(super) fn by_use(&self) -> impl Iterator<Item = &Table> {
         self.by_use.iter().filter_map(|(_, task)| self.get(task))
     }
 
-    /// Changes a table, if it is there.
+    /// Modifies a table if it exists.
     pub(super) fn change<T>(
         &mut self,
         task: &TaskId,
@@ -78,7 +78,7 @@ impl Tables {
         Some(result)
     }
 
-    /// Changes a table, begun if there was none.
+    /// Modifies a table, creating it if necessary.
     pub(super) fn change_or_begin(&mut self, now: Now, task: TaskId, act: impl FnOnce(&mut Table)) {
         if !self.contains(&task) {
             let table = Table::new(task, now);
@@ -89,7 +89,7 @@ impl Tables {
         self.change(&task, act);
     }
 
-    /// Changes each table that something concerns.
+    /// Applies `act` to every table.
     pub(super) fn change_all(&mut self, mut act: impl FnMut(&mut Table)) {
         for task in self.by_task.keys().copied().collect::<Vec<_>>() {
             self.change(&task, &mut act);
@@ -115,12 +115,12 @@ impl Tables {
         self.by_deadline.first().map(|(at, _)| *at)
     }
 
-    /// When the least recently used one was used, and which one that is.
+    /// The time of last use and the task of the least recently used table.
     pub(super) fn least_recent(&self) -> Option<(Now, TaskId)> {
         self.by_use.first().copied()
     }
 
-    /// What the sets of blocks of all of them take.
+    /// The memory used by the block sets of all tables, in bytes.
     pub(super) const fn bytes(&self) -> usize {
         self.bytes
     }

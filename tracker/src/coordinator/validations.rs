@@ -1,4 +1,4 @@
-//! Asking the source for all whether a version is current.
+//! Validates a cached version with the source on behalf of all registrants.
 
 use std::time::Duration;
 
@@ -6,11 +6,11 @@ use dfnode_gossip::{Now, PeerId};
 
 use super::leases::{Leases, Out};
 
-/// A validation without an answer for so long is asked of another host too: it may be its reader whom no answer reaches.
+/// After this long without a response, another host validates too, in case only the first cannot reach the source.
 const VALIDATION_PATIENCE: Duration = Duration::from_secs(2);
-/// Without an answer for so long the source counts as down, and callers get the version that there is.
+/// After this long without a response, the source counts as down and callers get the cached version.
 const VALIDATION_LIMIT: Duration = Duration::from_secs(30);
-/// Hosts that ask the same at once.
+/// Maximum number of concurrent validations.
 const MAX_VALIDATIONS: usize = 3;
 
 impl Leases {
@@ -18,23 +18,23 @@ impl Leases {
         self.out.values().any(Out::is_validation)
     }
 
-    /// Whether nothing under way will tell what the source has, nor has been asked often enough.
+    /// Whether a validation may start: only overdue validations are running, and fewer than the limit.
     pub(super) fn wants_validation(&self, now: Now) -> bool {
         let mut reads = self.out.values().filter(|out| out.ended.is_none());
         let hangs = |out: &Out| {
             out.is_validation() && now.saturating_since(out.granted) >= VALIDATION_PATIENCE
         };
-        // While it is being read it is current: every read names its validator.
+        // A running read validates the version, because every request carries the validator.
         reads.all(hangs) && self.readers() < MAX_VALIDATIONS
     }
 
-    /// When a validation that is out is not waited for any more.
+    /// When the oldest outstanding validation times out.
     pub(super) fn validation_ends(&self) -> Option<Now> {
         let asked = self.out.values().filter(|out| out.is_validation());
         asked.map(|out| out.granted + VALIDATION_LIMIT).min()
     }
 
-    /// Takes back what is answered by now; from whom.
+    /// Removes all validation leases and returns their ids and holders.
     pub(super) fn end_validations(&mut self) -> Vec<(u64, PeerId)> {
         let asked = self.out.iter().filter(|(_, out)| out.is_validation());
         let asked: Vec<_> = asked.map(|(id, out)| (*id, out.holder)).collect();

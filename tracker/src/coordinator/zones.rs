@@ -1,8 +1,9 @@
-//! Which registrants bring blocks into their zone.
+//! Appoints the registrants that fetch blocks into their zone.
 //!
-//! Where registrants stand in several zones, a coordinator names to each only peers of its own zone, but for a few *gateways* of
-//! each zone: these are named to each other and to gateways of other zones, and alone read the source. The first who come
-//! hold the office, until they go or have no part in the task any more. How gateways share the work: `session/border.rs`.
+//! When registrants span several zones, each gets only peers from its own zone. The exception is a few *gateways* per
+//! zone, which are introduced to each other and to other zones' gateways. Only gateways read the source. The first
+//! registrants of a zone are its gateways until they leave or stop taking part in the task. See `session/cross_zone.rs`
+//! for how gateways divide the work.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,51 +17,51 @@ use super::table::{Role, Table};
 use crate::context::Context;
 use crate::message::{Border, Message, Outcome, PeerRef};
 
-/// Gateways of one zone.
+/// Maximum number of gateways per zone.
 const GATEWAYS: usize = 6;
-/// Gateways of other zones that one gateway is named.
+/// Maximum number of peers in other zones that are sent to one gateway.
 const OUTSIDE: usize = 12;
-/// Who got nothing for so long although its zone has gateways takes the place of one.
+/// A registrant that has been stalled for this long replaces a gateway of its zone.
 const HOPELESS: Duration = Duration::from_secs(10);
 
 /// The registrants of one zone.
 #[derive(Debug, Default)]
 struct Inhabitants {
-    /// In the order in which they came.
+    /// In order of registration.
     all: Vec<PeerId>,
     /// In the order in which they were appointed.
     gateways: Vec<PeerId>,
-    /// When somebody last took another's place in despair.
+    /// When a stalled registrant last replaced a gateway.
     replaced: Option<Now>,
 }
 
-/// Where the registrants of a table stand.
+/// The zones of a table's registrants.
 #[derive(Debug, Default)]
 pub(super) struct Zones {
     by_name: BTreeMap<Zone, Inhabitants>,
     of: BTreeMap<PeerId, Zone>,
 }
 
-/// How much a registrant is worth to its zone as a gateway: the least is the best.
+/// How suitable a registrant is as a gateway, best first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Worth {
-    /// It fetches and serves.
+    /// Downloads and uploads.
     Works,
-    /// It has everything.
+    /// Holds the whole file.
     Full,
-    /// It fetches for itself alone.
+    /// Downloads but never uploads.
     Selfish,
-    /// It has no part in the task any more.
+    /// Neither wants nor holds the whole file.
     Nothing,
 }
 
 impl Zones {
-    /// Whether registrants stand in more than one zone.
+    /// Whether the registrants span more than one zone.
     pub(super) fn are_several(&self) -> bool {
         self.by_name.len() > 1
     }
 
-    /// The registrants of a registrant's zone, where there are several zones.
+    /// The registrants in the zone of `peer`, or `None` if there is only one zone.
     pub(super) fn around(&self, peer: &PeerId) -> Option<&[PeerId]> {
         let zone = self.of.get(peer).filter(|_| self.are_several())?;
         self.by_name.get(zone).map(|zone| zone.all.as_slice())
@@ -97,7 +98,7 @@ impl Zones {
         }
     }
 
-    /// The zone of one who is no registrant any more, and whether it was a gateway of it.
+    /// Removes `peer`. Returns its zone and whether it was a gateway.
     fn leave(&mut self, peer: &PeerId) -> Option<(Zone, bool)> {
         let zone = self.of.remove(peer)?;
         let left = self.by_name.get_mut(&zone)?;
@@ -113,7 +114,7 @@ impl Zones {
 }
 
 impl Table {
-    /// A registrant spoke: it may become a gateway of its zone, or cease to be one.
+    /// Updates the zone and gateway status of `peer` after it registered.
     pub(super) fn enter_zone(&mut self, cx: &mut Context<'_>, peer: PeerId) {
         let zone = cx.view.zone_of(&peer);
         let before = self.zones.are_several();
@@ -148,7 +149,7 @@ impl Table {
         }
     }
 
-    /// A registrant is gone: another becomes a gateway in its place.
+    /// Removes `peer` from its zone, and appoints a replacement if it was a gateway.
     pub(super) fn leave_zone(&mut self, cx: &mut Context<'_>, peer: &PeerId) {
         if let Some((zone, true)) = self.zones.leave(peer) {
             self.fill(cx, zone);
@@ -163,7 +164,7 @@ impl Table {
         let meta = self.leases.meta.as_ref();
         let blocks = meta.and_then(|meta| meta.layout.blocks());
         if known.wants && !known.wants_all() {
-            // It looks after itself.
+            // A registrant that wants only parts acts as its own gateway.
             Worth::Nothing
         } else if known.wants && cx.view.is_leech(peer) {
             Worth::Selfish
@@ -176,7 +177,7 @@ impl Table {
         }
     }
 
-    /// Whether a registrant owes no sign of life.
+    /// Whether `peer` is registered and has no pending liveness check.
     fn speaks(&self, peer: &PeerId) -> bool {
         let known = self.registrants.get(peer);
         known.is_some_and(|known| known.asked.is_none())
@@ -195,7 +196,7 @@ impl Table {
         }
     }
 
-    /// Appoints those who are worth most while there are places.
+    /// Fills the zone's gateway vacancies with the most suitable registrants.
     fn fill(&mut self, cx: &Context<'_>, zone: Zone) {
         let Some(here) = self.zones.by_name.get(&zone) else {
             return;
@@ -216,7 +217,7 @@ impl Table {
         }
     }
 
-    /// Tells all gateways who they are.
+    /// Sends a [`Border`] to every gateway.
     pub(super) fn tell_borders(&self, cx: &mut Context<'_>) {
         let zones: Vec<Zone> = self.zones.by_name.keys().copied().collect();
         for zone in zones {
@@ -244,7 +245,7 @@ impl Table {
             let place = here.iter().position(|peer| *peer == to).unwrap_or(0);
             outside = self.outside(cx, zone, place, holders);
         } else if self.wants_parts(&to) {
-            // No gateway may want the same: it is one for itself, and asks for what nobody near has.
+            // Possibly no gateway wants these parts, so the registrant acts as its own gateway.
             gateways = vec![self.name(cx, to)];
             outside = self.outside(cx, zone, 0, holders);
         }
@@ -259,7 +260,8 @@ impl Table {
         );
     }
 
-    /// Gateways of other zones, of each alike, and of each other ones for each place; and holders there.
+    /// Lists the gateways of other zones round-robin, followed by holders in those zones. The list is rotated by
+    /// `place`, so that each gateway gets different peers.
     fn outside(
         &self,
         cx: &Context<'_>,
@@ -291,7 +293,8 @@ impl Table {
             .collect()
     }
 
-    /// Whether a registrant may be given leases: gateways alone, if any of them can read.
+    /// Whether the zone rules allow leasing to `peer`. If any gateway can read, only gateways and registrants that want
+    /// parts qualify.
     pub(super) fn is_reader(&self, peer: &PeerId) -> bool {
         let reads = |gateway| {
             let known = self.registrants.get(gateway);
@@ -308,7 +311,7 @@ impl Table {
         known.is_some_and(|known| known.wants && !known.wants_all())
     }
 
-    /// Nothing comes to a registrant: its zone's gateways may be dead, or cut off.
+    /// Checks the gateways of a stalled registrant's zone, which may be dead or unreachable.
     pub(super) fn look_after_zone(
         &mut self,
         cx: &mut Context<'_>,
@@ -341,7 +344,7 @@ impl Table {
         self.replace_in_despair(cx, zone, from);
     }
 
-    /// Who waits and waits although the gateways live takes the place of the one who has been in office for longest.
+    /// Replaces the longest-serving gateway with `from` if `from` has been stalled for too long.
     fn replace_in_despair(&mut self, cx: &mut Context<'_>, zone: Zone, from: PeerId) {
         let now = cx.now;
         let Some(known) = self.registrants.get_mut(&from) else {

@@ -1,4 +1,4 @@
-//! The tracker as a whole, while its node reads, receives, sends and gossips.
+//! Fuzzes the whole tracker state machine.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -16,12 +16,13 @@ use crate::{
     SignedBatch, SourceFailure, SourceHead, TaskId, Tracker as _, Validators, VersionId, Wish,
 };
 
-/// What one call may put out. A coordinator's table copy or a member's death reaches all that a few messages named.
+/// Maximum number of outputs per call. A table copy or a member's death fans out to all peers listed in earlier
+/// messages.
 const MAX_OUTPUTS: usize = 4096;
-/// Deadlines that may be due one after the other without time passing.
+/// Maximum number of consecutive timeouts at one instant.
 const MAX_TIMEOUTS: usize = 64;
 
-/// The machine under messages of anybody, while its node reads, receives, sends and gossips.
+/// Drives a tracker with arbitrary messages, source reads, transfers and gossip events.
 pub fn machine(bytes: &[u8]) {
     let mut input = Input(bytes);
     let mut bench = Bench::new();
@@ -38,10 +39,10 @@ const TASKS: u8 = 2;
 struct Bench {
     tracker: LocalTracker,
     now: Now,
-    /// Reads that the machine asked for, what each must yield and how far it is.
+    /// The reads that the tracker requested, with their plans and positions.
     reads: BTreeMap<u64, (TaskId, Option<ReadPlan>, u32)>,
     unsigned: Vec<u64>,
-    /// Blocks of which the bytes are parked, and were neither kept nor dropped.
+    /// Parked blocks that have been neither kept nor dropped.
     parked: BTreeMap<(TaskId, u32, Origin), u32>,
 }
 
@@ -63,12 +64,12 @@ fn task(number: u8) -> TaskId {
     TaskId::from_bytes([number % TASKS + 1; 32])
 }
 
-/// What stands for a signature: the machine is handed this judge in place of Ed25519.
+/// A stub that replaces Ed25519 verification.
 fn is_signed(_signer: &PeerId, _bytes: &[u8], signature: &[u8]) -> bool {
     signature.first().is_some_and(|byte| byte % 2 == 0)
 }
 
-/// What a block of any of the versions hashes to.
+/// The digest of a block, in any version.
 fn digest(block: u32) -> BlockDigest {
     BlockDigest([block.to_le_bytes()[0]; 32])
 }
@@ -109,7 +110,7 @@ impl Bench {
         let (from, id) = (peer(from), task(number));
         match step % 19 {
             0..=4 => {
-                // What comes of a fault is the sender's business; here it must only do no harm.
+                // Violations are expected. They only must not corrupt the state.
                 if let Ok(Some(mut message)) = decode(input.chunk()) {
                     aim(&mut message, id, self.version(id, version), self.leases(id));
                     let _ = self.tracker.handle_message(now, from, message);
@@ -272,7 +273,7 @@ impl Bench {
         let Some((id, plan, next)) = self.reads.remove(&lease) else {
             return;
         };
-        // Only the end of a stream tells a length.
+        // Only a stream reports a length when it ends.
         let streamed = plan.filter(|plan| plan.run.end == u32::MAX);
         let bytes = streamed.map(|plan| plan.meta.layout.range_of_run(&(0..next)).end);
         let end = match how % 6 {
@@ -289,7 +290,7 @@ impl Bench {
         self.tracker.handle_source_end(self.now, &id, lease, end);
     }
 
-    /// A block came from a peer, as it should be or not.
+    /// Delivers a valid or corrupt block from a peer.
     fn block(&mut self, from: PeerId, id: TaskId, version: u8, input: &mut Input<'_>) {
         let [block, wrong] = input.array();
         let block = u32::from(block);
@@ -332,7 +333,7 @@ impl Bench {
         self.tracker.handle_event(self.now, &event);
     }
 
-    /// What a store held when the node started.
+    /// Restores a task as if from the store at startup.
     fn restore(&mut self, id: TaskId, input: &mut Input<'_>) {
         let length = u64::from(input.byte().unwrap_or_default()) * 40_000;
         let head = SourceHead::of_file(length);
@@ -351,7 +352,7 @@ impl Bench {
         self.tracker.restore(self.now, id, meta, have, Vec::new());
     }
 
-    /// Does what is due, until nothing is: a driver must never spin.
+    /// Fires timers until none is due, and asserts that a driver would not spin.
     fn run_timers(&mut self) {
         let mut rounds = 0;
         while self
@@ -386,7 +387,7 @@ impl Bench {
                 }
                 Output::StopSource { task: _, lease } => {
                     self.reads.remove(&lease);
-                    // The bytes that it parked go with it.
+                    // Stopping a read discards its parked blocks.
                     self.parked
                         .retain(|(_, _, origin), _| *origin != Origin::Source(lease));
                 }
@@ -401,7 +402,7 @@ impl Bench {
                     block,
                     origin,
                 } => {
-                    // A drop too many does no harm: there are no bytes to be thrown away.
+                    // A redundant drop is harmless.
                     if self.parked.contains_key(&(task, block.0, origin)) {
                         self.unpark(task, block, origin);
                     }
@@ -455,7 +456,7 @@ impl Bench {
     }
 }
 
-/// Has a message speak of what the machine knows: arbitrary names would pass it by.
+/// Rewrites a message to use ids that the tracker knows. It would ignore arbitrary ones.
 fn aim(message: &mut Message, id: TaskId, version: VersionId, own_lease: Option<u64>) {
     for meta in metas(message) {
         meta.version = version;

@@ -1,4 +1,4 @@
-//! What a coordinator remembers of the inventories that it was sent.
+//! A coordinator's index of the inventories that it received.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -9,24 +9,24 @@ use crate::ids::{TaskId, TaskPrefix, prefix_of};
 use crate::message::MAX_PEERS_NAMED;
 use crate::view::{PeerPrefix, View};
 
-/// Entries kept of one period. Beyond, each new one takes the place of another.
+/// Maximum number of entries per period. Above it, each new entry evicts another.
 const MAX_ENTRIES: usize = 1 << 20;
-/// An entry is forgotten after one to two of these, unless its holder lists the file again: twice as long as that takes.
+/// An entry expires after one to two periods unless it is listed again. Holders list their files twice per period.
 const PERIOD: Duration = Duration::from_mins(10);
 
 type Entry = (TaskPrefix, PeerPrefix);
 
-/// Who holds which files, by the first bytes of their names.
+/// Maps files to their holders, both by id prefix.
 #[derive(Debug, Default)]
 pub(crate) struct Index {
     recent: BTreeSet<Entry>,
-    /// What was said in the period before.
+    /// The entries of the previous period.
     older: BTreeSet<Entry>,
     began: Option<Now>,
 }
 
 impl Index {
-    /// A member says that it holds all of a file.
+    /// Records that `holder` has the whole file.
     pub(crate) fn note(&mut self, now: Now, holder: &PeerId, file: TaskPrefix) {
         let began = *self.began.get_or_insert(now);
         if now.saturating_since(began) >= PERIOD {
@@ -35,7 +35,7 @@ impl Index {
         }
         let entry = (file, prefix_of(holder.as_bytes()));
         if self.recent.len() >= MAX_ENTRIES && !self.recent.contains(&entry) {
-            // Names are hashes, so the neighbour of a new entry is any entry.
+            // Ids are hashes, so evicting the next entry amounts to random eviction.
             let next = self.recent.range(entry..).next();
             if let Some(other) = next.or_else(|| self.recent.first()).copied() {
                 self.recent.remove(&other);
@@ -44,14 +44,14 @@ impl Index {
         self.recent.insert(entry);
     }
 
-    /// A member no longer holds all of a file.
+    /// Records that `holder` no longer has the whole file.
     pub(crate) fn forget(&mut self, holder: &PeerId, file: TaskPrefix) {
         let entry = (file, prefix_of(holder.as_bytes()));
         self.recent.remove(&entry);
         self.older.remove(&entry);
     }
 
-    /// A file is removed from the cluster.
+    /// Forgets all holders of a file that was removed from the cluster.
     pub(crate) fn forget_file(&mut self, task: &TaskId) {
         for known in [&mut self.recent, &mut self.older] {
             let entries: Vec<Entry> = known.range(entries_of(task)).copied().collect();
@@ -76,7 +76,7 @@ impl Index {
     }
 }
 
-/// Where the entries of a file stand.
+/// The key range of a file's entries.
 fn entries_of(task: &TaskId) -> std::ops::RangeInclusive<Entry> {
     let file = task.prefix();
     (file, PeerPrefix::default())..=(file, [u8::MAX; 8])

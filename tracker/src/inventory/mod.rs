@@ -1,8 +1,8 @@
-//! Which files lie where, beyond those that somebody downloads.
+//! Locates cached files that are not being downloaded.
 //!
-//! A node may hold a hundred thousand files that nobody wants at the moment. It lists them to their coordinators, many in
-//! one message (`outbox`), in regular rounds and whenever a coordinator is new (`rounds`). The coordinators remember who
-//! holds what (`index`), so that a host that wants any of these files is sent to a holder instead of to the source.
+//! A node may hold a hundred thousand idle files. It lists them to their coordinators in batches (`outbox`), both
+//! periodically and when a coordinator joins (`rounds`). Coordinators index the holders (`index`), so that a host that
+//! wants such a file is directed to a holder instead of the source.
 
 mod index;
 mod outbox;
@@ -12,5 +12,5 @@ pub(crate) use self::index::Index;
 pub(crate) use self::outbox::{MAX_LISTED, Outbox};
 pub(crate) use self::rounds::{PORTION, Rounds};
 
-/// How many of a file's coordinators are told of its holders: while one restarts, the other knows.
+/// The number of coordinators to which each file is listed. The second covers a restart of the first.
 pub(crate) const TOLD_COORDINATORS: usize = 2;

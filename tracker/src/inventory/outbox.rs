@@ -1,4 +1,4 @@
-//! Inventories on their way to coordinators: one message at a time to each, until it is acknowledged.
+//! Outgoing inventories. Each coordinator has at most one unacknowledged message.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,22 +10,22 @@ use crate::ids::TaskId;
 use crate::inventory::PORTION;
 use crate::message::Inventory;
 
-/// Files that one message lists at most: with them it fits a packet.
+/// Maximum number of files per message, chosen to fit in a packet.
 pub(crate) const MAX_LISTED: usize = 128;
-/// How long an acknowledgement is waited for, try by try.
+/// The acknowledgement timeout of each attempt.
 const PATIENCE: [Duration; 3] = [
     Duration::from_millis(200),
     Duration::from_millis(500),
     Duration::from_secs(1),
 ];
 
-/// What is to be listed to each coordinator.
+/// The files queued for each coordinator.
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
     queues: BTreeMap<PeerId, Queue>,
     /// Coordinators whose next message can go out.
     ready: BTreeSet<PeerId>,
-    /// When which message is repeated or given up.
+    /// When each pending message is retried or abandoned.
     deadlines: BTreeSet<(Now, PeerId)>,
     /// Files that must be registered one by one.
     unlisted: Vec<(PeerId, TaskId)>,
@@ -52,21 +52,21 @@ enum Answers {
     #[default]
     Unknown,
     Always,
-    /// Not in this round.
+    /// The coordinator did not respond in this round.
     Never,
 }
 
-/// What came of the deadlines.
+/// The work returned by [`Outbox::take_due`].
 #[derive(Debug, Default)]
 pub(crate) struct Due {
     /// Messages to send.
     pub(crate) messages: Vec<(PeerId, Inventory)>,
-    /// Files to register one by one, the next of them.
+    /// The next batch of files to register individually.
     pub(crate) unlisted: Vec<(PeerId, TaskId)>,
 }
 
 impl Outbox {
-    /// A new round begins: who did not answer in the last is tried again.
+    /// Starts a round. Coordinators that did not respond in the previous one are retried.
     pub(crate) fn begin_round(&mut self) {
         for queue in self.queues.values_mut() {
             if queue.answers == Answers::Never {
@@ -81,7 +81,7 @@ impl Outbox {
         queue.is_some_and(|queue| queue.answers == Answers::Never)
     }
 
-    /// Lists one more file to a coordinator, with the next message to it that is full.
+    /// Queues a file for `coordinator`. It is sent once a message is full.
     pub(crate) fn add(&mut self, coordinator: PeerId, file: TaskId) {
         let queue = self.queues.entry(coordinator).or_default();
         queue.files.push(file);
@@ -90,7 +90,7 @@ impl Outbox {
         }
     }
 
-    /// Sends also what fills no message.
+    /// Also schedules partly filled messages.
     pub(crate) fn flush(&mut self) {
         let waiting = self
             .queues
@@ -99,7 +99,7 @@ impl Outbox {
         self.ready.extend(waiting.map(|(peer, _)| *peer));
     }
 
-    /// A coordinator has what it was sent.
+    /// Handles an acknowledgement.
     pub(crate) fn acknowledged(&mut self, by: &PeerId, request: u64) {
         let Some(queue) = self.queues.get_mut(by) else {
             return;
@@ -114,7 +114,7 @@ impl Outbox {
         }
     }
 
-    /// A member is gone, and what it was to be sent with it.
+    /// Drops the queue of a departed member.
     pub(crate) fn forget(&mut self, peer: &PeerId) {
         self.ready.remove(peer);
         if let Some(sent) = self.queues.remove(peer).and_then(|queue| queue.sent) {
@@ -129,7 +129,7 @@ impl Outbox {
         self.deadlines.first().map(|(at, _)| *at)
     }
 
-    /// What can be sent now, and what is over.
+    /// Handles timeouts and returns the work that is due.
     pub(crate) fn take_due(&mut self, now: Now, rng: &mut Rng) -> Due {
         let mut due = Due::default();
         while let Some((at, peer)) = self.deadlines.first().copied()
@@ -168,7 +168,8 @@ impl Outbox {
         }
         let sent = queue.sent.take()?.files;
         let files = std::mem::take(&mut queue.files);
-        // One that understands inventories is gone: the next round lists the files to who takes its place.
+        // A coordinator that has acknowledged inventories before must be down. The next round lists the files to its
+        // successor.
         if queue.answers != Answers::Always {
             queue.answers = Answers::Never;
             let files = files.into_iter().chain(sent);
@@ -224,7 +225,7 @@ mod tests {
         assert_eq!(outbox.poll_timeout(), None);
     }
 
-    /// Lets all deadlines pass. What came of them.
+    /// Runs all timeouts and collects the resulting work.
     fn be_silent(outbox: &mut Outbox, rng: &mut Rng) -> Due {
         let mut all = outbox.take_due(START, rng);
         while let Some(at) = outbox.poll_timeout() {

@@ -1,4 +1,4 @@
-//! When a node lists its files, and to whom.
+//! Schedules when a node lists its files, and to which coordinators.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -9,55 +9,55 @@ use crate::ids::TaskId;
 
 /// How often all files are listed to all their coordinators, so that none forgets them.
 const PERIOD: Duration = Duration::from_mins(5);
-/// A coordinator that is new waits so long for its list: of others that come with it all hear in the same round.
+/// Delay before listing files to a new member, so that members that join together share a round.
 const GATHERING: Duration = Duration::from_millis(200);
-/// Two rounds begin at least so long after each other: each looks at all files, and members may come for minutes.
+/// Minimum interval between rounds. Each round scans all files, and members may keep joining for minutes.
 const PAUSE: Duration = Duration::from_secs(5);
-/// Files looked at in a row: the owner has others to serve.
+/// The number of files scanned per call, to avoid blocking the event loop.
 pub(crate) const PORTION: usize = 1024;
 
-/// The rounds, of which one at most is under way.
+/// The schedule of inventory rounds. At most one runs at a time.
 #[derive(Debug, Default)]
 pub(crate) struct Rounds {
     current: Option<Round>,
-    /// When the next round to everybody is due. `None` before the node knows its cluster.
+    /// When the next full round is due. `None` until the node is ready.
     next: Option<Now>,
-    /// Members that came since the last round, or began anew: they know of no file.
+    /// Members that joined or restarted since the last round and so have an empty index.
     newcomers: BTreeSet<PeerId>,
     newcomers_at: Option<Now>,
     /// When the last round began.
     began: Option<Now>,
 }
 
-/// One way through all files.
+/// One pass over all files.
 #[derive(Debug)]
 pub(crate) struct Round {
-    /// The last file that was looked at.
+    /// The last file scanned.
     pub(crate) after: Option<TaskId>,
-    /// To whom files are listed, if not to everybody.
+    /// The recipients, or `None` for all coordinators.
     audience: Option<BTreeSet<PeerId>>,
 }
 
 impl Round {
-    /// Whether this round is for a coordinator.
+    /// Whether `coordinator` is a recipient of this round.
     pub(crate) fn is_for(&self, coordinator: &PeerId) -> bool {
         let audience = self.audience.as_ref();
         audience.is_none_or(|audience| audience.contains(coordinator))
     }
 
-    /// Whether it is for everybody.
+    /// Whether this round is for all coordinators.
     pub(crate) const fn is_for_all(&self) -> bool {
         self.audience.is_none()
     }
 }
 
 impl Rounds {
-    /// The node knows its cluster: it tells everybody at once.
+    /// Schedules an immediate full round. Called when the node becomes ready.
     pub(crate) const fn begin(&mut self, now: Now) {
         self.next = Some(now);
     }
 
-    /// A member came, or began anew.
+    /// Schedules a round for a member that joined or restarted.
     pub(crate) fn welcome(&mut self, now: Now, peer: PeerId) {
         self.newcomers.insert(peer);
         let paused = self.began.map_or(now, |began| began + PAUSE);
@@ -65,7 +65,7 @@ impl Rounds {
             .get_or_insert_with(|| paused.max(now + GATHERING));
     }
 
-    /// A member is gone.
+    /// Forgets a departed member.
     pub(crate) fn forget(&mut self, peer: &PeerId) {
         self.newcomers.remove(peer);
     }
@@ -78,7 +78,7 @@ impl Rounds {
         Some(self.newcomers_at.map_or(next, |at| at.min(next)))
     }
 
-    /// The round that is under way or due, taken out until it is [put back](Rounds::go_on). `true` if it begins.
+    /// Takes the running or due round; [`Rounds::go_on`] puts it back. The flag is `true` for a new round.
     pub(crate) fn take(&mut self, now: Now) -> Option<(Round, bool)> {
         if let Some(round) = self.current.take() {
             return Some((round, false));
@@ -102,7 +102,7 @@ impl Rounds {
         Some((round, true))
     }
 
-    /// There are more files to look at.
+    /// Puts back an unfinished round.
     pub(crate) fn go_on(&mut self, round: Round) {
         self.current = Some(round);
     }

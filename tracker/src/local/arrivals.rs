@@ -1,4 +1,4 @@
-//! What the owner reports of sources, blocks and signatures.
+//! Inputs from the driver: the results of source reads, block transfers and signing.
 
 use dfnode_gossip::{Now, PeerId};
 
@@ -11,7 +11,7 @@ use crate::output::{Output, ReadPlan};
 use crate::reads::Unsigned;
 
 impl LocalTracker {
-    /// The head of the source's answer. `None` tells the reader to stop.
+    /// Handles the head of a source response. Returns `None` if the read should stop.
     pub fn handle_source_head(
         &mut self,
         now: Now,
@@ -28,7 +28,7 @@ impl LocalTracker {
         plan
     }
 
-    /// The source confirmed the version that a read asked about, before the read ends.
+    /// Reports that the source confirmed the cached version. Call this before ending the read.
     pub fn handle_source_unchanged(
         &mut self,
         now: Now,
@@ -43,7 +43,7 @@ impl LocalTracker {
         self.settle(now);
     }
 
-    /// So many bytes of a read have come by now: shows life within a block.
+    /// Reports the total bytes received by a read, to show progress within a block.
     pub fn handle_source_bytes(&mut self, now: Now, id: &TaskId, lease: u64, bytes: u64) {
         let mut cx = context!(self, now);
         if let Some(task) = self.tasks.get_mut(id) {
@@ -52,7 +52,7 @@ impl LocalTracker {
         self.settle(now);
     }
 
-    /// A whole block was read and hashed; its bytes are parked until `Keep` or `Drop`.
+    /// Reports a block that was read and hashed. Its bytes stay parked until `Keep` or `Drop`.
     pub fn handle_source_block(
         &mut self,
         now: Now,
@@ -76,7 +76,7 @@ impl LocalTracker {
         self.settle(now);
     }
 
-    /// A read ended: at its extent's end (of a stream: with the whole length), confirmed (304), or by a failure.
+    /// Reports that a read completed, was confirmed (304) or failed. A completed stream passes its total length.
     pub fn handle_source_end(
         &mut self,
         now: Now,
@@ -92,7 +92,7 @@ impl LocalTracker {
         self.settle(now);
     }
 
-    /// Bytes of a wanted block came from a peer.
+    /// Records that data of a requested block arrived from a peer.
     pub fn handle_flow(&mut self, now: Now, from: &PeerId, id: &TaskId, block: BlockIndex) {
         self.note_flow(now, from);
         if let Some(task) = self.tasks.get_mut(id) {
@@ -100,22 +100,22 @@ impl LocalTracker {
         }
     }
 
-    /// The peer's line moves, whatever task it moves for.
+    /// Records inbound activity on the peer's link, for any task.
     pub(super) fn note_flow(&mut self, now: Now, from: &PeerId) {
         if let Some(line) = self.links.get_mut(from) {
             line.moved = now;
         }
     }
 
-    /// A peer acknowledged bytes of a block that is on its way to it: it may say nothing else for as long as a slow link
-    /// takes for the whole.
+    /// Records that a peer acknowledged block data. On a slow link this may be the only evidence that the peer is alive
+    /// until the block is complete.
     pub fn handle_taken(&mut self, now: Now, by: &PeerId) {
         if let Some(line) = self.links.get_mut(by) {
             line.taken = now;
         }
     }
 
-    /// A block from a peer cannot be taken.
+    /// Reports that a block from a peer could not be received.
     pub fn handle_block_lost(&mut self, now: Now, from: PeerId, id: &TaskId, block: BlockIndex) {
         let mut cx = context!(self, now);
         if let Some(task) = self.tasks.get_mut(id) {
@@ -124,8 +124,8 @@ impl LocalTracker {
         self.settle(now);
     }
 
-    /// A block that [`Output::SendBlock`] asked for was broken off on its way. That need not be because it cannot be had
-    /// here: whoever was told so would never ask for it again.
+    /// Reports that an [`Output::SendBlock`] was interrupted in transit. No refusal is sent, because the block may
+    /// still be available and a refused peer would never request it again.
     pub fn handle_send_broken_off(&mut self, now: Now, to: PeerId, id: &TaskId, block: BlockIndex) {
         let mut cx = context!(self, now);
         if let Some(task) = self.tasks.get_mut(id) {
@@ -134,7 +134,7 @@ impl LocalTracker {
         self.settle(now);
     }
 
-    /// A block that [`Output::SendBlock`] asked for was taken by the peer (`done`), or cannot be read here.
+    /// Reports that an [`Output::SendBlock`] was delivered (`done`), or that the block could not be read locally.
     pub fn handle_block_sent(
         &mut self,
         now: Now,
@@ -150,7 +150,7 @@ impl LocalTracker {
         self.settle(now);
     }
 
-    /// The store lost a block that it was believed to hold (damage on disk).
+    /// Reports that a stored block is missing or corrupt.
     pub fn handle_block_damaged(&mut self, now: Now, id: &TaskId, block: BlockIndex) {
         let mut cx = context!(self, now);
         if let Some(task) = self.tasks.get_mut(id) {
@@ -159,7 +159,7 @@ impl LocalTracker {
         self.settle(now);
     }
 
-    /// The whole does not match the digest that a caller named.
+    /// Reports that the complete file does not match the digest that a caller specified.
     pub fn handle_wrong_digest(&mut self, now: Now, id: &TaskId) {
         let mut cx = context!(self, now);
         if let Some(task) = self.tasks.get_mut(id) {
@@ -168,7 +168,7 @@ impl LocalTracker {
         self.settle(now);
     }
 
-    /// The signature that [`Output::Sign`] asked for.
+    /// Delivers the signature requested by [`Output::Sign`].
     pub fn handle_signature(&mut self, now: Now, request: u64, signature: [u8; 64]) {
         let Some((id, unsigned)) = self.signing.remove(&request) else {
             return;

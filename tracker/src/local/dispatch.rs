@@ -1,4 +1,4 @@
-//! Which part of the machine each message is for.
+//! Routes incoming messages to their handlers.
 
 use dfnode_gossip::{Now, PeerId};
 
@@ -7,10 +7,12 @@ use super::{LocalTracker, Violation};
 use crate::message::{Message, Outcome};
 
 impl LocalTracker {
-    /// A peer's message.
+    /// Handles a message from a peer.
     ///
     /// # Errors
-    /// A [`Violation`] is the peer's fault: nothing of the message was used. The owner scores it or drops the link.
+    ///
+    /// Returns a [`Violation`] if the peer broke the protocol. The message is rejected, and the driver should penalize
+    /// the peer or drop the link.
     pub fn handle_message(
         &mut self,
         now: Now,
@@ -69,7 +71,7 @@ impl LocalTracker {
                         self.coordinators.stop_acting_alone(&mut cx, &id);
                     }
                 } else if counts_on_us {
-                    // A farewell was lost, or overtaken: no lease may wait for this node.
+                    // Our `Leave` was lost or reordered. Repeat it, so that no lease waits for this node.
                     cx.send(from, Message::Leave(registered.task));
                 }
             }

@@ -1,28 +1,28 @@
-//! How much a tracker has on its hands.
+//! Counters for the size of a tracker's state.
 
 use super::LocalTracker;
 
-/// What a tracker keeps and waits for. Once nothing is wanted or held anywhere, all of it returns to zero.
+/// The size of a tracker's state. All counters return to zero once no node wants or holds anything.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Footprint {
     /// Tasks that this node wants or holds.
     pub tasks: usize,
-    /// Tasks that it is coordinator to, whatever its rank.
+    /// Tasks that this node coordinates, at any rank.
     pub tables: usize,
     /// Leases on sources that its tables know of.
     pub leases: usize,
     /// Nodes that its tables know to want or hold a task.
     pub registrants: usize,
-    /// Tasks of which gossip's holders are remembered.
+    /// Tasks with holders known from gossip.
     pub announced: usize,
-    /// Peers that somebody accuses.
+    /// Peers with pending accusations.
     pub accused: usize,
-    /// Outputs that wait to be performed, and signatures that are waited for.
+    /// Queued outputs and pending signatures.
     pub waiting: usize,
 }
 
 impl LocalTracker {
-    /// How much this tracker has on its hands. Uploads and downloads have methods of their own.
+    /// The size of this tracker's state. Uploads and downloads have their own methods.
     pub fn footprint(&self) -> Footprint {
         Footprint {
             tasks: self.tasks.len(),

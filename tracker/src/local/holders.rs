@@ -1,4 +1,4 @@
-//! Who says by gossip that it holds all of a task: peers to name to registrants whom no other holder is known to.
+//! Holders of complete files as announced by gossip. They supplement the peer lists sent to registrants.
 
 use std::collections::BTreeMap;
 
@@ -7,12 +7,12 @@ use dfnode_gossip::{EventKind, PeerId};
 use crate::ids::TaskId;
 use crate::view::View;
 
-/// Tasks of which gossip's holders are remembered.
+/// Maximum number of tasks whose holders are recorded.
 const MAX_HOLDER_TASKS: usize = 16_384;
-/// Holders remembered for one task: as many as announce.
+/// Maximum number of holders recorded per task.
 const MAX_HOLDERS: usize = 16;
 
-/// By which of its events a peer says so; either may be withdrawn while the other stands.
+/// The event kinds by which a peer claims a file. Each can be withdrawn independently.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Claims {
     progress: bool,
@@ -31,8 +31,8 @@ impl Holders {
         self.by_task.len()
     }
 
-    /// The holders that are members. One that is taken for dead may be back in a moment, and gossip says nothing again
-    /// that it has not forgotten: what it said counts as long as gossip keeps it.
+    /// The holders that are currently members. Claims of other peers are kept as long as gossip keeps them: a peer
+    /// declared dead may return, and gossip does not redeliver its events.
     pub(super) fn of<'a>(
         &'a self,
         task: &TaskId,
@@ -45,7 +45,7 @@ impl Holders {
             .copied()
     }
 
-    /// A peer says in an event of this kind that it holds all of a task.
+    /// Records that `origin` claims the whole task in an event of `kind`.
     pub(super) fn add(&mut self, task: TaskId, origin: PeerId, kind: EventKind, view: &View) {
         if self.by_task.len() >= MAX_HOLDER_TASKS && !self.by_task.contains_key(&task) {
             return;
@@ -61,7 +61,7 @@ impl Holders {
         }
     }
 
-    /// A peer no longer says so in an event of this kind.
+    /// Withdraws the claim that `origin` made in an event of `kind`.
     pub(super) fn remove(&mut self, task: &TaskId, origin: &PeerId, kind: EventKind) {
         let Some(holders) = self.by_task.get_mut(task) else {
             return;
@@ -76,7 +76,7 @@ impl Holders {
         }
     }
 
-    /// A task is removed from the cluster.
+    /// Forgets all holders of a file that was removed from the cluster.
     pub(super) fn forget_task(&mut self, task: &TaskId) {
         self.by_task.remove(task);
     }
@@ -94,7 +94,7 @@ mod tests {
         PeerId::from_bytes([number; 32])
     }
 
-    /// Members of these numbers.
+    /// A view with the given members.
     fn view(numbers: impl IntoIterator<Item = u8>) -> View {
         let mut view = View::new(peer(0), false, Zone::default());
         for number in numbers {

@@ -1,4 +1,4 @@
-//! This node lists the files that it holds to their coordinators, and remembers as a coordinator what others list.
+//! Sends this node's inventories and indexes those of other nodes.
 
 use dfnode_gossip::{Now, PeerId};
 
@@ -10,7 +10,7 @@ use crate::message::{Inventory, Message, Register};
 use crate::task::Task;
 
 impl LocalTracker {
-    /// Goes on with the round that is under way, or begins the one that is due, and sends what there is to send.
+    /// Advances the running or due round and sends pending inventories.
     pub(super) fn take_inventory(&mut self, now: Now) {
         if let Some((mut round, begins)) = self.rounds.take(now) {
             if begins && round.is_for_all() {
@@ -19,7 +19,7 @@ impl LocalTracker {
             let me = self.view.me();
             let mut cx = context!(self, now);
             let mut looked_at = 0;
-            // A leech uploads nothing, so nobody need know what it has.
+            // A leech never uploads, so it lists nothing.
             let count = if cx.view.leech() { 0 } else { PORTION };
             for (id, task) in self.tasks.after(round.after, count) {
                 looked_at += 1;
@@ -64,7 +64,7 @@ impl LocalTracker {
         }
     }
 
-    /// A member lists files to this node, whether or not it is their coordinator in its own view.
+    /// Indexes a member's inventory, even if this node is not the files' coordinator in its own view.
     pub(super) fn handle_inventory(&mut self, now: Now, from: PeerId, inventory: &Inventory) {
         for file in &inventory.files {
             self.index.note(now, &from, *file);
@@ -73,7 +73,7 @@ impl LocalTracker {
         cx.send(from, Message::InventoryNoted(inventory.request));
     }
 
-    /// What a member says of one file to its coordinator outlives the coordinator's table.
+    /// Updates the index from a registration, so that the holder stays known after the table expires.
     pub(super) fn note_register(&mut self, now: Now, from: &PeerId, register: &Register) {
         if *from == self.view.me() {
             return;
@@ -86,7 +86,7 @@ impl LocalTracker {
         }
     }
 
-    /// Members that have said that they hold all of a task, this node included if it does.
+    /// The members known to hold the whole task, possibly including this node.
     pub(super) fn holders_of(&self, id: &TaskId) -> Vec<PeerId> {
         let mut holders: Vec<PeerId> = self.holders.of(id, &self.view).collect();
         let listed = self.index.holders(id, &self.view);

@@ -1,4 +1,4 @@
-//! Peers that this node has nothing to do with, and why.
+//! Accusations against peers, and their isolation.
 
 use dfnode_gossip::{EventKind, Now, PeerId};
 
@@ -7,17 +7,17 @@ use super::context;
 use crate::output::{BlameReason, Output};
 use crate::task::Task;
 
-/// Accusers that isolate a peer which this node has nothing against itself.
+/// The number of accusers needed to isolate a peer without local evidence.
 const ACCUSERS: usize = 3;
-/// Peers of which accusations are kept; beyond, only of members. Gossip keeps few accusers of each.
+/// Above this many accused peers, only accusations against members are recorded. Gossip limits the accusers per peer.
 const MAX_ACCUSED: usize = 1024;
-/// Of these, peers that are no members and that one accuser names: nobody shall fill the room with made-up names.
+/// Maximum number of non-members that one peer may accuse, so that it cannot fill the table with invented ids.
 const MAX_UNKNOWN_EACH: usize = 32;
 
 impl LocalTracker {
-    /// Somebody accuses a peer: a hint, until enough say so.
+    /// Records an accusation. It has no effect until enough members agree.
     ///
-    /// Either may be no member yet, or for a moment: who has just begun hears what was said before it knows everybody.
+    /// Neither peer has to be a member yet, because a starting node receives events before it knows all members.
     pub(super) fn accused(&mut self, peer: PeerId, by: PeerId) {
         if peer == by || peer == self.view.me() || self.isolated.contains_key(&peer) {
             return;
@@ -37,7 +37,7 @@ impl LocalTracker {
         self.accusations.len() < MAX_ACCUSED && unknown.count() < MAX_UNKNOWN_EACH
     }
 
-    /// Isolates a peer if enough members accuse it: names cost nothing, so only members count.
+    /// Isolates `peer` if enough members accuse it. Only members count, because ids are free to create.
     fn weigh(&mut self, peer: PeerId) {
         let Some(accusers) = self.accusations.get(&peer) else {
             return;
@@ -49,7 +49,7 @@ impl LocalTracker {
         }
     }
 
-    /// What a new member said counts from now on, and what was said of it.
+    /// Re-evaluates the accusations by and against a new member.
     pub(super) fn weigh_anew(&mut self, member: &PeerId) {
         let accused = self
             .accusations
@@ -61,7 +61,7 @@ impl LocalTracker {
         }
     }
 
-    /// An accusation is withdrawn, or its author has been gone for long.
+    /// Removes an accusation that was withdrawn or has expired.
     pub(super) fn accusation_ends(&mut self, peer: &PeerId, by: &PeerId) {
         if let Some(accusers) = self.accusations.get_mut(peer) {
             accusers.remove(by);
@@ -76,7 +76,7 @@ impl LocalTracker {
         if let Some(reason) = reason {
             self.blamed.push((peer, reason));
         } else if self.isolated.remove(&peer).is_some() {
-            // Nobody who begins later shall hear that this node still accuses it.
+            // Withdraw the accusation, so that nodes that join later do not receive it.
             self.outputs.push_back(Output::Withdraw {
                 subject: peer.into(),
                 kind: EventKind::Isolate,

@@ -1,4 +1,4 @@
-//! The Tracker that each node runs for itself: a switchboard between tasks, coordinators, neighbours and gossip.
+//! The tracker that each node runs. It connects tasks, coordinators, neighbours and gossip.
 
 mod arrivals;
 mod dispatch;
@@ -34,34 +34,35 @@ use crate::task::{Task, Wish};
 use crate::tracker::{PieceReport, Tracker};
 use crate::view::View;
 
-/// Tasks that one node keeps state of; the store bounds what it holds, this bounds what a remote may add.
+/// Above this many tasks, a new task evicts an idle one. The store limits the tasks that hold data.
 const MAX_TASKS: usize = 16_384;
 
-/// Outputs that there is always room for.
+/// The capacity that the output queue keeps when it is empty.
 const USUAL_OUTPUTS: usize = 32;
 
-/// How a tracker behaves.
+/// The configuration of a [`LocalTracker`].
 #[derive(Debug, Clone)]
 pub struct Config {
-    /// Readers of one task's source at once. Default 16: more gain nothing unless the source is slow to answer.
+    /// Maximum number of concurrent source readers per task. Default: 16. More help only if the source has high
+    /// latency.
     pub source_readers: usize,
-    /// Blocks that this host uploads at once, over all tasks. Default 12: an offer waits for its answer, 5 to 20 ms among
-    /// busy hosts, and the link must not wait with it. 4 leave a quarter of a 100 Mbit/s link idle, 8 some percent; more
-    /// than 12 only lengthen the queues.
+    /// Maximum number of concurrent block uploads, over all tasks. Default: 12.
+    ///
+    /// On busy hosts an offer takes 5 to 20 ms to be answered, and other uploads must fill the link meanwhile. 4 slots
+    /// leave a quarter of a 100 Mbit/s link idle, 8 a few percent; more than 12 only lengthen the queues.
     pub upload_slots: usize,
-    /// Blocks that this host waits for at once, over all tasks. Default 12; equal to `upload_slots`, or hosts starve.
+    /// Maximum number of concurrent block downloads, over all tasks. Default: 12. Keep it equal to `upload_slots`, or
+    /// hosts starve.
     pub download_slots: usize,
-    /// Whether this node never uploads. Default: it does.
+    /// Whether this node never uploads. Default: `false`.
     pub leech: bool,
-    /// Where this node stands; blocks come from its own zone where they can. Default: no name, as that of all others
-    /// without one.
+    /// This node's zone. Blocks are fetched within the zone where possible. Default: the unnamed zone.
     pub zone: Zone,
-    /// What says whether bytes are signed by a key. Default: [`verify_signature`]; a simulation of thousands of nodes
-    /// remembers its answers.
+    /// The signature verifier. Default: [`verify_signature`]. Large simulations substitute a caching one.
     pub verify: Verify,
 }
 
-/// Says whether a peer's key signed these bytes: (key, bytes, signature).
+/// A signature verifier. The arguments are the signer, the signed bytes and the signature.
 pub type Verify = fn(&PeerId, &[u8], &[u8]) -> bool;
 
 impl Default for Config {
@@ -89,16 +90,16 @@ pub enum MemberChange {
 /// A change of the link to a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LinkState {
-    /// It can carry messages and blocks.
+    /// The link can carry messages and blocks.
     Up,
-    /// It is gone, or could not be made.
+    /// The link closed or could not be established.
     Down,
 }
 
-/// What a peer did that no correct peer does.
+/// A protocol violation by a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Violation {
-    /// A batch of digests that is not signed by its signer, or of blocks that cannot be.
+    /// A digest batch has an invalid signature or out-of-range blocks.
     #[error("digests that are not signed by their signer")]
     BadBatch,
     /// Blocks beyond the end of the version.
@@ -106,7 +107,7 @@ pub enum Violation {
     NoSuchBlock,
 }
 
-/// What a task looks like from outside.
+/// A snapshot of a task's state.
 #[derive(Debug, Clone)]
 pub struct TaskView {
     /// The task.
@@ -119,7 +120,7 @@ pub struct TaskView {
     pub complete: bool,
     /// Whether a local caller wants it.
     pub wanted: bool,
-    /// Own reads of the source under way.
+    /// This node's source reads in progress.
     pub reads: usize,
     /// Neighbours that blocks are exchanged with.
     pub neighbours: usize,
@@ -127,22 +128,22 @@ pub struct TaskView {
     pub givers: usize,
 }
 
-/// The machine. See the crate's documentation for how it is driven.
+/// The tracker state machine. See the crate documentation for how to drive it.
 #[derive(Debug)]
 pub struct LocalTracker {
     view: View,
     links: BTreeMap<PeerId, LinkActivity>,
     isolated: BTreeMap<PeerId, BlameReason>,
-    /// Who accuses whom, of all whom this node deals with.
+    /// The accusers of each peer that is not isolated yet.
     accusations: BTreeMap<PeerId, BTreeSet<PeerId>>,
     ready: bool,
     verify: Verify,
     tasks: Tasks,
     coordinators: Coordinators,
     holders: Holders,
-    /// What members listed to this node, as a coordinator.
+    /// Inventories received as a coordinator.
     index: Index,
-    /// What this node lists to coordinators, and when.
+    /// Inventories to send to coordinators.
     outbox: Outbox,
     rounds: Rounds,
     slots: Slots,
@@ -155,7 +156,7 @@ pub struct LocalTracker {
     next_signing: u64,
 }
 
-/// Lends the parts that everything shares, beside the tasks and coordinators themselves.
+/// Builds a `Context`. This is a macro so that `tasks` and `coordinators` can be borrowed at the same time.
 macro_rules! context {
     ($self:ident, $now:expr) => {
         $crate::context::Context {
@@ -177,7 +178,7 @@ macro_rules! context {
 use context;
 
 impl LocalTracker {
-    /// A tracker that knows nobody yet. Equal seeds and inputs give equal outputs.
+    /// Creates a tracker with no members. Equal seeds and inputs give equal outputs.
     pub fn new(config: &Config, me: PeerId, seed: u64) -> Self {
         Self {
             view: View::new(me, config.leech, config.zone),
@@ -208,7 +209,7 @@ impl LocalTracker {
         }
     }
 
-    /// The node knows its cluster: from now on it may act as a coordinator and read sources.
+    /// Marks the membership as known, which allows this node to coordinate tasks and read sources.
     pub fn set_ready(&mut self, now: Now) {
         if !std::mem::replace(&mut self.ready, true) {
             self.rounds.begin(now);
@@ -226,7 +227,7 @@ impl LocalTracker {
         }
     }
 
-    /// A member joined, changed, left or died.
+    /// Handles a membership change.
     pub fn handle_member(&mut self, now: Now, change: &MemberChange) {
         match change {
             MemberChange::Up(member) => {
@@ -252,7 +253,7 @@ impl LocalTracker {
         self.settle(now);
     }
 
-    /// A gossip event came in.
+    /// Handles a gossip event.
     pub fn handle_event(&mut self, now: Now, event: &Event) {
         let task = TaskId::from_bytes(*event.subject.as_bytes());
         match event.kind {
@@ -278,7 +279,7 @@ impl LocalTracker {
         self.settle(now);
     }
 
-    /// A gossip event is no more: its origin withdrew it, or has been gone for long.
+    /// Handles the removal of a gossip event that was withdrawn or has expired.
     pub fn handle_removed(&mut self, origin: &PeerId, subject: &Subject, kind: EventKind) {
         if kind == EventKind::Isolate {
             self.accusation_ends(&PeerId::from_bytes(*subject.as_bytes()), origin);
@@ -288,7 +289,7 @@ impl LocalTracker {
         }
     }
 
-    /// The link to a peer is up or gone. A failed [`Output::Connect`] is answered with `Down`.
+    /// Handles a change of link state. Report a failed [`Output::Connect`] as `Down`.
     pub fn handle_link(&mut self, now: Now, peer: PeerId, state: LinkState) {
         match state {
             LinkState::Up => self.links.insert(peer, LinkActivity::new(now)),
@@ -301,7 +302,7 @@ impl LocalTracker {
         self.settle(now);
     }
 
-    /// What the store holds of a task, told once at the start.
+    /// Restores a task from the store at startup.
     pub fn restore(
         &mut self,
         now: Now,
@@ -316,7 +317,7 @@ impl LocalTracker {
         self.settle(now);
     }
 
-    /// The store no longer holds anything of a task (evicted or removed).
+    /// Forgets a task that was evicted or removed from the store.
     pub fn forget(&mut self, now: Now, id: &TaskId) {
         if let Some(mut task) = self.tasks.remove(id) {
             let mut cx = context!(self, now);
@@ -325,7 +326,7 @@ impl LocalTracker {
         self.settle(now);
     }
 
-    /// Deadlines passed.
+    /// Handles expired timers.
     pub fn handle_timeout(&mut self, now: Now) {
         let mut cx = context!(self, now);
         self.coordinators.handle_timeout(&mut cx);
@@ -370,7 +371,7 @@ impl LocalTracker {
     pub fn poll_output(&mut self) -> Option<Output> {
         let output = self.outputs.pop_front();
         if output.is_none() {
-            // A burst has passed: its room is not kept for the next one.
+            // Release the capacity that a burst allocated.
             self.outputs.shrink_to(USUAL_OUTPUTS);
         }
         output
@@ -405,14 +406,14 @@ impl LocalTracker {
         }
     }
 
-    /// Who signed the digest that a block was verified against.
+    /// The signer of the digest that a block was verified against.
     pub fn signer(&self, id: &TaskId, block: BlockIndex) -> Option<PeerId> {
         self.tasks
             .get(id)
             .and_then(|task| task.session.ledger.signer(block))
     }
 
-    /// What a block must hash to, as its reader signed.
+    /// The signed digest of a block.
     pub fn digest(&self, id: &TaskId, block: BlockIndex) -> Option<BlockDigest> {
         self.tasks
             .get(id)
@@ -429,12 +430,12 @@ impl LocalTracker {
         self.slots.uploads.taken()
     }
 
-    /// Blocks that this host waits for, over all tasks.
+    /// Block downloads in progress, over all tasks.
     pub const fn downloads(&self) -> usize {
         self.slots.downloads.taken()
     }
 
-    /// What the sets of blocks take that it keeps as a coordinator.
+    /// The memory used by the coordinator's block sets, in bytes.
     #[cfg(test)]
     fn coordinator_bytes(&self) -> usize {
         self.coordinators.bytes()
@@ -445,11 +446,11 @@ impl LocalTracker {
         self.coordinators.acting()
     }
 
-    /// Carries out what one input set off within the machine: words to itself, and peers to isolate.
+    /// Processes the internal effects of an input: messages to this node and peers to isolate.
     fn settle(&mut self, now: Now) {
         loop {
             if let Some(message) = self.to_self.pop_front() {
-                // What this node says to itself is sound.
+                // This node's own messages cannot be violations.
                 let _ = self.dispatch(now, self.view.me(), message);
             } else if let Some((peer, reason)) = self.blamed.pop() {
                 self.isolate(now, peer, reason);
@@ -503,7 +504,7 @@ impl Tracker for LocalTracker {
 
     fn service_down(&mut self, now: Now, id: &TaskId) {
         if self.tasks.get(id).is_some_and(Task::holds_nothing) {
-            // Nothing of it is worth keeping, and nobody would ever come to throw it away.
+            // The task has no data, so no eviction would ever remove it.
             self.forget(now, id);
             return;
         }
@@ -519,7 +520,7 @@ impl Tracker for LocalTracker {
     }
 }
 
-/// How long an isolated peer stays so before it is tried again, doubled each time.
+/// How long a peer stays isolated. The time doubles with each further isolation.
 pub const PROBATION: Duration = Duration::from_mins(10);
 
 #[cfg(test)]

@@ -8,19 +8,19 @@ use dfnode_gossip::Now;
 use crate::ids::TaskId;
 use crate::task::Task;
 
-/// Tasks whose deadlines are looked at in a row: thousands may be due at once, and the owner has others to serve.
+/// Maximum number of tasks handled per timeout. Thousands may be due at once, which would block the event loop.
 const MAX_DUE: usize = 1024;
 
-/// The tasks by name, and by deadline: a node that holds thousands looks only at those that are due.
+/// Tasks indexed by id and by deadline, so that a timeout visits only those that are due.
 #[derive(Debug, Default)]
 pub(super) struct Tasks {
-    /// Boxed, since a map moves its neighbours for each that comes.
+    /// Boxed, because each insertion moves adjacent entries.
     by_id: BTreeMap<TaskId, Box<Task>>,
     due_at: BTreeMap<TaskId, Now>,
     queue: BTreeSet<(Now, TaskId)>,
-    /// Tasks that nobody here wants and of which nothing is here.
+    /// Tasks with no callers and no blocks.
     idle: BTreeSet<TaskId>,
-    /// Tasks to which members and links matter.
+    /// Tasks affected by membership and link changes.
     active: BTreeSet<TaskId>,
     /// Tasks that may have changed since [`Tasks::refresh`].
     touched: Vec<TaskId>,
@@ -56,12 +56,12 @@ impl Tasks {
         Some(task)
     }
 
-    /// Those to which members and links matter: a node holds many times more.
+    /// The tasks affected by membership and link changes, usually a small fraction of all.
     pub(super) fn active(&self) -> Vec<TaskId> {
         self.active.iter().copied().collect()
     }
 
-    /// The next tasks by name, up to `count` of them.
+    /// Up to `count` tasks after `last`, in id order.
     pub(super) fn after(
         &self,
         last: Option<TaskId>,
@@ -77,7 +77,7 @@ impl Tasks {
         self.by_id.values_mut().map(Box::as_mut)
     }
 
-    /// The task of that name, begun if there was none.
+    /// Returns the task, creating it if necessary.
     pub(super) fn get_or_begin(&mut self, now: Now, id: TaskId) -> &mut Task {
         self.touched.push(id);
         let begin = || Box::new(Task::new(id, now));
@@ -89,7 +89,7 @@ impl Tasks {
         self.by_id.remove(id)
     }
 
-    /// Tasks whose deadline has passed, the first of them.
+    /// Up to [`MAX_DUE`] tasks whose deadline has passed.
     pub(super) fn due(&self, now: Now) -> Vec<TaskId> {
         self.queue
             .iter()
@@ -99,7 +99,7 @@ impl Tasks {
             .collect()
     }
 
-    /// Takes up what became of the tasks that were touched.
+    /// Updates the indexes for the tasks in `touched`.
     pub(super) fn refresh(&mut self) {
         for id in std::mem::take(&mut self.touched) {
             let task = self.by_id.get_mut(&id).map(Box::as_mut);

@@ -1,10 +1,12 @@
-//! Blocks from other zones: which gateway of a zone fetches which, and who does it in its place.
+//! Divides cross-zone downloads among the gateways of a zone.
 //!
-//! A coordinator appoints a few *gateways* for each zone where registrants stand in several. They know each other and gateways of
-//! other zones; nobody else asks across the border. A block that no neighbour within the zone has is fetched by the gateway
-//! that suits it best by rendezvous hashing of block and gateway, lowest block first. The second best takes what waits for
-//! long, highest first, so that the two meet late; who gets nothing at all takes anything. All others wait for the block
-//! to come within the zone. Where all stand in one zone, nothing of this is ever used.
+//! When registrants span several zones, the coordinator appoints a few *gateways* per zone. They know each other and
+//! the gateways of other zones, and normally only they request blocks across zones. A block that no neighbour in the
+//! zone has is assigned to a gateway by rendezvous hashing. That gateway fetches its blocks lowest first. The
+//! second-ranked gateway fetches overdue blocks highest first, so that the two rarely collide. A starved node fetches
+//! any block. All other nodes wait for the block to arrive in their zone.
+//!
+//! A cluster with one zone uses none of this.
 
 use std::time::Duration;
 
@@ -17,30 +19,29 @@ use crate::context::Context;
 use crate::ids::BlockIndex;
 use crate::message::{Border, Message, PeerRef};
 
-/// Blocks that one gateway waits for from other zones at once, and those that it sends there: the rest of its transfers are
-/// its own zone's.
+/// Maximum number of concurrent cross-zone transfers per direction. A gateway's other slots serve its own zone.
 const ACROSS: usize = 6;
-/// The same where the border is slow: more would only take longer.
+/// The limit when cross-zone transfers are slow, where more would only add latency.
 const ACROSS_SLOWLY: usize = 2;
-/// A block takes so long to cross a slow border.
+/// Cross-zone transfers count as slow if a block takes this long.
 const SLOW: Duration = Duration::from_secs(1);
-/// A block that waits outside for so long is no longer left to the gateway that it suits best.
+/// A block is overdue once it has been available only in other zones for this long.
 const LONG: Duration = Duration::from_secs(1);
-/// Who got nothing for so long asks across the border for what it can get.
+/// A node that has received nothing for this long requests any block across zones.
 const STARVED: Duration = Duration::from_secs(2);
-/// Both patiences are at least so many times what a block takes to cross.
+/// The two timeouts above are at least this multiple of the cross-zone transfer time.
 const CROSSINGS: u32 = 4;
 
-/// What a node knows as a gateway of its zone.
+/// This node's state as a zone gateway.
 #[derive(Debug)]
 pub(super) struct ZoneGateway {
-    /// All gateways of its zone, this node among them; empty if it is none.
+    /// The gateways of this zone, including this node. Empty if this node is not a gateway.
     gateways: Vec<PeerId>,
-    /// What a block takes to cross the border.
+    /// The moving average of the cross-zone transfer time per block.
     crossing: Duration,
-    /// Blocks that only other zones had at the last look.
+    /// The blocks that only other zones had at the last scan.
     seen: BlockSet,
-    /// Those of them that only other zones had at the look before it too.
+    /// The blocks that only other zones had at both of the last two scans.
     waited: BlockSet,
     looked: Now,
 }
@@ -56,7 +57,7 @@ impl ZoneGateway {
         }
     }
 
-    /// A block came across.
+    /// Records the duration of a cross-zone transfer.
     pub(super) fn note_crossing(&mut self, took: Duration) {
         self.crossing = if self.crossing.is_zero() {
             took
@@ -65,13 +66,13 @@ impl ZoneGateway {
         };
     }
 
-    /// How long a block may be without a byte on its way across.
+    /// The idle timeout of a cross-zone transfer.
     pub(super) fn flow_patience(&self) -> Duration {
         self.crossing * 2
     }
 }
 
-/// How well a block suits a gateway: uniform, and equal wherever it is computed.
+/// The rendezvous score of a block and a gateway. It is uniform and the same on every node.
 fn suits(block: BlockIndex, gateway: &PeerId) -> u64 {
     let mut word = [0; 8];
     word.copy_from_slice(&gateway.as_bytes()[..8]);
@@ -83,7 +84,7 @@ fn suits(block: BlockIndex, gateway: &PeerId) -> u64 {
 }
 
 impl Session {
-    /// The coordinator says who brings blocks into this node's zone, and from whom they may come.
+    /// Applies the coordinator's gateway assignment.
     pub(crate) fn handle_border(&mut self, cx: &mut Context<'_>, border: &Border) {
         let me = cx.view.me();
         let mut gateways: Vec<PeerId> = border.gateways.iter().map(|named| named.peer).collect();
@@ -98,7 +99,7 @@ impl Session {
         }
     }
 
-    /// A gateway's acquaintances at the border come before those that it has by chance.
+    /// Adds a gateway or cross-zone peer, evicting an ordinary neighbour if necessary.
     fn meet_at_border(&mut self, cx: &mut Context<'_>, named: &PeerRef) {
         if named.peer != cx.view.me()
             && !self.peers.contains_key(&named.peer)
@@ -109,7 +110,7 @@ impl Session {
         self.meet(cx, std::slice::from_ref(named));
     }
 
-    /// Lets a usual neighbour go for one at the border. `false` if there is none that nothing is under way with.
+    /// Evicts an ordinary neighbour that has no transfers. Returns `false` if there is none.
     pub(super) fn make_place_at_border(&mut self, cx: &mut Context<'_>) -> bool {
         let idle = |peer: &Neighbour| {
             peer.state == HandshakeState::Known && peer.inbound == 0 && peer.uploads.is_empty()
@@ -125,15 +126,15 @@ impl Session {
         true
     }
 
-    /// Whether a neighbour matters for what crosses the border.
+    /// Whether this node is a gateway and `peer` is a fellow gateway or in another zone.
     pub(super) fn is_at_border(&self, cx: &Context<'_>, peer: &PeerId) -> bool {
         !self.gateway.gateways.is_empty()
             && (cx.view.is_far(peer) || self.gateway.gateways.contains(peer))
     }
 
-    /// What neighbours within this node's zone, or beyond it, hold.
+    /// The blocks held by neighbours in other zones if `far`, or else in this zone.
     ///
-    /// What complete ones say may be a lie, or gone with them: to one that is `starved` they do not count.
+    /// A `starved` node ignores neighbours that are not downloading, because they may be lying or dead.
     fn held(&self, now: Now, far: bool, starved: bool) -> BlockSet {
         let mut held = BlockSet::new();
         for peer in self.peers.values() {
@@ -188,7 +189,7 @@ impl Session {
             .collect()
     }
 
-    /// A patience, longer where the border is slow.
+    /// A timeout of at least `least`, extended when cross-zone transfers are slow.
     fn border_patience(&self, now: Now, least: Duration) -> Duration {
         let running = self
             .wanted
@@ -201,7 +202,7 @@ impl Session {
         least.max(crossing * CROSSINGS)
     }
 
-    /// Notes which blocks wait outside, now and then.
+    /// Periodically records which blocks only other zones have.
     pub(super) fn look_across(&mut self, now: Now) {
         let due = self.gateway.looked + self.border_patience(now, LONG);
         if self.gateway.gateways.is_empty() || now < due {
@@ -217,7 +218,7 @@ impl Session {
         self.gateway.seen = outside;
     }
 
-    /// Another version: nothing waits outside any more.
+    /// Clears the scan results after a version change.
     pub(super) fn forget_across(&mut self) {
         self.gateway.seen = BlockSet::new();
         self.gateway.waited = BlockSet::new();
@@ -231,7 +232,7 @@ impl Session {
         }
     }
 
-    /// How many more blocks may be on their way here from other zones.
+    /// How many more downloads from other zones may start.
     pub(super) fn places_across(&self) -> usize {
         let inbound = self.peers.values().filter(|peer| peer.far);
         self.across()
@@ -245,10 +246,10 @@ impl Session {
             .saturating_sub(outbound.map(|peer| peer.uploads.len()).sum())
     }
 
-    /// Whether we hold more that nobody in a neighbour's zone is known to have than what is on its way there already.
+    /// Whether we hold more blocks missing from the peer's zone than we are already uploading to that zone.
     ///
-    /// To one that gets nothing for long those there who want nothing do not count: what they say may be a lie, or gone with
-    /// them.
+    /// If the peer is starved, the nodes in its zone that are not downloading are ignored, because they may be lying or
+    /// dead.
     pub(super) fn has_use_across(&self, now: Now, peer: &Neighbour) -> bool {
         let starved = now.saturating_since(peer.grew) >= self.border_patience(now, STARVED);
         let mut theirs = peer.have.clone();

@@ -1,7 +1,7 @@
-//! Calls for offers: who declined one says when it has use for another.
+//! Requests upload offers: a node that declined an offer sends `Room` as soon as it can accept one.
 //!
-//! Only the receiver knows what is on its way to it. Holders that tried again by themselves made nineteen offers of twenty
-//! in vain where the source is slow.
+//! Only the receiver knows which blocks are in flight to it. If holders retried on their own, about 95% of offers would
+//! be declined when the source is slow.
 
 use dfnode_gossip::PeerId;
 
@@ -11,10 +11,10 @@ use crate::context::Context;
 use crate::message::Message;
 
 impl Session {
-    /// How many more blocks may be on their way here.
+    /// How many more block downloads may start.
     ///
-    /// A reader takes fewer from peers, so that its own stream gets the share of its link that one of so many readers
-    /// of a source gets of the source's. A weak one takes none while its stream moves: all others wait for what it reads.
+    /// A reader downloads less from peers, so that with n readers its source stream gets 1/n of its bandwidth. A reader
+    /// with a weak link downloads nothing while its stream makes progress, because all other nodes wait for its blocks.
     pub(super) fn free_places(&self, cx: &Context<'_>) -> usize {
         let out = self.out.len() as usize;
         let free = cx.slots.downloads.free(&self.task);
@@ -33,13 +33,12 @@ impl Session {
         free.min(beside.saturating_sub(out))
     }
 
-    /// Tells neighbours whose offers were declined that there is use for one now: one for each free place, and no more
-    /// than there are blocks to ask for.
+    /// Sends `Room` to neighbours whose offers were declined: at most one per free slot and per block to request.
     pub(crate) fn make_room(&mut self, cx: &mut Context<'_>) {
         if !self.wants || !self.peers.values().any(|peer| peer.owed_room) {
             return;
         }
-        // Who was called offers within the time that an answer takes here, or has no slot at the moment.
+        // A neighbour that received `Room` offers within the usual response time, unless it has no free slot.
         let (now, patience) = (cx.now, self.standing.answer.min(TICK));
         let is_called = |peer: &&Neighbour| {
             let called = peer.called;

@@ -23,7 +23,7 @@ impl Counts {
         &self.common
     }
 
-    /// One neighbour more holds a block.
+    /// Increments the count of a block.
     pub(super) fn up(&mut self, block: BlockIndex) {
         let index = block.0 as usize;
         if self.of_block.len() <= index {
@@ -36,7 +36,7 @@ impl Counts {
         }
     }
 
-    /// One neighbour fewer holds these blocks.
+    /// Decrements the counts of these blocks.
     pub(super) fn down(&mut self, have: &BlockSet) {
         for block in have.iter() {
             if let Some(count) = self.of_block.get_mut(block.0 as usize) {

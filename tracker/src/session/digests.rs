@@ -1,8 +1,8 @@
-//! What blocks must hash to: told by those who signed it, asked for by everybody else.
+//! Distributes block digests: signers push them, and all other nodes pull them.
 //!
-//! A reader of the source sends what it signed to all its neighbours; it is news to each. From there on a node that
-//! hears of a block without knowing its digest asks whoever told it. So each node gets each digest about once, however
-//! many neighbours it has.
+//! A reader sends the digests that it signed to all its neighbours. Any other node that learns of a block with an
+//! unknown digest asks the neighbour that announced it. Each node thus receives each digest about once, however many
+//! neighbours it has.
 
 use dfnode_gossip::{Now, PeerId};
 
@@ -18,7 +18,7 @@ use crate::wire::{MAX_ASKED_RUNS, MAX_BATCHES};
 #[derive(Debug, Default)]
 pub(super) struct Asked {
     blocks: BlockSet,
-    /// When they may be asked for again.
+    /// When to retry.
     again: Option<Now>,
 }
 
@@ -75,7 +75,7 @@ impl Session {
             .iter_matching([], [self.ledger.known(), &self.have, &self.asked.blocks])
             .collect();
         let mut runs = unknown.runs();
-        // What does not fit is asked for when the patience with the rest is over.
+        // Runs over the limit are requested with the next retry.
         runs.truncate(MAX_ASKED_RUNS);
         if runs.is_empty() {
             return;
@@ -95,7 +95,7 @@ impl Session {
         self.arm_tick(cx.now);
     }
 
-    /// Asks again for what did not come.
+    /// Retries digest requests that have timed out.
     pub(super) fn ask_digests_again(&mut self, cx: &mut Context<'_>) {
         if self.asked.again.is_none_or(|at| cx.now < at) {
             return;
@@ -115,20 +115,20 @@ impl Session {
         }
     }
 
-    /// Whoever was asked for digests may have gone: others are asked at the next opportunity.
+    /// Retries pending digest requests at the next tick, because the neighbour that was asked may be gone.
     pub(super) fn forget_asked_digests(&mut self, now: Now) {
         if self.asked.again.is_some() {
             self.ask_digests_at(now);
         }
     }
 
-    /// At the first tick from then on, neighbours are asked for all digests that are still unknown.
+    /// Schedules a request for all unknown digests at the first tick from `at` on.
     pub(super) fn ask_digests_at(&mut self, at: Now) {
         self.asked.again = Some(at);
         self.arm_tick(at);
     }
 
-    /// A neighbour asks for digests. `false` if it names blocks that cannot be.
+    /// Handles a digest request. Returns `false` if it contains invalid blocks.
     pub(crate) fn handle_ask_digests(
         &mut self,
         cx: &mut Context<'_>,
@@ -144,11 +144,11 @@ impl Session {
         }
         let batches: Vec<BatchIndex> = self.ledger.batches_of(&ask.runs).into_iter().collect();
         if !self.send_batches(cx, from, &batches) {
-            // It may ask only to hear whether this node lives.
+            // Always respond, because the request may be a liveness check.
             let (task, batches) = (self.task, Vec::new());
             cx.send(from, Message::Batches(Batches { task, batches }));
         }
-        // It could ask for nothing as long as it did not know what to expect.
+        // The neighbour may have declined only because it lacked the digests.
         if let Some(known) = self.peers.get_mut(&from)
             && matches!(known.declined, Some((DeclineReason::Nothing, _)))
         {
@@ -158,7 +158,7 @@ impl Session {
         true
     }
 
-    /// Digests that this node signed itself are news to everybody.
+    /// Sends the digests of `blocks` that this node signed, which no neighbour can have yet.
     pub(super) fn push_own_batches(
         &mut self,
         cx: &mut Context<'_>,
@@ -182,7 +182,7 @@ impl Session {
         self.send_batches(cx, peer, &own);
     }
 
-    /// Sends those of `batches` that the neighbour has not got from or given to us. Whether there are any.
+    /// Sends the batches not yet exchanged with `peer`. Returns whether there were any.
     pub(super) fn send_batches(
         &mut self,
         cx: &mut Context<'_>,

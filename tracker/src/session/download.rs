@@ -1,4 +1,4 @@
-//! The taking side: which block to ask for when an upload is offered, and what comes of it.
+//! The download side: choosing a block for each upload offer, and verifying it on arrival.
 
 use std::time::Duration;
 
@@ -12,41 +12,44 @@ use crate::ids::{BlockDigest, BlockIndex, DigestTag, VersionId};
 use crate::message::{Cancel, Decline, DeclineReason, Message, UploadOffer, Want};
 use crate::output::Output;
 
-/// A block that is out for longer than this many usual times is asked of a second neighbour.
+/// A block in flight for this multiple of the average transfer time is also requested from a second neighbour.
 const HEDGE_FACTOR: u32 = 4;
-/// And never sooner than this.
+/// Minimum delay before such a hedged request.
 const MIN_HEDGE: Duration = Duration::from_millis(300);
 
-/// Who reads along waits for the first missing block. When it was the same for so long, it is asked for before rarer ones:
-/// where few hold the file all its blocks are rare, and would come in no order. Up to twice as long, as a node's name has it:
-/// a crowd that began together would ask its only holder for one block at once.
+/// After this long, the first missing block takes priority over rarer ones, because streaming callers wait for it. With
+/// few holders every block is rare, so blocks would otherwise arrive in random order.
+///
+/// Each node adds up to 100% jitter derived from its id. Otherwise nodes that started together would all request the
+/// same block from its only holder.
 const FRONT_PATIENCE_MS: u64 = 2000;
 
-/// The blocks of one sender leave one after the other: while some come, one may wait for so many times the patience.
+/// A sender transmits blocks sequentially. While its link is active, a queued block may wait for this multiple of the
+/// idle timeout.
 const QUEUE: u32 = 12;
 
-/// A block that was asked for.
+/// A pending block request.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Wanted {
     pub(super) from: PeerId,
     pub(super) since: Now,
     last_byte: Now,
-    /// What it was asked for: its sender has checked that it is the same to it.
+    /// The digest in the request. The sender has checked that it matches its own.
     tag: DigestTag,
 }
 
-/// What an arrived block is worth.
+/// The result of verifying a received block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Arrival {
-    /// It is what was asked for.
+    /// The block matches its signed digest.
     Good,
-    /// It is here already, or of another version.
+    /// The block is not needed, for example a duplicate or one of another version.
     Useless,
-    /// Its bytes are not those that were signed for.
+    /// The block does not match its signed digest.
     Altered,
 }
 
-/// When a first missing block is late that is so since now.
+/// The deadline for a block that has just become the first missing one.
 pub(super) fn front_due(cx: &Context<'_>) -> Now {
     let [low, high, ..] = *cx.view.me().as_bytes();
     let share = (FRONT_PATIENCE_MS * u64::from(u16::from_le_bytes([low, high]))) >> 16;
@@ -67,8 +70,8 @@ impl Session {
             cx.send(from, decline(DeclineReason::Nothing));
             return;
         };
-        // Unless the offer is accepted it hears when there is use for one: also where nothing is wanted only until it is
-        // known that the callers may have it.
+        // Every declined offer is followed by `Room` later, including one declined while the callers await
+        // authorization.
         known.owed_room = true;
         known.called = None;
         if !current || !self.wants {
@@ -112,11 +115,11 @@ impl Session {
         self.arm_tick(cx.now);
     }
 
-    /// Chooses the block to ask `from` for.
+    /// Chooses the block to request from `from`.
     ///
-    /// A block that few neighbours hold comes first, so that its only holders may die; else the lowest one, so
-    /// that a reader can follow from the start, and sooner if that one is waited for. At the end, and when a block is
-    /// long out, a second neighbour is asked for it.
+    /// The first missing block comes first if it is overdue. Rare blocks come next, so that they survive the loss of
+    /// their holders. Then comes the lowest block, so that callers can stream. If no other block is left, a slow
+    /// request to another neighbour is hedged.
     fn pick(
         &self,
         cx: &mut Context<'_>,
@@ -156,7 +159,7 @@ impl Session {
             .or_else(|| self.pick_again(cx.now, theirs, from))
     }
 
-    /// Finds out which wanted block is the first that is missing.
+    /// Updates the first missing wanted block and its deadline.
     fn note_front(&mut self, cx: &Context<'_>) {
         let (known, _) = self.front;
         let front = self.first_missing(known);
@@ -178,7 +181,7 @@ impl Session {
         }
     }
 
-    /// Whether a block is out at one other neighbour alone, and for long.
+    /// Whether `block` is overdue from exactly one neighbour other than `from`.
     fn takes_long(&self, now: Now, block: BlockIndex, from: &PeerId) -> bool {
         let hedge = (self.service * HEDGE_FACTOR).max(MIN_HEDGE);
         match self.wanted.get(&block).map(Vec::as_slice) {
@@ -187,7 +190,7 @@ impl Session {
         }
     }
 
-    /// A block that is out already, from a neighbour that takes long, or that this node reads from the source itself.
+    /// Picks the oldest overdue block for a hedged request to `from`.
     pub(super) fn pick_again(
         &self,
         now: Now,
@@ -201,7 +204,7 @@ impl Session {
             .map(|(block, _)| *block)
     }
 
-    /// Bytes of a wanted block arrived.
+    /// Records that data of a requested block arrived from a peer.
     pub(crate) fn handle_flow(&mut self, now: Now, from: &PeerId, block: BlockIndex) {
         self.heard(now, from);
         if let Some(asked) = self
@@ -213,7 +216,7 @@ impl Session {
         }
     }
 
-    /// A whole block arrived and was hashed.
+    /// Verifies a block that was received and hashed.
     pub(crate) fn handle_block(
         &mut self,
         cx: &mut Context<'_>,
@@ -235,8 +238,7 @@ impl Session {
         };
         if digest != expected {
             self.make_room(cx);
-            // What was believed to be right when it was asked for may have proven false since: that is nobody's fault
-            // who passed it on.
+            // The expected digest may have been corrected since the request, which is not the sender's fault.
             let promised = asked.is_some_and(|asked| asked.tag == expected.tag());
             return if promised {
                 Arrival::Altered
@@ -259,7 +261,7 @@ impl Session {
         Arrival::Good
     }
 
-    /// A wanted block cannot be taken, or its holder refuses it.
+    /// Handles a block request that failed or was refused.
     pub(crate) fn handle_lost(
         &mut self,
         cx: &mut Context<'_>,
@@ -272,7 +274,7 @@ impl Session {
             && let Some(known) = self.peers.get_mut(&from)
             && known.have.remove(block)
         {
-            // It may have evicted the block; its next hello or news lists it again.
+            // The holder may have evicted the block. A later `Hello` or `Have` can list it again.
             let mut one = BlockSet::new();
             one.insert(block);
             self.counts.down(&one);
@@ -280,7 +282,7 @@ impl Session {
         self.make_room(cx);
     }
 
-    /// Forgets that a block was asked of one neighbour.
+    /// Removes the request for `block` to `from` and releases its slot.
     pub(super) fn unwant_from(
         &mut self,
         cx: &mut Context<'_>,
@@ -301,7 +303,7 @@ impl Session {
         Some(one)
     }
 
-    /// Calls off a block that is no longer needed from anybody.
+    /// Cancels all requests for `block`.
     pub(crate) fn cancel_wanted(&mut self, cx: &mut Context<'_>, block: BlockIndex) {
         let Some(version) = self.meta.as_ref().map(|meta| meta.version) else {
             return;
@@ -348,7 +350,7 @@ impl Session {
         self.make_room(cx);
     }
 
-    /// Gives up on wanted blocks of which no byte came for too long.
+    /// Cancels requests that have received no data for too long.
     pub(super) fn end_silent_wants(&mut self, cx: &mut Context<'_>) {
         let usual = FLOW_PATIENCE.max(self.service * 2);
         let across = usual.max(self.gateway.flow_patience());
@@ -403,7 +405,7 @@ impl Session {
         self.peers.get(peer).is_some_and(|peer| peer.far)
     }
 
-    /// The peers that blocks are coming from.
+    /// The number of peers that this node is downloading from.
     pub(crate) fn givers(&self) -> usize {
         self.peers.values().filter(|peer| peer.inbound > 0).count()
     }

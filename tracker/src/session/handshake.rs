@@ -1,4 +1,4 @@
-//! Neighbours: how they are met, greeted and lost.
+//! Adding and removing neighbours, and the `Hello` handshake.
 
 use dfnode_gossip::{Now, PeerId};
 
@@ -13,13 +13,13 @@ use crate::ledger::BatchIndex;
 use crate::message::{Hello, Message, PeerRef};
 use crate::output::Output;
 
-/// Batches that are told unasked with a hello; who lacks more of them asks.
+/// Up to this many batches are pushed with a `Hello`. If there are more, the neighbour requests them.
 const FEW_BATCHES: usize = 2;
-/// Peers without a link that are remembered as such.
+/// Maximum number of peers remembered as unreachable.
 const MAX_UNREACHED: usize = 4 * MAX_NEIGHBOURS;
 
 impl Session {
-    /// Gets acquainted with peers that a coordinator or gossip named.
+    /// Adds `peers` as neighbours, dialling them if necessary.
     pub(crate) fn meet(&mut self, cx: &mut Context<'_>, peers: &[PeerRef]) {
         for named in peers {
             let known = self.peers.contains_key(&named.peer);
@@ -43,12 +43,12 @@ impl Session {
         self.arm_tick(cx.now);
     }
 
-    /// Whether a link to a peer was tried and did not come about.
+    /// Whether the last attempt to dial `peer` failed.
     pub(crate) fn misses(&self, peer: &PeerId) -> bool {
         self.unreached.contains(peer)
     }
 
-    /// Whether a peer has said what it holds.
+    /// Whether the handshake with `peer` is complete.
     pub(crate) fn knows(&self, peer: &PeerId) -> bool {
         let known = self.peers.get(peer);
         known.is_some_and(|known| known.state == HandshakeState::Known)
@@ -65,13 +65,13 @@ impl Session {
         }
     }
 
-    /// The link to a neighbour is gone, or it left the session, or it is isolated.
+    /// Removes a neighbour that disconnected, left the session or was isolated.
     pub(crate) fn lose(&mut self, cx: &mut Context<'_>, peer: &PeerId) {
         self.part(cx, peer);
         self.offer(cx);
     }
 
-    /// All neighbours are gone.
+    /// Removes all neighbours.
     pub(crate) fn lose_all(&mut self, cx: &mut Context<'_>) {
         while let Some(peer) = self.peers.keys().next().copied() {
             self.part(cx, &peer);
@@ -101,7 +101,7 @@ impl Session {
             known.state = HandshakeState::Greeted;
         }
         let blocks = self.meta.as_ref().and_then(|meta| meta.layout.blocks());
-        // What is held but not signed yet is told when it can be verified.
+        // Blocks are advertised only once their digests are signed.
         let told: BlockSet = self.have.iter_matching([self.ledger.known()], []).collect();
         let hello = Hello {
             task: self.task,
@@ -126,7 +126,7 @@ impl Session {
         }
     }
 
-    /// A neighbour says who it is. `false` if there is no place for it.
+    /// Handles a `Hello`. Returns `false` if no more neighbours can be accepted.
     pub(crate) fn handle_hello(
         &mut self,
         cx: &mut Context<'_>,
@@ -150,7 +150,7 @@ impl Session {
         let old = std::mem::take(&mut known.have);
         let version = self.meta.as_ref().map(|meta| meta.version);
         if changed && greeted && theirs == version {
-            // What it was told before it had this version it could not use: tell it all again.
+            // The neighbour discarded the batches sent before it had this version, so send them again.
             known.batches.clear();
         }
         self.counts.down(&old);
@@ -196,9 +196,11 @@ impl Session {
         true
     }
 
-    /// Lets a neighbour go that neither gives nor takes. `false` if each does, unless `for_whom` is needed at the border.
+    /// Evicts a neighbour that neither wants nor offers blocks. If there is none, a gateway may evict another one for a
+    /// cross-zone peer or fellow gateway. Returns whether a neighbour was evicted.
     ///
-    /// One that is at rest goes for nobody else at rest: after a great crowd they would drive each other out for ever.
+    /// An idle node never evicts for another idle node, or they would displace each other forever after a large
+    /// download.
     fn make_place(&mut self, cx: &mut Context<'_>, for_whom: &PeerId, wants: bool) -> bool {
         if !wants && !self.wants {
             return false;

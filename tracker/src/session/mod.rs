@@ -1,8 +1,8 @@
-//! The swarm session of one task: neighbours, what they have, and who sends which block to whom.
+//! The swarm session of one task: the neighbours, their blocks, and the scheduling of transfers.
 //!
-//! One grant per block: whoever holds blocks offers the next upload to the neighbour that is most behind; the
-//! receiver answers with the block it wants, or declines. So the sender chooses whom and the receiver what, neither
-//! holds more transfers than it can feed or drain, and no block is sent twice.
+//! Each transfer starts with an upload offer. A holder makes it to the neighbour that is furthest behind, which
+//! requests a block or declines. The sender thus chooses the peer and the receiver chooses the block. Neither takes on
+//! more transfers than it can handle, and no block is sent twice.
 
 mod border;
 mod calls;
@@ -37,14 +37,14 @@ use crate::task::give_back;
 
 pub use self::download::Arrival;
 
-/// Neighbours at most, whoever began the acquaintance.
+/// Maximum number of neighbours, inbound and outbound combined.
 pub(crate) const MAX_NEIGHBOURS: usize = 32;
-/// How often deadlines of transfers are looked at.
+/// How often transfer timeouts are checked.
 const TICK: Duration = Duration::from_millis(50);
-/// Without a byte on a wanted block for this long, it is asked of somebody else.
+/// A block request is cancelled after this long without data, so that another neighbour can serve it.
 pub(crate) const FLOW_PATIENCE: Duration = Duration::from_millis(500);
 
-/// A neighbour that wants blocks and is not heard of for this long may be dead.
+/// A downloading neighbour that has been silent for this long may be dead.
 const QUIET: Duration = Duration::from_secs(1);
 /// How long a neighbour may take to answer.
 const PATIENCE: Duration = Duration::from_millis(500);
@@ -60,27 +60,27 @@ pub(crate) struct Session {
     /// The blocks that local callers do not want.
     pub(crate) outside: BlockSet,
     pub(crate) ledger: Ledger,
-    /// Blocks that own reads of the source will bring soon.
+    /// The blocks that local source reads will deliver soon.
     pub(crate) reading: BlockSet,
-    /// Blocks that own reads of the source will bring.
+    /// All blocks that local source reads have yet to deliver.
     pub(crate) awaited: BlockSet,
-    /// Leases on the source that are out, as the coordinator last said.
+    /// The number of active leases, as last reported by the coordinator.
     pub(crate) readers: u32,
     began: Now,
     pub(crate) last_gain: Now,
     peers: BTreeMap<PeerId, Neighbour>,
     standing: Standing,
-    /// Whom the last dial did not reach.
+    /// The peers for which the last dial failed.
     unreached: BTreeSet<PeerId>,
     wanted: BTreeMap<BlockIndex, Vec<download::Wanted>>,
     /// The keys of `wanted`.
     out: BlockSet,
-    /// The first wanted block that is missing, and when it is late.
+    /// The first missing wanted block, and when it becomes overdue.
     front: (BlockIndex, Now),
     counts: Counts,
     /// Digests that neighbours were asked for.
     asked: digests::Asked,
-    /// Held blocks in the order in which they came, from the first that some neighbour has not been told of.
+    /// Blocks in order of arrival, starting at the first one not yet advertised to every neighbour.
     news: Vec<BlockIndex>,
     flush_at: Option<Now>,
     tick_at: Option<Now>,
@@ -130,7 +130,7 @@ impl Session {
         }
     }
 
-    /// Gives back the memory of maps that have become empty.
+    /// Frees the memory of empty maps.
     pub(crate) fn give_back(&mut self) {
         give_back(&mut self.peers);
         give_back(&mut self.wanted);
@@ -145,7 +145,7 @@ impl Session {
         self.blocks() == Some(self.have.len())
     }
 
-    /// Whether callers want a part alone, and every block that it touches is here.
+    /// Whether callers want only parts of the file and all their blocks are held.
     pub(crate) fn has_its_part(&self) -> bool {
         !self.outside.is_empty()
             && self.blocks().is_some_and(|blocks| {
@@ -167,7 +167,7 @@ impl Session {
         self.peers.len()
     }
 
-    /// A local caller wants a part of the task, or with `None` the whole; the first forgets what others once wanted.
+    /// Adds a caller's part, or the whole file for `None`. The first caller resets the scope.
     pub(crate) fn want_part(&mut self, part: Option<Part>, is_first: bool) {
         if is_first {
             self.scope = Scope::Parts(Vec::new());
@@ -176,20 +176,20 @@ impl Session {
         self.bound();
     }
 
-    /// Finds out which blocks are outside of what callers want, as far as the length is known.
+    /// Recomputes the unwanted blocks from the scope and the layout.
     fn bound(&mut self) {
         let meta = self.meta.as_ref();
         self.outside = meta.map_or_else(BlockSet::new, |meta| self.scope.outside(&meta.layout));
         self.front.0 = self.first_missing(BlockIndex(0));
     }
 
-    /// A block is here no more. Whether it was.
+    /// Removes a block. Returns whether it was held.
     pub(crate) fn lose_block(&mut self, block: BlockIndex) -> bool {
         self.front.0 = self.front.0.min(block);
         self.have.remove(block)
     }
 
-    /// A local caller wants the task from now on.
+    /// Starts downloading.
     pub(crate) fn want(&mut self, cx: &mut Context<'_>) {
         if !self.wants {
             self.wants = true;
@@ -199,30 +199,30 @@ impl Session {
             self.survey(cx.now);
             self.unreached.clear();
             self.front.1 = front_due(cx);
-            // What neighbours told while nothing was wanted was not asked about.
+            // No digests were requested for blocks advertised while this node was not downloading.
             self.ask_digests_at(cx.now);
             if !self.is_complete() {
-                // Neighbours from the time of an earlier caller offer nothing to one that wants nothing.
+                // Existing neighbours make no offers until they learn that this node wants blocks again.
                 self.tell_all(cx, None);
             }
             self.make_room(cx);
         }
     }
 
-    /// Nobody here wants the task any more; what is held is still served.
+    /// Stops downloading. Held blocks are still served.
     pub(crate) fn unwant(&mut self, cx: &mut Context<'_>) {
         self.wants = false;
         self.release_all_wanted(cx);
         self.tell_all(cx, None);
     }
 
-    /// A batch that this node signed, or had signed before it was started.
+    /// Adds a batch that this node signed or restored from its store.
     pub(crate) fn enter_own(&mut self, batch: SignedBatch) {
         self.signs = true;
         self.ledger.enter(batch);
     }
 
-    /// The version is known now (or its length is).
+    /// Sets the version, or the length of the current version.
     pub(crate) fn set_meta(&mut self, cx: &mut Context<'_>, meta: Meta) {
         let known = self.meta.as_ref().map(|old| old.version);
         if known == Some(meta.version) {
@@ -238,14 +238,14 @@ impl Session {
         self.arm_tick(cx.now);
     }
 
-    /// Tells all whom this node greeted what it holds now, in place of what it said before.
+    /// Resends `Hello` to all greeted neighbours, which replaces their record of this node's blocks.
     pub(crate) fn greet_again(&mut self, cx: &mut Context<'_>) {
         for peer in self.greeted() {
             self.greet(cx, peer);
         }
     }
 
-    /// All whom this node has told who it is.
+    /// The neighbours that were sent a `Hello`.
     pub(crate) fn greeted(&self) -> Vec<PeerId> {
         self.peers
             .iter()
@@ -254,14 +254,14 @@ impl Session {
             .collect()
     }
 
-    /// Somebody tells the length of a stream: what lies here or was signed beyond it makes it none.
+    /// Accepts a stream length from another node, unless blocks beyond it are held or signed.
     pub(crate) fn hear_length(&mut self, cx: &mut Context<'_>, length: Option<u64>) {
         if length.is_some_and(|bytes| !self.goes_beyond(bytes)) {
             self.learn_length(cx, length);
         }
     }
 
-    /// Whether anything of a stream lies here or was signed beyond so many bytes.
+    /// Whether any block of a stream is held or signed beyond offset `bytes`.
     pub(crate) fn goes_beyond(&self, bytes: u64) -> bool {
         let Some(meta) = self
             .meta
@@ -278,7 +278,7 @@ impl Session {
         self.have.has_beyond(&within) || self.ledger.known().has_beyond(&within)
     }
 
-    /// A stream's end told its length: one that the cut cannot have is none.
+    /// Sets the length of a stream. Returns `false` if it is absent, already known or invalid for the layout.
     pub(crate) fn learn_length(&mut self, cx: &mut Context<'_>, length: Option<u64>) -> bool {
         let (Some(meta), Some(length)) = (&mut self.meta, length) else {
             return false;
@@ -296,7 +296,7 @@ impl Session {
         true
     }
 
-    /// The source has another version: everything of the old one is void.
+    /// Discards all state of the old version after the source changed.
     pub(crate) fn restart(&mut self, cx: &mut Context<'_>) {
         self.release_all_wanted(cx);
         self.cancel_all_uploads(cx);
@@ -322,7 +322,7 @@ impl Session {
         }
     }
 
-    /// Anything from a neighbour shows that it lives.
+    /// Records that a neighbour is alive.
     pub(crate) fn heard(&mut self, now: Now, from: &PeerId) {
         if let Some(known) = self.peers.get_mut(from) {
             known.last_heard = now;
@@ -331,15 +331,15 @@ impl Session {
         }
     }
 
-    /// Uploads, and downloads, of this task at once.
+    /// This task's limit on concurrent transfers per direction.
     fn max_transfers(&self) -> usize {
         self.standing
             .max_transfers(self.wants, self.waits_for_source())
     }
 
-    /// Whether this node has most of what it knows to have been read, and several read on.
+    /// Whether several readers are active and this node has most of the blocks read so far.
     ///
-    /// Where one reads alone, all wait for its link, which must not wait for answers.
+    /// With a single reader the bottleneck is that reader's link, which needs many transfers to stay busy.
     fn waits_for_source(&self) -> bool {
         let known = self.ledger.known().len();
         self.readers > 1 && self.blocks() != Some(known) && self.have.len() > known / 4 * 3

@@ -1,4 +1,4 @@
-//! What is held around this node: by neighbours that live, by nobody, by this node alone.
+//! Block availability among this node and its neighbours.
 
 use std::iter;
 use std::ops::Range;
@@ -12,17 +12,17 @@ use crate::context::Context;
 use crate::ids::BlockIndex;
 use crate::message::{AskDigests, Message, NEVER_SPREADS};
 
-/// With fewer neighbours left than this, others are asked for.
+/// When losses leave fewer neighbours than this, the coordinator is asked for more.
 const ENOUGH_NEIGHBOURS: usize = 12;
 
 impl Session {
-    /// What the neighbours hold. One that wants blocks speaks all the time: if it does not, it may be dead. One that
-    /// wants none is asked.
+    /// The blocks held by neighbours presumed alive. A downloading neighbour sends messages constantly, so it is
+    /// excluded when quiet. The others get explicit liveness checks.
     pub(crate) fn nearby(&self, now: Now) -> BlockSet {
         self.held_by(|peer| !peer.wants || peer.spoke_within(now, QUIET))
     }
 
-    /// What neighbours hold that spoke a moment ago.
+    /// The blocks held by neighbours that sent a message very recently.
     pub(crate) fn nearby_for_sure(&self, now: Now) -> BlockSet {
         self.held_by(|peer| peer.spoke_within(now, PATIENCE))
     }
@@ -41,8 +41,8 @@ impl Session {
         held
     }
 
-    /// Asks neighbours that want nothing and say nothing, and alone hold what is missing here, for a word. Without one
-    /// they are not counted on.
+    /// Sends a liveness check to quiet, idle neighbours that are the only holders of missing blocks. Marks them as
+    /// silent if they do not respond.
     pub(super) fn ask_silent(&mut self, cx: &mut Context<'_>) {
         let now = cx.now;
         let is_quiet =
@@ -79,16 +79,16 @@ impl Session {
         }
     }
 
-    /// Whether neighbours went and few are left, so that the coordinator should name others. Not all whom it names may live,
-    /// so this holds until there are enough.
+    /// Whether lost neighbours need replacing. Stays true until there are enough, because the coordinator may list dead
+    /// peers.
     pub(crate) fn is_short(&mut self) -> bool {
         self.short &= self.neighbours().count() < ENOUGH_NEIGHBOURS;
         self.short && self.wants
     }
 
-    /// Blocks that neither this node nor any neighbour has, although the source's last block has been read.
+    /// The blocks that neither this node nor a neighbour has, although the file's last block has been read.
     ///
-    /// Fresh blocks spread in a second or two: what is missing for longer died with its only holders.
+    /// New blocks spread within a second or two. A block that stays missing was lost with its only holders.
     pub(crate) fn holes(&self, now: Now) -> BlockSet {
         let Some(blocks) = self.blocks().filter(|blocks| *blocks > 0 && self.wants) else {
             return BlockSet::new();
@@ -103,7 +103,7 @@ impl Session {
             .collect()
     }
 
-    /// Blocks that this node holds and no neighbour does; [`NEVER_SPREADS`] if its link holds back whatever it reads.
+    /// The number of held blocks that no neighbour has, or [`NEVER_SPREADS`] if this node's link is weak.
     pub(crate) fn unspread(&self) -> u32 {
         if self.standing.weak {
             return NEVER_SPREADS;
@@ -116,8 +116,8 @@ impl Session {
         u32::try_from(lonely).unwrap_or(u32::MAX)
     }
 
-    /// Up to where the blocks of a run have left this node, as far as they are here; all have if there is nobody to
-    /// take them.
+    /// The first block of `run` that only this node holds. Returns `run.end` if there is none, or if there are no
+    /// neighbours.
     pub(crate) fn spread_to(&self, run: Range<u32>) -> u32 {
         if self.neighbours().next().is_none() {
             return run.end;

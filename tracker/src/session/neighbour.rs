@@ -1,4 +1,4 @@
-//! What a session knows of one neighbour.
+//! A session's state for one neighbour.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,32 +12,32 @@ use crate::ids::{BlockIndex, VersionId};
 use crate::ledger::BatchIndex;
 use crate::message::DeclineReason;
 
-/// How far the acquaintance has come.
+/// The progress of the `Hello` exchange.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum HandshakeState {
     /// A link is being made.
     Dialling,
-    /// The link is up and our hello is out.
+    /// The link is up and our `Hello` was sent.
     Greeted,
-    /// Theirs came too.
+    /// The neighbour's `Hello` was received.
     Known,
 }
 
-/// What became of an offer of ours.
+/// The state of one of our upload offers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Upload {
     /// Not answered yet.
     Offered {
-        /// When.
+        /// When the offer was sent.
         since: Now,
-        /// The block that we suggested first, and count as sent until we know better.
+        /// The first suggested block. It counts as sent until the response arrives.
         suggested: Option<BlockIndex>,
     },
     /// The block is on its way.
     Sending {
-        /// Which.
+        /// The block.
         block: BlockIndex,
-        /// Since when.
+        /// When the upload started.
         since: Now,
     },
 }
@@ -45,11 +45,11 @@ pub(super) enum Upload {
 #[derive(Debug)]
 #[expect(
     clippy::struct_excessive_bools,
-    reason = "each is a fact of its own about the neighbour, no state of one machine"
+    reason = "the flags are independent, not states of one machine"
 )]
 pub(super) struct Neighbour {
     pub(super) zone: Zone,
-    /// Whether it stands in another zone than this node.
+    /// Whether it is in another zone.
     pub(super) far: bool,
     pub(super) state: HandshakeState,
     /// Blocks of our version that it holds.
@@ -59,31 +59,31 @@ pub(super) struct Neighbour {
     /// Whether its version is ours: only then are blocks exchanged.
     pub(super) same_version: bool,
     pub(super) wants: bool,
-    /// When it began, on our clock.
+    /// When its download started, on our clock.
     pub(super) began: Now,
-    /// Since when its progress and ours are compared.
+    /// The baseline for comparing its progress with ours.
     pub(super) start: Option<Start>,
     pub(super) uploads: BTreeMap<u32, Upload>,
-    /// Why it had no use for an offer, and until when it is left alone without a word. It says when it has use for one.
+    /// Why it declined our last offer, and when to retry if it sends no `Room`.
     pub(super) declined: Option<(DeclineReason, Now)>,
-    /// We declined an offer of it and owe it a word as soon as we have use for one.
+    /// Whether we declined its offer and must send `Room` once we can accept one.
     pub(super) owed_room: bool,
-    /// When it was told that there is use for an offer, until it makes one.
+    /// When we sent it `Room`. Cleared by its next offer.
     pub(super) called: Option<Now>,
-    /// Blocks that we wait for from it.
+    /// The number of pending block requests to it.
     pub(super) inbound: u32,
     /// Batches it has, because we sent them or it sent them to us.
     pub(super) batches: std::collections::BTreeSet<BatchIndex>,
-    /// How much of the session's news it has been told.
+    /// How many entries of the session's `news` were advertised to it.
     pub(super) told: usize,
-    /// Since when news is kept back from it.
+    /// Since when a `Have` for it has been delayed.
     pub(super) untold_since: Option<Now>,
     pub(super) last_heard: Now,
-    /// When it last told of a further block.
+    /// When it last advertised a new block.
     pub(super) grew: Now,
-    /// When it was asked for a word to show that it lives.
+    /// When the pending liveness check was sent.
     pub(super) asked: Option<Now>,
-    /// Silent for too long: not counted on until it speaks again.
+    /// Whether it timed out. It is ignored until it sends another message.
     pub(super) silent: bool,
 }
 
@@ -123,19 +123,20 @@ impl Neighbour {
         self.state == HandshakeState::Known && self.same_version && !self.silent
     }
 
-    /// Whether an offer may be of use to it now, as far as its last answers tell.
+    /// Whether the backoff from its last `Decline`, if any, has ended.
     pub(super) fn accepts_offers(&self, now: Now) -> bool {
         self.declined.is_none_or(|(_, until)| now >= until)
     }
 
-    /// Blocks that are on their way to it.
+    /// Whether `block` is being uploaded to it.
     pub(super) fn is_being_sent(&self, block: BlockIndex) -> bool {
         self.uploads
             .values()
             .any(|upload| matches!(upload, Upload::Sending { block: sent, .. } if *sent == block))
     }
 
-    /// How far it is: lower is more behind. Its own start counts, so that late joiners are not preferred for ever.
+    /// Its progress; lower means further behind. Includes its start time, so that late joiners are not preferred
+    /// forever.
     pub(super) fn lateness(&self, blocks_per_second: f64) -> f64 {
         let seconds = |micros: u64| Duration::from_micros(micros).as_secs_f64();
         seconds(self.began.as_micros()) + f64::from(self.have.len()) / blocks_per_second.max(0.001)

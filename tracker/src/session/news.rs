@@ -1,4 +1,4 @@
-//! What neighbours tell each other of blocks and digests.
+//! Advertises new blocks to neighbours with `Have` messages.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -13,22 +13,22 @@ use crate::context::Context;
 use crate::ids::{BlockIndex, VersionId};
 use crate::message::{Have, Message};
 
-/// The first blocks that a node holds are told one by one, …
+/// A node advertises this many initial blocks without delay.
 const PROMPT: u32 = 16;
-/// … and news of further ones wait this long for company.
+/// The batching delay for later blocks.
 const HAVE_BATCH: Duration = Duration::from_millis(5);
-/// News that a neighbour can do without for now wait this long.
+/// The batching delay for blocks that a neighbour does not need urgently.
 const IDLE_NEWS: Duration = Duration::from_millis(100);
-/// So many neighbours are told at once what they could use, from one by chance on: the others get the block from these, or
-/// hear of it later.
+/// The number of neighbours, from a random offset, that get an urgent `Have` immediately. The others get the block from
+/// these or learn of it later.
 const TOLD_AT_ONCE: usize = 6;
-/// News for a neighbour that wants nothing: it only judges by them whom to give to first.
+/// The batching delay for a neighbour that is not downloading. It uses `Have` only to prioritize its uploads.
 const SEEDER_NEWS: Duration = Duration::from_millis(500);
-/// Who can ask us for at least so many blocks needs no news of further ones at once.
+/// A neighbour that can already request this many blocks from us needs no urgent `Have`.
 const ENOUGH: usize = 6;
 
 impl Session {
-    /// A neighbour got further blocks. `false` if it names blocks that cannot be.
+    /// Handles a `Have`. Returns `false` if it contains invalid blocks.
     pub(crate) fn handle_have(&mut self, cx: &mut Context<'_>, from: PeerId, have: &Have) -> bool {
         if self.meta.as_ref().map(|meta| meta.version) != Some(have.version) {
             return true;
@@ -74,7 +74,7 @@ impl Session {
         true
     }
 
-    /// A block is here and verified. Neighbours are told once its digest is signed.
+    /// Records a verified block. It is advertised once its digest is signed.
     pub(crate) fn gain(&mut self, cx: &mut Context<'_>, block: BlockIndex) {
         if !self.have.insert(block) {
             return;
@@ -85,7 +85,7 @@ impl Session {
         }
     }
 
-    /// Puts a held block whose digest is signed on the next news.
+    /// Queues a held block with a signed digest for the next `Have`.
     pub(crate) fn announce(&mut self, cx: &mut Context<'_>, block: BlockIndex) {
         if !cx.view.leech() {
             self.news.push(block);
@@ -95,7 +95,7 @@ impl Session {
             self.flush(cx);
             return;
         }
-        // While few blocks are here, each is news enough to be told at once: a crowd that starts waits at every hop.
+        // Advertise the first blocks immediately, because a starting swarm pays the delay at every hop.
         let wait = if self.have.len() <= PROMPT {
             Duration::ZERO
         } else {
@@ -105,7 +105,7 @@ impl Session {
         self.flush_at = Some(self.flush_at.map_or(due, |at| at.min(due)));
     }
 
-    /// Tells neighbours of the blocks that are news to them: at once where it helps, else together with later ones.
+    /// Sends the `Have` messages that are urgent or due, and schedules the rest.
     pub(super) fn flush(&mut self, cx: &mut Context<'_>) {
         self.flush_at = None;
         let Some(version) = self.meta.as_ref().map(|meta| meta.version) else {
@@ -163,7 +163,7 @@ impl Session {
         self.offer(cx);
     }
 
-    /// What is suggested in an offer the neighbour must have been told of, or it could not ask for it.
+    /// Advertises the blocks suggested in an offer, because a neighbour requests only advertised blocks.
     pub(super) fn tell_suggested(
         &mut self,
         cx: &mut Context<'_>,
@@ -182,7 +182,7 @@ impl Session {
         }
     }
 
-    /// Whether a neighbour could use these blocks at once: some are rare, or it has not much else to ask us for.
+    /// Whether a neighbour needs these blocks now: some are rare, or it has few others to request from us.
     fn is_urgent(&self, untold: &BlockSet, theirs: &BlockSet) -> bool {
         let mut lacking = untold.minus(theirs).peekable();
         if lacking.peek().is_none() {
@@ -193,7 +193,7 @@ impl Session {
             || told.count() < ENOUGH + untold.len() as usize
     }
 
-    /// Drops the part of the news that everybody has been told.
+    /// Drops the entries of `news` that were advertised to every neighbour.
     fn forget_old_news(&mut self) {
         let oldest = self
             .peers
@@ -208,7 +208,7 @@ impl Session {
         }
     }
 
-    /// Says what is new to one neighbour.
+    /// Sends a `Have` to one neighbour.
     fn tell(
         &mut self,
         cx: &mut Context<'_>,

@@ -1,44 +1,45 @@
-//! How this node does beside its neighbours, and how many transfers a task therefore makes at once.
+//! Derives a task's transfer concurrency from this node's progress relative to its neighbours.
 
 use std::time::Duration;
 
 use dfnode_gossip::Now;
 
-/// Uploads, and downloads, of one task at once with few neighbours whose answers come at once: each block then takes
-/// less time on its way, which is what a small swarm waits for.
+/// The base number of concurrent transfers per direction. Few transfers keep the latency per block low, which is what
+/// limits a small swarm.
 const FEW_TRANSFERS: usize = 4;
-/// One more for each such time that an offer waits for its answer: the link must not wait with it.
+/// One transfer is added per this much offer latency, to keep the link busy.
 const ANSWER_STEP: Duration = Duration::from_millis(1);
-/// Whoever is slower than this share of the fastest is behind, …
+/// A node is behind if its rate is below this fraction of the fastest rate.
 const BEHIND: f64 = 0.9;
-/// … and with so many partners, which have many others, makes as many transfers as its host has slots.
+/// A node that is behind and has at least this many partners uses all of its host's slots.
 const MANY_PARTNERS: usize = 8;
-/// Who has what was read so far waits for the source, and each new block comes the sooner of no more transfers than this, …
+/// The transfer limit of a node that is waiting for the source. Fewer transfers deliver each new block sooner.
 const WAITING: usize = 8;
-/// … if there are fewer partners than this. In greater crowds others are never through, and take their share of all links.
+/// With this many partners, [`WAITING`] does not apply: in a large swarm, other nodes always compete for the links.
 const GREAT_CROWD: usize = 16;
-/// The fastest is taken to get so many blocks a second at least.
+/// The lower bound on the fastest rate, in blocks per second.
 const LEAST_RATE: f64 = 1.0;
-/// Whose link is weak gets less than this share of what a partner gets, and has less than this share of what that one has, …
+/// A link is weak if the node both gains and holds less than this fraction of a partner's blocks.
 const WEAK: f64 = 0.3;
-/// … when they have been acquainted for this long, …
+/// Minimum observation time before a link counts as weak.
 const WEAK_AFTER: Duration = Duration::from_millis(500);
-/// … and the partner got so many blocks meanwhile: they come a dozen together, and a few such rounds tell little.
+/// Minimum number of blocks that the partner must have gained. Blocks arrive in bursts of about a dozen, so smaller
+/// samples are noisy.
 const TELLING: u32 = 48;
-/// How long an offer is taken to wait before the first was answered.
+/// The initial estimate of the offer latency.
 const FIRST_ANSWER: Duration = Duration::from_millis(4);
 
 #[derive(Debug)]
 pub(super) struct Standing {
-    /// How many partners there were at most since somebody of them or this node began to want blocks.
+    /// The peak number of partners since this node or one of them started downloading.
     pub(super) partners: usize,
     /// The best rate of a neighbour or this node when partners were last counted, in blocks a second.
     pub(super) fastest: f64,
-    /// And this node's own.
+    /// This node's rate, in blocks per second.
     rate: f64,
-    /// Whether this host's link is much slower than those of others, as far as blocks tell.
+    /// Whether block rates show this host's link to be much slower than others'.
     pub(super) weak: bool,
-    /// How long offers wait for their answers.
+    /// The moving average of the time from an offer to its response.
     pub(super) answer: Duration,
 }
 
@@ -53,7 +54,7 @@ impl Standing {
         }
     }
 
-    /// Notes this node's rate, and those of everybody who wants blocks, itself included.
+    /// Records this node's rate and the best of `all`, the rates of all downloading nodes including this one.
     pub(super) fn compare(&mut self, rate: f64, all: impl Iterator<Item = f64>) {
         self.rate = rate;
         self.fastest = all.fold(LEAST_RATE, f64::max);
@@ -63,16 +64,17 @@ impl Standing {
         self.answer = (self.answer * 7 + took) / 8;
     }
 
-    /// Uploads, and downloads, of the task at once. With many neighbours more transfers find each other.
+    /// The task's limit on concurrent transfers per direction. It grows with the number of partners.
     ///
-    /// Who lost neighbours has no fewer: those who are left share their links among as many as before, so that of few
-    /// transfers too little would come. Nor has who fell behind, for the same reason: a host that came last to a great
-    /// crowd has the eight neighbours that it was named, and nobody is named it.
+    /// Losing neighbours does not lower the limit. The remaining ones divide their bandwidth among as many transfers as
+    /// before, so fewer transfers would mean less throughput. For the same reason, a node that is behind has no limit:
+    /// the last host to join a large swarm has only its eight initial neighbours.
     ///
-    /// A small crowd that waits for the source needs few: a block that shares links with a dozen is late at every hop.
+    /// A small swarm that waits for the source uses few transfers, because a block that shares a link with a dozen
+    /// others is delayed at every hop.
     ///
-    /// A weak host makes few: of a dozen blocks that come together none would be there for seconds, and what it alone has
-    /// would reach nobody.
+    /// A host with a weak link also uses few. A dozen parallel blocks would each take seconds, and the blocks that only
+    /// this host has would not spread.
     pub(super) fn max_transfers(&self, wants: bool, caught_up: bool) -> usize {
         if wants && self.weak {
             return FEW_TRANSFERS;
@@ -92,10 +94,10 @@ impl Standing {
     }
 }
 
-/// How many blocks a partner and this node had when they got to know each other.
+/// The block counts of a partner and this node at their handshake.
 ///
-/// What each has got since tells of their links; how long each has been at it does not: whoever came first to a slow source has
-/// waited for it, and whoever resumes brings much along.
+/// Only blocks gained since then indicate link speed. Overall averages do not: an early node may have waited for a slow
+/// source, and a resuming node starts with many blocks.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Start {
     pub(super) at: Now,
@@ -104,7 +106,7 @@ pub(super) struct Start {
 }
 
 impl Start {
-    /// Whether the partner, who has so many blocks now, shows that the link of this node, which has `ours`, is weak.
+    /// Whether the current block counts show that this node's link is weak.
     pub(super) fn shows_weakness(&self, now: Now, theirs: u32, ours: u32) -> bool {
         let got = theirs.saturating_sub(self.theirs);
         let is_less = |ours: u32, theirs: u32| f64::from(ours) < WEAK * f64::from(theirs);

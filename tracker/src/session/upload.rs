@@ -1,4 +1,4 @@
-//! The giving side: offers, the blocks sent on them, and their ends.
+//! The upload side: making offers and tracking the resulting transfers.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,23 +12,23 @@ use crate::ids::{BlockIndex, TaskId};
 use crate::message::{Cancel, DeclineReason, Message, UploadOffer, Want};
 use crate::output::Output;
 
-/// A neighbour from which nothing at all came for this long while it owes an answer or takes a block is silent. A slow
-/// one that takes some of its bytes is not.
+/// A neighbour with a pending offer or upload times out after this long without activity. Acknowledging block data
+/// counts as activity.
 const SILENCE: Duration = Duration::from_millis(500);
-/// A neighbour that was not heard of for this long may be dead: others are offered to first, lest all slots wait for
-/// the dead, who are always the most behind.
+/// Neighbours that have been silent for this long get offers last. Otherwise dead peers, which are always furthest
+/// behind, would hold every slot.
 const DOUBT: Duration = Duration::from_millis(250);
-/// After "full", an offer is tried again without a word after this long.
+/// The retry delay after [`DeclineReason::Full`] if no `Room` arrives.
 const FULL_PATIENCE: Duration = Duration::from_millis(250);
-/// After "nothing", likewise.
+/// The retry delay after [`DeclineReason::Nothing`] if no `Room` arrives.
 const NOTHING_PATIENCE: Duration = Duration::from_millis(500);
-/// Suggestions in an offer.
+/// The number of blocks suggested per offer.
 const SUGGESTED: usize = 4;
 
 impl Session {
     /// Offers uploads while there are free slots and somebody to offer to.
     pub(crate) fn offer(&mut self, cx: &mut Context<'_>) {
-        // Asked with every message: most of the time there is no free slot.
+        // Fast path: this runs for every message, and usually no slot is free.
         if cx.slots.uploads.free(&self.task) == 0 || cx.view.leech() || self.have.is_empty() {
             return;
         }
@@ -57,7 +57,7 @@ impl Session {
                     suggested,
                 },
             );
-            // Each neighbour is nudged towards another block, or a crowd would fetch one block over and over.
+            // Suggest a different block to each neighbour, or they would all fetch the same one.
             self.count_sent(suggested, true);
             cx.slots.uploads.take(self.task);
             cx.send(
@@ -72,7 +72,7 @@ impl Session {
         }
     }
 
-    /// The neighbour to offer to: of those with the fewest uploads of ours, the one most behind.
+    /// Picks the neighbour for the next offer: the one furthest behind among those with the fewest uploads from us.
     fn most_behind(&self, cx: &mut Context<'_>) -> Option<PeerId> {
         let across = self.uploads_across() > 0;
         let willing: Vec<(&PeerId, &Neighbour)> = self
@@ -112,7 +112,7 @@ impl Session {
         best.map(|(_, _, _, id)| id)
     }
 
-    /// Whether we hold more that it lacks than what is on its way to it already.
+    /// Whether we hold more blocks that `peer` lacks than we are already uploading to it.
     fn has_use_for(&self, now: Now, peer: &Neighbour) -> bool {
         if peer.far {
             return self.has_use_across(now, peer);
@@ -125,7 +125,7 @@ impl Session {
             > out
     }
 
-    /// Notes how many partners there are, and the rate that a neighbour's progress is judged by: the best seen.
+    /// Updates the partner count, the download rates and the weak-link flag.
     pub(super) fn survey(&mut self, now: Now) {
         let partners = self.neighbours().count();
         self.standing.partners = self.standing.partners.max(partners);
@@ -143,12 +143,12 @@ impl Session {
             let start = peer.start.filter(|_| peer.wants && peer.is_partner());
             start.is_some_and(|start| start.shows_weakness(now, peer.have.len(), ours))
         };
-        // Who wants a part has few blocks on any link.
+        // A partial download has few blocks regardless of link speed.
         self.standing.weak =
             self.wants && self.scope.parts().is_empty() && self.peers.values().any(shows_weakness);
     }
 
-    /// Rare blocks that the neighbour lacks, those that we sent least first.
+    /// Rare blocks that the neighbour lacks, least often sent first.
     fn suggestions(&self, peer: &PeerId) -> Vec<BlockIndex> {
         let Some(known) = self.peers.get(peer) else {
             return Vec::new();
@@ -194,7 +194,8 @@ impl Session {
                 version: want.version,
                 block: want.block,
             };
-            // An offer lapses while a cable is out. Whoever were refused for that by all holders would never ask again.
+            // Offers expire during a network outage. Send `Cancel` for those, because a peer refused by all holders
+            // would never request the block again.
             let answer = if holds {
                 Message::Cancel(what)
             } else {
@@ -204,7 +205,7 @@ impl Session {
             return;
         }
         known.declined = None;
-        // Asked for again, it did not get there.
+        // A repeated request means that the earlier upload was lost.
         self.end_upload(cx, &from, want.block);
         let sending = Upload::Sending {
             block: want.block,
@@ -267,7 +268,7 @@ impl Session {
         self.offer(cx);
     }
 
-    /// The asker got the block elsewhere, or its holder had taken the offer back.
+    /// Handles a `Cancel`: the requester got the block elsewhere, or the holder's offer had expired.
     pub(crate) fn handle_cancel(&mut self, cx: &mut Context<'_>, from: PeerId, block: BlockIndex) {
         if self.end_upload(cx, &from, block) {
             cx.out.push_back(Output::StopSend {
@@ -281,7 +282,7 @@ impl Session {
         }
     }
 
-    /// A block did not get there: whether its asker still wants it, it will say.
+    /// Handles an interrupted upload. The peer requests the block again if it still needs it.
     pub(crate) fn handle_send_broken_off(
         &mut self,
         cx: &mut Context<'_>,
@@ -293,7 +294,7 @@ impl Session {
         }
     }
 
-    /// A block left this node, or cannot.
+    /// Handles an upload that completed (`done`) or whose block could not be read.
     pub(crate) fn handle_sent(
         &mut self,
         cx: &mut Context<'_>,
@@ -334,7 +335,7 @@ impl Session {
         true
     }
 
-    /// Frees what is held for a neighbour that wants nothing more.
+    /// Drops the pending offers to a neighbour that has stopped downloading.
     pub(super) fn end_uploads_to(&mut self, cx: &mut Context<'_>, peer: PeerId) {
         let Some(known) = self.peers.get_mut(&peer) else {
             return;
@@ -354,7 +355,7 @@ impl Session {
         }
     }
 
-    /// Takes slots back from neighbours from which nothing comes any more: they died without a word.
+    /// Reclaims the upload slots of neighbours that have timed out.
     pub(super) fn end_silent_uploads(&mut self, cx: &mut Context<'_>) {
         for (id, peer) in &mut self.peers {
             let oldest = peer.uploads.values().map(|upload| match upload {
@@ -373,7 +374,8 @@ impl Session {
     }
 }
 
-/// Ends all uploads to a neighbour. It is not told: if it lives it calls the blocks off itself, and so is heard again.
+/// Aborts all uploads to a neighbour without notifying it. A live neighbour cancels its requests itself, which also
+/// shows that it is alive.
 pub(super) fn take_back(
     cx: &mut Context<'_>,
     task: TaskId,

@@ -1,4 +1,4 @@
-//! What a task tells the whole cluster by gossip: that this node holds all of it.
+//! Announces complete files to the cluster by gossip.
 
 use dfnode_gossip::{EventKind, Subject};
 
@@ -10,7 +10,8 @@ use crate::ids::TaskId;
 use crate::output::Output;
 
 impl Task {
-    /// Announces that all of the file is here, if the coordinator made this node an announcer and the file is worth it.
+    /// Announces the complete file, if the coordinator made this node an announcer and the file's priority is high
+    /// enough.
     pub(super) fn announce(&mut self, cx: &mut Context<'_>) {
         if !self.announces || cx.view.leech() || !self.session.is_complete() {
             return;
@@ -44,7 +45,7 @@ impl Task {
         });
     }
 
-    /// Takes back what the cluster was told: who asks it for holders must not be sent here any more.
+    /// Withdraws the announcement, so that this node is no longer listed as a holder.
     pub(super) fn take_back(&mut self, cx: &mut Context<'_>) {
         self.announced = None;
         if cx.announced.remove(&self.id) {

@@ -1,7 +1,8 @@
-//! Finding out whose digests are false when the whole does not match what a caller named.
+//! Finds the signer of false block digests when a file does not match the caller's digest.
 //!
-//! A source must not give everybody a copy because one member lied. So a block of each signer is compared first, then
-//! all that was signed by those found false, and everything only if the whole is wrong even so.
+//! One lying member must not make every node download its own copy from the source. The comparison therefore has
+//! stages: one block per signer, then all blocks of the signers found to lie, and the whole file only if it still does
+//! not match.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
@@ -17,21 +18,21 @@ use crate::meta::{Meta, SourceFailure};
 use crate::output::{BlameReason, Origin, Output, TaskFailure};
 use crate::reads::{Purpose, Unsigned};
 
-/// Signers of whom a block is compared.
+/// Maximum number of signers sampled.
 const MAX_SAMPLES: usize = 8;
 
-/// How far the comparison of one version with its source has come.
+/// The progress of comparing a version with its source.
 ///
-/// Whatever stops it, it begins anew with the next wrong whole: only a comparison that came to its end says anything.
+/// Only a finished comparison is conclusive, so an interrupted one restarts at the next digest mismatch.
 #[derive(Debug, Default)]
 pub(super) struct Dispute {
     stage: Stage,
-    /// What is still to be read in this stage, one after the other: a source may count requests.
+    /// The runs left in this stage. They are read sequentially, because the source may limit requests.
     runs: VecDeque<Range<u32>>,
     compared: BlockSet,
-    /// Who signed a block that the source gives otherwise.
+    /// The signers of blocks that differ from the source.
     suspects: BTreeSet<PeerId>,
-    /// Whether the present stage found a block that the source gives otherwise.
+    /// Whether this stage found a block that differs from the source.
     has_found: bool,
 }
 
@@ -40,16 +41,16 @@ enum Stage {
     /// Nothing was compared.
     #[default]
     Untouched,
-    /// One block of each of some signers.
+    /// One block per sampled signer.
     Samples,
-    /// What those signed of whom a block was false.
+    /// All blocks signed by suspects.
     Suspects,
-    /// Everything.
+    /// The whole file.
     Whole,
 }
 
 impl Task {
-    /// The whole does not match the digest that a caller named: somebody lied, or the source has something else.
+    /// Handles a file digest mismatch. Either a signer lied or the source has different content.
     pub(crate) fn handle_wrong_digest(&mut self, cx: &mut Context<'_>) {
         let meta = self.session.meta.clone();
         let Some(meta) = meta.filter(|meta| self.may_read() && !meta.single) else {
@@ -94,7 +95,7 @@ impl Task {
         self.compare_next(cx);
     }
 
-    /// A comparison ended: what is to be compared next, and whether the whole is worth another look.
+    /// Starts the next comparison, advances the stage, or has the file digest checked again.
     pub(super) fn compare_next(&mut self, cx: &mut Context<'_>) {
         let Some(meta) = self.session.meta.clone() else {
             return;
@@ -118,21 +119,21 @@ impl Task {
             }
             (Stage::Samples, false) => self.compare_whole(cx, &meta),
             (Stage::Whole, false) => self.fail(cx, TaskFailure::WrongDigest),
-            // Untouched: a block was lost meanwhile, and what was compared may have changed.
+            // `Untouched` means that a block was lost in the meantime, so the compared data may have changed.
             (Stage::Suspects | Stage::Untouched, _) | (Stage::Whole, true) => {
                 self.complete_told = false;
             }
         }
     }
 
-    /// A comparison could not be read to its end.
+    /// Handles a failed comparison read.
     pub(super) fn comparison_failed(&mut self, cx: &mut Context<'_>, failure: SourceFailure) {
         let passes = matches!(
             failure,
             SourceFailure::Busy { .. } | SourceFailure::Transient { .. }
         );
         if passes && self.dispute.stage == Stage::Samples {
-            // One sample fewer.
+            // Skip this sample.
             self.compare_next(cx);
             return;
         }
@@ -145,7 +146,7 @@ impl Task {
         self.fail(cx, failure);
     }
 
-    /// Compares a block with what was signed for it; the source's word is final.
+    /// Compares a block from the source with its signed digest. The source is authoritative.
     pub(super) fn arbitrate(
         &mut self,
         cx: &mut Context<'_>,
@@ -173,7 +174,7 @@ impl Task {
                 origin,
             });
         } else {
-            // It was lost while the source was read.
+            // The block was lost during the read.
             self.session.cancel_wanted(cx, block);
             self.session.gain(cx, block);
             cx.out.push_back(Output::Keep {
@@ -186,7 +187,7 @@ impl Task {
         None
     }
 
-    /// The source gave other bytes of a block than somebody signed for: it is right, and who signed is to blame.
+    /// Keeps the source's bytes for a block whose signed digest differs, and blames the signer.
     pub(super) fn overrule(
         &mut self,
         cx: &mut Context<'_>,
@@ -221,7 +222,7 @@ impl Task {
     }
 }
 
-/// One block of each of some signers, at random; of those first with whom this node has nothing to do any more.
+/// Picks one random block from each of up to [`MAX_SAMPLES`] signers, isolated signers first.
 fn samples(cx: &mut Context<'_>, signed: BTreeMap<PeerId, BlockSet>) -> VecDeque<Range<u32>> {
     let mut ranked: Vec<(bool, u64, BlockIndex)> = signed
         .into_iter()

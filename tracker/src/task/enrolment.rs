@@ -1,4 +1,4 @@
-//! What a task says to its coordinator, and what it makes of the answers.
+//! Builds a task's registrations and handles the coordinator's responses.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use crate::output::{Output, TaskFailure};
 use crate::reads::Purpose;
 use crate::registration::Step;
 
-/// Reads of its own that a node may have under way for one task.
+/// Maximum number of concurrent local reads per task.
 const MAX_READS: usize = 8;
 
 impl Task {
@@ -34,7 +34,7 @@ impl Task {
         }
     }
 
-    /// Tells a coordinator what this node wants or holds, under this number.
+    /// Sends a `Register` with the given request id.
     pub(crate) fn register_at(&self, cx: &mut Context<'_>, coordinator: PeerId, request: u64) {
         let register = self.register_message(cx, request);
         cx.send(coordinator, Message::Register(register));
@@ -42,7 +42,7 @@ impl Task {
 
     fn register_message(&self, cx: &Context<'_>, request: u64) -> Register {
         let meta = self.session.meta.clone();
-        // A coordinator that was not told how long the source lets the version be used would take it for the usual time.
+        // `Register` cannot carry the source's lifetime, and the coordinator would assume the default.
         let validated = self.validated.filter(|_| self.fresh_for.is_none());
         let limit = self.fresh_for.unwrap_or(Duration::MAX);
         let wants = self.waits();
@@ -55,7 +55,7 @@ impl Task {
             wants,
             can_read: wants && cx.ready && self.may_read(),
             leases: self.leases(),
-            // Whose callers know that the version is current needs no further word of the source for them.
+            // Once the version is known to be current, these callers need no further validation.
             max_age_ms: self
                 .wish
                 .filter(|_| !self.current)
@@ -70,7 +70,7 @@ impl Task {
         }
     }
 
-    /// The leases that this node holds, as far as the coordinator should know them as open.
+    /// The leases that the coordinator should consider open.
     fn leases(&self) -> Vec<Lease> {
         let reads = self.reads.values();
         let open = reads
@@ -86,7 +86,7 @@ impl Task {
         registered: Registered,
     ) {
         if let Outcome::LeaseGone { lease } = registered.outcome {
-            // A coordinator of old takes back what the present one may well know of.
+            // Ignore revocations from a former coordinator, because the current one may have adopted the lease.
             if self.registration.coordinator() == Some(from) {
                 self.spreading.remove(&lease);
             }
@@ -114,7 +114,7 @@ impl Task {
             request, outcome, ..
         } = &registered;
         if !self.registration.accepts(cx.now, from, *request, outcome) {
-            // A lease from a coordinator that is not ours any more would be read by nobody: give it back at once.
+            // This node will not use a lease from a former coordinator, so return it immediately.
             if let Outcome::Welcome {
                 lease: Some(lease), ..
             } = registered.outcome
@@ -161,7 +161,7 @@ impl Task {
             Outcome::Report => {
                 self.registration.report_wanted(cx.now);
             }
-            // A verdict of an earlier round: the answer to the open question will tell.
+            // The failure is from an earlier attempt. Wait for the response to the pending request.
             Outcome::Failed { .. } if registered.request == 0 && self.registration.is_asking() => {}
             Outcome::Failed {
                 failure: SourceFailure::Transient { .. } | SourceFailure::Busy { .. },
@@ -180,14 +180,14 @@ impl Task {
         }
     }
 
-    /// The coordinator says who brings blocks into this node's zone.
+    /// Applies the coordinator's gateway assignment.
     pub(crate) fn handle_border(&mut self, cx: &mut Context<'_>, from: PeerId, border: &Border) {
         if self.registration.coordinator() == Some(from) {
             self.session.handle_border(cx, border);
         }
     }
 
-    /// Somebody answers for the coordinator: reads go on.
+    /// Resets the coordinator timeout of every read.
     fn coordinator_lives(&mut self, cx: &Context<'_>) {
         for read in self.reads.values_mut() {
             read.answered = cx.now;
@@ -204,7 +204,7 @@ impl Task {
     ) {
         let (idle, is_known) = (lease.is_none(), meta.is_some());
         if let Some(meta) = meta {
-            // To who wants it the coordinator names a version only while it holds it to be current.
+            // The coordinator sends a version to a downloading node only if it considers the version current.
             self.adopt_meta(cx, meta);
             if self.heard && self.wish.is_some() {
                 self.be_current(cx);
@@ -218,7 +218,7 @@ impl Task {
                 &lease.extent,
                 self.session.is_complete() && self.version() != self.outdated,
             ) {
-                // The table was lost but the bytes are here: ask whether they are current instead of reading anew.
+                // The coordinator lost its table, but the file is cached here. Validate it instead of reading it again.
                 let meta = self.session.meta.clone();
                 let extent = meta.map_or(Extent::Probe, |meta| Extent::Validate { meta });
                 self.begin_read(
@@ -256,7 +256,7 @@ impl Task {
         cx.send(coordinator, Message::LeaseReport(report));
     }
 
-    /// Whether this node acts as the task's coordinator for itself alone.
+    /// Whether this node acts as its own coordinator because no rank responds.
     pub(crate) const fn acts_alone(&self) -> bool {
         self.registration.acts_alone()
     }

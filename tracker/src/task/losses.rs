@@ -1,4 +1,4 @@
-//! Neighbours and blocks that went missing while the rest goes on, and blocks that lie with nobody in reach.
+//! Recovery from lost neighbours, lost blocks and unreachable holders.
 
 use std::time::Duration;
 
@@ -14,41 +14,42 @@ use crate::meta::SourceFailure;
 use crate::output::TaskFailure;
 use crate::reads::Purpose;
 
-/// How often a node looks whether neighbours or blocks went missing.
+/// How often a node checks for lost neighbours and blocks.
 const LOOK_PERIOD: Duration = Duration::from_secs(1);
-/// Of those who miss a block, one in so many says so at each look: they all miss it alike.
+/// A node reports missing blocks at one in this many checks, because all nodes miss the same blocks.
 const ONE_IN: u64 = 4;
-/// A node without a fresh block for this long, whose only known holders it has isolated, reads by itself.
+/// A node that has isolated all known holders reads without a lease after this long without a new block.
 const CORNERED_AFTER: Duration = Duration::from_secs(1);
-/// So does one that cannot reach whom its coordinator names, for this long. A coordinator finds out who is dead before.
+/// A node that cannot reach the listed holders reads without a lease after this long. The coordinator detects dead
+/// peers sooner.
 const CUT_OFF_AFTER: Duration = Duration::from_secs(5);
-/// And where these stand in other zones: a coordinator finds other gateways before.
+/// The same delay for holders in other zones. The coordinator replaces gateways sooner.
 const CUT_OFF_FAR_AFTER: Duration = Duration::from_secs(15);
-/// A source that asks for more patience is asked again all the same.
+/// The upper limit on the source's `Retry-After`.
 const MAX_PAUSE: Duration = Duration::from_mins(1);
-/// And up to so much longer: of several that are cut off together the first reads for all.
+/// Maximum jitter added to the cut-off delays, so that one of several cut-off nodes reads for all of them.
 const CUT_OFF_SPREAD_MS: u64 = 3000;
-/// Without being helped meanwhile, each read of a cornered node takes twice as many pieces as the one before, so that it
-/// is soon as fast as without peers; at most so many.
+/// Maximum number of pieces per unleased read. The size doubles with each consecutive read, to approach the speed of a
+/// direct download.
 const MAX_PIECES_ALONE: u32 = 64;
 
-/// What was missing at the last look.
+/// The state of loss detection and unleased reads.
 #[derive(Debug, Default)]
 pub(super) struct Losses {
     looked: Option<Now>,
     holes: BlockSet,
     /// Whether the coordinator is to be told that blocks are missing.
     pub(super) tell: bool,
-    /// Until when it is waited for others although nobody in reach holds anything that is missing here.
+    /// When to start reading without a lease. Set while no reachable peer has a missing block.
     cut_off: Option<Now>,
     /// When the source may be asked again without a lease.
     not_before: Option<Now>,
-    /// How many pieces were read without a lease at the last time.
+    /// The number of pieces in the last unleased read.
     alone: u32,
 }
 
 impl Task {
-    /// Asks the coordinator for neighbours in place of those that went, and tells it of blocks that seem lost.
+    /// Asks the coordinator to replace lost neighbours, and reports blocks that seem lost.
     pub(super) fn look_for_losses(&mut self, cx: &mut Context<'_>) {
         let recent = self
             .losses
@@ -68,18 +69,18 @@ impl Task {
         }
     }
 
-    /// A peer gives blocks, or the coordinator a lease: whether nobody else helps is to be seen anew.
+    /// Resets the cut-off timer and the unleased read size, for example after receiving a block or a lease.
     pub(super) const fn wait_for_help(&mut self) {
         self.losses.cut_off = None;
         self.losses.alone = 0;
     }
 
-    /// A cornered node read what it wanted to.
+    /// Clears the backoff after a successful unleased read.
     pub(super) const fn was_left_alone(&mut self) {
         self.losses.not_before = None;
     }
 
-    /// The source did not give what a cornered node asked it for.
+    /// Backs off after a failed unleased read.
     pub(super) fn leave_alone(&mut self, cx: &mut Context<'_>, failure: &SourceFailure) {
         let pause = if let SourceFailure::Busy { retry_after_ms, .. } = failure {
             Duration::from_millis(*retry_after_ms)
@@ -93,10 +94,11 @@ impl Task {
         }
     }
 
-    /// Reads without a lease when nobody whom the coordinator names deals with this node.
+    /// Reads without a lease if all holders listed by the coordinator are isolated or unreachable.
     ///
-    /// The coordinator goes by what they say and leases nothing. Without this, a liar that holds everything could hold up
-    /// whoever caught it, and whoever is shut out by all holders, or cannot get through to them, would wait for ever.
+    /// The coordinator trusts the holders' reports and grants no lease. Without this fallback, a lying sole holder
+    /// could block the nodes that caught it, and a node that all holders isolate, or that cannot reach them, would wait
+    /// forever.
     pub(super) fn read_without_lease(&mut self, cx: &mut Context<'_>, peers: &[PeerRef]) {
         let is_idle = cx.now.saturating_since(self.session.last_gain) >= CORNERED_AFTER
             && self.losses.not_before.is_none_or(|at| cx.now >= at)
@@ -140,12 +142,13 @@ impl Task {
         self.begin_read(cx, &lease, Purpose::Cornered);
     }
 
-    /// Notes whether nobody in reach holds anything that is missing here, although the coordinator knows holders.
+    /// Starts or clears the cut-off timer. It runs while the coordinator knows holders but no reachable peer has a
+    /// missing block.
     fn watch_reach(&mut self, cx: &mut Context<'_>, peers: &[PeerRef], needless: &BlockSet) {
         let session = &self.session;
         let out_of_reach =
             |named: &PeerRef| cx.is_isolated(&named.peer) || session.misses(&named.peer);
-        // While somebody reads or will, what is missing may yet come from there.
+        // While a read is running or pending, it may still deliver the missing blocks.
         let is_cut_off = session.readers == 0
             && peers.iter().any(&out_of_reach)
             && peers

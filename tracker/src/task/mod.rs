@@ -27,30 +27,30 @@ use crate::registration::{Registration, Step};
 use crate::scope::Part;
 use crate::session::{Arrival, Session};
 
-/// What the local callers of a task want, together.
+/// The combined requirements of a task's local callers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Wish {
     /// Whether this node may read the source for it.
     pub can_read: bool,
-    /// Whether the callers' requests carry credentials: then the source must have said yes to them.
+    /// Whether the callers' requests carry credentials. If so, the source must authorize them.
     pub credentialed: bool,
-    /// Where the callers name content by its digest: the version that their own authority gives.
+    /// For content requested by digest, the version that the callers' own authority serves.
     ///
-    /// Such content never changes, and who may have it is decided caller by caller, not here. Blocks of another
-    /// authority's version are taken, but never read in these callers' name: what their authority gives may be
-    /// something else.
+    /// Such content is immutable, and access is checked per caller outside the tracker. Blocks of another authority's
+    /// version are accepted from peers but never read on behalf of these callers, because their authority may serve
+    /// different bytes.
     pub named: Option<VersionId>,
-    /// The version that the newest caller has just heard the source name itself: it need not be asked of it again.
+    /// The version that the source has just reported to the newest caller. It needs no validation.
     pub seen: Option<VersionId>,
     /// How old the last validation of a cached version may be.
     pub max_age: Duration,
-    /// The part that is wanted; `None` for the whole. Of several callers' parts no other block is fetched.
+    /// The wanted part, or `None` for the whole file. Only blocks that overlap some caller's part are fetched.
     pub part: Option<Part>,
 }
 
 #[expect(
     clippy::struct_excessive_bools,
-    reason = "each is a fact of its own, told at another time"
+    reason = "the flags are independent, not states of one machine"
 )]
 #[derive(Debug)]
 pub(crate) struct Task {
@@ -59,30 +59,32 @@ pub(crate) struct Task {
     registration: Registration,
     wish: Option<Wish>,
     reads: BTreeMap<u64, Read>,
-    /// Reads that are over and have not spread, by lease.
+    /// Finished reads whose blocks have not spread yet, by lease id.
     spreading: BTreeMap<u64, Spreading>,
-    /// Digests of reads that are over.
+    /// Unsigned digests of finished reads.
     to_sign: Vec<Unsigned>,
     /// The version that the source itself gave to this node's callers.
     proven: Option<VersionId>,
     /// When the source last confirmed the version to this node itself.
     validated: Option<Now>,
-    /// How long it lets the version be used from then on, if it said so.
+    /// The freshness lifetime from `validated`, if the source specified one.
     fresh_for: Option<Duration>,
-    /// Whether the source refuses the present callers, who had the version from it before.
+    /// Whether the source now refuses callers that it authorized for this version earlier.
     is_refused: bool,
-    /// Whether the coordinator has answered since the newest caller came: what it says before is no answer to that one.
+    /// Whether the coordinator has responded to a request since the newest caller arrived. Earlier messages do not
+    /// prove freshness for that caller.
     heard: bool,
-    /// Whether it named a version unasked before: it is asked whether that is current as soon as something of it is here.
+    /// Whether the version came in an unsolicited update. If so, the next block triggers a registration to confirm that
+    /// it is current.
     asks_anew: bool,
-    /// Whether the version is known to be what the source has now, as the newest caller understands "now".
+    /// Whether the version is known to be fresh enough for the newest caller.
     current: bool,
     /// The version that the source is known not to have any more.
     outdated: Option<VersionId>,
     restarts: u32,
     /// Whether the coordinator wants this node to announce the task.
     announces: bool,
-    /// The version of which the cluster was told by gossip that all of it is here.
+    /// The version announced as complete by gossip.
     announced: Option<VersionId>,
     told_length: Option<VersionId>,
     pub(crate) complete_told: bool,
@@ -124,13 +126,13 @@ impl Task {
         self.wish.is_some()
     }
 
-    /// Whether nobody here wants the task and nothing of it is here.
+    /// Whether the task has no callers and no blocks.
     pub(crate) fn is_idle(&self) -> bool {
         self.wish.is_none() && self.session.have.is_empty()
     }
 
-    /// Whether all of the file is here, nobody here waits for it, and no coordinator believes otherwise. Such a file is listed in
-    /// inventories, and has no deadlines.
+    /// Whether the file is complete, has no callers, and no coordinator considers this node to be waiting. Such a task
+    /// is listed in inventories and has no timers.
     pub(crate) fn is_at_rest(&self) -> bool {
         self.wish.is_none()
             && !self.session.have.is_empty()
@@ -141,12 +143,12 @@ impl Task {
             && self.registration.knows_rest()
     }
 
-    /// Whether the members matter to it: it is not at rest, or exchanges blocks.
+    /// Whether membership changes affect the task: it is not at rest, or has neighbours.
     pub(crate) fn is_active(&self) -> bool {
         !self.is_at_rest() || self.session.neighbour_count() > 0
     }
 
-    /// Gives back what the maps of a task at rest took: an emptied one keeps the room of eleven entries.
+    /// Frees the empty maps of a task without callers. An emptied `BTreeMap` keeps a node of eleven entries.
     pub(crate) fn give_back(&mut self) {
         if self.wish.is_none() {
             give_back(&mut self.reads);
@@ -155,7 +157,7 @@ impl Task {
         }
     }
 
-    /// Whether this node still waits for blocks, or for the word that those it has are current.
+    /// Whether this node is waiting for blocks or for a validation.
     fn waits(&self) -> bool {
         self.wish.is_some() && !self.complete_told && !(self.current && self.session.has_its_part())
     }
@@ -171,7 +173,7 @@ impl Task {
         });
     }
 
-    /// Says so if this node does without coordinators by now, or no more.
+    /// Emits `Alone` or `NotAlone` if that state has changed.
     pub(crate) fn tell_alone(&mut self, cx: &mut Context<'_>) {
         let alone = self.acts_alone();
         if std::mem::replace(&mut self.told_alone, alone) != alone {
@@ -225,7 +227,7 @@ impl Task {
         }
         if self.session.is_complete() && self.session.meta.as_ref().is_some_and(|meta| meta.single)
         {
-            // What has no validator is not kept for later callers.
+            // A version without a validator is not reused for later callers.
             self.session.restart(cx);
             self.dispute = Dispute::default();
             self.tell(cx, TaskEvent::Restarted);
@@ -235,7 +237,7 @@ impl Task {
         self.ask_if_due(cx, 0);
     }
 
-    /// The last local caller left.
+    /// Stops the download after the last local caller left.
     pub(crate) fn service_down(&mut self, cx: &mut Context<'_>) {
         self.wish = None;
         self.session.unwant(cx);
@@ -267,8 +269,8 @@ impl Task {
         }
     }
 
-    /// A block that was here is damaged: whoever waits for the task waits for it again, and the coordinator, which goes by
-    /// what it was told, is told otherwise; so are neighbours, who would never offer what they believe to be here.
+    /// Handles a damaged block by resuming the download for any callers. Also updates the coordinator and the
+    /// neighbours, which would never offer a block that they believe this node has.
     pub(crate) fn lose_block(&mut self, cx: &mut Context<'_>, block: BlockIndex) {
         self.complete_told = false;
         self.dispute = Dispute::default();
@@ -281,10 +283,10 @@ impl Task {
         self.registration.hurry(cx.now);
     }
 
-    /// Tells callers that every block is here, once.
+    /// Emits `Complete` once, when every block is held.
     ///
-    /// A cached version counts only once the coordinator or the source showed that it is current: a late signature, or
-    /// the coordinator's answer to an older question, must not end the wait of a caller who asked just now.
+    /// The coordinator or the source must first confirm that a cached version is current. A late signature or a
+    /// response to an older request must not complete a new caller's request.
     fn finish(&mut self, cx: &mut Context<'_>) {
         if !self.session.is_complete()
             || !self.current
@@ -367,7 +369,7 @@ impl Task {
         self.session.have.is_empty() && !self.session.is_complete()
     }
 
-    /// The node holds nothing of the task any more.
+    /// Leaves the swarm because this node no longer holds the task.
     pub(crate) fn leave(&mut self, cx: &mut Context<'_>) {
         self.service_down(cx);
         if !self.session.have.is_empty() {
@@ -381,7 +383,7 @@ impl Task {
             }
         }
         self.take_back(cx);
-        // Who is silent hears it too: it would take the next caller's hello for one that it has answered.
+        // Include silent neighbours, or they would treat the next `Hello` as already answered.
         for peer in self.session.greeted() {
             cx.send(peer, Message::Bye(self.id));
         }
@@ -389,8 +391,8 @@ impl Task {
         cx.slots.forget(&self.id);
     }
 
-    /// A peer is isolated. What it signed holds on, unless it signed what is false: who alters what it relays
-    /// need not have lied about what it read, and reading all of that again would cost the source.
+    /// Removes an isolated peer. Its digests stay valid unless it signed a false one: a peer that corrupts relayed
+    /// blocks may still have signed correctly, and rereading its blocks would load the source.
     pub(crate) fn isolate(&mut self, cx: &mut Context<'_>, peer: &PeerId, reason: BlameReason) {
         if reason == BlameReason::FalseDigest {
             let have = &self.session.have;
@@ -401,7 +403,7 @@ impl Task {
         self.session.lose(cx, peer);
     }
 
-    /// Whether its coordinator is to be spoken to about this task alone.
+    /// Whether the task needs its own registration, as opposed to an inventory entry.
     fn registers(&self) -> bool {
         (self.wish.is_some() || !self.session.have.is_empty()) && !self.is_at_rest()
     }
@@ -409,7 +411,7 @@ impl Task {
     pub(crate) fn poll_timeout(&self) -> Option<Now> {
         let registration = self.registers().then(|| self.registration.poll_timeout());
         let reads = self.reads.values().map(Read::poll_timeout).min();
-        // What waits to be signed waits for nothing else.
+        // Leftover digests are signed immediately.
         let to_sign = (!self.to_sign.is_empty()).then(|| Now::from_micros(0));
         let spreading = self.spreading_timeout();
         [
@@ -424,7 +426,7 @@ impl Task {
         .min()
     }
 
-    /// Deadlines. Returns digests to be signed, and whether this node shall act as a coordinator for itself.
+    /// Handles expired timers. Returns the digests to sign, and whether this node should become its own coordinator.
     pub(crate) fn handle_timeout(
         &mut self,
         cx: &mut Context<'_>,
@@ -443,7 +445,7 @@ impl Task {
     }
 }
 
-/// Gives back the memory of a map that has become empty.
+/// Frees the memory of `map` if it is empty.
 pub(crate) fn give_back<K, V>(map: &mut BTreeMap<K, V>) {
     if map.is_empty() {
         *map = BTreeMap::new();

@@ -1,4 +1,4 @@
-//! This node's own reads of the source for a task: what they bring, and how they end.
+//! A task's local source reads: starting them, and handling their blocks and results.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use crate::meta::{Freshness, Meta, SourceFailure, SourceHead};
 use crate::output::{Origin, Output, ReadPlan, TaskFailure};
 use crate::reads::{COORDINATOR_PATIENCE, Purpose, REPORT_PERIOD, Read, Unsigned};
 
-/// How long a coordinator may take to answer the last report of a read, before it is asked whether it lives.
+/// How long to wait for the response to a read's final report before registering again.
 const ANSWER_PATIENCE: Duration = Duration::from_millis(300);
 
 impl Task {
@@ -47,9 +47,9 @@ impl Task {
         self.sync_reading();
     }
 
-    /// Shortens a lease by the blocks at its begin that are here already, or with neighbours that live.
+    /// Skips the leading blocks of a lease that this node or a live neighbour already has.
     ///
-    /// A coordinator leases again what a reader did not report; that one may have read and spread more before it died.
+    /// The coordinator leases again all blocks that a dead reader did not report, although some may have spread.
     fn without_what_is_near(&self, cx: &Context<'_>, lease: &Lease) -> Lease {
         let mut lease = lease.clone();
         if let Extent::Blocks { meta, run } = &mut lease.extent
@@ -64,7 +64,8 @@ impl Task {
         lease
     }
 
-    /// Blocks that own reads bring soon are not asked of peers. Further down a long read somebody else may have read.
+    /// Recomputes the blocks expected from local reads. Only the next piece of each read is excluded from peer
+    /// requests, because another host may have read further ahead.
     pub(super) fn sync_reading(&mut self) {
         let mut reading = BlockSet::new();
         let mut awaited = BlockSet::new();
@@ -106,7 +107,7 @@ impl Task {
             let is_late = self.wish.is_some_and(|wish| wish.named.is_some())
                 && self.version().is_some_and(|known| known != meta.version);
             if is_late {
-                // Another authority's reader was first: the content is the same, so nothing is outdated.
+                // Another authority's reader was first. The content is the same, so its version remains valid.
                 self.end_read(cx, lease, Some(LeaseEnd::Returned));
                 return None;
             }
@@ -126,7 +127,7 @@ impl Task {
             self.confirm(cx, lease, head.freshness);
             self.report(cx, lease, None);
             if self.is_needless(lease) {
-                // The probe told what the part's readers need to know; its bytes are in nobody's part.
+                // The probe has delivered the metadata, and no caller wants its blocks.
                 self.end_read(cx, lease, Some(LeaseEnd::Returned));
                 self.registration.hurry(cx.now);
                 return None;
@@ -144,7 +145,7 @@ impl Task {
         })
     }
 
-    /// The source named the version of a read, and said how long it may be used.
+    /// Records that the source confirmed a read's version, with the given freshness.
     pub(crate) fn confirm(&mut self, cx: &mut Context<'_>, lease: u64, freshness: Freshness) {
         let Some(read) = self.reads.get_mut(&lease) else {
             return;
@@ -160,7 +161,7 @@ impl Task {
         }
     }
 
-    /// Tells the coordinator what a lease report has no field for.
+    /// Sends a [`ReadDetail`] to the coordinator.
     fn tell_detail(&self, cx: &mut Context<'_>, lease: u64, fresh_for: Option<Duration>) {
         let read = self.reads.get(&lease);
         let read = read.filter(|read| read.purpose == Purpose::Leased);
@@ -175,7 +176,7 @@ impl Task {
         }
     }
 
-    /// Whether a read brings nothing but blocks that no caller wants.
+    /// Whether a read covers only unwanted blocks and can be abandoned.
     fn is_needless(&self, lease: u64) -> bool {
         let read = self.reads.get(&lease);
         read.is_some_and(|read| {
@@ -267,7 +268,7 @@ impl Task {
                 lease,
             });
             self.end_read(cx, lease, Some(LeaseEnd::Returned));
-            // The coordinator takes whoever returns a lease for one who cannot read, until it registers again.
+            // After a returned lease, the coordinator may grant no other until this node registers again.
             self.registration.hurry(cx.now);
         } else if read.is_some_and(|read| read.may_report(cx.now)) {
             self.report(cx, lease, None);
@@ -275,9 +276,9 @@ impl Task {
         unsigned
     }
 
-    /// Whether a read has come to blocks that neighbours have: somebody else read on from there.
+    /// Whether a read has reached blocks that neighbours already have from another reader.
     ///
-    /// A few such blocks are read again, for that costs less than another request for what follows them.
+    /// A short run of such blocks is read again, because that is cheaper than a new request for the rest.
     fn meets_another(&self, now: Now, read: &Read) -> bool {
         let rest = read.run.end.saturating_sub(read.done_to);
         let meta = read.meta.as_ref();
@@ -295,8 +296,8 @@ impl Task {
         near.first_absent(read.done_to).0 >= read.done_to + enough
     }
 
-    /// Whether two reads of this version cannot give two contents. If they can, the digest that was signed first holds,
-    /// until the whole proves it false.
+    /// Whether all reads of this version must return the same bytes. If not, the first signed digest wins until the
+    /// file digest disproves it.
     fn source_is_sure(&self) -> bool {
         let meta = self.session.meta.as_ref();
         meta.is_some_and(|meta| {
@@ -304,7 +305,7 @@ impl Task {
         })
     }
 
-    /// A signature for this node's digests came: neighbours may now be told of the blocks.
+    /// Stores a batch that this node has just signed and advertises its blocks.
     pub(crate) fn handle_batch(&mut self, cx: &mut Context<'_>, batch: SignedBatch) {
         if self.session.meta.as_ref().map(|meta| meta.version) != Some(batch.version) {
             return;
@@ -323,7 +324,7 @@ impl Task {
         self.finish_if_done(cx);
     }
 
-    /// A read ended. What waits to be signed is returned with it.
+    /// Handles the end of a read. Returns its unsigned digests.
     pub(crate) fn handle_source_end(
         &mut self,
         cx: &mut Context<'_>,
@@ -341,7 +342,7 @@ impl Task {
         let ends_early = |bytes| version == self.version() && self.session.goes_beyond(bytes);
         match end {
             Ok(Some(bytes)) if ends_early(bytes) => {
-                // An answer of unknown length that breaks off need not look like one.
+                // A truncated response of unknown length can look complete.
                 let failure = SourceFailure::Transient {
                     what: "the source's answer ended before what was read of it elsewhere"
                         .to_owned(),
@@ -356,7 +357,7 @@ impl Task {
             }
             Ok(length) => {
                 if let Some(meta) = meta.filter(|_| version != self.version()) {
-                    // The source has the version that the cluster holds, and not the one that lies here.
+                    // The source confirmed the cluster's version, which differs from the local one.
                     let confirmed = (self.validated, self.fresh_for);
                     self.adopt_meta(cx, meta);
                     (self.validated, self.fresh_for) = confirmed;
@@ -398,7 +399,7 @@ impl Task {
         self.finish_if_done(cx);
     }
 
-    /// `is_question` if the source was only asked whether these callers may have the version.
+    /// Handles a failed read. `is_question` is set if the read was only a conditional request.
     fn read_failed(
         &mut self,
         cx: &mut Context<'_>,
@@ -416,19 +417,19 @@ impl Task {
         let was_let_in = self.proven.is_some() && self.proven == self.version()
             || self.wish.is_some_and(|wish| wish.named.is_some());
         let fatal = match &failure {
-            // Whoever had the version from the source has it still: its credentials are too old. Peers go on, and the coordinator
-            // says so if nobody can.
+            // The callers were authorized for this version, so their credentials have merely expired. Continue with
+            // peers; the coordinator reports a failure if no node can read.
             SourceFailure::Refused { .. } if was_let_in && !is_question => {
                 self.is_refused = true;
-                // The coordinator has to hear that this node cannot read before the next caller says that it can.
+                // The coordinator must see `can_read` cleared before the next caller sets it again.
                 self.registration.hurry(cx.now);
                 self.ask_if_due(cx, 0);
                 false
             }
-            // The caller itself is refused, whatever others may read.
+            // The caller is not authorized, even if other nodes are.
             SourceFailure::Refused { .. } => true,
             SourceFailure::Changed => false,
-            // Nobody whom this node deals with has it either.
+            // Without a lease, no other node will retry the read.
             SourceFailure::NotFound | SourceFailure::Final { .. } => purpose != Purpose::Leased,
             SourceFailure::Busy { .. } | SourceFailure::Transient { .. } => {
                 !matches!(purpose, Purpose::Leased | Purpose::Cornered)
@@ -449,7 +450,7 @@ impl Task {
         self.session.make_room(cx);
     }
 
-    /// Forgets a read, but not what it brought: a block that is held and never signed could be given to nobody.
+    /// Removes a read but keeps its unsigned digests, because an unsigned block cannot be shared.
     pub(super) fn forget_read(&mut self, lease: u64) {
         let unsigned = self
             .reads
@@ -467,7 +468,7 @@ impl Task {
         let read_to = match &end {
             None => self.spread_to(read),
             Some(LeaseEnd::Done) => self.begin_spreading(cx.now, lease),
-            // What it holds it still gives.
+            // This node still serves the blocks that it has read.
             Some(LeaseEnd::Failed(_) | LeaseEnd::Returned) => read.done_to,
         };
         let Some(read) = self.reads.get_mut(&lease) else {

@@ -1,7 +1,8 @@
-//! What was read of the source and has not left this node yet.
+//! Tracks blocks that were read from the source but have not reached a neighbour yet.
 //!
-//! Reports pass blocks on the way, so a reader that died may have reported blocks that died with it. The coordinator would
-//! learn that only once neighbours miss them, seconds later; so it keeps the lease until the blocks have left.
+//! Reports travel faster than blocks, so a reader can die as the only holder of blocks that it has reported. The
+//! coordinator would notice only seconds later, when neighbours miss them. It therefore keeps the lease open until the
+//! blocks have spread.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -14,13 +15,13 @@ use crate::ids::VersionId;
 use crate::message::{Extent, Lease, LeaseEnd, LeaseReport, Message};
 use crate::reads::{REPORT_PERIOD, Read};
 
-/// Blocks that nobody took in this time are wanted by nobody here: the coordinator need not wait for them.
+/// Blocks that no neighbour fetches within this time are assumed to be unwanted and are reported as spread.
 const SPREAD_PATIENCE: Duration = Duration::from_secs(2);
 
-/// Reads that are over and not spread of which the coordinator is told.
+/// Maximum number of finished reads that are tracked until they spread.
 const MAX_SPREADING: usize = 4;
 
-/// A read that is over, and the blocks of its end that no neighbour has.
+/// A finished read and its trailing blocks that have not spread.
 #[derive(Debug)]
 pub(super) struct Spreading {
     version: VersionId,
@@ -31,7 +32,7 @@ pub(super) struct Spreading {
 }
 
 impl Task {
-    /// Up to where the blocks of a read have left this node, or need not.
+    /// The block up to which a read has spread. If it cannot be resumed, all blocks read count as spread.
     pub(super) fn spread_to(&self, read: &Read) -> u32 {
         let can_be_gone_on_with = read
             .meta
@@ -44,7 +45,7 @@ impl Task {
         }
     }
 
-    /// Notes what of a read that ends is not spread. Returns up to where it is.
+    /// Starts tracking the unspread blocks of a finished read. Returns the block up to which it has spread.
     pub(super) fn begin_spreading(&mut self, now: Now, lease: u64) -> u32 {
         let Some(read) = self.reads.get(&lease) else {
             return 0;
@@ -69,7 +70,7 @@ impl Task {
         spread_to
     }
 
-    /// Tells the coordinator how far the blocks of reads that are over have spread.
+    /// Reports to the coordinator how far finished reads have spread.
     pub(super) fn tick_spreading(&mut self, cx: &mut Context<'_>) {
         if self.spreading.values().all(|one| cx.now < one.report_at) {
             return;

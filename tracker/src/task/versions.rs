@@ -1,4 +1,4 @@
-//! Which version of its content a task is about, and whether its callers may have it.
+//! Tracks a task's version and whether its callers are authorized for it.
 
 use super::Task;
 use super::arbitration::Dispute;
@@ -10,7 +10,7 @@ use crate::meta::Meta;
 use crate::output::{Output, TaskEvent, TaskFailure};
 use crate::reads::Purpose;
 
-/// Times that a source may change under one download.
+/// Maximum number of version changes during one download.
 pub(super) const MAX_RESTARTS: u32 = 3;
 
 impl Task {
@@ -39,15 +39,15 @@ impl Task {
             || (meta.public && !wish.credentialed)
     }
 
-    /// The coordinator or the source itself shows that the version is what the source has: tells callers once that what is here
-    /// may be shown to the newest of them.
+    /// Marks the version as confirmed by the coordinator or the source, and emits `Current` once.
     pub(super) fn be_current(&mut self, cx: &mut Context<'_>) {
         if !std::mem::replace(&mut self.current, true) && self.wish.is_some() {
             self.tell(cx, TaskEvent::Current);
         }
     }
 
-    /// Asks the source itself whether these callers may have the version, if nothing else shows it.
+    /// Asks the source to authorize the callers for this version, unless they are authorized or a running read will
+    /// decide it.
     fn seek_clearance(&mut self, cx: &mut Context<'_>) {
         let Some(meta) = self.session.meta.clone() else {
             return;
@@ -121,7 +121,7 @@ impl Task {
         self.seek_clearance(cx);
     }
 
-    /// What the store had of the task when the node started.
+    /// Restores a task from the store at startup.
     pub(crate) fn restore(
         &mut self,
         cx: &mut Context<'_>,
@@ -151,7 +151,7 @@ impl Task {
         }
     }
 
-    /// A neighbour may have told how long the stream was.
+    /// Propagates a stream length that a neighbour may have reported.
     pub(crate) fn length_may_be_known(&mut self, cx: &mut Context<'_>) {
         let Some(meta) = self.session.meta.clone() else {
             return;

@@ -1,4 +1,4 @@
-//! The bytes on the wire: pinned kind by kind, round trips, and what bytes of strangers cannot do.
+//! Tests of the wire format: golden bytes, round trips and malformed input.
 
 mod golden;
 mod samples;
@@ -11,10 +11,10 @@ use super::*;
 use crate::blocks::BlockSet;
 use crate::ids::BlockIndex;
 
-/// Inputs that a run of the decoder's test makes up, unless `DFNODE_WIRE_INPUTS` says how many.
+/// The number of random inputs for the decoder, unless `DFNODE_WIRE_INPUTS` is set.
 const INPUTS: u64 = 1_000_000;
 
-/// Decodes what `draw` made of a message: some bytes changed, some cut off, some added.
+/// Randomly mutates, truncates or extends a message and decodes it.
 fn decode_damaged(draw: &mut Draw, bytes: &mut Vec<u8>) {
     for _ in 0..draw.below(4) {
         let at = draw.below(bytes.len());
@@ -25,7 +25,7 @@ fn decode_damaged(draw: &mut Draw, bytes: &mut Vec<u8>) {
         1 => bytes.extend((0..draw.below(16)).map(|_| draw.byte())),
         _ => {}
     }
-    // A header that fits lets the body be reached.
+    // Usually repair the header, so that the decoder reaches the body.
     if bytes.len() >= HEADER_BYTES && draw.below(8) > 0 {
         let length = u32::try_from(bytes.len() - HEADER_BYTES).expect("a short message");
         bytes[0] = PROTOCOL_VERSION;

@@ -1,4 +1,4 @@
-//! Content that the source gives to some callers only.
+//! Content that requires authorization by the source.
 
 use std::time::Duration;
 

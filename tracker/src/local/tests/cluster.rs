@@ -1,4 +1,4 @@
-//! The hand that drives: messages arrive at once, time passes when a test says so.
+//! A test cluster with instant message delivery and a manual clock.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -22,16 +22,16 @@ const STEP: Duration = Duration::from_millis(5);
 pub(super) struct Cluster {
     pub(super) nodes: Vec<LocalTracker>,
     pub(super) now: Now,
-    /// What was said, by whom to whom, and when.
+    /// Every message sent, with its time, sender and receiver.
     pub(super) said: Vec<(Now, usize, usize, Message)>,
     pub(super) dead: BTreeSet<usize>,
-    /// Nodes that skip what an older release does not understand.
+    /// Nodes that emulate an older release by ignoring inventories.
     pub(super) older: BTreeSet<usize>,
-    /// What each node wanted done beside sending.
+    /// The outputs that the cluster does not perform itself.
     pub(super) done: Vec<(Now, usize, Output)>,
-    /// What the source says that the file has.
+    /// The file length that the source reports.
     pub(super) file_bytes: u64,
-    /// How long it lets the file be used.
+    /// The freshness that the source reports.
     pub(super) freshness: Freshness,
     keys: Vec<SigningKey>,
     members: Vec<Member>,
@@ -42,7 +42,7 @@ pub(super) fn task() -> TaskId {
     TaskId::from_bytes(*blake3::hash(b"a task").as_bytes())
 }
 
-/// What a block of the source hashes to.
+/// The digest of a block at the source.
 pub(super) fn bytes(block: u32) -> BlockDigest {
     BlockDigest::of(&block.to_le_bytes())
 }
@@ -57,7 +57,7 @@ impl Cluster {
         cluster
     }
 
-    /// Nodes that know each other's names and nothing else.
+    /// Nodes that know each other but are not ready.
     pub(super) fn unready(nodes: u8) -> Self {
         Self::strangers(&vec![""; usize::from(nodes)])
     }
@@ -146,17 +146,17 @@ impl Cluster {
         order
     }
 
-    /// All others hear that a node is gone.
+    /// Tells the other nodes that a node is down.
     pub(super) fn down(&mut self, gone: usize) {
         self.change(gone, &MemberChange::Down(self.members[gone].peer));
     }
 
-    /// All others hear that a node is there.
+    /// Tells the other nodes that a node is up.
     pub(super) fn up(&mut self, come: usize) {
         self.change(come, &MemberChange::Up(self.members[come].clone()));
     }
 
-    /// A node is started again and knows nothing of before. All others hear of it.
+    /// Restarts a node with empty state and notifies the others.
     pub(super) fn begin_anew(&mut self, node: usize) {
         let member = &mut self.members[node];
         member.generation += 1;
@@ -183,7 +183,7 @@ impl Cluster {
         self.want_named(node, None);
     }
 
-    /// A node's caller wants content that its own authority gives as `named`.
+    /// Registers a caller whose authority serves the version `named`.
     pub(super) fn want_named(&mut self, node: usize, named: Option<VersionId>) {
         let wish = Wish {
             can_read: true,
@@ -197,7 +197,7 @@ impl Cluster {
         self.settle();
     }
 
-    /// Whether a node has nothing to do with another.
+    /// Whether `node` has isolated `other`.
     fn shuts_out(&self, node: usize, other: usize) -> bool {
         let isolated = self.nodes[node].isolated();
         isolated.contains_key(&self.members[other].peer)
@@ -240,7 +240,7 @@ impl Cluster {
         }
     }
 
-    /// Delivers what is on its way, and what that sets off.
+    /// Delivers messages until none is left.
     pub(super) fn settle(&mut self) {
         for node in 0..self.nodes.len() {
             self.drain(node);
@@ -274,7 +274,7 @@ impl Cluster {
         }
     }
 
-    /// Leases that nodes were told to read under: when, who, which.
+    /// Every source read that was started, with its time, node and lease.
     pub(super) fn reads(&self) -> Vec<(Now, usize, Lease)> {
         self.done
             .iter()
@@ -302,17 +302,17 @@ impl Cluster {
         read.map(|(.., lease)| lease.id).expect("a read under way")
     }
 
-    /// The source answers the newest read of a node.
+    /// Delivers a public response head to the node's latest read.
     pub(super) fn head(&mut self, node: usize) {
         self.head_of(node, None);
     }
 
-    /// The source answers the newest read of a node, and would not answer everybody.
+    /// Delivers a private response head to the node's latest read.
     pub(super) fn private_head(&mut self, node: usize) {
         self.answer(node, None, false);
     }
 
-    /// An authority answers the newest read of a node, for content of this name.
+    /// Delivers a response head with the given digest and authority to the node's latest read.
     pub(super) fn head_of(&mut self, node: usize, name: Option<(Digest, &str)>) {
         self.answer(node, name, true);
     }
@@ -331,7 +331,7 @@ impl Cluster {
         self.settle();
     }
 
-    /// The source says that a node's version is current.
+    /// Confirms the node's version as current and ends its latest read.
     pub(super) fn confirm(&mut self, node: usize) {
         let lease = self.newest_read(node);
         self.nodes[node].handle_source_unchanged(self.now, &task(), lease, self.freshness);
@@ -352,14 +352,14 @@ impl Cluster {
         })
     }
 
-    /// The newest read of a node brings a block.
+    /// Delivers a block to the node's latest read.
     pub(super) fn read_block(&mut self, node: usize, block: BlockIndex) {
         let lease = self.newest_read(node);
         self.nodes[node].handle_source_block(self.now, &task(), lease, block, bytes(block.0));
         self.settle();
     }
 
-    /// The source answers whatever is read of a known version, until nobody is let read more.
+    /// Serves all reads of a known version until no more leases are granted.
     pub(super) fn read_all(&mut self) {
         let mut answered = 0;
         loop {
@@ -375,7 +375,7 @@ impl Cluster {
         }
     }
 
-    /// The source gives a node all that a lease is about.
+    /// Delivers all blocks of a lease and ends the read.
     pub(super) fn give(&mut self, node: usize, lease: &Lease) {
         let Extent::Blocks { run, .. } = &lease.extent else {
             return;
@@ -389,19 +389,19 @@ impl Cluster {
         self.settle();
     }
 
-    /// The newest block that `from` was to send `to` gets there. `false` if none is under way.
+    /// Delivers the newest pending block from `from` to `to`. Returns whether one was accepted.
     pub(super) fn carry_a_block(&mut self, from: usize, to: usize) -> bool {
         let sends = self.sends(from, to).pop();
         self.carry(from, to, sends).is_some()
     }
 
-    /// The oldest block that `from` was to send `to` gets there.
+    /// Delivers the oldest pending block from `from` to `to`.
     pub(super) fn carry_oldest(&mut self, from: usize, to: usize) -> Option<BlockIndex> {
         let sends = self.sends(from, to).first().copied();
         self.carry(from, to, sends)
     }
 
-    /// Where among what was done the blocks are that `from` was to send `to`.
+    /// The indices in `done` of pending uploads from `from` to `to`.
     fn sends(&self, from: usize, to: usize) -> Vec<usize> {
         let receiver = self.peer(to);
         let is_it = |(_, node, output): &(Now, usize, Output)| {
@@ -432,7 +432,7 @@ impl Cluster {
         (arrival == Arrival::Good).then_some(block)
     }
 
-    /// A node signs that a block hashes to `digest`, and another hears of it.
+    /// Has `signer` sign `digest` for a block and send it to `hearer`.
     pub(super) fn claim(
         &mut self,
         (signer, hearer): (usize, usize),
@@ -459,14 +459,14 @@ impl Cluster {
         self.settle();
     }
 
-    /// The newest read of a node ends well.
+    /// Ends the node's latest read successfully.
     pub(super) fn end_read(&mut self, node: usize) {
         let lease = self.newest_read(node);
         self.nodes[node].handle_source_end(self.now, &task(), lease, Ok(None));
         self.settle();
     }
 
-    /// How often a node's callers were told that every block is there.
+    /// The number of `Complete` events on a node.
     pub(super) fn completions(&self, node: usize) -> usize {
         self.done
             .iter()
@@ -490,7 +490,7 @@ impl Cluster {
         self.settle();
     }
 
-    /// Why a node's callers were told that they cannot have the task.
+    /// The first failure reported to a node's callers.
     pub(super) fn failure(&self, node: usize) -> Option<TaskFailure> {
         self.done.iter().find_map(|(_, at, output)| {
             let Output::Task {

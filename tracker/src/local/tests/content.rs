@@ -1,4 +1,4 @@
-//! Content named by its digest, which more than one authority may give.
+//! Content-addressed files that several authorities serve.
 
 use std::time::Duration;
 
@@ -25,11 +25,11 @@ fn what_one_authority_gives_is_never_read_in_the_name_of_another() {
     cluster.want_named(friend, Some(ours));
     cluster.read_block(first, BlockIndex(0));
     cluster.pass(Duration::from_secs(1));
-    // Its first reader dies: the rest is to be read by somebody else.
+    // The first reader dies, so another node must read the rest.
     cluster.dead.insert(first);
     cluster.down(first);
     cluster.pass(Duration::from_secs(5));
-    // The stranger takes part in the version, so that it can be shown to its caller once that is proved.
+    // The stranger downloads the version, so that its caller can get it after the content proof.
     assert_eq!(cluster.version(stranger), ours);
     let readers: Vec<usize> = cluster.reads().iter().map(|(_, node, _)| *node).collect();
     assert!(

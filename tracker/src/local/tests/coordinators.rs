@@ -1,4 +1,4 @@
-//! Who may grant, and when.
+//! Which coordinator grants leases, and when.
 
 use std::time::Duration;
 
@@ -314,7 +314,7 @@ fn a_coordinators_answer_to_an_older_question_is_no_word_about_now() {
         part: None,
     };
     cluster.nodes[node].register(cluster.now, task(), wish);
-    // The coordinator's word on what this node reported before it was asked again.
+    // A delayed response to a report sent before the new request.
     let late = Message::Registered(Registered {
         task: task(),
         request: 0,
@@ -341,7 +341,7 @@ fn a_coordinators_answer_to_an_older_question_is_no_word_about_now() {
     assert_eq!(cluster.completions(node), 2);
 }
 
-/// Wants what is cached, if the source still has it.
+/// Requests the cached file with revalidation.
 fn want_validated(cluster: &mut Cluster, node: usize, seen: Option<VersionId>) {
     let wish = Wish {
         can_read: true,
@@ -355,7 +355,7 @@ fn want_validated(cluster: &mut Cluster, node: usize, seen: Option<VersionId>) {
     cluster.settle();
 }
 
-/// Nodes of which the last two hold the whole file, and nobody wants it.
+/// A cluster with two holders of the whole file and no callers.
 fn two_holders() -> (Cluster, [usize; 2]) {
     let mut cluster = Cluster::new(5);
     let ranks = cluster.by_rank();
@@ -482,7 +482,7 @@ fn rank_two_does_not_forget_a_table_in_which_nothing_changes() {
     cluster.head(holder);
     cluster.read_block(holder, BlockIndex(0));
     cluster.nodes[holder].service_down(cluster.now, &task());
-    // Longer than tables of which nobody speaks are kept.
+    // Wait longer than the lifetime of an unused table.
     cluster.pass(Duration::from_mins(25));
     assert_eq!(cluster.nodes[first].footprint().tables, 1);
     assert_eq!(cluster.nodes[second].footprint().tables, 1);
@@ -491,7 +491,7 @@ fn rank_two_does_not_forget_a_table_in_which_nothing_changes() {
 #[test]
 fn a_node_to_which_blocks_keep_coming_speaks_to_its_coordinator_every_five_minutes() {
     let mut cluster = Cluster::new(5);
-    // Blocks enough that one can come each 400 ms for longer than five minutes.
+    // Enough blocks to deliver one every 400 ms for over five minutes.
     cluster.file_bytes = 260_000_000;
     let ranks = cluster.by_rank();
     let [coordinator, reader, taker] = [ranks[0], ranks[3], ranks[4]];
@@ -526,7 +526,7 @@ fn a_node_to_which_blocks_keep_coming_speaks_to_its_coordinator_every_five_minut
     assert!(spoke, "its coordinator would forget the task");
 }
 
-/// A few hundred bytes can stand for millions of blocks: what a coordinator keeps for them has an end.
+/// A few hundred bytes can describe millions of blocks, so the coordinator must bound its memory.
 #[test]
 fn registrants_of_huge_files_do_not_fill_a_coordinators_memory() {
     let mut cluster = Cluster::new(2);

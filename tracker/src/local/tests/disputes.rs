@@ -1,4 +1,4 @@
-//! A whole that is not what a caller named: what is compared with the source, and who is blamed.
+//! Arbitration after a file digest mismatch: which blocks are compared, and which peer is blamed.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -18,12 +18,12 @@ use crate::task::Wish;
 use crate::tracker::Tracker;
 
 const NOW: Now = Now::from_micros(1_000_000);
-/// Each signed so many blocks.
+/// The number of signers, each of which signed `EACH` blocks.
 const SIGNERS: u8 = 4;
 const EACH: u32 = 10;
 const BLOCKS: u32 = EACH * SIGNERS as u32;
 
-/// A node that holds the whole of a file, signed for by others.
+/// A node that holds a complete file whose digests other nodes signed.
 struct Holder {
     tracker: LocalTracker,
     failures: Vec<TaskFailure>,
@@ -92,7 +92,7 @@ impl Holder {
         self.serve();
     }
 
-    /// The whole is wrong: what is read of the source for it, one after the other.
+    /// Reports a digest mismatch and returns the resulting source reads, in order.
     fn dispute(&mut self) -> Vec<Range<u32>> {
         self.tracker.handle_wrong_digest(NOW, &task());
         let mut runs = Vec::new();
@@ -106,7 +106,7 @@ impl Holder {
         }
     }
 
-    /// Lets the source answer what is asked of it now.
+    /// Serves the pending source reads.
     fn serve(&mut self) -> Vec<Range<u32>> {
         let mut asked = Vec::new();
         while let Some(output) = self.tracker.poll_output() {
@@ -159,7 +159,7 @@ fn signer_of(run: &Range<u32>) -> u32 {
     run.start / EACH
 }
 
-/// Whom one block was compared of, first to last, and what was read after that.
+/// Splits `runs` into the sampled signers and the reads that followed.
 fn samples_of(runs: &[Range<u32>]) -> (BTreeSet<u32>, &[Range<u32>]) {
     let (samples, rest) = runs.split_at(usize::from(SIGNERS));
     assert!(samples.iter().all(|run| run.len() == 1), "{samples:?}");

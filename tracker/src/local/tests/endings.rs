@@ -1,4 +1,4 @@
-//! What is left of a task once nobody wants or holds it any more: nothing.
+//! No state remains once no node wants or holds a task.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::message::{Message, Outcome, Registered};
 use crate::output::Output;
 use crate::tracker::Tracker;
 
-/// Longer than a coordinator remembers a task of which nobody speaks.
+/// Longer than the lifetime of an unused table.
 const LONG: Duration = Duration::from_mins(16);
 
 fn nothing_is_left(cluster: &Cluster) {
@@ -77,7 +77,7 @@ fn a_coordinator_that_still_counts_on_a_node_is_told_that_it_left() {
 #[test]
 fn a_silent_neighbour_is_told_that_its_node_left() {
     let (mut cluster, reader, taker) = pair();
-    // Its block does not come, and nothing else.
+    // The reader sends neither the block nor any message.
     cluster.dead.insert(reader);
     cluster.pass(Duration::from_secs(3));
     cluster.dead.clear();

@@ -1,4 +1,4 @@
-//! Sources that fail, each in its way.
+//! Source failures.
 
 use std::time::Duration;
 
@@ -93,7 +93,7 @@ fn a_stream_that_breaks_off_is_read_anew() {
     cluster.want(reader);
     cluster.want(other);
     let (.., lease) = cluster.reads().remove(0);
-    // Neither a length nor a validator: nobody can go on where the answer ended.
+    // Without a length or a validator, the response cannot be resumed.
     let head = SourceHead {
         public: true,
         ..SourceHead::default()

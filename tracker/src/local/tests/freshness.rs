@@ -1,4 +1,4 @@
-//! How long a version counts as what the source has.
+//! How long a version is used without revalidation.
 
 use std::time::Duration;
 
@@ -67,7 +67,7 @@ fn a_version_that_may_not_be_reused_is_validated_for_each_caller() {
 fn a_third_host_is_told_how_long_a_version_may_be_used() {
     for (lifetime, expected) in [(None, 0), (Some(SECOND * 30), 0), (Some(SECOND / 2), 1)] {
         let (mut cluster, ranks) = with_file(6, lifetime);
-        // Rank 1 coordinates, the last rank has read, and this one comes now.
+        // Rank 1 coordinates and the last rank has read the file. A third node now requests it.
         cluster.want(ranks[4]);
         cluster.pass(SECOND / 10);
         assert_eq!(validations(&cluster), expected, "{lifetime:?}");

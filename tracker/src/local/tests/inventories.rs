@@ -1,4 +1,4 @@
-//! Files that nobody downloads are found all the same.
+//! Finding idle cached files through inventories.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::meta::{Meta, SourceHead};
 /// More than a coordinator has tables for.
 const FILES: u32 = 5000;
 
-/// Gives a node the task and many other small files, as if it had begun with them in its cache.
+/// Restores the task and many other small files into a node's cache.
 fn fill(cluster: &mut Cluster, node: usize) {
     let others = (0..FILES).map(|n| TaskId::from_bytes(*blake3::hash(&n.to_le_bytes()).as_bytes()));
     for id in others.chain([task()]) {
@@ -33,7 +33,7 @@ fn one_holds_many() -> (Cluster, Vec<usize>) {
     (cluster, ranks)
 }
 
-/// Has a node want the task. Whether it turns to the holder, and asks the source no more than whether the version is current.
+/// Requests the task. Returns whether the node contacts the holder and uses the source only for validation.
 fn is_found(cluster: &mut Cluster, wanter: usize, holder: usize) -> bool {
     cluster.want(wanter);
     cluster.pass(Duration::from_secs(2));

@@ -1,4 +1,4 @@
-//! How much of the source one lease covers, and what becomes of leases that several hosts share.
+//! Lease sizes and overlapping leases.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ const PIECE: u32 = 16;
 const FILE_BYTES: u64 = 100_000_000;
 /// Blocks of the file.
 const BLOCKS: u32 = 382;
-/// Reports come no closer than this.
+/// Just over the minimum interval between reports.
 const MOMENT: Duration = Duration::from_millis(60);
 
 fn cluster(nodes: u8) -> Cluster {
@@ -32,7 +32,7 @@ fn runs(cluster: &Cluster) -> Vec<(usize, std::ops::Range<u32>)> {
         .collect()
 }
 
-/// A read, counted from the first, brings blocks, one each moment.
+/// Delivers `blocks` to the read with index `read`, one per `MOMENT`.
 fn bring(cluster: &mut Cluster, read: usize, blocks: std::ops::Range<u32>) {
     for block in blocks {
         cluster.pass(MOMENT);
@@ -86,7 +86,7 @@ fn several_readers_get_shares() {
     assert_eq!(runs, [0..0, 16..32, 32..48]);
 }
 
-/// A cluster in which one node reads everything when another one comes.
+/// A cluster in which a second node joins while the first has a lease on the whole file.
 fn with_a_latecomer() -> Cluster {
     let mut cluster = cluster(2);
     cluster.want(0);
@@ -174,7 +174,7 @@ fn another_host_is_asked_too_if_the_source_sends_nothing() {
 /// Blocks of 32 KiB in a piece of a file of two pieces.
 const SMALL_FILES_PIECE: u32 = 128;
 
-/// Two hosts read a piece each: the first is done, the second has read so many blocks of its own.
+/// Two hosts read a piece each. The first has finished, and the second has read `blocks` blocks.
 fn one_waits_for_the_other(blocks: u32) -> (Cluster, usize) {
     let piece = SMALL_FILES_PIECE;
     let mut cluster = cluster(2);

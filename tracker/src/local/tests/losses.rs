@@ -1,4 +1,4 @@
-//! What died with the node that read it.
+//! Recovery of blocks whose only holder is dead or unreachable.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::meta::SourceFailure;
 use crate::output::BlameReason;
 use crate::tracker::Tracker as _;
 
-/// One node read all of a task that a second wants, who has got nothing of it yet.
+/// One node has read the whole task. A second one wants it and has no blocks yet.
 fn read_by_one() -> (Cluster, usize, usize) {
     let (mut cluster, reader, taker) = pair();
     for block in 1..blocks(&cluster, reader) {
@@ -28,7 +28,7 @@ fn blocks(cluster: &Cluster, node: usize) -> u32 {
     meta.layout.blocks().expect("a length")
 }
 
-/// How long after its death a node's blocks were read by another, and from which on.
+/// Kills `dead`. Returns how long another node takes to start rereading its blocks, and the first such block.
 fn read_again(cluster: &mut Cluster, dead: usize, reads: usize) -> Option<(Duration, u32)> {
     cluster.dead.insert(dead);
     let since = cluster.now;
@@ -56,7 +56,7 @@ fn what_a_reader_read_and_nobody_has_is_read_again_a_second_after_its_death() {
 #[test]
 fn a_holder_that_wants_nothing_is_counted_on_as_long_as_it_answers() {
     let (mut cluster, reader, taker) = read_by_one();
-    // The lease is over, however little has left its reader.
+    // The lease ends even though its blocks have not spread.
     cluster.pass(Duration::from_secs(4));
     let before = cluster.reads().len();
     cluster.pass(Duration::from_secs(4));

@@ -1,4 +1,4 @@
-//! A few machines, driven by hand, that say to each other what they like.
+//! Tests that drive a few connected trackers by hand.
 
 mod clearance;
 mod cluster;

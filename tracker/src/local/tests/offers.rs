@@ -1,4 +1,4 @@
-//! Offers and news: who is told what, and when who had no use for an offer says that it has.
+//! The timing of `Offer`, `Have` and `Room` messages.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ impl Offered {
         let (mut cluster, reader, taker) = pair();
         let other = (0..5).find(|node| ![reader, taker].contains(node));
         let other = other.expect("five nodes");
-        // What it says is said for it: it knows nothing of the task itself.
+        // The test sends this node's messages. The node itself does not know the task.
         cluster.dead.insert(other);
         let mut offered = Self {
             cluster,

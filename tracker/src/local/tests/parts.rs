@@ -1,4 +1,4 @@
-//! Callers who want a part of a file alone.
+//! Callers that want only part of a file.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use crate::task::Wish;
 use crate::tracker::Tracker;
 
 const BLOCK: u64 = 32 << 10;
-/// 160 pieces' worth of blocks would take long; three and a bit are enough.
+/// Just over three pieces, to keep the tests fast.
 const FILE: u64 = 13 << 20;
 const BLOCKS: u32 = 416;
 
@@ -39,7 +39,7 @@ fn blocks(run: Range<u32>) -> Part {
     (first, Some(end - 1))
 }
 
-/// What the leases let be read, in the order in which they were given, without the probes.
+/// The leased runs in the order granted, excluding probes.
 fn leased(cluster: &Cluster) -> Vec<(usize, Range<u32>)> {
     let reads = cluster.reads().into_iter();
     reads

@@ -1,4 +1,4 @@
-//! Between neighbours: who is asked, what is verified, who is shut out.
+//! Block requests, verification and isolation between neighbours.
 
 use std::time::Duration;
 
@@ -157,7 +157,7 @@ fn a_block_that_was_broken_off_on_its_way_can_be_had_again() {
     assert!(cluster.carry_a_block(reader, taker), "it is offered again");
 }
 
-/// The taker's newest answer to an offer comes to the reader, for the offer `grant` if given.
+/// Delivers the taker's latest `Want` to the reader, with the offer id `grant` if given.
 fn answer(cluster: &mut Cluster, [reader, taker]: [usize; 2], grant: Option<u32>) {
     let mut wants = cluster.said.iter().rev().filter_map(|(.., message)| {
         let Message::Want(want) = message else {
@@ -176,7 +176,7 @@ fn answer(cluster: &mut Cluster, [reader, taker]: [usize; 2], grant: Option<u32>
 fn an_answer_to_an_offer_that_lapsed_costs_nobody_the_block() {
     let (mut cluster, reader, taker) = pair();
     let to = cluster.peer(taker);
-    // As where a cable was out: the offer was taken back, and the answer to it comes after all.
+    // As after a network outage, the response arrives when the offer has already been withdrawn.
     cluster.nodes[reader].handle_send_broken_off(cluster.now, to, &task(), BlockIndex(0));
     cluster.settle();
     answer(&mut cluster, [reader, taker], None);
@@ -189,7 +189,7 @@ fn an_answer_to_an_offer_that_lapsed_costs_nobody_the_block() {
 #[test]
 fn a_block_that_is_asked_for_again_holds_one_place() {
     let (mut cluster, reader, taker) = pair();
-    // The block got lost on its way, and the next offer is answered with the wish for it.
+    // The block is lost in transit, and the taker requests it again on the next offer.
     cluster.dead.insert(taker);
     cluster.read_block(reader, BlockIndex(1));
     cluster.pass(Duration::from_millis(100));
@@ -244,7 +244,7 @@ fn digests_that_their_signer_did_not_sign_are_a_violation() {
     assert_eq!(result, Err(crate::local::Violation::BadBatch));
 }
 
-/// What the reader said of its first block, said of another block and of other bytes.
+/// The reader's first batch, with the block index and the digest altered.
 fn forged_by(cluster: &Cluster) -> Batches {
     let mut forged = cluster
         .said
@@ -365,7 +365,7 @@ fn who_reads_along_does_not_wait_for_what_others_are_to_bring() {
     cluster.file_bytes = 50_000_000;
     cluster.want(holder);
     read_whole(&mut cluster, holder);
-    // What one holder has it suggests in turn: half of it to a node that nothing gets to.
+    // A single holder rotates its suggestions, so half of the blocks go to a node that receives nothing.
     cluster.want(slow);
     cluster.want(taker);
     let mut here = BlockSet::new();

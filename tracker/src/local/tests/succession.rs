@@ -1,4 +1,4 @@
-//! Coordinators that come, go and forget, while tasks go on.
+//! Coordinator failover during downloads.
 
 use std::time::Duration;
 
@@ -45,7 +45,7 @@ fn too_many() -> impl Iterator<Item = TaskId> {
     (0..4200).map(id)
 }
 
-/// How often somebody was granted a lease or told of peers by this coordinator, since `said` was cleared.
+/// The number of `Welcome` responses from `coordinator` since `said` was cleared.
 fn welcomes(cluster: &Cluster, coordinator: usize) -> usize {
     let by_coordinator = cluster.said.iter().filter(|(_, from, _, message)| {
         *from == coordinator
@@ -58,7 +58,7 @@ fn welcomes(cluster: &Cluster, coordinator: usize) -> usize {
 #[test]
 fn a_second_coordinator_that_once_saw_the_first_alive_still_succeeds_it_at_once() {
     let (mut cluster, ranks) = two_want();
-    // Somebody heard nothing of the first coordinator for a moment, and was led back to it.
+    // A node briefly lost contact with rank 1 and is redirected back to it.
     let (now, asker) = (cluster.now, cluster.peer(ranks[3]));
     cluster.nodes[ranks[1]]
         .handle_message(now, asker, Message::Register(register(task(), true)))

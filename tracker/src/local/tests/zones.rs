@@ -1,4 +1,4 @@
-//! Hosts in several places: who is told of whom, and what crosses the border.
+//! Peer lists and block transfers across zones.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,8 +11,7 @@ use crate::tracker::{PieceReport, Tracker};
 const MOMENT: Duration = Duration::from_millis(100);
 const ZONES: [&str; 8] = ["a", "a", "a", "a", "b", "b", "b", "b"];
 
-/// Carries the blocks that nodes send, at once; `seen` counts the outputs looked at before. Returns what crossed into
-/// which zone how often.
+/// Delivers all pending blocks, skipping the first `seen` outputs. Returns how often each block entered each zone.
 fn carry(cluster: &mut Cluster, zones: &[&str], seen: &mut usize) -> BTreeMap<(String, u32), u32> {
     let mut crossed = BTreeMap::new();
     while *seen < cluster.done.len() {
@@ -51,7 +50,7 @@ fn carry(cluster: &mut Cluster, zones: &[&str], seen: &mut usize) -> BTreeMap<(S
     crossed
 }
 
-/// A crowd in two zones, one node of which has read the whole file; and what crossed until `time` later.
+/// Runs a two-zone cluster for `time` after one node has read the file. Also returns the cross-zone transfers.
 fn crowd(
     zones: &[&str],
     dies: &[usize],
@@ -171,7 +170,7 @@ fn a_lone_host_of_its_zone_fetches_across_itself() {
 
 #[test]
 fn when_gateways_die_the_rest_of_their_zone_gets_everything() {
-    // All but one of the zone that does not read die without a word, before anything crossed.
+    // In the zone without the reader, all nodes but one crash before any block arrives.
     let probe = Cluster::in_zones(&ZONES);
     let reader_zone = {
         let (cluster, _) = crowd(&ZONES, &[], Duration::ZERO);

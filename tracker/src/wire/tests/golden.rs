@@ -1,4 +1,4 @@
-//! One message of each kind, byte for byte: what a released node says, every later one must understand.
+//! Golden bytes for each message kind. Every later release must still decode them.
 
 use super::samples::{Draw, KINDS};
 use super::*;

@@ -1,4 +1,4 @@
-//! Messages made up from a seed.
+//! Generates messages from a seed.
 
 use std::net::SocketAddr;
 use std::ops::Range;
@@ -19,7 +19,7 @@ use crate::meta::{Meta, SourceFailure, Validators};
 /// Kinds of messages.
 pub(super) const KINDS: usize = 21;
 
-/// Chance, and what can be made of it.
+/// A generator of random protocol values.
 pub(super) struct Draw(Rng);
 
 impl Draw {
@@ -201,7 +201,7 @@ impl Draw {
         self.message_of(kind)
     }
 
-    /// A message of one kind, in the order in which kinds came to be.
+    /// A message of the given kind. Kinds are numbered in the order in which they were added.
     pub(super) fn message_of(&mut self, kind: usize) -> Message {
         if (6..17).contains(&kind) {
             self.link_message(kind)

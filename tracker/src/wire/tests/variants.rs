@@ -1,9 +1,9 @@
-//! Every variant that a message can hold, byte for byte: the messages of commit 1520573 are frozen.
+//! Golden bytes for every enum variant in a message. The messages of commit 1520573 are frozen.
 //!
-//! A released node takes a body that it cannot read to the last byte for a fault of its sender. So no message gets a
-//! further field, and none of the enums below a further variant. Something new is said by a message of a new kind, one
-//! more line of `kinds!`: released nodes skip it and go on with the link. They must be told the rest in the messages that
-//! they know, so a new kind adds to the old ones and never stands in their place.
+//! A released node treats a body that it cannot decode completely as a violation. No message may therefore gain a
+//! field, and none of the enums below a variant. To extend the protocol, add a message kind to `kinds!`: released nodes
+//! skip it and keep the link. They still depend on the existing messages, so a new kind supplements those and never
+//! replaces them.
 
 use std::collections::BTreeMap;
 use std::iter::successors;
@@ -194,7 +194,7 @@ fn digests() -> Vec<Message> {
     all.chain([None]).map(with).collect()
 }
 
-/// The cut of a file follows from its length alone, so that is frozen as well.
+/// The layout depends only on the file length, so it is frozen too.
 fn layouts() -> Vec<Message> {
     let lengths = [
         0,
