@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn small_files_are_not_worth_telling_many() {
+    fn small_files_are_unannounced_in_large_clusters() {
         let mut announced = Announced::default();
         let mut admit = |members| announced.admit(START, task(0), 50_000_000, members);
         assert_eq!(admit(200), Admission::Refused);
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn larger_and_later_files_take_the_place_of_others() {
+    fn larger_and_newer_files_evict_others() {
         let mut announced = full();
         let new = task(u64::MAX);
         assert_eq!(announced.admit(START, new, LARGE, 10), Admission::Refused);
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_gone_leaves_its_place() {
+    fn a_removed_file_frees_its_slot() {
         let mut announced = full();
         assert!(announced.remove(&task(3)));
         assert!(!announced.remove(&task(3)));

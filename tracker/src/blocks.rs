@@ -279,7 +279,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn runs_go_in_and_out_as_their_blocks_would(steps in proptest::collection::vec((0_u32..200, 0_u32..200, any::<bool>()), 0..60)) {
+        fn run_operations_match_single_block_operations(steps in proptest::collection::vec((0_u32..200, 0_u32..200, any::<bool>()), 0..60)) {
             let (mut set, mut model) = (BlockSet::new(), BTreeSet::new());
             for (start, length, add) in steps {
                 let run = start..start + length;
@@ -296,7 +296,7 @@ mod tests {
         }
 
         #[test]
-        fn a_block_set_behaves_as_a_set_of_numbers(steps in proptest::collection::vec((0_u32..300, any::<bool>()), 0..400)) {
+        fn a_block_set_matches_a_model_set(steps in proptest::collection::vec((0_u32..300, any::<bool>()), 0..400)) {
             let (mut set, mut model) = (BlockSet::new(), BTreeSet::new());
             for (index, add) in steps {
                 if add {

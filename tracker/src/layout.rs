@@ -181,7 +181,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_seeds_rule_gives_the_piece_and_the_file_its_blocks() {
+    fn the_length_determines_piece_and_block_sizes() {
         let cut = |length| {
             let layout = Layout::of_length(length).expect("a sane length");
             (layout.piece_bytes(), layout.block_bytes())
@@ -197,7 +197,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn blocks_tile_the_file_and_never_cross_a_piece(length in 0_u64..3_000_000_000) {
+        fn blocks_tile_the_file_within_piece_boundaries(length in 0_u64..3_000_000_000) {
             let layout = Layout::of_length(length).expect("a sane length");
             prop_assert!(layout.is_sound());
             let mut offset = 0;

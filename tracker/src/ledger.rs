@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_signer_of_a_block_holds_and_the_second_changes_nothing() {
+    fn the_first_signed_digest_wins() {
         let (one, two) = (
             SigningKey::from_bytes(&[1; 32]),
             SigningKey::from_bytes(&[2; 32]),
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn a_signer_who_contradicts_itself_is_found_out() {
+    fn a_self_contradicting_signer_is_detected() {
         let key = SigningKey::from_bytes(&[1; 32]);
         let mut ledger = Ledger::default();
         ledger
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn digests_behind_the_end_of_the_file_are_refused() {
+    fn digests_past_the_end_are_refused() {
         let batch = signed(&SigningKey::from_bytes(&[1; 32]), 1, &[b"a", b"b"]);
         assert_eq!(
             Ledger::default().add((&TASK, &version()), Some(2), batch, verify_signature),

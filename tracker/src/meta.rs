@@ -244,7 +244,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_others_print_is_one_short_line() {
+    fn failure_messages_are_one_short_line() {
         let long = "é\n\u{1b}[2J".repeat(400);
         let failure = SourceFailure::Transient { what: long };
         assert!(!failure.is_sound());

@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn one_who_wants_all_or_too_many_parts_make_it_the_whole() {
+    fn full_requests_and_excess_parts_select_everything() {
         let layout = Layout::of_length(1 << 20).unwrap();
         let mut scope = Scope::Parts(vec![(0, Some(0))]);
         scope.add(None);

@@ -462,7 +462,7 @@ mod tests {
     }
 
     #[test]
-    fn what_selects_content_separates_tasks() {
+    fn content_selecting_parameters_separate_tasks() {
         let s3 = "X-Amz-Signature=a&X-Amz-Date=1";
         let azure = "sv=2024-08-04&sr=b&sig=a";
         for (signature, one, two) in [

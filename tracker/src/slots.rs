@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn a_task_alone_has_all_places_and_each_of_several_its_share() {
+    fn tasks_share_slots_equally() {
         let mut places = SlotPool::new(12);
         assert_eq!(places.free(&task(1)), 12);
         for _ in 0..12 {
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_not_taken_cannot_be_given_back() {
+    fn only_taken_slots_can_be_released() {
         let mut places = SlotPool::new(2);
         places.take(task(1));
         places.give_back(&task(1), 5);

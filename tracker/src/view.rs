@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn when_the_first_coordinator_goes_the_second_takes_its_place() {
+    fn rank_two_succeeds_a_departed_rank_one() {
         let task = TaskId::from_bytes([7; 32]);
         let mut view = view(0, 1..20);
         let coordinators = view.coordinators(&task, |_| false);

@@ -8,7 +8,7 @@ const IMPURE: &[&str] = &[
 ];
 
 #[test]
-fn neither_gossip_nor_tracker_depends_on_a_runtime_or_a_socket() {
+fn gossip_and_tracker_have_no_io_dependencies() {
     for package in ["dfnode-gossip", "dfnode-tracker"] {
         let listed = Command::new(env!("CARGO"))
             .args([

@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_rank_kept_of_long_ago_is_not_taken_for_what_is_left() {
+    fn a_stale_copy_is_not_adopted() {
         let late = leases(200..300, Some(150..200));
         let early = leases(50..300, None);
         assert!(early.is_behind(NOW, &late.copy(NOW)));
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn what_another_coordinator_leased_is_not_leased_again_however_late_it_says_so() {
+    fn a_late_copy_prevents_duplicate_leases() {
         let mut here = leases(0..300, None);
         let elsewhere = leases(200..300, Some(150..200));
         here.hear(NOW, elsewhere.copy(NOW), |_| false);
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_that_its_holder_has_told_of_here_is_not_taken_from_hearsay() {
+    fn a_holders_report_overrides_a_copied_lease() {
         let mut here = leases(0..300, None);
         let elsewhere = leases(200..300, Some(150..200));
         here.hear(NOW, elsewhere.copy(NOW), |_| true);

@@ -422,7 +422,7 @@ mod tests {
     use crate::message::NEVER_SPREADS;
 
     #[test]
-    fn a_weak_host_reads_no_more_while_somebody_else_gets_on() {
+    fn weak_hosts_get_no_lease_while_others_progress() {
         let now = Now::from_micros(0);
         let [weak, other] = [1, 2].map(|name| PeerId::from_bytes([name; 32]));
         let mut table = Table::new(TaskId::from_bytes([7; 32]), now);

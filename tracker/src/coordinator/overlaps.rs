@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_is_behind_stops_where_two_readers_meet() {
+    fn the_trailing_reader_stops_when_leases_meet() {
         let apart = two((0..300, 100), (160..300, 200));
         assert_eq!(apart.overtaken(NOW, 1), []);
         assert_eq!(apart.overtaken(NOW, 2), []);
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn what_another_lease_covers_is_not_unread_again() {
+    fn blocks_under_another_lease_stay_leased() {
         let mut leases = two((0..300, 100), (160..300, 200));
         leases.unread = BlockSet::new();
         leases.revoke(2);

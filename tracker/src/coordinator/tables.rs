@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn order_and_sums_follow_each_change() {
+    fn indexes_and_totals_follow_each_change() {
         let mut tables = Tables::default();
         for number in 0..4 {
             tables.change_or_begin(START, task(number), |_| {});

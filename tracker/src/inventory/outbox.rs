@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn files_go_in_full_messages_one_at_a_time() {
+    fn files_are_sent_in_sequential_full_messages() {
         let (mut outbox, mut rng) = (filled(2 * MAX_LISTED + 1), Rng::new(1));
         let mut sizes = Vec::new();
         loop {
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn a_coordinator_that_never_answers_is_registered_with_file_by_file() {
+    fn an_unresponsive_coordinator_gets_individual_registrations() {
         let (mut outbox, mut rng) = (filled(MAX_LISTED + 1), Rng::new(1));
         let due = be_silent(&mut outbox, &mut rng);
         assert_eq!(due.messages.len(), PATIENCE.len());
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn a_coordinator_that_answered_before_and_is_silent_now_is_gone() {
+    fn a_previously_responsive_coordinator_gets_no_fallback() {
         let (mut outbox, mut rng) = (filled(MAX_LISTED + 1), Rng::new(1));
         let (_, first) = outbox.take_due(START, &mut rng).messages.remove(0);
         outbox.acknowledged(&PEER, first.request);

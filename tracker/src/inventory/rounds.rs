@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn newcomers_are_told_together_and_nobody_else() {
+    fn new_members_share_a_round_of_their_own() {
         let mut rounds = Rounds::default();
         rounds.begin(START);
         rounds.take(START);
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn many_rounds_do_not_follow_each_other_at_once() {
+    fn rounds_keep_a_minimum_interval() {
         let mut rounds = Rounds::default();
         rounds.begin(START);
         rounds.take(START);

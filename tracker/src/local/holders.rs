@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn a_holder_counts_until_its_last_claim_is_withdrawn() {
+    fn a_holder_counts_while_any_claim_remains() {
         let (mut all, view) = (Holders::default(), view(0..9));
         all.add(TASK, peer(1), EventKind::Progress, &view);
         all.add(TASK, peer(1), EventKind::Recover, &view);
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_taken_for_dead_is_named_again_once_it_is_back() {
+    fn a_returning_holder_is_listed_again() {
         let (mut all, before) = (Holders::default(), view(0..9));
         all.add(TASK, peer(1), EventKind::Progress, &before);
         let without = view(2..9);
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_gone_makes_way_for_others() {
+    fn departed_holders_are_evicted_for_new_ones() {
         let mut all = Holders::default();
         for number in 1..100 {
             all.add(TASK, peer(number), EventKind::Progress, &view(1..100));

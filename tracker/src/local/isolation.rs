@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn three_members_isolate_a_peer_and_fewer_or_strangers_do_not() {
+    fn isolation_needs_three_accusing_members() {
         let mut tracker = members(5);
         for by in [2, 2, 3, ACCUSED, 77, 78] {
             accuse(&mut tracker, ACCUSED, by);
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_gone_neither_accuses_nor_is_accused() {
+    fn departed_members_neither_accuse_nor_get_isolated() {
         let mut tracker = members(6);
         accuse(&mut tracker, ACCUSED, 2);
         accuse(&mut tracker, ACCUSED, 3);
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_said_before_its_author_or_the_accused_was_known_counts_once_both_are() {
+    fn early_accusations_count_once_both_peers_join() {
         let mut tracker = members(4);
         for by in [2, 3, 4] {
             accuse(&mut tracker, 9, by);
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_dealt_with_again_is_accused_no_more() {
+    fn ending_isolation_withdraws_the_accusation() {
         let mut tracker = members(3);
         tracker.set_isolated(NOW, peer(ACCUSED), Some(BlameReason::AlteredBytes));
         tracker.set_isolated(NOW, peer(ACCUSED), None);

@@ -390,7 +390,7 @@ mod tests {
     use crate::meta::Validators;
 
     #[test]
-    fn who_has_most_of_what_several_read_so_far_waits_for_the_source() {
+    fn a_caught_up_node_waits_for_the_source() {
         let version = VersionId::derive("etag", b"1");
         let mut session = Session::new(TaskId::from_bytes([7; 32]), Now::from_micros(0));
         session.meta = Some(Meta {

@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn a_task_makes_the_more_transfers_the_longer_its_offers_wait() {
+    fn concurrency_grows_with_offer_latency() {
         let mut standing = Standing::new();
         let limits = [0, 3, 20].map(|millis| {
             for _ in 0..200 {
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn who_falls_behind_many_partners_makes_all_transfers_that_it_can() {
+    fn a_lagging_node_uses_all_slots() {
         let slower = among(8, 80.0, 100.0);
         assert_eq!(
             [false, true].map(|wants| slower.max_transfers(wants, false)),
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_small_crowd_that_waits_for_the_source_makes_few_transfers_at_once() {
+    fn small_source_bound_swarms_use_few_transfers() {
         let limits =
             [15, 16].map(|partners| among(partners, 100.0, 100.0).max_transfers(true, true));
         assert_eq!(limits, [WAITING, 10]);
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_is_weak_that_brings_much_less_than_a_partner_gets() {
+    fn a_much_slower_link_counts_as_weak() {
         let start = Start {
             at: Now::from_micros(0),
             theirs: 0,
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn who_came_first_to_a_slow_source_is_not_weak_nor_is_who_meets_one_that_resumes() {
+    fn head_starts_do_not_imply_a_weak_link() {
         let at = Now::from_micros(0);
         let later = Now::from_micros(1_000_000);
         let first = Start {

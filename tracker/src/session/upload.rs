@@ -395,7 +395,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_loses_partners_makes_as_many_transfers_as_before() {
+    fn losing_partners_does_not_lower_concurrency() {
         let now = Now::from_micros(0);
         let mut session = Session::new(TaskId::from_bytes([7; 32]), now);
         session.standing.partners = 30;

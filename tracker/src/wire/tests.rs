@@ -53,7 +53,7 @@ fn no_bytes_make_the_decoder_panic() {
 }
 
 #[test]
-fn a_length_that_the_message_cannot_have_is_refused_before_anything_is_allocated_for_it() {
+fn impossible_lengths_are_refused_before_allocating() {
     // In bincode's variable integers 253 announces eight bytes.
     let mut endless = vec![253];
     endless.extend_from_slice(&u64::MAX.to_le_bytes());
@@ -71,7 +71,7 @@ fn a_length_that_the_message_cannot_have_is_refused_before_anything_is_allocated
 }
 
 #[test]
-fn another_version_is_told_apart_from_nonsense() {
+fn an_unknown_protocol_version_has_its_own_error() {
     let mut bytes = encode(&Draw::new(1).message());
     bytes[0] = PROTOCOL_VERSION + 1;
     assert_eq!(
@@ -81,14 +81,14 @@ fn another_version_is_told_apart_from_nonsense() {
 }
 
 #[test]
-fn a_kind_that_only_newer_nodes_know_is_skipped() {
+fn a_newer_message_kind_is_skipped() {
     let bytes = [PROTOCOL_VERSION, 200, 3, 0, 0, 0, 1, 2, 3];
     assert_eq!(decode(&bytes), Ok(None));
 }
 
 proptest! {
     #[test]
-    fn every_message_comes_back_as_it_was(seed in any::<u64>()) {
+    fn every_message_round_trips(seed in any::<u64>()) {
         let message = Draw::new(seed).message();
         prop_assert_eq!(encoded_len(&message), encode(&message).len());
         prop_assert_eq!(decode(&encode(&message)), Ok(Some(message)));
@@ -100,7 +100,7 @@ proptest! {
     }
 
     #[test]
-    fn packed_blocks_come_back_as_they_were(
+    fn packed_blocks_round_trip(
         blocks in proptest::collection::btree_set(0_u32..500, 0..300),
         end in 0_u32..600,
         known in any::<bool>(),
@@ -114,7 +114,7 @@ proptest! {
     }
 
     #[test]
-    fn blocks_behind_the_end_are_refused(end in 1_u32..500, beyond in 0_u32..500) {
+    fn blocks_past_the_end_are_refused(end in 1_u32..500, beyond in 0_u32..500) {
         let mut set = BlockSet::new();
         set.insert(BlockIndex(end + beyond));
         prop_assert!(Holds::pack(&set, None).unpack(Some(end)).is_none());

@@ -22,7 +22,7 @@ fn want_with_credentials(cluster: &mut Cluster, node: usize) {
 }
 
 #[test]
-fn who_was_let_in_by_the_source_is_given_what_a_peer_holds() {
+fn an_authorized_caller_downloads_from_peers() {
     for (first, second) in [(0, 1), (1, 0)] {
         let mut cluster = Cluster::new(2);
         let ranks = cluster.by_rank();

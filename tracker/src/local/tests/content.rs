@@ -10,7 +10,7 @@ const OURS: &str = "https://ours.example:443";
 const THEIRS: &str = "https://theirs.example:443";
 
 #[test]
-fn what_one_authority_gives_is_never_read_in_the_name_of_another() {
+fn versions_are_read_only_from_their_own_authority() {
     let mut cluster = Cluster::new(6);
     let ranks = cluster.by_rank();
     let (first, stranger, friend) = (ranks[3], ranks[4], ranks[5]);

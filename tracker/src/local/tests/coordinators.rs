@@ -18,7 +18,7 @@ const MOMENT: Duration = Duration::from_millis(100);
 const PROBED: u32 = 16;
 
 #[test]
-fn rank_one_asks_the_other_ranks_before_its_first_grant() {
+fn rank_one_probes_other_ranks_before_granting() {
     let mut cluster = Cluster::new(6);
     let ranks = cluster.by_rank();
     cluster.want(ranks[4]);
@@ -38,7 +38,7 @@ fn rank_one_asks_the_other_ranks_before_its_first_grant() {
 }
 
 #[test]
-fn without_an_answer_of_the_other_ranks_rank_one_grants_a_little_later() {
+fn rank_one_grants_after_the_probe_timeout() {
     let mut cluster = Cluster::new(6);
     let ranks = cluster.by_rank();
     cluster.dead.extend([ranks[1], ranks[2]]);
@@ -65,7 +65,7 @@ fn grants_are_copied_to_rank_two() {
 }
 
 #[test]
-fn a_successor_gives_registrants_a_second_before_it_grants() {
+fn a_successor_waits_a_second_before_granting() {
     let mut cluster = Cluster::new(6);
     let ranks = cluster.by_rank();
     cluster.dead.insert(ranks[0]);
@@ -83,7 +83,7 @@ fn a_successor_gives_registrants_a_second_before_it_grants() {
 }
 
 #[test]
-fn a_node_that_is_not_ready_neither_grants_nor_reads() {
+fn an_unready_node_neither_grants_nor_reads() {
     let mut cluster = Cluster::unready(4);
     let ranks = cluster.by_rank();
     for node in &ranks[1..] {
@@ -98,7 +98,7 @@ fn a_node_that_is_not_ready_neither_grants_nor_reads() {
 }
 
 #[test]
-fn a_registrant_that_is_not_ready_is_given_nothing_to_read() {
+fn an_unready_registrant_gets_no_lease() {
     let mut cluster = Cluster::unready(4);
     let ranks = cluster.by_rank();
     for node in &ranks[..3] {
@@ -113,7 +113,7 @@ fn a_registrant_that_is_not_ready_is_given_nothing_to_read() {
 }
 
 #[test]
-fn who_waits_behind_a_live_probe_reads_nothing() {
+fn a_live_probe_blocks_other_reads() {
     let mut cluster = Cluster::new(6);
     let ranks = cluster.by_rank();
     cluster.want(ranks[4]);
@@ -127,7 +127,7 @@ fn who_waits_behind_a_live_probe_reads_nothing() {
 }
 
 #[test]
-fn a_reader_that_falls_silent_loses_its_lease_after_a_second() {
+fn a_silent_reader_loses_its_lease() {
     let mut cluster = Cluster::new(6);
     let ranks = cluster.by_rank();
     cluster.want(ranks[4]);
@@ -145,7 +145,7 @@ fn a_reader_that_falls_silent_loses_its_lease_after_a_second() {
 }
 
 #[test]
-fn a_node_whose_coordinators_are_all_silent_acts_for_itself() {
+fn a_node_without_responsive_coordinators_acts_alone() {
     let mut cluster = Cluster::new(5);
     let ranks = cluster.by_rank();
     cluster.dead.extend(&ranks[..3]);
@@ -158,7 +158,7 @@ fn a_node_whose_coordinators_are_all_silent_acts_for_itself() {
 }
 
 #[test]
-fn a_node_alone_that_cannot_read_the_source_asks_the_coordinators_once_more() {
+fn a_failing_lone_node_retries_the_coordinators() {
     let failure = || SourceFailure::Transient {
         what: "no route".to_owned(),
     };
@@ -192,7 +192,7 @@ fn a_node_alone_that_cannot_read_the_source_asks_the_coordinators_once_more() {
 }
 
 #[test]
-fn callers_who_keep_coming_do_not_keep_a_lonely_node_from_failing() {
+fn a_lone_node_fails_despite_new_callers() {
     let mut cluster = Cluster::new(5);
     let ranks = cluster.by_rank();
     cluster.dead.extend(&ranks[..3]);
@@ -210,7 +210,7 @@ fn callers_who_keep_coming_do_not_keep_a_lonely_node_from_failing() {
 }
 
 #[test]
-fn an_old_coordinator_sends_registrants_to_a_better_one_that_came() {
+fn a_coordinator_redirects_to_a_better_rank() {
     let mut cluster = Cluster::new(6);
     let ranks = cluster.by_rank();
     cluster.dead.insert(ranks[0]);
@@ -233,7 +233,7 @@ fn an_old_coordinator_sends_registrants_to_a_better_one_that_came() {
 }
 
 #[test]
-fn nobody_is_sent_to_an_isolated_coordinator_that_comes_back() {
+fn no_redirect_leads_to_an_isolated_coordinator() {
     let mut cluster = Cluster::new(6);
     let ranks = cluster.by_rank();
     let (now, liar) = (cluster.now, cluster.peer(ranks[0]));
@@ -257,7 +257,7 @@ fn nobody_is_sent_to_an_isolated_coordinator_that_comes_back() {
 }
 
 #[test]
-fn an_isolated_coordinator_loses_its_role_at_once_and_gets_it_back_on_probation() {
+fn an_isolated_coordinator_is_replaced_until_probation() {
     let mut cluster = Cluster::new(6);
     let ranks = cluster.by_rank();
     cluster.want(ranks[4]);
@@ -295,7 +295,7 @@ fn an_isolated_coordinator_loses_its_role_at_once_and_gets_it_back_on_probation(
 }
 
 #[test]
-fn a_coordinators_answer_to_an_older_question_is_no_word_about_now() {
+fn a_stale_response_does_not_prove_freshness() {
     let mut cluster = Cluster::new(5);
     let ranks = cluster.by_rank();
     let node = ranks[3];
@@ -386,7 +386,7 @@ fn two_who_ask() -> (Cluster, [usize; 2], usize) {
 }
 
 #[test]
-fn a_host_that_no_answer_reaches_holds_up_nobody_elses_validation() {
+fn a_hanging_validation_does_not_block_others() {
     let (mut cluster, [deaf, other], before) = two_who_ask();
     cluster.pass(Duration::from_secs(1));
     let readers = |cluster: &Cluster| -> Vec<usize> {
@@ -404,7 +404,7 @@ fn a_host_that_no_answer_reaches_holds_up_nobody_elses_validation() {
 }
 
 #[test]
-fn a_source_that_is_down_is_asked_once_more_and_not_again_and_again() {
+fn validation_retries_are_limited_during_an_outage() {
     let (mut cluster, [deaf, other], before) = two_who_ask();
     cluster.pass(Duration::from_secs(4));
     let what = "connection refused".to_owned();
@@ -421,7 +421,7 @@ fn a_source_that_is_down_is_asked_once_more_and_not_again_and_again() {
 }
 
 #[test]
-fn what_is_gone_is_gone_for_whoever_else_was_asking() {
+fn not_found_fails_all_concurrent_validations() {
     let (mut cluster, [deaf, other], _) = two_who_ask();
     cluster.pass(Duration::from_millis(2_200));
     let reads = cluster.reads();
@@ -444,7 +444,7 @@ fn what_is_gone_is_gone_for_whoever_else_was_asking() {
 }
 
 #[test]
-fn a_version_that_its_caller_heard_the_source_name_is_not_asked_for_again() {
+fn a_just_seen_version_needs_no_validation() {
     let (mut cluster, [holder, _]) = two_holders();
     let before = cluster.reads().len();
     let version = cluster.version(holder);
@@ -473,7 +473,7 @@ pub(super) fn read_whole(cluster: &mut Cluster, node: usize) {
 }
 
 #[test]
-fn rank_two_does_not_forget_a_table_in_which_nothing_changes() {
+fn rank_two_keeps_an_unchanged_table() {
     let mut cluster = Cluster::new(5);
     let ranks = cluster.by_rank();
     let [first, second, holder] = [ranks[0], ranks[1], ranks[4]];
@@ -489,7 +489,7 @@ fn rank_two_does_not_forget_a_table_in_which_nothing_changes() {
 }
 
 #[test]
-fn a_node_to_which_blocks_keep_coming_speaks_to_its_coordinator_every_five_minutes() {
+fn a_downloading_node_registers_every_five_minutes() {
     let mut cluster = Cluster::new(5);
     // Enough blocks to deliver one every 400 ms for over five minutes.
     cluster.file_bytes = 260_000_000;
@@ -528,7 +528,7 @@ fn a_node_to_which_blocks_keep_coming_speaks_to_its_coordinator_every_five_minut
 
 /// A few hundred bytes can describe millions of blocks, so the coordinator must bound its memory.
 #[test]
-fn registrants_of_huge_files_do_not_fill_a_coordinators_memory() {
+fn huge_files_cannot_exhaust_a_coordinators_memory() {
     let mut cluster = Cluster::new(2);
     let head = SourceHead::of_file(u64::from(MAX_BLOCKS) * u64::from(MAX_BLOCK_BYTES) / 2);
     let meta = Meta::of(&head, [0; 32]).expect("a file that can be");

@@ -167,7 +167,7 @@ fn samples_of(runs: &[Range<u32>]) -> (BTreeSet<u32>, &[Range<u32>]) {
 }
 
 #[test]
-fn one_liar_costs_the_source_a_sample_of_each_signer_and_what_it_signed() {
+fn arbitration_reads_samples_and_the_liars_blocks() {
     let theirs: Vec<u32> = (EACH..2 * EACH).collect();
     let mut holder = holds(&theirs, true);
     let runs = holder.dispute();
@@ -181,7 +181,7 @@ fn one_liar_costs_the_source_a_sample_of_each_signer_and_what_it_signed() {
 }
 
 #[test]
-fn a_liar_whom_no_sample_shows_is_found_by_comparing_everything() {
+fn full_comparison_finds_a_liar_that_samples_miss() {
     let all_of_one = EACH..2 * EACH;
     let one_of_another = 3 * EACH + 4;
     let falsely: Vec<u32> = all_of_one.chain([one_of_another]).collect();
@@ -195,7 +195,7 @@ fn a_liar_whom_no_sample_shows_is_found_by_comparing_everything() {
 }
 
 #[test]
-fn where_nobody_lied_everything_is_compared_once_and_the_name_is_wrong() {
+fn a_wrong_expected_digest_costs_one_full_comparison() {
     let mut holder = holds(&[], true);
     let runs = holder.dispute();
     assert_eq!(samples_of(&runs).1, everything());
@@ -228,7 +228,7 @@ fn a_sample_that_cannot_be_read_fails_nobody() {
 }
 
 #[test]
-fn a_comparison_that_is_broken_off_says_nothing_and_begins_anew() {
+fn an_interrupted_comparison_restarts() {
     let mut holder = holds(&[3], false);
     holder.patience = 0;
     assert_eq!(holder.dispute(), everything());

@@ -23,7 +23,7 @@ fn nothing_is_left(cluster: &Cluster) {
 }
 
 #[test]
-fn a_task_that_was_given_up_before_its_first_block_is_forgotten_everywhere() {
+fn an_abandoned_empty_task_is_forgotten_everywhere() {
     let mut cluster = Cluster::new(4);
     cluster.want(3);
     let now = cluster.now;
@@ -35,7 +35,7 @@ fn a_task_that_was_given_up_before_its_first_block_is_forgotten_everywhere() {
 }
 
 #[test]
-fn what_a_node_said_of_a_task_goes_with_it() {
+fn forgetting_a_task_withdraws_its_events() {
     let mut cluster = Cluster::new(1);
     cluster.file_bytes = 8 << 20;
     cluster.want(0);
@@ -52,7 +52,7 @@ fn what_a_node_said_of_a_task_goes_with_it() {
 }
 
 #[test]
-fn a_coordinator_that_still_counts_on_a_node_is_told_that_it_left() {
+fn leave_is_repeated_to_an_unaware_coordinator() {
     let mut cluster = Cluster::new(4);
     let coordinator = cluster.peer(0);
     let welcome = Message::Registered(Registered {
@@ -75,7 +75,7 @@ fn a_coordinator_that_still_counts_on_a_node_is_told_that_it_left() {
 }
 
 #[test]
-fn a_silent_neighbour_is_told_that_its_node_left() {
+fn a_silent_neighbour_also_gets_bye() {
     let (mut cluster, reader, taker) = pair();
     // The reader sends neither the block nor any message.
     cluster.dead.insert(reader);

@@ -16,7 +16,7 @@ fn transient() -> SourceFailure {
 }
 
 #[test]
-fn nothing_at_the_source_fails_all_who_ask() {
+fn not_found_fails_every_registrant() {
     let mut cluster = Cluster::new(6);
     let ranks = cluster.by_rank();
     cluster.want(ranks[4]);
@@ -31,7 +31,7 @@ fn nothing_at_the_source_fails_all_who_ask() {
 }
 
 #[test]
-fn a_refused_reader_ends_its_own_turn_and_nobody_elses() {
+fn a_refusal_affects_only_that_reader() {
     let mut cluster = Cluster::new(6);
     let ranks = cluster.by_rank();
     cluster.want(ranks[4]);
@@ -48,7 +48,7 @@ fn a_refused_reader_ends_its_own_turn_and_nobody_elses() {
 }
 
 #[test]
-fn a_busy_source_is_left_alone_for_as_long_as_it_asks() {
+fn retry_after_is_honoured() {
     let mut cluster = Cluster::new(6);
     let ranks = cluster.by_rank();
     cluster.want(ranks[4]);
@@ -68,7 +68,7 @@ fn a_busy_source_is_left_alone_for_as_long_as_it_asks() {
 }
 
 #[test]
-fn a_source_that_fails_five_times_in_a_row_is_given_up() {
+fn five_consecutive_failures_fail_the_task() {
     let mut cluster = Cluster::new(6);
     let ranks = cluster.by_rank();
     cluster.want(ranks[4]);
@@ -86,7 +86,7 @@ fn a_source_that_fails_five_times_in_a_row_is_given_up() {
 }
 
 #[test]
-fn a_stream_that_breaks_off_is_read_anew() {
+fn an_interrupted_stream_is_read_again() {
     let mut cluster = Cluster::new(6);
     let ranks = cluster.by_rank();
     let (reader, other) = (ranks[4], ranks[5]);
@@ -113,7 +113,7 @@ fn a_stream_that_breaks_off_is_read_anew() {
 }
 
 #[test]
-fn a_source_that_has_shown_the_file_is_given_a_quarter_of_a_minute() {
+fn a_known_source_is_retried_for_fifteen_seconds() {
     let mut cluster = Cluster::new(6);
     let ranks = cluster.by_rank();
     cluster.file_bytes = 200_000_000;
@@ -134,7 +134,7 @@ fn a_source_that_has_shown_the_file_is_given_a_quarter_of_a_minute() {
 }
 
 #[test]
-fn readers_that_fail_together_tell_of_one_failure() {
+fn concurrent_failures_count_once() {
     let mut cluster = Cluster::new(8);
     let ranks = cluster.by_rank();
     cluster.file_bytes = 200_000_000;
@@ -167,7 +167,7 @@ fn untrusted() -> SourceFailure {
 }
 
 #[test]
-fn what_a_source_says_no_to_for_good_does_not_count_as_current() {
+fn a_permanent_failure_does_not_validate_a_version() {
     let mut cluster = Cluster::new(1);
     cluster.want(0);
     read_whole(&mut cluster, 0);
@@ -186,7 +186,7 @@ fn what_a_source_says_no_to_for_good_does_not_count_as_current() {
 }
 
 #[test]
-fn an_old_outage_neither_hides_a_verdict_nor_keeps_the_source_from_being_asked_again() {
+fn an_old_outage_does_not_affect_new_requests() {
     let mut cluster = Cluster::new(1);
     cluster.want(0);
     for _ in 0..5 {

@@ -39,7 +39,7 @@ fn validations(cluster: &Cluster) -> usize {
 }
 
 #[test]
-fn the_source_is_asked_again_after_the_usual_time_however_often_callers_come() {
+fn frequent_callers_do_not_postpone_revalidation() {
     let (mut cluster, ranks) = with_file(1, None);
     for _ in 0..5 {
         cluster.want(ranks[0]);
@@ -52,7 +52,7 @@ fn the_source_is_asked_again_after_the_usual_time_however_often_callers_come() {
 }
 
 #[test]
-fn a_version_that_may_not_be_reused_is_validated_for_each_caller() {
+fn uncacheable_versions_are_validated_for_each_caller() {
     let (mut cluster, ranks) = with_file(1, Some(Duration::ZERO));
     for asked in 1..4 {
         cluster.want(ranks[0]);
@@ -64,7 +64,7 @@ fn a_version_that_may_not_be_reused_is_validated_for_each_caller() {
 }
 
 #[test]
-fn a_third_host_is_told_how_long_a_version_may_be_used() {
+fn the_freshness_lifetime_applies_to_other_hosts() {
     for (lifetime, expected) in [(None, 0), (Some(SECOND * 30), 0), (Some(SECOND / 2), 1)] {
         let (mut cluster, ranks) = with_file(6, lifetime);
         // Rank 1 coordinates and the last rank has read the file. A third node now requests it.
@@ -75,7 +75,7 @@ fn a_third_host_is_told_how_long_a_version_may_be_used() {
 }
 
 #[test]
-fn one_validation_serves_all_who_wait_for_it() {
+fn one_validation_serves_all_waiting_nodes() {
     let (mut cluster, ranks) = with_file(6, Some(SECOND));
     cluster.pass(SECOND);
     for node in &ranks {

@@ -51,7 +51,7 @@ fn said(cluster: &Cluster, is_it: impl Fn(&Message) -> bool) -> usize {
 }
 
 #[test]
-fn any_of_many_files_is_fetched_from_its_holder() {
+fn listed_files_are_fetched_from_their_holder() {
     let (mut cluster, ranks) = one_holds_many();
     let lists = said(&cluster, |message| matches!(message, Message::Inventory(_)));
     let registers = said(&cluster, |message| matches!(message, Message::Register(_)));
@@ -61,7 +61,7 @@ fn any_of_many_files_is_fetched_from_its_holder() {
 }
 
 #[test]
-fn a_coordinator_that_began_anew_is_told_again() {
+fn a_restarted_coordinator_gets_the_inventory_again() {
     let (mut cluster, ranks) = one_holds_many();
     for coordinator in &ranks[..3] {
         cluster.begin_anew(*coordinator);
@@ -71,14 +71,14 @@ fn a_coordinator_that_began_anew_is_told_again() {
 }
 
 #[test]
-fn while_the_first_coordinator_is_gone_the_second_knows_the_holder() {
+fn rank_two_also_knows_the_holder() {
     let (mut cluster, ranks) = one_holds_many();
     cluster.dead.insert(ranks[0]);
     assert!(is_found(&mut cluster, ranks[4], ranks[5]));
 }
 
 #[test]
-fn a_coordinator_of_an_older_release_is_told_file_by_file() {
+fn an_older_coordinator_gets_individual_registrations() {
     let mut cluster = Cluster::unready(6);
     let ranks = cluster.by_rank();
     cluster.older.extend(&ranks[..3]);
@@ -92,7 +92,7 @@ fn a_coordinator_of_an_older_release_is_told_file_by_file() {
 }
 
 #[test]
-fn a_file_that_its_holder_dropped_is_read_from_the_source() {
+fn a_dropped_file_is_read_from_the_source() {
     let (mut cluster, ranks) = one_holds_many();
     cluster.nodes[ranks[5]].forget(cluster.now, &task());
     cluster.settle();
@@ -102,7 +102,7 @@ fn a_file_that_its_holder_dropped_is_read_from_the_source() {
 }
 
 #[test]
-fn files_at_rest_are_listed_every_few_minutes_and_cost_nothing_between() {
+fn idle_files_cost_only_periodic_inventories() {
     let (mut cluster, ranks) = one_holds_many();
     cluster.said.clear();
     cluster.pass(Duration::from_mins(4));

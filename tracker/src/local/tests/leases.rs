@@ -62,7 +62,7 @@ fn a_single_reader_gets_all_of_the_rest() {
 }
 
 #[test]
-fn a_slow_first_piece_does_not_delay_the_second_request() {
+fn slow_probes_do_not_delay_the_second_request() {
     let mut cluster = cluster(1);
     cluster.want(0);
     cluster.head(0);
@@ -107,7 +107,7 @@ fn a_latecomer_takes_over_the_second_half() {
 }
 
 #[test]
-fn the_first_blocks_of_a_read_do_not_make_it_slow() {
+fn initial_latency_does_not_mark_a_read_slow() {
     let mut cluster = cluster(2);
     cluster.file_bytes = 16_000_000;
     cluster.want(0);
@@ -135,7 +135,7 @@ fn a_latecomer_that_is_refused_costs_nothing() {
 }
 
 #[test]
-fn a_reader_ends_where_another_one_read_on() {
+fn a_reader_stops_where_another_took_over() {
     let mut cluster = with_a_latecomer();
     cluster.head(1);
     bring(&mut cluster, 2, 192..BLOCKS);
@@ -152,7 +152,7 @@ fn a_reader_ends_where_another_one_read_on() {
 }
 
 #[test]
-fn another_host_is_asked_too_if_the_source_sends_nothing() {
+fn stalled_reads_are_also_leased_to_others() {
     let mut cluster = cluster(5);
     for node in 0..5 {
         cluster.want(node);
@@ -193,7 +193,7 @@ fn one_waits_for_the_other(blocks: u32) -> (Cluster, usize) {
 }
 
 #[test]
-fn the_last_piece_of_a_slow_reader_is_read_by_another() {
+fn another_host_finishes_a_slow_readers_piece() {
     let (mut cluster, first) = one_waits_for_the_other(1);
     cluster.pass(Duration::from_secs(1));
     let next = SMALL_FILES_PIECE + 1;
@@ -208,7 +208,7 @@ fn the_last_piece_of_a_slow_reader_is_read_by_another() {
 }
 
 #[test]
-fn a_reader_that_is_about_as_fast_is_waited_for() {
+fn a_comparably_fast_reader_keeps_its_lease() {
     let (mut cluster, _) = one_waits_for_the_other(SMALL_FILES_PIECE / 2);
     cluster.pass(Duration::from_secs(1));
     assert_eq!(cluster.reads().len(), 2);
@@ -236,7 +236,7 @@ fn no_byte_for_five_minutes_ends_a_download() {
 }
 
 #[test]
-fn a_source_that_sends_bytes_is_not_given_up() {
+fn a_source_that_sends_data_is_retried() {
     let mut cluster = cluster(1);
     cluster.want(0);
     cluster.head(0);
@@ -252,7 +252,7 @@ fn a_source_that_sends_bytes_is_not_given_up() {
 }
 
 #[test]
-fn a_reader_whose_token_is_too_old_goes_on_with_peers() {
+fn a_reader_with_expired_credentials_uses_peers() {
     let mut cluster = with_a_latecomer();
     let (_, _, lease) = cluster.reads().swap_remove(1);
     let refused = Err(SourceFailure::Refused { status: 401 });

@@ -44,7 +44,7 @@ fn read_again(cluster: &mut Cluster, dead: usize, reads: usize) -> Option<(Durat
 }
 
 #[test]
-fn what_a_reader_read_and_nobody_has_is_read_again_a_second_after_its_death() {
+fn a_dead_readers_unspread_blocks_are_reread() {
     let (mut cluster, reader, taker) = read_by_one();
     assert!(cluster.carry_a_block(reader, taker));
     cluster.pass(Duration::from_millis(300));
@@ -54,7 +54,7 @@ fn what_a_reader_read_and_nobody_has_is_read_again_a_second_after_its_death() {
 }
 
 #[test]
-fn a_holder_that_wants_nothing_is_counted_on_as_long_as_it_answers() {
+fn a_responsive_idle_holder_prevents_rereads() {
     let (mut cluster, reader, taker) = read_by_one();
     // The lease ends even though its blocks have not spread.
     cluster.pass(Duration::from_secs(4));
@@ -66,7 +66,7 @@ fn a_holder_that_wants_nothing_is_counted_on_as_long_as_it_answers() {
 }
 
 #[test]
-fn a_holder_that_wants_nothing_and_answers_nothing_is_not_counted_on() {
+fn an_unresponsive_idle_holders_blocks_are_reread() {
     let (mut cluster, reader, taker) = read_by_one();
     cluster.pass(Duration::from_secs(4));
     let holder = cluster.by_rank()[2];
@@ -108,7 +108,7 @@ fn isolate(cluster: &mut Cluster, node: usize, whom: usize) {
 }
 
 #[test]
-fn whom_every_holder_refuses_reads_by_itself_in_the_end() {
+fn a_node_refused_by_all_holders_reads_unleased() {
     let (mut cluster, holder, refused) = held_by_one();
     isolate(&mut cluster, holder, refused);
     let before = cluster.reads().len();
@@ -139,7 +139,7 @@ fn blocks_in(lease: &Lease) -> Option<u32> {
 }
 
 #[test]
-fn who_shuts_out_somebody_waits_for_others_while_the_source_is_given_a_rest() {
+fn isolating_a_peer_does_not_bypass_source_backoff() {
     let (mut cluster, reader, taker) = pair();
     let other = cluster.by_rank()[2];
     cluster.want(other);
@@ -155,7 +155,7 @@ fn who_shuts_out_somebody_waits_for_others_while_the_source_is_given_a_rest() {
 }
 
 #[test]
-fn of_two_who_shut_out_the_only_holder_one_reads_for_both() {
+fn one_cut_off_node_reads_for_both() {
     let (mut cluster, holder, one) = held_by_one();
     let two = cluster.by_rank()[1];
     for node in [one, two] {
@@ -185,7 +185,7 @@ fn of_two_who_shut_out_the_only_holder_one_reads_for_both() {
 }
 
 #[test]
-fn who_is_cut_off_leaves_a_source_alone_that_gives_nothing() {
+fn failed_unleased_reads_back_off() {
     let (mut cluster, holder, refused) = held_by_one();
     isolate(&mut cluster, holder, refused);
     cluster.want(refused);

@@ -76,7 +76,7 @@ impl Offered {
 }
 
 #[test]
-fn who_found_nothing_in_an_offer_calls_when_it_hears_of_something() {
+fn room_follows_a_useful_have() {
     let mut offered = Offered::of([0, 0]);
     assert!(offered.declines(), "that block is on its way");
     let (signer, taker) = (offered.other, offered.taker);
@@ -96,7 +96,7 @@ fn who_found_nothing_in_an_offer_calls_when_it_hears_of_something() {
 }
 
 #[test]
-fn who_lacked_digests_calls_when_it_has_them() {
+fn room_follows_the_missing_digests() {
     let mut offered = Offered::of([0, 1]);
     assert!(offered.declines(), "nobody has signed the second block");
     assert!(!offered.calls());
@@ -108,7 +108,7 @@ fn who_lacked_digests_calls_when_it_has_them() {
 }
 
 #[test]
-fn some_neighbours_are_told_at_once_and_all_soon() {
+fn only_some_neighbours_get_have_immediately() {
     let mut cluster = Cluster::new(16);
     let reader = cluster.by_rank()[3];
     for node in 0..16 {

@@ -73,7 +73,7 @@ fn a_part_is_read_and_nothing_else() {
 }
 
 #[test]
-fn the_part_in_the_probes_piece_comes_with_the_probe() {
+fn the_probe_delivers_parts_in_its_piece() {
     let mut cluster = cluster(1);
     want(&mut cluster, 0, Some(blocks(2..3)));
     cluster.pass(Duration::from_millis(400));
@@ -87,7 +87,7 @@ fn the_part_in_the_probes_piece_comes_with_the_probe() {
 }
 
 #[test]
-fn who_wants_the_whole_later_gets_the_rest() {
+fn a_later_full_request_reads_only_the_rest() {
     let mut cluster = cluster(1);
     want(&mut cluster, 0, Some(blocks(200..203)));
     cluster.pass(Duration::from_millis(400));
@@ -110,7 +110,7 @@ fn who_wants_the_whole_later_gets_the_rest() {
 }
 
 #[test]
-fn two_nodes_that_want_one_part_read_it_once() {
+fn a_shared_part_is_read_once() {
     let mut cluster = cluster(4);
     for node in 0..4 {
         want(&mut cluster, node, Some(blocks(300..310)));

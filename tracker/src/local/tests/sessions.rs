@@ -42,7 +42,7 @@ fn report(cluster: &mut Cluster, from: usize, to: usize, digest: BlockDigest) ->
 }
 
 #[test]
-fn a_block_that_was_read_is_offered_wanted_and_sent() {
+fn a_read_block_is_offered_requested_and_sent() {
     let (cluster, reader, taker) = pair();
     let sent = cluster.done.iter().any(|(_, node, output)| {
         *node == reader
@@ -54,7 +54,7 @@ fn a_block_that_was_read_is_offered_wanted_and_sent() {
 }
 
 #[test]
-fn a_block_whose_bytes_are_those_signed_for_is_kept() {
+fn a_block_matching_its_digest_is_kept() {
     let (mut cluster, reader, taker) = pair();
     let arrival = report(&mut cluster, reader, taker, bytes(0));
     assert_eq!(arrival, Arrival::Good);
@@ -64,7 +64,7 @@ fn a_block_whose_bytes_are_those_signed_for_is_kept() {
 }
 
 #[test]
-fn a_block_that_is_damaged_later_comes_again_from_a_neighbour() {
+fn a_damaged_block_is_fetched_again() {
     let (mut cluster, reader, taker) = pair();
     assert_eq!(report(&mut cluster, reader, taker, bytes(0)), Arrival::Good);
     let now = cluster.now;
@@ -89,7 +89,7 @@ fn a_block_that_is_damaged_later_comes_again_from_a_neighbour() {
 }
 
 #[test]
-fn who_alters_a_block_is_shut_out_at_once() {
+fn a_peer_that_alters_blocks_is_isolated() {
     let (mut cluster, reader, taker) = pair();
     let arrival = report(&mut cluster, reader, taker, bytes(99));
     assert_eq!(arrival, Arrival::Altered);
@@ -106,7 +106,7 @@ fn who_alters_a_block_is_shut_out_at_once() {
 }
 
 #[test]
-fn silence_on_a_wanted_block_frees_its_place() {
+fn a_timed_out_request_frees_its_slot() {
     let (mut cluster, reader, taker) = pair();
     cluster.dead.insert(reader);
     cluster.pass(Duration::from_millis(800));
@@ -125,7 +125,7 @@ fn bytes_that_trickle_keep_a_wanted_block_alive() {
 }
 
 #[test]
-fn an_upload_to_a_node_that_died_is_taken_back() {
+fn an_upload_to_a_dead_node_is_aborted() {
     let (mut cluster, reader, taker) = pair();
     assert_eq!(cluster.nodes[reader].uploads(), 1);
     cluster.dead.insert(taker);
@@ -134,7 +134,7 @@ fn an_upload_to_a_node_that_died_is_taken_back() {
 }
 
 #[test]
-fn who_takes_bytes_and_says_nothing_lives() {
+fn acknowledged_data_keeps_an_upload_alive() {
     let (mut cluster, reader, taker) = pair();
     cluster.dead.insert(taker);
     let to = cluster.peer(taker);
@@ -147,7 +147,7 @@ fn who_takes_bytes_and_says_nothing_lives() {
 }
 
 #[test]
-fn a_block_that_was_broken_off_on_its_way_can_be_had_again() {
+fn an_interrupted_block_is_offered_again() {
     let (mut cluster, reader, taker) = pair();
     let to = cluster.peer(taker);
     cluster.nodes[reader].handle_send_broken_off(cluster.now, to, &task(), BlockIndex(0));
@@ -173,7 +173,7 @@ fn answer(cluster: &mut Cluster, [reader, taker]: [usize; 2], grant: Option<u32>
 }
 
 #[test]
-fn an_answer_to_an_offer_that_lapsed_costs_nobody_the_block() {
+fn accepting_an_expired_offer_keeps_the_block_available() {
     let (mut cluster, reader, taker) = pair();
     let to = cluster.peer(taker);
     // As after a network outage, the response arrives when the offer has already been withdrawn.
@@ -187,7 +187,7 @@ fn an_answer_to_an_offer_that_lapsed_costs_nobody_the_block() {
 }
 
 #[test]
-fn a_block_that_is_asked_for_again_holds_one_place() {
+fn a_repeated_request_uses_one_slot() {
     let (mut cluster, reader, taker) = pair();
     // The block is lost in transit, and the taker requests it again on the next offer.
     cluster.dead.insert(taker);
@@ -206,7 +206,7 @@ fn a_block_that_is_asked_for_again_holds_one_place() {
 }
 
 #[test]
-fn a_caller_that_leaves_calls_off_what_was_wanted() {
+fn a_leaving_caller_cancels_its_requests() {
     let (mut cluster, reader, taker) = pair();
     cluster.nodes[taker].service_down(cluster.now, &task());
     cluster.settle();
@@ -219,7 +219,7 @@ fn a_caller_that_leaves_calls_off_what_was_wanted() {
 }
 
 #[test]
-fn a_caller_that_comes_after_one_that_left_is_offered_blocks_again() {
+fn offers_resume_for_a_new_caller() {
     let (mut cluster, reader, taker) = pair();
     report(&mut cluster, reader, taker, bytes(0));
     cluster.nodes[taker].service_down(cluster.now, &task());
@@ -236,7 +236,7 @@ fn a_caller_that_comes_after_one_that_left_is_offered_blocks_again() {
 }
 
 #[test]
-fn digests_that_their_signer_did_not_sign_are_a_violation() {
+fn forged_digests_are_a_violation() {
     let (mut cluster, reader, taker) = pair();
     let forged = forged_by(&cluster);
     let from = cluster.peer(reader);
@@ -284,7 +284,7 @@ fn wants_first_block(message: &Message) -> bool {
 }
 
 #[test]
-fn who_was_lied_to_does_not_take_an_honest_node_for_a_liar() {
+fn a_deceived_node_does_not_blame_honest_peers() {
     let (cluster, [reader, taker, _]) = lied_to(1);
     let wants = cluster
         .said
@@ -300,7 +300,7 @@ fn who_was_lied_to_does_not_take_an_honest_node_for_a_liar() {
 }
 
 #[test]
-fn who_reads_the_source_believes_it_and_blames_who_signed_otherwise() {
+fn a_reader_blames_signers_that_contradict_the_source() {
     let (mut cluster, [reader, taker, liar]) = lied_to(0);
     let liar = cluster.peer(liar);
     assert_eq!(
@@ -316,7 +316,7 @@ fn who_reads_the_source_believes_it_and_blames_who_signed_otherwise() {
 }
 
 #[test]
-fn a_neighbour_cannot_tell_a_stream_a_length_that_its_cut_cannot_have() {
+fn an_impossible_stream_length_is_ignored() {
     let cluster = Cluster::new(2);
     let (me, other, now) = (cluster.peer(0), cluster.peer(1), cluster.now);
     let head = SourceHead {
@@ -358,7 +358,7 @@ fn a_neighbour_cannot_tell_a_stream_a_length_that_its_cut_cannot_have() {
 }
 
 #[test]
-fn who_reads_along_does_not_wait_for_what_others_are_to_bring() {
+fn an_overdue_first_missing_block_gets_priority() {
     let mut cluster = Cluster::new(5);
     let ranks = cluster.by_rank();
     let [holder, taker, slow] = [ranks[2], ranks[3], ranks[4]];

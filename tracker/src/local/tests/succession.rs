@@ -56,7 +56,7 @@ fn welcomes(cluster: &Cluster, coordinator: usize) -> usize {
 }
 
 #[test]
-fn a_second_coordinator_that_once_saw_the_first_alive_still_succeeds_it_at_once() {
+fn rank_two_takes_over_despite_an_earlier_handover() {
     let (mut cluster, ranks) = two_want();
     // A node briefly lost contact with rank 1 and is redirected back to it.
     let (now, asker) = (cluster.now, cluster.peer(ranks[3]));
@@ -76,7 +76,7 @@ fn a_second_coordinator_that_once_saw_the_first_alive_still_succeeds_it_at_once(
 }
 
 #[test]
-fn a_first_coordinator_that_was_silent_for_a_moment_has_its_role_back() {
+fn a_briefly_silent_coordinator_regains_its_role() {
     let (mut cluster, ranks) = two_want();
     cluster.dead.insert(ranks[0]);
     cluster.pass(Duration::from_secs(4));
@@ -94,7 +94,7 @@ fn a_first_coordinator_that_was_silent_for_a_moment_has_its_role_back() {
 }
 
 #[test]
-fn however_late_a_first_coordinator_answers_it_has_its_role_back() {
+fn a_late_response_restores_rank_one() {
     let (mut cluster, ranks) = two_want();
     cluster.said.clear();
     cluster.dead.insert(ranks[0]);
@@ -119,7 +119,7 @@ fn however_late_a_first_coordinator_answers_it_has_its_role_back() {
 }
 
 #[test]
-fn a_coordinator_that_forgot_a_task_does_not_stop_its_reader() {
+fn a_lost_table_does_not_stop_the_reader() {
     let mut cluster = Cluster::new(6);
     let ranks = cluster.by_rank();
     cluster.want(ranks[4]);
@@ -143,7 +143,7 @@ fn a_coordinator_that_forgot_a_task_does_not_stop_its_reader() {
 }
 
 #[test]
-fn who_acted_alone_returns_to_the_ranks_once_they_answer() {
+fn a_lone_node_returns_to_responsive_ranks() {
     let mut cluster = Cluster::new(6);
     let ranks = cluster.by_rank();
     cluster.dead.extend(&ranks[..3]);
@@ -164,7 +164,7 @@ fn who_acted_alone_returns_to_the_ranks_once_they_answer() {
 }
 
 #[test]
-fn one_hosts_own_trouble_with_the_source_is_not_everybodys() {
+fn one_hosts_source_failure_does_not_fail_others() {
     let (mut cluster, _) = two_want();
     let failure = || SourceFailure::Final {
         what: "the certificate is not trusted".to_owned(),
@@ -184,7 +184,7 @@ fn one_hosts_own_trouble_with_the_source_is_not_everybodys() {
 }
 
 #[test]
-fn a_full_coordinator_makes_place_for_who_wants_something() {
+fn a_full_coordinator_evicts_an_idle_table() {
     let mut cluster = Cluster::new(1);
     let head = SourceHead {
         length: Some(1),
@@ -227,7 +227,7 @@ fn a_rank_without_room_is_passed_over() {
 }
 
 #[test]
-fn who_alone_shuns_the_first_rank_of_many_does_not_wait_for_long() {
+fn isolating_rank_one_causes_only_a_short_delay() {
     let mut cluster = Cluster::new(100);
     let ranks = cluster.by_rank();
     let (now, shunned) = (cluster.now, cluster.peer(ranks[0]));

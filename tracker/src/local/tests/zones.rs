@@ -88,7 +88,7 @@ fn crowd(
 }
 
 #[test]
-fn peers_of_other_zones_are_named_to_gateways_alone() {
+fn only_gateways_get_peers_in_other_zones() {
     let zones = ["a", "a", "a", "a", "a", "a", "a", "a", "a", "b"];
     let mut cluster = Cluster::in_zones(&zones);
     for node in 0..zones.len() {
@@ -136,7 +136,7 @@ fn peers_of_other_zones_are_named_to_gateways_alone() {
 }
 
 #[test]
-fn where_all_stand_in_one_zone_no_border_is_spoken_of() {
+fn a_single_zone_needs_no_border_messages() {
     for zone in ["", "a"] {
         let (cluster, crossed) = crowd(&[zone; 8], &[], MOMENT * 20);
         let spoken = cluster
@@ -161,7 +161,7 @@ fn each_block_crosses_a_border_once() {
 }
 
 #[test]
-fn a_lone_host_of_its_zone_fetches_across_itself() {
+fn a_zones_only_host_fetches_across_zones() {
     let zones = ["a", "a", "a", "b"];
     let (cluster, crossed) = crowd(&zones, &[], MOMENT * 30);
     assert!((0..4).all(|node| cluster.completions(node) == 1));
@@ -169,7 +169,7 @@ fn a_lone_host_of_its_zone_fetches_across_itself() {
 }
 
 #[test]
-fn when_gateways_die_the_rest_of_their_zone_gets_everything() {
+fn a_zone_completes_after_its_gateways_die() {
     // In the zone without the reader, all nodes but one crash before any block arrives.
     let probe = Cluster::in_zones(&ZONES);
     let reader_zone = {
@@ -190,7 +190,7 @@ fn when_gateways_die_the_rest_of_their_zone_gets_everything() {
 }
 
 #[test]
-fn who_claims_all_blocks_and_gives_none_does_not_cut_its_zone_off() {
+fn a_false_holder_cannot_starve_its_zone() {
     let (mut cluster, _) = crowd(&ZONES, &[], Duration::ZERO);
     let reader = cluster.reads()[0].1;
     let coordinator = cluster.by_rank()[0];

@@ -4,7 +4,7 @@ use super::samples::{Draw, KINDS};
 use super::*;
 
 #[test]
-fn each_kind_has_the_bytes_that_it_always_had() {
+fn each_kind_keeps_its_released_bytes() {
     let expected: Vec<&str> = include_str!("golden.hex").lines().collect();
     assert_eq!(expected.len(), KINDS, "one line for each kind");
     for (kind, expected) in expected.into_iter().enumerate() {
