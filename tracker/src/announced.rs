@@ -22,8 +22,8 @@ const SECONDS_PER_DOUBLING: u64 = 3600;
 /// The files that this node announces.
 #[derive(Debug, Default)]
 pub(crate) struct Announced {
-    worth: BTreeMap<TaskId, u64>,
-    by_worth: BTreeSet<(u64, TaskId)>,
+    priority: BTreeMap<TaskId, u64>,
+    by_priority: BTreeSet<(u64, TaskId)>,
 }
 
 /// Whether a file is announced.
@@ -34,14 +34,14 @@ pub(crate) enum Admission {
     /// The file is announced.
     Admitted,
     /// The file is announced and evicts the given one.
-    Instead(TaskId),
+    Replaces(TaskId),
 }
 
 impl Announced {
-    /// Decides whether to announce a file of size `bytes`, completed at `whole_since`, to `members` members.
+    /// Decides whether to announce a file of size `bytes`, completed at `completed_at`, to `members` members.
     pub(crate) fn admit(
         &mut self,
-        whole_since: Now,
+        completed_at: Now,
         task: TaskId,
         bytes: u64,
         members: usize,
@@ -51,27 +51,27 @@ impl Announced {
             return Admission::Refused;
         }
         let doublings = u64::from(bytes.max(1).ilog2());
-        let worth = doublings * SECONDS_PER_DOUBLING + whole_since.as_micros() / 1_000_000;
-        let is_full = self.worth.len() >= MAX_ANNOUNCED && !self.worth.contains_key(&task);
+        let priority = doublings * SECONDS_PER_DOUBLING + completed_at.as_micros() / 1_000_000;
+        let is_full = self.priority.len() >= MAX_ANNOUNCED && !self.priority.contains_key(&task);
         let mut admission = Admission::Admitted;
-        if is_full && let Some((lowest, other)) = self.by_worth.first().copied() {
+        if is_full && let Some((lowest, other)) = self.by_priority.first().copied() {
             // A replacement costs two announcements, so require a clear margin.
-            if worth < lowest + SECONDS_PER_DOUBLING {
+            if priority < lowest + SECONDS_PER_DOUBLING {
                 return Admission::Refused;
             }
             self.remove(&other);
-            admission = Admission::Instead(other);
+            admission = Admission::Replaces(other);
         }
         self.remove(&task);
-        self.worth.insert(task, worth);
-        self.by_worth.insert((worth, task));
+        self.priority.insert(task, priority);
+        self.by_priority.insert((priority, task));
         admission
     }
 
     /// Removes the file. Returns whether it was announced.
     pub(crate) fn remove(&mut self, task: &TaskId) -> bool {
-        let worth = self.worth.remove(task);
-        worth.is_some_and(|worth| self.by_worth.remove(&(worth, *task)))
+        let priority = self.priority.remove(task);
+        priority.is_some_and(|priority| self.by_priority.remove(&(priority, *task)))
     }
 }
 
@@ -111,12 +111,12 @@ mod tests {
         let new = task(u64::MAX);
         assert_eq!(announced.admit(START, new, LARGE, 10), Admission::Refused);
         let larger = announced.admit(START, new, 2 * LARGE, 10);
-        assert!(matches!(larger, Admission::Instead(_)));
+        assert!(matches!(larger, Admission::Replaces(_)));
         let later = START + Duration::from_secs(SECONDS_PER_DOUBLING);
         let recent = announced.admit(later, task(u64::MAX - 1), LARGE, 10);
-        assert!(matches!(recent, Admission::Instead(other) if other != new));
-        assert_eq!(announced.worth.len(), MAX_ANNOUNCED);
-        assert_eq!(announced.by_worth.len(), MAX_ANNOUNCED);
+        assert!(matches!(recent, Admission::Replaces(other) if other != new));
+        assert_eq!(announced.priority.len(), MAX_ANNOUNCED);
+        assert_eq!(announced.by_priority.len(), MAX_ANNOUNCED);
     }
 
     #[test]

@@ -40,7 +40,7 @@ impl BlockSet {
         if block.0 >= MAX_BLOCKS {
             return false;
         }
-        let (word, bit) = place(block);
+        let (word, bit) = word_and_bit(block);
         if self.words.len() <= word {
             self.words.resize(word + 1, 0);
         }
@@ -98,7 +98,7 @@ impl BlockSet {
 
     /// Removes a block. Returns whether it was present.
     pub fn remove(&mut self, block: BlockIndex) -> bool {
-        let (word, bit) = place(block);
+        let (word, bit) = word_and_bit(block);
         let Some(bits) = self.words.get_mut(word) else {
             return false;
         };
@@ -110,7 +110,7 @@ impl BlockSet {
 
     /// Whether the block is in the set.
     pub fn contains(&self, block: BlockIndex) -> bool {
-        let (word, bit) = place(block);
+        let (word, bit) = word_and_bit(block);
         self.words.get(word).is_some_and(|bits| bits & bit != 0)
     }
 
@@ -170,7 +170,7 @@ impl BlockSet {
     pub fn first_absent(&self, from: u32) -> BlockIndex {
         let mut index = from;
         while self.contains(BlockIndex(index)) {
-            let (word, _) = place(BlockIndex(index));
+            let (word, _) = word_and_bit(BlockIndex(index));
             index = if self.words[word] == u64::MAX {
                 index_of(word + 1)
             } else {
@@ -198,12 +198,12 @@ impl BlockSet {
     /// bounded by `limit`, however many runs a peer sends.
     pub fn from_runs(runs: &[Range<u32>], limit: u32) -> Option<Self> {
         let mut set = Self::new();
-        let mut behind = 0;
+        let mut previous_end = 0;
         for run in runs {
-            if run.start < behind || run.start >= run.end || run.end > limit.min(MAX_BLOCKS) {
+            if run.start < previous_end || run.start >= run.end || run.end > limit.min(MAX_BLOCKS) {
                 return None;
             }
-            behind = run.end;
+            previous_end = run.end;
             set.insert_run(run.clone());
         }
         Some(set)
@@ -239,7 +239,7 @@ fn masks(run: Range<u32>) -> impl Iterator<Item = (usize, u64)> {
     })
 }
 
-const fn place(block: BlockIndex) -> (usize, u64) {
+const fn word_and_bit(block: BlockIndex) -> (usize, u64) {
     ((block.0 / 64) as usize, 1 << (block.0 % 64))
 }
 

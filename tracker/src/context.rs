@@ -38,11 +38,11 @@ impl Rng {
 
     /// Picks an element uniformly at random.
     pub(crate) fn choose<T: Copy>(&mut self, among: &[T]) -> Option<T> {
-        among.get(self.place(among)?).copied()
+        among.get(self.choose_index(among)?).copied()
     }
 
     /// Picks an index into `among` uniformly at random.
-    pub(crate) fn place<T>(&mut self, among: &[T]) -> Option<usize> {
+    pub(crate) fn choose_index<T>(&mut self, among: &[T]) -> Option<usize> {
         let at = usize::try_from(self.below(among.len() as u64)).ok()?;
         (at < among.len()).then_some(at)
     }

@@ -215,7 +215,7 @@ pub enum SourceFailure {
 
 impl SourceFailure {
     /// Whether the failure is specific to one reader.
-    pub(crate) const fn is_readers_own(&self) -> bool {
+    pub(crate) const fn is_reader_specific(&self) -> bool {
         matches!(self, Self::Refused { .. } | Self::Final { .. })
     }
 
@@ -230,7 +230,7 @@ impl SourceFailure {
     }
 
     /// Sanitizes and truncates the message so that other nodes accept it.
-    pub(crate) fn in_short(mut self) -> Self {
+    pub(crate) fn sanitized(mut self) -> Self {
         if let Self::Transient { what } | Self::Final { what } = &mut self {
             *what = what.replace(char::is_control, " ");
             what.truncate(what.floor_char_boundary(MAX_FAILURE_BYTES));
@@ -248,7 +248,7 @@ mod tests {
         let long = "é\n\u{1b}[2J".repeat(400);
         let failure = SourceFailure::Transient { what: long };
         assert!(!failure.is_sound());
-        let short = failure.in_short();
+        let short = failure.sanitized();
         assert!(short.is_sound(), "{short:?}");
         assert!(short.to_string().len() > MAX_FAILURE_BYTES - 4);
     }

@@ -19,7 +19,7 @@ const MIN_REPORT_PERIOD: Duration = Duration::from_millis(50);
 /// The regular interval between progress reports.
 pub(crate) const REPORT_PERIOD: Duration = Duration::from_millis(250);
 /// A reader considers its coordinator dead if its reports go unanswered for this long.
-pub(crate) const COORDINATOR_PATIENCE: Duration = Duration::from_millis(900);
+pub(crate) const COORDINATOR_TIMEOUT: Duration = Duration::from_millis(900);
 
 /// Why this node reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,11 +27,11 @@ pub(crate) enum Purpose {
     /// The coordinator gave a lease.
     Leased,
     /// The source must authorize the caller for this version.
-    Clearance,
+    Authorization,
     /// The file digest did not match, so blocks are compared with the source.
     Arbitration,
     /// All holders of the missing blocks are isolated or unreachable, so this node reads without a lease.
-    Cornered,
+    Unleased,
 }
 
 /// One read under way.
@@ -48,7 +48,7 @@ pub(crate) struct Read {
     /// Whether the source has confirmed the version during this read.
     pub(crate) is_confirmed: bool,
     /// Whether the metadata has been reported to the coordinator.
-    pub(crate) told_meta: bool,
+    pub(crate) meta_reported: bool,
     unsigned: Vec<BlockDigest>,
     unsigned_first: BlockIndex,
     sign_at: Option<Now>,
@@ -78,7 +78,7 @@ impl Read {
             report_at: now + REPORT_PERIOD,
             answered: now,
             is_confirmed: false,
-            told_meta: false,
+            meta_reported: false,
             unsigned: Vec::new(),
             unsigned_first: BlockIndex(0),
             sign_at: None,

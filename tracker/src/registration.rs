@@ -9,7 +9,7 @@ use crate::ids::TaskId;
 use crate::message::Outcome;
 
 /// The response timeout of each attempt. After the last one, the next rank is tried.
-const PATIENCE: [Duration; 3] = [
+const ATTEMPT_TIMEOUTS: [Duration; 3] = [
     Duration::from_millis(100),
     Duration::from_millis(100),
     Duration::from_millis(200),
@@ -17,17 +17,17 @@ const PATIENCE: [Duration; 3] = [
 /// A sentinel attempt count: the coordinator is full, so retries are pointless.
 const NO_ROOM: u32 = u32::MAX;
 /// A registrant that receives no block for this long registers again.
-const STALL: Duration = Duration::from_millis(500);
+const STALL_TIMEOUT: Duration = Duration::from_millis(500);
 /// The retry delay after `NotYet`.
-const NOT_YET_PAUSE: Duration = Duration::from_millis(200);
+const NOT_YET_BACKOFF: Duration = Duration::from_millis(200);
 /// The keepalive interval of a registration, so that the coordinator's table does not expire.
-const HOLDER_PERIOD: Duration = Duration::from_mins(5);
+const KEEPALIVE_PERIOD: Duration = Duration::from_mins(5);
 /// A node may act alone after this long without a response from any coordinator.
 const ALONE_AFTER: Duration = Duration::from_secs(1);
 /// How often a node without a coordinator decides at random whether to act alone.
 const ALONE_PERIOD: Duration = Duration::from_secs(1);
 /// How often a node that acts alone probes rank 1. Until rank 1 responds, the node duplicates other nodes' reads.
-const LOOK_UP_PERIOD: Duration = Duration::from_secs(1);
+const RANK_PROBE_PERIOD: Duration = Duration::from_secs(1);
 /// Maximum number of consecutive redirects. After that, the node backs off to let the views converge.
 const MAX_REDIRECTS: u32 = 3;
 
@@ -62,19 +62,19 @@ pub(crate) struct Registration {
     /// When a coordinator last answered.
     answered: Now,
     /// When the first unanswered request was sent.
-    unheard: Option<Now>,
+    unanswered_since: Option<Now>,
     redirects: u32,
-    /// Whether a redirect was received since the last `Welcome`. If so, `NotYet` does not reset `unheard`.
-    led: bool,
+    /// Whether a redirect was received since the last `Welcome`. If so, `NotYet` does not reset `unanswered_since`.
+    was_redirected: bool,
     acting: bool,
     /// When to probe rank 1 next, while acting alone.
-    look_up: Now,
+    next_rank_probe: Now,
     /// The request id of that probe.
-    look_up_request: u64,
+    rank_probe_request: u64,
     /// Whether the ranks were already retried after a source read failed while acting alone.
-    reconsidered: bool,
+    retried_ranks: bool,
     /// Whether the last registration, if any, said that no local caller is waiting.
-    knows_rest: bool,
+    reported_idle: bool,
 }
 
 impl Registration {
@@ -87,14 +87,14 @@ impl Registration {
             asked: None,
             next: now,
             answered: now,
-            unheard: None,
+            unanswered_since: None,
             redirects: 0,
-            led: false,
+            was_redirected: false,
             acting: false,
-            look_up: now,
-            look_up_request: 0,
-            reconsidered: false,
-            knows_rest: true,
+            next_rank_probe: now,
+            rank_probe_request: 0,
+            retried_ranks: false,
+            reported_idle: true,
         }
     }
 
@@ -104,8 +104,8 @@ impl Registration {
     }
 
     /// Whether no coordinator considers this node to be waiting for the task.
-    pub(crate) const fn knows_rest(&self) -> bool {
-        self.knows_rest && !self.acting
+    pub(crate) const fn reported_idle(&self) -> bool {
+        self.reported_idle && !self.acting
     }
 
     /// Prepares the reply to a coordinator's `Report` for a task at rest. Returns the request id to use.
@@ -122,14 +122,14 @@ impl Registration {
 
     pub(crate) fn poll_timeout(&self) -> Now {
         if self.acting {
-            self.next.min(self.look_up)
+            self.next.min(self.next_rank_probe)
         } else {
             self.next
         }
     }
 
     /// Schedules an immediate registration, to report a state change.
-    pub(crate) const fn hurry(&mut self, now: Now) {
+    pub(crate) const fn register_now(&mut self, now: Now) {
         self.next = now;
         self.asked = None;
         self.request = 0;
@@ -137,24 +137,24 @@ impl Registration {
 
     /// Forgets earlier failures to reach coordinators and registers again, as for a new caller.
     pub(crate) fn renew(&mut self, now: Now) {
-        self.unheard = None;
-        self.led = false;
-        self.knows_rest = false;
+        self.unanswered_since = None;
+        self.was_redirected = false;
+        self.reported_idle = false;
         self.unanswered.clear();
-        self.hurry(now);
+        self.register_now(now);
     }
 
     /// Retries the ranks after a source read failed while acting alone; they may be back and know holders. Returns
     /// `false` if this node is not acting alone or has already retried.
-    pub(crate) fn reconsider(&mut self, now: Now) -> bool {
-        let reconsiders = self.acting && !self.reconsidered;
-        if reconsiders {
+    pub(crate) fn retry_ranks(&mut self, now: Now) -> bool {
+        let retries = self.acting && !self.retried_ranks;
+        if retries {
             self.acting = false;
             self.coordinator = None;
-            self.reconsidered = true;
+            self.retried_ranks = true;
             self.renew(now);
         }
-        reconsiders
+        retries
     }
 
     /// Handles a change in membership or isolation. Switches coordinator if rank 1 changed.
@@ -184,10 +184,10 @@ impl Registration {
         gained: Option<Now>,
         peers: usize,
     ) -> Option<Step> {
-        if let Some(rank) = self.looks_up(cx) {
+        if let Some(rank) = self.due_rank_probe(cx) {
             return Some(Step::Ask {
                 coordinator: rank,
-                request: self.look_up_request,
+                request: self.rank_probe_request,
             });
         }
         if cx.now < self.next {
@@ -199,14 +199,14 @@ impl Registration {
             && let Some(gained) = gained
         {
             // While blocks arrive, only the keepalive is needed.
-            let due = (gained + STALL).min(self.answered + HOLDER_PERIOD);
+            let due = (gained + STALL_TIMEOUT).min(self.answered + KEEPALIVE_PERIOD);
             if cx.now < due {
                 self.next = due;
                 return None;
             }
         }
         if let Some(tries) = self.asked {
-            if tries as usize >= PATIENCE.len() {
+            if tries as usize >= ATTEMPT_TIMEOUTS.len() {
                 return self.give_up_rank(cx, gained.is_some(), peers);
             }
         } else {
@@ -215,8 +215,8 @@ impl Registration {
         let coordinator = self.target(cx)?;
         let tries = self.asked.unwrap_or(0);
         self.asked = Some(tries + 1);
-        self.unheard.get_or_insert(cx.now);
-        self.next = cx.now + PATIENCE[(tries as usize).min(PATIENCE.len() - 1)];
+        self.unanswered_since.get_or_insert(cx.now);
+        self.next = cx.now + ATTEMPT_TIMEOUTS[(tries as usize).min(ATTEMPT_TIMEOUTS.len() - 1)];
         Some(Step::Ask {
             coordinator,
             request: self.request,
@@ -225,18 +225,18 @@ impl Registration {
 
     /// Returns the rank to probe, if this node acts alone and a probe is due. A rank that responds becomes the
     /// coordinator.
-    fn looks_up(&mut self, cx: &mut Context<'_>) -> Option<PeerId> {
-        if !self.acting || cx.now < self.look_up {
+    fn due_rank_probe(&mut self, cx: &mut Context<'_>) -> Option<PeerId> {
+        if !self.acting || cx.now < self.next_rank_probe {
             return None;
         }
-        self.look_up = cx.now + LOOK_UP_PERIOD;
+        self.next_rank_probe = cx.now + RANK_PROBE_PERIOD;
         let first = cx.coordinators(&self.task).first().copied()?;
         if first == cx.view.me() {
             self.acting = false;
             return None;
         }
-        if self.look_up_request == 0 {
-            self.look_up_request = cx.rng.next() | 1;
+        if self.rank_probe_request == 0 {
+            self.rank_probe_request = cx.rng.next() | 1;
         }
         Some(first)
     }
@@ -275,7 +275,7 @@ impl Registration {
             self.unanswered.clear();
         }
         let silent_for = self
-            .unheard
+            .unanswered_since
             .map_or(Duration::ZERO, |since| cx.now.saturating_since(since));
         if wants && silent_for >= ALONE_AFTER {
             self.next = cx.now + ALONE_PERIOD;
@@ -286,15 +286,15 @@ impl Registration {
             if cx.rng.below(all + 1) < 3 << doublings {
                 self.acting = true;
                 // All probes will share one new request id, so that late responses count.
-                self.look_up_request = 0;
-                self.look_up = cx.now + LOOK_UP_PERIOD;
+                self.rank_probe_request = 0;
+                self.next_rank_probe = cx.now + RANK_PROBE_PERIOD;
                 self.next = cx.now;
                 return Some(Step::ActAlone);
             }
             return None;
         }
         self.next = if exhausted && !wants {
-            cx.now + HOLDER_PERIOD
+            cx.now + KEEPALIVE_PERIOD
         } else {
             cx.now
         };
@@ -312,11 +312,11 @@ impl Registration {
         if request == 0 {
             return self.coordinator == Some(from);
         }
-        if self.acting && request == self.look_up_request {
+        if self.acting && request == self.rank_probe_request {
             match outcome {
                 Outcome::Welcome { .. } => {}
                 Outcome::NotYet => {
-                    self.look_up = now + NOT_YET_PAUSE;
+                    self.next_rank_probe = now + NOT_YET_BACKOFF;
                     return false;
                 }
                 // Keep acting alone unless the rank accepts the registration.
@@ -342,61 +342,71 @@ impl Registration {
     /// Records a response from a coordinator. Redirects do not count, because they may keep pointing to a dead or
     /// isolated node.
     pub(crate) const fn heard(&mut self) {
-        self.unheard = None;
+        self.unanswered_since = None;
     }
 
     /// Handles `Report` by registering again, unless the coordinator is full.
     pub(crate) fn report_wanted(&mut self, now: Now) {
         if self.asked != Some(NO_ROOM) {
             self.heard();
-            self.hurry(now);
+            self.register_now(now);
         }
     }
 
     pub(crate) fn welcomed(&mut self, now: Now, wants: bool) {
-        self.led = false;
+        self.was_redirected = false;
         // Once a real coordinator responds, allow another retry of the ranks.
-        self.reconsidered &= self.acting;
+        self.retried_ranks &= self.acting;
         self.answered = now;
-        self.knows_rest = !wants;
+        self.reported_idle = !wants;
         self.asked = None;
-        self.unheard = None;
+        self.unanswered_since = None;
         self.redirects = 0;
         self.unanswered.clear();
-        self.next = now + if wants { STALL } else { HOLDER_PERIOD };
+        self.next = now
+            + if wants {
+                STALL_TIMEOUT
+            } else {
+                KEEPALIVE_PERIOD
+            };
     }
 
     /// Handles `Failed`. The coordinator still considers this node to be waiting.
     pub(crate) fn failed(&mut self, now: Now) {
         self.welcomed(now, false);
-        self.knows_rest = false;
+        self.reported_idle = false;
     }
 
     pub(crate) fn not_yet(&mut self, now: Now) {
         self.asked = None;
         self.request = 0;
-        if !self.led {
-            self.unheard = None;
+        if !self.was_redirected {
+            self.unanswered_since = None;
         }
-        self.next = now + NOT_YET_PAUSE;
+        self.next = now + NOT_YET_BACKOFF;
     }
 
     /// Handles `Busy` by skipping the coordinator like an unresponsive one. A node that is not downloading retries much
     /// later.
     pub(crate) fn full(&mut self, now: Now, wants: bool) {
         self.asked = Some(NO_ROOM);
-        self.next = now + if wants { NOT_YET_PAUSE } else { HOLDER_PERIOD };
+        self.next = now
+            + if wants {
+                NOT_YET_BACKOFF
+            } else {
+                KEEPALIVE_PERIOD
+            };
     }
 
     pub(crate) fn redirected(&mut self, now: Now, to: PeerId) {
         self.asked = None;
         self.request = 0;
         self.redirects += 1;
-        self.led = true;
+        self.was_redirected = true;
         if self.redirects > MAX_REDIRECTS {
             self.redirects = 0;
             self.coordinator = None;
-            self.next = now + NOT_YET_PAUSE;
+            self.next = now + NOT_YET_BACKOFF;
         } else {
             self.coordinator = Some(to);
             self.acting = false;
@@ -417,6 +427,6 @@ impl Registration {
         if let Some(silent) = self.coordinator.take() {
             self.unanswered.push(silent);
         }
-        self.hurry(now);
+        self.register_now(now);
     }
 }

@@ -6,7 +6,7 @@ use crate::ids::TaskId;
 
 /// A task without transfers gets one even if all slots are taken, until the total reaches this multiple of the slot
 /// count.
-const CROWD: usize = 4;
+const OVERCOMMIT: usize = 4;
 
 /// The slots of one direction. Each task is limited to an equal share; otherwise a large task would immediately reuse
 /// each slot that it frees and starve small tasks.
@@ -44,7 +44,7 @@ impl SlotPool {
     pub(crate) fn free(&self, task: &TaskId) -> usize {
         let own = self.of(task);
         if own == 0 && self.taken >= self.max {
-            return usize::from(self.taken < self.max * CROWD);
+            return usize::from(self.taken < self.max * OVERCOMMIT);
         }
         let tasks = self.by_task.len() + usize::from(own == 0);
         let share = self.max.div_ceil(tasks);
@@ -63,7 +63,7 @@ impl SlotPool {
         self.taken -= self.by_task.remove(task).unwrap_or_default();
     }
 
-    pub(crate) fn give_back(&mut self, task: &TaskId, count: usize) {
+    pub(crate) fn release(&mut self, task: &TaskId, count: usize) {
         let Some(own) = self.by_task.get_mut(task) else {
             return;
         };
@@ -101,47 +101,47 @@ mod tests {
 
     #[test]
     fn tasks_share_slots_equally() {
-        let mut places = SlotPool::new(12);
-        assert_eq!(places.free(&task(1)), 12);
+        let mut pool = SlotPool::new(12);
+        assert_eq!(pool.free(&task(1)), 12);
         for _ in 0..12 {
-            places.take(task(1));
+            pool.take(task(1));
         }
-        assert_eq!(places.free(&task(1)), 0);
+        assert_eq!(pool.free(&task(1)), 0);
         // A new task gets a slot immediately.
-        assert_eq!(places.free(&task(2)), 1);
-        places.take(task(2));
-        assert_eq!(places.taken(), 13);
+        assert_eq!(pool.free(&task(2)), 1);
+        pool.take(task(2));
+        assert_eq!(pool.taken(), 13);
         // It also gets the slots that the first task releases, until their shares are equal.
-        places.give_back(&task(1), 2);
-        assert_eq!((places.free(&task(1)), places.free(&task(2))), (0, 1));
-        places.take(task(2));
-        places.give_back(&task(1), 4);
-        assert_eq!((places.free(&task(1)), places.free(&task(2))), (0, 4));
-        places.give_back(&task(2), 2);
-        assert_eq!(places.free(&task(1)), 6);
+        pool.release(&task(1), 2);
+        assert_eq!((pool.free(&task(1)), pool.free(&task(2))), (0, 1));
+        pool.take(task(2));
+        pool.release(&task(1), 4);
+        assert_eq!((pool.free(&task(1)), pool.free(&task(2))), (0, 4));
+        pool.release(&task(2), 2);
+        assert_eq!(pool.free(&task(1)), 6);
     }
 
     #[test]
     fn a_crowd_of_tasks_is_bounded() {
-        let mut places = SlotPool::new(12);
+        let mut pool = SlotPool::new(12);
         let mut started = 0;
         for number in 0..100 {
-            while places.free(&task(number)) > 0 {
-                places.take(task(number));
+            while pool.free(&task(number)) > 0 {
+                pool.take(task(number));
                 started += 1;
             }
         }
         assert_eq!(started, 48);
-        assert_eq!(places.taken(), 48);
+        assert_eq!(pool.taken(), 48);
     }
 
     #[test]
     fn only_taken_slots_can_be_released() {
-        let mut places = SlotPool::new(2);
-        places.take(task(1));
-        places.give_back(&task(1), 5);
-        places.give_back(&task(2), 1);
-        assert_eq!(places.taken(), 0);
-        assert_eq!(places.free(&task(1)), 2);
+        let mut pool = SlotPool::new(2);
+        pool.take(task(1));
+        pool.release(&task(1), 5);
+        pool.release(&task(2), 1);
+        assert_eq!(pool.taken(), 0);
+        assert_eq!(pool.free(&task(1)), 2);
     }
 }

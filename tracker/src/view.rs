@@ -112,18 +112,18 @@ impl View {
     /// The coordinators of a task, best first, by rendezvous hashing.
     ///
     /// Every node computes them from its own view, without communication. When a member leaves, only the tasks that it
-    /// coordinated move. Leeches rank last, and `shunned` peers are skipped.
+    /// coordinated move. Leeches rank last, and `excluded` peers are skipped.
     pub(crate) fn coordinators(
         &self,
         task: &TaskId,
-        shunned: impl Fn(&PeerId) -> bool,
+        excluded: impl Fn(&PeerId) -> bool,
     ) -> Vec<PeerId> {
         let willing = self
             .members
             .iter()
             .map(|(peer, known)| (!known.leech, *peer))
             .chain([(!self.leech, self.me)]);
-        best_of(task, willing, COORDINATOR_RANKS, shunned)
+        best_of(task, willing, COORDINATOR_RANKS, excluded)
     }
 }
 
@@ -142,14 +142,14 @@ fn best_of(
     task: &TaskId,
     willing: impl Iterator<Item = (bool, PeerId)>,
     count: usize,
-    shunned: impl Fn(&PeerId) -> bool,
+    excluded: impl Fn(&PeerId) -> bool,
 ) -> Vec<PeerId> {
     let mut best: Vec<(bool, u64, PeerId)> = Vec::with_capacity(count + 1);
     for (willing, peer) in willing {
         let candidate = (willing, score(task, &peer), peer);
-        // Check the score first, so that `shunned` is rarely called.
+        // Check the score first, so that `excluded` is rarely called.
         let too_bad = best.len() == count && best.last().is_some_and(|worst| *worst >= candidate);
-        if too_bad || shunned(&peer) {
+        if too_bad || excluded(&peer) {
             continue;
         }
         best.push(candidate);

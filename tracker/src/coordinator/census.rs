@@ -4,16 +4,16 @@ use std::time::Duration;
 
 use dfnode_gossip::PeerId;
 
-use super::lease_assignment::SourceRules;
+use super::lease_assignment::SourceLimits;
 use super::table::Table;
 use crate::blocks::BlockSet;
 use crate::context::Context;
 use crate::message::Outcome;
 
 /// How long a registrant has to respond to a liveness check.
-pub(super) const REPORT_PATIENCE: Duration = Duration::from_millis(500);
+pub(super) const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
 /// A registrant that reported its blocks within this time is not asked again.
-pub(super) const FRESH: Duration = Duration::from_millis(300);
+pub(super) const RECENT_REPORT: Duration = Duration::from_millis(300);
 /// Maximum number of registrants polled in one census.
 const MAX_ASKED: usize = 256;
 
@@ -22,23 +22,23 @@ impl Table {
     pub(super) fn begin_census(&mut self, cx: &mut Context<'_>, waiting: &PeerId) {
         let recent = self
             .census_ended
-            .is_some_and(|at| cx.now.saturating_since(at) < FRESH);
+            .is_some_and(|at| cx.now.saturating_since(at) < RECENT_REPORT);
         // While some of its blocks are unread, the registrant is only waiting for the source.
         let may_be_lost = self.leases.meta.is_some()
             && self
                 .registrants
                 .get(waiting)
                 .is_none_or(|known| !self.leases.has_unread_for(known))
-            && !self.leases.reads_on();
+            && !self.leases.has_long_lease();
         if self.census_until.is_some() || recent || !may_be_lost {
             return;
         }
-        self.census_until = Some(cx.now + REPORT_PATIENCE);
+        self.census_until = Some(cx.now + REPORT_TIMEOUT);
         self.leases.fresh = BlockSet::new();
         let mut stale: Vec<(u64, PeerId)> = self
             .registrants
             .iter()
-            .filter(|(_, known)| cx.now.saturating_since(known.told) > FRESH)
+            .filter(|(_, known)| cx.now.saturating_since(known.reported_at) > RECENT_REPORT)
             .map(|(peer, _)| (cx.rng.next(), *peer))
             .collect();
         stale.sort_unstable();
@@ -46,20 +46,20 @@ impl Table {
             if let Some(known) = self.registrants.get_mut(&peer) {
                 known.asked = Some(cx.now);
             }
-            self.tell(cx, peer, 0, Outcome::Report);
+            self.send_outcome(cx, peer, 0, Outcome::Report);
         }
     }
 
     /// Ends the census early if every registrant has responded.
-    pub(super) fn end_census_if_all_spoke(&mut self, cx: &mut Context<'_>, rules: SourceRules) {
+    pub(super) fn end_census_if_complete(&mut self, cx: &mut Context<'_>, limits: SourceLimits) {
         let open = self.census_until.is_some();
         if open && self.registrants.values().all(|known| known.asked.is_none()) {
-            self.end_census(cx, rules);
+            self.end_census(cx, limits);
         }
     }
 
     /// Drops the registrants that did not respond, and marks blocks that no node holds as unread.
-    pub(super) fn end_census(&mut self, cx: &mut Context<'_>, rules: SourceRules) {
+    pub(super) fn end_census(&mut self, cx: &mut Context<'_>, limits: SourceLimits) {
         self.census_until = None;
         self.census_ended = Some(cx.now);
         let gone: Vec<PeerId> = self
@@ -76,9 +76,9 @@ impl Table {
         self.leases.return_lost(&self.registrants.held());
         self.changed(cx.now);
         for peer in self.registrants.wanting() {
-            let lease = self.next_lease(cx, rules, peer);
+            let lease = self.next_lease(cx, limits, peer);
             self.welcome(cx, peer, 0, lease, &[]);
         }
-        self.fail_if_hopeless(cx);
+        self.fail_if_no_reader(cx);
     }
 }

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use dfnode_gossip::{Now, PeerId};
 
-use super::leases::{Leases, MAX_TOLD, Out, before};
+use super::leases::{Leases, MAX_INHERITED, OpenLease, before};
 use crate::blocks::BlockSet;
 use crate::holds::Holds;
 use crate::message::{Extent, Lease, TableCopy};
@@ -28,7 +28,7 @@ impl Leases {
     }
 
     /// A lease without the blocks that another one covers as well.
-    fn own_lease(&self, id: u64, out: &Out) -> Lease {
+    fn own_lease(&self, id: u64, out: &OpenLease) -> Lease {
         let mut lease = out.lease.clone();
         if let Extent::Blocks { run, .. } = &mut lease.extent {
             run.end = run.end.min(self.own_end(id, out)).max(run.start);
@@ -74,7 +74,7 @@ impl Leases {
     pub(super) fn adopt(&mut self, now: Now, copy: TableCopy) {
         let Some(meta) = copy.meta else {
             for (holder, lease, read_to) in copy.leases {
-                self.enter_lease(now, holder, lease, read_to);
+                self.insert_lease(now, holder, lease, read_to);
             }
             return;
         };
@@ -84,10 +84,10 @@ impl Leases {
         self.meta = Some(meta);
         self.out.clear();
         for (holder, lease, read_to) in copy.leases {
-            self.enter_lease(now, holder, lease, read_to);
+            self.insert_lease(now, holder, lease, read_to);
         }
         for out in self.out.values_mut() {
-            out.hearsay = true;
+            out.inherited = true;
         }
     }
 
@@ -96,7 +96,12 @@ impl Leases {
     ///
     /// Skips the leases of holders for which `is_known` is true: they are registered here, and their own reports are
     /// more accurate.
-    pub(super) fn hear(&mut self, now: Now, copy: TableCopy, is_known: impl Fn(&PeerId) -> bool) {
+    pub(super) fn merge_copy(
+        &mut self,
+        now: Now,
+        copy: TableCopy,
+        is_known: impl Fn(&PeerId) -> bool,
+    ) {
         let (Some(theirs), Some(mut left)) = (&copy.meta, copy.unread.unpack(None)) else {
             return;
         };
@@ -113,11 +118,11 @@ impl Leases {
             let Extent::Blocks { run, .. } = &lease.extent else {
                 continue;
             };
-            let is_news = !is_known(&holder) && !self.out.contains_key(&lease.id);
-            if is_news && self.out.len() < MAX_TOLD {
+            let is_new = !is_known(&holder) && !self.out.contains_key(&lease.id);
+            if is_new && self.out.len() < MAX_INHERITED {
                 let id = lease.id;
-                self.enter_lease(now, holder, lease, read_to);
-                self.out.entry(id).and_modify(|out| out.hearsay = true);
+                self.insert_lease(now, holder, lease, read_to);
+                self.out.entry(id).and_modify(|out| out.inherited = true);
             } else {
                 left.insert_run(read_to.max(run.start)..run.end.max(run.start));
             }
@@ -132,7 +137,7 @@ impl Leases {
             .out
             .iter()
             .filter(|(id, out)| {
-                out.hearsay && out.holder == *holder && named.iter().all(|lease| lease.id != **id)
+                out.inherited && out.holder == *holder && named.iter().all(|lease| lease.id != **id)
             })
             .map(|(id, _)| *id)
             .collect();
@@ -170,7 +175,7 @@ mod tests {
                 run: run.clone(),
             };
             let lease = Lease { id: 1, extent };
-            leases.enter_lease(NOW, PeerId::from_bytes([1; 32]), lease, run.start);
+            leases.insert_lease(NOW, PeerId::from_bytes([1; 32]), lease, run.start);
         }
         leases
     }
@@ -193,7 +198,7 @@ mod tests {
     fn a_late_copy_prevents_duplicate_leases() {
         let mut here = leases(0..300, None);
         let elsewhere = leases(200..300, Some(150..200));
-        here.hear(NOW, elsewhere.copy(NOW), |_| false);
+        here.merge_copy(NOW, elsewhere.copy(NOW), |_| false);
         assert_eq!(here.unread.runs(), set(200..300).runs());
         assert_eq!(here.out.len(), 1);
         here.note_ended(&PeerId::from_bytes([1; 32]), &[]);
@@ -208,7 +213,7 @@ mod tests {
     fn a_holders_report_overrides_a_copied_lease() {
         let mut here = leases(0..300, None);
         let elsewhere = leases(200..300, Some(150..200));
-        here.hear(NOW, elsewhere.copy(NOW), |_| true);
+        here.merge_copy(NOW, elsewhere.copy(NOW), |_| true);
         assert!(here.out.is_empty());
         assert_eq!(
             here.unread.runs(),

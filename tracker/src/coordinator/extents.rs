@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId};
 
-use super::lease_assignment::SourceRules;
-use super::leases::{Leases, Out};
+use super::lease_assignment::SourceLimits;
+use super::leases::{Leases, OpenLease};
 use super::registrants::Registrant;
 use super::table::Table;
 use crate::blocks::BlockSet;
@@ -25,11 +25,11 @@ const SHARE_DIVISOR: u32 = 4;
 /// token is valid for only about a minute.
 const LARGE_SHARE: u32 = 16;
 /// A lease is split if more than this many pieces remain.
-const WORTH_PIECES: u32 = 4;
+const SPLIT_PIECES: u32 = 4;
 /// A lease with more than one piece left is also split if its reader would need this long to finish.
-const WORTH_TIME: Duration = Duration::from_secs(10);
+const SPLIT_TIME: Duration = Duration::from_secs(10);
 /// How long a read must run before its rate is used to estimate the remaining time.
-const TELLING_TIME: Duration = Duration::from_secs(1);
+const MIN_RATE_WINDOW: Duration = Duration::from_secs(1);
 /// Maximum number of hosts that request the same blocks from an unresponsive source.
 pub(super) const MAX_WAITING: usize = 3;
 
@@ -38,7 +38,7 @@ impl Table {
     pub(super) fn next_run(
         &self,
         now: Now,
-        rules: SourceRules,
+        limits: SourceLimits,
         meta: &Meta,
         to: &PeerId,
     ) -> Option<Range<u32>> {
@@ -59,7 +59,7 @@ impl Table {
             let is_free = self.leases.held_by(to) == 0;
             return shared.or_else(|| self.leases.slow_run(now, &outside).filter(|_| is_free));
         };
-        let pieces = self.share(rules, meta, to, known);
+        let pieces = self.share(limits, meta, to, known);
         let piece = meta.layout.piece_of(first).0;
         let last = PieceIndex(piece.saturating_add(pieces - 1));
         let limit = meta.layout.blocks_of(last).end;
@@ -69,11 +69,11 @@ impl Table {
     }
 
     /// The maximum number of pieces in a registrant's next lease.
-    fn share(&self, rules: SourceRules, meta: &Meta, to: &PeerId, known: &Registrant) -> u32 {
+    fn share(&self, limits: SourceLimits, meta: &Meta, to: &PeerId, known: &Registrant) -> u32 {
         let reads = |(peer, other): &(&PeerId, &Registrant)| {
             *peer == to || other.may_read() && other.wants_all() && self.is_reader(peer)
         };
-        let readers = self.registrants.iter().filter(reads).take(rules.readers);
+        let readers = self.registrants.iter().filter(reads).take(limits.readers);
         let readers: Vec<&PeerId> = readers.map(|(peer, _)| peer).collect();
         let count = |peers: usize| u32::try_from(peers).unwrap_or(u32::MAX).max(1);
         if readers.len() <= 1 {
@@ -101,7 +101,7 @@ fn is_content(task: &TaskId, meta: &Meta) -> bool {
 
 impl Leases {
     /// The leases that are reading blocks. Empty unless several hosts can share the reading.
-    pub(super) fn reads(&self) -> impl Iterator<Item = (u64, &Out)> {
+    pub(super) fn reads(&self) -> impl Iterator<Item = (u64, &OpenLease)> {
         let can_share = self.can_share();
         let out = self.out.iter().map(|(id, out)| (*id, out));
         out.filter(move |(_, out)| can_share && out.ended.is_none() && !out.run.is_empty())
@@ -139,7 +139,7 @@ impl Leases {
     }
 
     /// The end of the blocks that only this lease covers. Another lease may have taken over its tail.
-    pub(super) fn own_end(&self, id: u64, out: &Out) -> u32 {
+    pub(super) fn own_end(&self, id: u64, out: &OpenLease) -> u32 {
         let others = self.reads().filter(|(other, _)| *other != id);
         let starts = others.map(|(_, other)| other.run.start);
         let next = starts.filter(|start| *start > out.reached()).min();
@@ -147,7 +147,7 @@ impl Leases {
     }
 
     /// Whether any lease has more than a piece left, so that missing blocks may still arrive from it.
-    pub(super) fn reads_on(&self) -> bool {
+    pub(super) fn has_long_lease(&self) -> bool {
         let piece = self
             .meta
             .as_ref()
@@ -163,7 +163,7 @@ impl Leases {
         };
         self.reads().any(|(id, out)| {
             self.is_silent(now, out)
-                || self.is_worth(now, meta, id, out)
+                || self.is_worth_splitting(now, meta, id, out)
                 || self.wants_help(now, id, out)
         })
     }
@@ -175,7 +175,7 @@ impl Leases {
     }
 
     /// Whether all reads of the lease's next block are stalled and fewer than [`MAX_WAITING`] are running.
-    fn is_silent(&self, now: Now, out: &Out) -> bool {
+    fn is_silent(&self, now: Now, out: &OpenLease) -> bool {
         let next = out.reached();
         let waiting = || {
             let reads = self.reads().map(|(_, out)| out);
@@ -195,20 +195,20 @@ impl Leases {
     }
 
     /// Whether the rest of a lease is worth another request.
-    fn is_worth(&self, now: Now, meta: &Meta, id: u64, out: &Out) -> bool {
+    fn is_worth_splitting(&self, now: Now, meta: &Meta, id: u64, out: &OpenLease) -> bool {
         let rest = self.own_end(id, out).saturating_sub(out.reached());
         rest > self.least_distance(now, meta, id, out)
     }
 
     /// How many blocks ahead of a lease's reader another host must start when it takes over.
-    fn least_distance(&self, now: Now, meta: &Meta, id: u64, out: &Out) -> u32 {
+    fn least_distance(&self, now: Now, meta: &Meta, id: u64, out: &OpenLease) -> u32 {
         let piece = meta.layout.blocks_per_piece();
         let rest = self.own_end(id, out).saturating_sub(out.reached());
         let done = out.reached().saturating_sub(out.run.start);
         let took = now.saturating_since(out.began);
         // The remaining time is `took * rest / done`. Early estimates are skewed by the response latency.
-        let is_slow = done > 0 && took >= TELLING_TIME && took * rest >= WORTH_TIME * done;
-        if is_slow { piece } else { piece * WORTH_PIECES }
+        let is_slow = done > 0 && took >= MIN_RATE_WINDOW && took * rest >= SPLIT_TIME * done;
+        if is_slow { piece } else { piece * SPLIT_PIECES }
     }
 
     /// Picks blocks from another reader's lease for a host that finds none unread: the second half of the longest
@@ -225,7 +225,7 @@ impl Leases {
     ) -> Option<Range<u32>> {
         let worth = self
             .reads()
-            .filter(|(id, out)| self.is_worth(now, meta, *id, out));
+            .filter(|(id, out)| self.is_worth_splitting(now, meta, *id, out));
         let is_wanted = |index: &u32| {
             let block = BlockIndex(*index);
             !outside.contains(block) && !known.holds().contains(block)
@@ -256,7 +256,7 @@ mod tests {
     use crate::meta::SourceHead;
 
     const NOW: Now = Now::from_micros(60_000_000);
-    const RULES: SourceRules = SourceRules { readers: 16 };
+    const LIMITS: SourceLimits = SourceLimits { readers: 16 };
 
     /// A table for a layer of size `bytes` that all hosts want. The first host has read the first piece.
     fn of_layer(bytes: u64, hosts: u8, is_named: bool) -> (Table, Meta, Vec<PeerId>) {
@@ -287,13 +287,13 @@ mod tests {
     fn first_leases(bytes: u64, hosts: u8, is_named: bool) -> Vec<u32> {
         let (mut table, meta, hosts) = of_layer(bytes, hosts, is_named);
         let lengths = (1..).zip(hosts).map(|(id, host)| {
-            let run = table.next_run(NOW, RULES, &meta, &host).expect("a run");
+            let run = table.next_run(NOW, LIMITS, &meta, &host).expect("a run");
             let extent = Extent::Blocks {
                 meta: meta.clone(),
                 run: run.clone(),
             };
             let lease = Lease { id, extent };
-            table.leases.enter_lease(NOW, host, lease, run.start);
+            table.leases.insert_lease(NOW, host, lease, run.start);
             (run.end - run.start).div_ceil(meta.layout.blocks_per_piece())
         });
         lengths.collect()

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId};
 
-use super::lease_assignment::SourceRules;
-use super::leases::{LEASE_PATIENCE, Out};
+use super::lease_assignment::SourceLimits;
+use super::leases::{LEASE_TIMEOUT, OpenLease};
 use super::table::{MAX_REGISTRANTS, Role, Table};
 use crate::context::Context;
 use crate::message::Outcome;
@@ -15,15 +15,15 @@ use crate::meta::SourceFailure;
 const MAX_FAILURES: u32 = 5;
 /// A task fails after this many consecutive failures without a complete block. This allows for a 4 MiB block delivered
 /// in 4 KiB responses.
-const MAX_BROKEN_OFF: u32 = 1000;
+const MAX_FAILURES_PER_BLOCK: u32 = 1000;
 /// A task fails after this long without data, regardless of the failure count. A single read times out after five
 /// minutes.
-const NO_BYTE_PATIENCE: Duration = Duration::from_secs(290);
+const NO_BYTE_TIMEOUT: Duration = Duration::from_secs(290);
 /// Minimum time to keep retrying once the version is known. Otherwise a network outage of a few seconds would make
 /// every reader fall back to downloading its own copy.
-const KNOWN_PATIENCE: Duration = Duration::from_secs(15);
+const MIN_RETRY_TIME: Duration = Duration::from_secs(15);
 /// The backoff after the first transient failure. It doubles with each further failure.
-const FIRST_PAUSE: Duration = Duration::from_millis(250);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(250);
 /// Maximum number of times that the backoff doubles.
 const MAX_DOUBLINGS: u32 = 3;
 /// Failures older than this are forgotten.
@@ -37,11 +37,11 @@ const STALE_IF_DOWN: Duration = Duration::from_secs(10);
 
 /// Consecutive failures since the last complete block.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Failing {
+pub(super) struct FailureStreak {
     /// Failures since the last byte.
     count: u32,
     /// Failures since the last complete block.
-    broken_off: u32,
+    since_block: u32,
     /// When the last byte arrived, or else when the first failed read started.
     since: Option<Now>,
     last: Option<Now>,
@@ -49,16 +49,16 @@ pub(super) struct Failing {
     finals: u32,
 }
 
-impl Failing {
-    /// Records the failure of a read that last received data at `flowed`.
-    fn add(&mut self, now: Now, flowed: Now) {
-        let is_old = |last| flowed.saturating_since(last) >= FAILURES_TTL;
+impl FailureStreak {
+    /// Records the failure of a read that last received data at `last_data_at`.
+    fn add(&mut self, now: Now, last_data_at: Now) {
+        let is_old = |last| last_data_at.saturating_since(last) >= FAILURES_TTL;
         if self.last.is_some_and(is_old) {
             *self = Self::default();
         }
         self.count += 1;
-        self.broken_off += 1;
-        self.since.get_or_insert(flowed);
+        self.since_block += 1;
+        self.since.get_or_insert(last_data_at);
         self.last = Some(now);
     }
 
@@ -68,17 +68,17 @@ impl Failing {
         self.since = None;
     }
 
-    fn pause(&self) -> Duration {
-        FIRST_PAUSE * (1 << self.count.min(MAX_DOUBLINGS))
+    fn backoff(&self) -> Duration {
+        INITIAL_BACKOFF * (1 << self.count.min(MAX_DOUBLINGS))
     }
 
     /// Whether the retry limits have been reached.
-    fn is_over(&self, now: Now, patience: Duration) -> bool {
+    fn is_over(&self, now: Now, timeout: Duration) -> bool {
         let lasts = self.since.map(|since| now.saturating_since(since));
         let lasts = lasts.unwrap_or_default();
-        self.count >= MAX_FAILURES && lasts >= patience
-            || self.broken_off >= MAX_BROKEN_OFF
-            || lasts >= NO_BYTE_PATIENCE
+        self.count >= MAX_FAILURES && lasts >= timeout
+            || self.since_block >= MAX_FAILURES_PER_BLOCK
+            || lasts >= NO_BYTE_TIMEOUT
     }
 }
 
@@ -91,10 +91,10 @@ impl Table {
         failure: &SourceFailure,
     ) {
         let revoked = self.leases.revoke(id);
-        let validating = revoked.as_ref().is_some_and(Out::is_validation);
-        let flowed = revoked.map_or(cx.now, |out| out.flowed);
+        let validating = revoked.as_ref().is_some_and(OpenLease::is_validation);
+        let last_data_at = revoked.map_or(cx.now, |out| out.last_data_at);
         match failure {
-            SourceFailure::Refused { .. } => self.pass_over(cx, from, failure),
+            SourceFailure::Refused { .. } => self.exclude_reader(cx, from, failure),
             SourceFailure::Final { .. } => {
                 // The cause may be specific to this host: its trust store, its proxy or its caller's signature.
                 self.leases.failing.finals += 1;
@@ -102,7 +102,7 @@ impl Table {
                 if is_last || self.leases.failing.finals >= MAX_FAILURES {
                     self.give_up(cx, failure);
                 } else {
-                    self.pass_over(cx, from, failure);
+                    self.exclude_reader(cx, from, failure);
                 }
             }
             SourceFailure::NotFound => {
@@ -118,7 +118,7 @@ impl Table {
                     .map(|(id, out)| (*id, out.holder))
                     .collect();
                 for (lease, holder) in gone {
-                    self.tell(cx, holder, 0, Outcome::LeaseGone { lease });
+                    self.send_outcome(cx, holder, 0, Outcome::LeaseGone { lease });
                 }
                 self.leases.out.clear();
                 self.leases.forget_version();
@@ -134,17 +134,23 @@ impl Table {
             }
             SourceFailure::Busy { retry_after_ms, .. } => {
                 let wait = Duration::from_millis(*retry_after_ms);
-                let wait = wait.max(self.leases.failing.pause());
-                self.pause(cx, failure, flowed, wait, wait > MAX_RETRY_AFTER);
+                let wait = wait.max(self.leases.failing.backoff());
+                self.backoff(cx, failure, last_data_at, wait, wait > MAX_RETRY_AFTER);
             }
             SourceFailure::Transient { .. } => {
-                self.pause(cx, failure, flowed, self.leases.failing.pause(), false);
+                self.backoff(
+                    cx,
+                    failure,
+                    last_data_at,
+                    self.leases.failing.backoff(),
+                    false,
+                );
             }
         }
     }
 
     /// Stops leasing to `from`. Other nodes may still be able to read the source.
-    fn pass_over(&mut self, cx: &mut Context<'_>, from: PeerId, failure: &SourceFailure) {
+    fn exclude_reader(&mut self, cx: &mut Context<'_>, from: PeerId, failure: &SourceFailure) {
         if self.leases.refused.len() < MAX_REGISTRANTS {
             self.leases.refused.insert(from);
         }
@@ -153,10 +159,10 @@ impl Table {
         }
         // A definite refusal supersedes an earlier transient failure.
         let known = self.leases.failed.as_ref();
-        if !known.is_some_and(|(known, _)| known.is_readers_own()) {
+        if !known.is_some_and(|(known, _)| known.is_reader_specific()) {
             self.leases.failed = Some((failure.clone(), None));
         }
-        self.fail_if_hopeless(cx);
+        self.fail_if_no_reader(cx);
     }
 
     /// Abandons validation for now and gives the cached version to the waiting registrants.
@@ -166,11 +172,11 @@ impl Table {
         self.release_validated(cx, except);
     }
 
-    fn pause(
+    fn backoff(
         &mut self,
         cx: &mut Context<'_>,
         failure: &SourceFailure,
-        flowed: Now,
+        last_data_at: Now,
         wait: Duration,
         too_long: bool,
     ) {
@@ -184,14 +190,16 @@ impl Table {
         }
         // Data received by other readers also counts as progress.
         let out = self.leases.out.values().filter(|out| out.bytes > 0);
-        let others = out.map(|out| out.flowed).chain(self.leases.brought);
-        let flowed = others.fold(flowed, Now::max);
-        self.leases.failing.add(cx.now, flowed);
-        let patience = match self.leases.meta {
-            Some(_) => KNOWN_PATIENCE,
+        let others = out
+            .map(|out| out.last_data_at)
+            .chain(self.leases.last_block_at);
+        let last_data_at = others.fold(last_data_at, Now::max);
+        self.leases.failing.add(cx.now, last_data_at);
+        let timeout = match self.leases.meta {
+            Some(_) => MIN_RETRY_TIME,
             None => Duration::ZERO,
         };
-        if too_long || self.leases.failing.is_over(cx.now, patience) {
+        if too_long || self.leases.failing.is_over(cx.now, timeout) {
             self.give_up(cx, failure);
         } else {
             self.leases.not_before = Some(cx.now + wait);
@@ -200,28 +208,28 @@ impl Table {
 
     /// Fails the task and notifies every registrant that still wants it.
     fn give_up(&mut self, cx: &mut Context<'_>, failure: &SourceFailure) {
-        self.leases.failing = Failing::default();
+        self.leases.failing = FailureStreak::default();
         self.leases.refused.clear();
         self.leases.not_before = None;
         self.leases.failed = Some((failure.clone(), Some(cx.now)));
         if matches!(failure, SourceFailure::NotFound) {
             self.leases.forget_version();
         }
-        self.tell_failed(cx, failure);
+        self.send_failure(cx, failure);
     }
 
-    fn tell_failed(&mut self, cx: &mut Context<'_>, failure: &SourceFailure) {
-        self.tell_failed_to(cx, failure, self.registrants.wanting());
+    fn send_failure(&mut self, cx: &mut Context<'_>, failure: &SourceFailure) {
+        self.send_failure_to(cx, failure, self.registrants.wanting());
     }
 
-    fn tell_failed_to(
+    fn send_failure_to(
         &mut self,
         cx: &mut Context<'_>,
         failure: &SourceFailure,
         peers: Vec<PeerId>,
     ) {
         for peer in peers {
-            self.tell(
+            self.send_outcome(
                 cx,
                 peer,
                 0,
@@ -236,7 +244,7 @@ impl Table {
     }
 
     /// Fails waiting registrants if they need unread blocks, no read is running and none of them can read.
-    pub(super) fn fail_if_hopeless(&mut self, cx: &mut Context<'_>) {
+    pub(super) fn fail_if_no_reader(&mut self, cx: &mut Context<'_>) {
         // A registrant whose part has been read only waits for peers. It does not read for others.
         let lacking: Vec<PeerId> = self
             .registrants
@@ -261,21 +269,21 @@ impl Table {
                 .to_owned(),
         };
         match self.leases.failure() {
-            Some(failure) if failure.is_readers_own() => {
+            Some(failure) if failure.is_reader_specific() => {
                 // The source refused only these callers. A later one may have other credentials.
-                self.tell_failed(cx, &failure);
+                self.send_failure(cx, &failure);
                 self.leases.failed = None;
-                self.leases.failing = Failing::default();
+                self.leases.failing = FailureStreak::default();
                 self.leases.refused.clear();
             }
             Some(failure) => self.give_up(cx, &failure),
             // The source has not failed, so a later registrant may still read it.
-            None => self.tell_failed_to(cx, &nobody(), lacking),
+            None => self.send_failure_to(cx, &nobody(), lacking),
         }
     }
 
     /// Revokes the leases of unresponsive readers, and resumes granting when the backoff ends.
-    pub(super) fn expire_leases(&mut self, cx: &mut Context<'_>, rules: SourceRules) {
+    pub(super) fn expire_leases(&mut self, cx: &mut Context<'_>, limits: SourceLimits) {
         self.leases.end_spreading(cx.now);
         if self.leases.validation_ends().is_some_and(|at| cx.now >= at) {
             self.source_is_down(cx, None);
@@ -284,17 +292,17 @@ impl Table {
             .leases
             .out
             .iter()
-            .filter(|(_, out)| cx.now.saturating_since(out.reported) >= LEASE_PATIENCE)
+            .filter(|(_, out)| cx.now.saturating_since(out.reported) >= LEASE_TIMEOUT)
             .map(|(id, out)| (*id, out.holder))
             .collect();
         let any = !silent.is_empty();
         for (id, holder) in silent {
             self.leases.revoke(id);
-            self.tell(cx, holder, 0, Outcome::LeaseGone { lease: id });
+            self.send_outcome(cx, holder, 0, Outcome::LeaseGone { lease: id });
             // Until the holder responds, it gets no lease and is left out of peer lists.
             if let Some(known) = self.registrants.get_mut(&holder) {
                 known.asked = Some(cx.now);
-                self.tell(cx, holder, 0, Outcome::Report);
+                self.send_outcome(cx, holder, 0, Outcome::Report);
             }
             self.changed(cx.now);
         }
@@ -304,6 +312,6 @@ impl Table {
         if self.leases.not_before.is_some_and(|at| cx.now >= at) {
             self.leases.not_before = None;
         }
-        self.grant_others(cx, rules);
+        self.grant_others(cx, limits);
     }
 }

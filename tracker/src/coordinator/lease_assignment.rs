@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId};
 
-use super::failures::Failing;
-use super::leases::{Out, lease_start};
+use super::failures::FailureStreak;
+use super::leases::{OpenLease, lease_start};
 use super::registrants::Registrant;
 use super::table::{Role, Table};
 use crate::blocks::BlockSet;
@@ -21,11 +21,11 @@ const PROBE_HEAD_START: Duration = Duration::from_secs(1);
 
 /// Backoff after a search found no eligible reader, when only parts of the file are wanted. New registrations are still
 /// served immediately.
-const FUTILE_PAUSE: Duration = Duration::from_millis(100);
+const SEARCH_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Limits on the load that a task puts on its source.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct SourceRules {
+pub(crate) struct SourceLimits {
     /// Maximum number of concurrent readers per task.
     pub(crate) readers: usize,
 }
@@ -35,7 +35,7 @@ impl Table {
     pub(super) fn next_lease(
         &mut self,
         cx: &mut Context<'_>,
-        rules: SourceRules,
+        limits: SourceLimits,
         to: PeerId,
     ) -> Option<Lease> {
         let known = self.registrants.get(&to)?;
@@ -43,10 +43,10 @@ impl Table {
             return None;
         }
         let leases = &self.leases;
-        if leases.not_before.is_some_and(|at| cx.now < at) || leases.readers() >= rules.readers {
+        if leases.not_before.is_some_and(|at| cx.now < at) || leases.readers() >= limits.readers {
             return None;
         }
-        if !self.has_use_for_more(cx.now, &to) {
+        if !self.needs_next_lease(cx.now, &to) {
             return None;
         }
         let is_idle = leases.held_by(&to) == 0;
@@ -68,7 +68,7 @@ impl Table {
                 }
                 Extent::Blocks {
                     meta: meta.clone(),
-                    run: self.next_run(cx.now, rules, meta, &to)?,
+                    run: self.next_run(cx.now, limits, meta, &to)?,
                 }
             }
         };
@@ -77,13 +77,13 @@ impl Table {
             extent,
         };
         self.leases
-            .enter_lease(cx.now, to, lease.clone(), lease_start(&lease));
+            .insert_lease(cx.now, to, lease.clone(), lease_start(&lease));
         self.changed(cx.now);
         Some(lease)
     }
 
     /// Whether `peer` holds no lease, or is one of few readers and about to finish its only lease.
-    fn has_use_for_more(&self, now: Now, peer: &PeerId) -> bool {
+    fn needs_next_lease(&self, now: Now, peer: &PeerId) -> bool {
         let out = self.leases.out.values();
         let mut held = out.filter(|out| out.holder == *peer && out.ended.is_none());
         let (Some(first), None) = (held.next(), held.next()) else {
@@ -113,7 +113,7 @@ impl Table {
             .registrants
             .get(reader)
             .is_some_and(Registrant::is_weak);
-        if is_weak && self.leases.gets_on(now) {
+        if is_weak && self.leases.is_progressing(now) {
             let stronger = |(peer, known): (&PeerId, &Registrant)| {
                 known.may_read()
                     && known.wants_all()
@@ -130,7 +130,7 @@ impl Table {
                 && self.is_reader(peer)
                 && spread(known)
                 && !known.fails
-                && self.has_use_for_more(now, peer)
+                && self.needs_next_lease(now, peer)
         };
         self.registrants.get(reader).is_some_and(spread)
             || !self
@@ -149,10 +149,10 @@ impl Table {
     }
 
     /// Grants leases to randomly chosen registrants while there is something to read.
-    pub(super) fn grant_others(&mut self, cx: &mut Context<'_>, rules: SourceRules) {
+    pub(super) fn grant_others(&mut self, cx: &mut Context<'_>, limits: SourceLimits) {
         let now = cx.now;
         let has_work = |table: &Self| table.leases.has_work() || table.leases.has_shareable(now);
-        if self.role != Role::Active || self.leases.readers() >= rules.readers || !has_work(self) {
+        if self.role != Role::Active || self.leases.readers() >= limits.readers || !has_work(self) {
             return;
         }
         // If only parts are wanted, the rest stays unread forever, and each search costs time proportional to the
@@ -161,7 +161,7 @@ impl Table {
             .registrants
             .values()
             .any(|known| known.wants && known.wants_all());
-        if !wants_all && self.futile_until.is_some_and(|at| cx.now < at) {
+        if !wants_all && self.search_backoff_until.is_some_and(|at| cx.now < at) {
             return;
         }
         let mut eligible: Vec<(usize, u64, PeerId)> = self
@@ -176,13 +176,13 @@ impl Table {
             })
             .map(|(peer, _)| (self.leases.held_by(peer), cx.rng.next(), *peer))
             .collect();
-        self.futile_until = eligible.is_empty().then(|| cx.now + FUTILE_PAUSE);
+        self.search_backoff_until = eligible.is_empty().then(|| cx.now + SEARCH_BACKOFF);
         eligible.sort_unstable();
         for (_, _, peer) in eligible {
-            if self.leases.readers() >= rules.readers || !has_work(self) {
+            if self.leases.readers() >= limits.readers || !has_work(self) {
                 break;
             }
-            if let Some(lease) = self.next_lease(cx, rules, peer) {
+            if let Some(lease) = self.next_lease(cx, limits, peer) {
                 self.welcome(cx, peer, 0, Some(lease), &[]);
             }
         }
@@ -192,7 +192,7 @@ impl Table {
     pub(super) fn report(
         &mut self,
         cx: &mut Context<'_>,
-        rules: SourceRules,
+        limits: SourceLimits,
         from: PeerId,
         report: LeaseReport,
     ) {
@@ -200,7 +200,7 @@ impl Table {
         if let Role::HandedOver { to, .. } = self.role {
             // A reader that missed the handover would keep reporting here while the new coordinator reassigns its
             // lease.
-            self.tell(cx, from, 0, Outcome::Redirect { coordinator: to });
+            self.send_outcome(cx, from, 0, Outcome::Redirect { coordinator: to });
             return;
         }
         if let Some(known) = self.registrants.get_mut(&from) {
@@ -222,31 +222,31 @@ impl Table {
                 } else {
                     Outcome::Report
                 };
-                self.tell(cx, from, 0, outcome);
+                self.send_outcome(cx, from, 0, outcome);
             }
             return;
         }
-        let first_meta = self.learn(cx, &report);
+        let first_meta = self.adopt_probe_meta(cx, &report);
         self.note_failing(&from, &report);
         // An interrupted single-response version cannot be resumed, so its bytes do not count as progress.
         let is_kept = self.leases.meta.as_ref().is_none_or(|meta| !meta.single);
         if let Some(out) = self.leases.out.get_mut(&report.lease) {
             out.reported = cx.now;
-            out.hearsay = false;
+            out.inherited = false;
             if out.bytes == 0 && report.bytes > 0 {
                 (out.began, out.bytes_at_begin) = (cx.now, report.bytes);
             }
             if report.bytes > out.bytes || report.read_to > out.read_to {
                 out.bytes = report.bytes.max(out.bytes);
-                out.flowed = cx.now;
+                out.last_data_at = cx.now;
                 if is_kept {
                     self.leases.failing.note_bytes();
                 }
             }
             if report.read_to > out.read_to {
-                self.leases.brought = Some(cx.now);
+                self.leases.last_block_at = Some(cx.now);
                 if is_kept {
-                    self.leases.failing = Failing::default();
+                    self.leases.failing = FailureStreak::default();
                 }
                 if self.census_until.is_some() {
                     self.leases.fresh.insert_run(out.read_to..report.read_to);
@@ -288,16 +288,16 @@ impl Table {
         self.changed(cx.now);
         ends |= self.end_overtaken(cx, report.lease).contains(&from);
         if ends || first_meta {
-            let lease = self.next_lease(cx, rules, from);
+            let lease = self.next_lease(cx, limits, from);
             self.welcome(cx, from, 0, lease, &[]);
         } else {
             self.acknowledge(cx, from);
         }
         if first_meta {
             self.end_other_probes(cx, report.lease);
-            self.welcome_waiting(cx, rules, from);
+            self.welcome_waiting(cx, limits, from);
         }
-        self.grant_others(cx, rules);
+        self.grant_others(cx, limits);
     }
 
     /// Records whether a reader's requests fail, so that a failing reader is not preferred over others.
@@ -311,7 +311,7 @@ impl Table {
     }
 
     /// Adopts the metadata in a probe's report. Returns whether the version has just become known.
-    fn learn(&mut self, cx: &mut Context<'_>, report: &LeaseReport) -> bool {
+    fn adopt_probe_meta(&mut self, cx: &mut Context<'_>, report: &LeaseReport) -> bool {
         let Some(meta) = &report.meta else {
             return false;
         };
@@ -321,7 +321,7 @@ impl Table {
             }
             return false;
         }
-        let probed = |out: &&mut Out| !out.is_validation();
+        let probed = |out: &&mut OpenLease| !out.is_validation();
         let Some(out) = self.leases.out.get_mut(&report.lease).filter(probed) else {
             // A validation only repeats a version that this coordinator has deliberately discarded.
             return false;
@@ -356,12 +356,12 @@ impl Table {
             *id != answered && out.ended.is_none() && out.lease.extent == Extent::Probe
         });
         for (lease, out) in others.collect::<Vec<_>>() {
-            self.tell(cx, out.holder, 0, Outcome::LeaseGone { lease });
+            self.send_outcome(cx, out.holder, 0, Outcome::LeaseGone { lease });
         }
     }
 
     /// Sends the version, and leases where due, to all waiting registrants in random order.
-    fn welcome_waiting(&mut self, cx: &mut Context<'_>, rules: SourceRules, except: PeerId) {
+    fn welcome_waiting(&mut self, cx: &mut Context<'_>, limits: SourceLimits, except: PeerId) {
         let mut waiting: Vec<(u64, PeerId)> = self
             .registrants
             .wanting()
@@ -371,7 +371,7 @@ impl Table {
             .collect();
         waiting.sort_unstable();
         for (_, peer) in waiting {
-            let lease = self.next_lease(cx, rules, peer);
+            let lease = self.next_lease(cx, limits, peer);
             self.welcome(cx, peer, 0, lease, &[]);
         }
     }
@@ -383,25 +383,25 @@ impl Table {
             .out
             .get(&id)
             .and_then(|out| out.is_validation().then_some(out.holder));
-        let is_news = self.leases.end(cx.now, id);
-        if is_news {
+        let is_new = self.leases.end(cx.now, id);
+        if is_new {
             if validation.is_some() {
                 self.leases.validated = Some(cx.now);
             }
-            self.leases.failing = Failing::default();
+            self.leases.failing = FailureStreak::default();
             self.leases.failed = None;
         }
         if let Some(holder) = validation {
             self.end_validations(cx);
             self.release_validated(cx, Some(&holder));
         }
-        is_news
+        is_new
     }
 
     /// Cancels all outstanding validations.
     pub(super) fn end_validations(&mut self, cx: &mut Context<'_>) {
         for (lease, holder) in self.leases.end_validations() {
-            self.tell(cx, holder, 0, Outcome::LeaseGone { lease });
+            self.send_outcome(cx, holder, 0, Outcome::LeaseGone { lease });
         }
     }
 
@@ -439,7 +439,7 @@ mod tests {
                 .expect("a registrant");
             may_read(table)
         };
-        table.leases.brought = Some(now);
+        table.leases.last_block_at = Some(now);
         assert_eq!(
             may_read(&table),
             [true, true],

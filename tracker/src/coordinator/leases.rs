@@ -6,31 +6,31 @@ use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId};
 
-use super::failures::Failing;
+use super::failures::FailureStreak;
 use super::registrants::Registrant;
 use crate::blocks::BlockSet;
 use crate::message::{Extent, Lease, ReadDetail};
 use crate::meta::{Meta, SourceFailure, is_fresh};
 
 /// A lease is revoked after this long without a report. Readers report every 250 ms.
-pub(super) const LEASE_PATIENCE: Duration = Duration::from_secs(1);
+pub(super) const LEASE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a finished lease stays open for its blocks to reach a neighbour. After that, a loss is detected when
 /// registrants report missing blocks.
-const SPREAD_PATIENCE: Duration = Duration::from_secs(3);
+const SPREAD_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum number of finished leases kept open until their blocks spread: per holder, and in total.
 const MAX_SPREADING_EACH: usize = 4;
 const MAX_SPREADING: usize = 32;
 /// Leases granted by other coordinators are recorded only while the table has fewer leases than this.
-pub(super) const MAX_TOLD: usize = 64;
+pub(super) const MAX_INHERITED: usize = 64;
 /// A weak reader is skipped only if some lease delivered a block within this time.
-const GETS_ON: Duration = Duration::from_secs(2);
+const PROGRESS_WINDOW: Duration = Duration::from_secs(2);
 /// After this long without data from the source, the same blocks are also leased to another host.
 const SILENT_SOURCE: Duration = Duration::from_secs(10);
 /// For this long, a failure is also returned to new registrants, whose requests count as concurrent.
 const FAILURE_TTL: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Clone)]
-pub(super) struct Out {
+pub(super) struct OpenLease {
     pub(super) holder: PeerId,
     pub(super) lease: Lease,
     /// The blocks to read. For a probe or a stream, unknown until the response head arrives.
@@ -47,7 +47,7 @@ pub(super) struct Out {
     /// The byte count at `began`. Only later bytes count towards the rate.
     pub(super) bytes_at_begin: u64,
     /// When the source last sent data, or else when the lease was granted.
-    pub(super) flowed: Now,
+    pub(super) last_data_at: Now,
     /// Whether the lease was granted before the version was known.
     pub(super) is_probe: bool,
     /// Whether `run` was truncated, without notifying the reader, because another host read the following blocks.
@@ -57,10 +57,10 @@ pub(super) struct Out {
     /// When the read finished. The lease stays open until its blocks have spread.
     pub(super) ended: Option<Now>,
     /// Whether another coordinator granted the lease and its holder has not confirmed it here. It may have ended.
-    pub(super) hearsay: bool,
+    pub(super) inherited: bool,
 }
 
-impl Out {
+impl OpenLease {
     pub(super) const fn is_validation(&self) -> bool {
         matches!(self.lease.extent, Extent::Validate { .. })
     }
@@ -72,7 +72,7 @@ impl Out {
 
     /// Whether the source has sent no data for [`SILENT_SOURCE`].
     pub(super) fn is_silent(&self, now: Now) -> bool {
-        now.saturating_since(self.flowed) >= SILENT_SOURCE
+        now.saturating_since(self.last_data_at) >= SILENT_SOURCE
     }
 }
 
@@ -81,21 +81,21 @@ impl Out {
 pub(super) struct Leases {
     pub(super) meta: Option<Meta>,
     pub(super) unread: BlockSet,
-    pub(super) out: BTreeMap<u64, Out>,
+    pub(super) out: BTreeMap<u64, OpenLease>,
     pub(super) refused: BTreeSet<PeerId>,
     /// When the source last confirmed the version.
     pub(super) validated: Option<Now>,
     /// The freshness lifetime from `validated`, if the source specified one.
     pub(super) fresh_for: Option<Duration>,
     pub(super) not_before: Option<Now>,
-    pub(super) failing: Failing,
+    pub(super) failing: FailureStreak,
     /// The last terminal failure, and when it was broadcast to the registrants, if it was.
     pub(super) failed: Option<(SourceFailure, Option<Now>)>,
     pub(super) versions: u32,
     /// The blocks read during the current census.
     pub(super) fresh: BlockSet,
     /// When a read last delivered a block.
-    pub(super) brought: Option<Now>,
+    pub(super) last_block_at: Option<Now>,
     /// How long the fastest read took for a fixed number of bytes: see `slow_readers`.
     pub(super) fastest: Option<Duration>,
 }
@@ -110,11 +110,11 @@ impl Leases {
             validated: None,
             fresh_for: None,
             not_before: None,
-            failing: Failing::default(),
+            failing: FailureStreak::default(),
             failed: None,
             versions: 0,
             fresh: BlockSet::new(),
-            brought: None,
+            last_block_at: None,
             fastest: None,
         }
     }
@@ -124,7 +124,7 @@ impl Leases {
         self.unread.bytes() + self.fresh.bytes()
     }
 
-    pub(super) fn enter_lease(&mut self, now: Now, holder: PeerId, lease: Lease, read_to: u32) {
+    pub(super) fn insert_lease(&mut self, now: Now, holder: PeerId, lease: Lease, read_to: u32) {
         let run = match &lease.extent {
             Extent::Probe | Extent::Validate { .. } => 0..0,
             Extent::Blocks { run, .. } => run.clone(),
@@ -133,7 +133,7 @@ impl Leases {
         let is_probe = lease.extent == Extent::Probe;
         self.out.insert(
             lease.id,
-            Out {
+            OpenLease {
                 holder,
                 lease,
                 run,
@@ -142,13 +142,13 @@ impl Leases {
                 bytes: 0,
                 began: now,
                 bytes_at_begin: 0,
-                flowed: now,
+                last_data_at: now,
                 is_probe,
                 is_cut: false,
                 granted: now,
                 reported: now,
                 ended: None,
-                hearsay: false,
+                inherited: false,
             },
         );
     }
@@ -168,23 +168,23 @@ impl Leases {
     /// Records a lease listed in a registration. Another coordinator may have granted it.
     pub(super) fn note_lease(&mut self, now: Now, holder: PeerId, lease: Lease) {
         if let Some(out) = self.out.get_mut(&lease.id) {
-            let was_heard = std::mem::replace(&mut out.hearsay, false);
+            let was_inherited = std::mem::replace(&mut out.inherited, false);
             out.reported = now;
             if let Extent::Blocks { run, .. } = &lease.extent {
                 out.read_to = out.read_to.max(run.start);
                 // Do not extend a lease granted here: its tail may have been reassigned.
-                if was_heard || out.run.is_empty() {
+                if was_inherited || out.run.is_empty() {
                     out.run.end = out.run.end.max(run.end);
                 }
             }
             let run = out.run.clone();
             self.unread.remove_run(run);
-        } else if self.out.len() < MAX_TOLD {
+        } else if self.out.len() < MAX_INHERITED {
             let start = match &lease.extent {
                 Extent::Blocks { run, .. } => run.start,
                 Extent::Probe | Extent::Validate { .. } => 0,
             };
-            self.enter_lease(now, holder, lease, start);
+            self.insert_lease(now, holder, lease, start);
         }
     }
 
@@ -232,7 +232,7 @@ impl Leases {
     }
 
     /// Revokes a lease and marks its remaining blocks as unread.
-    pub(super) fn revoke(&mut self, id: u64) -> Option<Out> {
+    pub(super) fn revoke(&mut self, id: u64) -> Option<OpenLease> {
         let out = self.out.remove(&id)?;
         let Some(meta) = &self.meta else {
             return Some(out);
@@ -242,7 +242,7 @@ impl Leases {
             self.forget_version();
             return Some(out);
         }
-        self.give_back(out.read_to.max(out.run.start)..out.run.end);
+        self.mark_unread(out.read_to.max(out.run.start)..out.run.end);
         Some(out)
     }
 
@@ -251,7 +251,7 @@ impl Leases {
         self.unread = BlockSet::new();
         self.validated = None;
         self.fresh_for = None;
-        self.brought = None;
+        self.last_block_at = None;
         self.fastest = None;
         self.out.retain(|_, out| out.ended.is_none());
     }
@@ -300,8 +300,8 @@ impl Leases {
             .out
             .values()
             .map(|out| {
-                let silent = out.reported + LEASE_PATIENCE;
-                let ended = out.ended.map(|at| at + SPREAD_PATIENCE);
+                let silent = out.reported + LEASE_TIMEOUT;
+                let ended = out.ended.map(|at| at + SPREAD_TIMEOUT);
                 ended.map_or(silent, |ended| ended.min(silent))
             })
             .min();
@@ -317,9 +317,9 @@ impl Leases {
     }
 
     /// Whether any read delivered a block recently.
-    pub(super) fn gets_on(&self, now: Now) -> bool {
-        self.brought
-            .is_some_and(|at| now.saturating_since(at) < GETS_ON)
+    pub(super) fn is_progressing(&self, now: Now) -> bool {
+        self.last_block_at
+            .is_some_and(|at| now.saturating_since(at) < PROGRESS_WINDOW)
     }
 
     /// The number of reads in progress.
@@ -343,7 +343,7 @@ impl Leases {
         let Some(out) = self.out.get_mut(&id) else {
             return false;
         };
-        let is_news = out.ended.is_none();
+        let is_new = out.ended.is_none();
         out.ended.get_or_insert(now);
         let run = out.run.clone();
         let is_open = self.meta.as_ref().is_some_and(|meta| {
@@ -353,15 +353,15 @@ impl Leases {
         if !is_open || is_full {
             self.out.remove(&id);
         }
-        if is_news {
+        if is_new {
             self.cut_at(&run);
         }
-        is_news
+        is_new
     }
 
     /// Drops finished leases whose blocks have not spread in time, even if the holder still reports.
     pub(super) fn end_spreading(&mut self, now: Now) {
-        let lasts = |at: Now| now.saturating_since(at) < SPREAD_PATIENCE;
+        let lasts = |at: Now| now.saturating_since(at) < SPREAD_TIMEOUT;
         self.out.retain(|_, out| out.ended.is_none_or(lasts));
     }
 

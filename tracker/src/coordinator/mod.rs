@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId};
 
-pub(crate) use self::lease_assignment::SourceRules;
+pub(crate) use self::lease_assignment::SourceLimits;
 use self::succession::is_better;
 use self::table::{Role, Table};
 use self::tables::Tables;
@@ -48,14 +48,14 @@ const TABLE_TTL: Duration = Duration::from_mins(15);
 #[derive(Debug)]
 pub(crate) struct Coordinators {
     tables: Tables,
-    rules: SourceRules,
+    limits: SourceLimits,
 }
 
 impl Coordinators {
-    pub(crate) fn new(rules: SourceRules) -> Self {
+    pub(crate) fn new(limits: SourceLimits) -> Self {
         Self {
             tables: Tables::default(),
-            rules,
+            limits,
         }
     }
 
@@ -78,7 +78,7 @@ impl Coordinators {
             cx.send(from, answer(Outcome::NotYet));
             return;
         }
-        if !self.tables.contains(&register.task) && !self.make_place(cx.now, register.wants) {
+        if !self.tables.contains(&register.task) && !self.ensure_capacity(cx.now, register.wants) {
             cx.send(from, answer(Outcome::Busy));
             return;
         }
@@ -91,24 +91,25 @@ impl Coordinators {
                 .meta
                 .filter(|_| known.is_some_and(|table| table.leases.meta.is_some()));
         }
-        let rules = self.rules;
+        let limits = self.limits;
         // Holders need to be asked only if the registrant does not know the version.
         let asked = if register.wants && register.meta.is_none() {
             holders
         } else {
             &[]
         };
-        self.tables.change_or_begin(cx.now, register.task, |table| {
-            table.doubt_successor(cx);
-            table.take_over(cx, asked);
-            table.register(cx, rules, from, register, holders);
-        });
+        self.tables
+            .change_or_create(cx.now, register.task, |table| {
+                table.expire_handover(cx);
+                table.take_over(cx, asked);
+                table.register(cx, limits, from, register, holders);
+            });
     }
 
     /// Makes this node its own coordinator, because no rank responds.
     pub(crate) fn act_alone(&mut self, cx: &mut Context<'_>, task: TaskId) {
-        if self.tables.contains(&task) || self.make_place(cx.now, true) {
-            self.tables.change_or_begin(cx.now, task, Table::act_alone);
+        if self.tables.contains(&task) || self.ensure_capacity(cx.now, true) {
+            self.tables.change_or_create(cx.now, task, Table::act_alone);
         }
     }
 
@@ -118,7 +119,7 @@ impl Coordinators {
         if let Some(first) = first.filter(|first| *first != cx.view.me()) {
             self.tables.change(task, |table| {
                 if table.acts() {
-                    table.give_way(cx, first);
+                    table.yield_to(cx, first);
                 }
             });
         }
@@ -135,10 +136,10 @@ impl Coordinators {
             // There is no memory for the unread set, so the readers must continue without this coordinator.
             self.tables.remove(&task);
         }
-        let rules = self.rules;
+        let limits = self.limits;
         let known = self.tables.change(&task, |table| {
-            table.doubt_successor(cx);
-            table.report(cx, rules, from, report);
+            table.expire_handover(cx);
+            table.report(cx, limits, from, report);
         });
         if known.is_none() {
             // This node restarted or dropped the table. The reader registers its leases again and continues.
@@ -160,9 +161,9 @@ impl Coordinators {
     }
 
     pub(crate) fn handle_leave(&mut self, cx: &mut Context<'_>, from: PeerId, task: &TaskId) {
-        let rules = self.rules;
+        let limits = self.limits;
         self.tables
-            .change(task, |table| table.drop_registrant(cx, rules, &from));
+            .change(task, |table| table.drop_registrant(cx, limits, &from));
     }
 
     /// Handles another rank's request for this node's table. A node that cannot coordinate the task does not respond:
@@ -173,7 +174,7 @@ impl Coordinators {
         from: PeerId,
         probe: &CoordinatorProbe,
     ) {
-        if !cx.ready || !self.tables.contains(&probe.task) && !self.has_place() {
+        if !cx.ready || !self.tables.contains(&probe.task) && !self.has_capacity() {
             return;
         }
         let copy = self
@@ -203,18 +204,18 @@ impl Coordinators {
         from: PeerId,
         state: CoordinatorState,
     ) {
-        let rules = self.rules;
+        let limits = self.limits;
         if state.request != 0 {
             let task = state.task;
             self.tables
-                .change(&task, |table| table.rank_answered(cx, rules, from, state));
+                .change(&task, |table| table.rank_answered(cx, limits, from, state));
             return;
         }
         let is_coordinator = cx.coordinators(&state.task).contains(&cx.view.me());
         let known = self.tables.contains(&state.task);
         let has_room = self.bytes() < MAX_TABLE_BYTES;
-        if is_coordinator && has_room && (known || self.make_place(cx.now, false)) {
-            self.tables.change_or_begin(cx.now, state.task, |table| {
+        if is_coordinator && has_room && (known || self.ensure_capacity(cx.now, false)) {
+            self.tables.change_or_create(cx.now, state.task, |table| {
                 if let Some(copy) = state.table {
                     table.keep_copy(cx, &from, copy);
                 }
@@ -224,16 +225,16 @@ impl Coordinators {
 
     /// Removes a departed member from all tables and reassigns its leases.
     pub(crate) fn handle_down(&mut self, cx: &mut Context<'_>, peer: &PeerId) {
-        let rules = self.rules;
+        let limits = self.limits;
         self.tables
-            .change_all(|table| table.drop_registrant(cx, rules, peer));
+            .change_all(|table| table.drop_registrant(cx, limits, peer));
     }
 
     /// Hands over the tables for which the new member is rank 1.
     pub(crate) fn handle_new(&mut self, cx: &mut Context<'_>, peer: &PeerId) {
         self.tables.change_all(|table| {
             if table.acts() && cx.coordinators(&table.task).first() == Some(peer) {
-                table.give_way(cx, *peer);
+                table.yield_to(cx, *peer);
             }
         });
     }
@@ -250,10 +251,10 @@ impl Coordinators {
     }
 
     pub(crate) fn handle_timeout(&mut self, cx: &mut Context<'_>) {
-        let rules = self.rules;
+        let limits = self.limits;
         for task in self.tables.due(cx.now) {
             self.tables
-                .change(&task, |table| table.handle_timeout(cx, rules));
+                .change(&task, |table| table.handle_timeout(cx, limits));
         }
         self.forget_unused(cx.now);
     }
@@ -278,13 +279,13 @@ impl Coordinators {
     }
 
     /// Whether another table fits, if necessary by evicting an idle one.
-    fn has_place(&self) -> bool {
+    fn has_capacity(&self) -> bool {
         !self.is_full() || self.tables.by_use().any(Table::is_idle)
     }
 
     /// Returns whether another table fits. If the registrant `wants` blocks, evicts an idle table when necessary; its
     /// holders will register again.
-    fn make_place(&mut self, now: Now, wants: bool) -> bool {
+    fn ensure_capacity(&mut self, now: Now, wants: bool) -> bool {
         self.forget_unused(now);
         if wants && self.is_full() {
             let idle = self.tables.by_use().find(|table| table.is_idle());

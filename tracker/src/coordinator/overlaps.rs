@@ -8,7 +8,7 @@ use std::ops::Range;
 
 use dfnode_gossip::{Now, PeerId};
 
-use super::leases::{Leases, Out};
+use super::leases::{Leases, OpenLease};
 use super::table::Table;
 use crate::blocks::BlockSet;
 use crate::context::Context;
@@ -16,7 +16,7 @@ use crate::message::Outcome;
 
 impl Leases {
     /// Marks `run` as unread, except for blocks that another lease covers.
-    pub(super) fn give_back(&mut self, run: Range<u32>) {
+    pub(super) fn mark_unread(&mut self, run: Range<u32>) {
         let blocks = self.meta.as_ref().and_then(|meta| meta.layout.blocks());
         let mut left = BlockSet::new();
         left.insert_run(run.start..run.end.min(blocks.unwrap_or(run.end)).max(run.start));
@@ -47,7 +47,7 @@ impl Leases {
             }
         }
         for tail in tails {
-            self.give_back(tail);
+            self.mark_unread(tail);
         }
     }
 
@@ -60,7 +60,7 @@ impl Leases {
         if one.is_cut && one.reached() >= one.run.end {
             return vec![id];
         }
-        let began = |out: &Out| (out.run.start, out.granted);
+        let began = |out: &OpenLease| (out.run.start, out.granted);
         let others = self.reads().filter(|(other, _)| *other != id);
         let behind = others.filter_map(|(other_id, other)| {
             let (low, high) = if began(one) <= began(other) {
@@ -84,14 +84,14 @@ impl Table {
     pub(super) fn end_overtaken(&mut self, cx: &mut Context<'_>, id: u64) -> Vec<PeerId> {
         let mut stopped = Vec::new();
         for lease in self.leases.overtaken(cx.now, id) {
-            let is_slow = |out: &Out| self.leases.is_slow(cx.now, lease, out);
+            let is_slow = |out: &OpenLease| self.leases.is_slow(cx.now, lease, out);
             let is_slow = self.leases.out.get(&lease).is_some_and(is_slow);
             if let Some(out) = self.leases.out.remove(&lease) {
                 if is_slow && let Some(known) = self.registrants.get_mut(&out.holder) {
                     known.is_slow = true;
                 }
-                self.leases.give_back(out.reached()..out.run.end);
-                self.tell(cx, out.holder, 0, Outcome::LeaseGone { lease });
+                self.leases.mark_unread(out.reached()..out.run.end);
+                self.send_outcome(cx, out.holder, 0, Outcome::LeaseGone { lease });
                 stopped.push(out.holder);
             }
         }
@@ -118,7 +118,7 @@ mod tests {
                 run,
             };
             let holder = PeerId::from_bytes([1; 32]);
-            leases.enter_lease(NOW, holder, Lease { id, extent }, reached);
+            leases.insert_lease(NOW, holder, Lease { id, extent }, reached);
         }
         leases
     }

@@ -13,7 +13,7 @@ use crate::meta::Meta;
 use crate::scope::Scope;
 
 /// A registrant counts as stalled for this long after it reports a stall.
-pub(super) const AGAIN: Duration = Duration::from_secs(2);
+pub(super) const STALL_TTL: Duration = Duration::from_secs(2);
 /// Maximum number of peers that announce one task by gossip.
 const MAX_ANNOUNCERS: usize = 2;
 
@@ -26,7 +26,7 @@ const MAX_ANNOUNCERS: usize = 2;
 pub(super) struct Registrant {
     pub(super) heard: Now,
     /// When it last reported its blocks.
-    pub(super) told: Now,
+    pub(super) reported_at: Now,
     pub(super) addr: Option<SocketAddr>,
     pub(super) wants: bool,
     pub(super) can_read: bool,
@@ -59,7 +59,7 @@ impl Registrant {
     const fn new(now: Now, announces: bool) -> Self {
         Self {
             heard: now,
-            told: now,
+            reported_at: now,
             addr: None,
             wants: false,
             can_read: false,
@@ -92,7 +92,7 @@ impl Registrant {
     /// Whether it recently reported a stall.
     pub(super) fn stalls(&self, now: Now) -> bool {
         self.stalled
-            .is_some_and(|(_, last)| now.saturating_since(last) < AGAIN)
+            .is_some_and(|(_, last)| now.saturating_since(last) < STALL_TTL)
     }
 
     /// The blocks that it does not want of a version.
@@ -120,7 +120,7 @@ impl Registrant {
 #[derive(Debug, Default)]
 pub(super) struct Registrants {
     by_peer: BTreeMap<PeerId, Registrant>,
-    row: Vec<PeerId>,
+    ids: Vec<PeerId>,
     announcers: usize,
     /// The memory used by the registrants' block sets, in bytes.
     bytes: usize,
@@ -152,7 +152,7 @@ impl Registrants {
     }
 
     pub(super) fn len(&self) -> usize {
-        self.row.len()
+        self.ids.len()
     }
 
     pub(super) fn contains(&self, peer: &PeerId) -> bool {
@@ -180,7 +180,7 @@ impl Registrants {
         self.by_peer.entry(peer).or_insert_with(|| {
             let announces = self.announcers < MAX_ANNOUNCERS;
             self.announcers += usize::from(announces);
-            self.row.push(peer);
+            self.ids.push(peer);
             Registrant::new(now, announces)
         })
     }
@@ -192,8 +192,8 @@ impl Registrants {
         };
         self.announcers -= usize::from(gone.announces);
         self.bytes -= gone.bytes();
-        if let Some(at) = self.row.iter().position(|one| one == peer) {
-            self.row.swap_remove(at);
+        if let Some(at) = self.ids.iter().position(|one| one == peer) {
+            self.ids.swap_remove(at);
         }
         true
     }
@@ -213,14 +213,14 @@ impl Registrants {
 
     /// Samples up to `count` distinct registrants uniformly. Returns all of them if there are at most `count`.
     pub(super) fn some(&self, rng: &mut Rng, count: usize) -> Vec<PeerId> {
-        if self.row.len() <= count {
+        if self.ids.len() <= count {
             return self.by_peer.keys().copied().collect();
         }
-        some_of(&self.row, rng, count)
+        sample_of(&self.ids, rng, count)
     }
 
     /// The blocks held by registrants that have no pending liveness check.
-    pub(super) fn held_for_sure(&self) -> BlockSet {
+    pub(super) fn held_by_responsive(&self) -> BlockSet {
         let mut held = BlockSet::new();
         for known in self.values().filter(|known| known.asked.is_none()) {
             held.unite(&known.holds);
@@ -240,11 +240,11 @@ impl Registrants {
 }
 
 /// Samples up to `count` distinct peers uniformly. Returns all of them if there are at most `count`.
-pub(super) fn some_of(row: &[PeerId], rng: &mut Rng, count: usize) -> Vec<PeerId> {
-    let mut drawn: Vec<PeerId> = if row.len() <= count {
-        row.to_vec()
+pub(super) fn sample_of(ids: &[PeerId], rng: &mut Rng, count: usize) -> Vec<PeerId> {
+    let mut drawn: Vec<PeerId> = if ids.len() <= count {
+        ids.to_vec()
     } else {
-        (0..count).filter_map(|_| rng.choose(row)).collect()
+        (0..count).filter_map(|_| rng.choose(ids)).collect()
     };
     drawn.sort_unstable();
     drawn.dedup();

@@ -8,7 +8,7 @@ use std::time::Duration;
 use dfnode_gossip::Now;
 
 use super::extents::MAX_WAITING;
-use super::leases::{Leases, Out};
+use super::leases::{Leases, OpenLease};
 use crate::blocks::BlockSet;
 use crate::ids::BlockIndex;
 
@@ -25,7 +25,7 @@ fn time_for(bytes: u64, done: u64, took: Duration) -> Duration {
     Duration::from_micros(u64::try_from(micros).unwrap_or(u64::MAX))
 }
 
-impl Out {
+impl OpenLease {
     /// Bytes received since the reader first reported data.
     const fn rated_bytes(&self) -> u64 {
         self.bytes.saturating_sub(self.bytes_at_begin)
@@ -35,7 +35,7 @@ impl Out {
 impl Leases {
     /// Updates the fastest observed read rate.
     pub(super) fn note_rate(&mut self, now: Now, id: u64) {
-        let rated = |out: &&Out| out.rated_bytes() >= RATED_BYTES;
+        let rated = |out: &&OpenLease| out.rated_bytes() >= RATED_BYTES;
         let Some(out) = self.out.get(&id).filter(rated) else {
             return;
         };
@@ -45,7 +45,7 @@ impl Leases {
     }
 
     /// Whether others would read the rest of a lease in a fraction of the time that its reader needs.
-    pub(super) fn is_slow(&self, now: Now, id: u64, out: &Out) -> bool {
+    pub(super) fn is_slow(&self, now: Now, id: u64, out: &OpenLease) -> bool {
         let (Some(meta), Some(fastest)) = (&self.meta, self.fastest) else {
             return false;
         };
@@ -65,12 +65,12 @@ impl Leases {
     }
 
     /// Whether a lease was granted so recently to help a slow reader that it may still be behind.
-    pub(super) fn is_new_help(&self, now: Now, help: &Out, slow: (u64, &Out)) -> bool {
+    pub(super) fn is_new_help(&self, now: Now, help: &OpenLease, slow: (u64, &OpenLease)) -> bool {
         now.saturating_since(help.granted) < SLOW_AFTER && self.is_slow(now, slow.0, slow.1)
     }
 
     /// Whether every reader of the lease's next block is slow and another reader may be added.
-    pub(super) fn wants_help(&self, now: Now, id: u64, out: &Out) -> bool {
+    pub(super) fn wants_help(&self, now: Now, id: u64, out: &OpenLease) -> bool {
         let next = out.reached();
         let same = || {
             let reads = self.reads();

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId};
 
-use super::lease_assignment::SourceRules;
+use super::lease_assignment::SourceLimits;
 use super::table::{Role, Table};
 use super::zones::Zones;
 use crate::context::Context;
@@ -12,19 +12,19 @@ use crate::ids::TaskId;
 use crate::message::{CoordinatorProbe, CoordinatorState, Message, Outcome, TableCopy};
 
 /// How long to wait for the other ranks before the first grant.
-const RANKS_PATIENCE: Duration = Duration::from_millis(150);
+const RANKS_TIMEOUT: Duration = Duration::from_millis(150);
 /// How long a lower rank that received a registration waits for the better ranks to respond.
-const FIRST_RANK_PATIENCE: Duration = Duration::from_millis(300);
+const FIRST_RANK_TIMEOUT: Duration = Duration::from_millis(300);
 /// How long to wait for holders to report the version before probing the source.
-const HOLDERS_PATIENCE: Duration = Duration::from_millis(300);
+const HOLDERS_TIMEOUT: Duration = Duration::from_millis(300);
 /// The number of holders that are asked for the version.
 const ASKED_HOLDERS: usize = 3;
 /// How long a successor waits for registrants before it grants.
-const SUCCESSION: Duration = Duration::from_secs(1);
+const RECOVERY_TIME: Duration = Duration::from_secs(1);
 /// How often a stand-in coordinator probes the better ranks. Two active coordinators would lease everything twice.
-const LOOK_UP_PERIOD: Duration = Duration::from_secs(1);
+const RANK_PROBE_PERIOD: Duration = Duration::from_secs(1);
 /// How long registrants are redirected to a better rank before it is probed again.
-const HANDED_OVER: Duration = Duration::from_secs(1);
+const HANDOVER_TTL: Duration = Duration::from_secs(1);
 
 impl Table {
     /// The state that a successor needs, or `None` if this node has none.
@@ -45,7 +45,7 @@ impl Table {
     pub(super) fn rank_answered(
         &mut self,
         cx: &mut Context<'_>,
-        rules: SourceRules,
+        limits: SourceLimits,
         from: PeerId,
         state: CoordinatorState,
     ) {
@@ -54,7 +54,7 @@ impl Table {
         }
         if is_better(cx, &self.task, &from) {
             if self.acts() {
-                self.give_way(cx, from);
+                self.yield_to(cx, from);
             }
             return;
         }
@@ -70,11 +70,11 @@ impl Table {
                     // Account for the blocks of nodes that registered in the meantime.
                     self.keep_held();
                 }
-                self.begin_if_informed(cx, rules);
+                self.begin_if_informed(cx, limits);
             }
             Role::Active => {
                 if let Some(copy) = state.table {
-                    self.hear(cx.now, copy);
+                    self.merge_copy(cx.now, copy);
                 }
             }
             Role::Asking { .. }
@@ -86,15 +86,15 @@ impl Table {
     }
 
     /// Merges another rank's copy while this node is active, so that no block is leased twice.
-    fn hear(&mut self, now: Now, copy: TableCopy) {
+    fn merge_copy(&mut self, now: Now, copy: TableCopy) {
         let registrants = &self.registrants;
         self.leases
-            .hear(now, copy, |holder| registrants.contains(holder));
+            .merge_copy(now, copy, |holder| registrants.contains(holder));
         self.keep_held();
     }
 
     /// Sends the table to a better rank and redirects the registrants to it.
-    pub(super) fn give_way(&mut self, cx: &mut Context<'_>, to: PeerId) {
+    pub(super) fn yield_to(&mut self, cx: &mut Context<'_>, to: PeerId) {
         let state = CoordinatorState {
             task: self.task,
             request: 0,
@@ -113,18 +113,18 @@ impl Table {
         }
         let better = better_ranks(cx, &self.task);
         let as_first = better.is_empty();
-        let (asked, patience) = if as_first {
+        let (asked, timeout) = if as_first {
             let others = cx.coordinators(&self.task).into_iter().skip(1);
-            (others.collect(), RANKS_PATIENCE)
+            (others.collect(), RANKS_TIMEOUT)
         } else {
             // Any live better rank takes precedence, or knows the active coordinator.
-            (better, FIRST_RANK_PATIENCE)
+            (better, FIRST_RANK_TIMEOUT)
         };
         self.ask_holders(cx, holders);
-        let patience = if self.reporting.is_empty() {
-            patience
+        let timeout = if self.reporting.is_empty() {
+            timeout
         } else {
-            patience.max(HOLDERS_PATIENCE)
+            timeout.max(HOLDERS_TIMEOUT)
         };
         if asked.is_empty() && self.reporting.is_empty() {
             self.role = Role::Active;
@@ -133,7 +133,7 @@ impl Table {
         self.asked = cx.rng.next() | 1;
         self.ask(cx, asked);
         self.role = Role::Asking {
-            until: cx.now + patience,
+            until: cx.now + timeout,
             as_first,
         };
     }
@@ -146,7 +146,7 @@ impl Table {
         let trusted = holders.iter().filter(|holder| !cx.is_isolated(holder));
         self.reporting.extend(trusted.take(ASKED_HOLDERS));
         for holder in &self.reporting {
-            self.tell(cx, *holder, 0, Outcome::Report);
+            self.send_outcome(cx, *holder, 0, Outcome::Report);
         }
     }
 
@@ -154,20 +154,20 @@ impl Table {
     pub(super) fn holder_answered(
         &mut self,
         cx: &mut Context<'_>,
-        rules: SourceRules,
+        limits: SourceLimits,
         from: &PeerId,
     ) {
         if self.reporting.remove(from) {
-            self.begin_if_informed(cx, rules);
+            self.begin_if_informed(cx, limits);
         }
     }
 
     /// Activates rank 1 once the other ranks and the holders have responded.
-    fn begin_if_informed(&mut self, cx: &mut Context<'_>, rules: SourceRules) {
+    fn begin_if_informed(&mut self, cx: &mut Context<'_>, limits: SourceLimits) {
         let knows_version = self.leases.meta.is_some() || self.reporting.is_empty();
         let as_first = matches!(self.role, Role::Asking { as_first: true, .. });
         if as_first && self.waiting.is_empty() && knows_version {
-            self.become_active(cx, rules);
+            self.become_active(cx, limits);
         }
     }
 
@@ -176,7 +176,7 @@ impl Table {
         if !self.acts() {
             self.role = Role::Active;
             // The registration probes the ranks itself.
-            self.look_up = None;
+            self.next_rank_probe = None;
         }
     }
 
@@ -196,25 +196,25 @@ impl Table {
     }
 
     /// Handles the timeouts of the current role.
-    pub(super) fn handle_role_timeout(&mut self, cx: &mut Context<'_>, rules: SourceRules) {
+    pub(super) fn handle_role_timeout(&mut self, cx: &mut Context<'_>, limits: SourceLimits) {
         match self.role {
             Role::Asking {
                 until, as_first, ..
             } if cx.now >= until => {
                 if as_first {
-                    self.become_active(cx, rules);
+                    self.become_active(cx, limits);
                 } else {
                     self.role = Role::Recovering {
-                        until: cx.now + SUCCESSION,
+                        until: cx.now + RECOVERY_TIME,
                     };
                 }
             }
-            Role::Recovering { until } if cx.now >= until => self.become_active(cx, rules),
+            Role::Recovering { until } if cx.now >= until => self.become_active(cx, limits),
             Role::Active => {
-                if self.look_up.is_some_and(|at| cx.now >= at) {
-                    self.look_up_better(cx);
+                if self.next_rank_probe.is_some_and(|at| cx.now >= at) {
+                    self.probe_better_ranks(cx);
                 }
-                self.expire_leases(cx, rules);
+                self.expire_leases(cx, limits);
             }
             Role::Asking { .. }
             | Role::Recovering { .. }
@@ -225,11 +225,11 @@ impl Table {
     }
 
     /// Probes the better ranks, if there are any.
-    fn look_up_better(&mut self, cx: &mut Context<'_>) {
+    fn probe_better_ranks(&mut self, cx: &mut Context<'_>) {
         let better = better_ranks(cx, &self.task);
-        self.look_up = None;
+        self.next_rank_probe = None;
         if !better.is_empty() {
-            self.look_up = Some(cx.now + LOOK_UP_PERIOD);
+            self.next_rank_probe = Some(cx.now + RANK_PROBE_PERIOD);
             // Reuse the request id, so that a response to an earlier probe also counts.
             self.ask(cx, better);
         }
@@ -245,7 +245,7 @@ impl Table {
 
     /// Falls back to `Backup` once the handover expires or its target no longer outranks this node. The target may have
     /// died, leaving only the copy stored here.
-    pub(super) fn doubt_successor(&mut self, cx: &Context<'_>) {
+    pub(super) fn expire_handover(&mut self, cx: &Context<'_>) {
         if let Role::HandedOver { to, until } = self.role
             && (cx.now >= until || !is_better(cx, &self.task, &to))
         {
@@ -258,7 +258,7 @@ impl Table {
         let from_successor =
             |role: &Role| matches!(role, Role::HandedOver { to, .. } if to == from);
         if self.role == Role::Active {
-            self.hear(cx.now, copy);
+            self.merge_copy(cx.now, copy);
         } else if matches!(self.role, Role::Idle | Role::Backup) || from_successor(&self.role) {
             if self.role == Role::Idle {
                 self.role = Role::Backup;
@@ -269,7 +269,7 @@ impl Table {
 
     /// Sends every registrant to a better rank.
     pub(super) fn hand_over(&mut self, cx: &mut Context<'_>, to: PeerId) {
-        let until = cx.now + HANDED_OVER;
+        let until = cx.now + HANDOVER_TTL;
         if matches!(self.role, Role::HandedOver { to: before, .. } if before == to) {
             self.role = Role::HandedOver { to, until };
             return;
@@ -277,21 +277,21 @@ impl Table {
         self.role = Role::HandedOver { to, until };
         self.zones = Zones::default();
         for peer in self.registrants.take() {
-            self.tell(cx, peer, 0, Outcome::Redirect { coordinator: to });
+            self.send_outcome(cx, peer, 0, Outcome::Redirect { coordinator: to });
         }
         self.copy_at = None;
         self.census_until = None;
     }
 
-    pub(super) fn become_active(&mut self, cx: &mut Context<'_>, rules: SourceRules) {
+    pub(super) fn become_active(&mut self, cx: &mut Context<'_>, limits: SourceLimits) {
         self.role = Role::Active;
-        self.look_up_better(cx);
+        self.probe_better_ranks(cx);
         self.leases.touch_all(cx.now);
         for peer in self.registrants.wanting() {
-            let lease = self.next_lease(cx, rules, peer);
+            let lease = self.next_lease(cx, limits, peer);
             self.welcome(cx, peer, 0, lease, &[]);
         }
-        self.tell_borders(cx);
+        self.send_borders(cx);
         self.changed(cx.now);
     }
 

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId};
 
-use super::lease_assignment::SourceRules;
+use super::lease_assignment::SourceLimits;
 use super::leases::Leases;
-use super::registrants::{Registrants, some_of};
+use super::registrants::{Registrants, sample_of};
 use super::zones::Zones;
 use crate::context::Context;
 use crate::holds::Holds;
@@ -18,7 +18,7 @@ use crate::scope::Scope;
 /// Maximum number of registrants per table. Further ones are served but left out of peer lists.
 pub(super) const MAX_REGISTRANTS: usize = 16_384;
 /// The number of registrants sampled to build a peer list.
-const LOOKED_AT: usize = 64;
+const PEER_SAMPLE_SIZE: usize = 64;
 /// Changes are copied to rank 2 after this long.
 const COPY_DELAY: Duration = Duration::from_millis(50);
 /// While registrations arrive, rank 2 gets a copy this often even without changes, so that its table does not expire.
@@ -56,7 +56,7 @@ pub(super) struct Table {
     /// Holders that were asked for the version, and have not answered.
     pub(super) reporting: BTreeSet<PeerId>,
     /// When to probe the better ranks next, while this node stands in for them.
-    pub(super) look_up: Option<Now>,
+    pub(super) next_rank_probe: Option<Now>,
     pub(super) registrants: Registrants,
     pub(super) zones: Zones,
     pub(super) leases: Leases,
@@ -67,7 +67,7 @@ pub(super) struct Table {
     pub(super) copy_at: Option<Now>,
     copied: Now,
     /// The search for readers is suspended until this time.
-    pub(super) futile_until: Option<Now>,
+    pub(super) search_backoff_until: Option<Now>,
 }
 
 impl Table {
@@ -78,7 +78,7 @@ impl Table {
             asked: 0,
             waiting: BTreeSet::new(),
             reporting: BTreeSet::new(),
-            look_up: None,
+            next_rank_probe: None,
             registrants: Registrants::default(),
             zones: Zones::default(),
             leases: Leases::new(),
@@ -87,7 +87,7 @@ impl Table {
             census_ended: None,
             copy_at: None,
             copied: now,
-            futile_until: None,
+            search_backoff_until: None,
         }
     }
 
@@ -107,7 +107,13 @@ impl Table {
         }
     }
 
-    pub(super) fn tell(&self, cx: &mut Context<'_>, to: PeerId, request: u64, outcome: Outcome) {
+    pub(super) fn send_outcome(
+        &self,
+        cx: &mut Context<'_>,
+        to: PeerId,
+        request: u64,
+        outcome: Outcome,
+    ) {
         cx.send(
             to,
             Message::Registered(Registered {
@@ -122,7 +128,7 @@ impl Table {
     pub(super) fn register(
         &mut self,
         cx: &mut Context<'_>,
-        rules: SourceRules,
+        limits: SourceLimits,
         from: PeerId,
         register: Register,
         holders: &[PeerId],
@@ -132,7 +138,7 @@ impl Table {
             self.changed(cx.now);
         }
         if let Role::HandedOver { to, .. } = self.role {
-            self.tell(
+            self.send_outcome(
                 cx,
                 from,
                 register.request,
@@ -143,34 +149,34 @@ impl Table {
         let stalled = register.stalled;
         let request = register.request;
         self.enter(cx, from, register);
-        self.holder_answered(cx, rules, &from);
+        self.holder_answered(cx, limits, &from);
         if self.role != Role::Active {
-            self.tell(cx, from, request, Outcome::NotYet);
+            self.send_outcome(cx, from, request, Outcome::NotYet);
             return;
         }
         if self.leases.fails_now(cx.now)
             && self.registrants.get(&from).is_some_and(|known| known.wants)
             && let Some(failure) = self.leases.failure()
         {
-            self.tell(cx, from, request, Outcome::Failed { failure });
+            self.send_outcome(cx, from, request, Outcome::Failed { failure });
             return;
         }
-        let lease = self.next_lease(cx, rules, from);
+        let lease = self.next_lease(cx, limits, from);
         self.welcome(cx, from, request, lease, holders);
-        self.tell_border(cx, from, holders);
-        self.end_census_if_all_spoke(cx, rules);
+        self.send_border(cx, from, holders);
+        self.end_census_if_complete(cx, limits);
         if stalled {
-            self.look_after_zone(cx, rules, from);
+            self.check_gateways(cx, limits, from);
             self.begin_census(cx, &from);
             let lacks = self
                 .registrants
                 .get(&from)
                 .is_some_and(|known| !known.can_read && self.leases.has_unread_for(known));
             if holders.is_empty() && lacks {
-                self.fail_if_hopeless(cx);
+                self.fail_if_no_reader(cx);
             }
         }
-        self.grant_others(cx, rules);
+        self.grant_others(cx, limits);
     }
 
     /// Records the state reported in a registration.
@@ -216,7 +222,7 @@ impl Table {
         }
         let known = self.registrants.enter(cx.now, from);
         known.heard = cx.now;
-        known.told = cx.now;
+        known.reported_at = cx.now;
         known.asked = None;
         known.addr = register.addr.or(known.addr);
         known.wants = register.wants;
@@ -269,7 +275,7 @@ impl Table {
             announce,
             readers: u32::try_from(readers).unwrap_or(u32::MAX),
         };
-        self.tell(cx, to, request, outcome);
+        self.send_outcome(cx, to, request, outcome);
     }
 
     /// Picks peers for a registrant. Prefers those listed least often, so that the swarm forms a near-regular random
@@ -289,8 +295,8 @@ impl Table {
             .get(&to)
             .is_some_and(|known| known.stalls(cx.now));
         let looked_at = match self.zones.around(&to) {
-            Some(zone) if !waits => some_of(zone, cx.rng, LOOKED_AT),
-            Some(_) | None => self.registrants.some(cx.rng, LOOKED_AT),
+            Some(zone) if !waits => sample_of(zone, cx.rng, PEER_SAMPLE_SIZE),
+            Some(_) | None => self.registrants.some(cx.rng, PEER_SAMPLE_SIZE),
         };
         let mut ranked: Vec<(bool, u32, u64, PeerId)> = looked_at
             .into_iter()
@@ -345,11 +351,11 @@ impl Table {
     pub(super) fn drop_registrant(
         &mut self,
         cx: &mut Context<'_>,
-        rules: SourceRules,
+        limits: SourceLimits,
         peer: &PeerId,
     ) {
         let known = self.registrants.remove(peer);
-        self.holder_answered(cx, rules, peer);
+        self.holder_answered(cx, limits, peer);
         self.leave_zone(cx, peer);
         let reading = self.leases.revoke_of(peer);
         if reading {
@@ -357,14 +363,14 @@ impl Table {
         }
         if known || reading {
             self.changed(cx.now);
-            self.grant_others(cx, rules);
+            self.grant_others(cx, limits);
         }
     }
 
     /// Removes blocks that registrants hold from the unread set, since a lost reader may have spread them after its
     /// last report. Blocks reported as nearby do not count: the lost reader may be their only holder.
     pub(super) fn keep_spread(&mut self) {
-        let held = self.registrants.held_for_sure();
+        let held = self.registrants.held_by_responsive();
         self.leases.unread.subtract(&held);
     }
 
@@ -377,7 +383,7 @@ impl Table {
     pub(super) fn poll_timeout(&self) -> Option<Now> {
         let role = match &self.role {
             Role::Asking { until, .. } | Role::Recovering { until } => Some(*until),
-            Role::Active => [self.leases.poll_timeout(), self.look_up]
+            Role::Active => [self.leases.poll_timeout(), self.next_rank_probe]
                 .into_iter()
                 .flatten()
                 .min(),
@@ -389,10 +395,10 @@ impl Table {
             .min()
     }
 
-    pub(super) fn handle_timeout(&mut self, cx: &mut Context<'_>, rules: SourceRules) {
-        self.handle_role_timeout(cx, rules);
+    pub(super) fn handle_timeout(&mut self, cx: &mut Context<'_>, limits: SourceLimits) {
+        self.handle_role_timeout(cx, limits);
         if self.census_until.is_some_and(|at| cx.now >= at) {
-            self.end_census(cx, rules);
+            self.end_census(cx, limits);
         }
         if self.copy_at.is_some_and(|at| cx.now >= at) {
             self.copy_at = None;

@@ -13,18 +13,18 @@ use crate::ids::TaskId;
 #[derive(Debug)]
 struct Entry {
     table: Table,
-    noted: Noted,
+    indexed: IndexKeys,
 }
 
 /// The values under which a table is currently indexed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Noted {
+struct IndexKeys {
     due: Option<Now>,
     used: Now,
     bytes: usize,
 }
 
-impl Noted {
+impl IndexKeys {
     fn of(table: &Table) -> Self {
         Self {
             due: table.poll_timeout(),
@@ -69,22 +69,27 @@ impl Tables {
     ) -> Option<T> {
         let entry = self.by_task.get_mut(task)?;
         let result = act(&mut entry.table);
-        let (old, new) = (entry.noted, Noted::of(&entry.table));
+        let (old, new) = (entry.indexed, IndexKeys::of(&entry.table));
         if old != new {
-            entry.noted = new;
-            self.forget_noted(task, old);
+            entry.indexed = new;
+            self.unindex(task, old);
             self.note(*task, new);
         }
         Some(result)
     }
 
     /// Modifies a table, creating it if necessary.
-    pub(super) fn change_or_begin(&mut self, now: Now, task: TaskId, act: impl FnOnce(&mut Table)) {
+    pub(super) fn change_or_create(
+        &mut self,
+        now: Now,
+        task: TaskId,
+        act: impl FnOnce(&mut Table),
+    ) {
         if !self.contains(&task) {
             let table = Table::new(task, now);
-            let noted = Noted::of(&table);
-            self.note(task, noted);
-            self.by_task.insert(task, Entry { table, noted });
+            let indexed = IndexKeys::of(&table);
+            self.note(task, indexed);
+            self.by_task.insert(task, Entry { table, indexed });
         }
         self.change(&task, act);
     }
@@ -98,7 +103,7 @@ impl Tables {
 
     pub(super) fn remove(&mut self, task: &TaskId) {
         if let Some(entry) = self.by_task.remove(task) {
-            self.forget_noted(task, entry.noted);
+            self.unindex(task, entry.indexed);
         }
     }
 
@@ -125,18 +130,18 @@ impl Tables {
         self.bytes
     }
 
-    fn note(&mut self, task: TaskId, noted: Noted) {
-        self.by_deadline.extend(noted.due.map(|at| (at, task)));
-        self.by_use.insert((noted.used, task));
-        self.bytes += noted.bytes;
+    fn note(&mut self, task: TaskId, indexed: IndexKeys) {
+        self.by_deadline.extend(indexed.due.map(|at| (at, task)));
+        self.by_use.insert((indexed.used, task));
+        self.bytes += indexed.bytes;
     }
 
-    fn forget_noted(&mut self, task: &TaskId, noted: Noted) {
-        if let Some(at) = noted.due {
+    fn unindex(&mut self, task: &TaskId, indexed: IndexKeys) {
+        if let Some(at) = indexed.due {
             self.by_deadline.remove(&(at, *task));
         }
-        self.by_use.remove(&(noted.used, *task));
-        self.bytes -= noted.bytes;
+        self.by_use.remove(&(indexed.used, *task));
+        self.bytes -= indexed.bytes;
     }
 }
 
@@ -156,7 +161,7 @@ mod tests {
     fn indexes_and_totals_follow_each_change() {
         let mut tables = Tables::default();
         for number in 0..4 {
-            tables.change_or_begin(START, task(number), |_| {});
+            tables.change_or_create(START, task(number), |_| {});
         }
         assert_eq!((tables.next_deadline(), tables.bytes()), (None, 0));
         let later = |seconds| START + Duration::from_secs(seconds);

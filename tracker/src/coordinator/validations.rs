@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId};
 
-use super::leases::{Leases, Out};
+use super::leases::{Leases, OpenLease};
 
 /// After this long without a response, another host validates too, in case only the first cannot reach the source.
-const VALIDATION_PATIENCE: Duration = Duration::from_secs(2);
+const VALIDATION_TIMEOUT: Duration = Duration::from_secs(2);
 /// After this long without a response, the source counts as down and callers get the cached version.
 const VALIDATION_LIMIT: Duration = Duration::from_secs(30);
 /// Maximum number of concurrent validations.
@@ -15,14 +15,14 @@ const MAX_VALIDATIONS: usize = 3;
 
 impl Leases {
     pub(super) fn is_validating(&self) -> bool {
-        self.out.values().any(Out::is_validation)
+        self.out.values().any(OpenLease::is_validation)
     }
 
     /// Whether a validation may start: only overdue validations are running, and fewer than the limit.
     pub(super) fn wants_validation(&self, now: Now) -> bool {
         let mut reads = self.out.values().filter(|out| out.ended.is_none());
-        let hangs = |out: &Out| {
-            out.is_validation() && now.saturating_since(out.granted) >= VALIDATION_PATIENCE
+        let hangs = |out: &OpenLease| {
+            out.is_validation() && now.saturating_since(out.granted) >= VALIDATION_TIMEOUT
         };
         // A running read validates the version, because every request carries the validator.
         reads.all(hangs) && self.readers() < MAX_VALIDATIONS

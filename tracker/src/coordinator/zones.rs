@@ -10,23 +10,23 @@ use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId, Zone};
 
-use super::census::{FRESH, REPORT_PATIENCE};
-use super::lease_assignment::SourceRules;
-use super::registrants::AGAIN;
+use super::census::{RECENT_REPORT, REPORT_TIMEOUT};
+use super::lease_assignment::SourceLimits;
+use super::registrants::STALL_TTL;
 use super::table::{Role, Table};
 use crate::context::Context;
 use crate::message::{Border, Message, Outcome, PeerRef};
 
 /// Maximum number of gateways per zone.
-const GATEWAYS: usize = 6;
+const GATEWAYS_PER_ZONE: usize = 6;
 /// Maximum number of peers in other zones that are sent to one gateway.
-const OUTSIDE: usize = 12;
+const MAX_REMOTE_PEERS: usize = 12;
 /// A registrant that has been stalled for this long replaces a gateway of its zone.
-const HOPELESS: Duration = Duration::from_secs(10);
+const REPLACE_GATEWAY_AFTER: Duration = Duration::from_secs(10);
 
 /// The registrants of one zone.
 #[derive(Debug, Default)]
-struct Inhabitants {
+struct ZoneMembers {
     /// In order of registration.
     all: Vec<PeerId>,
     /// In the order in which they were appointed.
@@ -38,21 +38,21 @@ struct Inhabitants {
 /// The zones of a table's registrants.
 #[derive(Debug, Default)]
 pub(super) struct Zones {
-    by_name: BTreeMap<Zone, Inhabitants>,
+    by_name: BTreeMap<Zone, ZoneMembers>,
     of: BTreeMap<PeerId, Zone>,
 }
 
 /// How suitable a registrant is as a gateway, best first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Worth {
+enum Suitability {
     /// Downloads and uploads.
-    Works,
+    Downloading,
     /// Holds the whole file.
-    Full,
+    Complete,
     /// Downloads but never uploads.
-    Selfish,
+    Leech,
     /// Neither wants nor holds the whole file.
-    Nothing,
+    Unsuitable,
 }
 
 impl Zones {
@@ -119,33 +119,35 @@ impl Table {
         let zone = cx.view.zone_of(&peer);
         let before = self.zones.are_several();
         self.zones.enter(peer, zone);
-        let worth = self.worth(cx, &peer);
+        let suitability = self.suitability(cx, &peer);
         let gateways = self.zones.gateways_of(&zone);
         let changed = if gateways.contains(&peer) {
-            worth == Worth::Nothing && {
+            suitability == Suitability::Unsuitable && {
                 self.dismiss(zone, &peer);
                 self.fill(cx, zone);
                 true
             }
-        } else if worth == Worth::Nothing {
+        } else if suitability == Suitability::Unsuitable {
             false
-        } else if gateways.len() < GATEWAYS {
+        } else if gateways.len() < GATEWAYS_PER_ZONE {
             self.appoint(zone, peer)
         } else {
             let worst = gateways
                 .iter()
-                .max_by_key(|one| self.worth(cx, one))
+                .max_by_key(|one| self.suitability(cx, one))
                 .copied();
-            let worst = worst.filter(|worst| self.worth(cx, worst) > worth.max(Worth::Full));
+            let worst = worst.filter(|worst| {
+                self.suitability(cx, worst) > suitability.max(Suitability::Complete)
+            });
             worst.is_some_and(|worst| {
                 self.dismiss(zone, &worst);
                 self.appoint(zone, peer)
             })
         };
         if self.zones.are_several() != before {
-            self.tell_borders(cx);
+            self.send_borders(cx);
         } else if changed {
-            self.tell_gateways(cx, zone);
+            self.notify_gateways(cx, zone);
         }
     }
 
@@ -153,32 +155,32 @@ impl Table {
     pub(super) fn leave_zone(&mut self, cx: &mut Context<'_>, peer: &PeerId) {
         if let Some((zone, true)) = self.zones.leave(peer) {
             self.fill(cx, zone);
-            self.tell_gateways(cx, zone);
+            self.notify_gateways(cx, zone);
         }
     }
 
-    fn worth(&self, cx: &Context<'_>, peer: &PeerId) -> Worth {
+    fn suitability(&self, cx: &Context<'_>, peer: &PeerId) -> Suitability {
         let Some(known) = self.registrants.get(peer) else {
-            return Worth::Nothing;
+            return Suitability::Unsuitable;
         };
         let meta = self.leases.meta.as_ref();
         let blocks = meta.and_then(|meta| meta.layout.blocks());
         if known.wants && !known.wants_all() {
             // A registrant that wants only parts acts as its own gateway.
-            Worth::Nothing
+            Suitability::Unsuitable
         } else if known.wants && cx.view.is_leech(peer) {
-            Worth::Selfish
+            Suitability::Leech
         } else if known.wants {
-            Worth::Works
+            Suitability::Downloading
         } else if blocks == Some(known.holds().len()) {
-            Worth::Full
+            Suitability::Complete
         } else {
-            Worth::Nothing
+            Suitability::Unsuitable
         }
     }
 
     /// Whether `peer` is registered and has no pending liveness check.
-    fn speaks(&self, peer: &PeerId) -> bool {
+    fn is_responsive(&self, peer: &PeerId) -> bool {
         let known = self.registrants.get(peer);
         known.is_some_and(|known| known.asked.is_none())
     }
@@ -201,38 +203,38 @@ impl Table {
         let Some(here) = self.zones.by_name.get(&zone) else {
             return;
         };
-        let mut others: Vec<(Worth, PeerId)> = here
+        let mut others: Vec<(Suitability, PeerId)> = here
             .all
             .iter()
-            .filter(|peer| !here.gateways.contains(peer) && self.speaks(peer))
-            .map(|peer| (self.worth(cx, peer), *peer))
-            .filter(|(worth, _)| *worth != Worth::Nothing)
+            .filter(|peer| !here.gateways.contains(peer) && self.is_responsive(peer))
+            .map(|peer| (self.suitability(cx, peer), *peer))
+            .filter(|(suitability, _)| *suitability != Suitability::Unsuitable)
             .collect();
-        others.sort_by_key(|(worth, _)| *worth);
+        others.sort_by_key(|(suitability, _)| *suitability);
         for (_, peer) in others
             .into_iter()
-            .take(GATEWAYS.saturating_sub(here.gateways.len()))
+            .take(GATEWAYS_PER_ZONE.saturating_sub(here.gateways.len()))
         {
             self.appoint(zone, peer);
         }
     }
 
     /// Sends a [`Border`] to every gateway.
-    pub(super) fn tell_borders(&self, cx: &mut Context<'_>) {
+    pub(super) fn send_borders(&self, cx: &mut Context<'_>) {
         let zones: Vec<Zone> = self.zones.by_name.keys().copied().collect();
         for zone in zones {
-            self.tell_gateways(cx, zone);
+            self.notify_gateways(cx, zone);
         }
     }
 
-    fn tell_gateways(&self, cx: &mut Context<'_>, zone: Zone) {
+    fn notify_gateways(&self, cx: &mut Context<'_>, zone: Zone) {
         for gateway in self.zones.gateways_of(&zone).to_vec() {
-            self.tell_border(cx, gateway, &[]);
+            self.send_border(cx, gateway, &[]);
         }
     }
 
     /// Tells a registrant whether it is a gateway. `holders` are peers that gossip says are complete.
-    pub(super) fn tell_border(&self, cx: &mut Context<'_>, to: PeerId, holders: &[PeerId]) {
+    pub(super) fn send_border(&self, cx: &mut Context<'_>, to: PeerId, holders: &[PeerId]) {
         let zone = self.zones.of.get(&to).copied();
         let Some(zone) = zone.filter(|_| self.zones.are_several() && self.role == Role::Active)
         else {
@@ -242,8 +244,8 @@ impl Table {
         if self.zones.is_gateway(&to) {
             let here = self.zones.gateways_of(&zone);
             gateways = here.iter().map(|peer| self.name(cx, *peer)).collect();
-            let place = here.iter().position(|peer| *peer == to).unwrap_or(0);
-            outside = self.outside(cx, zone, place, holders);
+            let position = here.iter().position(|peer| *peer == to).unwrap_or(0);
+            outside = self.outside(cx, zone, position, holders);
         } else if self.wants_parts(&to) {
             // Possibly no gateway wants these parts, so the registrant acts as its own gateway.
             gateways = vec![self.name(cx, to)];
@@ -261,12 +263,12 @@ impl Table {
     }
 
     /// Lists the gateways of other zones round-robin, followed by holders in those zones. The list is rotated by
-    /// `place`, so that each gateway gets different peers.
+    /// `position`, so that each gateway gets different peers.
     fn outside(
         &self,
         cx: &Context<'_>,
         zone: Zone,
-        place: usize,
+        position: usize,
         holders: &[PeerId],
     ) -> Vec<PeerRef> {
         let others: Vec<&[PeerId]> = self
@@ -276,11 +278,11 @@ impl Table {
             .filter(|(name, _)| **name != zone)
             .map(|(_, zone)| zone.gateways.as_slice())
             .collect();
-        let turns =
-            (0..GATEWAYS).flat_map(|turn| others.iter().map(move |gateways| (turn, *gateways)));
+        let turns = (0..GATEWAYS_PER_ZONE)
+            .flat_map(|turn| others.iter().map(move |gateways| (turn, *gateways)));
         let gateways = turns
             .filter(|(turn, gateways)| *turn < gateways.len())
-            .map(|(turn, gateways)| gateways[(turn + place) % gateways.len()]);
+            .map(|(turn, gateways)| gateways[(turn + position) % gateways.len()]);
         let far = holders
             .iter()
             .filter(|peer| cx.view.zone_of(peer) != zone && !self.zones.is_gateway(peer))
@@ -288,7 +290,7 @@ impl Table {
         gateways
             .chain(far)
             .filter(|peer| !cx.is_isolated(peer))
-            .take(OUTSIDE)
+            .take(MAX_REMOTE_PEERS)
             .map(|peer| self.name(cx, peer))
             .collect()
     }
@@ -312,10 +314,10 @@ impl Table {
     }
 
     /// Checks the gateways of a stalled registrant's zone, which may be dead or unreachable.
-    pub(super) fn look_after_zone(
+    pub(super) fn check_gateways(
         &mut self,
         cx: &mut Context<'_>,
-        rules: SourceRules,
+        limits: SourceLimits,
         from: PeerId,
     ) {
         let zone = self.zones.of.get(&from).copied();
@@ -331,45 +333,45 @@ impl Table {
                 continue;
             };
             match known.asked {
-                Some(at) if cx.now.saturating_since(at) >= REPORT_PATIENCE => {
-                    self.drop_registrant(cx, rules, &gateway);
+                Some(at) if cx.now.saturating_since(at) >= REPORT_TIMEOUT => {
+                    self.drop_registrant(cx, limits, &gateway);
                 }
-                None if cx.now.saturating_since(known.told) > FRESH => {
+                None if cx.now.saturating_since(known.reported_at) > RECENT_REPORT => {
                     known.asked = Some(cx.now);
-                    self.tell(cx, gateway, 0, Outcome::Report);
+                    self.send_outcome(cx, gateway, 0, Outcome::Report);
                 }
                 Some(_) | None => {}
             }
         }
-        self.replace_in_despair(cx, zone, from);
+        self.replace_gateway_if_stalled(cx, zone, from);
     }
 
     /// Replaces the longest-serving gateway with `from` if `from` has been stalled for too long.
-    fn replace_in_despair(&mut self, cx: &mut Context<'_>, zone: Zone, from: PeerId) {
+    fn replace_gateway_if_stalled(&mut self, cx: &mut Context<'_>, zone: Zone, from: PeerId) {
         let now = cx.now;
         let Some(known) = self.registrants.get_mut(&from) else {
             return;
         };
         let since = known
             .stalled
-            .filter(|(_, last)| now.saturating_since(*last) < AGAIN)
+            .filter(|(_, last)| now.saturating_since(*last) < STALL_TTL)
             .map_or(now, |(since, _)| since);
         known.stalled = Some((since, now));
-        if now.saturating_since(since) < HOPELESS
+        if now.saturating_since(since) < REPLACE_GATEWAY_AFTER
             || self.zones.is_gateway(&from)
-            || self.worth(cx, &from) == Worth::Nothing
+            || self.suitability(cx, &from) == Suitability::Unsuitable
         {
             return;
         }
         let Some(here) = self.zones.by_name.get_mut(&zone) else {
             return;
         };
-        let recent = |at: Now| now.saturating_since(at) < HOPELESS;
+        let recent = |at: Now| now.saturating_since(at) < REPLACE_GATEWAY_AFTER;
         if !here.replaced.is_some_and(recent) && !here.gateways.is_empty() {
             here.replaced = Some(now);
             here.gateways.remove(0);
             here.gateways.push(from);
-            self.tell_gateways(cx, zone);
+            self.notify_gateways(cx, zone);
         }
     }
 }

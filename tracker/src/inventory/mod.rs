@@ -10,7 +10,7 @@ mod rounds;
 
 pub(crate) use self::index::Index;
 pub(crate) use self::outbox::{MAX_LISTED, Outbox};
-pub(crate) use self::rounds::{PORTION, Rounds};
+pub(crate) use self::rounds::{Rounds, SCAN_BATCH};
 
 /// The number of coordinators to which each file is listed. The second covers a restart of the first.
 pub(crate) const TOLD_COORDINATORS: usize = 2;

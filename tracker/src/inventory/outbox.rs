@@ -7,13 +7,13 @@ use dfnode_gossip::{Now, PeerId};
 
 use crate::context::Rng;
 use crate::ids::TaskId;
-use crate::inventory::PORTION;
+use crate::inventory::SCAN_BATCH;
 use crate::message::Inventory;
 
 /// Maximum number of files per message, chosen to fit in a packet.
 pub(crate) const MAX_LISTED: usize = 128;
 /// The acknowledgement timeout of each attempt.
-const PATIENCE: [Duration; 3] = [
+const ACK_TIMEOUTS: [Duration; 3] = [
     Duration::from_millis(200),
     Duration::from_millis(500),
     Duration::from_secs(1),
@@ -138,7 +138,7 @@ impl Outbox {
             self.deadlines.pop_first();
             due.messages.extend(self.repeat_or_give_up(now, peer));
         }
-        let rest = self.unlisted.len().saturating_sub(PORTION);
+        let rest = self.unlisted.len().saturating_sub(SCAN_BATCH);
         due.unlisted = self.unlisted.split_off(rest);
         for peer in std::mem::take(&mut self.ready) {
             let Some(queue) = self.queues.get_mut(&peer) else {
@@ -149,7 +149,7 @@ impl Outbox {
                 request: rng.next() | 1,
                 files: queue.files.split_off(rest),
                 tries: 0,
-                deadline: now + PATIENCE[0],
+                deadline: now + ACK_TIMEOUTS[0],
             });
             self.deadlines.insert((sent.deadline, peer));
             due.messages.push((peer, sent.message()));
@@ -161,8 +161,8 @@ impl Outbox {
         let queue = self.queues.get_mut(&peer)?;
         let sent = queue.sent.as_mut()?;
         sent.tries += 1;
-        if let Some(patience) = PATIENCE.get(sent.tries) {
-            sent.deadline = now + *patience;
+        if let Some(timeout) = ACK_TIMEOUTS.get(sent.tries) {
+            sent.deadline = now + *timeout;
             self.deadlines.insert((sent.deadline, peer));
             return Some((peer, sent.message()));
         }
@@ -240,7 +240,7 @@ mod tests {
     fn an_unresponsive_coordinator_gets_individual_registrations() {
         let (mut outbox, mut rng) = (filled(MAX_LISTED + 1), Rng::new(1));
         let due = be_silent(&mut outbox, &mut rng);
-        assert_eq!(due.messages.len(), PATIENCE.len());
+        assert_eq!(due.messages.len(), ACK_TIMEOUTS.len());
         assert_eq!(due.unlisted.len(), MAX_LISTED + 1);
         assert!(outbox.is_unanswered(&PEER));
         outbox.begin_round();

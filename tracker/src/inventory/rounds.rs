@@ -10,11 +10,11 @@ use crate::ids::TaskId;
 /// How often all files are listed to all their coordinators, so that none forgets them.
 const PERIOD: Duration = Duration::from_mins(5);
 /// Delay before listing files to a new member, so that members that join together share a round.
-const GATHERING: Duration = Duration::from_millis(200);
+const JOIN_DELAY: Duration = Duration::from_millis(200);
 /// Minimum interval between rounds. Each round scans all files, and members may keep joining for minutes.
-const PAUSE: Duration = Duration::from_secs(5);
+const MIN_INTERVAL: Duration = Duration::from_secs(5);
 /// The number of files scanned per call, to avoid blocking the event loop.
-pub(crate) const PORTION: usize = 1024;
+pub(crate) const SCAN_BATCH: usize = 1024;
 
 /// The schedule of inventory rounds. At most one runs at a time.
 #[derive(Debug, Default)]
@@ -35,19 +35,19 @@ pub(crate) struct Round {
     /// The last file scanned.
     pub(crate) after: Option<TaskId>,
     /// The recipients, or `None` for all coordinators.
-    audience: Option<BTreeSet<PeerId>>,
+    recipients: Option<BTreeSet<PeerId>>,
 }
 
 impl Round {
     /// Whether `coordinator` is a recipient of this round.
     pub(crate) fn is_for(&self, coordinator: &PeerId) -> bool {
-        let audience = self.audience.as_ref();
-        audience.is_none_or(|audience| audience.contains(coordinator))
+        let recipients = self.recipients.as_ref();
+        recipients.is_none_or(|recipients| recipients.contains(coordinator))
     }
 
     /// Whether this round is for all coordinators.
     pub(crate) const fn is_for_all(&self) -> bool {
-        self.audience.is_none()
+        self.recipients.is_none()
     }
 }
 
@@ -60,9 +60,9 @@ impl Rounds {
     /// Schedules a round for a member that joined or restarted.
     pub(crate) fn welcome(&mut self, now: Now, peer: PeerId) {
         self.newcomers.insert(peer);
-        let paused = self.began.map_or(now, |began| began + PAUSE);
+        let paused = self.began.map_or(now, |began| began + MIN_INTERVAL);
         self.newcomers_at
-            .get_or_insert_with(|| paused.max(now + GATHERING));
+            .get_or_insert_with(|| paused.max(now + JOIN_DELAY));
     }
 
     /// Forgets a departed member.
@@ -78,13 +78,13 @@ impl Rounds {
         Some(self.newcomers_at.map_or(next, |at| at.min(next)))
     }
 
-    /// Takes the running or due round; [`Rounds::go_on`] puts it back. The flag is `true` for a new round.
+    /// Takes the running or due round; [`Rounds::put_back`] puts it back. The flag is `true` for a new round.
     pub(crate) fn take(&mut self, now: Now) -> Option<(Round, bool)> {
         if let Some(round) = self.current.take() {
             return Some((round, false));
         }
         let next = self.next?;
-        let audience = if now >= next {
+        let recipients = if now >= next {
             self.next = Some(now + PERIOD);
             self.newcomers.clear();
             None
@@ -97,13 +97,13 @@ impl Rounds {
         self.began = Some(now);
         let round = Round {
             after: None,
-            audience,
+            recipients,
         };
         Some((round, true))
     }
 
     /// Puts back an unfinished round.
-    pub(crate) fn go_on(&mut self, round: Round) {
+    pub(crate) fn put_back(&mut self, round: Round) {
         self.current = Some(round);
     }
 }
@@ -127,7 +127,7 @@ mod tests {
         rounds.begin(START);
         let (round, begins) = rounds.take(START).expect("a round");
         assert!(begins && round.is_for_all());
-        assert!(rounds.take(START + GATHERING).is_none(), "newcomers heard");
+        assert!(rounds.take(START + JOIN_DELAY).is_none(), "newcomers heard");
     }
 
     #[test]
@@ -135,15 +135,15 @@ mod tests {
         let mut rounds = Rounds::default();
         rounds.begin(START);
         rounds.take(START);
-        let later = START + PAUSE;
+        let later = START + MIN_INTERVAL;
         rounds.welcome(later, peer(1));
-        rounds.welcome(later + GATHERING / 2, peer(2));
-        assert_eq!(rounds.poll_timeout(), Some(later + GATHERING));
-        let (round, _) = rounds.take(later + GATHERING).expect("a round");
+        rounds.welcome(later + JOIN_DELAY / 2, peer(2));
+        assert_eq!(rounds.poll_timeout(), Some(later + JOIN_DELAY));
+        let (round, _) = rounds.take(later + JOIN_DELAY).expect("a round");
         assert!(round.is_for(&peer(1)) && round.is_for(&peer(2)));
         assert!(!round.is_for(&peer(3)) && !round.is_for_all());
-        rounds.go_on(round);
-        assert!(matches!(rounds.take(later + GATHERING), Some((_, false))));
+        rounds.put_back(round);
+        assert!(matches!(rounds.take(later + JOIN_DELAY), Some((_, false))));
         assert_eq!(rounds.poll_timeout(), Some(START + PERIOD));
     }
 
@@ -152,7 +152,7 @@ mod tests {
         let mut rounds = Rounds::default();
         rounds.begin(START);
         rounds.take(START);
-        rounds.welcome(START + GATHERING, peer(1));
-        assert_eq!(rounds.poll_timeout(), Some(START + PAUSE));
+        rounds.welcome(START + JOIN_DELAY, peer(1));
+        assert_eq!(rounds.poll_timeout(), Some(START + MIN_INTERVAL));
     }
 }

@@ -5,7 +5,7 @@ use dfnode_gossip::{Now, PeerId};
 use super::{LocalTracker, context};
 use crate::holds::Holds;
 use crate::ids::TaskId;
-use crate::inventory::{PORTION, TOLD_COORDINATORS};
+use crate::inventory::{SCAN_BATCH, TOLD_COORDINATORS};
 use crate::message::{Inventory, Message, Register};
 use crate::task::Task;
 
@@ -20,7 +20,7 @@ impl LocalTracker {
             let mut cx = context!(self, now);
             let mut looked_at = 0;
             // A leech never uploads, so it lists nothing.
-            let count = if cx.view.leech() { 0 } else { PORTION };
+            let count = if cx.view.leech() { 0 } else { SCAN_BATCH };
             for (id, task) in self.tasks.after(round.after, count) {
                 looked_at += 1;
                 round.after = Some(*id);
@@ -40,8 +40,8 @@ impl LocalTracker {
                     }
                 }
             }
-            if looked_at == PORTION {
-                self.rounds.go_on(round);
+            if looked_at == SCAN_BATCH {
+                self.rounds.put_back(round);
             } else {
                 self.outbox.flush();
             }

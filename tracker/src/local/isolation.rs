@@ -25,7 +25,7 @@ impl LocalTracker {
         let is_known = self.view.contains(&peer) || self.accusations.contains_key(&peer);
         if is_known || self.has_room_for_unknown(&by) {
             self.accusations.entry(peer).or_default().insert(by);
-            self.weigh(peer);
+            self.check_accusations(peer);
         }
     }
 
@@ -38,7 +38,7 @@ impl LocalTracker {
     }
 
     /// Isolates `peer` if enough members accuse it. Only members count, because ids are free to create.
-    fn weigh(&mut self, peer: PeerId) {
+    fn check_accusations(&mut self, peer: PeerId) {
         let Some(accusers) = self.accusations.get(&peer) else {
             return;
         };
@@ -50,14 +50,14 @@ impl LocalTracker {
     }
 
     /// Re-evaluates the accusations by and against a new member.
-    pub(super) fn weigh_anew(&mut self, member: &PeerId) {
+    pub(super) fn recheck_accusations(&mut self, member: &PeerId) {
         let accused = self
             .accusations
             .iter()
             .filter(|(peer, accusers)| *peer == member || accusers.contains(member))
             .map(|(peer, _)| *peer);
         for peer in accused.collect::<Vec<_>>() {
-            self.weigh(peer);
+            self.check_accusations(peer);
         }
     }
 

@@ -1,9 +1,9 @@
 //! The tracker that each node runs. It connects tasks, coordinators, neighbours and gossip.
 
-mod arrivals;
 mod dispatch;
 mod footprint;
 mod holders;
+mod inputs;
 mod inventories;
 mod isolation;
 mod tasks;
@@ -19,7 +19,7 @@ use self::tasks::Tasks;
 use crate::announced::Announced;
 use crate::blocks::BlockSet;
 use crate::context::{Context, LinkActivity, Rng};
-use crate::coordinator::{Coordinators, SourceRules};
+use crate::coordinator::{Coordinators, SourceLimits};
 use crate::events::Progress;
 use crate::ids::{BlockDigest, BlockIndex, TaskId};
 use crate::inventory::{Index, Outbox, Rounds};
@@ -188,7 +188,7 @@ impl LocalTracker {
             ready: false,
             verify: config.verify,
             tasks: Tasks::default(),
-            coordinators: Coordinators::new(SourceRules {
+            coordinators: Coordinators::new(SourceLimits {
                 readers: config.source_readers.max(1),
             }),
             holders: Holders::default(),
@@ -238,7 +238,7 @@ impl LocalTracker {
                 if new {
                     let mut cx = context!(self, now);
                     self.coordinators.handle_new(&mut cx, &member.peer);
-                    self.weigh_anew(&member.peer);
+                    self.recheck_accusations(&member.peer);
                 }
             }
             MemberChange::Down(peer) => {
@@ -311,7 +311,7 @@ impl LocalTracker {
         have: BlockSet,
         batches: Vec<SignedBatch>,
     ) {
-        let task = self.tasks.get_or_begin(now, id);
+        let task = self.tasks.get_or_create(now, id);
         let mut cx = context!(self, now);
         task.restore(&mut cx, meta, have, batches);
         self.settle(now);
@@ -338,7 +338,7 @@ impl LocalTracker {
             };
             let interested = self.holders.of(&id, &self.view).count();
             let (due, acts) = task.handle_timeout(&mut cx, interested);
-            task.tell_alone(&mut cx);
+            task.emit_alone(&mut cx);
             unsigned.extend(due.into_iter().map(|due| (id, due)));
             if acts {
                 alone.push(id);
@@ -379,7 +379,7 @@ impl LocalTracker {
 
     /// One task, if this node knows it.
     pub fn task(&self, id: &TaskId) -> Option<TaskView> {
-        self.tasks.get(id).map(|task| Self::look(*id, task))
+        self.tasks.get(id).map(|task| Self::snapshot(*id, task))
     }
 
     /// Neighbours that blocks of a task are exchanged with.
@@ -390,10 +390,12 @@ impl LocalTracker {
 
     /// All tasks that this node knows.
     pub fn tasks(&self) -> impl Iterator<Item = TaskView> + '_ {
-        self.tasks.iter().map(|(id, task)| Self::look(*id, task))
+        self.tasks
+            .iter()
+            .map(|(id, task)| Self::snapshot(*id, task))
     }
 
-    fn look(id: TaskId, task: &Task) -> TaskView {
+    fn snapshot(id: TaskId, task: &Task) -> TaskView {
         TaskView {
             task: id,
             meta: task.session.meta.clone(),
@@ -471,7 +473,7 @@ impl Tracker for LocalTracker {
             self.tasks.remove(&idle);
             self.slots.forget(&idle);
         }
-        let task = self.tasks.get_or_begin(now, id);
+        let task = self.tasks.get_or_create(now, id);
         let mut cx = context!(self, now);
         task.register(&mut cx, wish);
         self.settle(now);

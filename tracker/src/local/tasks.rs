@@ -78,7 +78,7 @@ impl Tasks {
     }
 
     /// Returns the task, creating it if necessary.
-    pub(super) fn get_or_begin(&mut self, now: Now, id: TaskId) -> &mut Task {
+    pub(super) fn get_or_create(&mut self, now: Now, id: TaskId) -> &mut Task {
         self.touched.push(id);
         let begin = || Box::new(Task::new(id, now));
         self.by_id.entry(id).or_insert_with(begin)
@@ -104,7 +104,7 @@ impl Tasks {
         for id in std::mem::take(&mut self.touched) {
             let task = self.by_id.get_mut(&id).map(Box::as_mut);
             let task = task.map(|task| {
-                task.give_back();
+                task.free_unused();
                 &*task
             });
             if task.is_some_and(Task::is_idle) {

@@ -6,7 +6,7 @@
 
 use dfnode_gossip::{Now, PeerId};
 
-use super::{PATIENCE, Session};
+use super::{RESPONSE_TIMEOUT, Session};
 use crate::blocks::BlockSet;
 use crate::context::Context;
 use crate::ledger::{BadBatch, BatchIndex};
@@ -33,7 +33,7 @@ impl Session {
             return Ok(());
         };
         let (task, blocks) = (self.task, self.blocks());
-        let mut is_news = false;
+        let mut is_new = false;
         for batch in batches {
             if batch.version != version || cx.signs_falsely(&batch.signer) {
                 continue;
@@ -42,7 +42,7 @@ impl Session {
             match self.ledger.add((&task, &version), blocks, batch, cx.verify) {
                 Ok(None) => {}
                 Ok(Some(index)) => {
-                    is_news = true;
+                    is_new = true;
                     if let Some(known) = self.peers.get_mut(&from) {
                         known.batches.insert(index);
                     }
@@ -57,8 +57,8 @@ impl Session {
                 Err(bad @ (BadBatch::Misplaced | BadBatch::Signature)) => return Err(bad),
             }
         }
-        if is_news {
-            self.make_room(cx);
+        if is_new {
+            self.request_offers(cx);
         }
         Ok(())
     }
@@ -83,7 +83,7 @@ impl Session {
         for run in &runs {
             self.asked.blocks.insert_run(run.clone());
         }
-        self.asked.again.get_or_insert(cx.now + PATIENCE);
+        self.asked.again.get_or_insert(cx.now + RESPONSE_TIMEOUT);
         cx.send(
             of,
             Message::AskDigests(AskDigests {

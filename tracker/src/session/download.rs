@@ -5,7 +5,7 @@ use std::time::Duration;
 use dfnode_gossip::{Now, PeerId};
 
 use super::counts::RARE;
-use super::{FLOW_PATIENCE, Session};
+use super::{IDLE_TIMEOUT, Session};
 use crate::blocks::BlockSet;
 use crate::context::Context;
 use crate::ids::{BlockDigest, BlockIndex, DigestTag, VersionId};
@@ -22,15 +22,15 @@ const MIN_HEDGE: Duration = Duration::from_millis(300);
 ///
 /// Each node adds up to 100% jitter derived from its id. Otherwise nodes that started together would all request the
 /// same block from its only holder.
-const FRONT_PATIENCE_MS: u64 = 2000;
+const FRONT_TIMEOUT_MS: u64 = 2000;
 
 /// A sender transmits blocks sequentially. While its link is active, a queued block may wait for this multiple of the
 /// idle timeout.
-const QUEUE: u32 = 12;
+const QUEUED_TIMEOUT_FACTOR: u32 = 12;
 
 /// A pending block request.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Wanted {
+pub(super) struct BlockRequest {
     pub(super) from: PeerId,
     pub(super) since: Now,
     last_byte: Now,
@@ -52,8 +52,8 @@ pub enum Arrival {
 /// The deadline for a block that has just become the first missing one.
 pub(super) fn front_due(cx: &Context<'_>) -> Now {
     let [low, high, ..] = *cx.view.me().as_bytes();
-    let share = (FRONT_PATIENCE_MS * u64::from(u16::from_le_bytes([low, high]))) >> 16;
-    cx.now + Duration::from_millis(FRONT_PATIENCE_MS + share)
+    let share = (FRONT_TIMEOUT_MS * u64::from(u16::from_le_bytes([low, high]))) >> 16;
+    cx.now + Duration::from_millis(FRONT_TIMEOUT_MS + share)
 }
 
 impl Session {
@@ -73,13 +73,13 @@ impl Session {
         // Every declined offer is followed by `Room` later, including one declined while the callers await
         // authorization.
         known.owed_room = true;
-        known.called = None;
+        known.room_sent = None;
         if !current || !self.wants {
             cx.send(from, decline(DeclineReason::Nothing));
             return;
         }
-        let full = self.free_places(cx) == 0;
-        if full || (self.is_far(&from) && self.places_across() == 0) {
+        let full = self.free_slots(cx) == 0;
+        if full || (self.is_far(&from) && self.downloads_across() == 0) {
             cx.send(from, decline(DeclineReason::Full));
             return;
         }
@@ -91,7 +91,7 @@ impl Session {
             cx.send(from, decline(DeclineReason::Nothing));
             return;
         };
-        let wanted = Wanted {
+        let wanted = BlockRequest {
             from,
             since: cx.now,
             last_byte: cx.now,
@@ -136,7 +136,7 @@ impl Session {
         };
         let (front, due) = self.front;
         let is_late = cx.now >= due && theirs.contains(front);
-        if is_late && (is_free(&front) || self.takes_long(cx.now, front, from)) {
+        if is_late && (is_free(&front) || self.is_overdue(cx.now, front, from)) {
             return Some(front);
         }
         if let Some(block) = suggested.iter().find(|block| {
@@ -156,7 +156,7 @@ impl Session {
         rarest
             .map(|(_, _, block)| block)
             .or_else(lowest)
-            .or_else(|| self.pick_again(cx.now, theirs, from))
+            .or_else(|| self.pick_hedge(cx.now, theirs, from))
     }
 
     /// Updates the first missing wanted block and its deadline.
@@ -182,8 +182,8 @@ impl Session {
     }
 
     /// Whether `block` is overdue from exactly one neighbour other than `from`.
-    fn takes_long(&self, now: Now, block: BlockIndex, from: &PeerId) -> bool {
-        let hedge = (self.service * HEDGE_FACTOR).max(MIN_HEDGE);
+    fn is_overdue(&self, now: Now, block: BlockIndex, from: &PeerId) -> bool {
+        let hedge = (self.transfer_time * HEDGE_FACTOR).max(MIN_HEDGE);
         match self.wanted.get(&block).map(Vec::as_slice) {
             Some([one]) => one.from != *from && now.saturating_since(one.since) >= hedge,
             _ => false,
@@ -191,7 +191,7 @@ impl Session {
     }
 
     /// Picks the oldest overdue block for a hedged request to `from`.
-    pub(super) fn pick_again(
+    pub(super) fn pick_hedge(
         &self,
         now: Now,
         theirs: &BlockSet,
@@ -199,7 +199,7 @@ impl Session {
     ) -> Option<BlockIndex> {
         self.wanted
             .iter()
-            .filter(|(block, _)| theirs.contains(**block) && self.takes_long(now, **block, from))
+            .filter(|(block, _)| theirs.contains(**block) && self.is_overdue(now, **block, from))
             .min_by_key(|(_, asked)| asked.first().map(|one| one.since))
             .map(|(block, _)| *block)
     }
@@ -226,18 +226,18 @@ impl Session {
         digest: BlockDigest,
     ) -> Arrival {
         self.heard(cx.now, &from);
-        let asked = self.unwant_from(cx, &from, block);
+        let asked = self.remove_request(cx, &from, block);
         let current = self.meta.as_ref().map(|meta| meta.version) == Some(version);
         let Some(expected) = self
             .ledger
             .digest(block)
             .filter(|_| current && !self.have.contains(block))
         else {
-            self.make_room(cx);
+            self.request_offers(cx);
             return Arrival::Useless;
         };
         if digest != expected {
-            self.make_room(cx);
+            self.request_offers(cx);
             // The expected digest may have been corrected since the request, which is not the sender's fault.
             let promised = asked.is_some_and(|asked| asked.tag == expected.tag());
             return if promised {
@@ -251,12 +251,12 @@ impl Session {
             if self.is_far(&from) {
                 self.gateway.note_crossing(took);
             } else {
-                self.service = (self.service * 7 + took) / 8;
+                self.transfer_time = (self.transfer_time * 7 + took) / 8;
             }
         }
         self.cancel_wanted(cx, block);
         self.gain(cx, block);
-        self.make_room(cx);
+        self.request_offers(cx);
         self.offer(cx);
         Arrival::Good
     }
@@ -269,7 +269,7 @@ impl Session {
         block: BlockIndex,
         refused: bool,
     ) {
-        self.unwant_from(cx, &from, block);
+        self.remove_request(cx, &from, block);
         if refused
             && let Some(known) = self.peers.get_mut(&from)
             && known.have.remove(block)
@@ -279,16 +279,16 @@ impl Session {
             one.insert(block);
             self.counts.down(&one);
         }
-        self.make_room(cx);
+        self.request_offers(cx);
     }
 
     /// Removes the request for `block` to `from` and releases its slot.
-    pub(super) fn unwant_from(
+    pub(super) fn remove_request(
         &mut self,
         cx: &mut Context<'_>,
         from: &PeerId,
         block: BlockIndex,
-    ) -> Option<Wanted> {
+    ) -> Option<BlockRequest> {
         let asked = self.wanted.get_mut(&block)?;
         let at = asked.iter().position(|one| one.from == *from)?;
         let one = asked.swap_remove(at);
@@ -296,7 +296,7 @@ impl Session {
             self.wanted.remove(&block);
             self.out.remove(block);
         }
-        cx.slots.downloads.give_back(&self.task, 1);
+        cx.slots.downloads.release(&self.task, 1);
         if let Some(known) = self.peers.get_mut(from) {
             known.inbound = known.inbound.saturating_sub(1);
         }
@@ -310,7 +310,7 @@ impl Session {
         };
         self.out.remove(block);
         for one in self.wanted.remove(&block).unwrap_or_default() {
-            cx.slots.downloads.give_back(&self.task, 1);
+            cx.slots.downloads.release(&self.task, 1);
             if let Some(known) = self.peers.get_mut(&one.from) {
                 known.inbound = known.inbound.saturating_sub(1);
             }
@@ -345,37 +345,37 @@ impl Session {
             .map(|(block, _)| *block)
             .collect();
         for block in blocks {
-            self.unwant_from(cx, peer, block);
+            self.remove_request(cx, peer, block);
         }
-        self.make_room(cx);
+        self.request_offers(cx);
     }
 
     /// Cancels requests that have received no data for too long.
     pub(super) fn end_silent_wants(&mut self, cx: &mut Context<'_>) {
-        let usual = FLOW_PATIENCE.max(self.service * 2);
-        let across = usual.max(self.gateway.flow_patience());
+        let usual = IDLE_TIMEOUT.max(self.transfer_time * 2);
+        let across = usual.max(self.gateway.idle_timeout());
         let silent_for = |since: Now| cx.now.saturating_since(since);
         let overdue: Vec<(BlockIndex, PeerId)> = self
             .wanted
             .iter()
             .flat_map(|(block, asked)| asked.iter().map(|one| (*block, *one)))
             .filter(|(_, one)| {
-                let patience = if self.is_far(&one.from) {
+                let timeout = if self.is_far(&one.from) {
                     across
                 } else {
                     usual
                 };
-                let line_stands = cx
+                let link_is_idle = cx
                     .links
                     .get(&one.from)
-                    .is_none_or(|line| silent_for(line.moved) >= patience);
+                    .is_none_or(|link| silent_for(link.moved) >= timeout);
                 let silent = silent_for(one.last_byte);
-                silent >= patience && (line_stands || silent >= patience * QUEUE)
+                silent >= timeout && (link_is_idle || silent >= timeout * QUEUED_TIMEOUT_FACTOR)
             })
             .map(|(block, one)| (block, one.from))
             .collect();
         for (block, from) in overdue {
-            self.unwant_from(cx, &from, block);
+            self.remove_request(cx, &from, block);
             cx.out.push_back(Output::StopReceive {
                 from,
                 task: self.task,
@@ -392,13 +392,13 @@ impl Session {
                 );
             }
             if let Some(known) = self.peers.get_mut(&from)
-                && cx.now.saturating_since(known.last_heard) >= FLOW_PATIENCE
+                && cx.now.saturating_since(known.last_heard) >= IDLE_TIMEOUT
             {
                 known.silent = true;
-                self.short = true;
+                self.lost_neighbours = true;
             }
         }
-        self.make_room(cx);
+        self.request_offers(cx);
     }
 
     fn is_far(&self, peer: &PeerId) -> bool {

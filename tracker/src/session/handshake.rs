@@ -2,9 +2,9 @@
 
 use dfnode_gossip::{Now, PeerId};
 
+use super::concurrency::Baseline;
 use super::neighbour::{HandshakeState, Neighbour};
-use super::standing::Start;
-use super::upload::take_back;
+use super::upload::abort_uploads;
 use super::{MAX_NEIGHBOURS, Session};
 use crate::blocks::BlockSet;
 use crate::context::Context;
@@ -20,7 +20,7 @@ const MAX_UNREACHED: usize = 4 * MAX_NEIGHBOURS;
 
 impl Session {
     /// Adds `peers` as neighbours, dialling them if necessary.
-    pub(crate) fn meet(&mut self, cx: &mut Context<'_>, peers: &[PeerRef]) {
+    pub(crate) fn add_neighbours(&mut self, cx: &mut Context<'_>, peers: &[PeerRef]) {
         for named in peers {
             let known = self.peers.contains_key(&named.peer);
             if known
@@ -33,7 +33,7 @@ impl Session {
             self.peers
                 .insert(named.peer, Neighbour::new(cx, &named.peer));
             if cx.links.contains_key(&named.peer) {
-                self.greet(cx, named.peer);
+                self.send_hello(cx, named.peer);
             } else {
                 cx.out.push_back(Output::Connect {
                     peer: named.clone(),
@@ -44,7 +44,7 @@ impl Session {
     }
 
     /// Whether the last attempt to dial `peer` failed.
-    pub(crate) fn misses(&self, peer: &PeerId) -> bool {
+    pub(crate) fn is_unreachable(&self, peer: &PeerId) -> bool {
         self.unreached.contains(peer)
     }
 
@@ -61,7 +61,7 @@ impl Session {
             .get(&peer)
             .is_some_and(|known| known.state == HandshakeState::Dialling)
         {
-            self.greet(cx, peer);
+            self.send_hello(cx, peer);
         }
     }
 
@@ -86,14 +86,14 @@ impl Session {
             self.unreached.insert(*peer);
         }
         self.counts.down(&lost.have);
-        self.survey(cx.now);
-        self.short = true;
+        self.update_rates(cx.now);
+        self.lost_neighbours = true;
         self.forget_asked_digests(cx.now);
-        take_back(cx, self.task, *peer, &mut lost.uploads);
+        abort_uploads(cx, self.task, *peer, &mut lost.uploads);
         self.release_wanted_of(cx, peer);
     }
 
-    pub(super) fn greet(&mut self, cx: &mut Context<'_>, peer: PeerId) {
+    pub(super) fn send_hello(&mut self, cx: &mut Context<'_>, peer: PeerId) {
         let Some(known) = self.peers.get_mut(&peer) else {
             return;
         };
@@ -102,24 +102,28 @@ impl Session {
         }
         let blocks = self.meta.as_ref().and_then(|meta| meta.layout.blocks());
         // Blocks are advertised only once their digests are signed.
-        let told: BlockSet = self.have.iter_matching([self.ledger.known()], []).collect();
+        let advertised: BlockSet = self.have.iter_matching([self.ledger.known()], []).collect();
         let hello = Hello {
             task: self.task,
             meta: self.meta.clone(),
             holds: if cx.view.leech() {
                 Holds::Nothing
             } else {
-                Holds::pack(&told, blocks)
+                Holds::pack(&advertised, blocks)
             },
             wants: self.wants,
             age_ms: u64::try_from(cx.now.saturating_since(self.began).as_millis())
                 .unwrap_or(u64::MAX),
         };
-        let batches: Vec<BatchIndex> = self.ledger.batches_of(&told.runs()).into_iter().collect();
+        let batches: Vec<BatchIndex> = self
+            .ledger
+            .batches_of(&advertised.runs())
+            .into_iter()
+            .collect();
         cx.send(peer, Message::Hello(hello));
         if let Some(known) = self.peers.get_mut(&peer) {
-            known.told = self.news.len();
-            known.untold_since = None;
+            known.advertised = self.have_queue.len();
+            known.have_delayed_since = None;
         }
         if !cx.view.leech() && batches.len() <= FEW_BATCHES {
             self.send_batches(cx, peer, &batches);
@@ -135,7 +139,7 @@ impl Session {
     ) -> bool {
         if !self.peers.contains_key(&from)
             && self.peers.len() >= MAX_NEIGHBOURS
-            && !self.make_place(cx, &from, hello.wants)
+            && !self.evict_neighbour(cx, &from, hello.wants)
         {
             return false;
         }
@@ -155,11 +159,11 @@ impl Session {
         }
         self.counts.down(&old);
         if !greeted || (changed && theirs == version && theirs.is_some()) {
-            self.greet(cx, from);
+            self.send_hello(cx, from);
         }
         let same = version.is_some() && theirs == version;
         if let (true, Some(theirs)) = (same, &hello.meta) {
-            self.hear_length(cx, theirs.layout.length());
+            self.accept_length(cx, theirs.layout.length());
         }
         let blocks = self.blocks();
         let Some(known) = self.peers.get_mut(&from) else {
@@ -179,7 +183,7 @@ impl Session {
         );
         if same && let Some(have) = hello.holds.unpack(blocks) {
             self.ask_digests(cx, from, &have);
-            let start = Start {
+            let start = Baseline {
                 at: now,
                 theirs: have.len(),
                 ours: self.have.len(),
@@ -190,8 +194,8 @@ impl Session {
             }
         }
         self.arm_tick(now);
-        self.survey(now);
-        self.make_room(cx);
+        self.update_rates(now);
+        self.request_offers(cx);
         self.offer(cx);
         true
     }
@@ -201,7 +205,7 @@ impl Session {
     ///
     /// An idle node never evicts for another idle node, or they would displace each other forever after a large
     /// download.
-    fn make_place(&mut self, cx: &mut Context<'_>, for_whom: &PeerId, wants: bool) -> bool {
+    fn evict_neighbour(&mut self, cx: &mut Context<'_>, for_whom: &PeerId, wants: bool) -> bool {
         if !wants && !self.wants {
             return false;
         }
@@ -211,7 +215,7 @@ impl Session {
             .find(|(_, peer)| !peer.wants && (!self.wants || !peer.have.has_beyond(&self.have)))
             .map(|(id, _)| *id);
         let Some(idle) = idle else {
-            return self.is_at_border(cx, for_whom) && self.make_place_at_border(cx);
+            return self.is_at_border(cx, for_whom) && self.evict_for_gateway(cx);
         };
         cx.send(idle, Message::Bye(self.task));
         self.lose(cx, &idle);

@@ -4,16 +4,16 @@
 //! requests a block or declines. The sender thus chooses the peer and the receiver chooses the block. Neither takes on
 //! more transfers than it can handle, and no block is sent twice.
 
-mod border;
-mod calls;
+mod advertise;
+mod concurrency;
 mod counts;
+mod cross_zone;
 mod digests;
 mod download;
 mod handshake;
 mod nearby;
 mod neighbour;
-mod news;
-mod standing;
+mod offer_requests;
 mod upload;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,11 +21,11 @@ use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId};
 
-use self::border::ZoneGateway;
+use self::concurrency::Concurrency;
 use self::counts::Counts;
+use self::cross_zone::ZoneGateway;
 use self::download::front_due;
 use self::neighbour::{HandshakeState, Neighbour};
-use self::standing::Standing;
 use crate::blocks::BlockSet;
 use crate::context::Context;
 use crate::ids::{BlockIndex, TaskId};
@@ -33,7 +33,7 @@ use crate::ledger::Ledger;
 use crate::message::SignedBatch;
 use crate::meta::Meta;
 use crate::scope::{Part, Scope};
-use crate::task::give_back;
+use crate::task::free_unused;
 
 pub use self::download::Arrival;
 
@@ -42,12 +42,12 @@ pub(crate) const MAX_NEIGHBOURS: usize = 32;
 /// How often transfer timeouts are checked.
 const TICK: Duration = Duration::from_millis(50);
 /// A block request is cancelled after this long without data, so that another neighbour can serve it.
-pub(crate) const FLOW_PATIENCE: Duration = Duration::from_millis(500);
+pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A downloading neighbour that has been silent for this long may be dead.
 const QUIET: Duration = Duration::from_secs(1);
 /// How long a neighbour may take to answer.
-const PATIENCE: Duration = Duration::from_millis(500);
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The swarm of one task as one node sees it.
 #[derive(Debug)]
@@ -69,10 +69,10 @@ pub(crate) struct Session {
     began: Now,
     pub(crate) last_gain: Now,
     peers: BTreeMap<PeerId, Neighbour>,
-    standing: Standing,
+    concurrency: Concurrency,
     /// The peers for which the last dial failed.
     unreached: BTreeSet<PeerId>,
-    wanted: BTreeMap<BlockIndex, Vec<download::Wanted>>,
+    wanted: BTreeMap<BlockIndex, Vec<download::BlockRequest>>,
     /// The keys of `wanted`.
     out: BlockSet,
     /// The first missing wanted block, and when it becomes overdue.
@@ -81,17 +81,17 @@ pub(crate) struct Session {
     /// Digests that neighbours were asked for.
     asked: digests::Asked,
     /// Blocks in order of arrival, starting at the first one not yet advertised to every neighbour.
-    news: Vec<BlockIndex>,
+    have_queue: Vec<BlockIndex>,
     flush_at: Option<Now>,
     tick_at: Option<Now>,
-    next_grant: u32,
+    next_offer_id: u32,
     /// How often this node sent each block: rare blocks are suggested in turn.
     sent: BTreeMap<BlockIndex, u32>,
-    service: Duration,
+    transfer_time: Duration,
     /// Whether this node has signed digests of this version.
     signs: bool,
     /// Whether neighbours were lost or fell silent since there were last enough of them.
-    short: bool,
+    lost_neighbours: bool,
     gateway: ZoneGateway,
 }
 
@@ -111,30 +111,30 @@ impl Session {
             began: now,
             last_gain: now,
             peers: BTreeMap::new(),
-            standing: Standing::new(),
+            concurrency: Concurrency::new(),
             unreached: BTreeSet::new(),
             wanted: BTreeMap::new(),
             out: BlockSet::new(),
             front: (BlockIndex(0), now),
             counts: Counts::default(),
             asked: digests::Asked::default(),
-            news: Vec::new(),
+            have_queue: Vec::new(),
             flush_at: None,
             tick_at: None,
-            next_grant: 0,
+            next_offer_id: 0,
             sent: BTreeMap::new(),
-            service: Duration::from_millis(100),
+            transfer_time: Duration::from_millis(100),
             signs: false,
-            short: false,
+            lost_neighbours: false,
             gateway: ZoneGateway::new(now),
         }
     }
 
     /// Frees the memory of empty maps.
-    pub(crate) fn give_back(&mut self) {
-        give_back(&mut self.peers);
-        give_back(&mut self.wanted);
-        give_back(&mut self.sent);
+    pub(crate) fn free_unused(&mut self) {
+        free_unused(&mut self.peers);
+        free_unused(&mut self.wanted);
+        free_unused(&mut self.sent);
     }
 
     pub(crate) fn blocks(&self) -> Option<u32> {
@@ -173,11 +173,11 @@ impl Session {
             self.scope = Scope::Parts(Vec::new());
         }
         self.scope.add(part);
-        self.bound();
+        self.apply_scope();
     }
 
     /// Recomputes the unwanted blocks from the scope and the layout.
-    fn bound(&mut self) {
+    fn apply_scope(&mut self) {
         let meta = self.meta.as_ref();
         self.outside = meta.map_or_else(BlockSet::new, |meta| self.scope.outside(&meta.layout));
         self.front.0 = self.first_missing(BlockIndex(0));
@@ -195,17 +195,17 @@ impl Session {
             self.wants = true;
             self.began = cx.now;
             self.last_gain = cx.now;
-            self.standing.partners = 0;
-            self.survey(cx.now);
+            self.concurrency.partners = 0;
+            self.update_rates(cx.now);
             self.unreached.clear();
             self.front.1 = front_due(cx);
             // No digests were requested for blocks advertised while this node was not downloading.
             self.ask_digests_at(cx.now);
             if !self.is_complete() {
                 // Existing neighbours make no offers until they learn that this node wants blocks again.
-                self.tell_all(cx, None);
+                self.broadcast_have(cx, None);
             }
-            self.make_room(cx);
+            self.request_offers(cx);
         }
     }
 
@@ -213,7 +213,7 @@ impl Session {
     pub(crate) fn unwant(&mut self, cx: &mut Context<'_>) {
         self.wants = false;
         self.release_all_wanted(cx);
-        self.tell_all(cx, None);
+        self.broadcast_have(cx, None);
     }
 
     /// Adds a batch that this node signed or restored from its store.
@@ -226,22 +226,22 @@ impl Session {
     pub(crate) fn set_meta(&mut self, cx: &mut Context<'_>, meta: Meta) {
         let known = self.meta.as_ref().map(|old| old.version);
         if known == Some(meta.version) {
-            self.hear_length(cx, meta.layout.length());
+            self.accept_length(cx, meta.layout.length());
             return;
         }
         self.meta = Some(meta);
-        self.bound();
+        self.apply_scope();
         for peer in self.peers.values_mut() {
             peer.same_version = false;
         }
-        self.greet_again(cx);
+        self.resend_hello(cx);
         self.arm_tick(cx.now);
     }
 
     /// Resends `Hello` to all greeted neighbours, which replaces their record of this node's blocks.
-    pub(crate) fn greet_again(&mut self, cx: &mut Context<'_>) {
+    pub(crate) fn resend_hello(&mut self, cx: &mut Context<'_>) {
         for peer in self.greeted() {
-            self.greet(cx, peer);
+            self.send_hello(cx, peer);
         }
     }
 
@@ -255,7 +255,7 @@ impl Session {
     }
 
     /// Accepts a stream length from another node, unless blocks beyond it are held or signed.
-    pub(crate) fn hear_length(&mut self, cx: &mut Context<'_>, length: Option<u64>) {
+    pub(crate) fn accept_length(&mut self, cx: &mut Context<'_>, length: Option<u64>) {
         if length.is_some_and(|bytes| !self.goes_beyond(bytes)) {
             self.learn_length(cx, length);
         }
@@ -291,8 +291,8 @@ impl Session {
             return false;
         }
         meta.layout = ended;
-        self.bound();
-        self.tell_all(cx, Some(length));
+        self.apply_scope();
+        self.broadcast_have(cx, Some(length));
         true
     }
 
@@ -308,7 +308,7 @@ impl Session {
         self.ledger = Ledger::default();
         self.counts = Counts::default();
         self.asked = digests::Asked::default();
-        self.news.clear();
+        self.have_queue.clear();
         self.sent.clear();
         self.forget_across();
         self.last_gain = cx.now;
@@ -316,8 +316,8 @@ impl Session {
             peer.have = BlockSet::new();
             peer.same_version = false;
             peer.batches.clear();
-            peer.told = 0;
-            peer.untold_since = None;
+            peer.advertised = 0;
+            peer.have_delayed_since = None;
             peer.declined = None;
         }
     }
@@ -333,7 +333,7 @@ impl Session {
 
     /// This task's limit on concurrent transfers per direction.
     fn max_transfers(&self) -> usize {
-        self.standing
+        self.concurrency
             .max_transfers(self.wants, self.waits_for_source())
     }
 
@@ -361,12 +361,12 @@ impl Session {
         }
         if self.tick_at.is_some_and(|at| cx.now >= at) {
             self.tick_at = None;
-            self.survey(cx.now);
+            self.update_rates(cx.now);
             self.end_silent_uploads(cx);
             self.end_silent_wants(cx);
-            self.look_across(cx.now);
+            self.scan_other_zones(cx.now);
             self.ask_digests_again(cx);
-            self.ask_silent(cx);
+            self.check_quiet_holders(cx);
             self.offer(cx);
             let busy = self.wants
                 || self
@@ -376,7 +376,7 @@ impl Session {
             if busy && !self.peers.is_empty() {
                 self.arm_tick(cx.now);
             } else {
-                self.standing.partners = 0;
+                self.concurrency.partners = 0;
             }
         }
     }

@@ -6,7 +6,7 @@ use std::ops::Range;
 use dfnode_gossip::Now;
 
 use super::neighbour::Neighbour;
-use super::{PATIENCE, QUIET, Session};
+use super::{QUIET, RESPONSE_TIMEOUT, Session};
 use crate::blocks::BlockSet;
 use crate::context::Context;
 use crate::ids::BlockIndex;
@@ -23,8 +23,8 @@ impl Session {
     }
 
     /// The blocks held by neighbours that sent a message very recently.
-    pub(crate) fn nearby_for_sure(&self, now: Now) -> BlockSet {
-        self.held_by(|peer| peer.spoke_within(now, PATIENCE))
+    pub(crate) fn nearby_confirmed(&self, now: Now) -> BlockSet {
+        self.held_by(|peer| peer.spoke_within(now, RESPONSE_TIMEOUT))
     }
 
     /// Whether a block is here or with some neighbour.
@@ -43,7 +43,7 @@ impl Session {
 
     /// Sends a liveness check to quiet, idle neighbours that are the only holders of missing blocks. Marks them as
     /// silent if they do not respond.
-    pub(super) fn ask_silent(&mut self, cx: &mut Context<'_>) {
+    pub(super) fn check_quiet_holders(&mut self, cx: &mut Context<'_>) {
         let now = cx.now;
         let is_quiet =
             |peer: &Neighbour| peer.is_partner() && !peer.wants && !peer.spoke_within(now, QUIET);
@@ -57,9 +57,9 @@ impl Session {
         let needless = [&near, &self.have, &self.reading, &self.outside];
         for (id, peer) in self.peers.iter_mut().filter(|(_, peer)| is_quiet(peer)) {
             match peer.asked {
-                Some(at) if now.saturating_since(at) >= PATIENCE => {
+                Some(at) if now.saturating_since(at) >= RESPONSE_TIMEOUT => {
                     peer.silent = true;
-                    self.short = true;
+                    self.lost_neighbours = true;
                 }
                 Some(_) => {}
                 None => {
@@ -81,9 +81,9 @@ impl Session {
 
     /// Whether lost neighbours need replacing. Stays true until there are enough, because the coordinator may list dead
     /// peers.
-    pub(crate) fn is_short(&mut self) -> bool {
-        self.short &= self.neighbours().count() < ENOUGH_NEIGHBOURS;
-        self.short && self.wants
+    pub(crate) fn needs_neighbours(&mut self) -> bool {
+        self.lost_neighbours &= self.neighbours().count() < ENOUGH_NEIGHBOURS;
+        self.lost_neighbours && self.wants
     }
 
     /// The blocks that neither this node nor a neighbour has, although the file's last block has been read.
@@ -105,7 +105,7 @@ impl Session {
 
     /// The number of held blocks that no neighbour has, or [`NEVER_SPREADS`] if this node's link is weak.
     pub(crate) fn unspread(&self) -> u32 {
-        if self.standing.weak {
+        if self.concurrency.weak {
             return NEVER_SPREADS;
         }
         let lonely = self

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId, Zone};
 
-use super::standing::Start;
+use super::concurrency::Baseline;
 use crate::blocks::BlockSet;
 use crate::context::Context;
 use crate::ids::{BlockIndex, VersionId};
@@ -62,22 +62,22 @@ pub(super) struct Neighbour {
     /// When its download started, on our clock.
     pub(super) began: Now,
     /// The baseline for comparing its progress with ours.
-    pub(super) start: Option<Start>,
+    pub(super) start: Option<Baseline>,
     pub(super) uploads: BTreeMap<u32, Upload>,
     /// Why it declined our last offer, and when to retry if it sends no `Room`.
     pub(super) declined: Option<(DeclineReason, Now)>,
     /// Whether we declined its offer and must send `Room` once we can accept one.
     pub(super) owed_room: bool,
     /// When we sent it `Room`. Cleared by its next offer.
-    pub(super) called: Option<Now>,
+    pub(super) room_sent: Option<Now>,
     /// The number of pending block requests to it.
     pub(super) inbound: u32,
     /// Batches it has, because we sent them or it sent them to us.
     pub(super) batches: std::collections::BTreeSet<BatchIndex>,
-    /// How many entries of the session's `news` were advertised to it.
-    pub(super) told: usize,
+    /// How many entries of the session's `have_queue` were advertised to it.
+    pub(super) advertised: usize,
     /// Since when a `Have` for it has been delayed.
-    pub(super) untold_since: Option<Now>,
+    pub(super) have_delayed_since: Option<Now>,
     pub(super) last_heard: Now,
     /// When it last advertised a new block.
     pub(super) grew: Now,
@@ -103,11 +103,11 @@ impl Neighbour {
             uploads: BTreeMap::new(),
             declined: None,
             owed_room: false,
-            called: None,
+            room_sent: None,
             inbound: 0,
             batches: std::collections::BTreeSet::new(),
-            told: 0,
-            untold_since: None,
+            advertised: 0,
+            have_delayed_since: None,
             last_heard: now,
             grew: now,
             asked: None,

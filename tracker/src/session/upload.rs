@@ -14,14 +14,14 @@ use crate::output::Output;
 
 /// A neighbour with a pending offer or upload times out after this long without activity. Acknowledging block data
 /// counts as activity.
-const SILENCE: Duration = Duration::from_millis(500);
+const UPLOAD_TIMEOUT: Duration = Duration::from_millis(500);
 /// Neighbours that have been silent for this long get offers last. Otherwise dead peers, which are always furthest
 /// behind, would hold every slot.
-const DOUBT: Duration = Duration::from_millis(250);
+const SUSPECT_AFTER: Duration = Duration::from_millis(250);
 /// The retry delay after [`DeclineReason::Full`] if no `Room` arrives.
-const FULL_PATIENCE: Duration = Duration::from_millis(250);
+const FULL_BACKOFF: Duration = Duration::from_millis(250);
 /// The retry delay after [`DeclineReason::Nothing`] if no `Room` arrives.
-const NOTHING_PATIENCE: Duration = Duration::from_millis(500);
+const NOTHING_BACKOFF: Duration = Duration::from_millis(500);
 /// The number of blocks suggested per offer.
 const SUGGESTED: usize = 4;
 
@@ -43,9 +43,9 @@ impl Session {
                 return;
             };
             let suggest = self.suggestions(&peer);
-            self.next_grant = self.next_grant.wrapping_add(1);
-            let grant = self.next_grant;
-            self.tell_suggested(cx, peer, version, &suggest);
+            self.next_offer_id = self.next_offer_id.wrapping_add(1);
+            let grant = self.next_offer_id;
+            self.advertise_suggested(cx, peer, version, &suggest);
             let Some(known) = self.peers.get_mut(&peer) else {
                 return;
             };
@@ -89,15 +89,15 @@ impl Session {
         if willing.is_empty() {
             return None;
         }
-        let fastest = self.standing.fastest;
+        let fastest = self.concurrency.fastest;
         let mut best: Option<(usize, f64, u64, PeerId)> = None;
         for (id, peer) in willing {
-            let doubtful = cx.now.saturating_since(peer.last_heard) >= DOUBT;
-            if doubtful && !peer.uploads.is_empty() {
+            let is_suspect = cx.now.saturating_since(peer.last_heard) >= SUSPECT_AFTER;
+            if is_suspect && !peer.uploads.is_empty() {
                 continue;
             }
             let key = (
-                peer.uploads.len() + if doubtful { MAX_NEIGHBOURS } else { 0 },
+                peer.uploads.len() + if is_suspect { MAX_NEIGHBOURS } else { 0 },
                 peer.lateness(fastest),
                 cx.rng.next(),
                 *id,
@@ -126,9 +126,9 @@ impl Session {
     }
 
     /// Updates the partner count, the download rates and the weak-link flag.
-    pub(super) fn survey(&mut self, now: Now) {
+    pub(super) fn update_rates(&mut self, now: Now) {
         let partners = self.neighbours().count();
-        self.standing.partners = self.standing.partners.max(partners);
+        self.concurrency.partners = self.concurrency.partners.max(partners);
         let age = |began: Now| now.saturating_since(began);
         let rate = |began: Now, blocks: u32| {
             f64::from(blocks) / age(began).max(Duration::from_millis(200)).as_secs_f64()
@@ -137,14 +137,14 @@ impl Session {
         let wanting = self.peers.values().filter(|peer| peer.wants);
         let rates = wanting.map(|peer| rate(peer.began, peer.have.len()));
         let all = rates.chain(self.wants.then_some(own));
-        self.standing.compare(own, all);
+        self.concurrency.compare(own, all);
         let ours = self.have.len();
         let shows_weakness = |peer: &Neighbour| {
             let start = peer.start.filter(|_| peer.wants && peer.is_partner());
             start.is_some_and(|start| start.shows_weakness(now, peer.have.len(), ours))
         };
         // A partial download has few blocks regardless of link speed.
-        self.standing.weak =
+        self.concurrency.weak =
             self.wants && self.scope.parts().is_empty() && self.peers.values().any(shows_weakness);
     }
 
@@ -187,7 +187,7 @@ impl Session {
         if !offered || !holds {
             if offered {
                 known.uploads.remove(&want.grant);
-                cx.slots.uploads.give_back(&self.task, 1);
+                cx.slots.uploads.release(&self.task, 1);
             }
             let what = Cancel {
                 task: self.task,
@@ -214,7 +214,7 @@ impl Session {
         let known = self.peers.get_mut(&from);
         let before = known.and_then(|known| known.uploads.insert(want.grant, sending));
         if let Some(Upload::Offered { suggested, since }) = before {
-            self.standing.note_answer(cx.now.saturating_since(since));
+            self.concurrency.note_answer(cx.now.saturating_since(since));
             self.count_sent(suggested, false);
         }
         self.count_sent(Some(want.block), true);
@@ -241,12 +241,12 @@ impl Session {
         };
         let suggested = *suggested;
         known.uploads.remove(&grant);
-        cx.slots.uploads.give_back(&self.task, 1);
-        let patience = match reason {
-            DeclineReason::Nothing => NOTHING_PATIENCE,
-            DeclineReason::Full => FULL_PATIENCE,
+        cx.slots.uploads.release(&self.task, 1);
+        let timeout = match reason {
+            DeclineReason::Nothing => NOTHING_BACKOFF,
+            DeclineReason::Full => FULL_BACKOFF,
         };
-        known.declined = Some((reason, cx.now + patience));
+        known.declined = Some((reason, cx.now + timeout));
         self.count_sent(suggested, false);
         self.offer(cx);
     }
@@ -277,8 +277,8 @@ impl Session {
                 block,
             });
             self.offer(cx);
-        } else if self.unwant_from(cx, &from, block).is_some() {
-            self.make_room(cx);
+        } else if self.remove_request(cx, &from, block).is_some() {
+            self.request_offers(cx);
         }
     }
 
@@ -331,7 +331,7 @@ impl Session {
             .map(|(grant, _)| *grant);
         let Some(grant) = grant else { return false };
         known.uploads.remove(&grant);
-        cx.slots.uploads.give_back(&self.task, 1);
+        cx.slots.uploads.release(&self.task, 1);
         true
     }
 
@@ -346,12 +346,12 @@ impl Session {
             .retain(|_, upload| matches!(upload, Upload::Sending { .. }));
         cx.slots
             .uploads
-            .give_back(&self.task, before - known.uploads.len());
+            .release(&self.task, before - known.uploads.len());
     }
 
     pub(super) fn cancel_all_uploads(&mut self, cx: &mut Context<'_>) {
         for (id, peer) in &mut self.peers {
-            take_back(cx, self.task, *id, &mut peer.uploads);
+            abort_uploads(cx, self.task, *id, &mut peer.uploads);
         }
     }
 
@@ -362,27 +362,27 @@ impl Session {
                 Upload::Offered { since, .. } | Upload::Sending { since, .. } => *since,
             });
             let Some(oldest) = oldest.min() else { continue };
-            let taken = cx.links.get(id).map_or(oldest, |line| line.taken);
+            let taken = cx.links.get(id).map_or(oldest, |link| link.taken);
             let quiet_since = oldest.max(peer.last_heard).max(taken);
-            if cx.now.saturating_since(quiet_since) < SILENCE {
+            if cx.now.saturating_since(quiet_since) < UPLOAD_TIMEOUT {
                 continue;
             }
             peer.silent = true;
-            self.short = true;
-            take_back(cx, self.task, *id, &mut peer.uploads);
+            self.lost_neighbours = true;
+            abort_uploads(cx, self.task, *id, &mut peer.uploads);
         }
     }
 }
 
 /// Aborts all uploads to a neighbour without notifying it. A live neighbour cancels its requests itself, which also
 /// shows that it is alive.
-pub(super) fn take_back(
+pub(super) fn abort_uploads(
     cx: &mut Context<'_>,
     task: TaskId,
     to: PeerId,
     uploads: &mut BTreeMap<u32, Upload>,
 ) {
-    cx.slots.uploads.give_back(&task, uploads.len());
+    cx.slots.uploads.release(&task, uploads.len());
     for upload in std::mem::take(uploads).into_values() {
         if let Upload::Sending { block, .. } = upload {
             cx.out.push_back(Output::StopSend { to, task, block });
@@ -398,8 +398,8 @@ mod tests {
     fn losing_partners_does_not_lower_concurrency() {
         let now = Now::from_micros(0);
         let mut session = Session::new(TaskId::from_bytes([7; 32]), now);
-        session.standing.partners = 30;
-        session.survey(now);
+        session.concurrency.partners = 30;
+        session.update_rates(now);
         assert_eq!(session.max_transfers(), 20);
     }
 }

@@ -30,7 +30,7 @@ impl Task {
         {
             Admission::Refused => return,
             Admission::Admitted => {}
-            Admission::Instead(other) => withdraw(cx, &other),
+            Admission::Replaces(other) => withdraw(cx, &other),
         }
         self.announced = Some(meta.version);
         let body = Progress {
@@ -46,7 +46,7 @@ impl Task {
     }
 
     /// Withdraws the announcement, so that this node is no longer listed as a holder.
-    pub(super) fn take_back(&mut self, cx: &mut Context<'_>) {
+    pub(super) fn withdraw_announcement(&mut self, cx: &mut Context<'_>) {
         self.announced = None;
         if cx.announced.remove(&self.id) {
             withdraw(cx, &self.id);

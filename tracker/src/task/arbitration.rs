@@ -121,7 +121,7 @@ impl Task {
             (Stage::Whole, false) => self.fail(cx, TaskFailure::WrongDigest),
             // `Untouched` means that a block was lost in the meantime, so the compared data may have changed.
             (Stage::Suspects | Stage::Untouched, _) | (Stage::Whole, true) => {
-                self.complete_told = false;
+                self.complete_emitted = false;
             }
         }
     }
@@ -227,8 +227,8 @@ fn samples(cx: &mut Context<'_>, signed: BTreeMap<PeerId, BlockSet>) -> VecDeque
     let mut ranked: Vec<(bool, u64, BlockIndex)> = signed
         .into_iter()
         .filter_map(|(signer, blocks)| {
-            let place = cx.rng.below(blocks.len().into());
-            let sample = blocks.iter().nth(usize::try_from(place).ok()?)?;
+            let position = cx.rng.below(blocks.len().into());
+            let sample = blocks.iter().nth(usize::try_from(position).ok()?)?;
             Some((!cx.is_isolated(&signer), cx.rng.next(), sample))
         })
         .collect();

@@ -15,23 +15,23 @@ use crate::output::TaskFailure;
 use crate::reads::Purpose;
 
 /// How often a node checks for lost neighbours and blocks.
-const LOOK_PERIOD: Duration = Duration::from_secs(1);
+const CHECK_PERIOD: Duration = Duration::from_secs(1);
 /// A node reports missing blocks at one in this many checks, because all nodes miss the same blocks.
 const ONE_IN: u64 = 4;
 /// A node that has isolated all known holders reads without a lease after this long without a new block.
-const CORNERED_AFTER: Duration = Duration::from_secs(1);
+const ALL_ISOLATED_AFTER: Duration = Duration::from_secs(1);
 /// A node that cannot reach the listed holders reads without a lease after this long. The coordinator detects dead
 /// peers sooner.
 const CUT_OFF_AFTER: Duration = Duration::from_secs(5);
 /// The same delay for holders in other zones. The coordinator replaces gateways sooner.
 const CUT_OFF_FAR_AFTER: Duration = Duration::from_secs(15);
 /// The upper limit on the source's `Retry-After`.
-const MAX_PAUSE: Duration = Duration::from_mins(1);
+const MAX_BACKOFF: Duration = Duration::from_mins(1);
 /// Maximum jitter added to the cut-off delays, so that one of several cut-off nodes reads for all of them.
-const CUT_OFF_SPREAD_MS: u64 = 3000;
+const CUT_OFF_JITTER_MS: u64 = 3000;
 /// Maximum number of pieces per unleased read. The size doubles with each consecutive read, to approach the speed of a
 /// direct download.
-const MAX_PIECES_ALONE: u32 = 64;
+const MAX_UNLEASED_PIECES: u32 = 64;
 
 /// The state of loss detection and unleased reads.
 #[derive(Debug, Default)]
@@ -39,7 +39,7 @@ pub(super) struct Losses {
     looked: Option<Now>,
     holes: BlockSet,
     /// Whether the coordinator is to be told that blocks are missing.
-    pub(super) tell: bool,
+    pub(super) should_report: bool,
     /// When to start reading without a lease. Set while no reachable peer has a missing block.
     cut_off: Option<Now>,
     /// When the source may be asked again without a lease.
@@ -54,7 +54,7 @@ impl Task {
         let recent = self
             .losses
             .looked
-            .is_some_and(|at| cx.now.saturating_since(at) < LOOK_PERIOD);
+            .is_some_and(|at| cx.now.saturating_since(at) < CHECK_PERIOD);
         if recent || !self.session.wants {
             return;
         }
@@ -62,32 +62,32 @@ impl Task {
         let holes = self.session.holes(cx.now);
         let stay = holes.iter().any(|block| self.losses.holes.contains(block));
         self.losses.holes = holes;
-        self.losses.tell = stay && cx.rng.below(ONE_IN) == 0;
-        let asks = self.session.is_short() || self.losses.tell;
+        self.losses.should_report = stay && cx.rng.below(ONE_IN) == 0;
+        let asks = self.session.needs_neighbours() || self.losses.should_report;
         if asks && !self.registration.is_asking() {
-            self.registration.hurry(cx.now);
+            self.registration.register_now(cx.now);
         }
     }
 
     /// Resets the cut-off timer and the unleased read size, for example after receiving a block or a lease.
-    pub(super) const fn wait_for_help(&mut self) {
+    pub(super) const fn reset_cut_off(&mut self) {
         self.losses.cut_off = None;
         self.losses.alone = 0;
     }
 
     /// Clears the backoff after a successful unleased read.
-    pub(super) const fn was_left_alone(&mut self) {
+    pub(super) const fn unleased_read_done(&mut self) {
         self.losses.not_before = None;
     }
 
     /// Backs off after a failed unleased read.
-    pub(super) fn leave_alone(&mut self, cx: &mut Context<'_>, failure: &SourceFailure) {
+    pub(super) fn unleased_read_failed(&mut self, cx: &mut Context<'_>, failure: &SourceFailure) {
         let pause = if let SourceFailure::Busy { retry_after_ms, .. } = failure {
             Duration::from_millis(*retry_after_ms)
         } else {
             Duration::ZERO
         };
-        self.losses.not_before = Some(cx.now + pause.clamp(CUT_OFF_AFTER, MAX_PAUSE));
+        self.losses.not_before = Some(cx.now + pause.clamp(CUT_OFF_AFTER, MAX_BACKOFF));
         self.restarts += u32::from(*failure == SourceFailure::Changed);
         if self.restarts > MAX_RESTARTS {
             self.fail(cx, TaskFailure::KeepsChanging);
@@ -100,7 +100,7 @@ impl Task {
     /// could block the nodes that caught it, and a node that all holders isolate, or that cannot reach them, would wait
     /// forever.
     pub(super) fn read_without_lease(&mut self, cx: &mut Context<'_>, peers: &[PeerRef]) {
-        let is_idle = cx.now.saturating_since(self.session.last_gain) >= CORNERED_AFTER
+        let is_idle = cx.now.saturating_since(self.session.last_gain) >= ALL_ISOLATED_AFTER
             && self.losses.not_before.is_none_or(|at| cx.now >= at)
             && self.reads.is_empty()
             && cx.ready
@@ -121,11 +121,11 @@ impl Task {
         };
         self.watch_reach(cx, peers, &needless);
         let is_isolated = |named: &PeerRef| cx.is_isolated(&named.peer);
-        let is_cornered = peers.iter().all(is_isolated);
-        if !is_cornered && self.losses.cut_off.is_none_or(|until| cx.now < until) {
+        let all_isolated = peers.iter().all(is_isolated);
+        if !all_isolated && self.losses.cut_off.is_none_or(|until| cx.now < until) {
             return;
         }
-        self.losses.alone = (self.losses.alone * 2).clamp(1, MAX_PIECES_ALONE);
+        self.losses.alone = (self.losses.alone * 2).clamp(1, MAX_UNLEASED_PIECES);
         let piece = meta.layout.piece_of(first);
         let last = PieceIndex(piece.0.saturating_add(self.losses.alone - 1));
         let due = if meta.ranges {
@@ -139,7 +139,7 @@ impl Task {
             id: cx.rng.next() | 1,
             extent: Extent::Blocks { meta, run },
         };
-        self.begin_read(cx, &lease, Purpose::Cornered);
+        self.begin_read(cx, &lease, Purpose::Unleased);
     }
 
     /// Starts or clears the cut-off timer. It runs while the coordinator knows holders but no reachable peer has a
@@ -147,7 +147,7 @@ impl Task {
     fn watch_reach(&mut self, cx: &mut Context<'_>, peers: &[PeerRef], needless: &BlockSet) {
         let session = &self.session;
         let out_of_reach =
-            |named: &PeerRef| cx.is_isolated(&named.peer) || session.misses(&named.peer);
+            |named: &PeerRef| cx.is_isolated(&named.peer) || session.is_unreachable(&named.peer);
         // While a read is running or pending, it may still deliver the missing blocks.
         let is_cut_off = session.readers == 0
             && peers.iter().any(&out_of_reach)
@@ -159,13 +159,13 @@ impl Task {
             self.losses.cut_off = None;
         } else if self.losses.cut_off.is_none() {
             let are_far = peers.iter().any(|named| cx.view.is_far(&named.peer));
-            let patience = if are_far {
+            let timeout = if are_far {
                 CUT_OFF_FAR_AFTER
             } else {
                 CUT_OFF_AFTER
             };
-            let longer = Duration::from_millis(cx.rng.below(CUT_OFF_SPREAD_MS));
-            self.losses.cut_off = Some(cx.now + patience + longer);
+            let longer = Duration::from_millis(cx.rng.below(CUT_OFF_JITTER_MS));
+            self.losses.cut_off = Some(cx.now + timeout + longer);
         }
     }
 }

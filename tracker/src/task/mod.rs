@@ -2,7 +2,7 @@
 
 mod announce;
 mod arbitration;
-mod enrolment;
+mod coordination;
 mod losses;
 mod reads;
 mod spreading;
@@ -64,7 +64,7 @@ pub(crate) struct Task {
     /// Unsigned digests of finished reads.
     to_sign: Vec<Unsigned>,
     /// The version that the source itself gave to this node's callers.
-    proven: Option<VersionId>,
+    authorized_version: Option<VersionId>,
     /// When the source last confirmed the version to this node itself.
     validated: Option<Now>,
     /// The freshness lifetime from `validated`, if the source specified one.
@@ -76,7 +76,7 @@ pub(crate) struct Task {
     heard: bool,
     /// Whether the version came in an unsolicited update. If so, the next block triggers a registration to confirm that
     /// it is current.
-    asks_anew: bool,
+    needs_confirmation: bool,
     /// Whether the version is known to be fresh enough for the newest caller.
     current: bool,
     /// The version that the source is known not to have any more.
@@ -86,9 +86,9 @@ pub(crate) struct Task {
     announces: bool,
     /// The version announced as complete by gossip.
     announced: Option<VersionId>,
-    told_length: Option<VersionId>,
-    pub(crate) complete_told: bool,
-    told_alone: bool,
+    length_emitted: Option<VersionId>,
+    pub(crate) complete_emitted: bool,
+    alone_emitted: bool,
     dispute: Dispute,
     losses: Losses,
 }
@@ -103,20 +103,20 @@ impl Task {
             reads: BTreeMap::new(),
             spreading: BTreeMap::new(),
             to_sign: Vec::new(),
-            proven: None,
+            authorized_version: None,
             validated: None,
             fresh_for: None,
             is_refused: false,
             heard: false,
-            asks_anew: false,
+            needs_confirmation: false,
             current: false,
             outdated: None,
             restarts: 0,
             announces: false,
             announced: None,
-            told_length: None,
-            complete_told: false,
-            told_alone: false,
+            length_emitted: None,
+            complete_emitted: false,
+            alone_emitted: false,
             dispute: Dispute::default(),
             losses: Losses::default(),
         }
@@ -140,7 +140,7 @@ impl Task {
             && self.reads.is_empty()
             && self.spreading.is_empty()
             && self.to_sign.is_empty()
-            && self.registration.knows_rest()
+            && self.registration.reported_idle()
     }
 
     /// Whether membership changes affect the task: it is not at rest, or has neighbours.
@@ -149,24 +149,26 @@ impl Task {
     }
 
     /// Frees the empty maps of a task without callers. An emptied `BTreeMap` keeps a node of eleven entries.
-    pub(crate) fn give_back(&mut self) {
+    pub(crate) fn free_unused(&mut self) {
         if self.wish.is_none() {
-            give_back(&mut self.reads);
-            give_back(&mut self.spreading);
-            self.session.give_back();
+            free_unused(&mut self.reads);
+            free_unused(&mut self.spreading);
+            self.session.free_unused();
         }
     }
 
     /// Whether this node is waiting for blocks or for a validation.
     fn waits(&self) -> bool {
-        self.wish.is_some() && !self.complete_told && !(self.current && self.session.has_its_part())
+        self.wish.is_some()
+            && !self.complete_emitted
+            && !(self.current && self.session.has_its_part())
     }
 
     pub(crate) fn readers(&self) -> usize {
         self.reads.len()
     }
 
-    fn tell(&self, cx: &mut Context<'_>, event: TaskEvent) {
+    fn emit(&self, cx: &mut Context<'_>, event: TaskEvent) {
         cx.out.push_back(Output::Task {
             task: self.id,
             event,
@@ -174,15 +176,15 @@ impl Task {
     }
 
     /// Emits `Alone` or `NotAlone` if that state has changed.
-    pub(crate) fn tell_alone(&mut self, cx: &mut Context<'_>) {
+    pub(crate) fn emit_alone(&mut self, cx: &mut Context<'_>) {
         let alone = self.acts_alone();
-        if std::mem::replace(&mut self.told_alone, alone) != alone {
+        if std::mem::replace(&mut self.alone_emitted, alone) != alone {
             let event = if alone {
                 TaskEvent::Alone
             } else {
                 TaskEvent::NotAlone
             };
-            self.tell(cx, event);
+            self.emit(cx, event);
         }
     }
 
@@ -191,7 +193,7 @@ impl Task {
         self.session.want_part(wish.part, self.wish.is_none());
         if !waited {
             self.session.last_gain = cx.now;
-            self.wait_for_help();
+            self.reset_cut_off();
         }
         let merged = self.wish.map_or(wish, |old| Wish {
             part: wish.part,
@@ -215,13 +217,13 @@ impl Task {
             || wish.named.is_some()
             || is_fresh(cx.now, self.validated, self.fresh_for, wish.max_age);
         self.heard = false;
-        self.asks_anew = false;
+        self.needs_confirmation = false;
         self.current = false;
         if fresh {
-            self.be_current(cx);
+            self.mark_current(cx);
         }
-        self.complete_told = false;
-        if self.session.is_complete() && fresh && self.may_take() {
+        self.complete_emitted = false;
+        if self.session.is_complete() && fresh && self.is_authorized() {
             self.finish(cx);
             return;
         }
@@ -230,7 +232,7 @@ impl Task {
             // A version without a validator is not reused for later callers.
             self.session.restart(cx);
             self.dispute = Dispute::default();
-            self.tell(cx, TaskEvent::Restarted);
+            self.emit(cx, TaskEvent::Restarted);
         }
         self.session.want(cx);
         self.registration.renew(cx.now);
@@ -258,13 +260,13 @@ impl Task {
                 cx.send(coordinator, Message::Leave(self.id));
             }
         } else if !self.is_at_rest() {
-            self.registration.hurry(cx.now);
+            self.registration.register_now(cx.now);
         }
     }
 
     fn fail(&mut self, cx: &mut Context<'_>, failure: TaskFailure) {
         if self.wish.is_some() {
-            self.tell(cx, TaskEvent::Failed(failure));
+            self.emit(cx, TaskEvent::Failed(failure));
             self.service_down(cx);
         }
     }
@@ -272,15 +274,15 @@ impl Task {
     /// Handles a damaged block by resuming the download for any callers. Also updates the coordinator and the
     /// neighbours, which would never offer a block that they believe this node has.
     pub(crate) fn lose_block(&mut self, cx: &mut Context<'_>, block: BlockIndex) {
-        self.complete_told = false;
+        self.complete_emitted = false;
         self.dispute = Dispute::default();
         if self.wish.is_some() {
             self.session.want(cx);
         }
         if self.session.lose_block(block) {
-            self.session.greet_again(cx);
+            self.session.resend_hello(cx);
         }
-        self.registration.hurry(cx.now);
+        self.registration.register_now(cx.now);
     }
 
     /// Emits `Complete` once, when every block is held.
@@ -290,7 +292,7 @@ impl Task {
     fn finish(&mut self, cx: &mut Context<'_>) {
         if !self.session.is_complete()
             || !self.current
-            || !self.may_take()
+            || !self.is_authorized()
             || self
                 .reads
                 .values()
@@ -298,11 +300,11 @@ impl Task {
         {
             return;
         }
-        if !self.complete_told {
-            self.complete_told = true;
+        if !self.complete_emitted {
+            self.complete_emitted = true;
             self.session.wants = false;
-            self.tell(cx, TaskEvent::Complete);
-            self.registration.hurry(cx.now);
+            self.emit(cx, TaskEvent::Complete);
+            self.registration.register_now(cx.now);
             self.announce(cx);
         }
     }
@@ -325,13 +327,13 @@ impl Task {
                     block,
                     origin,
                 });
-                self.wait_for_help();
-                if std::mem::take(&mut self.asks_anew)
+                self.reset_cut_off();
+                if std::mem::take(&mut self.needs_confirmation)
                     && !self.heard
                     && !self.current
                     && !self.registration.is_asking()
                 {
-                    self.registration.hurry(cx.now);
+                    self.registration.register_now(cx.now);
                 }
                 self.finish_if_done(cx);
             }
@@ -358,7 +360,7 @@ impl Task {
             && self
                 .reads
                 .values()
-                .all(|read| read.purpose != Purpose::Clearance)
+                .all(|read| read.purpose != Purpose::Authorization)
         {
             self.finish(cx);
         }
@@ -382,7 +384,7 @@ impl Task {
                 cx.send(coordinator, Message::Leave(self.id));
             }
         }
-        self.take_back(cx);
+        self.withdraw_announcement(cx);
         // Include silent neighbours, or they would treat the next `Hello` as already answered.
         for peer in self.session.greeted() {
             cx.send(peer, Message::Bye(self.id));
@@ -446,7 +448,7 @@ impl Task {
 }
 
 /// Frees the memory of `map` if it is empty.
-pub(crate) fn give_back<K, V>(map: &mut BTreeMap<K, V>) {
+pub(crate) fn free_unused<K, V>(map: &mut BTreeMap<K, V>) {
     if map.is_empty() {
         *map = BTreeMap::new();
     }

@@ -14,10 +14,10 @@ use crate::message::{
 };
 use crate::meta::{Freshness, Meta, SourceFailure, SourceHead};
 use crate::output::{Origin, Output, ReadPlan, TaskFailure};
-use crate::reads::{COORDINATOR_PATIENCE, Purpose, REPORT_PERIOD, Read, Unsigned};
+use crate::reads::{COORDINATOR_TIMEOUT, Purpose, REPORT_PERIOD, Read, Unsigned};
 
 /// How long to wait for the response to a read's final report before registering again.
-const ANSWER_PATIENCE: Duration = Duration::from_millis(300);
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(300);
 
 impl Task {
     pub(super) fn begin_read(&mut self, cx: &mut Context<'_>, lease: &Lease, purpose: Purpose) {
@@ -25,12 +25,12 @@ impl Task {
             return;
         }
         let lease = if purpose == Purpose::Leased {
-            self.without_what_is_near(cx, lease)
+            self.skip_nearby_blocks(cx, lease)
         } else {
             lease.clone()
         };
         if purpose == Purpose::Leased {
-            self.wait_for_help();
+            self.reset_cut_off();
         }
         let read = Read::new(lease.clone(), purpose, cx.now);
         let nothing_left = matches!(&lease.extent, Extent::Blocks { run, .. } if run.is_empty());
@@ -50,14 +50,14 @@ impl Task {
     /// Skips the leading blocks of a lease that this node or a live neighbour already has.
     ///
     /// The coordinator leases again all blocks that a dead reader did not report, although some may have spread.
-    fn without_what_is_near(&self, cx: &Context<'_>, lease: &Lease) -> Lease {
+    fn skip_nearby_blocks(&self, cx: &Context<'_>, lease: &Lease) -> Lease {
         let mut lease = lease.clone();
         if let Extent::Blocks { meta, run } = &mut lease.extent
             && !meta.single
             && meta.ranges
             && Some(meta.version) == self.version()
         {
-            let mut near = self.session.nearby_for_sure(cx.now);
+            let mut near = self.session.nearby_confirmed(cx.now);
             near.unite(&self.session.have);
             run.start = near.first_absent(run.start).0.min(run.end);
         }
@@ -120,16 +120,16 @@ impl Task {
                 read.meta = Some(meta.clone());
                 read.run = 0..end;
             }
-            self.proven = Some(meta.version);
+            self.authorized_version = Some(meta.version);
             self.adopt_meta(cx, meta);
-            self.be_current(cx);
+            self.mark_current(cx);
             self.sync_reading();
             self.confirm(cx, lease, head.freshness);
             self.report(cx, lease, None);
             if self.is_needless(lease) {
                 // The probe has delivered the metadata, and no caller wants its blocks.
                 self.end_read(cx, lease, Some(LeaseEnd::Returned));
-                self.registration.hurry(cx.now);
+                self.registration.register_now(cx.now);
                 return None;
             }
         }
@@ -138,7 +138,7 @@ impl Task {
         }
         let read = self.reads.get(&lease)?;
         let meta = read.meta.clone()?;
-        self.proven = Some(meta.version);
+        self.authorized_version = Some(meta.version);
         Some(ReadPlan {
             meta,
             run: read.run.clone(),
@@ -157,12 +157,12 @@ impl Task {
         self.validated = Some(cx.now);
         self.fresh_for = freshness.rest();
         if self.fresh_for.is_some() {
-            self.tell_detail(cx, lease, self.fresh_for);
+            self.send_read_detail(cx, lease, self.fresh_for);
         }
     }
 
     /// Sends a [`ReadDetail`] to the coordinator.
-    fn tell_detail(&self, cx: &mut Context<'_>, lease: u64, fresh_for: Option<Duration>) {
+    fn send_read_detail(&self, cx: &mut Context<'_>, lease: u64, fresh_for: Option<Duration>) {
         let read = self.reads.get(&lease);
         let read = read.filter(|read| read.purpose == Purpose::Leased);
         if let (Some(read), Some(coordinator)) = (read, self.registration.coordinator()) {
@@ -228,7 +228,7 @@ impl Task {
         if is_false {
             read.note_done(block);
             self.session.reading.remove(block);
-            if self.source_is_sure() {
+            if self.source_is_stable() {
                 return self.overrule(cx, lease, block, digest, version);
             }
             cx.out.push_back(Output::Drop {
@@ -269,7 +269,7 @@ impl Task {
             });
             self.end_read(cx, lease, Some(LeaseEnd::Returned));
             // After a returned lease, the coordinator may grant no other until this node registers again.
-            self.registration.hurry(cx.now);
+            self.registration.register_now(cx.now);
         } else if read.is_some_and(|read| read.may_report(cx.now)) {
             self.report(cx, lease, None);
         }
@@ -290,7 +290,7 @@ impl Task {
         if !self.session.is_around(BlockIndex(read.done_to)) {
             return false;
         }
-        let mut near = self.session.nearby_for_sure(now);
+        let mut near = self.session.nearby_confirmed(now);
         near.unite(&self.session.have);
         let enough = rest.min(read.blocks_per_piece() / 2).max(1);
         near.first_absent(read.done_to).0 >= read.done_to + enough
@@ -298,7 +298,7 @@ impl Task {
 
     /// Whether all reads of this version must return the same bytes. If not, the first signed digest wins until the
     /// file digest disproves it.
-    fn source_is_sure(&self) -> bool {
+    fn source_is_stable(&self) -> bool {
         let meta = self.session.meta.as_ref();
         meta.is_some_and(|meta| {
             meta.validators.are_strong() && meta.digest.is_none() && !meta.single
@@ -336,7 +336,7 @@ impl Task {
             return unsigned;
         };
         let (purpose, is_confirmed) = (read.purpose, read.is_confirmed);
-        let is_question = matches!(read.lease.extent, Extent::Validate { .. });
+        let is_validation = matches!(read.lease.extent, Extent::Validate { .. });
         let meta = read.meta.clone();
         let version = meta.as_ref().map(|meta| meta.version);
         let ends_early = |bytes| version == self.version() && self.session.goes_beyond(bytes);
@@ -352,7 +352,7 @@ impl Task {
                 if self.restarts > MAX_RESTARTS {
                     self.fail(cx, TaskFailure::KeepsChanging);
                 } else {
-                    self.read_failed(cx, purpose, is_question, failure);
+                    self.read_failed(cx, purpose, is_validation, failure);
                 }
             }
             Ok(length) => {
@@ -365,20 +365,20 @@ impl Task {
                 if length.is_some() && self.session.learn_length(cx, length) {
                     self.stream_ended(cx, lease, length);
                 }
-                self.proven = version.or(self.proven);
+                self.authorized_version = version.or(self.authorized_version);
                 if purpose != Purpose::Arbitration {
                     if !is_confirmed {
                         self.confirm(cx, lease, Freshness::default());
                     }
-                    self.be_current(cx);
+                    self.mark_current(cx);
                 }
                 self.end_read(cx, lease, Some(LeaseEnd::Done));
                 self.after_read(cx, purpose);
             }
             Err(failure) => {
-                let failure = failure.in_short();
+                let failure = failure.sanitized();
                 self.end_read(cx, lease, Some(LeaseEnd::Failed(failure.clone())));
-                self.read_failed(cx, purpose, is_question, failure);
+                self.read_failed(cx, purpose, is_validation, failure);
             }
         }
         unsigned
@@ -387,24 +387,24 @@ impl Task {
     fn after_read(&mut self, cx: &mut Context<'_>, purpose: Purpose) {
         match purpose {
             Purpose::Arbitration => self.compare_next(cx),
-            Purpose::Clearance => {
-                if self.may_take() && !self.session.is_complete() {
+            Purpose::Authorization => {
+                if self.is_authorized() && !self.session.is_complete() {
                     self.session.want(cx);
-                    self.registration.hurry(cx.now);
+                    self.registration.register_now(cx.now);
                 }
             }
-            Purpose::Cornered => self.was_left_alone(),
+            Purpose::Unleased => self.unleased_read_done(),
             Purpose::Leased => {}
         }
         self.finish_if_done(cx);
     }
 
-    /// Handles a failed read. `is_question` is set if the read was only a conditional request.
+    /// Handles a failed read. `is_validation` is set if the read was only a conditional request.
     fn read_failed(
         &mut self,
         cx: &mut Context<'_>,
         purpose: Purpose,
-        is_question: bool,
+        is_validation: bool,
         failure: SourceFailure,
     ) {
         if failure == SourceFailure::Changed {
@@ -414,15 +414,16 @@ impl Task {
             self.comparison_failed(cx, failure);
             return;
         }
-        let was_let_in = self.proven.is_some() && self.proven == self.version()
+        let was_authorized = self.authorized_version.is_some()
+            && self.authorized_version == self.version()
             || self.wish.is_some_and(|wish| wish.named.is_some());
         let fatal = match &failure {
             // The callers were authorized for this version, so their credentials have merely expired. Continue with
             // peers; the coordinator reports a failure if no node can read.
-            SourceFailure::Refused { .. } if was_let_in && !is_question => {
+            SourceFailure::Refused { .. } if was_authorized && !is_validation => {
                 self.is_refused = true;
                 // The coordinator must see `can_read` cleared before the next caller sets it again.
-                self.registration.hurry(cx.now);
+                self.registration.register_now(cx.now);
                 self.ask_if_due(cx, 0);
                 false
             }
@@ -432,13 +433,13 @@ impl Task {
             // Without a lease, no other node will retry the read.
             SourceFailure::NotFound | SourceFailure::Final { .. } => purpose != Purpose::Leased,
             SourceFailure::Busy { .. } | SourceFailure::Transient { .. } => {
-                !matches!(purpose, Purpose::Leased | Purpose::Cornered)
+                !matches!(purpose, Purpose::Leased | Purpose::Unleased)
             }
         };
         if fatal {
             self.fail(cx, TaskFailure::Source(failure));
-        } else if purpose == Purpose::Cornered {
-            self.leave_alone(cx, &failure);
+        } else if purpose == Purpose::Unleased {
+            self.unleased_read_failed(cx, &failure);
         }
     }
 
@@ -447,7 +448,7 @@ impl Task {
         self.report(cx, lease, end);
         self.forget_read(lease);
         self.sync_reading();
-        self.session.make_room(cx);
+        self.session.request_offers(cx);
     }
 
     /// Removes a read but keeps its unsigned digests, because an unsigned block cannot be shared.
@@ -477,7 +478,7 @@ impl Task {
         read.report_at = cx.now + REPORT_PERIOD;
         let is_long = read.run.end.saturating_sub(read.run.start) > read.blocks_per_piece();
         let is_further = is_long && end.is_none() && read.done_to > read_to;
-        let meta = if read.told_meta {
+        let meta = if read.meta_reported {
             None
         } else {
             read.meta.clone()
@@ -485,7 +486,7 @@ impl Task {
         let Some(coordinator) = self.registration.coordinator() else {
             return;
         };
-        read.told_meta |= meta.is_some();
+        read.meta_reported |= meta.is_some();
         let report = LeaseReport {
             task: self.id,
             lease,
@@ -497,11 +498,11 @@ impl Task {
         };
         let ends = report.end.is_some();
         if is_further {
-            self.tell_detail(cx, lease, None);
+            self.send_read_detail(cx, lease, None);
         }
         cx.send(coordinator, Message::LeaseReport(report));
         if ends {
-            self.registration.expect_answer(cx.now + ANSWER_PATIENCE);
+            self.registration.expect_answer(cx.now + RESPONSE_TIMEOUT);
         }
     }
 
@@ -517,10 +518,10 @@ impl Task {
             self.report(cx, lease, None);
             if let Some(read) = self.reads.get_mut(&lease) {
                 read.report_at = cx.now + REPORT_PERIOD;
-                let silent = cx.now.saturating_since(read.answered) >= COORDINATOR_PATIENCE;
+                let silent = cx.now.saturating_since(read.answered) >= COORDINATOR_TIMEOUT;
                 if silent && read.purpose == Purpose::Leased {
                     read.answered = cx.now;
-                    read.told_meta = false;
+                    read.meta_reported = false;
                     self.registration.coordinator_is_silent(cx.now);
                 }
             }

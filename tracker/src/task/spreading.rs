@@ -16,7 +16,7 @@ use crate::message::{Extent, Lease, LeaseEnd, LeaseReport, Message};
 use crate::reads::{REPORT_PERIOD, Read};
 
 /// Blocks that no neighbour fetches within this time are assumed to be unwanted and are reported as spread.
-const SPREAD_PATIENCE: Duration = Duration::from_secs(2);
+const SPREAD_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Maximum number of finished reads that are tracked until they spread.
 const MAX_SPREADING: usize = 4;
@@ -34,11 +34,11 @@ pub(super) struct Spreading {
 impl Task {
     /// The block up to which a read has spread. If it cannot be resumed, all blocks read count as spread.
     pub(super) fn spread_to(&self, read: &Read) -> u32 {
-        let can_be_gone_on_with = read
+        let is_resumable = read
             .meta
             .as_ref()
             .is_some_and(|meta| meta.ranges && !meta.single);
-        if can_be_gone_on_with {
+        if is_resumable {
             self.session.spread_to(read.run.start..read.done_to)
         } else {
             read.done_to
@@ -63,7 +63,7 @@ impl Task {
                 run: spread_to..read.done_to,
                 bytes: read.bytes,
                 report_at: now + REPORT_PERIOD,
-                until: now + SPREAD_PATIENCE,
+                until: now + SPREAD_TIMEOUT,
             };
             self.spreading.insert(lease, spreading);
         }

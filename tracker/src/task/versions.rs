@@ -29,31 +29,31 @@ impl Task {
     }
 
     /// Whether blocks of the current version may be taken from peers for the present callers.
-    pub(super) fn may_take(&self) -> bool {
+    pub(super) fn is_authorized(&self) -> bool {
         let Some(meta) = &self.session.meta else {
             return true;
         };
         let Some(wish) = self.wish else { return true };
         wish.named.is_some()
-            || self.proven == Some(meta.version)
+            || self.authorized_version == Some(meta.version)
             || (meta.public && !wish.credentialed)
     }
 
     /// Marks the version as confirmed by the coordinator or the source, and emits `Current` once.
-    pub(super) fn be_current(&mut self, cx: &mut Context<'_>) {
+    pub(super) fn mark_current(&mut self, cx: &mut Context<'_>) {
         if !std::mem::replace(&mut self.current, true) && self.wish.is_some() {
-            self.tell(cx, TaskEvent::Current);
+            self.emit(cx, TaskEvent::Current);
         }
     }
 
     /// Asks the source to authorize the callers for this version, unless they are authorized or a running read will
     /// decide it.
-    fn seek_clearance(&mut self, cx: &mut Context<'_>) {
+    fn request_authorization(&mut self, cx: &mut Context<'_>) {
         let Some(meta) = self.session.meta.clone() else {
             return;
         };
         if self.wish.is_none()
-            || self.may_take()
+            || self.is_authorized()
             || self
                 .reads
                 .values()
@@ -70,13 +70,13 @@ impl Task {
             id: cx.rng.next() | 1,
             extent: Extent::Validate { meta },
         };
-        self.begin_read(cx, &lease, Purpose::Clearance);
+        self.begin_read(cx, &lease, Purpose::Authorization);
     }
 
     pub(super) fn adopt_meta(&mut self, cx: &mut Context<'_>, meta: Meta) {
         let old = self.session.meta.clone();
         if old.as_ref().is_some_and(|old| old.version != meta.version) {
-            let begun = !self.session.have.is_empty() || self.complete_told;
+            let begun = !self.session.have.is_empty() || self.complete_emitted;
             self.restarts += u32::from(begun && self.wish.is_some());
             if self.restarts > MAX_RESTARTS {
                 self.fail(cx, TaskFailure::KeepsChanging);
@@ -99,14 +99,14 @@ impl Task {
                     lease,
                 });
             }
-            self.wait_for_help();
+            self.reset_cut_off();
             self.session.restart(cx);
             self.dispute = Dispute::default();
             self.current = false;
             (self.validated, self.fresh_for) = (None, None);
-            self.complete_told = false;
-            self.take_back(cx);
-            self.tell(cx, TaskEvent::Restarted);
+            self.complete_emitted = false;
+            self.withdraw_announcement(cx);
+            self.emit(cx, TaskEvent::Restarted);
             if self.wish.is_some() {
                 self.session.wants = true;
             }
@@ -116,9 +116,9 @@ impl Task {
             .is_none_or(|old| old.version != meta.version || old.layout != meta.layout);
         self.session.set_meta(cx, meta);
         if news && let Some(meta) = self.session.meta.clone() {
-            self.tell(cx, TaskEvent::Meta(meta));
+            self.emit(cx, TaskEvent::Meta(meta));
         }
-        self.seek_clearance(cx);
+        self.request_authorization(cx);
     }
 
     /// Restores a task from the store at startup.
@@ -136,7 +136,7 @@ impl Task {
         }
         self.session.meta = Some(meta);
         self.session.have = have;
-        self.registration.hurry(cx.now);
+        self.registration.register_now(cx.now);
     }
 
     pub(super) fn stream_ended(&mut self, cx: &mut Context<'_>, lease: u64, length: Option<u64>) {
@@ -144,10 +144,10 @@ impl Task {
             && let Some(meta) = &mut read.meta
         {
             meta.layout = meta.layout.ended_at(length);
-            read.told_meta = false;
+            read.meta_reported = false;
         }
         if let Some(meta) = self.session.meta.clone() {
-            self.tell(cx, TaskEvent::Meta(meta));
+            self.emit(cx, TaskEvent::Meta(meta));
         }
     }
 
@@ -156,10 +156,10 @@ impl Task {
         let Some(meta) = self.session.meta.clone() else {
             return;
         };
-        if meta.layout.length().is_some() && self.told_length != Some(meta.version) {
-            self.told_length = Some(meta.version);
+        if meta.layout.length().is_some() && self.length_emitted != Some(meta.version) {
+            self.length_emitted = Some(meta.version);
             if meta.single {
-                self.tell(cx, TaskEvent::Meta(meta));
+                self.emit(cx, TaskEvent::Meta(meta));
             }
         }
         self.finish_if_done(cx);

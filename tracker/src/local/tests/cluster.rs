@@ -23,7 +23,7 @@ pub(super) struct Cluster {
     pub(super) nodes: Vec<LocalTracker>,
     pub(super) now: Now,
     /// Every message sent, with its time, sender and receiver.
-    pub(super) said: Vec<(Now, usize, usize, Message)>,
+    pub(super) sent: Vec<(Now, usize, usize, Message)>,
     pub(super) dead: BTreeSet<usize>,
     /// Nodes that emulate an older release by ignoring inventories.
     pub(super) older: BTreeSet<usize>,
@@ -108,7 +108,7 @@ impl Cluster {
         Self {
             nodes: trackers,
             now,
-            said: Vec::new(),
+            sent: Vec::new(),
             dead: BTreeSet::new(),
             older: BTreeSet::new(),
             done: Vec::new(),
@@ -157,7 +157,7 @@ impl Cluster {
     }
 
     /// Restarts a node with empty state and notifies the others.
-    pub(super) fn begin_anew(&mut self, node: usize) {
+    pub(super) fn restart(&mut self, node: usize) {
         let member = &mut self.members[node];
         member.generation += 1;
         let config = Config {
@@ -198,7 +198,7 @@ impl Cluster {
     }
 
     /// Whether `node` has isolated `other`.
-    fn shuts_out(&self, node: usize, other: usize) -> bool {
+    fn isolates(&self, node: usize, other: usize) -> bool {
         let isolated = self.nodes[node].isolated();
         isolated.contains_key(&self.members[other].peer)
     }
@@ -208,12 +208,12 @@ impl Cluster {
             match output {
                 Output::Send { to, message } => {
                     let to = self.number(&to);
-                    self.said.push((self.now, node, to, message.clone()));
+                    self.sent.push((self.now, node, to, message.clone()));
                     self.waiting.push_back((node, to, message));
                 }
                 Output::Connect { peer } => {
                     let other = self.number(&peer.peer);
-                    let state = if self.dead.contains(&other) || self.shuts_out(other, node) {
+                    let state = if self.dead.contains(&other) || self.isolates(other, node) {
                         LinkState::Down
                     } else {
                         LinkState::Up
@@ -246,7 +246,7 @@ impl Cluster {
             self.drain(node);
         }
         while let Some((from, to, message)) = self.waiting.pop_front() {
-            if self.dead.contains(&from) || self.dead.contains(&to) || self.shuts_out(to, from) {
+            if self.dead.contains(&from) || self.dead.contains(&to) || self.isolates(to, from) {
                 continue;
             }
             if self.older.contains(&to) && matches!(message, Message::Inventory(_)) {
@@ -506,7 +506,7 @@ impl Cluster {
 
     /// When a coordinator first granted a probe, and which coordinator.
     pub(super) fn first_grant(&self) -> Option<(Now, usize)> {
-        self.said.iter().find_map(|(at, from, _, message)| {
+        self.sent.iter().find_map(|(at, from, _, message)| {
             let Message::Registered(answer) = message else {
                 return None;
             };

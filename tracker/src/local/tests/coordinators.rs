@@ -23,7 +23,7 @@ fn rank_one_probes_other_ranks_before_granting() {
     let ranks = cluster.by_rank();
     cluster.want(ranks[4]);
     let order: Vec<(usize, usize, &str)> = cluster
-        .said
+        .sent
         .iter()
         .map(|(_, from, to, message)| (*from, *to, message.name()))
         .filter(|(.., name)| *name != "registered")
@@ -56,7 +56,7 @@ fn grants_are_copied_to_rank_two() {
     let ranks = cluster.by_rank();
     cluster.want(ranks[4]);
     cluster.pass(MOMENT);
-    let copied = cluster.said.iter().any(|(_, from, to, message)| {
+    let copied = cluster.sent.iter().any(|(_, from, to, message)| {
         (*from, *to) == (ranks[0], ranks[1])
             && matches!(message, Message::CoordinatorState(state)
                 if state.request == 0 && state.table.as_ref().is_some_and(|table| table.leases.len() == 1))
@@ -72,7 +72,7 @@ fn a_successor_waits_a_second_before_granting() {
     cluster.want(ranks[4]);
     cluster.pass(Duration::from_secs(3));
     let asked = cluster
-        .said
+        .sent
         .iter()
         .find(|(_, _, to, message)| *to == ranks[1] && matches!(message, Message::Register(_)))
         .map(|(at, ..)| *at)
@@ -179,7 +179,7 @@ fn a_failing_lone_node_retries_the_coordinators() {
     assert_eq!(cluster.failure(alone), None);
     cluster.dead.clear();
     cluster.pass(MOMENT);
-    let welcome = cluster.said.iter().rev().find(|(_, from, to, message)| {
+    let welcome = cluster.sent.iter().rev().find(|(_, from, to, message)| {
         (*from, *to) == (ranks[0], alone) && matches!(message, Message::Registered(_))
     });
     assert!(welcome.is_some(), "the first coordinator did not answer");
@@ -218,7 +218,7 @@ fn a_coordinator_redirects_to_a_better_rank() {
     cluster.want(ranks[4]);
     cluster.dead.remove(&ranks[0]);
     cluster.up(ranks[0]);
-    let shown = cluster.said.iter().any(|(_, from, to, message)| {
+    let shown = cluster.sent.iter().any(|(_, from, to, message)| {
         (*from, *to) == (ranks[1], ranks[4])
             && matches!(message, Message::Registered(answer)
                 if matches!(answer.outcome, Outcome::Redirect { .. }))
@@ -246,10 +246,10 @@ fn no_redirect_leads_to_an_isolated_coordinator() {
     assert_eq!(cluster.first_grant().map(|(_, from)| from), Some(ranks[1]));
     cluster.down(ranks[0]);
     cluster.dead.remove(&ranks[0]);
-    cluster.said.clear();
+    cluster.sent.clear();
     cluster.up(ranks[0]);
     cluster.pass(Duration::from_secs(3));
-    let led = cluster.said.iter().find(|(.., message)| {
+    let led = cluster.sent.iter().find(|(.., message)| {
         matches!(message, Message::Registered(answer)
             if answer.outcome == (Outcome::Redirect { coordinator: liar }))
     });
@@ -266,15 +266,15 @@ fn an_isolated_coordinator_is_replaced_until_probation() {
     for node in &ranks[1..] {
         cluster.nodes[*node].report_error(now, liar, BlameReason::AlteredBytes);
     }
-    let to_liar = |said: &[(_, usize, usize, Message)]| {
-        let asked = said.iter().filter(|(_, from, to, message)| {
+    let to_liar = |sent: &[(_, usize, usize, Message)]| {
+        let asked = sent.iter().filter(|(_, from, to, message)| {
             (*from, *to) == (ranks[4], ranks[0]) && matches!(message, Message::Register(_))
         });
         asked.count()
     };
-    cluster.said.clear();
+    cluster.sent.clear();
     cluster.pass(MOMENT);
-    let next = cluster.said.iter().any(|(_, from, to, message)| {
+    let next = cluster.sent.iter().any(|(_, from, to, message)| {
         (*from, *to) == (ranks[4], ranks[1]) && matches!(message, Message::Register(_))
     });
     assert!(
@@ -283,14 +283,14 @@ fn an_isolated_coordinator_is_replaced_until_probation() {
     );
     cluster.pass(Duration::from_secs(3));
     assert_eq!(cluster.reads().len(), 1, "the read goes on");
-    assert_eq!(to_liar(&cluster.said), 0);
+    assert_eq!(to_liar(&cluster.sent), 0);
 
     for node in &ranks[1..] {
         let now = cluster.now;
         cluster.nodes[*node].set_isolated(now, liar, None);
     }
     cluster.pass(Duration::from_secs(3));
-    assert!(to_liar(&cluster.said) > 0, "its tables are its own again");
+    assert!(to_liar(&cluster.sent) > 0, "its tables are its own again");
     assert_eq!(cluster.reads().len(), 1, "the read goes on");
 }
 
@@ -519,7 +519,7 @@ fn a_downloading_node_registers_every_five_minutes() {
         arrived += u32::from(cluster.carry_a_block(reader, taker));
     }
     assert!(arrived > 850, "blocks kept coming: {arrived}");
-    let spoke = cluster.said.iter().any(|(at, from, to, message)| {
+    let spoke = cluster.sent.iter().any(|(at, from, to, message)| {
         let late = *at > start + Duration::from_mins(4);
         late && (*from, *to) == (taker, coordinator) && matches!(message, Message::Register(_))
     });

@@ -28,7 +28,7 @@ struct Holder {
     tracker: LocalTracker,
     failures: Vec<TaskFailure>,
     /// Reads that the source answers before it fails.
-    patience: usize,
+    reads_before_failure: usize,
 }
 
 fn key(signer: u8) -> SigningKey {
@@ -72,7 +72,7 @@ fn holds(falsely_signed: &[u32], ranges: bool) -> Holder {
     let mut holder = Holder {
         tracker,
         failures: Vec::new(),
-        patience: usize::MAX,
+        reads_before_failure: usize::MAX,
     };
     holder.want();
     holder
@@ -122,12 +122,12 @@ impl Holder {
             }
         }
         for (lease, run) in &asked {
-            if self.patience == 0 {
+            if self.reads_before_failure == 0 {
                 self.tracker
                     .handle_source_end(NOW, &task(), *lease, Err(reset()));
                 continue;
             }
-            self.patience -= 1;
+            self.reads_before_failure -= 1;
             for block in run.clone() {
                 let (block, digest) = (BlockIndex(block), bytes(block));
                 self.tracker
@@ -217,11 +217,11 @@ fn a_source_without_ranges_is_read_once() {
 fn a_sample_that_cannot_be_read_fails_nobody() {
     let theirs: Vec<u32> = (0..BLOCKS).collect();
     let mut holder = holds(&theirs, true);
-    holder.patience = 1;
+    holder.reads_before_failure = 1;
     holder.tracker.handle_wrong_digest(NOW, &task());
     holder.serve();
     holder.serve();
-    holder.patience = usize::MAX;
+    holder.reads_before_failure = usize::MAX;
     while !holder.serve().is_empty() {}
     assert_eq!(holder.failures, []);
     assert_eq!(holder.blamed().len(), usize::from(SIGNERS) - 1);
@@ -230,14 +230,14 @@ fn a_sample_that_cannot_be_read_fails_nobody() {
 #[test]
 fn an_interrupted_comparison_restarts() {
     let mut holder = holds(&[3], false);
-    holder.patience = 0;
+    holder.reads_before_failure = 0;
     assert_eq!(holder.dispute(), everything());
     assert_eq!(holder.failures, [TaskFailure::Source(reset())]);
     holder.want();
     holder.tracker.handle_wrong_digest(NOW, &task());
     holder.tracker.service_down(NOW, &task());
     holder.want();
-    holder.patience = usize::MAX;
+    holder.reads_before_failure = usize::MAX;
     assert_eq!(holder.dispute(), everything());
     assert_eq!(holder.blamed(), BTreeSet::from([peer(0)]));
     assert_eq!(holder.failures.len(), 1);

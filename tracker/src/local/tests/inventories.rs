@@ -42,19 +42,19 @@ fn is_found(cluster: &mut Cluster, wanter: usize, holder: usize) -> bool {
     };
     let reads = cluster.reads();
     let validates = |extent: &Extent| matches!(extent, Extent::Validate { .. });
-    cluster.said.iter().any(greets) && reads.iter().all(|(.., lease)| validates(&lease.extent))
+    cluster.sent.iter().any(greets) && reads.iter().all(|(.., lease)| validates(&lease.extent))
 }
 
-fn said(cluster: &Cluster, is_it: impl Fn(&Message) -> bool) -> usize {
-    let said = cluster.said.iter();
-    said.filter(|(.., message)| is_it(message)).count()
+fn sent(cluster: &Cluster, is_it: impl Fn(&Message) -> bool) -> usize {
+    let sent = cluster.sent.iter();
+    sent.filter(|(.., message)| is_it(message)).count()
 }
 
 #[test]
 fn listed_files_are_fetched_from_their_holder() {
     let (mut cluster, ranks) = one_holds_many();
-    let lists = said(&cluster, |message| matches!(message, Message::Inventory(_)));
-    let registers = said(&cluster, |message| matches!(message, Message::Register(_)));
+    let lists = sent(&cluster, |message| matches!(message, Message::Inventory(_)));
+    let registers = sent(&cluster, |message| matches!(message, Message::Register(_)));
     assert!(lists < 150, "many files in each message: {lists}");
     assert_eq!(registers, 0);
     assert!(is_found(&mut cluster, ranks[4], ranks[5]));
@@ -64,7 +64,7 @@ fn listed_files_are_fetched_from_their_holder() {
 fn a_restarted_coordinator_gets_the_inventory_again() {
     let (mut cluster, ranks) = one_holds_many();
     for coordinator in &ranks[..3] {
-        cluster.begin_anew(*coordinator);
+        cluster.restart(*coordinator);
     }
     cluster.pass(Duration::from_secs(1));
     assert!(is_found(&mut cluster, ranks[4], ranks[5]));
@@ -87,7 +87,7 @@ fn an_older_coordinator_gets_individual_registrations() {
         cluster.nodes[node].set_ready(cluster.now);
     }
     cluster.pass(Duration::from_secs(5));
-    assert!(said(&cluster, |message| matches!(message, Message::Register(_))) > 0);
+    assert!(sent(&cluster, |message| matches!(message, Message::Register(_))) > 0);
     assert!(is_found(&mut cluster, ranks[4], ranks[5]));
 }
 
@@ -104,11 +104,11 @@ fn a_dropped_file_is_read_from_the_source() {
 #[test]
 fn idle_files_cost_only_periodic_inventories() {
     let (mut cluster, ranks) = one_holds_many();
-    cluster.said.clear();
+    cluster.sent.clear();
     cluster.pass(Duration::from_mins(4));
     let about = |message: &Message| matches!(message, Message::Inventory(_) | Message::Register(_));
-    assert_eq!(said(&cluster, about), 0);
+    assert_eq!(sent(&cluster, about), 0);
     cluster.pass(Duration::from_mins(26));
-    assert!(said(&cluster, about) > 0);
+    assert!(sent(&cluster, about) > 0);
     assert!(is_found(&mut cluster, ranks[4], ranks[5]));
 }

@@ -1,11 +1,11 @@
 //! Tests that drive a few connected trackers by hand.
 
-mod clearance;
+mod authorization;
+mod cleanup;
 mod cluster;
 mod content;
 mod coordinators;
 mod disputes;
-mod endings;
 mod failures;
 mod freshness;
 mod inventories;

@@ -40,7 +40,7 @@ impl Offered {
             wants: true,
             age_ms: 0,
         }));
-        offered.cluster.said.clear();
+        offered.cluster.sent.clear();
         offered.tell(Message::Offer(UploadOffer {
             task: task(),
             version,
@@ -57,21 +57,21 @@ impl Offered {
         self.cluster.settle();
     }
 
-    fn said(&self, is_meant: impl Fn(&Message) -> bool) -> bool {
-        let mut said = self.cluster.said.iter();
-        said.any(|(_, from, to, message)| {
+    fn sent(&self, is_meant: impl Fn(&Message) -> bool) -> bool {
+        let mut sent = self.cluster.sent.iter();
+        sent.any(|(_, from, to, message)| {
             (*from, *to) == (self.taker, self.other) && is_meant(message)
         })
     }
 
     fn declines(&self) -> bool {
-        self.said(|message| {
+        self.sent(|message| {
             matches!(message, Message::Decline(decline) if decline.grant == 77 && decline.reason == DeclineReason::Nothing)
         })
     }
 
     fn calls(&self) -> bool {
-        self.said(|message| matches!(message, Message::Room(_)))
+        self.sent(|message| matches!(message, Message::Room(_)))
     }
 }
 
@@ -120,14 +120,14 @@ fn only_some_neighbours_get_have_immediately() {
         cluster.read_block(reader, BlockIndex(block));
     }
     cluster.pass(Duration::from_secs(1));
-    cluster.said.clear();
+    cluster.sent.clear();
     cluster.read_block(reader, BlockIndex(20));
     let told = |cluster: &Cluster| {
-        let said = cluster.said.iter().filter(|(_, from, _, message)| {
+        let sent = cluster.sent.iter().filter(|(_, from, _, message)| {
             *from == reader
                 && matches!(message, Message::Have(have) if have.runs.iter().any(|run| run.contains(&20)))
         });
-        said.count()
+        sent.count()
     };
     cluster.pass(Duration::from_millis(30));
     let at_once = told(&cluster);

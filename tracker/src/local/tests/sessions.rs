@@ -159,7 +159,7 @@ fn an_interrupted_block_is_offered_again() {
 
 /// Delivers the taker's latest `Want` to the reader, with the offer id `grant` if given.
 fn answer(cluster: &mut Cluster, [reader, taker]: [usize; 2], grant: Option<u32>) {
-    let mut wants = cluster.said.iter().rev().filter_map(|(.., message)| {
+    let mut wants = cluster.sent.iter().rev().filter_map(|(.., message)| {
         let Message::Want(want) = message else {
             return None;
         };
@@ -194,7 +194,7 @@ fn a_repeated_request_uses_one_slot() {
     cluster.read_block(reader, BlockIndex(1));
     cluster.pass(Duration::from_millis(100));
     assert_eq!(cluster.nodes[reader].uploads(), 2);
-    let mut offers = cluster.said.iter().filter_map(|(.., message)| {
+    let mut offers = cluster.sent.iter().filter_map(|(.., message)| {
         let Message::Offer(offer) = message else {
             return None;
         };
@@ -210,7 +210,7 @@ fn a_leaving_caller_cancels_its_requests() {
     let (mut cluster, reader, taker) = pair();
     cluster.nodes[taker].service_down(cluster.now, &task());
     cluster.settle();
-    let cancelled = cluster.said.iter().any(|(_, from, to, message)| {
+    let cancelled = cluster.sent.iter().any(|(_, from, to, message)| {
         (*from, *to) == (taker, reader) && matches!(message, Message::Cancel(_))
     });
     assert!(cancelled);
@@ -224,9 +224,9 @@ fn offers_resume_for_a_new_caller() {
     report(&mut cluster, reader, taker, bytes(0));
     cluster.nodes[taker].service_down(cluster.now, &task());
     cluster.settle();
-    cluster.said.clear();
+    cluster.sent.clear();
     cluster.want(taker);
-    let is_told = cluster.said.iter().any(|(_, from, to, message)| {
+    let is_told = cluster.sent.iter().any(|(_, from, to, message)| {
         (*from, *to) == (taker, reader) && matches!(message, Message::Have(have) if have.wants)
     });
     assert!(
@@ -247,7 +247,7 @@ fn forged_digests_are_a_violation() {
 /// The reader's first batch, with the block index and the digest altered.
 fn forged_by(cluster: &Cluster) -> Batches {
     let mut forged = cluster
-        .said
+        .sent
         .iter()
         .find_map(|(.., message)| {
             let Message::Batches(batches) = message else {
@@ -287,11 +287,11 @@ fn wants_first_block(message: &Message) -> bool {
 fn a_deceived_node_does_not_blame_honest_peers() {
     let (cluster, [reader, taker, _]) = lied_to(1);
     let wants = cluster
-        .said
+        .sent
         .iter()
         .filter(|(.., message)| wants_first_block(message));
     assert_eq!(wants.count(), 1, "it asks for what it believes in");
-    let refused = cluster.said.iter().any(|(_, from, to, message)| {
+    let refused = cluster.sent.iter().any(|(_, from, to, message)| {
         (*from, *to) == (reader, taker)
             && matches!(message, Message::Refuse(what) if what.block == BlockIndex(0))
     });

@@ -45,9 +45,9 @@ fn too_many() -> impl Iterator<Item = TaskId> {
     (0..4200).map(id)
 }
 
-/// The number of `Welcome` responses from `coordinator` since `said` was cleared.
+/// The number of `Welcome` responses from `coordinator` since `sent` was cleared.
 fn welcomes(cluster: &Cluster, coordinator: usize) -> usize {
-    let by_coordinator = cluster.said.iter().filter(|(_, from, _, message)| {
+    let by_coordinator = cluster.sent.iter().filter(|(_, from, _, message)| {
         *from == coordinator
             && matches!(message, Message::Registered(answer)
                 if matches!(answer.outcome, Outcome::Welcome { .. }))
@@ -65,7 +65,7 @@ fn rank_two_takes_over_despite_an_earlier_handover() {
         .expect("a sound message");
     cluster.settle();
     cluster.pass(Duration::from_secs(2));
-    cluster.said.clear();
+    cluster.sent.clear();
     cluster.dead.insert(ranks[0]);
     cluster.pass(Duration::from_secs(4));
     assert!(
@@ -82,7 +82,7 @@ fn a_briefly_silent_coordinator_regains_its_role() {
     cluster.pass(Duration::from_secs(4));
     assert_eq!(cluster.nodes[ranks[1]].acting_coordinators(), 1);
     cluster.dead.clear();
-    cluster.said.clear();
+    cluster.sent.clear();
     cluster.pass(Duration::from_secs(2));
     assert_eq!(
         cluster.nodes[ranks[1]].acting_coordinators(),
@@ -96,11 +96,11 @@ fn a_briefly_silent_coordinator_regains_its_role() {
 #[test]
 fn a_late_response_restores_rank_one() {
     let (mut cluster, ranks) = two_want();
-    cluster.said.clear();
+    cluster.sent.clear();
     cluster.dead.insert(ranks[0]);
     cluster.pass(Duration::from_secs(5));
     assert_eq!(cluster.nodes[ranks[1]].acting_coordinators(), 1);
-    let asked = cluster.said.iter().find_map(|(_, _, to, message)| {
+    let asked = cluster.sent.iter().find_map(|(_, _, to, message)| {
         let Message::CoordinatorProbe(probe) = message else {
             return None;
         };
@@ -151,7 +151,7 @@ fn a_lone_node_returns_to_responsive_ranks() {
     cluster.pass(Duration::from_secs(6));
     assert_eq!(cluster.reads().len(), 1, "it acts alone");
     cluster.dead.clear();
-    cluster.said.clear();
+    cluster.sent.clear();
     cluster.pass(Duration::from_secs(4));
     cluster.want(ranks[5]);
     cluster.pass(Duration::from_secs(1));

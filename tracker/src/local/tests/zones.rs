@@ -100,7 +100,7 @@ fn only_gateways_get_peers_in_other_zones() {
         zones[node.expect("a member")]
     };
     let mut gateways = BTreeMap::new();
-    for (_, _, to, message) in &cluster.said {
+    for (_, _, to, message) in &cluster.sent {
         if let Message::Registered(answer) = message
             && let Outcome::Welcome { peers, .. } = &answer.outcome
             && gateways.contains_key("b")
@@ -140,7 +140,7 @@ fn a_single_zone_needs_no_border_messages() {
     for zone in ["", "a"] {
         let (cluster, crossed) = crowd(&[zone; 8], &[], MOMENT * 20);
         let spoken = cluster
-            .said
+            .sent
             .iter()
             .any(|(.., message)| matches!(message, Message::Border(_)));
         assert!(!spoken && crossed.is_empty());

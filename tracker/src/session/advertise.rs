@@ -14,16 +14,16 @@ use crate::ids::{BlockIndex, VersionId};
 use crate::message::{Have, Message};
 
 /// A node advertises this many initial blocks without delay.
-const PROMPT: u32 = 16;
+const UNBATCHED_BLOCKS: u32 = 16;
 /// The batching delay for later blocks.
 const HAVE_BATCH: Duration = Duration::from_millis(5);
 /// The batching delay for blocks that a neighbour does not need urgently.
-const IDLE_NEWS: Duration = Duration::from_millis(100);
+const LAZY_HAVE_DELAY: Duration = Duration::from_millis(100);
 /// The number of neighbours, from a random offset, that get an urgent `Have` immediately. The others get the block from
 /// these or learn of it later.
-const TOLD_AT_ONCE: usize = 6;
+const URGENT_FANOUT: usize = 6;
 /// The batching delay for a neighbour that is not downloading. It uses `Have` only to prioritize its uploads.
-const SEEDER_NEWS: Duration = Duration::from_millis(500);
+const SEEDER_HAVE_DELAY: Duration = Duration::from_millis(500);
 /// A neighbour that can already request this many blocks from us needs no urgent `Have`.
 const ENOUGH: usize = 6;
 
@@ -36,7 +36,7 @@ impl Session {
         if !self.peers.contains_key(&from) {
             return true;
         }
-        self.hear_length(cx, have.length);
+        self.accept_length(cx, have.length);
         let Some(blocks) = BlockSet::from_runs(
             &have.runs,
             self.blocks().unwrap_or(crate::layout::MAX_BLOCKS),
@@ -62,13 +62,13 @@ impl Session {
             self.end_uploads_to(cx, from);
         }
         if wants {
-            if self.standing.partners == 0 {
-                self.survey(cx.now);
+            if self.concurrency.partners == 0 {
+                self.update_rates(cx.now);
             }
             self.arm_tick(cx.now);
         }
         if grew {
-            self.make_room(cx);
+            self.request_offers(cx);
         }
         self.offer(cx);
         true
@@ -88,7 +88,7 @@ impl Session {
     /// Queues a held block with a signed digest for the next `Have`.
     pub(crate) fn announce(&mut self, cx: &mut Context<'_>, block: BlockIndex) {
         if !cx.view.leech() {
-            self.news.push(block);
+            self.have_queue.push(block);
         }
         if self.is_complete() && self.wants {
             self.wants = false;
@@ -96,7 +96,7 @@ impl Session {
             return;
         }
         // Advertise the first blocks immediately, because a starting swarm pays the delay at every hop.
-        let wait = if self.have.len() <= PROMPT {
+        let wait = if self.have.len() <= UNBATCHED_BLOCKS {
             Duration::ZERO
         } else {
             HAVE_BATCH
@@ -119,43 +119,51 @@ impl Session {
             .filter(|(_, peer)| peer.same_version)
             .map(|(id, _)| *id)
             .collect();
-        let at_once = if self.have.len() <= PROMPT {
+        let at_once = if self.have.len() <= UNBATCHED_BLOCKS {
             partners.len()
         } else {
             let first = cx.rng.below(partners.len() as u64);
             partners.rotate_left(usize::try_from(first).unwrap_or(0));
-            TOLD_AT_ONCE
+            URGENT_FANOUT
         };
-        let mut told = 0;
+        let mut advertised = 0;
         for peer in partners {
             let Some(known) = self.peers.get(&peer) else {
                 continue;
             };
-            let untold: BlockSet = self.news[known.told..].iter().copied().collect();
+            let unadvertised: BlockSet = self.have_queue[known.advertised..]
+                .iter()
+                .copied()
+                .collect();
             if !ends {
-                if untold.is_empty() {
+                if unadvertised.is_empty() {
                     continue;
                 }
-                let since = known.untold_since.unwrap_or(cx.now);
-                let wait = if known.wants { IDLE_NEWS } else { SEEDER_NEWS };
-                let is_urgent =
-                    told < at_once && known.wants && self.is_urgent(&untold, &known.have);
-                told += usize::from(is_urgent);
+                let since = known.have_delayed_since.unwrap_or(cx.now);
+                let wait = if known.wants {
+                    LAZY_HAVE_DELAY
+                } else {
+                    SEEDER_HAVE_DELAY
+                };
+                let is_urgent = advertised < at_once
+                    && known.wants
+                    && self.is_urgent(&unadvertised, &known.have);
+                advertised += usize::from(is_urgent);
                 if cx.now < since + wait && !is_urgent {
                     let due = since + wait;
                     next = Some(next.map_or(due, |at| at.min(due)));
                     if let Some(known) = self.peers.get_mut(&peer) {
-                        known.untold_since = Some(since);
+                        known.have_delayed_since = Some(since);
                     }
                     continue;
                 }
             }
             if known.wants {
-                self.push_own_batches(cx, peer, &untold);
+                self.push_own_batches(cx, peer, &unadvertised);
             }
-            self.tell(cx, peer, version, untold.runs(), None);
+            self.send_have(cx, peer, version, unadvertised.runs(), None);
         }
-        self.forget_old_news();
+        self.trim_have_queue();
         self.flush_at = match (self.flush_at, next) {
             (Some(one), Some(other)) => Some(one.min(other)),
             (one, other) => one.or(other),
@@ -164,7 +172,7 @@ impl Session {
     }
 
     /// Advertises the blocks suggested in an offer, because a neighbour requests only advertised blocks.
-    pub(super) fn tell_suggested(
+    pub(super) fn advertise_suggested(
         &mut self,
         cx: &mut Context<'_>,
         peer: PeerId,
@@ -174,42 +182,45 @@ impl Session {
         let Some(known) = self.peers.get(&peer) else {
             return;
         };
-        let untold = &self.news[known.told..];
-        if suggested.iter().any(|block| untold.contains(block)) {
-            let untold: BlockSet = untold.iter().copied().collect();
-            self.push_own_batches(cx, peer, &untold);
-            self.tell(cx, peer, version, untold.runs(), None);
+        let unadvertised = &self.have_queue[known.advertised..];
+        if suggested.iter().any(|block| unadvertised.contains(block)) {
+            let unadvertised: BlockSet = unadvertised.iter().copied().collect();
+            self.push_own_batches(cx, peer, &unadvertised);
+            self.send_have(cx, peer, version, unadvertised.runs(), None);
         }
     }
 
     /// Whether a neighbour needs these blocks now: some are rare, or it has few others to request from us.
-    fn is_urgent(&self, untold: &BlockSet, theirs: &BlockSet) -> bool {
-        let mut lacking = untold.minus(theirs).peekable();
+    fn is_urgent(&self, unadvertised: &BlockSet, theirs: &BlockSet) -> bool {
+        let mut lacking = unadvertised.minus(theirs).peekable();
         if lacking.peek().is_none() {
             return false;
         }
-        let told = self.have.minus(theirs).take(ENOUGH + untold.len() as usize);
+        let advertised = self
+            .have
+            .minus(theirs)
+            .take(ENOUGH + unadvertised.len() as usize);
         lacking.any(|block| self.counts.of(block) <= RARE)
-            || told.count() < ENOUGH + untold.len() as usize
+            || advertised.count() < ENOUGH + unadvertised.len() as usize
     }
 
-    /// Drops the entries of `news` that were advertised to every neighbour.
-    fn forget_old_news(&mut self) {
+    /// Drops the entries of `have_queue` that were advertised to every neighbour.
+    fn trim_have_queue(&mut self) {
         let oldest = self
             .peers
             .values()
             .filter(|peer| peer.state != HandshakeState::Dialling)
-            .map(|peer| peer.told)
+            .map(|peer| peer.advertised)
             .min()
-            .unwrap_or(self.news.len());
-        self.news.drain(..oldest);
+            .unwrap_or(self.have_queue.len());
+        self.have_queue.drain(..oldest);
         for peer in self.peers.values_mut() {
-            peer.told = peer.told.saturating_sub(oldest);
+            peer.advertised = peer.advertised.saturating_sub(oldest);
         }
     }
 
     /// Sends a `Have` to one neighbour.
-    fn tell(
+    fn send_have(
         &mut self,
         cx: &mut Context<'_>,
         peer: PeerId,
@@ -218,8 +229,8 @@ impl Session {
         length: Option<u64>,
     ) {
         if let Some(known) = self.peers.get_mut(&peer) {
-            known.told = self.news.len();
-            known.untold_since = None;
+            known.advertised = self.have_queue.len();
+            known.have_delayed_since = None;
         }
         cx.send(
             peer,
@@ -234,7 +245,7 @@ impl Session {
     }
 
     /// Tells all neighbours whether this node wants blocks, and the length of a stream once it is known.
-    pub(crate) fn tell_all(&mut self, cx: &mut Context<'_>, length: Option<u64>) {
+    pub(crate) fn broadcast_have(&mut self, cx: &mut Context<'_>, length: Option<u64>) {
         let Some(version) = self.meta.as_ref().map(|meta| meta.version) else {
             return;
         };
@@ -242,12 +253,12 @@ impl Session {
             .peers
             .iter()
             .filter(|(_, peer)| peer.same_version)
-            .map(|(id, peer)| (*id, peer.told))
+            .map(|(id, peer)| (*id, peer.advertised))
             .collect();
-        for (peer, told) in partners {
-            let untold: BlockSet = self.news[told..].iter().copied().collect();
-            self.tell(cx, peer, version, untold.runs(), length);
+        for (peer, advertised) in partners {
+            let unadvertised: BlockSet = self.have_queue[advertised..].iter().copied().collect();
+            self.send_have(cx, peer, version, unadvertised.runs(), length);
         }
-        self.forget_old_news();
+        self.trim_have_queue();
     }
 }

@@ -62,7 +62,7 @@ impl Task {
                 .map_or(u64::MAX, |wish| millis(wish.max_age.min(limit))),
             validated_ms: validated.map_or(u64::MAX, |at| millis(cx.now.saturating_since(at))),
             stalled: wants
-                && (self.losses.tell
+                && (self.losses.should_report
                     || cx.now.saturating_since(self.session.last_gain)
                         >= Duration::from_millis(500)),
             addr: None,
@@ -134,10 +134,10 @@ impl Task {
                 self.session.readers = readers;
                 let waits = self.waits();
                 self.registration.welcomed(cx.now, waits);
-                self.coordinator_lives(cx);
+                self.reset_coordinator_timeout(cx);
                 self.announces |= announce;
                 self.heard |= registered.request != 0;
-                self.asks_anew |= !self.heard && meta.is_some();
+                self.needs_confirmation |= !self.heard && meta.is_some();
                 if self.wish.is_some() || !self.session.have.is_empty() {
                     self.welcomed(cx, from, meta, lease, &peers);
                     self.announce(cx);
@@ -146,15 +146,15 @@ impl Task {
                 }
             }
             Outcome::Redirect { coordinator } => {
-                self.coordinator_lives(cx);
+                self.reset_coordinator_timeout(cx);
                 self.registration.redirected(cx.now, coordinator);
             }
             Outcome::NotYet => {
-                self.coordinator_lives(cx);
+                self.reset_coordinator_timeout(cx);
                 self.registration.not_yet(cx.now);
             }
             Outcome::Busy => {
-                self.coordinator_lives(cx);
+                self.reset_coordinator_timeout(cx);
                 let waits = self.waits();
                 self.registration.full(cx.now, waits);
             }
@@ -165,7 +165,7 @@ impl Task {
             Outcome::Failed { .. } if registered.request == 0 && self.registration.is_asking() => {}
             Outcome::Failed {
                 failure: SourceFailure::Transient { .. } | SourceFailure::Busy { .. },
-            } if self.registration.reconsider(cx.now) => {}
+            } if self.registration.retry_ranks(cx.now) => {}
             Outcome::Failed { failure } => {
                 self.registration.failed(cx.now);
                 let local = self.wish.is_some_and(|wish| !wish.can_read);
@@ -188,7 +188,7 @@ impl Task {
     }
 
     /// Resets the coordinator timeout of every read.
-    fn coordinator_lives(&mut self, cx: &Context<'_>) {
+    fn reset_coordinator_timeout(&mut self, cx: &Context<'_>) {
         for read in self.reads.values_mut() {
             read.answered = cx.now;
         }
@@ -207,7 +207,7 @@ impl Task {
             // The coordinator sends a version to a downloading node only if it considers the version current.
             self.adopt_meta(cx, meta);
             if self.heard && self.wish.is_some() {
-                self.be_current(cx);
+                self.mark_current(cx);
             }
         }
         if let Some(lease) = lease {
@@ -236,7 +236,7 @@ impl Task {
             self.finish(cx);
         }
         if self.wish.is_some() {
-            self.session.meet(cx, peers);
+            self.session.add_neighbours(cx, peers);
             if is_known {
                 self.read_without_lease(cx, peers);
             }

@@ -68,9 +68,9 @@ fn leave_is_repeated_to_an_unaware_coordinator() {
     let left = |message: &Message| matches!(message, Message::Leave(left) if *left == task());
     assert!(
         cluster
-            .said
+            .sent
             .iter()
-            .any(|(_, from, to, said)| (*from, *to) == (3, 0) && left(said))
+            .any(|(_, from, to, sent)| (*from, *to) == (3, 0) && left(sent))
     );
 }
 
@@ -81,13 +81,13 @@ fn a_silent_neighbour_also_gets_bye() {
     cluster.dead.insert(reader);
     cluster.pass(Duration::from_secs(3));
     cluster.dead.clear();
-    cluster.said.clear();
+    cluster.sent.clear();
     let now = cluster.now;
     cluster.nodes[taker].service_down(now, &task());
     cluster.settle();
     let bye = |message: &Message| matches!(message, Message::Bye(_));
-    let said = |(_, from, to, said): &(_, usize, usize, Message)| {
-        (*from, *to) == (taker, reader) && bye(said)
+    let sent = |(_, from, to, sent): &(_, usize, usize, Message)| {
+        (*from, *to) == (taker, reader) && bye(sent)
     };
-    assert!(cluster.said.iter().any(said));
+    assert!(cluster.sent.iter().any(sent));
 }

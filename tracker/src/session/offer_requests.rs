@@ -15,7 +15,7 @@ impl Session {
     ///
     /// A reader downloads less from peers, so that with n readers its source stream gets 1/n of its bandwidth. A reader
     /// with a weak link downloads nothing while its stream makes progress, because all other nodes wait for its blocks.
-    pub(super) fn free_places(&self, cx: &Context<'_>) -> usize {
+    pub(super) fn free_slots(&self, cx: &Context<'_>) -> usize {
         let out = self.out.len() as usize;
         let free = cx.slots.downloads.free(&self.task);
         if free == 0 {
@@ -26,7 +26,7 @@ impl Session {
             return free;
         }
         let reads_on = cx.now.saturating_since(self.last_gain) < QUIET;
-        if self.standing.weak && reads_on {
+        if self.concurrency.weak && reads_on {
             return 0;
         }
         let beside = (self.readers as usize).saturating_sub(1).max(1);
@@ -34,38 +34,41 @@ impl Session {
     }
 
     /// Sends `Room` to neighbours whose offers were declined: at most one per free slot and per block to request.
-    pub(crate) fn make_room(&mut self, cx: &mut Context<'_>) {
+    pub(crate) fn request_offers(&mut self, cx: &mut Context<'_>) {
         if !self.wants || !self.peers.values().any(|peer| peer.owed_room) {
             return;
         }
         // A neighbour that received `Room` offers within the usual response time, unless it has no free slot.
-        let (now, patience) = (cx.now, self.standing.answer.min(TICK));
-        let is_called = |peer: &&Neighbour| {
-            let called = peer.called;
-            called.is_some_and(|at| now.saturating_since(at) < patience)
+        let (now, timeout) = (cx.now, self.concurrency.answer.min(TICK));
+        let awaits_offer = |peer: &&Neighbour| {
+            let room_sent = peer.room_sent;
+            room_sent.is_some_and(|at| now.saturating_since(at) < timeout)
         };
-        let called = self.peers.values().filter(is_called).count();
-        let places = self.free_places(cx).saturating_sub(called);
-        if places == 0 {
+        let room_sent = self.peers.values().filter(awaits_offer).count();
+        let slots = self.free_slots(cx).saturating_sub(room_sent);
+        if slots == 0 {
             return;
         }
-        let far_called = self.peers.values().filter(|peer| peer.far);
+        let far_peers = self.peers.values().filter(|peer| peer.far);
         let mut across = self
-            .places_across()
-            .saturating_sub(far_called.filter(is_called).count());
+            .downloads_across()
+            .saturating_sub(far_peers.filter(awaits_offer).count());
         let known = self.ledger.known();
         let busy = [&self.have, &self.out, &self.reading, &self.outside];
-        let free = known.iter_matching([], busy).take(places + called).count();
-        let mut blocks = free.saturating_sub(called);
+        let free = known
+            .iter_matching([], busy)
+            .take(slots + room_sent)
+            .count();
+        let mut blocks = free.saturating_sub(room_sent);
         let mut owed: Vec<PeerId> = self
             .peers
             .iter()
             .filter(|(_, peer)| peer.owed_room && peer.is_partner())
             .map(|(id, _)| *id)
             .collect();
-        let mut calls = Vec::new();
-        while calls.len() < places
-            && let Some(at) = cx.rng.place(&owed)
+        let mut recipients = Vec::new();
+        while recipients.len() < slots
+            && let Some(at) = cx.rng.choose_index(&owed)
         {
             let id = owed.swap_remove(at);
             let Some(peer) = self.peers.get(&id) else {
@@ -75,21 +78,21 @@ impl Session {
                 if across > 0 && blocks > 0 && self.pick_across(cx, &peer.have).is_some() {
                     across -= 1;
                     blocks -= 1;
-                    calls.push(id);
+                    recipients.push(id);
                 }
             } else if peer.have.iter_matching([known], busy).next().is_some() {
                 if blocks > 0 {
                     blocks -= 1;
-                    calls.push(id);
+                    recipients.push(id);
                 }
-            } else if self.pick_again(now, &peer.have, &id).is_some() {
-                calls.push(id);
+            } else if self.pick_hedge(now, &peer.have, &id).is_some() {
+                recipients.push(id);
             }
         }
-        for id in calls {
+        for id in recipients {
             if let Some(peer) = self.peers.get_mut(&id) {
                 peer.owed_room = false;
-                peer.called = Some(now);
+                peer.room_sent = Some(now);
             }
             cx.send(id, Message::Room(self.task));
         }

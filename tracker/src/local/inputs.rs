@@ -102,16 +102,16 @@ impl LocalTracker {
 
     /// Records inbound activity on the peer's link, for any task.
     pub(super) fn note_flow(&mut self, now: Now, from: &PeerId) {
-        if let Some(line) = self.links.get_mut(from) {
-            line.moved = now;
+        if let Some(link) = self.links.get_mut(from) {
+            link.moved = now;
         }
     }
 
     /// Records that a peer acknowledged block data. On a slow link this may be the only evidence that the peer is alive
     /// until the block is complete.
     pub fn handle_taken(&mut self, now: Now, by: &PeerId) {
-        if let Some(line) = self.links.get_mut(by) {
-            line.taken = now;
+        if let Some(link) = self.links.get_mut(by) {
+            link.taken = now;
         }
     }
 

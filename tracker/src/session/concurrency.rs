@@ -14,9 +14,10 @@ const BEHIND: f64 = 0.9;
 /// A node that is behind and has at least this many partners uses all of its host's slots.
 const MANY_PARTNERS: usize = 8;
 /// The transfer limit of a node that is waiting for the source. Fewer transfers deliver each new block sooner.
-const WAITING: usize = 8;
-/// With this many partners, [`WAITING`] does not apply: in a large swarm, other nodes always compete for the links.
-const GREAT_CROWD: usize = 16;
+const SOURCE_BOUND_TRANSFERS: usize = 8;
+/// With this many partners, [`SOURCE_BOUND_TRANSFERS`] does not apply: in a large swarm, other nodes always compete for
+/// the links.
+const LARGE_SWARM: usize = 16;
 /// The lower bound on the fastest rate, in blocks per second.
 const LEAST_RATE: f64 = 1.0;
 /// A link is weak if the node both gains and holds less than this fraction of a partner's blocks.
@@ -25,12 +26,12 @@ const WEAK: f64 = 0.3;
 const WEAK_AFTER: Duration = Duration::from_millis(500);
 /// Minimum number of blocks that the partner must have gained. Blocks arrive in bursts of about a dozen, so smaller
 /// samples are noisy.
-const TELLING: u32 = 48;
+const MIN_SAMPLE_BLOCKS: u32 = 48;
 /// The initial estimate of the offer latency.
 const FIRST_ANSWER: Duration = Duration::from_millis(4);
 
 #[derive(Debug)]
-pub(super) struct Standing {
+pub(super) struct Concurrency {
     /// The peak number of partners since this node or one of them started downloading.
     pub(super) partners: usize,
     /// The best rate of a neighbour or this node when partners were last counted, in blocks a second.
@@ -43,7 +44,7 @@ pub(super) struct Standing {
     pub(super) answer: Duration,
 }
 
-impl Standing {
+impl Concurrency {
     pub(super) const fn new() -> Self {
         Self {
             partners: 0,
@@ -83,8 +84,8 @@ impl Standing {
         if is_behind && self.partners >= MANY_PARTNERS {
             return usize::MAX;
         }
-        let most = if caught_up && self.partners < GREAT_CROWD {
-            WAITING
+        let most = if caught_up && self.partners < LARGE_SWARM {
+            SOURCE_BOUND_TRANSFERS
         } else {
             usize::MAX
         };
@@ -99,18 +100,18 @@ impl Standing {
 /// Only blocks gained since then indicate link speed. Overall averages do not: an early node may have waited for a slow
 /// source, and a resuming node starts with many blocks.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Start {
+pub(super) struct Baseline {
     pub(super) at: Now,
     pub(super) theirs: u32,
     pub(super) ours: u32,
 }
 
-impl Start {
+impl Baseline {
     /// Whether the current block counts show that this node's link is weak.
     pub(super) fn shows_weakness(&self, now: Now, theirs: u32, ours: u32) -> bool {
         let got = theirs.saturating_sub(self.theirs);
         let is_less = |ours: u32, theirs: u32| f64::from(ours) < WEAK * f64::from(theirs);
-        got >= TELLING
+        got >= MIN_SAMPLE_BLOCKS
             && now.saturating_since(self.at) >= WEAK_AFTER
             && is_less(ours.saturating_sub(self.ours), got)
             && is_less(ours, theirs)
@@ -121,21 +122,21 @@ impl Start {
 mod tests {
     use super::*;
 
-    fn among(partners: usize, rate: f64, fastest: f64) -> Standing {
-        let mut standing = Standing::new();
-        standing.partners = partners;
-        standing.compare(rate, [fastest, rate].into_iter());
-        standing
+    fn among(partners: usize, rate: f64, fastest: f64) -> Concurrency {
+        let mut concurrency = Concurrency::new();
+        concurrency.partners = partners;
+        concurrency.compare(rate, [fastest, rate].into_iter());
+        concurrency
     }
 
     #[test]
     fn concurrency_grows_with_offer_latency() {
-        let mut standing = Standing::new();
+        let mut concurrency = Concurrency::new();
         let limits = [0, 3, 20].map(|millis| {
             for _ in 0..200 {
-                standing.note_answer(Duration::from_millis(millis));
+                concurrency.note_answer(Duration::from_millis(millis));
             }
-            standing.max_transfers(false, false)
+            concurrency.max_transfers(false, false)
         });
         assert_eq!(
             limits,
@@ -167,7 +168,7 @@ mod tests {
     fn small_source_bound_swarms_use_few_transfers() {
         let limits =
             [15, 16].map(|partners| among(partners, 100.0, 100.0).max_transfers(true, true));
-        assert_eq!(limits, [WAITING, 10]);
+        assert_eq!(limits, [SOURCE_BOUND_TRANSFERS, 10]);
     }
 
     #[test]
@@ -182,7 +183,7 @@ mod tests {
 
     #[test]
     fn a_much_slower_link_counts_as_weak() {
-        let start = Start {
+        let start = Baseline {
             at: Now::from_micros(0),
             theirs: 0,
             ours: 0,
@@ -201,7 +202,7 @@ mod tests {
     fn head_starts_do_not_imply_a_weak_link() {
         let at = Now::from_micros(0);
         let later = Now::from_micros(1_000_000);
-        let first = Start {
+        let first = Baseline {
             at,
             theirs: 0,
             ours: 500,
@@ -210,7 +211,7 @@ mod tests {
             !first.shows_weakness(later, 400, 520),
             "the other catches up"
         );
-        let beside_one_that_resumes = Start {
+        let beside_one_that_resumes = Baseline {
             at,
             theirs: 500,
             ours: 0,

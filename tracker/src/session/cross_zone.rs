@@ -20,13 +20,13 @@ use crate::ids::BlockIndex;
 use crate::message::{Border, Message, PeerRef};
 
 /// Maximum number of concurrent cross-zone transfers per direction. A gateway's other slots serve its own zone.
-const ACROSS: usize = 6;
+const CROSS_ZONE_TRANSFERS: usize = 6;
 /// The limit when cross-zone transfers are slow, where more would only add latency.
-const ACROSS_SLOWLY: usize = 2;
+const SLOW_CROSS_ZONE_TRANSFERS: usize = 2;
 /// Cross-zone transfers count as slow if a block takes this long.
 const SLOW: Duration = Duration::from_secs(1);
 /// A block is overdue once it has been available only in other zones for this long.
-const LONG: Duration = Duration::from_secs(1);
+const OVERDUE_AFTER: Duration = Duration::from_secs(1);
 /// A node that has received nothing for this long requests any block across zones.
 const STARVED: Duration = Duration::from_secs(2);
 /// The two timeouts above are at least this multiple of the cross-zone transfer time.
@@ -67,13 +67,13 @@ impl ZoneGateway {
     }
 
     /// The idle timeout of a cross-zone transfer.
-    pub(super) fn flow_patience(&self) -> Duration {
+    pub(super) fn idle_timeout(&self) -> Duration {
         self.crossing * 2
     }
 }
 
 /// The rendezvous score of a block and a gateway. It is uniform and the same on every node.
-fn suits(block: BlockIndex, gateway: &PeerId) -> u64 {
+fn gateway_score(block: BlockIndex, gateway: &PeerId) -> u64 {
     let mut word = [0; 8];
     word.copy_from_slice(&gateway.as_bytes()[..8]);
     let mut mixed =
@@ -94,24 +94,24 @@ impl Session {
         self.gateway.gateways = gateways;
         if self.wants {
             for named in border.gateways.iter().chain(&border.outside) {
-                self.meet_at_border(cx, named);
+                self.add_gateway_peer(cx, named);
             }
         }
     }
 
     /// Adds a gateway or cross-zone peer, evicting an ordinary neighbour if necessary.
-    fn meet_at_border(&mut self, cx: &mut Context<'_>, named: &PeerRef) {
+    fn add_gateway_peer(&mut self, cx: &mut Context<'_>, named: &PeerRef) {
         if named.peer != cx.view.me()
             && !self.peers.contains_key(&named.peer)
             && self.peers.len() >= super::MAX_NEIGHBOURS
         {
-            self.make_place_at_border(cx);
+            self.evict_for_gateway(cx);
         }
-        self.meet(cx, std::slice::from_ref(named));
+        self.add_neighbours(cx, std::slice::from_ref(named));
     }
 
     /// Evicts an ordinary neighbour that has no transfers. Returns `false` if there is none.
-    pub(super) fn make_place_at_border(&mut self, cx: &mut Context<'_>) -> bool {
+    pub(super) fn evict_for_gateway(&mut self, cx: &mut Context<'_>) -> bool {
         let idle = |peer: &Neighbour| {
             peer.state == HandshakeState::Known && peer.inbound == 0 && peer.uploads.is_empty()
         };
@@ -150,7 +150,7 @@ impl Session {
     /// Chooses the block to ask a neighbour in another zone for.
     pub(super) fn pick_across(&self, cx: &Context<'_>, theirs: &BlockSet) -> Option<BlockIndex> {
         let (now, me) = (cx.now, cx.view.me());
-        let starved = now.saturating_since(self.last_gain) >= self.border_patience(now, STARVED);
+        let starved = now.saturating_since(self.last_gain) >= self.border_timeout(now, STARVED);
         if self.gateway.gateways.is_empty() && !starved {
             return None;
         }
@@ -161,10 +161,12 @@ impl Session {
                 [&self.have, &self.out, &self.reading, &self.outside, &near],
             )
             .collect();
-        let rivals = self.rivals();
+        let other_gateways = self.other_gateways();
         let rank = |block: BlockIndex| {
-            let mine = suits(block, &me);
-            let better = rivals.iter().filter(|rival| suits(block, rival) > mine);
+            let mine = gateway_score(block, &me);
+            let better = other_gateways
+                .iter()
+                .filter(|gateway| gateway_score(block, gateway) > mine);
             better.count()
         };
         let own = || free.iter().find(|block| rank(*block) == 0);
@@ -179,7 +181,7 @@ impl Session {
     }
 
     /// The other gateways that may be relied on.
-    fn rivals(&self) -> Vec<&PeerId> {
+    fn other_gateways(&self) -> Vec<&PeerId> {
         let works =
             |peer: &Neighbour| !peer.silent && (peer.wants || peer.state != HandshakeState::Known);
         self.gateway
@@ -190,7 +192,7 @@ impl Session {
     }
 
     /// A timeout of at least `least`, extended when cross-zone transfers are slow.
-    fn border_patience(&self, now: Now, least: Duration) -> Duration {
+    fn border_timeout(&self, now: Now, least: Duration) -> Duration {
         let running = self
             .wanted
             .values()
@@ -203,8 +205,8 @@ impl Session {
     }
 
     /// Periodically records which blocks only other zones have.
-    pub(super) fn look_across(&mut self, now: Now) {
-        let due = self.gateway.looked + self.border_patience(now, LONG);
+    pub(super) fn scan_other_zones(&mut self, now: Now) {
+        let due = self.gateway.looked + self.border_timeout(now, OVERDUE_AFTER);
         if self.gateway.gateways.is_empty() || now < due {
             return;
         }
@@ -226,14 +228,14 @@ impl Session {
 
     const fn across(&self) -> usize {
         if self.gateway.crossing.as_micros() < SLOW.as_micros() {
-            ACROSS
+            CROSS_ZONE_TRANSFERS
         } else {
-            ACROSS_SLOWLY
+            SLOW_CROSS_ZONE_TRANSFERS
         }
     }
 
     /// How many more downloads from other zones may start.
-    pub(super) fn places_across(&self) -> usize {
+    pub(super) fn downloads_across(&self) -> usize {
         let inbound = self.peers.values().filter(|peer| peer.far);
         self.across()
             .saturating_sub(inbound.map(|peer| peer.inbound as usize).sum())
@@ -251,7 +253,7 @@ impl Session {
     /// If the peer is starved, the nodes in its zone that are not downloading are ignored, because they may be lying or
     /// dead.
     pub(super) fn has_use_across(&self, now: Now, peer: &Neighbour) -> bool {
-        let starved = now.saturating_since(peer.grew) >= self.border_patience(now, STARVED);
+        let starved = now.saturating_since(peer.grew) >= self.border_timeout(now, STARVED);
         let mut theirs = peer.have.clone();
         let mut out = 0;
         for other in self.peers.values().filter(|other| other.zone == peer.zone) {
