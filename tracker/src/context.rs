@@ -6,7 +6,7 @@ use dfnode_gossip::{Now, PeerId};
 
 use crate::announced::Announced;
 use crate::ids::TaskId;
-use crate::local::Verify;
+use crate::ledger::Verify;
 use crate::message::Message;
 use crate::output::{BlameReason, Output};
 use crate::slots::Slots;

@@ -8,7 +8,6 @@ use dfnode_gossip::PeerId;
 use crate::blocks::BlockSet;
 use crate::ids::{BlockDigest, BlockIndex, TaskId, VersionId};
 use crate::layout::MAX_BLOCKS;
-use crate::local::Verify;
 use crate::message::SignedBatch;
 
 /// Position of a batch in a ledger.
@@ -147,6 +146,9 @@ impl Ledger {
         })
     }
 }
+
+/// A signature verifier. The arguments are the signer, the signed bytes and the signature.
+pub type Verify = fn(&PeerId, &[u8], &[u8]) -> bool;
 
 /// Verifies a peer's Ed25519 signature over `bytes`.
 pub fn verify_signature(signer: &PeerId, bytes: &[u8], signature: &[u8]) -> bool {

@@ -39,10 +39,9 @@ pub use ids::{
     TaskPrefix, VersionId,
 };
 pub use layout::{Layout, MAX_BLOCK_BYTES, MAX_BLOCKS, MAX_PIECE_BYTES, MIN_BLOCK_BYTES};
-pub use ledger::verify_signature;
+pub use ledger::{Verify, verify_signature};
 pub use local::{
-    Config, Footprint, LinkState, LocalTracker, MemberChange, PROBATION, TaskView, Verify,
-    Violation,
+    Config, Footprint, LinkState, LocalTracker, MemberChange, PROBATION, TaskView, Violation,
 };
 pub use message::{
     AskDigests, Batches, Border, Cancel, CoordinatorProbe, CoordinatorState, Decline,

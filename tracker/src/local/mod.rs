@@ -23,7 +23,7 @@ use crate::coordinator::{Coordinators, SourceLimits};
 use crate::events::Progress;
 use crate::ids::{BlockDigest, BlockIndex, TaskId};
 use crate::inventory::{Index, Outbox, Rounds};
-use crate::ledger::verify_signature;
+use crate::ledger::{Verify, verify_signature};
 use crate::message::{Message, SignedBatch};
 use crate::meta::Meta;
 use crate::output::{BlameReason, Output};
@@ -61,9 +61,6 @@ pub struct Config {
     /// The signature verifier. Default: [`verify_signature`]. Large simulations substitute a caching one.
     pub verify: Verify,
 }
-
-/// A signature verifier. The arguments are the signer, the signed bytes and the signature.
-pub type Verify = fn(&PeerId, &[u8], &[u8]) -> bool;
 
 impl Default for Config {
     fn default() -> Self {
