@@ -1,5 +1,6 @@
 //! The tracker that each node runs. It connects tasks, coordinators, neighbours and gossip.
 
+mod config;
 mod dispatch;
 mod footprint;
 mod holders;
@@ -11,8 +12,9 @@ mod tasks;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use dfnode_gossip::{Event, EventKind, Member, Now, PeerId, Subject, Zone};
+use dfnode_gossip::{Event, EventKind, Member, Now, PeerId, Subject};
 
+pub use self::config::Config;
 pub use self::footprint::Footprint;
 use self::holders::Holders;
 use self::tasks::Tasks;
@@ -23,7 +25,7 @@ use crate::coordinator::{Coordinators, SourceLimits};
 use crate::events::Progress;
 use crate::ids::{BlockDigest, BlockIndex, TaskId};
 use crate::inventory::{Index, Outbox, Rounds};
-use crate::ledger::{Verify, verify_signature};
+use crate::ledger::Verify;
 use crate::message::{Message, SignedBatch};
 use crate::meta::Meta;
 use crate::output::{BlameReason, Output};
@@ -39,41 +41,6 @@ const MAX_TASKS: usize = 16_384;
 
 /// The capacity that the output queue keeps when it is empty.
 const USUAL_OUTPUTS: usize = 32;
-
-/// The configuration of a [`LocalTracker`].
-#[derive(Debug, Clone)]
-pub struct Config {
-    /// Maximum number of concurrent source readers per task. Default: 16. More help only if the source has high
-    /// latency.
-    pub source_readers: usize,
-    /// Maximum number of concurrent block uploads, over all tasks. Default: 12.
-    ///
-    /// On busy hosts an offer takes 5 to 20 ms to be answered, and other uploads must fill the link meanwhile. 4 slots
-    /// leave a quarter of a 100 Mbit/s link idle, 8 a few percent; more than 12 only lengthen the queues.
-    pub upload_slots: usize,
-    /// Maximum number of concurrent block downloads, over all tasks. Default: 12. Keep it equal to `upload_slots`, or
-    /// hosts starve.
-    pub download_slots: usize,
-    /// Whether this node never uploads. Default: `false`.
-    pub leech: bool,
-    /// This node's zone. Blocks are fetched within the zone where possible. Default: the unnamed zone.
-    pub zone: Zone,
-    /// The signature verifier. Default: [`verify_signature`]. Large simulations substitute a caching one.
-    pub verify: Verify,
-}
-
-impl Default for Config {
-    fn default() -> Self {
-        Self {
-            source_readers: 16,
-            upload_slots: 12,
-            download_slots: 12,
-            leech: false,
-            zone: Zone::default(),
-            verify: verify_signature,
-        }
-    }
-}
 
 /// A change in the membership.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -5,6 +5,7 @@ mod arbitration;
 mod coordination;
 mod losses;
 mod reads;
+mod reports;
 mod spreading;
 mod versions;
 

@@ -1,0 +1,101 @@
+//! Reports the progress of leased reads to the coordinator.
+
+use std::time::Duration;
+
+use super::Task;
+use crate::context::Context;
+use crate::message::{LeaseEnd, LeaseReport, Message, ReadDetail, millis};
+use crate::reads::{COORDINATOR_TIMEOUT, Purpose, REPORT_PERIOD, Read};
+
+/// How long to wait for the response to a read's final report before registering again.
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(300);
+
+impl Task {
+    /// Sends a [`ReadDetail`] to the coordinator.
+    pub(super) fn send_read_detail(
+        &self,
+        cx: &mut Context<'_>,
+        lease: u64,
+        fresh_for: Option<Duration>,
+    ) {
+        let read = self.reads.get(&lease);
+        let read = read.filter(|read| read.purpose == Purpose::Leased);
+        if let (Some(read), Some(coordinator)) = (read, self.registration.coordinator()) {
+            let detail = ReadDetail {
+                task: self.id,
+                lease,
+                done_to: read.done_to,
+                fresh_for_ms: fresh_for.map(millis),
+            };
+            cx.send(coordinator, Message::ReadDetail(detail));
+        }
+    }
+
+    pub(super) fn report(&mut self, cx: &mut Context<'_>, lease: u64, end: Option<LeaseEnd>) {
+        let unspread = self.session.unspread();
+        let is_leased = |read: &&Read| read.purpose == Purpose::Leased;
+        let Some(read) = self.reads.get(&lease).filter(is_leased) else {
+            return;
+        };
+        let read_to = match &end {
+            None => self.spread_to(read),
+            Some(LeaseEnd::Done) => self.begin_spreading(cx.now, lease),
+            // This node still serves the blocks that it has read.
+            Some(LeaseEnd::Failed(_) | LeaseEnd::Returned) => read.done_to,
+        };
+        let Some(read) = self.reads.get_mut(&lease) else {
+            return;
+        };
+        read.report_at = cx.now + REPORT_PERIOD;
+        let is_long = read.run.end.saturating_sub(read.run.start) > read.blocks_per_piece();
+        let is_further = is_long && end.is_none() && read.done_to > read_to;
+        let meta = if read.meta_reported {
+            None
+        } else {
+            read.meta.clone()
+        };
+        let Some(coordinator) = self.registration.coordinator() else {
+            return;
+        };
+        read.meta_reported |= meta.is_some();
+        let report = LeaseReport {
+            task: self.id,
+            lease,
+            read_to,
+            bytes: read.bytes,
+            meta,
+            unspread,
+            end,
+        };
+        let ends = report.end.is_some();
+        if is_further {
+            self.send_read_detail(cx, lease, None);
+        }
+        cx.send(coordinator, Message::LeaseReport(report));
+        if ends {
+            self.registration.expect_answer(cx.now + RESPONSE_TIMEOUT);
+        }
+    }
+
+    pub(super) fn tick_reads(&mut self, cx: &mut Context<'_>) {
+        self.tick_spreading(cx);
+        let due: Vec<u64> = self
+            .reads
+            .iter()
+            .filter(|(_, read)| read.report_at <= cx.now)
+            .map(|(id, _)| *id)
+            .collect();
+        for lease in due {
+            self.report(cx, lease, None);
+            if let Some(read) = self.reads.get_mut(&lease) {
+                read.report_at = cx.now + REPORT_PERIOD;
+                let silent = cx.now.saturating_since(read.answered) >= COORDINATOR_TIMEOUT;
+                if silent && read.purpose == Purpose::Leased {
+                    read.answered = cx.now;
+                    read.meta_reported = false;
+                    self.registration.coordinator_is_silent(cx.now);
+                }
+            }
+        }
+    }
+}
