@@ -1,6 +1,6 @@
-//! What can be typed.
+//! Command-line arguments.
 //!
-//! The words are kept as typed; [`crate::config`] and the commands turn them into what they need.
+//! These types hold the arguments as given; [`crate::config`] and the commands resolve them.
 
 mod get;
 mod node;
@@ -15,7 +15,7 @@ use crate::value_parsers::StatusAddr;
 pub(crate) use get::{EmbeddedArgs, GetArgs, GetOptions, NetrcArgs};
 pub(crate) use node::NodeArgs;
 
-/// Downloads a file once from its source, however many hosts ask for it: they give it to each other.
+/// Peer-to-peer file distribution: a file is read from its source once, and the hosts share it with each other.
 #[derive(Debug, Parser)]
 #[command(
     name = "dfnode",
@@ -31,100 +31,100 @@ pub(crate) struct Cli {
     pub(crate) log: LogArgs,
 }
 
-/// What to do.
+/// The subcommands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Run a node that serves this host until it is stopped
+    /// Run this host's node until it is stopped
     Run(Box<NodeArgs>),
     /// Download a URL
     Get(Box<GetArgs>),
-    /// Show the node that runs on this host
+    /// Show the status of this host's node
     Status(ListArgs),
-    /// Show the peers that it knows
+    /// List the node's peers
     Peers(ListArgs),
-    /// Show what it stores and downloads
+    /// List cached files and running downloads
     Tasks(ListArgs),
-    /// Forget what was stored of a URL
+    /// Remove a file from the cache
     Rm(RmArgs),
-    /// Make or show the key of a cluster
+    /// Generate or show a cluster key
     #[command(subcommand)]
     Key(KeyCommand),
-    /// The certificate authority with which the proxy opens TLS connections of registries
+    /// Manage the certificate authority (CA) that the proxy uses to intercept TLS connections to registries
     #[command(subcommand)]
     Ca(CaCommand),
-    /// Show, or write, what makes a container engine pull through this host's node
+    /// Show or write the configuration that makes a container engine pull through this host's node
     Setup(SetupArgs),
-    /// Look at the configuration
+    /// Check or print the configuration
     #[command(subcommand)]
     Config(ConfigCommand),
 }
 
-/// What to do with a cluster key.
+/// Subcommands of `dfnode key`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum KeyCommand {
-    /// Print a new key and nothing else; it is stored nowhere
+    /// Print a new key without storing it
     New,
-    /// Print the key that a node here would use
+    /// Print the key that a node on this host would use
     Show(ShowKeyArgs),
 }
 
-/// Which key.
+/// Arguments of `dfnode key show`.
 #[derive(Debug, Args)]
 pub(crate) struct ShowKeyArgs {
-    /// The file with the key [default: as `dfnode run` looks for it]
+    /// The cluster key file [default: the same as for `dfnode run`]
     #[arg(long, value_name = "FILE")]
     pub(crate) cluster_key: Option<PathBuf>,
 
-    /// The node's folder
+    /// The node's data folder
     #[arg(long, value_name = "DIR", env = "DFNODE_DATA")]
     pub(crate) data: Option<PathBuf>,
 }
 
-/// What to do with the certificate authority.
+/// Subcommands of `dfnode ca`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum CaCommand {
-    /// Make it, unless there is one, and have this host's programs trust it
+    /// Create the CA if needed and add it to the system's trust store
     Install(CaArgs),
-    /// Print where its certificate lies
+    /// Print the path of the CA certificate
     Path(CaArgs),
-    /// Print its certificate
+    /// Print the CA certificate
     Print(CaArgs),
-    /// Have nobody trust it any more, and delete it with its key
+    /// Remove the CA from the system's trust store and delete its certificate and key
     Remove(CaArgs),
 }
 
-/// Which certificate authority.
+/// Arguments of `dfnode ca`.
 #[derive(Debug, Args)]
 pub(crate) struct CaArgs {
-    /// The node's folder [default: as `dfnode run` finds it]
+    /// The node's data folder [default: the same as for `dfnode run`]
     #[arg(long, value_name = "DIR", env = "DFNODE_DATA")]
     pub(crate) data: Option<PathBuf>,
 }
 
-/// Which engine, and what to do.
+/// Arguments of `dfnode setup`.
 #[derive(Debug, Args)]
 pub(crate) struct SetupArgs {
-    /// The engine
+    /// The container engine to configure
     #[arg(value_name = "ENGINE")]
     pub(crate) engine: Engine,
 
-    /// Write the files; without it they are only shown
+    /// Write the files instead of only showing them
     #[arg(long, conflicts_with = "undo")]
     pub(crate) write: bool,
 
-    /// Take back what --write wrote
+    /// Remove the files that --write created
     #[arg(long)]
     pub(crate) undo: bool,
 
-    /// How the engine finds the node [default: mirror for containerd, proxy for the others]
+    /// How the engine uses the node [default: mirror for containerd, proxy for the others]
     #[arg(long, value_name = "MODE")]
     pub(crate) mode: Option<Mode>,
 
-    /// Where the proxy listens [default: as the configuration file says, else 127.0.0.1:65001]
+    /// The proxy's address [default: from the configuration file, else 127.0.0.1:65001]
     #[arg(long, value_name = "ADDR", env = "DFNODE_PROXY")]
     pub(crate) proxy: Option<StatusAddr>,
 
-    /// The node's folder [default: as `dfnode run` finds it]
+    /// The node's data folder [default: the same as for `dfnode run`]
     #[arg(long, value_name = "DIR", env = "DFNODE_DATA")]
     pub(crate) data: Option<PathBuf>,
 
@@ -143,7 +143,7 @@ pub(crate) struct SetupArgs {
 pub(crate) enum Engine {
     /// dockerd.
     Docker,
-    /// containerd, and what stands on it (Kubernetes, nerdctl).
+    /// containerd, including Kubernetes and nerdctl.
     Containerd,
     /// podman and buildah.
     Podman,
@@ -151,25 +151,25 @@ pub(crate) enum Engine {
     Crio,
 }
 
-/// How an engine finds the node.
+/// How an engine uses the node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Mode {
-    /// By `HTTPS_PROXY`: every registry; nothing is pulled while the node is down.
+    /// Through `HTTPS_PROXY`, for all registries. Pulls fail while the node is down.
     Proxy,
-    /// As a mirror: docker knows one for Docker Hub alone; while the node is down, pulls go straight to the registry.
+    /// As a registry mirror (with docker, for Docker Hub only). Pulls go to the registry while the node is down.
     Mirror,
 }
 
-/// What to do with the configuration.
+/// Subcommands of `dfnode config`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ConfigCommand {
-    /// Say whether a node could run with it, and what is wrong
+    /// Validate the configuration and report all errors
     Check(Box<NodeArgs>),
     /// Print each setting that `dfnode run` would use, and where it comes from
     Print(Box<NodeArgs>),
 }
 
-/// How a list is shown, and whose.
+/// Arguments of `dfnode status`, `peers` and `tasks`.
 #[derive(Debug, Args)]
 pub(crate) struct ListArgs {
     /// Print JSON
@@ -180,31 +180,31 @@ pub(crate) struct ListArgs {
     pub(crate) data_dir: DataDirArgs,
 }
 
-/// Which node of this host is asked.
+/// Selects a node on this host.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct DataDirArgs {
-    /// The node's folder [default: the user's, then /var/lib/dfnode; env: `DFNODE_DATA`]
+    /// The node's data folder [default: the user's, then /var/lib/dfnode; env: `DFNODE_DATA`]
     #[arg(long, value_name = "DIR")]
     pub(crate) data: Option<PathBuf>,
 }
 
-/// What to forget.
+/// Arguments of `dfnode rm`.
 #[derive(Debug, Args)]
 pub(crate) struct RmArgs {
-    /// The URL as it was downloaded, or the id that `dfnode tasks` shows: what was read with headers or certificates
-    /// of one's own, and what images are made of, has no URL of its own
+    /// The URL as it was downloaded, or an id from `dfnode tasks`; use the id for image blobs and for files downloaded
+    /// with custom headers or certificates
     #[arg(value_name = "URL|ID")]
     pub(crate) what: crate::value_parsers::Removed,
 
-    /// On every node of the cluster
+    /// Remove the file from every node of the cluster
     #[arg(long)]
     pub(crate) cluster: bool,
 
-    /// The query parameters that were named in the download, as in `k1&k2`
+    /// The --filter that the download used
     #[arg(long, value_name = "K1&K2", value_parser = crate::value_parsers::filter)]
     pub(crate) filter: Option<crate::value_parsers::Filter>,
 
-    /// The tag that was given in the download
+    /// The --tag that the download used
     #[arg(
         long,
         value_name = "TAG",
@@ -221,26 +221,26 @@ pub(crate) struct RmArgs {
     pub(crate) data_dir: DataDirArgs,
 }
 
-/// What is logged, and how. Everything logged goes to stderr.
+/// Logging options. The log goes to stderr.
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Log")]
 pub(crate) struct LogArgs {
-    /// How log lines look
+    /// The log format
     #[arg(long, global = true, value_name = "FORMAT", env = "DFNODE_LOG_FORMAT")]
     pub(crate) log_format: Option<LogFormat>,
 
-    /// What is logged: error, warn, info, debug, trace, or directives as for `RUST_LOG`
+    /// The log level: error, warn, info, debug, trace, or `RUST_LOG` directives
     #[arg(long, global = true, value_name = "LEVEL", env = "DFNODE_LOG_LEVEL")]
     pub(crate) log_level: Option<String>,
 }
 
-/// How log lines look.
+/// The format of log lines.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum LogFormat {
-    /// For people.
+    /// Human-readable text.
     #[default]
     Text,
-    /// One object a line.
+    /// One JSON object per line.
     Json,
 }

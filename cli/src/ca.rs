@@ -1,4 +1,4 @@
-//! `dfnode ca`: the certificate authority of the proxy, and who trusts it.
+//! `dfnode ca`: manages the proxy's certificate authority and its entry in the system's trust store.
 
 use std::fs::{self, Permissions};
 use std::io;
@@ -15,13 +15,13 @@ use crate::exit::{Exit, Failure};
 use crate::print;
 use crate::start::make_folder;
 
-/// The name of the certificate among those that a system trusts.
+/// The certificate's file name in the trust store.
 const FILE: &str = "dfnode.crt";
 
-/// Every user's programs read it.
+/// All users must be able to read the certificate.
 const CERTIFICATE_MODE: u32 = 0o644;
 
-/// Where a system keeps what its administrator trusts, and what makes the change known.
+/// Known trust store folders, each with the command that applies a change.
 const STORES: &[(&str, &str)] = &[
     ("/usr/local/share/ca-certificates", "update-ca-certificates"),
     ("/etc/pki/ca-trust/source/anchors", "update-ca-trust"),
@@ -61,7 +61,7 @@ fn existing(data: &Path) -> Result<Ca, Failure> {
     found.ok_or_else(absent)
 }
 
-/// Where this system keeps what it trusts.
+/// Returns the certificate's path in this system's trust store, and the update command.
 fn store() -> Option<(PathBuf, &'static str)> {
     STORES
         .iter()
@@ -69,7 +69,7 @@ fn store() -> Option<(PathBuf, &'static str)> {
         .map(|(folder, update)| (Path::new(folder).join(FILE), *update))
 }
 
-/// Whether this system has been told to trust `ca`.
+/// Whether `ca` is in the system's trust store.
 pub(crate) fn is_trusted(ca: &Ca) -> bool {
     let pem = store().and_then(|(path, _)| fs::read_to_string(path).ok());
     pem.as_deref() == Some(ca.pem())

@@ -1,6 +1,6 @@
-//! From words to settings: what was typed, what the environment says, what the file says, what is usual.
+//! Resolves settings from flags, environment variables and the configuration file, in that order of precedence.
 //!
-//! All three speak of the same [`NodeArgs`], so they are laid over each other as tables, key by key.
+//! All three are parsed into [`NodeArgs`] and merged key by key as TOML tables.
 
 mod check;
 mod file;
@@ -33,13 +33,13 @@ pub(crate) use folders::{FOLDER_MODE, SYSTEM_DATA, spare_folders, user_folders};
 /// Where a value comes from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Origin {
-    /// It was typed.
+    /// From this flag.
     Flag(String),
     /// From this variable.
     Variable(String),
     /// From this file.
     File(PathBuf),
-    /// Nobody said anything.
+    /// The value was not set.
     Default,
 }
 
@@ -57,9 +57,9 @@ impl fmt::Display for Origin {
 /// A node's settings, and where each comes from.
 #[derive(Debug, Clone)]
 pub(crate) struct Settings {
-    /// What was said, by whomever; what was not said is empty.
+    /// The merged values. Unset values are empty, not defaulted.
     pub(crate) values: NodeArgs,
-    /// Who said it, by key.
+    /// The origin of each value, by key.
     origins: BTreeMap<String, Origin>,
     /// The file that was read.
     pub(crate) file: Option<PathBuf>,
@@ -68,11 +68,11 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
-    /// Lays `args`, as clap read them into `matches`, over the configuration file.
+    /// Merges `args`, which clap parsed from `matches`, over the configuration file.
     ///
     /// # Errors
     ///
-    /// If the file was named and cannot be read, or what it says makes no sense.
+    /// If an explicitly named file cannot be read, or the file is invalid.
     pub(crate) fn load(
         args: &NodeArgs,
         log: &LogArgs,
@@ -134,18 +134,18 @@ pub(crate) fn print_command(settings: &Settings) -> Result<Exit, Failure> {
     print::text(&render::render(settings, &defaults(settings)?)?)
 }
 
-/// What the configuration file says, if there is one.
+/// Reads the configuration file, if there is one.
 pub(crate) fn read_file(named: Option<&Path>) -> Result<Option<NodeArgs>, Failure> {
     Ok(file::read(named)?.map(|(_, values)| values))
 }
 
-/// What the configuration file says that a command without `--config` goes by, if there is one.
+/// Reads the configuration file for a command without `--config`: `DFNODE_CONFIG`, else the default path.
 pub(crate) fn read_usual_file() -> Result<Option<NodeArgs>, Failure> {
     let named = std::env::var_os("DFNODE_CONFIG").filter(|path| !path.is_empty());
     read_file(named.as_deref().map(Path::new))
 }
 
-/// The folder of the node here: the one that was typed, else the one in the configuration file, else the usual one.
+/// Returns the data folder from the command line, else from the configuration file, else the default.
 pub(crate) fn node_folder(typed: Option<&Path>) -> Result<PathBuf, Failure> {
     if let Some(folder) = typed {
         return Ok(folder.to_owned());
@@ -156,7 +156,7 @@ pub(crate) fn node_folder(typed: Option<&Path>) -> Result<PathBuf, Failure> {
     }
 }
 
-/// What a node does where nobody says anything, as far as there are words for it.
+/// Returns the defaults that can be expressed as settings.
 fn defaults(settings: &Settings) -> Result<NodeArgs, Failure> {
     let alone = crate::key::Membership::Alone;
     let silent = Settings {
@@ -186,19 +186,19 @@ fn defaults(settings: &Settings) -> Result<NodeArgs, Failure> {
     })
 }
 
-/// Lays `upper` over `lower`, key by key; tables within are laid over each other likewise.
+/// Merges two tables. A top-level key of `upper` replaces the same key of `lower`.
 pub(crate) fn overlay<T: DeserializeOwned>(lower: Table, upper: Table) -> Result<T, Failure> {
     let mut merged = lower;
     for (key, value) in upper {
         merged.insert(key, value);
     }
-    // Both halves were read as `T` before, so this only fails if they were written by hand.
+    // This does not fail for tables that were serialized from a `T`.
     merged
         .try_into()
         .map_err(|error| Failure::new(Exit::Usage, error))
 }
 
-/// What was said, as a table without what was not.
+/// Serializes the values that are set.
 pub(crate) fn table_of<T: Serialize>(values: &T) -> Result<Table, Failure> {
     Table::try_from(values).map_err(Failure::from)
 }
@@ -210,12 +210,12 @@ fn origin_of(key: &str, matches: &ArgMatches) -> Origin {
     }
 }
 
-/// The variable that says what `key` says.
+/// Returns the environment variable for `key`.
 fn variable_of(key: &str) -> String {
     format!("DFNODE_{}", key.replace('-', "_").to_uppercase())
 }
 
-/// The keys of a node's settings in the order of the help.
+/// Returns the keys of the node settings in `--help` order.
 fn keys() -> Vec<String> {
     let command = NodeArgs::augment_args(clap::Command::new("run"));
     let flags = command
@@ -227,7 +227,7 @@ fn keys() -> Vec<String> {
         .collect()
 }
 
-/// `path` as it is to be found from anywhere.
+/// Makes `path` absolute, or returns it unchanged if that fails.
 pub(crate) fn absolute(path: &Path) -> PathBuf {
     std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
 }

@@ -1,4 +1,4 @@
-//! Where on this host a node may run, and finding it.
+//! Finds the running node on this host.
 
 use std::env;
 use std::path::{Path, PathBuf};
@@ -8,12 +8,12 @@ use dfnode_node::trusted_path;
 
 use crate::config::{SYSTEM_DATA, read_file, read_usual_file, user_folders};
 
-/// A folder that a node may have.
+/// A possible data folder of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct DataDir(PathBuf);
 
 impl DataDir {
-    /// The node whose folder is `folder`.
+    /// Wraps `folder`.
     pub(crate) const fn new(folder: PathBuf) -> Self {
         Self(folder)
     }
@@ -23,19 +23,19 @@ impl DataDir {
         &self.0
     }
 
-    /// Where its socket lies while it runs.
+    /// The path of the control socket.
     pub(crate) fn socket(&self) -> PathBuf {
         self.0.join(SOCKET_NAME)
     }
 }
 
-/// The folders that somebody named: only the one that was typed, else those of `DFNODE_DATA` and of the configuration file
-/// (`config`, or else the usual one).
+/// Returns the explicitly configured folders: only `--data` if given, else those from `DFNODE_DATA` and the
+/// configuration file (`config`, or the default file).
 fn named_places(typed: Option<&Path>, config: Option<&Path>) -> Vec<DataDir> {
     if let Some(folder) = typed {
         return vec![DataDir::new(folder.to_owned())];
     }
-    // What is wrong with the file is for those to say who need it.
+    // Commands that need the file report its errors.
     let file = config.map_or_else(read_usual_file, |config| read_file(Some(config)));
     let in_file = file.ok().flatten().and_then(|said| said.data);
     let variable = env::var_os("DFNODE_DATA")
@@ -45,16 +45,16 @@ fn named_places(typed: Option<&Path>, config: Option<&Path>) -> Vec<DataDir> {
     said.map(DataDir::new).collect()
 }
 
-/// Where nodes usually are: in the folders of the user, then in that of the system.
+/// Returns the default folders: the user's, then the system's.
 fn usual_places() -> Vec<DataDir> {
     let system = PathBuf::from(SYSTEM_DATA);
     let folders = user_folders().into_iter().chain([system]);
     folders.map(DataDir::new).collect()
 }
 
-/// The first node that answers; else where it was looked for, and why each did not.
+/// Connects to the first node that responds, or returns each folder tried with its error.
 ///
-/// Only a place that somebody named may hold another user's node: see [`trusted_path::check`].
+/// A default folder is used only if it passes [`trusted_path::check`]. An explicitly configured one need not.
 pub(crate) async fn find(
     typed: Option<&Path>,
     config: Option<&Path>,

@@ -1,4 +1,4 @@
-//! The numbers that a script can tell outcomes apart by.
+//! Exit codes.
 
 use std::process::ExitCode;
 
@@ -7,27 +7,27 @@ use dfnode_node::get::GetError;
 /// How a command ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Exit {
-    /// Everything went well.
+    /// Success.
     Ok = 0,
-    /// Something that has no number of its own.
+    /// An error without a code of its own.
     Other = 1,
-    /// The command makes no sense.
+    /// Invalid arguments or configuration.
     Usage = 2,
     /// The source refused the request.
     SourceRefused = 3,
-    /// The source has nothing there.
+    /// The file was not found.
     NotFound = 4,
-    /// The content is not what its digest says.
+    /// The content does not match its digest.
     DigestMismatch = 5,
     /// The disk is full.
     NoSpace = 6,
-    /// It took too long.
+    /// The timeout expired.
     Timeout = 7,
     /// The source cannot be reached, or fails.
     SourceFailed = 8,
-    /// The cluster or its key.
+    /// A problem with the cluster or its key.
     Cluster = 9,
-    /// The source was not to be asked, and nobody else has it.
+    /// `--no-source` was given and no peer has the file.
     NoSource = 10,
     /// Ctrl-C.
     Interrupted = 130,
@@ -50,7 +50,7 @@ Exit codes:
   130  interrupted; what was verified is kept, and the same command resumes";
 
 impl Exit {
-    /// The number.
+    /// Returns the numeric exit code.
     pub(crate) const fn code(self) -> u8 {
         self as u8
     }
@@ -81,17 +81,17 @@ impl From<&GetError> for Exit {
     }
 }
 
-/// An error that says how the command ends: [`Exit::Other`] unless something says otherwise.
+/// An error with an exit code, by default [`Exit::Other`].
 #[derive(Debug)]
 pub(crate) struct Failure {
-    /// The number to end with.
+    /// The exit code.
     pub(crate) exit: Exit,
-    /// What to say.
+    /// The error to print.
     pub(crate) error: anyhow::Error,
 }
 
 impl Failure {
-    /// Ends the command with `exit`, saying `error`.
+    /// Creates a failure with the given exit code.
     pub(crate) fn new(exit: Exit, error: impl Into<anyhow::Error>) -> Self {
         Self {
             exit,
@@ -99,7 +99,7 @@ impl Failure {
         }
     }
 
-    /// The command makes no sense.
+    /// Creates a usage error.
     pub(crate) fn usage(what: impl Into<String>) -> Self {
         Self::new(Exit::Usage, anyhow::Error::msg(what.into()))
     }

@@ -1,4 +1,4 @@
-//! `dfnode get`: one URL to one file, by whatever node there is.
+//! `dfnode get`: downloads one URL through a running or embedded node.
 
 mod embedded;
 mod name;
@@ -36,7 +36,7 @@ const GOODBYE: Duration = Duration::from_secs(2);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Told {
     Stdout,
-    /// Stdout is the file's.
+    /// Used when the download itself goes to stdout.
     Stderr,
 }
 
@@ -81,7 +81,7 @@ pub(crate) async fn command(args: GetArgs) -> Result<Exit, Failure> {
     finish(session, outcome, &options, told).await
 }
 
-/// Downloads until it is done or somebody presses Ctrl-C.
+/// Runs the download until it ends or is interrupted.
 async fn interruptible(session: &mut Session) -> Result<Exit, Failure> {
     let stop = session.stop.clone();
     let mut download = Box::pin(session.run());
@@ -90,13 +90,13 @@ async fn interruptible(session: &mut Session) -> Result<Exit, Failure> {
         outcome = &mut download => return outcome,
         () = signals::asked_to_stop() => stop.cancel(),
     }
-    // A file that is half written is removed; a pipe that takes nothing is not waited for.
+    // Allow time to remove a partial file, but do not hang on a blocked pipe.
     timeout(GOODBYE, download)
         .await
         .unwrap_or_else(|_| Err(session::interrupted()))
 }
 
-/// Says how it ended, stays a while if there is somebody to stay for, and stops the node in this process.
+/// Reports the outcome, then lets the embedded node linger for its peers and stops it.
 async fn finish(
     mut session: Session,
     outcome: Result<Exit, Failure>,
@@ -116,7 +116,7 @@ async fn finish(
         print::note(note);
     }
     let printed = told.map_or(Ok(Exit::Ok), |told| print(&session.report, told));
-    // Removes what is half written before anything that takes time.
+    // Remove any partial file before the slow steps.
     session.output = None;
     if let Some(embedded) = session.finder.into_embedded() {
         if outcome.is_ok() {
@@ -126,7 +126,7 @@ async fn finish(
         }
         embedded.stop().await;
     }
-    // Why a download failed matters more than that nobody could be told.
+    // A download error takes precedence over an error printing the report.
     outcome.and_then(|exit| printed.map(|_| exit))
 }
 
@@ -141,7 +141,7 @@ fn print(report: &Report, told: Told) -> Result<Exit, Failure> {
     }
 }
 
-/// Who reads our stdout may stop when it has seen enough, as `head` does.
+/// Treats a broken stdout pipe as success, because readers such as `head` exit early.
 fn forgive_broken_pipe(outcome: Result<Exit, Failure>, is_stdout: bool) -> Result<Exit, Failure> {
     match outcome {
         Err(failure) if is_stdout && output::is_broken_pipe(&failure) => Ok(Exit::Ok),
@@ -149,7 +149,7 @@ fn forgive_broken_pipe(outcome: Result<Exit, Failure>, is_stdout: bool) -> Resul
     }
 }
 
-/// What was typed, over what the file says in its `[get]` part.
+/// Merges the command-line options over the `[get]` table of the configuration file.
 fn options(args: &GetArgs) -> Result<GetOptions, Failure> {
     let Some(file) = config::read_file(args.node.config.as_deref())?.and_then(|file| file.get)
     else {

@@ -1,4 +1,4 @@
-//! The cluster's key: which one a node has, and what to do about having none.
+//! Cluster key lookup, and `dfnode key`.
 
 use std::path::PathBuf;
 
@@ -15,11 +15,11 @@ use crate::print;
 /// How a node belongs to a cluster.
 #[derive(Debug)]
 pub(crate) enum Membership {
-    /// Whoever holds the same key is a peer.
+    /// Nodes with the same key are peers.
     Keyed(ClusterKeys, KeyOrigin),
-    /// Whoever reaches it is a peer.
+    /// Any node that can connect is a peer.
     Open,
-    /// Nobody is.
+    /// The node has no peers.
     Alone,
 }
 
@@ -48,7 +48,7 @@ fn show(args: ShowKeyArgs) -> Result<Exit, Failure> {
     print::line(keys.current())
 }
 
-/// How the node that `settings` describe belongs to a cluster; [`Membership::Alone`] where nothing says so.
+/// Resolves the membership from `settings`. Returns [`Membership::Alone`] if no cluster is configured.
 pub(crate) fn membership(settings: &Settings) -> Result<Membership, Failure> {
     let values = &settings.values;
     if values.open == Some(true) {
@@ -69,7 +69,7 @@ pub(crate) fn membership(settings: &Settings) -> Result<Membership, Failure> {
     }
 }
 
-/// What becomes of `found` for a node that stays: it makes a key rather than being alone.
+/// Resolves the membership of a daemon, which creates a key instead of running alone.
 pub(crate) fn membership_of_daemon(
     settings: &Settings,
     found: Membership,
@@ -89,7 +89,7 @@ fn lookup(settings: &Settings) -> KeyLookup {
     KeyLookup::new(values, &settings.data)
 }
 
-/// What was typed wins over the variable, that over the file that the configuration names.
+/// Uses the configuration file's key path unless the flag or the variable is set.
 fn under(mut lookup: KeyLookup, in_file: Option<PathBuf>) -> KeyLookup {
     let has_variable = lookup
         .variable

@@ -1,4 +1,4 @@
-//! What a running node shows: itself, its peers, its tasks; and how one is made to forget.
+//! `dfnode status`, `peers`, `tasks` and `rm`.
 
 mod table;
 mod view;
@@ -91,7 +91,7 @@ fn ids(tasks: &[TaskView]) -> Vec<TaskId> {
     tasks.iter().map(|view| view.task).collect()
 }
 
-/// The one of `tasks` whose id begins with `id`.
+/// Finds the only task whose id starts with `id`.
 fn task_here(tasks: &[TaskId], id: &str) -> Result<TaskId, Failure> {
     let mut found = tasks
         .iter()
@@ -109,7 +109,7 @@ fn task_here(tasks: &[TaskId], id: &str) -> Result<TaskId, Failure> {
     }
 }
 
-/// The node to ask.
+/// Connects to the running node.
 async fn node(args: &DataDirArgs) -> Result<(DataDir, Client), Failure> {
     let missed = match find(args.data.as_deref(), None).await {
         Ok(found) => return Ok(found),

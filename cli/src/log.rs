@@ -8,13 +8,13 @@ use tracing_subscriber::EnvFilter;
 use crate::args::LogFormat;
 use crate::exit::Failure;
 
-/// What a node logs, if nobody says otherwise.
+/// The default log level of `dfnode run`.
 pub(crate) const DEFAULT_LEVEL: &str = "info";
 
-/// What a single command logs, if nobody says otherwise: it has other ways to say what it does.
+/// The default log level of the other commands, which print their own output.
 pub(crate) const QUIET_LEVEL: &str = "error";
 
-/// Begins to log. `level` is what was typed; without it `RUST_LOG`, and else `usual`.
+/// Initializes logging. The level comes from `level`, else from `RUST_LOG`, else from the given default.
 pub(crate) fn start(
     format: Option<LogFormat>,
     level: Option<&str>,
@@ -30,7 +30,7 @@ pub(crate) fn start(
     let filter = filter(&directives)?;
     let lines = tracing_subscriber::fmt()
         .with_env_filter(filter)
-        // It would be told on stderr too, and end the process where that takes nothing: a log on a full disk.
+        // Internal errors also go to stderr, and would panic if that is a file on a full disk.
         .log_internal_errors(false)
         .with_writer(io::stderr);
     match format.unwrap_or_default() {
@@ -40,7 +40,7 @@ pub(crate) fn start(
     Ok(())
 }
 
-/// Whether `directives` say what to log.
+/// Validates log filter directives.
 pub(crate) fn check(directives: &str) -> Result<(), Failure> {
     filter(directives).map(drop)
 }

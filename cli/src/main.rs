@@ -1,4 +1,4 @@
-//! The binary `dfnode`: words typed, files written, numbers returned.
+//! The `dfnode` command.
 
 mod args;
 mod ca;
@@ -29,7 +29,7 @@ use args::{Cli, Command, ConfigCommand, LogArgs};
 use config::Settings;
 use exit::{Exit, Failure};
 
-/// How long threads are waited for that read, write or tidy up.
+/// How long to wait for blocking threads at exit.
 const GOODBYE: Duration = Duration::from_secs(1);
 
 fn main() -> ExitCode {
@@ -51,15 +51,14 @@ fn main() -> ExitCode {
     std::process::exit(exit.code().into())
 }
 
-/// Lets this process open as many files as it may: what it has by default is for programs that open few, and each local caller
-/// and each peer takes some of a node's.
+/// Raises the open file limit to the hard limit, because every caller and peer needs descriptors.
 fn raise_file_limit() {
     let most = getrlimit(Resource::Nofile).maximum;
     let limit = Rlimit {
         current: most,
         maximum: most,
     };
-    // Refused, it has what it had.
+    // On failure the current limit stays.
     let _ = setrlimit(Resource::Nofile, limit);
 }
 
@@ -92,9 +91,9 @@ fn dispatch(cli: Cli, matches: &ArgMatches) -> Result<Exit, Failure> {
     }
 }
 
-/// Runs `command` on `runtime`, and ends that.
+/// Runs `command` on `runtime`, then shuts the runtime down with a timeout.
 ///
-/// Dropped, a runtime waits for threads that are stuck in a write to a pipe that nobody reads.
+/// Dropping the runtime would wait forever for a thread blocked on a pipe that nobody reads.
 fn on<T>(runtime: Runtime, command: impl Future<Output = T>) -> T {
     let outcome = runtime.block_on(async {
         signals::survive_large_files();
@@ -104,13 +103,13 @@ fn on<T>(runtime: Runtime, command: impl Future<Output = T>) -> T {
     outcome
 }
 
-/// For a command that asks a node: it starts in no time.
+/// Starts logging and builds a single-threaded runtime, which starts quickly, for a client command.
 fn one_thread(log: &LogArgs) -> Result<Runtime, Failure> {
     log::start(log.log_format, log.log_level.as_deref(), log::QUIET_LEVEL)?;
     Ok(Builder::new_current_thread().enable_all().build()?)
 }
 
-/// The command as everybody uses it: a variable that is empty says nothing.
+/// Makes `command` and its subcommands treat empty environment variables as unset.
 fn usual(command: clap::Command) -> clap::Command {
     let names: Vec<_> = command
         .get_subcommands()
@@ -132,7 +131,7 @@ fn usual(command: clap::Command) -> clap::Command {
         .fold(command, |command, name| command.mut_subcommand(name, usual))
 }
 
-/// What was said to the innermost command.
+/// Returns the matches of the innermost subcommand.
 fn leaf(matches: &ArgMatches) -> &ArgMatches {
     match matches.subcommand() {
         Some((_, inner)) => leaf(inner),

@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use crate::exit::{Exit, Failure};
 
-/// Why something was not printed.
+/// A write to stdout failed.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot write to stdout")]
 pub(crate) struct PrintError(#[from] io::Error);
@@ -28,17 +28,17 @@ pub(crate) fn text(what: &str) -> Result<Exit, Failure> {
     Ok(Exit::Ok)
 }
 
-/// Writes JSON to stdout, for people to read as well.
+/// Writes pretty-printed JSON to stdout.
 pub(crate) fn json<T: Serialize>(what: &T) -> Result<Exit, Failure> {
     line(serde_json::to_string_pretty(what)?)
 }
 
-/// Writes a line to stderr. Nobody can be told if that fails.
+/// Writes a line to stderr, ignoring errors.
 pub(crate) fn note(what: impl Display) {
     let _ = writeln!(io::stderr().lock(), "{what}");
 }
 
-/// Whether `failure` is but a reader of what we print that has seen enough.
+/// Whether `failure` means that the reader of stdout closed the pipe.
 pub(crate) fn is_broken_pipe(failure: &Failure) -> bool {
     failure
         .error

@@ -1,4 +1,4 @@
-//! `dfnode run`: a node that stays.
+//! `dfnode run`: the daemon.
 
 use std::io;
 use std::time::Duration;
@@ -20,18 +20,18 @@ use crate::key::{self, Membership};
 use crate::signals;
 use crate::start::{is_folder_in_use, make_folder, node_config, proxy_config};
 
-/// Between two tries to take the folder over from a node that is about to leave it.
+/// The retry interval while another node is releasing the data folder.
 const TRY_AGAIN: Duration = Duration::from_millis(50);
 
-/// How often to try: for fifteen seconds.
+/// The number of attempts, fifteen seconds in total.
 const TRIES: u32 = 300;
 
-/// How long a node may take to stop in good order.
+/// The timeout for a graceful shutdown.
 const STOP_PATIENCE: Duration = Duration::from_secs(20);
 
-/// Runs a node until somebody stops it.
+/// Runs a node until it is stopped.
 pub(crate) async fn command(settings: Settings) -> Result<Exit, Failure> {
-    // Before anything is made: a node that cannot join must not leave a folder behind.
+    // Check the key first, so that a node that cannot join leaves no folder behind.
     let membership = key::membership(&settings)?;
     make_folder(&settings.data)?;
     let membership = key::membership_of_daemon(&settings, membership)?;
@@ -43,7 +43,7 @@ pub(crate) async fn command(settings: Settings) -> Result<Exit, Failure> {
         Some(config) => match Proxy::start(config, node.handle()).await {
             Ok(proxy) => Some(proxy),
             Err(error) => {
-                // A node that nobody can reach as configured shall not stay half.
+                // Do not keep running without the configured proxy.
                 node.handle().shutdown();
                 node.stopped().await;
                 return Err(Failure::new(Exit::Other, error));
@@ -70,7 +70,7 @@ async fn stay(node: Node) -> Result<Exit, Failure> {
     tokio::select! {
         biased;
         () = signals::asked_to_stop() => {}
-        // By `dfnode` itself, over the socket.
+        // The node was stopped through the control socket.
         () = &mut stopped => return Ok(Exit::Ok),
     }
     info!("stopping; once more to stop at once");
@@ -84,7 +84,7 @@ async fn stay(node: Node) -> Result<Exit, Failure> {
     }
 }
 
-/// Says how the cluster is closed, and above all if it is not.
+/// Logs where the key and configuration come from, and warns if the cluster is open.
 fn announce(membership: &Membership, settings: &Settings) {
     match membership {
         Membership::Open => warn!(
@@ -104,7 +104,7 @@ fn announce(membership: &Membership, settings: &Settings) {
     }
 }
 
-/// Starts the node; a node that runs in the folder for one download is asked to give way.
+/// Starts the node, taking the folder over from an embedded node if necessary.
 async fn start(config: Config, settings: &Settings) -> Result<Node, Failure> {
     let data_dir = DataDir::new(settings.data.clone());
     let mut last = None;
@@ -129,7 +129,7 @@ async fn start(config: Config, settings: &Settings) -> Result<Node, Failure> {
     Err(last.map_or_else(|| Failure::usage("the folder is in use"), Failure::from))
 }
 
-/// Why a node did not start, and what helps.
+/// Adds advice to a start error.
 fn not_started(error: StartError, settings: &Settings) -> Failure {
     let is_busy = matches!(
         &error,
@@ -144,7 +144,7 @@ fn not_started(error: StartError, settings: &Settings) -> Failure {
     Failure::new(Exit::Other, error)
 }
 
-/// Asks a node that runs for one download to stop; a daemon is left alone and is an error.
+/// Asks an embedded node to stop. Fails if the node is a daemon.
 async fn ask_to_give_way(data_dir: &DataDir) -> Result<(), ClientError> {
     let mut client = Client::connect(&data_dir.socket()).await?;
     let status = client.status().await?;

@@ -1,7 +1,7 @@
-//! `dfnode setup`: what makes a container engine pull through this host's node.
+//! `dfnode setup`: configures a container engine to pull through this host's node.
 //!
-//! Only files that are dfnode's own are written: engines read further files beside those of the administrator. Where
-//! an engine knows no such place, what is to be changed is shown and nothing is touched. No engine is restarted.
+//! It writes only drop-in files, never the administrator's files. If an engine has no drop-in folder, it prints the
+//! change instead. It never restarts an engine.
 
 mod engines;
 mod files;
@@ -22,25 +22,25 @@ use crate::value_parsers::StatusAddr;
 
 use files::Written;
 
-/// What is to be done for one engine.
+/// The setup steps for one engine.
 #[derive(Debug, PartialEq, Eq)]
 struct Plan {
-    /// Files of our own.
+    /// The drop-in files to write.
     files: Vec<OwnFile>,
-    /// What only the administrator can change, in words.
+    /// Instructions for the administrator.
     by_hand: Vec<String>,
-    /// What makes the engine notice.
+    /// How to make the engine load the change.
     then: String,
-    /// What takes effect while the node is down.
+    /// A description of the behaviour while the node is down.
     when_down: &'static str,
 }
 
-/// A file that is dfnode's own.
+/// A drop-in file that dfnode manages.
 #[derive(Debug, PartialEq, Eq)]
 struct OwnFile {
-    /// Where.
+    /// The file's path.
     path: PathBuf,
-    /// What is in it; its first line says whose it is.
+    /// The content. Its first line marks the file as dfnode's.
     text: String,
 }
 
@@ -80,7 +80,7 @@ pub(crate) fn command(args: &SetupArgs) -> Result<Exit, Failure> {
     Ok(Exit::Ok)
 }
 
-/// Where the proxy is: what was typed wins over the configuration file.
+/// Returns the proxy's address. The command line overrides the configuration file.
 fn listens(typed: Option<StatusAddr>, in_file: Option<StatusAddr>) -> Result<SocketAddr, Failure> {
     match typed.or(in_file) {
         Some(StatusAddr::At(proxy)) => Ok(proxy),
@@ -95,7 +95,7 @@ fn usual_proxy() -> SocketAddr {
     dfnode_proxy::Config::new(PathBuf::new()).listen
 }
 
-/// What is to be trusted and to be reached before anything is written.
+/// Checks that the proxy responds and, in proxy mode, that the system trusts its CA.
 fn check(args: &SetupArgs, mode: Mode, proxy: SocketAddr) -> Result<(), Failure> {
     probe::check(proxy)?;
     if mode == Mode::Mirror {

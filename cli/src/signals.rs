@@ -1,20 +1,19 @@
-//! What others tell this process, and what the system does.
+//! Signal handling.
 
 use rustix::process::Signal;
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Has a write beyond the largest file that this process may make (`ulimit -f`) fail, as on a full disk. By itself it ends the
-/// process.
+/// Handles `SIGXFSZ`, so that a write beyond `ulimit -f` fails instead of killing the process.
 ///
-/// To be called within a runtime.
+/// Must be called within a runtime.
 pub(crate) fn survive_large_files() {
-    // The handler stays when nobody listens any more. Without one all is as before.
+    // The handler outlives the dropped stream. On failure the default action stays.
     let _ = signal(SignalKind::from_raw(Signal::XFSZ.as_raw()));
 }
 
-/// Resolves when somebody presses Ctrl-C or ends the process in a friendly way.
+/// Resolves on `SIGINT` or `SIGTERM`.
 ///
-/// From the first call on these no longer end the process by themselves.
+/// After the first call, these signals no longer terminate the process.
 pub(crate) async fn asked_to_stop() {
     let (Ok(mut interrupt), Ok(mut terminate)) = (
         signal(SignalKind::interrupt()),

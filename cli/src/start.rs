@@ -1,4 +1,4 @@
-//! From settings to a node's configuration, and a node from that.
+//! Builds the node and proxy configurations from the settings, and classifies start errors.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -21,7 +21,7 @@ use crate::exit::{Exit, Failure};
 use crate::key::Membership;
 use crate::value_parsers::StatusAddr;
 
-/// Makes the node's folder, if it is not there.
+/// Creates the data folder if it is missing.
 pub(crate) fn make_folder(data: &Path) -> Result<(), Failure> {
     folder::make_trusted(data, FOLDER_MODE).with_context(|| {
         format!(
@@ -43,13 +43,13 @@ pub(crate) fn node_config(
     let keys = match membership {
         Membership::Keyed(keys, _) => keys,
         Membership::Open => ClusterKeys::open(),
-        // A key that nobody else has.
+        // A random key keeps all other nodes out.
         Membership::Alone => ClusterKeys::new(Token::generate()),
     };
     let mut config = Config::new(settings.data.clone(), keys);
     config.role = role;
     if role == Role::Embedded {
-        // It dials its peers; on the usual port it would keep a daemon of another user from starting.
+        // An embedded node dials its peers. On the default port it would block another user's daemon.
         config.listen.set_port(0);
     }
     set(&mut config.listen, values.listen);
@@ -94,7 +94,7 @@ pub(crate) fn node_config(
     Ok(config)
 }
 
-/// The configuration of the proxy beside that node, unless there shall be none.
+/// Returns the proxy's configuration, or `None` if the proxy is off.
 pub(crate) fn proxy_config(settings: &Settings) -> Result<Option<ProxyConfig>, Failure> {
     let values = &settings.values;
     let mut config = ProxyConfig::new(settings.data.clone());
@@ -116,13 +116,13 @@ pub(crate) fn proxy_config(settings: &Settings) -> Result<Option<ProxyConfig>, F
     Ok(Some(config))
 }
 
-/// Whether a node did not start because another process has its folder.
+/// Whether the start failed because another process has locked the data folder.
 pub(crate) const fn is_folder_in_use(error: &StartError) -> bool {
     matches!(error, StartError::Store(OpenError::InUse { .. }))
 }
 
-/// Whether a node did not start because of what its folder lies on, or because a node of another host has it. Whom the folder
-/// belongs to and who may use it is for its user to mend.
+/// Whether the start failed because of the folder's file system, or because a node on another host uses the folder.
+/// Ownership and permission errors do not count: the user should fix those.
 pub(crate) fn is_folder_unusable(error: &StartError) -> bool {
     let source = match error {
         StartError::Store(OpenError::InUseElsewhere { .. }) => return true,
@@ -136,13 +136,13 @@ pub(crate) fn is_folder_unusable(error: &StartError) -> bool {
         | StartError::Source(_)
         | StartError::Status { .. } => return false,
     };
-    // The system's own word: what dfnode refuses has no number.
+    // Only OS errors have an errno; dfnode's own checks do not.
     let values = source.raw_os_error();
     is_full(source.kind()) || values.is_some_and(|values| values != Errno::ACCESS.raw_os_error())
 }
 
 fn store_config(settings: &Settings) -> Result<StoreConfig, Failure> {
-    // The folder may not be there yet: then the one that it will be made in.
+    // The folder may not exist yet, so use its nearest existing ancestor.
     let data = absolute(&settings.data);
     let there = data
         .ancestors()

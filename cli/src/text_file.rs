@@ -1,4 +1,4 @@
-//! Text files as people and their programs save them.
+//! Reads text files in common encodings.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -9,7 +9,7 @@ use anyhow::{Context, anyhow, bail};
 /// The longest file that is read.
 const MAX_FILE_BYTES: u64 = 1024 * 1024;
 
-/// What the file says, with line ends as Unix has them; `-` is stdin.
+/// Reads a file, or stdin for `-`, and normalizes line endings to `\n`.
 pub(crate) fn read(path: &Path) -> anyhow::Result<String> {
     let mut bytes = Vec::new();
     let mut read = |file: &mut dyn Read| file.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes);
@@ -31,7 +31,7 @@ pub(crate) fn read(path: &Path) -> anyhow::Result<String> {
     Ok(text.replace("\r\n", "\n").replace('\r', "\n"))
 }
 
-/// The text of a file in UTF-8, or in UTF-16 with its mark.
+/// Decodes UTF-8, or UTF-16 with a byte order mark.
 pub(crate) fn decode(bytes: &[u8]) -> Option<String> {
     let wide = |read: fn([u8; 2]) -> u16| {
         let units = bytes[2..].chunks_exact(2);
@@ -41,7 +41,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Option<String> {
     match bytes {
         [0xff, 0xfe, ..] => wide(u16::from_le_bytes),
         [0xfe, 0xff, ..] => wide(u16::from_be_bytes),
-        // UTF-16 without its mark has them.
+        // NUL bytes suggest UTF-16 without a byte order mark.
         _ if bytes.contains(&0) => None,
         _ => {
             let text = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);

@@ -6,15 +6,16 @@ use std::thread::available_parallelism;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::JoinHandle;
 
-/// More were not tried.
+/// The maximum number of worker threads. Higher counts are untested.
 const MAX_WORKERS: usize = 8;
 
-/// A runtime for a node: half of the host's processors, for the other half is there for what the host is for.
+/// Builds a node's runtime. It uses half of the processors and leaves the rest to the host's workload.
 ///
-/// Waking a further thread costs time too: docs/benchmarks.md compares one and two on two processors.
+/// More threads are not always faster, because waking a thread takes time.
 ///
 /// # Errors
-/// When the system gives no more threads.
+///
+/// If threads cannot be spawned.
 pub(crate) fn of_node() -> io::Result<Runtime> {
     let processors = available_parallelism().map_or(1, usize::from);
     Builder::new_multi_thread()
@@ -23,12 +24,11 @@ pub(crate) fn of_node() -> io::Result<Runtime> {
         .build()
 }
 
-/// The threads of a node within a program that has others: dropped, they are left to themselves, as they must be where
-/// nothing may wait.
+/// A node's runtime that shuts down in the background, so that it can be dropped inside another runtime.
 #[derive(Debug)]
 pub(crate) struct Threads {
     handle: Handle,
-    /// Until it is dropped.
+    /// `None` only during drop.
     runtime: Option<Runtime>,
 }
 
@@ -36,7 +36,8 @@ impl Threads {
     /// See [`of_node`].
     ///
     /// # Errors
-    /// When the system gives no more threads.
+    ///
+    /// If threads cannot be spawned.
     pub(crate) fn of_node() -> io::Result<Self> {
         let runtime = of_node()?;
         Ok(Self {
@@ -45,7 +46,7 @@ impl Threads {
         })
     }
 
-    /// Runs `work` on them.
+    /// Spawns `work` on this runtime.
     pub(crate) fn spawn<T: Send + 'static>(
         &self,
         work: impl Future<Output = T> + Send + 'static,

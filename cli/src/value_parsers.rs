@@ -1,4 +1,4 @@
-//! Words of the command line and the configuration file that mean more than their letters.
+//! Parsers for values on the command line and in the configuration file.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -30,7 +30,7 @@ macro_rules! as_text {
     };
 }
 
-/// What is wrong with a word.
+/// Why a value is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub(crate) struct WordError(String);
@@ -39,7 +39,7 @@ fn wrong<T>(what: impl Into<String>) -> Result<T, WordError> {
     Err(WordError(what.into()))
 }
 
-/// A time, as in `5m`, `1h 30m` or, in seconds, `90`.
+/// A duration such as `5m`, `1h 30m` or `90` (seconds).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub(crate) struct Span(pub(crate) Duration);
@@ -67,12 +67,12 @@ impl fmt::Display for Span {
     }
 }
 
-/// Where a member may be found, as it was written.
+/// A member's address, with its original text.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub(crate) struct Endpoint {
     text: String,
-    /// What it means.
+    /// The parsed address.
     pub(crate) target: JoinTarget,
 }
 as_text!(Endpoint);
@@ -95,7 +95,7 @@ impl fmt::Display for Endpoint {
     }
 }
 
-/// An address that peers are told, with or without a port.
+/// An address advertised to peers, with an optional port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub(crate) struct Advertised {
@@ -134,13 +134,13 @@ impl fmt::Display for Advertised {
     }
 }
 
-/// Where the status page is shown, if at all.
+/// The listen address of the status page or the proxy, or `off`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub(crate) enum StatusAddr {
-    /// Nowhere.
+    /// Disabled.
     Off,
-    /// There.
+    /// Listens on this address.
     At(SocketAddr),
 }
 as_text!(StatusAddr);
@@ -205,7 +205,7 @@ impl fmt::Debug for Header {
     }
 }
 
-/// Bytes of a file: the first and the last, both counted in.
+/// An inclusive byte range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Range {
     /// The first byte.
@@ -273,15 +273,15 @@ pub(crate) fn md5(text: &str) -> Result<Digest, dfnode_tracker::ParseDigestError
     format!("md5:{text}").parse()
 }
 
-/// Hexadecimal digits of a task's id that are enough to name it, as in a list; all of them are more.
+/// The accepted lengths of a task id in hex digits, from the short form in lists to the full id.
 const ID_DIGITS: std::ops::RangeInclusive<usize> = 10..=64;
 
-/// What `dfnode rm` forgets.
+/// The target of `dfnode rm`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Removed {
-    /// What was downloaded from there.
+    /// The task of this URL.
     Url(Url),
-    /// The task whose id begins so.
+    /// The task whose id has this prefix.
     Id(String),
 }
 

@@ -1,6 +1,6 @@
-//! The only place that reads a clock or draws chance.
+//! The only module that reads clocks or system randomness.
 //!
-//! Everything else is told the time and handed a seed, so it can be run again exactly as it ran.
+//! Other code receives the time and a seed, which makes it reproducible.
 
 use std::sync::OnceLock;
 use std::time::{Duration, SystemTime};
@@ -14,9 +14,9 @@ use tokio::time::Instant;
 pub struct Clock;
 
 impl Clock {
-    /// The time since the clock was first asked.
+    /// Returns the time since the clock was first used.
     ///
-    /// It is tokio's clock, so a test that pauses tokio's time pauses this one too.
+    /// This is tokio's clock, so pausing tokio's time in a test pauses it too.
     pub fn now() -> Now {
         let passed = Instant::now().saturating_duration_since(origin());
         Now::from_micros(u64::try_from(passed.as_micros()).unwrap_or(u64::MAX))
@@ -31,7 +31,7 @@ impl Clock {
     }
 }
 
-/// What tokio itself takes for "never".
+/// The duration that tokio uses for "never".
 const FAR_FUTURE: Duration = Duration::from_hours(30 * 365 * 24);
 
 fn origin() -> Instant {
@@ -39,7 +39,7 @@ fn origin() -> Instant {
     *ORIGIN.get_or_init(Instant::now)
 }
 
-/// Milliseconds since 1970, as far as the host knows. It may step back; zero before 1970.
+/// Returns the wall clock in milliseconds since 1970, or zero before that. It may go backwards.
 #[expect(
     clippy::disallowed_methods,
     reason = "the one place that reads the wall clock"
@@ -52,11 +52,11 @@ pub fn unix_millis() -> u64 {
         })
 }
 
-/// Bytes that nobody can guess.
+/// Returns cryptographically secure random bytes.
 ///
 /// # Panics
 ///
-/// If the operating system cannot give random bytes: no key could be made safely.
+/// If the operating system's generator fails, because no key could be generated safely.
 pub fn random_bytes<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
     SystemRandom::new()
@@ -65,7 +65,7 @@ pub fn random_bytes<const N: usize>() -> [u8; N] {
     bytes
 }
 
-/// A seed for a machine.
+/// Returns a random seed for a state machine.
 pub fn seed() -> u64 {
     u64::from_le_bytes(random_bytes())
 }
@@ -76,7 +76,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_clock_follows_tokio_and_converts_both_ways() {
-        // Makes the origin, if no other test did: made later it would lie in the future of those that run beside.
+        // Initialize the origin before advancing time, or it would be in the future for concurrent tests.
         Clock::now();
         // This runtime's clock may have stopped a moment before another test made the origin.
         tokio::time::advance(Duration::from_secs(1)).await;

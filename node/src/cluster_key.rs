@@ -1,4 +1,4 @@
-//! The token that makes hosts a cluster: who holds it belongs.
+//! The cluster key: a shared secret that grants membership.
 
 use std::fmt;
 use std::io;
@@ -11,10 +11,10 @@ use crate::{ambient, private_file};
 pub const KEY_FILE: &str = "cluster.key";
 /// The variable that may hold the key itself.
 pub const KEY_VARIABLE: &str = "DFNODE_CLUSTER_KEY";
-/// Where a host's administrator may put the key.
+/// The system-wide key file.
 pub const SYSTEM_KEY_FILE: &str = "/etc/dfnode/cluster.key";
 
-/// What a token starts with, so that it is recognised in logs and by secret scanners.
+/// The token's prefix, which makes it recognizable in logs and to secret scanners.
 const TOKEN_PREFIX: &str = "dfnode-cluster-key-1:";
 const MAX_KEY_FILE_BYTES: u64 = 4096;
 
@@ -46,13 +46,13 @@ impl fmt::Debug for Token {
     }
 }
 
-/// The text is no token. It is not repeated here, as it may be a token with a typing mistake.
+/// Why a key cannot be parsed. The message omits the text, which may be a mistyped secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ParseKeyError {
-    /// There is nothing in it.
+    /// The text contains no token.
     #[error("no cluster key in it")]
     Empty,
-    /// A line is no token.
+    /// A token is malformed.
     #[error("a cluster key looks like {TOKEN_PREFIX}… with 64 hexadecimal digits")]
     Malformed,
     /// There are more tokens than the current and the previous one.
@@ -73,10 +73,10 @@ impl FromStr for Token {
     }
 }
 
-/// The tokens that this node accepts; it seals with the current one.
+/// The tokens that this node accepts. It seals with the current one.
 ///
-/// To change the key of a running cluster, give every node `old` then `new` on two lines, restart
-/// them one by one, then `new` then `old`, and at last `new` alone.
+/// To rotate the key of a running cluster, do three rolling restarts: with the lines `old` and `new`, then with `new`
+/// and `old`, and finally with `new` only.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterKeys {
     current: Token,
@@ -85,7 +85,7 @@ pub struct ClusterKeys {
 }
 
 impl ClusterKeys {
-    /// One token and no other.
+    /// Accepts only `current`.
     pub const fn new(current: Token) -> Self {
         Self {
             current,
@@ -101,8 +101,7 @@ impl ClusterKeys {
         self
     }
 
-    /// The key that everybody knows, for `--open`: no secret at all. The transport then refuses to
-    /// talk to addresses that are not private.
+    /// Returns the well-known key of `--open`. With it, the transport talks only to private addresses.
     pub fn open() -> Self {
         Self {
             current: Token(blake3::derive_key("dfnode 1 open cluster", &[])),
@@ -130,7 +129,7 @@ impl ClusterKeys {
 impl FromStr for ClusterKeys {
     type Err = ParseKeyError;
 
-    /// One or two tokens, divided by white space or a comma; lines that start with `#` are skipped.
+    /// Parses one or two tokens separated by whitespace or a comma. Lines that start with `#` are skipped.
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let mut tokens = text
             .lines()
@@ -171,7 +170,7 @@ pub enum KeyOrigin {
     File(PathBuf),
     /// In [`KEY_VARIABLE`].
     Variable,
-    /// Nowhere: it was made and lies in this file.
+    /// No key was found, so one was created in this file.
     Created(PathBuf),
 }
 
@@ -181,18 +180,18 @@ pub enum KeyError {
     /// The file cannot be read or written.
     #[error("cannot use the cluster key {path}")]
     File {
-        /// Which file.
+        /// The file's path.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying error.
         #[source]
         source: io::Error,
     },
     /// The file holds no key.
     #[error("the cluster key {path} is unusable")]
     Content {
-        /// Which file.
+        /// The file's path.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The parse error.
         #[source]
         source: ParseKeyError,
     },
@@ -202,7 +201,7 @@ pub enum KeyError {
 }
 
 impl KeyLookup {
-    /// The usual places, with the environment of this process.
+    /// Uses the default locations and this process's environment.
     pub fn new(file: Option<PathBuf>, data: &Path) -> Self {
         Self {
             file,
@@ -212,13 +211,12 @@ impl KeyLookup {
         }
     }
 
-    /// The first key found; `None` if there is none anywhere.
+    /// Returns the first key found, if any.
     ///
     /// # Errors
     ///
-    /// If a place has something that is no key, or cannot be read: falling through to the next place
-    /// would join another cluster than the one that was meant. A file named by `--cluster-key` must
-    /// exist.
+    /// If a location is unreadable or holds an invalid key, because falling through to the next could join the wrong
+    /// cluster. A file named by `--cluster-key` must exist.
     pub fn find(&self) -> Result<Option<(ClusterKeys, KeyOrigin)>, KeyError> {
         if let Some(path) = &self.file {
             let missing = || KeyError::File {
@@ -250,7 +248,7 @@ impl KeyLookup {
         let token = Token::generate();
         match private_file::create(&path, format!("{token}\n").as_bytes()) {
             Ok(true) => Ok((ClusterKeys::new(token), KeyOrigin::Created(path))),
-            // Another process was faster: its key is the cluster's key.
+            // Another process created the file first, so use its key.
             Ok(false) => read(&path)?.ok_or_else(|| KeyError::File {
                 path,
                 source: io::ErrorKind::NotFound.into(),
@@ -271,7 +269,7 @@ fn read(path: &Path) -> Result<Option<(ClusterKeys, KeyOrigin)>, KeyError> {
         Err(error) => return Err(file_error(error)),
     };
     if mode & 0o007 != 0 {
-        // Not refused: a secret mounted into a container is often readable by all in it.
+        // Only warn, because secrets mounted into containers are often world-readable.
         tracing::warn!(path = %path.display(), mode = format!("{mode:03o}"), "every user of this host may read the cluster key");
     }
     let keys = text.parse().map_err(|source| KeyError::Content {

@@ -1,4 +1,4 @@
-//! What a node is told before it starts. Defaults live here and in the parts' own configurations.
+//! The node's configuration. Defaults are defined here and in each component's configuration.
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -20,16 +20,16 @@ pub const PEER_PORT: u16 = 65000;
 /// The TCP port of the status page.
 pub const STATUS_PORT: u16 = 65002;
 
-/// How fast bytes may flow through a node.
+/// Rate limits.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LimitsConfig {
-    /// What the whole node may receive, and what it may send, each. Default: no limit.
+    /// The limit for the whole node, in each direction. Default: no limit.
     pub total: Option<ByteRate>,
-    /// What one task may receive, unless its caller says otherwise. Default: no limit.
+    /// The download limit per task, unless the caller sets one. Default: no limit.
     pub task: Option<ByteRate>,
 }
 
-/// Everything that a node must know before it starts.
+/// The configuration of a node.
 #[derive(Debug, Clone)]
 pub struct Config {
     /// The node's folder: identity, keys, cache and socket.
@@ -38,19 +38,19 @@ pub struct Config {
     ///
     /// An embedded node takes another port if this one is busy. For port 0 the system chooses one.
     pub listen: SocketAddr,
-    /// Addresses to tell peers instead of those of the network interfaces. Default: none.
+    /// Addresses to advertise instead of those of the network interfaces. Default: none.
     pub advertise: Vec<SocketAddr>,
-    /// Where members may be: addresses, or names with any number of them. Default: none.
+    /// Members to join: addresses, or names that resolve to any number of them. Default: none.
     pub join: Vec<JoinTarget>,
-    /// A file of such places, one a line, looked at again and again. Default: none.
+    /// A file of members to join, one per line, reread periodically. Default: none.
     pub join_file: Option<PathBuf>,
     /// Whether to announce the node on the local network and find others there. Default: yes.
     pub mdns: bool,
-    /// What makes this node a member.
+    /// The cluster keys.
     pub keys: ClusterKeys,
-    /// The only peers to deal with, if not all members. Default: all.
+    /// An allowlist of peers. Default: all members.
     pub allow: Option<BTreeSet<PeerId>>,
-    /// What the node says about itself.
+    /// The labels that the node advertises.
     pub labels: Labels,
     /// Membership and events.
     pub gossip: dfnode_gossip::Config,
@@ -60,17 +60,17 @@ pub struct Config {
     pub store: StoreConfig,
     /// Reading sources.
     pub source: SourceConfig,
-    /// How fast bytes may flow.
+    /// Rate limits.
     pub limits: LimitsConfig,
-    /// How old the source's last word may be for a caller who does not say. Default: 60 s.
+    /// How long a validation by the source stays fresh, unless the caller overrides it. Default: 60 s.
     pub max_age: Duration,
     /// Where to show the status page. Default: port 65002 of the loopback address.
     pub status: Option<SocketAddr>,
     /// Whether to open the socket for local callers in the data folder. Default: yes.
     pub control: bool,
-    /// Why the node runs. An embedded one shows no status page.
+    /// Whether the node is a daemon or embedded. An embedded node has no status page.
     pub role: Role,
-    /// What to do wrong, for tests; a release build never does. Default: nothing.
+    /// A fault to inject in tests. Release builds ignore it. Default: none.
     pub fault: Fault,
 }
 

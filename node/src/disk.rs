@@ -1,10 +1,10 @@
-//! What the system says of disks.
+//! Disk errors and limits.
 
 use std::io::ErrorKind;
 
 use rustix::process::{Resource, getrlimit};
 
-/// Whether there is no room on a disk, or none for this user.
+/// Whether the error means a full disk or an exceeded quota.
 pub const fn is_full(error: ErrorKind) -> bool {
     matches!(error, ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
 }

@@ -1,4 +1,4 @@
-//! Folders with the mode that they are meant to have, whatever the process's umask takes away.
+//! Creates folders with an exact mode, regardless of the umask.
 
 use std::fs::{self, DirBuilder, Permissions};
 use std::io;
@@ -7,10 +7,11 @@ use std::path::Path;
 
 use crate::trusted_path;
 
-/// Makes `folder` and those above it that are not there, each with `mode`. What is there is left as it is.
+/// Creates `folder` and its missing ancestors with `mode`. Existing folders are not changed.
 ///
 /// # Errors
-/// What the system said; some of them may be made by then.
+///
+/// On I/O errors. Some of the folders may have been created.
 pub fn make(folder: &Path, mode: u32) -> io::Result<()> {
     let above: Vec<_> = folder
         .ancestors()
@@ -19,7 +20,7 @@ pub fn make(folder: &Path, mode: u32) -> io::Result<()> {
     for missing in above.into_iter().rev() {
         match DirBuilder::new().create(missing) {
             Ok(()) => fs::set_permissions(missing, Permissions::from_mode(mode))?,
-            // Somebody else was faster.
+            // Another process created the folder first.
             Err(_) if missing.is_dir() => {}
             Err(error) => return Err(error),
         }
@@ -27,17 +28,18 @@ pub fn make(folder: &Path, mode: u32) -> io::Result<()> {
     Ok(())
 }
 
-/// As [`make`], for a folder whose keys and settings will be believed: it must not be one that another user prepared.
+/// Like [`make`], but refuses a folder that another user may have planted. Use it for keys and settings.
 ///
 /// # Errors
-/// As [`make`] and [`trusted_path::check`].
+///
+/// See [`make`] and [`trusted_path::check`].
 pub fn make_trusted(folder: &Path, mode: u32) -> io::Result<()> {
     let whole = std::path::absolute(folder)?;
     if let Some(there) = whole.ancestors().find(|folder| folder.is_dir()) {
         trusted_path::check(there)?;
     }
     make(folder, mode)?;
-    // Another user may have been faster.
+    // Another user may have created the folder first.
     trusted_path::check(folder)
 }
 
@@ -56,7 +58,7 @@ mod tests {
         fs::create_dir(&there).unwrap();
         fs::set_permissions(&there, Permissions::from_mode(0o700)).unwrap();
         let folder = there.join("a/b");
-        // No usual umask leaves others all rights, so this shows that none counts.
+        // Every common umask clears bits of 0o777, so this shows that the umask is ignored.
         make(&folder, 0o777).unwrap();
         make(&folder, 0o711).unwrap();
         assert_eq!(mode_of(&there), 0o700);

@@ -1,4 +1,4 @@
-//! Whether a node that does not start is helped by a smaller cache.
+//! Decides whether evicting cached files can help a node start on a full disk.
 
 use std::fs;
 use std::io;
@@ -11,11 +11,11 @@ use crate::identity::IdentityError;
 use crate::node::StartError;
 use crate::store::OpenError;
 
-/// Files of the cache that are removed at most so that a node starts: where other programs fill the disk all the while, no
-/// number is enough. That one file frees nothing does not end it: an output may share its blocks.
+/// The maximum number of files to evict at startup, because other programs may keep filling the disk. Eviction
+/// continues after a file that frees no space, since an output may be a reflink of it.
 pub(crate) const MAX_REMOVED_FILES: u32 = 32;
 
-/// Whether `error` says that there is no room, on the disk where the cache lies.
+/// Whether `error` reports that the cache's file system is full.
 pub(crate) fn can_cache_make_room(error: &StartError, cache: &Path) -> bool {
     let (path, source) = match error {
         StartError::Folder { path, source }
@@ -32,7 +32,7 @@ pub(crate) fn can_cache_make_room(error: &StartError, cache: &Path) -> bool {
     is_full(source.kind()) && disks.is_ok_and(|(full, caches)| full == caches)
 }
 
-/// The disk on which `path` lies, or would.
+/// Returns the device of `path`, or of its nearest existing ancestor.
 fn disk_of(path: &Path) -> io::Result<u64> {
     match fs::metadata(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {

@@ -1,4 +1,4 @@
-//! What the fuzz targets run; `docs/fuzzing.md` lists them. Not part of any build that is used.
+//! Entry points of the fuzz targets listed in `docs/fuzzing.md`. Compiled only for fuzzing and tests.
 
 use crate::cluster_key::ClusterKeys;
 use crate::discovery::JoinTarget;
@@ -15,8 +15,7 @@ pub mod input;
 #[path = "../../fuzz/replay.rs"]
 mod replay_corpus;
 
-/// Texts that users write: cluster keys, places to join, numbers of bytes. What is read is shown as it can be
-/// read again.
+/// Fuzzes the parsers of cluster keys, join targets and byte counts. Parsed values must round-trip.
 pub fn texts(bytes: &[u8]) {
     let Ok(text) = str::from_utf8(bytes) else {
         return;

@@ -1,7 +1,6 @@
-//! Addresses that lead somewhere else on each host: to the host itself, or to what it alone reaches.
+//! Host-local URLs, such as `localhost`, which mean a different server on each host.
 //!
-//! What lies there is nobody else's. Its tasks bear a mark that only nodes of the same host have, so these share it, and
-//! no other host takes it for its own.
+//! Their tasks carry a host marker, so that only nodes on the same host share them.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -27,23 +26,23 @@ const NAMES: &[&str] = &[
     "_gateway",
     "_outbound",
 ];
-/// How long a caller waits to hear where a name leads. One that nobody knows by then is taken for everybody's.
+/// The DNS timeout. A name that has never resolved in time is treated as global.
 const LOOKUP_LIMIT: Duration = Duration::from_secs(2);
-/// How long an answer counts.
+/// How long a lookup result is cached.
 const KEPT: Duration = Duration::from_mins(1);
-/// How a mark is written.
+/// The prefix of a host marker.
 const MARK_FRONT: &str = "host-";
 const MARK_DIGITS: usize = 32;
-/// Answers that are kept.
+/// The capacity of the lookup cache.
 const MAX_NAMES: usize = 1024;
 
-/// Tells what lies on this host from what every host finds at the same address.
+/// Distinguishes host-local URLs from global ones.
 #[derive(Debug)]
 pub(crate) struct Here {
     source: Source,
-    /// What tells this host from others.
+    /// This host's marker.
     mark: String,
-    /// Where names led, and when that was found out.
+    /// Whether each name is host-local, and when it was resolved.
     known: Mutex<BTreeMap<String, (bool, Instant)>>,
 }
 
@@ -56,19 +55,19 @@ impl Here {
         }
     }
 
-    /// Has a request mean what lies here, if its URL leads here.
+    /// Scopes a request to this host if its URL is host-local.
     pub(crate) async fn localise(&self, request: &mut GetRequest) {
         if !self.is_here(&request.url).await {
             return;
         }
         match &mut request.content {
-            // The bytes are the same everywhere; who says that a caller may have them is not.
+            // The digest identifies the same bytes everywhere; only the authority is host-local.
             Some(content) => content.authority = format!("{}@{}", content.authority, self.mark),
             None => request.tag = self.tag(&request.tag),
         }
     }
 
-    /// Has a task's name mean what lies here, if its URL leads here.
+    /// Scopes a task name to this host if its URL is host-local.
     pub(crate) async fn localise_name(&self, name: &mut TaskName) {
         if let TaskName::Url { url, tag, .. } = name
             && self.is_here(url).await
@@ -102,7 +101,7 @@ impl Here {
         let found = self.source.addresses(url, LOOKUP_LIMIT).await;
         let is_here = match (found, before) {
             (Some(found), _) => leads_here(&found),
-            // While name servers are out, what they said last counts.
+            // If the lookup fails, keep the previous result.
             (None, before) => before.is_some_and(|(is_here, _)| is_here),
         };
         let mut known = self.lock();
@@ -120,14 +119,14 @@ impl Here {
     }
 }
 
-/// What a caller's tag was before it was marked; `None` if it is not marked.
+/// Strips the host marker from a tag. Returns `None` if there is no marker.
 pub(crate) fn before_mark(tag: &str) -> Option<&str> {
     let (mark, tag) = tag.strip_prefix(MARK_FRONT)?.split_once('/')?;
     let is_mark = mark.len() == MARK_DIGITS && mark.bytes().all(|byte| byte.is_ascii_hexdigit());
     is_mark.then_some(tag)
 }
 
-/// Whether a name means the host that asks, whatever its address.
+/// Whether `name` is a well-known name for the local host.
 fn is_name_of_host(name: &str) -> bool {
     let name = name.strip_suffix('.').unwrap_or(name);
     NAMES.iter().any(|own| {
@@ -139,7 +138,7 @@ fn is_name_of_host(name: &str) -> bool {
 fn leads_here(addresses: &[IpAddr]) -> bool {
     let canonical = || addresses.iter().map(IpAddr::to_canonical);
     let is_own = |ip: IpAddr| ip.is_loopback() || ip.is_unspecified() || is_bridge_address(ip);
-    // Many names lead to a link-local address beside one that everybody reaches.
+    // Many names resolve to a link-local address in addition to a global one.
     !addresses.is_empty() && (canonical().any(is_own) || canonical().all(is_link_local))
 }
 
@@ -150,12 +149,12 @@ fn is_link_local(ip: IpAddr) -> bool {
     }
 }
 
-/// The same in all processes that share this host's addresses, until it starts anew.
+/// Returns the host marker, which is the same for all processes in this network namespace until reboot.
 fn mark() -> String {
     let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id");
     let network = std::fs::read_link("/proc/self/ns/net");
     let (Ok(boot), Ok(network)) = (boot, network) else {
-        // Where that cannot be had, each process is a host of its own.
+        // Without `/proc`, each process counts as a separate host.
         return format!("{MARK_FRONT}{}", hex::encode(ambient::random_bytes::<16>()));
     };
     let text = format!("{} {}", boot.trim(), network.display());

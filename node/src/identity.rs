@@ -1,4 +1,4 @@
-//! Who this node is: an ed25519 key that outlives restarts.
+//! The node's identity: a persistent ed25519 key.
 
 use std::fmt;
 use std::io;
@@ -12,11 +12,11 @@ use crate::{ambient, private_file};
 /// The name of the key's file in the data folder.
 pub const KEY_FILE: &str = "node.key";
 
-/// What stands before the secret in the file, so that a later format can be told apart.
+/// The prefix of the secret in the file, which identifies the format version.
 const KEY_PREFIX: &str = "dfnode-node-key-1:";
 const MAX_KEY_FILE_BYTES: u64 = 1024;
 
-/// The node's key pair and the name that follows from it.
+/// The node's key pair and the peer id derived from it.
 #[derive(Clone)]
 pub struct Identity {
     keypair: Keypair,
@@ -26,19 +26,19 @@ pub struct Identity {
 /// Why the node has no identity. Nothing was changed on disk.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
-    /// The key cannot be read or written. Mend the folder's permissions.
+    /// The key cannot be read or written. Check the folder's permissions.
     #[error("cannot use the node key {path}")]
     File {
-        /// Where the key lies or should lie.
+        /// The file's path.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying error.
         #[source]
         source: io::Error,
     },
-    /// Others may read the key and so pass for this node. `chmod 600` it, or delete it for a new one.
+    /// Other users could read the key and impersonate this node. `chmod 600` it, or delete it to get a new one.
     #[error("the node key {path} may be used by others (mode {mode:03o}, must be 600)")]
     NotPrivate {
-        /// Where the key lies.
+        /// The file's path.
         path: PathBuf,
         /// Its permission bits for group and others.
         mode: u32,
@@ -46,13 +46,13 @@ pub enum IdentityError {
     /// The file holds no key. Restore it, or delete it: the node then gets a new identity.
     #[error("the node key {path} is damaged: restore it, or delete it to get a new identity")]
     Damaged {
-        /// Where the file lies.
+        /// The file's path.
         path: PathBuf,
     },
 }
 
 impl Identity {
-    /// A new identity that is nowhere on disk.
+    /// Generates an identity without storing it.
     pub fn generate() -> Self {
         Self::from_secret(ambient::random_bytes())
     }
@@ -79,7 +79,7 @@ impl Identity {
         let text = format!("{KEY_PREFIX}{}\n", hex::encode(secret));
         match private_file::create(&path, text.as_bytes()) {
             Ok(true) => Ok(Self::from_secret(secret)),
-            // Another process was faster: its key is this node's key.
+            // Another process created the file first, so use its key.
             Ok(false) => Self::load(&path)?.ok_or(IdentityError::Damaged { path }),
             Err(source) => Err(IdentityError::File { path, source }),
         }
@@ -111,17 +111,17 @@ impl Identity {
         Ok(Some(Self::from_secret(secret)))
     }
 
-    /// This node's name.
+    /// This node's peer id.
     pub const fn peer(&self) -> PeerId {
         self.peer
     }
 
-    /// The key pair as libp2p has it, for its mDNS.
+    /// The libp2p key pair, for mDNS.
     pub const fn keypair(&self) -> &Keypair {
         &self.keypair
     }
 
-    /// A secret for one use that is the same after every restart.
+    /// Derives a secret for `purpose` that is stable across restarts.
     pub(crate) fn secret_for(&self, purpose: &'static str) -> [u8; 32] {
         let keypair = self.keypair.clone().try_into_ed25519();
         let keypair = keypair.expect("it was made as an ed25519 key");
@@ -138,14 +138,14 @@ impl Identity {
     }
 }
 
-/// The name behind a libp2p peer id; `None` if its key is of another kind than ed25519.
+/// Converts a libp2p peer id. Returns `None` if its key is not ed25519.
 pub fn peer_of(peer: &libp2p::PeerId) -> Option<PeerId> {
     // An ed25519 key is short enough for libp2p to put it into the id itself.
     let public = PublicKey::try_decode_protobuf(peer.as_ref().digest()).ok()?;
     raw_key(&public)
 }
 
-/// The libp2p peer id of `peer`; `None` if its bytes are no point on the curve.
+/// Converts `peer` to a libp2p peer id. Returns `None` if it is not a valid curve point.
 pub fn libp2p_peer_of(peer: &PeerId) -> Option<libp2p::PeerId> {
     let key = libp2p::identity::ed25519::PublicKey::try_from_bytes(peer.as_bytes()).ok()?;
     Some(PublicKey::from(key).to_peer_id())
@@ -157,7 +157,7 @@ fn raw_key(public: &PublicKey) -> Option<PeerId> {
 }
 
 impl fmt::Debug for Identity {
-    /// Shows the name and never the secret.
+    /// Shows the peer id, never the secret.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Identity").field(&self.peer).finish()
     }

@@ -1,4 +1,4 @@
-//! Sockets, disk, clock and keys around the pure machines.
+//! The node: runs the gossip and tracker state machines with sockets, disk, clock and keys.
 
 pub mod ambient;
 pub mod cluster_key;

@@ -1,4 +1,4 @@
-//! How many bytes may flow, and how fast.
+//! Byte counts and rate limiting.
 
 mod sizes;
 
@@ -11,26 +11,25 @@ use tokio::time::{Instant, sleep};
 
 pub use self::sizes::{ByteRate, ByteSize, ParseBytesError};
 
-/// The least burst of a bucket: one read of a socket must not wait in many small steps.
+/// The minimum burst, so that one socket read is not split into many short waits.
 const MIN_BURST_BYTES: u64 = 64 * 1024;
 /// A bucket's burst as a share of a second.
 const BURSTS_PER_SEC: u64 = 20;
-/// The same for a rate that is too low for [`MIN_BURST_BYTES`]: a fiftieth of what goes in ten seconds.
+/// The share for rates too low for [`MIN_BURST_BYTES`]. The burst is then 2 % of ten seconds' traffic.
 const SLOW_BURSTS_PER_SEC: u64 = 5;
-/// Bytes that go at once through a limit: more would make a low rate uneven.
+/// The chunk size of limited transfers. Larger chunks would make low rates uneven.
 pub(crate) const SLICE_BYTES: usize = 16 * 1024;
-/// The scale in which a bucket counts: one byte is this much at one byte per second.
+/// The cost of one byte in the bucket's unit, microseconds × rate.
 const MICROS_PER_SEC: u128 = 1_000_000;
 
-/// Lets bytes go at a rate, exact to the byte over any span of time.
+/// A token bucket without rounding drift.
 ///
-/// Who takes is served in order: each take is told when its bytes may go, and later takes wait behind it,
-/// so nobody starves. Between any two moments at most `burst + rate × time` bytes are let go.
+/// Requests are served in FIFO order, so none starves. At most `burst + rate × time` bytes pass in any interval.
 #[derive(Debug, Clone)]
 pub struct TokenBucket {
     rate: ByteRate,
     burst: u64,
-    /// When everything taken so far is paid for, in microseconds × rate: a whole number, so nothing is lost.
+    /// When all bytes taken so far are paid for, in microseconds × rate. This unit avoids rounding.
     paid_at: u128,
 }
 
@@ -46,12 +45,12 @@ impl TokenBucket {
         }
     }
 
-    /// Bytes that may go at once after a pause.
+    /// The burst size in bytes.
     pub const fn burst_bytes(&self) -> u64 {
         self.burst
     }
 
-    /// Takes `bytes`, and says when they may go: `now` or later.
+    /// Takes `bytes` and returns when they may be transferred: `now` or later.
     pub fn take(&mut self, now: Now, bytes: u64) -> Now {
         let rate = u128::from(self.rate.get());
         let start = self.paid_at.max(u128::from(now.as_micros()) * rate);
@@ -72,7 +71,7 @@ pub struct Limiter(Option<Arc<Shared>>);
 struct Shared {
     bucket: Mutex<Option<TokenBucket>>,
     origin: Instant,
-    /// Wakes who waits for a rate that counts no more.
+    /// Wakes waiters when the rate changes.
     changed: watch::Sender<()>,
 }
 
@@ -84,12 +83,12 @@ pub(crate) struct Wait {
 }
 
 impl Limiter {
-    /// Lets everything go at once. The default.
+    /// Creates a limiter without a limit. This is the default.
     pub const fn unlimited() -> Self {
         Self(None)
     }
 
-    /// Lets bytes go at `rate`. Uses the runtime's clock, so a test may pause it.
+    /// Creates a limiter for `rate`. It uses the runtime's clock, which tests can pause.
     pub fn new(rate: ByteRate) -> Self {
         Self::adjustable(Some(rate))
     }
@@ -99,7 +98,7 @@ impl Limiter {
         rate.map_or_else(Self::unlimited, Self::new)
     }
 
-    /// A limiter whose rate can be [`set`](Self::set) anew.
+    /// Creates a limiter whose rate can be changed with [`set`](Self::set).
     pub(crate) fn adjustable(rate: Option<ByteRate>) -> Self {
         Self(Some(Arc::new(Shared {
             bucket: Mutex::new(rate.map(TokenBucket::new)),
@@ -108,7 +107,7 @@ impl Limiter {
         })))
     }
 
-    /// Has all who share this limiter go at another rate from now on, those too who wait already.
+    /// Changes the rate for all clones of this limiter and releases current waiters.
     pub(crate) fn set(&self, rate: Option<ByteRate>) {
         let Some(shared) = &self.0 else { return };
         let mut bucket = shared.lock();
@@ -118,27 +117,27 @@ impl Limiter {
         }
     }
 
-    /// Whether this lets everything go at once.
+    /// Whether there is no limit.
     pub fn is_unlimited(&self) -> bool {
         let shared = self.0.as_ref();
         shared.is_none_or(|shared| shared.lock().is_none())
     }
 
-    /// Returns when `bytes` may go.
+    /// Waits until `bytes` may be transferred.
     ///
     /// # Cancel safety
     ///
-    /// The bytes count as gone even when the future is dropped before it is ready.
+    /// The bytes are charged even if the future is dropped before it completes.
     pub async fn take(&self, bytes: u64) {
         self.begin(bytes).pass().await;
     }
 
-    /// Takes `bytes` and says how long to wait before they go.
+    /// Takes `bytes` and returns how long to wait before transferring them.
     pub fn claim(&self, bytes: u64) -> Duration {
         self.begin(bytes).length
     }
 
-    /// Takes `bytes`, for who waits later on until they may go.
+    /// Takes `bytes` and returns a wait that can be awaited later.
     pub(crate) fn begin(&self, bytes: u64) -> Wait {
         let mut wait = Wait {
             length: Duration::ZERO,
@@ -150,7 +149,7 @@ impl Limiter {
             let micros = u64::try_from(shared.origin.elapsed().as_micros()).unwrap_or(u64::MAX);
             let now = Now::from_micros(micros);
             wait.length = bucket.take(now, bytes) - now;
-            // While the bucket is locked, no change can be missed.
+            // Subscribe under the lock, so that no rate change is missed.
             wait.changed = (!wait.length.is_zero()).then(|| shared.changed.subscribe());
         }
         wait
@@ -162,7 +161,7 @@ impl Wait {
         self.length.is_zero()
     }
 
-    /// Returns when the bytes may go, or another rate counts.
+    /// Waits until the bytes may be transferred or the rate changes.
     pub(crate) async fn pass(self) {
         let Some(mut changed) = self.changed else {
             return;
@@ -204,7 +203,7 @@ mod tests {
         Limiter::unlimited().take(u64::MAX).await;
     }
 
-    /// Several takers that always want more: what each of them got, and when.
+    /// Simulates consumers that saturate one bucket. Returns the time, consumer and size of each transfer.
     fn busy(bytes_per_sec: u64, chunks: &[u64], seconds: u64) -> Vec<(u64, usize, u64)> {
         let mut bucket = TokenBucket::new(rate(bytes_per_sec));
         let mut ready: Vec<(u64, usize)> = (0..chunks.len()).map(|taker| (0, taker)).collect();
@@ -254,7 +253,7 @@ mod tests {
         };
         let shares: Vec<u64> = (0..4).map(share).collect();
         let spread = shares.iter().max().unwrap() - shares.iter().min().unwrap();
-        // Who comes first takes the burst that has gathered; from then on they take turns.
+        // The first consumer gets the initial burst; after that they take turns.
         assert!(spread <= slice + MIN_BURST_BYTES, "{shares:?}");
     }
 
@@ -278,7 +277,7 @@ mod tests {
                 for (at, bytes) in &gone[first..] {
                     sum += u128::from(*bytes) * MICROS_PER_SEC;
                     let span = u128::from(at - gone[first].0 + 1);
-                    // What goes at the first moment may have been waiting for it: one take beyond the burst.
+                    // The first transfer may have waited before the window, so allow it on top of the burst.
                     let slack = u128::from(bucket.burst_bytes() + gone[first].1) * MICROS_PER_SEC;
                     prop_assert!(sum <= slack + span * u128::from(per_sec));
                 }

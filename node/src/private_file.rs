@@ -1,6 +1,6 @@
-//! Small files that only their owner may read, written so that a crash leaves the old or the new one.
+//! Small files that only their owner can read.
 //!
-//! But where they are written in place, because there is no room for both.
+//! Writes are atomic, except for the in-place variants meant for a full disk.
 
 use std::fs::{File, OpenOptions, Permissions};
 use std::io::{self, Read, Write};
@@ -9,12 +9,12 @@ use std::path::{Path, PathBuf};
 
 use crate::{ambient, trusted_path};
 
-/// Reads at most `limit` bytes; a longer file is an error, since nobody of ours wrote it.
+/// Reads a file. More than `limit` bytes is an error, because dfnode cannot have written such a file.
 pub(crate) fn read(path: &Path, limit: u64) -> io::Result<String> {
     read_opened(File::open(path)?, limit)
 }
 
-/// Reads a key that no other user may have put there. Also tells the permission bits that let others than the owner in.
+/// Reads a key from a trusted path. Also returns the permission bits for group and others.
 pub(crate) fn read_key(path: &Path, limit: u64) -> io::Result<(String, u32)> {
     let file = trusted_path::open(path)?;
     let others_may = file.metadata()?.permissions().mode() & 0o077;
@@ -33,22 +33,21 @@ fn read_opened(file: File, limit: u64) -> io::Result<String> {
     Ok(text)
 }
 
-/// Opens a file for reading and writing, and makes it if it is not there. Its owner alone may read it from then on, and no
-/// other user may have put it there.
+/// Opens or creates a file for reading and writing, checks that its path is trusted, and sets mode 0600.
 pub(crate) fn open(path: &Path) -> io::Result<File> {
     let mut options = OpenOptions::new();
     options.read(true).write(true).create(true).truncate(false);
     let file = options.mode(0o600).open(path)?;
     trusted_path::check(path)?;
-    // Some file systems have no modes, and some files are shared with the user who owns them.
+    // This may fail: some file systems have no modes, and the file may belong to another trusted user.
     let _ = file.set_permissions(Permissions::from_mode(0o600));
     Ok(file)
 }
 
-/// Creates `path` with mode 0600 unless it exists; says whether it did.
+/// Creates `path` with mode 0600 unless it exists. Returns whether it was created.
 pub(crate) fn create(path: &Path, bytes: &[u8]) -> io::Result<bool> {
     let draft = write_draft(path, bytes)?;
-    // A link never replaces: of two processes that start at once, one wins and both read its file.
+    // Linking never replaces a file, so if two processes race, one wins and both read its file.
     let linked = std::fs::hard_link(&draft, path);
     let cleaned = std::fs::remove_file(&draft);
     match linked {
@@ -58,26 +57,25 @@ pub(crate) fn create(path: &Path, bytes: &[u8]) -> io::Result<bool> {
     }
 }
 
-/// Writes `path` with mode 0600, replacing what was there in one step.
+/// Atomically replaces `path` with a file of mode 0600.
 pub(crate) fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let draft = write_draft(path, bytes)?;
     if let Err(error) = std::fs::rename(&draft, path) {
-        // The rename's failure is what the caller must hear of.
+        // Report the rename error, not a cleanup error.
         let _ = std::fs::remove_file(&draft);
         return Err(error);
     }
     sync_folder(path)
 }
 
-/// Writes over `path`, which is there, where it lies: on a full disk there is no room beside it. A crash may leave a part
-/// of each.
+/// Overwrites an existing file in place, which works on a full disk. A crash may leave a mix of old and new content.
 pub(crate) fn overwrite(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let file = OpenOptions::new().write(true).open(path)?;
     write_in_place(&file, bytes)?;
     file.sync_all()
 }
 
-/// Makes `bytes` all that `file` has, and gives back none of its room in between: somebody else might take it.
+/// Replaces the content of `file` without truncating first, so that no other process can take its space.
 pub(crate) fn write_in_place(file: &File, bytes: &[u8]) -> io::Result<()> {
     file.write_all_at(bytes, 0)?;
     file.set_len(bytes.len() as u64)
@@ -94,7 +92,7 @@ fn write_draft(path: &Path, bytes: &[u8]) -> io::Result<PathBuf> {
         .open(&draft)?;
     let written = file.write_all(bytes).and_then(|()| file.sync_all());
     if let Err(error) = written {
-        // The write's failure is what the caller must hear of.
+        // Report the write error, not a cleanup error.
         let _ = std::fs::remove_file(&draft);
         return Err(error);
     }

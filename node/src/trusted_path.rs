@@ -1,10 +1,11 @@
-//! Whether a file was put where it is by somebody whom this process trusts.
+//! Checks that no untrusted user can have planted a file.
 //!
-//! Keys, settings and certificates say whom a node believes, so no other user may have prepared them. The modes of the
-//! folders alone do not tell: `/tmp` and the volumes of many containers are open to everybody. The owners do. Root and
-//! this process's own user are trusted. What belongs to somebody else is trusted where only trusted users can write to
-//! the folder that holds it: one of them put it there or gave it away. Its owner is then trusted from there on down, as
-//! a user is in the home that root made for him.
+//! Keys, settings and certificates determine whom a node trusts. Folder modes alone cannot protect them, because `/tmp`
+//! and many container volumes are world-writable, so the check looks at owners.
+//!
+//! Root and the process's own user are trusted. Another user's file is trusted if only trusted users can write to its
+//! folder, since one of them must have put it there. Its owner is then trusted for the rest of the path, as with a home
+//! folder that root created.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
@@ -21,19 +22,20 @@ use rustix::io::Errno;
 
 use crate::ambient;
 
-/// As many links as the kernel follows on one path.
+/// The kernel's limit on symlinks in one path.
 const MAX_LINKS: usize = 40;
-/// With a list of rights, the group's bit stands for all whom the list names.
+/// With an ACL, the group bit is the mask and covers every user in the ACL.
 const WRITE_BY_OTHERS: u32 = 0o022;
-/// The owner that the kernel shows for users without a number in this process's user namespace.
+/// The uid that the kernel reports for users not mapped in this user namespace.
 const OVERFLOW_USER: u32 = 65534;
-/// The map of a namespace in which every user has a number.
+/// The `uid_map` of a namespace that maps all users.
 const ALL_USERS: [&str; 3] = ["0", "0", "4294967295"];
 
-/// Fails if another user may have put `path` where it is, or a link or folder that leads to it.
+/// Fails if an untrusted user may have planted `path`, or a link or folder that leads to it.
 ///
 /// # Errors
-/// [`io::ErrorKind::PermissionDenied`], with what to do about it; or why the path cannot be followed.
+///
+/// [`io::ErrorKind::PermissionDenied`] with a suggested fix, or the error from resolving the path.
 pub fn check(path: &Path) -> io::Result<()> {
     follow(path).map(drop)
 }
@@ -46,7 +48,7 @@ pub fn open(path: &Path) -> io::Result<File> {
     let checked = fstat(follow(path)?)?;
     let file = File::open(path)?;
     let opened = fstat(&file)?;
-    // Somebody may have put another file there in between.
+    // The file may have been swapped after the check.
     if (opened.st_dev, opened.st_ino) != (checked.st_dev, checked.st_ino) {
         return Err(io::Error::other(
             "it was replaced while it was opened; try again",
@@ -55,11 +57,11 @@ pub fn open(path: &Path) -> io::Result<File> {
     Ok(file)
 }
 
-/// A folder on the way, or what lies at its end.
+/// An opened component of a path.
 struct PathComponent {
     fd: OwnedFd,
     path: PathBuf,
-    /// Whether others than its owner can put files there.
+    /// Whether users other than the owner can write to it.
     is_common: bool,
 }
 
@@ -72,10 +74,10 @@ impl PathComponent {
         }
     }
 
-    /// What is called `name` there, without following a link.
+    /// Opens the entry `name` without following a symlink.
     fn look_up(&self, name: &OsStr) -> io::Result<OwnedFd> {
         let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        // As a folder first: that mounts what is mounted on demand.
+        // Try `O_DIRECTORY` first, which triggers automounts.
         let folder = openat(&self.fd, name, flags | OFlags::DIRECTORY, Mode::empty());
         match folder {
             Err(Errno::NOTDIR | Errno::LOOP) => Ok(openat(&self.fd, name, flags, Mode::empty())?),
@@ -83,7 +85,7 @@ impl PathComponent {
         }
     }
 
-    /// Whether files that this process makes there belong to `owner`: network shares take root for nobody.
+    /// Whether files that this process creates here belong to `owner`, as with NFS root squashing.
     fn gives_files_to(&self, owner: u32) -> bool {
         let name = format!(".dfnode-{:016x}", ambient::seed());
         let flags = OFlags::CREATE | OFlags::EXCL | OFlags::WRONLY | OFlags::CLOEXEC;
@@ -91,13 +93,13 @@ impl PathComponent {
             return false;
         };
         let is_same = fstat(&made).is_ok_and(|made| made.st_uid == owner);
-        // It is empty, and nobody else knows its name.
+        // A leftover is harmless: the file is empty and has a random name.
         let _ = unlinkat(&self.fd, &name, AtFlags::empty());
         is_same
     }
 }
 
-/// Follows `path` folder by folder, each looked up in the one that was judged before, so that nobody can swap one.
+/// Resolves `path` one component at a time, relative to the checked parent, so that none can be swapped.
 fn follow(path: &Path) -> io::Result<OwnedFd> {
     let root = open_path("/", OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
     let found = fstat(&root)?;
@@ -131,7 +133,7 @@ fn follow(path: &Path) -> io::Result<OwnedFd> {
                 names.extend(names_backwards(&target));
                 continue;
             }
-            // Such a link leads to what a process has open, as a shell's `<(…)` does: often that has no path.
+            // A `/proc` link, as from a shell's `<(…)`, refers to an open file that often has no path.
             fd = openat(
                 &last.fd,
                 &name,
@@ -148,7 +150,7 @@ fn follow(path: &Path) -> io::Result<OwnedFd> {
     Ok(last.fd)
 }
 
-/// The names in `path`, the first one at the end.
+/// Returns the components of `path` in reverse order.
 fn names_backwards(path: &Path) -> Vec<OsString> {
     let names = path.components().rev().filter_map(|part| match part {
         Component::Normal(_) | Component::ParentDir => Some(part.as_os_str().to_owned()),
@@ -157,7 +159,7 @@ fn names_backwards(path: &Path) -> Vec<OsString> {
     names.collect()
 }
 
-/// Fails unless `path`, which lies in `folder` and was `found` there, was put there by one of `trusted`.
+/// Fails unless a `trusted` user put `path`, whose metadata is `found`, into `folder`.
 fn judge(
     folder: &PathComponent,
     path: &Path,
@@ -171,7 +173,7 @@ fn judge(
     if folder.is_common && !folder.gives_files_to(owner) {
         let (path, folder) = (path.display(), folder.path.display());
         let remedy = if FileType::from_raw_mode(found.st_mode) == FileType::Socket {
-            // A node makes its socket anew at each start.
+            // A node recreates its socket at each start, so the folder has to be fixed.
             format!("`chown {owner} {folder} && chmod 755 {folder}`, as a pod's init container can")
         } else {
             let me = rustix::process::geteuid().as_raw();
@@ -183,7 +185,7 @@ fn judge(
         );
         return Err(io::Error::new(io::ErrorKind::PermissionDenied, what));
     }
-    // One number for many users vouches for none of them.
+    // The overflow uid stands for all unmapped users, so it never becomes trusted.
     if owner != OVERFLOW_USER || has_all_users() {
         trusted.push(owner);
     }

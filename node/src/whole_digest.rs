@@ -1,7 +1,7 @@
-//! The digest of a whole file, taken in order while the file still grows.
+//! Computes whole-file digests during the download.
 //!
-//! Hashing follows the blocks that lie in the file without a gap, so that little is left to do when the last
-//! one arrives. It runs on blocking threads, a slice at a time.
+//! Hashing follows the contiguous prefix of the file, so little is left when the last block arrives. It runs on
+//! blocking threads, one slice at a time.
 
 use std::fmt;
 use std::fs::File;
@@ -17,12 +17,12 @@ use tokio::task::{AbortHandle, JoinHandle, spawn_blocking};
 
 use crate::store::{Progress, ReadError, Store, WriteFailure};
 
-/// Bytes hashed before the progress is looked at again.
+/// Bytes hashed between progress checks.
 const SLICE_BYTES: u64 = 32 * 1024 * 1024;
-/// Bytes read at a time: they stay in the processor's cache for each algorithm.
+/// The read size, small enough to stay in the CPU cache across all algorithms.
 const BUFFER_BYTES: usize = 256 * 1024;
 
-/// How a whole is hashed.
+/// A whole-file hash algorithm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Algorithm {
     /// SHA-256.
@@ -34,7 +34,7 @@ pub enum Algorithm {
 }
 
 impl Algorithm {
-    /// The one that a digest is of.
+    /// Returns the algorithm of `digest`.
     pub const fn of(digest: &Digest) -> Self {
         match digest {
             Digest::Sha256(_) => Self::Sha256,
@@ -44,13 +44,13 @@ impl Algorithm {
     }
 }
 
-/// Why there is no digest of the whole.
+/// Why a file could not be hashed.
 #[derive(Debug, thiserror::Error)]
 pub enum DigestError {
     /// The task was removed or restarted.
     #[error("the task was removed while it was hashed")]
     Gone,
-    /// The file will never be whole.
+    /// A write failed, so the file will never be complete.
     #[error(transparent)]
     Write(#[from] WriteFailure),
     /// The file could not be read.
@@ -64,8 +64,8 @@ pub struct Hasher(Vec<State>);
 
 #[derive(Clone)]
 enum State {
-    /// By assembly that is two to three times as fast as portable code where the processor has no instructions for it:
-    /// each layer of an image is hashed on each host.
+    /// Uses assembly, which is two to three times as fast as portable code on CPUs without SHA instructions. This
+    /// matters because every host hashes every image layer.
     Sha256(Context),
     Md5(Md5),
     Blake3(Box<blake3::Hasher>),
@@ -83,7 +83,7 @@ impl fmt::Debug for State {
 }
 
 impl Hasher {
-    /// Of no bytes yet.
+    /// Creates a hasher for `algorithms`.
     pub fn new(algorithms: &[Algorithm]) -> Self {
         let state = |algorithm: &Algorithm| match algorithm {
             Algorithm::Sha256 => State::Sha256(Context::new(&SHA256)),
@@ -93,7 +93,7 @@ impl Hasher {
         Self(algorithms.iter().map(state).collect())
     }
 
-    /// Takes the next bytes.
+    /// Hashes the next bytes.
     pub fn update(&mut self, bytes: &[u8]) {
         for state in &mut self.0 {
             match state {
@@ -118,7 +118,7 @@ impl Hasher {
         self.0.into_iter().map(finish).collect()
     }
 
-    /// Takes the bytes of `file` from `from` to `to`. Blocking.
+    /// Hashes bytes `from..to` of `file`. Blocking.
     fn update_from(&mut self, file: &File, mut from: u64, to: u64) -> io::Result<()> {
         let mut buffer = vec![0; BUFFER_BYTES];
         while from < to {
@@ -133,7 +133,7 @@ impl Hasher {
     }
 }
 
-/// Hashes a file that grows. Dropping it ends the work.
+/// Hashes a growing file. Dropping it cancels the work.
 #[derive(Debug)]
 pub struct WholeDigest {
     work: Option<JoinHandle<Result<Vec<Digest>, DigestError>>>,
@@ -156,10 +156,11 @@ impl WholeDigest {
         }
     }
 
-    /// Returns the digests once the file is whole.
+    /// Returns the digests once the file is complete.
     ///
     /// # Errors
-    /// If the file will never be, or cannot be read.
+    ///
+    /// If the file cannot be completed or read.
     pub async fn finish(mut self) -> Result<Vec<Digest>, DigestError> {
         match self.work.take() {
             Some(work) => work
@@ -176,11 +177,12 @@ impl Drop for WholeDigest {
     }
 }
 
-/// The digests of a task of the store by the algorithms of `wanted`, once it is whole. May be called before:
-/// then most of the work is done when it is.
+/// Returns a stored task's digests for the algorithms of `wanted`, once it is complete. Calling this early overlaps
+/// hashing with the download.
 ///
 /// # Errors
-/// If the task is not in the store, will never be whole, or cannot be read.
+///
+/// If the task is not in the store, or cannot be completed or read.
 pub async fn of_task(
     store: &Store,
     task: TaskId,
@@ -234,7 +236,7 @@ async fn follow(
             return Err(DigestError::Gone);
         }
         if seen.epoch != epoch {
-            // A block that was read already is not believed any more.
+            // A block that may already be hashed was invalidated, so start over.
             (hasher, done, epoch) = (empty.clone(), 0, seen.epoch);
         }
         if seen.end == Some(done) {
@@ -257,11 +259,11 @@ async fn follow(
     }
 }
 
-/// What matters here of a progress.
+/// The fields of [`Progress`] that hashing needs.
 struct Seen {
     epoch: u32,
     readable: u64,
-    /// Where the file ends, once all of it is there.
+    /// The file's length, once it is complete.
     end: Option<u64>,
     failure: Option<WriteFailure>,
     gone: bool,

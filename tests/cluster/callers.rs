@@ -1,4 +1,4 @@
-//! What one caller asks for is not what another gets, nor how fast.
+//! One caller's headers and rate limit do not affect other callers.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ async fn what_a_source_chose_by_a_callers_header_is_for_those_who_send_it() {
         let resource = Resource::file(&plain).varying_by(header.0, header.1, &chosen);
         let origin = Origin::start(&[("/file", resource)]).await;
         let cluster = Cluster::start(2).await;
-        // Each after the other on both nodes, and both once more, when all of it is here.
+        // Alternate the variants on both nodes. The second turn finds both cached.
         for turn in 0..2 {
             for node in 0..2 {
                 let got = get(&cluster.node(node), with_header(&origin, header)).await;
@@ -116,7 +116,7 @@ async fn who_wants_little_a_second_slows_nobody_else() {
     let cluster = Cluster::start(1).await;
     let node = cluster.node(0);
     let mut modest = GetRequest::new(origin.url("/file"));
-    // Alone it would take more than three minutes.
+    // At this rate the download would take more than three minutes.
     modest.local_limit = Some(20_000);
     let first = tokio::spawn({
         let (node, modest) = (node.clone(), modest.clone());

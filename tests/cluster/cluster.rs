@@ -1,4 +1,4 @@
-//! Nodes that know each other, and what a caller of one sees.
+//! An in-process cluster, and helpers for downloading through its nodes.
 
 use std::fs::File;
 use std::net::SocketAddr;
@@ -12,10 +12,10 @@ use dfnode_node::{Config, Handle, Node};
 use tempfile::TempDir;
 use url::Url;
 
-/// No test waits longer for anything.
+/// The timeout of every wait.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Whoever asks in these tests.
+/// The default caller.
 pub(crate) const ME: Caller = Caller { uid: 1000 };
 
 /// Some nodes of one cluster.
@@ -26,7 +26,7 @@ pub(crate) struct Cluster {
     addrs: Vec<SocketAddr>,
 }
 
-/// What a download ended with.
+/// The result of a download.
 #[derive(Debug)]
 pub(crate) struct Got {
     pub(crate) bytes: Vec<u8>,
@@ -35,12 +35,12 @@ pub(crate) struct Got {
 }
 
 impl Cluster {
-    /// So many nodes that all know each other.
+    /// Starts `size` nodes and waits until they know each other.
     pub(crate) async fn start(size: usize) -> Self {
         Self::start_with(size, |_, _| {}).await
     }
 
-    /// The same, each told something of its own first.
+    /// Like [`Self::start`], but `tune` adjusts each node's configuration.
     pub(crate) async fn start_with(size: usize, tune: impl Fn(usize, &mut Config)) -> Self {
         log();
         let mut cluster = Self {
@@ -56,12 +56,12 @@ impl Cluster {
         cluster
     }
 
-    /// One more node.
+    /// Adds a node and returns its index.
     pub(crate) async fn add(&mut self) -> usize {
         self.add_with(|_| {}).await
     }
 
-    /// One more node that is told something of its own first.
+    /// Like [`Self::add`], but `tune` adjusts the configuration.
     pub(crate) async fn add_with(&mut self, tune: impl FnOnce(&mut Config)) -> usize {
         let index = self.nodes.len();
         let mut config = self.config(index);
@@ -72,7 +72,7 @@ impl Cluster {
         index
     }
 
-    /// What a node is told.
+    /// Returns the default configuration of a node.
     pub(crate) fn config(&self, index: usize) -> Config {
         let mut config = Config::new(
             self.folder.path().join(index.to_string()),
@@ -94,7 +94,7 @@ impl Cluster {
         config
     }
 
-    /// Starts a node again with what it had.
+    /// Restarts a node with the same data folder.
     pub(crate) async fn restart(&mut self, index: usize) {
         self.kill(index).await;
         let node = Node::start(self.config(index)).await.unwrap();
@@ -152,7 +152,7 @@ impl Cluster {
     }
 }
 
-/// Downloads to the end and reads what the node's file says.
+/// Runs a download to completion and reads the node's file.
 pub(crate) async fn get(node: &Handle, request: GetRequest) -> Result<Got, GetError> {
     get_as(ME, node, request).await
 }
@@ -213,7 +213,7 @@ fn read(file: &File, progress: &GetProgress, bytes: &mut Vec<u8>) {
     }
 }
 
-/// Waits until something is so.
+/// Polls until `holds` returns true. Panics on timeout.
 pub(crate) async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool) {
     let began = now();
     while !holds().await {
@@ -231,7 +231,7 @@ pub(crate) fn now() -> Instant {
     Instant::now()
 }
 
-/// Shows the nodes' log when `DFNODE_TEST_LOG` says which part.
+/// Enables logging with the filter in `DFNODE_TEST_LOG`, if set.
 fn log() {
     if let Ok(filter) = std::env::var("DFNODE_TEST_LOG") {
         let _ = tracing_subscriber::fmt()

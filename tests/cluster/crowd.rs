@@ -1,4 +1,4 @@
-//! One copy from the source, however many ask.
+//! The source serves one copy, however many nodes download.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ async fn five_nodes_at_once_cost_the_source_one_copy() {
     let all = cluster.get_all(&origin.url("/file")).await;
     assert!(all.iter().all(|got| got.bytes == file));
     let copies = origin.body_bytes() as f64 / file.len() as f64;
-    // A report that a busy machine delays by a second costs a piece: a fifth of this file.
+    // If a busy machine delays a report by a second, one piece (a fifth of the file) is read twice.
     assert!(copies <= 1.25, "{copies} copies left the source");
     assert!(all.iter().any(|got| got.summary.from_peers > 0));
 }

@@ -1,4 +1,4 @@
-//! Nodes, coordinators and sources that go away cost time, never a download.
+//! Downloads survive the loss of nodes, coordinators and sources.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Packets in another member's name: whoever holds the cluster key can seal them.
+//! Packets with a forged sender, which any holder of the cluster key can seal.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use dfnode_tracker::{BlockDigest, BlockIndex, Message, SignedBatch, TaskId, Vers
 use crate::cluster::{Cluster, eventually};
 use crate::origin::{Origin, Resource, noise};
 
-/// What would end a session or a link if it came from the peer that it names.
+/// Messages that would end a session or link if they were authentic.
 fn lies(task: TaskId, version: VersionId, victim: dfnode_gossip::PeerId) -> Vec<Vec<u8>> {
     let unsigned = SignedBatch {
         version,
@@ -45,7 +45,7 @@ async fn a_packet_in_anothers_name_ends_neither_its_session_nor_its_link() {
     assert_eq!(second.unwrap().bytes, file);
 }
 
-/// Lies to node 0 in the name of node 1 while the two exchange blocks.
+/// Sends forged packets from "node 1" to node 0 while the two exchange blocks.
 async fn forge(cluster: &Cluster) {
     let victim = cluster.node(0);
     let are_neighbours = async || {

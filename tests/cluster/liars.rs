@@ -1,4 +1,4 @@
-//! Not one wrong byte.
+//! Corrupt data from peers never reaches a caller.
 
 use dfnode_node::Fault;
 use dfnode_node::get::GetRequest;

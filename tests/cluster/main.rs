@@ -1,4 +1,4 @@
-//! Several nodes in one process, on loopback, with a source that counts what is asked of it.
+//! Tests with several nodes in one process, on loopback, against a source that counts requests.
 
 #![expect(clippy::unwrap_used, reason = "test code")]
 #![expect(

@@ -1,4 +1,4 @@
-//! A source that counts: how many bodies it began to send, how many bytes of them, how many questions came.
+//! An HTTP source that counts requests, response bodies and body bytes.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -24,7 +24,7 @@ use url::Url;
 
 const CHUNK_BYTES: usize = 64 * 1024;
 
-/// What a path answers.
+/// The response for a path.
 #[derive(Debug, Clone)]
 pub(crate) struct Resource {
     pub(crate) body: Bytes,
@@ -33,18 +33,18 @@ pub(crate) struct Resource {
     pub(crate) ranges: bool,
     /// `Authorization` values that may read; empty: anybody.
     pub(crate) readers: Vec<String>,
-    /// An `Authorization` value, and what is given to who shows it instead, with its own `ETag` if it has one.
+    /// An `Authorization` value, with the alternative body and optional `ETag` served for it.
     pub(crate) other: Option<(String, Bytes, Option<String>)>,
-    /// A header that `Vary` names, a value of it, and what is given to who sends that instead, under the same `ETag`.
+    /// A header named in `Vary`, a value, and the alternative body served for it under the same `ETag`.
     pub(crate) choice: Option<(String, String, Bytes)>,
-    /// Whether each answer has an `ETag` of its own.
+    /// Whether every response has a different `ETag`.
     pub(crate) is_fickle: bool,
-    /// Between two chunks of 64 KiB.
+    /// The delay between 64 KiB chunks.
     pub(crate) pause: Duration,
 }
 
 impl Resource {
-    /// A file as a good server gives it.
+    /// A file with a length, an `ETag` and range support.
     pub(crate) fn file(body: &[u8]) -> Self {
         Self {
             body: Bytes::copy_from_slice(body),
@@ -59,7 +59,7 @@ impl Resource {
         }
     }
 
-    /// An answer that ends when it ends and cannot be asked for again in parts.
+    /// A response without length, `ETag` or range support.
     pub(crate) fn stream(body: &[u8]) -> Self {
         Self {
             etag: None,
@@ -69,32 +69,32 @@ impl Resource {
         }
     }
 
-    /// The same, sent at about this many bytes per second.
+    /// Limits the response to about this rate.
     pub(crate) fn slowly(self, bytes_per_sec: u64) -> Self {
         let pause = Duration::from_secs_f64(CHUNK_BYTES as f64 / bytes_per_sec as f64);
         Self { pause, ..self }
     }
 
-    /// The same, without anything that tells one state of it from the next.
+    /// Omits the `ETag`.
     pub(crate) fn without_a_name(self) -> Self {
         Self { etag: None, ..self }
     }
 
-    /// The same, but other bytes for who shows this `Authorization`.
+    /// Serves `body` instead to requests with this `Authorization`.
     pub(crate) fn but_for(self, authorization: &str, body: &[u8]) -> Self {
         let body = Bytes::copy_from_slice(body);
         let other = Some((authorization.to_owned(), body, None));
         Self { other, ..self }
     }
 
-    /// The same, but other bytes for who sends this header, and `Vary` says so.
+    /// Serves `body` instead to requests with this header, and sets `Vary`.
     pub(crate) fn varying_by(self, name: &str, value: &str, body: &[u8]) -> Self {
         let body = Bytes::copy_from_slice(body);
         let choice = Some((name.to_owned(), value.to_owned(), body));
         Self { choice, ..self }
     }
 
-    /// The same, as it comes from servers that each name it differently.
+    /// Changes the `ETag` on every response, like replicas that disagree.
     pub(crate) fn named_anew_each_time(self) -> Self {
         Self {
             is_fickle: true,
@@ -102,7 +102,7 @@ impl Resource {
         }
     }
 
-    /// The same, with another `ETag` for the other bytes.
+    /// Gives the alternative body its own `ETag`.
     pub(crate) fn named_by_its_bytes(mut self) -> Self {
         if let Some((_, body, etag)) = &mut self.other {
             *etag = Some(name_of(body));
@@ -110,7 +110,7 @@ impl Resource {
         self
     }
 
-    /// The same, for those alone who show this `Authorization`.
+    /// Requires this `Authorization`.
     pub(crate) fn only_for(mut self, authorization: &str) -> Self {
         self.readers.push(authorization.to_owned());
         self
@@ -154,7 +154,7 @@ impl Origin {
         origin
     }
 
-    /// Changes what a path answers.
+    /// Sets the response for a path.
     pub(crate) fn put(&self, path: &str, resource: Resource) {
         self.shared
             .resources
@@ -163,7 +163,7 @@ impl Origin {
             .insert(path.to_owned(), resource);
     }
 
-    /// Closes everything: connections too.
+    /// Closes the listener and all connections.
     pub(crate) fn die(&self) {
         self.stop.cancel();
     }
@@ -172,7 +172,7 @@ impl Origin {
         format!("http://{}{path}", self.addr).parse().unwrap()
     }
 
-    /// Answers whose body was begun.
+    /// The number of responses with a body.
     pub(crate) fn bodies(&self) -> u64 {
         self.shared.bodies.load(Ordering::Relaxed)
     }
@@ -197,7 +197,7 @@ impl Drop for Origin {
     }
 }
 
-/// An `ETag` that only these bytes have.
+/// Derives an `ETag` from the content.
 fn name_of(body: &[u8]) -> String {
     format!("\"{}\"", &blake3::hash(body).to_hex()[..16])
 }
@@ -348,7 +348,7 @@ fn empty(status: StatusCode) -> Response<Body> {
         .unwrap()
 }
 
-/// Bytes that no compression and no luck makes equal.
+/// Returns incompressible pseudorandom bytes.
 pub(crate) fn noise(length: usize, seed: u8) -> Vec<u8> {
     let mut bytes = vec![0; length];
     blake3::Hasher::new_keyed(&[seed; 32])

@@ -1,4 +1,4 @@
-//! Nothing verified is lost.
+//! Verified data survives restarts, and cache corruption is detected.
 
 use std::fs;
 use std::os::unix::fs::FileExt as _;
@@ -43,7 +43,7 @@ async fn a_download_that_a_crash_ended_resumes() {
             done = progress.done_bytes;
         }
     }
-    // What is more than a second old is on disk.
+    // Data older than a second is on disk.
     tokio::time::sleep(Duration::from_millis(200)).await;
     cluster.restart(0).await;
     let got = cluster.get(0, url).await.unwrap();
@@ -123,13 +123,13 @@ async fn a_node_keeps_no_file_open_that_nobody_waits_for() {
         assert!(cluster.get(0, origin.url(&path)).await.unwrap().bytes == file);
     }
     eventually("all are closed", async || open_files(&cluster, 0) == 0).await;
-    // What was closed is there all the same.
+    // Closed files are still cached.
     origin.die();
     let again = cluster.get(0, origin.url("/file-3")).await.unwrap();
     assert!(again.bytes == noise(100_000, 3));
 }
 
-/// File systems stamp changes by a coarse clock.
+/// Waits for the coarse file system timestamp to advance.
 async fn let_the_stamp_age() {
     tokio::time::sleep(Duration::from_millis(30)).await;
 }
@@ -149,7 +149,7 @@ async fn what_was_damaged_while_the_node_was_down_is_never_handed_out() {
     assert!(got.bytes == file, "wrong bytes were handed out");
     let fetched = 5_000_000 - got.summary.from_cache;
     assert!((1..=300_000).contains(&fetched), "{:?}", got.summary);
-    // Nor is it sent to a peer, who would take the sender for a liar.
+    // Corrupt data is not uploaded either: the peer would isolate the sender.
     let_the_stamp_age().await;
     damage(&cluster, 1, 4_000_000);
     assert!(cluster.get(0, url).await.unwrap().bytes == file);
@@ -198,7 +198,7 @@ async fn what_is_damaged_while_a_get_runs_is_fetched_again_by_it() {
             GetEvent::Done(_) => break,
         }
     }
-    // Whoever copies the file at the end gets what was verified.
+    // A caller that copies the file at the end gets verified data.
     let mut bytes = vec![0; 6_000_000];
     last.unwrap().read_exact_at(&mut bytes, 0).unwrap();
     assert!(is_damaged && bytes == file);

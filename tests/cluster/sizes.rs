@@ -1,4 +1,4 @@
-//! Files of every kind of length.
+//! Files of various lengths, ranges and limits.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use dfnode_tracker::Digest;
 use crate::cluster::{Cluster, get};
 use crate::origin::{Origin, Resource, noise};
 
-/// Around the edges of blocks (64 KiB), pieces (4 MiB) and nothing at all.
+/// Sizes around zero and the block (64 KiB) and piece (4 MiB) boundaries.
 const INTERESTING_SIZES: [usize; 7] = [0, 1, 65_535, 65_536, 65_537, 4_194_304, 4_194_305];
 
 #[tokio::test(flavor = "multi_thread")]
@@ -68,7 +68,7 @@ async fn a_range_is_done_before_the_rest() {
 #[tokio::test(flavor = "multi_thread")]
 async fn of_a_range_no_more_is_read_than_it_touches() {
     let file = noise(40_000_000, 11);
-    // Slowly, so that the first answer is left before much of it lies in the kernel's buffers.
+    // The source is slow, so that the first response is dropped before it fills the socket buffers.
     let source = Resource::file(&file).slowly(20_000_000);
     let origin = Origin::start(&[("/file", source)]).await;
     let cluster = Cluster::start(3).await;

@@ -1,4 +1,4 @@
-//! What a download is told.
+//! Arguments of `dfnode get`.
 
 use std::path::PathBuf;
 
@@ -16,43 +16,43 @@ use crate::value_parsers::{self, Endpoint, Filter, Range, Span};
 #[derive(Debug, Clone, Args)]
 #[command(after_help = exit::HELP)]
 pub(crate) struct GetArgs {
-    /// What to download: http://… or https://…
+    /// The URL to download: http://… or https://…
     #[arg(value_parser = value_parsers::source_url)]
     pub(crate) url: Url,
 
-    /// Where to put it; `-` is stdout [default: the last part of the URL's path, in the current folder]
+    /// The output file, or `-` for stdout [default: the last segment of the URL's path, in the current folder]
     #[arg(short, long, value_name = "FILE")]
     pub(crate) output: Option<PathBuf>,
 
     #[command(flatten)]
     pub(crate) netrc: NetrcArgs,
 
-    /// Headers for the source: from a file with one a line, from stdin with `@-`, or one typed as `K: V`, which every user
-    /// of this host can read in the list of processes; it may be given many times
+    /// Send headers to the source: `@FILE` reads one per line, `@-` reads stdin, and `K: V` sets one directly (visible
+    /// to all users in the process list); can be repeated
     #[arg(short = 'H', long, value_name = "@FILE|K: V")]
     pub(crate) header: Vec<String>,
 
-    /// What the file must hash to: sha256:HEX, blake3:HEX or md5:HEX
+    /// Verify the file against this digest: sha256:HEX, blake3:HEX or md5:HEX
     #[arg(long, value_name = "DIGEST")]
     pub(crate) digest: Option<Digest>,
 
-    /// What the file's MD5 must be
+    /// Verify the file against this MD5 digest
     #[arg(long, value_name = "HEX", conflicts_with = "digest", value_parser = value_parsers::md5)]
     pub(crate) md5: Option<Digest>,
 
-    /// Where its checksum is published, seen from the file's URL: `SHA256SUMS`, `FILE.sha256` or another URL
+    /// Read the digest from a checksum file, absolute or relative to the URL, such as `SHA256SUMS` or `FILE.sha256`
     #[arg(long, value_name = "URL", conflicts_with_all = ["digest", "md5"])]
     pub(crate) digest_from: Option<String>,
 
-    /// Only these bytes, first and last counted in, from 0; `a-` is to the end
+    /// Download only bytes A to B (inclusive, counted from 0); `A-` reads to the end
     #[arg(long, value_name = "A-B", conflicts_with_all = ["digest", "md5", "digest_from"])]
     pub(crate) range: Option<Range>,
 
-    /// Take it from peers or this host's cache, or not at all
+    /// Use only peers and the local cache, never the source
     #[arg(long, conflicts_with = "source_only")]
     pub(crate) no_source: bool,
 
-    /// Take it from the source, whatever peers and this host's cache have
+    /// Use only the source, ignoring peers and the local cache
     #[arg(long)]
     pub(crate) source_only: bool,
 
@@ -63,57 +63,57 @@ pub(crate) struct GetArgs {
     pub(crate) node: EmbeddedArgs,
 }
 
-/// Where passwords are that no other user can read, named as curl names it.
+/// The netrc options, named as in curl. They keep passwords out of the process list.
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct NetrcArgs {
-    /// Log in at the source with the user and password that ~/.netrc, or the file in NETRC, has for its host
+    /// Read the user and password for the source from ~/.netrc, or from the file that NETRC names
     #[arg(short = 'n', long)]
     pub(crate) netrc: bool,
 
-    /// As --netrc, from this file
+    /// Like --netrc, but read this file
     #[arg(long, value_name = "FILE")]
     pub(crate) netrc_file: Option<PathBuf>,
 
-    /// As --netrc, but the file may be missing, and a password in the URL counts more
+    /// Like --netrc, but the file may be missing, and a password in the URL takes precedence
     #[arg(long)]
     pub(crate) netrc_optional: bool,
 }
 
-/// What may also stand in the `[get]` part of the configuration file.
+/// Options that can also be set in the `[get]` table of the configuration file.
 #[derive(Debug, Clone, Default, PartialEq, Args, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub(crate) struct GetOptions {
-    /// The most that this download receives a second, as in `10M`
+    /// Limit this download to RATE bytes per second, such as `10M`
     #[arg(long, value_name = "RATE", env = "DFNODE_LOCAL_LIMIT")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) local_limit: Option<ByteRate>,
 
-    /// Give up after so long, as in `5m` [default: never]
+    /// Give up after this time, such as `5m` [default: never]
     #[arg(long, value_name = "TIME", env = "DFNODE_TIMEOUT")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) timeout: Option<Span>,
 
-    /// Query parameters that do not select content, as in `token&expires`
+    /// Query parameters to ignore when identifying the file, such as `token&expires`
     #[arg(long, value_name = "K1&K2", env = "DFNODE_FILTER", value_parser = value_parsers::filter)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) filter: Option<Filter>,
 
-    /// Keeps equal URLs with different content apart
+    /// Distinguish downloads that have the same URL but different content
     #[arg(long, value_name = "TAG", env = "DFNODE_TAG")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) tag: Option<String>,
 
-    /// How old an answer of the source may be to be believed without asking again [default: as the node is told]
+    /// Revalidate a cached file with the source if the last check is older than this [default: the node's setting]
     #[arg(long, value_name = "TIME", env = "DFNODE_MAX_AGE")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) max_age: Option<Span>,
 
-    /// Certificates to trust for this source beside the system's, as PEM
+    /// A PEM file of certificates to trust for this source in addition to the system's
     #[arg(long, value_name = "FILE", env = "DFNODE_CACERT")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) cacert: Option<PathBuf>,
 
-    /// Without a node on this host: stay for so long to give the file to peers [default: until nobody asked for 5s]
+    /// If no node runs on this host: keep uploading to peers until idle for this long [default: 5s if there are peers]
     #[arg(long, value_name = "TIME", env = "DFNODE_LINGER")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) linger: Option<Span>,
@@ -125,7 +125,7 @@ pub(crate) struct GetOptions {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) json: Option<bool>,
 
-    /// Show nothing but errors
+    /// Print only errors
     #[arg(short, long, env = "DFNODE_QUIET", value_parser = BoolishValueParser::new())]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     #[arg(hide_possible_values = true)]
@@ -133,19 +133,19 @@ pub(crate) struct GetOptions {
     pub(crate) quiet: Option<bool>,
 }
 
-/// The node that is asked, and the node that `get` is by itself where none runs.
+/// Selects the node to use, and configures the embedded node that `get` starts if none is running.
 #[derive(Debug, Clone, Default, Args)]
 #[command(next_help_heading = "Node")]
 pub(crate) struct EmbeddedArgs {
-    /// The node's folder [default: the user's, then /var/lib/dfnode; env: `DFNODE_DATA`]
+    /// The node's data folder [default: the user's, then /var/lib/dfnode; env: `DFNODE_DATA`]
     #[arg(long, value_name = "DIR")]
     pub(crate) data: Option<PathBuf>,
 
-    /// Without a node on this host: a member of the cluster to join
+    /// If no node runs on this host: join the cluster through this member
     #[arg(long, value_name = "HOST[:PORT]", action = ArgAction::Append)]
     pub(crate) join: Vec<Endpoint>,
 
-    /// Without a node on this host: the file with the cluster's key [default: as `dfnode run` looks for it]
+    /// If no node runs on this host: the cluster key file [default: the same as for `dfnode run`]
     #[arg(long, value_name = "FILE")]
     pub(crate) cluster_key: Option<PathBuf>,
 

@@ -1,4 +1,4 @@
-//! What a node is told: on the command line, in the environment or in a file, under the same names.
+//! Node settings. Flags, environment variables and configuration keys share the same names.
 
 use std::net::SocketAddr;
 use std::num::NonZeroU8;
@@ -14,12 +14,12 @@ use url::Url;
 use super::{GetOptions, LogFormat};
 use crate::value_parsers::{Advertised, Endpoint, Span, StatusAddr};
 
-/// Every setting of a node. Nothing is required; what is left out has the default that `config print` shows.
+/// All settings of a node. Each is optional; `config print` shows the defaults.
 #[derive(Debug, Clone, Default, PartialEq, Args, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 #[command(next_help_heading = "Node")]
 pub(crate) struct NodeArgs {
-    /// A member of the cluster; a name with many addresses stands for all of them
+    /// Join the cluster through this member; all addresses of a name are used
     #[arg(
         long,
         value_name = "HOST[:PORT]",
@@ -29,26 +29,26 @@ pub(crate) struct NodeArgs {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) join: Vec<Endpoint>,
 
-    /// A file that names members, one a line; it is read again when it changes
+    /// A file of members to join, one per line; it is reloaded when it changes
     #[arg(long, value_name = "FILE", env = "DFNODE_JOIN_FILE")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) join_file: Option<PathBuf>,
 
-    /// Do not look for members on the local network
+    /// Do not discover members on the local network with mDNS
     #[arg(long, env = "DFNODE_NO_MDNS", value_parser = BoolishValueParser::new())]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     #[arg(hide_possible_values = true)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) no_mdns: Option<bool>,
 
-    /// Run without a key: whoever reaches this host on a private address belongs to the cluster
+    /// Run without a cluster key: any host that connects from a private address can join
     #[arg(long, env = "DFNODE_OPEN", value_parser = BoolishValueParser::new())]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     #[arg(hide_possible_values = true)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) open: Option<bool>,
 
-    /// The file with the cluster's key [default: the key in `DFNODE_CLUSTER_KEY`, then DATA/cluster.key, then
+    /// The cluster key file [default: the key in `DFNODE_CLUSTER_KEY`, then DATA/cluster.key, then
     /// /etc/dfnode/cluster.key]
     #[arg(long, value_name = "FILE")]
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -59,17 +59,18 @@ pub(crate) struct NodeArgs {
     #[serde(skip)]
     pub(crate) config: Option<PathBuf>,
 
-    /// The node's folder [default: /var/lib/dfnode for root, else ~/.local/share/dfnode]
+    /// The node's data folder [default: /var/lib/dfnode for root, else ~/.local/share/dfnode]
     #[arg(long, value_name = "DIR", env = "DFNODE_DATA")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) data: Option<PathBuf>,
 
-    /// Where to listen for peers, by UDP and TCP [default: port 65000 of every address; any free port for the node of a `get`]
+    /// The UDP and TCP address for peers [default: port 65000 on all addresses; a free port for a node started by
+    /// `get`]
     #[arg(long, value_name = "ADDR", env = "DFNODE_LISTEN")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) listen: Option<SocketAddr>,
 
-    /// The address that peers are told, where it is not one of this host's own
+    /// The address to advertise to peers instead of this host's own, for example behind NAT
     #[arg(
         long,
         value_name = "ADDR",
@@ -79,13 +80,13 @@ pub(crate) struct NodeArgs {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) advertise: Vec<Advertised>,
 
-    /// Where to show metrics and the status page, or `off`; elsewhere than on this host alone, whoever reaches it reads
-    /// them [default: 127.0.0.1:65002]
+    /// The address of the status page and metrics, or `off`; anyone who can reach it can read them [default:
+    /// 127.0.0.1:65002]
     #[arg(long, value_name = "ADDR", env = "DFNODE_STATUS")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) status: Option<StatusAddr>,
 
-    /// The name of this host's place, such as a rack or a data centre: files cross into each about once
+    /// This host's zone, such as a rack or a data centre; a file is transferred into each zone about once
     #[arg(long, value_name = "ZONE", env = "DFNODE_ZONE")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) zone: Option<String>,
@@ -97,23 +98,23 @@ pub(crate) struct NodeArgs {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) leech: Option<bool>,
 
-    /// The most that this host receives, and the most that it sends, a second
+    /// Limit the node to RATE bytes per second in each direction
     #[arg(long, value_name = "RATE", env = "DFNODE_TOTAL_LIMIT")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) total_limit: Option<ByteRate>,
 
-    /// The most that one download receives a second, unless it says otherwise
+    /// Limit each download to RATE bytes per second, unless it sets its own limit
     #[arg(long, value_name = "RATE", env = "DFNODE_LOCAL_LIMIT")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) local_limit: Option<ByteRate>,
 
-    /// The most disk that the cache takes, in use or not [default: what stays a tenth of the disk, and what is in use
-    /// more where the disk has plenty]
+    /// The maximum cache size, including files in use [default: a tenth of the disk; files in use may exceed that if
+    /// there is plenty of free space]
     #[arg(long, value_name = "SIZE", env = "DFNODE_CACHE_SIZE")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) cache_size: Option<ByteSize>,
 
-    /// How long a file that nobody uses stays in the cache [default: as long as there is room]
+    /// Evict files that have been unused for this long [default: only when space is needed]
     #[arg(long, value_name = "TIME", env = "DFNODE_CACHE_TTL")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) cache_ttl: Option<Span>,
@@ -123,17 +124,17 @@ pub(crate) struct NodeArgs {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) source_concurrency: Option<NonZeroU8>,
 
-    /// How old an answer of a source may be to be believed without asking again
+    /// Revalidate a cached file with its source if the last check is older than this
     #[arg(long, value_name = "TIME", env = "DFNODE_MAX_AGE")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) max_age: Option<Span>,
 
-    /// Certificates to trust beside the system's, as PEM
+    /// A PEM file of certificates to trust in addition to the system's
     #[arg(long, value_name = "FILE", env = "DFNODE_CACERT")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) cacert: Option<PathBuf>,
 
-    /// Where to listen for clients of the proxy, or `off` [default: 127.0.0.1:65001]
+    /// The proxy's listen address, or `off` [default: 127.0.0.1:65001]
     #[arg(
         long,
         value_name = "ADDR",
@@ -143,8 +144,8 @@ pub(crate) struct NodeArgs {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) proxy: Option<StatusAddr>,
 
-    /// A further host whose TLS connections the proxy opens, as it does those of public registries; `.example`
-    /// means that host and every one below it
+    /// Intercept TLS connections to this host in addition to the public registries; `.example` matches that host and
+    /// its subdomains
     #[arg(
         long,
         value_name = "HOST[:PORT]",
@@ -155,8 +156,8 @@ pub(crate) struct NodeArgs {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) registry: Vec<HostPattern>,
 
-    /// A regular expression: URLs that it matches are shared though they are no blobs; those of https only on hosts
-    /// whose connections are opened, as those named with --registry are
+    /// Also share URLs that match this regular expression, not only image blobs; for https, the host must be
+    /// intercepted (see --registry)
     #[arg(
         long,
         value_name = "REGEX",
@@ -166,14 +167,14 @@ pub(crate) struct NodeArgs {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) proxy_rule: Vec<Rule>,
 
-    /// Fetch a blob to its end also when the client wanted a part of it or left
+    /// Fetch the whole blob even if the client requests a range or disconnects
     #[arg(long, env = "DFNODE_PREFETCH", value_parser = BoolishValueParser::new())]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     #[arg(hide_possible_values = true, help_heading = "Proxy")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) prefetch: Option<bool>,
 
-    /// The registry behind the proxy where it is used as docker's mirror [default: <https://registry-1.docker.io>]
+    /// The upstream registry when the proxy is used as docker's mirror [default: <https://registry-1.docker.io>]
     #[arg(
         long,
         value_name = "URL",
@@ -183,8 +184,8 @@ pub(crate) struct NodeArgs {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) mirror_upstream: Option<Url>,
 
-    /// An HTTP proxy that leads to sources and registries; the usual variables are not looked at, because they may
-    /// well name this node
+    /// An HTTP proxy for reaching sources and registries; `HTTP_PROXY` and `HTTPS_PROXY` are ignored because they may
+    /// point to this node
     #[arg(
         long,
         value_name = "URL",
@@ -194,7 +195,7 @@ pub(crate) struct NodeArgs {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) upstream_proxy: Option<Url>,
 
-    /// A host that is reached without that proxy
+    /// Bypass --upstream-proxy for this host
     #[arg(
         long,
         value_name = "HOST[:PORT]",
@@ -215,7 +216,7 @@ pub(crate) struct NodeArgs {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) log_level: Option<String>,
 
-    /// What `dfnode get` is told.
+    /// Defaults for `dfnode get`.
     #[arg(skip)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) get: Option<GetOptions>,

@@ -1,4 +1,4 @@
-//! `dfnode config check`: what would stop a node with these settings, all of it at once.
+//! `dfnode config check`: reports all errors that would keep a node from starting.
 
 use std::fs;
 use std::io::{self, Read as _};
@@ -16,13 +16,13 @@ use crate::key;
 use crate::log;
 use crate::start::proxy_config;
 
-/// What makes a file one of certificates.
+/// The line that starts a PEM certificate.
 const PEM_MARK: &str = "-----BEGIN CERTIFICATE-----";
 
-/// The longest file of certificates that is taken: it travels with a request.
+/// The size limit of a certificate file, which must fit into a request to the node.
 const MAX_CERTIFICATES_BYTES: usize = 768 * 1024;
 
-/// Every fault of the settings.
+/// Returns all errors in the settings.
 pub(crate) fn check(settings: &Settings) -> Vec<Failure> {
     let values = &settings.values;
     let files = [
@@ -59,7 +59,7 @@ pub(crate) fn check(settings: &Settings) -> Vec<Failure> {
 
 fn proxy(settings: &Settings) -> Result<(), Failure> {
     let config = proxy_config(&Settings {
-        // Its file is looked at by itself.
+        // The certificate file is checked separately.
         values: NodeArgs {
             cacert: None,
             ..settings.values.clone()
@@ -70,7 +70,7 @@ fn proxy(settings: &Settings) -> Result<(), Failure> {
     checked.map_err(|error| Failure::new(Exit::Usage, error))
 }
 
-/// The certificates in a file, as PEM.
+/// Reads a file of PEM certificates.
 pub(crate) fn certificates(path: &Path) -> anyhow::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     trusted_path::open(path)
@@ -96,7 +96,7 @@ fn readable(path: &Path) -> anyhow::Result<()> {
 fn folder(path: &Path) -> anyhow::Result<()> {
     match fs::metadata(path) {
         Ok(found) => ensure!(found.is_dir(), "{} is no folder", path.display()),
-        // It will be made.
+        // The node creates the folder when it starts.
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         Err(error) => return Err(error).with_context(|| format!("cannot use {}", path.display())),
     }

@@ -10,19 +10,19 @@ use anyhow::anyhow;
 use dfnode_node::ambient;
 use rustix::fs::{Access, AtFlags, CWD, accessat};
 
-/// Others reach the socket in a node's folder, but do not see what else is there.
+/// Other users can reach the socket in the data folder but cannot list the folder.
 pub(crate) const FOLDER_MODE: u32 = 0o711;
 
 /// The folder of a node that root runs.
 pub(crate) const SYSTEM_DATA: &str = "/var/lib/dfnode";
 
-/// The mode of a folder in a place where everybody may write.
+/// The mode of a private folder inside a world-writable one.
 const PRIVATE_MODE: u32 = 0o700;
 
-/// The folder of a node that this user runs, if nobody says otherwise.
+/// Returns this user's default data folder.
 ///
-/// It is the user's own, or root's, if that can be written to. A container often gives its user none: no `HOME`, `/`,
-/// or a file system that is read-only. Such a user gets a private folder in a temporary place.
+/// This is the folder in the user's home (for root, the system folder) if it is writable. In containers it often is
+/// not: `HOME` is unset or `/`, or the file system is read-only. The default is then a private temporary folder.
 pub(crate) fn data_folder() -> anyhow::Result<PathBuf> {
     let own = if rustix::process::geteuid().is_root() {
         Some(PathBuf::from(SYSTEM_DATA))
@@ -42,25 +42,25 @@ pub(crate) fn user_folders() -> Vec<PathBuf> {
     home_folder().into_iter().chain(private).collect()
 }
 
-/// This user's private folders, made as they are asked for: a node can be there that finds no place in its own.
+/// Returns private temporary folders, created lazily, for a node that cannot use its data folder.
 pub(crate) fn spare_folders() -> impl Iterator<Item = PathBuf> {
     let places = temporary_places().into_iter();
     places.filter_map(|place| find_private(&place).or_else(|| make_private(&place).ok()))
 }
 
-/// For a user who has a home.
+/// Returns the data folder in the user's home, if there is a home.
 fn home_folder() -> Option<PathBuf> {
     let share =
         folder_in("XDG_DATA_HOME").or_else(|| Some(folder_in("HOME")?.join(".local/share")));
     share.map(|share| share.join("dfnode"))
 }
 
-/// Where a user without a home may write, the roomiest first.
+/// Returns the temporary folders to try, typically largest first.
 fn temporary_places() -> Vec<PathBuf> {
     let named = ["TMPDIR", "XDG_RUNTIME_DIR"]
         .into_iter()
         .filter_map(folder_in);
-    // The last is in memory, for a host whose disk is full.
+    // `/dev/shm` is in memory, so it works when the disk is full.
     let usual = ["/tmp", "/var/tmp", "/dev/shm"].map(PathBuf::from);
     let mut places: Vec<PathBuf> = Vec::new();
     for place in named.chain(usual) {
@@ -84,7 +84,7 @@ fn is_writable(folder: &Path) -> bool {
     there.is_some_and(|there| accessat(CWD, there, wanted, AtFlags::EACCESS).is_ok())
 }
 
-/// This user's private folder in the first of `places` that has one or takes one.
+/// Returns this user's existing private folder, or creates one in the first candidate that allows it.
 fn private_folder(places: &[PathBuf]) -> anyhow::Result<PathBuf> {
     if let Some(folder) = places.iter().find_map(|place| find_private(place)) {
         return Ok(folder);
@@ -102,12 +102,12 @@ fn private_folder(places: &[PathBuf]) -> anyhow::Result<PathBuf> {
     })
 }
 
-/// How all names of this user's private folders begin.
+/// Returns the name prefix of this user's private folders.
 fn private_name() -> String {
     format!("dfnode-{}", rustix::process::geteuid().as_raw())
 }
 
-/// The private folder that an earlier process of this user made in `place`.
+/// Finds a private folder that an earlier process of this user created.
 fn find_private(place: &Path) -> Option<PathBuf> {
     let name = private_name();
     let usual = place.join(&name);
@@ -117,7 +117,7 @@ fn find_private(place: &Path) -> Option<PathBuf> {
     if !usual.exists() {
         return None;
     }
-    // Somebody else has taken the usual name.
+    // Another user has taken the default name.
     let further = format!("{name}-");
     let entries = fs::read_dir(place).ok()?.flatten();
     let named = entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(&further));
@@ -139,7 +139,7 @@ fn make_private(place: &Path) -> io::Result<PathBuf> {
     builder.create(&other).map(|()| other)
 }
 
-/// Whether `folder` is a folder of this user's that nobody else can write to, and no link to one.
+/// Whether `folder` is a directory (not a symlink) that this user owns and no one else can write to.
 fn is_private(folder: &Path) -> bool {
     let uid = rustix::process::geteuid().as_raw();
     fs::symlink_metadata(folder)
@@ -185,7 +185,7 @@ mod tests {
     fn a_folder_is_writable_if_it_can_be_made() {
         let place = tempfile::tempdir().unwrap();
         assert!(is_writable(&place.path().join("a/b/c")));
-        // Nobody makes folders there, not even root.
+        // Not even root can create folders in `/proc`.
         assert!(!is_writable(Path::new("/proc/self/a/b")));
     }
 }

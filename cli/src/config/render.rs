@@ -1,4 +1,4 @@
-//! `dfnode config print`: a file that could be used as it is, with the origin of each value beside it.
+//! `dfnode config print`: renders a valid configuration file, annotated with the origin of each value.
 
 use std::fmt::Write as _;
 
@@ -8,10 +8,10 @@ use super::{Origin, Settings, keys, table_of};
 use crate::args::NodeArgs;
 use crate::exit::Failure;
 
-/// Values are padded to this width, so that the origins stand below each other.
+/// Values are padded to this width to align the origins.
 const VALUE_WIDTH: usize = 44;
 
-/// The text of the resolved settings. Keys of clusters are named by their file and never shown.
+/// Renders the resolved settings. Only the path of the cluster key is shown, never the key.
 pub(crate) fn render(settings: &Settings, defaults: &NodeArgs) -> Result<String, Failure> {
     let values = table_of(&settings.values)?;
     let defaults = table_of(defaults)?;

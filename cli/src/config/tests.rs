@@ -1,4 +1,4 @@
-//! What wins over what, and what is said about what is wrong.
+//! Tests of precedence and error messages.
 
 use std::fs;
 
@@ -9,7 +9,7 @@ use super::*;
 use crate::args::{Cli, Command};
 use crate::key::{self, Membership};
 
-/// `dfnode run` with these words and this file; the file is in the folder that is the node's too.
+/// Loads the settings of `dfnode run`, with `file` as the configuration file inside the data folder.
 fn load(folder: &TempDir, file: &str, words: &[&str]) -> Result<Settings, Failure> {
     let path = folder.path().join("dfnode.toml");
     fs::write(&path, file)?;

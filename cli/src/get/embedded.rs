@@ -1,4 +1,4 @@
-//! A node within `dfnode get`, where none runs on this host.
+//! The node that `dfnode get` runs in-process when no node is running on this host.
 
 use std::ffi::OsString;
 use std::io;
@@ -21,37 +21,37 @@ use crate::signals;
 use crate::start::{is_folder_in_use, is_folder_unusable, make_folder, node_config};
 use crate::threads::Threads;
 
-/// How long nobody must have asked for anything before a node with peers leaves.
+/// How long a node with peers must be idle before it exits, by default.
 const IDLE_ENOUGH: Duration = Duration::from_secs(5);
 
-/// Between two looks at how idle the node is.
+/// The interval between idle checks.
 const LOOK: Duration = Duration::from_millis(100);
 
-/// How long a node may take to say whether it has peers.
+/// The timeout for a status request.
 const ANSWER_PATIENCE: Duration = Duration::from_secs(1);
 
-/// How long a node may take to stop in good order.
+/// The timeout for a graceful shutdown.
 const STOP_PATIENCE: Duration = Duration::from_secs(10);
 
-/// A node in this process. It has threads of its own: a download alone needs none.
+/// An in-process node. It has its own runtime, because `get` is otherwise single-threaded.
 #[derive(Debug)]
 pub(super) struct Embedded {
     threads: Threads,
     handle: Handle,
     stopped: JoinHandle<()>,
-    /// Its folder, if that is not the usual one: such a place is small, or in memory, and nobody looks for a cache there.
+    /// The fallback folder, if one is used. Its cache is removed on exit: it may be small or in memory, and users do
+    /// not expect a cache there.
     spare: Option<PathBuf>,
 }
 
-/// Why there is no node in this process.
+/// Why the embedded node did not start.
 #[derive(Debug)]
 pub(super) enum EmbeddedError {
-    /// Another process uses the folder; it can be asked in a moment.
+    /// Another process has locked the folder. Its control socket should appear shortly.
     Busy,
-    /// No node can be in the folder: its file system has no locks, links or sockets, or no room, or a node of another host
-    /// uses it.
+    /// The folder's file system is full or lacks locks, links or sockets, or a node on another host uses the folder.
     Unusable(Failure),
-    /// It cannot be.
+    /// Any other error.
     Failed(Failure),
 }
 
@@ -62,8 +62,8 @@ impl From<Failure> for EmbeddedError {
 }
 
 impl Embedded {
-    /// Starts a node as `dfnode run` would with `args`, but for one download: alone if nothing says how to
-    /// belong to a cluster, and on other ports if those are taken.
+    /// Starts a node for one download, configured like `dfnode run`. It runs alone if no cluster is configured, and
+    /// picks another port if its own is in use.
     pub(super) async fn start(args: &EmbeddedArgs) -> Result<Self, EmbeddedError> {
         let settings = settings(args)?;
         match Self::start_in(settings.data.clone(), &settings).await {
@@ -74,7 +74,7 @@ impl Embedded {
         }
     }
 
-    /// Does so where the usual folder is of no use: nobody who wants a file minds where its cache lies.
+    /// Starts the node in a fallback folder. Returns `why` if none works.
     pub(super) async fn start_elsewhere(
         args: &EmbeddedArgs,
         why: Failure,
@@ -95,7 +95,7 @@ impl Embedded {
     }
 
     async fn start_in(data: PathBuf, settings: &Settings) -> Result<Self, EmbeddedError> {
-        // The key is where it was said to be, whatever folder the node has.
+        // Look up the key in the configured folder, even if the node uses a fallback folder.
         let membership = key::membership(settings)?;
         let mut settings = settings.clone();
         settings.data = data;
@@ -136,12 +136,12 @@ impl Embedded {
         }
     }
 
-    /// The door to it.
+    /// Returns the node's handle.
     pub(super) const fn handle(&self) -> &Handle {
         &self.handle
     }
 
-    /// Stays while others may want what it has: for as long as was said, else if it has peers at all.
+    /// Keeps uploading until the node has been idle for the given time. By default, only a node with peers waits.
     pub(super) async fn linger(&self, said: Option<Duration>, progress: &Progress) {
         let enough = match said {
             Some(said) => said,
@@ -164,10 +164,10 @@ impl Embedded {
         }
     }
 
-    /// Ends it in good order: peers know, and what was verified is on disk, unless its folder is a spare one.
+    /// Shuts down gracefully: notifies peers and flushes verified data. A cache in a fallback folder is removed.
     pub(super) async fn stop(self) {
         self.handle.shutdown();
-        // What is not on disk in time is downloaded again; nothing worse.
+        // Data that is not flushed in time only has to be downloaded again.
         tokio::select! {
             _ = timeout(STOP_PATIENCE, self.stopped) => {}
             () = signals::asked_to_stop() => {}
@@ -187,7 +187,7 @@ impl Embedded {
     }
 }
 
-/// What `dfnode run` would be told: the same variables and the same file.
+/// Resolves the settings as `dfnode run` would, from the same variables and file.
 fn settings(args: &EmbeddedArgs) -> Result<Settings, Failure> {
     let mut words: Vec<OsString> = vec!["dfnode".into(), "run".into()];
     let mut push = |flag: &str, value: OsString| words.extend([flag.into(), value]);

@@ -1,17 +1,16 @@
-//! The name of the file, where nobody gave one.
+//! The default output file name.
 
 use std::path::PathBuf;
 
 use url::Url;
 
-/// The name of what a URL that ends in a slash shows.
+/// The name for a URL that ends in a slash.
 const INDEX: &str = "index.html";
 
-/// The longest name that every usual file system takes, less what a name for the time of the download adds.
+/// The name length limit of common file systems, minus a margin for temporary names.
 const MAX_NAME_BYTES: usize = 200;
 
-/// The last part of the URL's path, made a plain name: whatever the URL says, it names a file in the
-/// current folder.
+/// Returns the last segment of the URL's path, sanitized so that it always names a file in the current folder.
 pub(super) fn of(url: &Url) -> PathBuf {
     let last = url
         .path_segments()
@@ -35,7 +34,7 @@ fn cut(name: &str) -> &str {
     &name[..name.floor_char_boundary(MAX_NAME_BYTES)]
 }
 
-/// Turns `%41` into `A`; what is no text then becomes the replacement character.
+/// Percent-decodes `part`. Invalid UTF-8 becomes the replacement character.
 pub(super) fn unescape(part: &str) -> String {
     let mut bytes = Vec::with_capacity(part.len());
     let mut rest = part.as_bytes();

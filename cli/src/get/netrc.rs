@@ -1,4 +1,4 @@
-//! `.netrc`: the passwords that a user has for hosts, read as curl reads them.
+//! A `.netrc` parser compatible with curl.
 
 use std::env;
 use std::path::PathBuf;
@@ -9,17 +9,17 @@ use url::Url;
 use crate::args::NetrcArgs;
 use crate::text_file;
 
-/// A user of a host.
+/// Credentials for a host.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Login {
     pub(super) user: String,
     pub(super) password: String,
 }
 
-/// What the file says of one host.
+/// A `machine` or `default` entry.
 #[derive(Default)]
 struct Entry {
-    /// Nothing stands for every host.
+    /// `None` matches every host.
     host: Option<String>,
     user: Option<String>,
     password: Option<String>,
@@ -33,7 +33,7 @@ impl Entry {
     }
 }
 
-/// Who asks `url`, whose own user and password are `in_url`, if `args` name a file that knows.
+/// Returns the credentials for `url`: from the netrc file if `args` enable it and it has a match, else `in_url`.
 pub(super) fn login(
     args: &NetrcArgs,
     url: &Url,
@@ -74,10 +74,10 @@ fn usual_file() -> anyhow::Result<PathBuf> {
         .ok_or_else(|| anyhow!("HOME is not set: name the file with --netrc-file"))
 }
 
-/// The entries in their order; or the number of a line that makes no sense.
+/// Parses the entries in order, or returns the number of an invalid line.
 fn entries(text: &str) -> Result<Vec<Entry>, usize> {
     let mut entries: Vec<Entry> = Vec::new();
-    // What the next word is.
+    // The keyword whose value comes next.
     let mut keyword = String::new();
     let mut is_macro = false;
     for (number, line) in text.lines().enumerate() {
@@ -110,7 +110,7 @@ fn entries(text: &str) -> Result<Vec<Entry>, usize> {
     Ok(entries)
 }
 
-/// The words of a line up to a comment; quotes hold together what has spaces.
+/// Splits a line into words, up to a comment. Quoted words may contain spaces.
 fn words(line: &str) -> Option<Vec<String>> {
     let mut words = Vec::new();
     let mut rest = line.trim_start();
@@ -127,7 +127,7 @@ fn words(line: &str) -> Option<Vec<String>> {
     Some(words)
 }
 
-/// What stands before the closing quote, and what behind it.
+/// Returns the unescaped text before the closing quote, and the rest after it.
 fn unquote(text: &str) -> Option<(String, &str)> {
     let mut word = String::new();
     let mut letters = text.chars();
@@ -169,7 +169,7 @@ mod tests {
         found.map(|login| format!("{}:{}", login.user, login.password))
     }
 
-    /// Each answer is curl's.
+    /// The expected values are what curl uses.
     #[test]
     fn a_host_has_the_login_that_curl_finds() {
         for (text, found) in [

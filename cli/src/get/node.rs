@@ -1,4 +1,4 @@
-//! The node that does a download: the one that runs on this host, else one in this process.
+//! Selects the node for a download: the one running on this host, else an embedded one.
 
 use std::io::ErrorKind;
 use std::time::Duration;
@@ -16,19 +16,19 @@ use crate::args::EmbeddedArgs;
 use crate::data_dir::{DataDir, find};
 use crate::exit::{Exit, Failure};
 
-/// Between two looks for a node that is about to begin or to end.
+/// The retry interval while a node is starting or stopping.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
-/// How often to look: for ten seconds.
+/// The number of attempts, ten seconds in total.
 const LOOKS: u32 = 200;
 
-/// How long a daemon that was lost may take to come back, as in a restart, until this process does without.
+/// How long to wait for a lost daemon to restart before starting an embedded node.
 const DAEMON_PATIENCE: Duration = Duration::from_secs(20);
 
-/// How long a node may take to say what it is.
+/// The timeout for a status request.
 const ANSWER_PATIENCE: Duration = Duration::from_secs(1);
 
-/// Finds a node, or is one.
+/// Finds a running node or starts an embedded one.
 #[derive(Debug)]
 pub(super) struct NodeFinder {
     args: EmbeddedArgs,
@@ -37,26 +37,26 @@ pub(super) struct NodeFinder {
     had_daemon: bool,
 }
 
-/// A download that some node does.
+/// A running download.
 #[derive(Debug)]
 pub(super) enum Doing {
-    /// The node of this host.
+    /// Runs in another process on this host.
     Daemon(RemoteDownload),
-    /// The node in this process.
+    /// Runs in the embedded node.
     Embedded(Download),
 }
 
 /// Why a download ended without success.
 #[derive(Debug)]
 pub(super) enum Ended {
-    /// It failed.
+    /// The download failed.
     Failed(GetError),
-    /// The node went away; another one goes on.
+    /// The node went away. Another node can resume the download.
     Lost(ClientError),
 }
 
 impl NodeFinder {
-    /// Looks where `args` say.
+    /// Creates a finder for the node that `args` select.
     pub(super) const fn new(args: EmbeddedArgs) -> Self {
         Self {
             args,
@@ -65,13 +65,14 @@ impl NodeFinder {
         }
     }
 
-    /// Has a node begin with `request`: again, if the one before was lost. A node in this process goes on from what a
-    /// daemon had, unless that is another user's: then the daemon is waited for, as a node of this user's own would fetch
-    /// all of it again.
+    /// Starts `request` on a node. Call it again when that node is lost.
+    ///
+    /// An embedded node resumes from a lost daemon's cache. If the daemon belongs to another user, this waits for it to
+    /// restart first, because an embedded node would have to download everything again.
     ///
     /// # Errors
     ///
-    /// If none runs here and none can be started.
+    /// If no node is running and none can be started.
     pub(super) async fn begin(&mut self, request: &GetRequest) -> Result<Doing, Failure> {
         let mut last = None;
         let began = Clock::now();
@@ -114,7 +115,7 @@ impl NodeFinder {
                             looks += 1;
                             continue;
                         }
-                        // Another process has the folder: its socket appears in a moment.
+                        // Another process has locked the folder. Its control socket should appear shortly.
                         Err(EmbeddedError::Busy) => {}
                         Err(EmbeddedError::Unusable(failure) | EmbeddedError::Failed(failure)) => {
                             return Err(failure);
@@ -135,7 +136,7 @@ impl NodeFinder {
         if self.args.data.is_some() {
             return Err(failure);
         }
-        // It may run on another host, by a network's file system.
+        // The process may be on another host that shares the folder over a network file system.
         self.embedded = Some(Embedded::start_elsewhere(&self.args, failure).await?);
         Box::pin(self.begin(request)).await
     }
@@ -154,7 +155,7 @@ impl NodeFinder {
         };
         match embedded.handle().get(caller, request.clone()).await {
             Ok(download) => Ok(Some(download)),
-            // It gives way to a daemon, which goes on from what it has.
+            // A daemon is taking over the folder and will resume from its cache.
             Err(GetError::Cancelled) => {
                 if let Some(embedded) = self.embedded.take() {
                     embedded.stop().await;
@@ -166,8 +167,10 @@ impl NodeFinder {
     }
 }
 
-/// Has the node at `data_dir` begin. Where another user may have put it there, it is told no credentials: whoever named its folder
-/// trusts it with a download, and not with them.
+/// Sends `request` to the node at `data_dir`.
+///
+/// If another user may have planted the socket, a request with credentials is refused: naming a folder implies trust
+/// for a download, but not for credentials.
 async fn ask(
     data_dir: &DataDir,
     client: Client,
@@ -183,7 +186,7 @@ async fn ask(
     client.get(request.clone()).await
 }
 
-/// Whether the node at `data_dir` stays, as that of another download does not.
+/// Whether the node at `data_dir` is a daemon rather than another download's embedded node.
 async fn is_daemon(data_dir: &DataDir) -> bool {
     let ask = async {
         let mut client = Client::connect(&data_dir.socket()).await?;
@@ -194,7 +197,7 @@ async fn is_daemon(data_dir: &DataDir) -> bool {
 }
 
 impl Doing {
-    /// Waits for the next event. Not to be asked again after an error.
+    /// Waits for the next event. Must not be called after an error.
     pub(super) async fn next(&mut self) -> Result<GetEvent, Ended> {
         match self {
             Self::Daemon(download) => match download.next().await {
@@ -230,7 +233,7 @@ mod tests {
     use super::*;
     use crate::args::{Cli, Command};
 
-    /// Who may use the folder itself goes on without a wait; what is done for others does not depend on who runs this.
+    /// Sets `had_daemon` directly, so that the test needs no second user.
     #[tokio::test]
     async fn another_users_daemon_that_restarts_is_waited_for() {
         let folder = tempfile::tempdir().unwrap();

@@ -1,7 +1,7 @@
-//! Where the bytes go: copied out of the node's file by this process, with this user's rights.
+//! The output of a download. This process copies it from the node's cache file, with the user's permissions.
 //!
-//! A file appears at its name whole or not at all. Stdout, and whatever else is no regular file (a pipe,
-//! `/dev/null`), is written from front to back while the download runs.
+//! A regular file appears complete or not at all. Stdout and special files (pipes, `/dev/null`) are written
+//! sequentially during the download.
 
 mod copy;
 mod draft;
@@ -24,28 +24,28 @@ use stream::{Stream, StreamError};
 
 use crate::exit::Failure;
 
-/// What stands for stdout.
+/// The path that means stdout.
 const STDOUT: &str = "-";
 
-/// Links after each other that are followed, as the kernel does.
+/// The kernel's limit on symlinks in one path.
 const MAX_LINKS: u32 = 40;
 
-/// Bytes that a disk takes in no time to speak of.
+/// Writes up to this size are fast enough to run on the async thread.
 const QUICK_BYTES: u64 = 1024 * 1024;
 
 /// Why the output could not be written.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum OutputError {
-    /// The system said no. Nothing is left at a file's name.
+    /// An I/O error. The incomplete draft is removed.
     #[error("cannot write {}", path.display())]
     Write {
-        /// What was written.
+        /// The output path.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying error.
         #[source]
         source: io::Error,
     },
-    /// A part of an older version, or of a block that was found false, is written already and cannot be taken back.
+    /// The stream already contains bytes from an older version or from a block later found to be corrupt.
     #[error("the content changed when a part of it was written already")]
     Changed,
 }
@@ -55,7 +55,7 @@ pub(super) enum OutputError {
 pub(super) struct Output {
     path: PathBuf,
     stop: CancellationToken,
-    /// First byte, and the byte behind the last, where only a part is wanted.
+    /// The requested byte range, with an exclusive end.
     part: (u64, u64),
     way: Way,
 }
@@ -67,11 +67,11 @@ enum Way {
 }
 
 impl Output {
-    /// Prepares to write to `path`, `range` of the content. Long writes end early after `stop`.
+    /// Prepares to write `range` of the content to `path`. `stop` cancels long writes.
     ///
     /// # Errors
     ///
-    /// If nothing can be written there.
+    /// If `path` is not writable.
     pub(super) fn open(
         path: &Path,
         range: Option<(u64, Option<u64>)>,
@@ -92,7 +92,7 @@ impl Output {
                 Way::Stream(Box::new(Stream::open(&path, first).map_err(failed)?))
             }
             Ok(found) => {
-                // What a symbolic link points at is replaced, not the link.
+                // Replace the target of a symlink, not the link.
                 path = fs::canonicalize(&path).map_err(failed)?;
                 replaced::check(&path, &found).map_err(failed)?;
                 Way::File(None)
@@ -101,7 +101,7 @@ impl Output {
                 return Err(failed(io::ErrorKind::NotADirectory.into()));
             }
             Err(error) => {
-                // Where a link may not be followed, it may not be followed by hand either.
+                // Resolve only dangling links, never one that the kernel refuses to follow.
                 if error.kind() == io::ErrorKind::NotFound {
                     path = behind_links(&path).map_err(failed)?;
                 }
@@ -118,7 +118,7 @@ impl Output {
         Ok(output)
     }
 
-    /// A download begins, or begins again.
+    /// Handles the start or restart of the download.
     pub(super) fn start(&mut self, started: &Started) -> Result<(), OutputError> {
         let outcome = match &mut self.way {
             Way::File(draft) => {
@@ -134,7 +134,7 @@ impl Output {
         outcome.map_err(|source| self.failed(source))
     }
 
-    /// Whether writing what is readable up to byte `end` may take long enough to do it aside.
+    /// Whether writing up to byte `end` should run on a blocking thread.
     pub(super) fn is_slow(&self, end: u64) -> bool {
         match &self.way {
             Way::File(draft) => draft
@@ -144,7 +144,7 @@ impl Output {
         }
     }
 
-    /// More bytes are in the node's file. May take long.
+    /// Copies newly available bytes. May block.
     pub(super) fn advance(&mut self, progress: &GetProgress) -> Result<(), OutputError> {
         let outcome = match &mut self.way {
             Way::File(draft) => draft
@@ -158,16 +158,16 @@ impl Output {
         outcome.map_err(|error| self.ended(error))
     }
 
-    /// What came so far does not count any more.
+    /// Discards the data received so far.
     pub(super) fn restart(&mut self) {
         match &mut self.way {
             Way::File(draft) => *draft = None,
-            // Whether it can go on depends on what follows: it is compared with what was written.
+            // A stream continues if the new data matches what it has already written.
             Way::Stream(_) => {}
         }
     }
 
-    /// Every byte is in the node's file: after this, in the output too.
+    /// Completes the output once the node has every byte.
     pub(super) fn finish(&mut self, summary: &GetSummary) -> Result<(), OutputError> {
         let outcome = match &mut self.way {
             Way::File(draft) => draft
@@ -208,13 +208,13 @@ impl Output {
     }
 }
 
-/// Whether a path can only be that of a folder.
+/// Whether the path's syntax implies a folder.
 fn names_a_folder(path: &Path) -> bool {
     let bytes = path.as_os_str().as_bytes();
     path.file_name().is_none() || bytes.ends_with(b"/") || bytes.ends_with(b"/.")
 }
 
-/// The folder that a file lies in.
+/// Returns the folder that contains `path`.
 fn folder_of(path: &Path) -> &Path {
     match path.parent() {
         Some(folder) if !folder.as_os_str().is_empty() => folder,
@@ -222,7 +222,7 @@ fn folder_of(path: &Path) -> &Path {
     }
 }
 
-/// What is to be made so that the link at `path`, if it is one, leads to something.
+/// Follows symlinks at `path` and returns the final target, which need not exist.
 fn behind_links(path: &Path) -> io::Result<PathBuf> {
     let mut path = path.to_owned();
     for _ in 0..MAX_LINKS {
@@ -234,7 +234,7 @@ fn behind_links(path: &Path) -> io::Result<PathBuf> {
     Err(io::Error::other("too many links"))
 }
 
-/// Ends a long write that nobody wants any more.
+/// Fails with `Interrupted` if `stop` is cancelled.
 fn check(stop: &CancellationToken) -> io::Result<()> {
     if stop.is_cancelled() {
         Err(io::ErrorKind::Interrupted.into())
@@ -243,7 +243,7 @@ fn check(stop: &CancellationToken) -> io::Result<()> {
     }
 }
 
-/// Whether `failure` is but a reader of the output that has seen enough, or died.
+/// Whether `failure` means that the output's reader closed the pipe.
 pub(super) fn is_broken_pipe(failure: &Failure) -> bool {
     let mut causes = failure.error.chain();
     causes.any(|cause| {

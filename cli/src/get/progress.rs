@@ -1,4 +1,4 @@
-//! How far a download is, on stderr: a bar on a terminal, else a line now and then.
+//! Download progress on stderr: a bar on a terminal, periodic lines otherwise.
 
 use std::io::{self, IsTerminal};
 use std::time::Duration;
@@ -9,31 +9,31 @@ use indicatif::{BinaryBytes, ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use crate::print;
 
-/// Between two lines where there is no terminal.
+/// The interval between progress lines.
 const LINE_PERIOD: Duration = Duration::from_secs(10);
 
-/// Draws of the bar in a second, at most.
+/// The bar's maximum refresh rate.
 const DRAWS_PER_SEC: u8 = 10;
 
-/// What the bar shows.
+/// The template of the bar.
 const BAR: &str =
     "{wide_bar} {binary_bytes}/{binary_total_bytes} {binary_bytes_per_sec} eta {eta} {msg}";
 
-/// What it shows while nobody knows the length.
+/// The template while the length is unknown.
 const SPINNER: &str = "{spinner} {binary_bytes} {binary_bytes_per_sec} {msg}";
 
-/// Shows progress, one way or another.
+/// The progress display.
 #[derive(Debug)]
 pub(super) enum Progress {
-    /// Not at all.
+    /// No output.
     Quiet,
-    /// On a terminal.
+    /// A bar on a terminal.
     Bar(ProgressBar),
-    /// As lines.
+    /// Periodic lines.
     Lines(Lines),
 }
 
-/// When the next line is due, and what it says about the rate.
+/// The time and byte count of the last line.
 #[derive(Debug)]
 pub(super) struct Lines {
     last: Now,
@@ -41,7 +41,7 @@ pub(super) struct Lines {
 }
 
 impl Progress {
-    /// The way that suits stderr.
+    /// Chooses the display that suits stderr.
     pub(super) fn new(quiet: bool, now: Now) -> Self {
         if quiet {
             Self::Quiet
@@ -68,7 +68,7 @@ impl Progress {
         }
     }
 
-    /// Says something to the user, above the bar if there is one.
+    /// Prints a message, above the bar if there is one.
     pub(super) fn note(&self, what: &str) {
         match self {
             Self::Quiet => {}
@@ -77,7 +77,7 @@ impl Progress {
         }
     }
 
-    /// Clears the bar away; `line` is the last word.
+    /// Clears the bar and prints the final `line`.
     pub(super) fn end(&self, line: Option<&str>) {
         if let Self::Bar(bar) = self {
             bar.finish_and_clear();
@@ -127,7 +127,7 @@ impl Lines {
     }
 }
 
-/// Where the bytes came from, in hundredths.
+/// Formats the percentages from peers, source and cache.
 fn split(progress: &GetProgress) -> String {
     let whole = progress.done_bytes.max(1);
     let share = |bytes: u64| bytes.saturating_mul(100) / whole;

@@ -1,4 +1,4 @@
-//! How a download ended, in one line for people and one object for programs.
+//! The result of a download, as a summary line or a JSON object.
 
 use std::path::Path;
 
@@ -9,7 +9,7 @@ use url::Url;
 
 use crate::exit::{Exit, Failure};
 
-/// What `--json` prints.
+/// The object that `--json` prints.
 #[derive(Debug, Clone, Serialize)]
 pub(super) struct Report {
     url: String,
@@ -28,7 +28,7 @@ pub(super) struct Report {
 }
 
 impl Report {
-    /// Nothing has happened yet.
+    /// Creates an empty report.
     pub(super) fn new(url: &Url, output: &Path) -> Self {
         Self {
             url: shown(url),
@@ -46,7 +46,7 @@ impl Report {
         }
     }
 
-    /// So much has happened.
+    /// Records progress.
     pub(super) const fn progress(&mut self, progress: &GetProgress) {
         self.bytes = progress.done_bytes;
         self.from_peers = progress.from_peers;
@@ -55,7 +55,7 @@ impl Report {
         self.peers = progress.peers;
     }
 
-    /// It is done.
+    /// Records the summary of a successful download.
     pub(super) fn summary(&mut self, summary: &GetSummary) {
         self.bytes = summary.bytes;
         self.from_peers = summary.from_peers;
@@ -66,12 +66,12 @@ impl Report {
         self.note.clone_from(&summary.note);
     }
 
-    /// What the user should know although all went well.
+    /// Returns the node's notice about a successful download, if any.
     pub(super) fn note(&self) -> Option<&str> {
         self.note.as_deref()
     }
 
-    /// It ended after so many seconds.
+    /// Records the duration and outcome.
     pub(super) fn end(&mut self, seconds: f64, outcome: &Result<Exit, Failure>) {
         self.seconds = seconds;
         match outcome {
@@ -83,7 +83,7 @@ impl Report {
         }
     }
 
-    /// The one line for people.
+    /// Formats the summary line.
     pub(super) fn line(&self) -> String {
         let parts = [
             (
@@ -124,7 +124,7 @@ impl Report {
     }
 }
 
-/// A URL without what may be a secret in it.
+/// Returns the URL without user and password.
 fn shown(url: &Url) -> String {
     let mut url = url.clone();
     // These fail only for URLs without a host, which are refused earlier.

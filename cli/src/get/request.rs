@@ -1,4 +1,4 @@
-//! From the words of `dfnode get` to what a node is asked.
+//! Builds the request to the node from the arguments of `dfnode get`.
 
 use std::path::Path;
 
@@ -14,7 +14,7 @@ use crate::exit::{Exit, Failure};
 use crate::text_file;
 use crate::value_parsers::Header;
 
-/// What a node is asked for `args`; `options` are those of `args` laid over those of the file.
+/// Builds the request for `args`. `options` are already merged with the configuration file.
 pub(super) fn build(args: &GetArgs, options: &GetOptions) -> Result<GetRequest, Failure> {
     let mut request = GetRequest::new(args.url.clone());
     request.headers = headers(&args.header)?;
@@ -23,7 +23,7 @@ pub(super) fn build(args: &GetArgs, options: &GetOptions) -> Result<GetRequest, 
     let login = netrc::login(&args.netrc, &request.url, in_url);
     if let Some(login) = login.map_err(|error| Failure::new(Exit::Usage, error))? {
         let is_other = |(name, _): &(String, String)| !name.eq_ignore_ascii_case("authorization");
-        // A header of the caller's own says more than a file for all requests.
+        // An explicit `Authorization` header takes precedence over the netrc file.
         if is_in_url || request.headers.iter().all(is_other) {
             request.headers.retain(is_other);
             request
@@ -47,14 +47,14 @@ pub(super) fn build(args: &GetArgs, options: &GetOptions) -> Result<GetRequest, 
         (_, true) => SourcePolicy::Only,
         (false, false) => SourcePolicy::Auto,
     };
-    // Whatever the output is, it is written from front to back if it must be.
+    // Every kind of output can be written sequentially, so the node may use a pipe.
     request.pipe = true;
     let cacert = options.cacert.as_deref().map(certificates).transpose();
     request.cacert = cacert.map_err(|error| Failure::new(Exit::Usage, error))?;
     Ok(request)
 }
 
-/// Where the file's checksum is published, if the user says so.
+/// Resolves the URL of `--digest-from`.
 pub(super) fn sums(args: &GetArgs) -> Result<Option<Url>, Failure> {
     let Some(place) = &args.digest_from else {
         return Ok(None);

@@ -1,4 +1,4 @@
-//! One download from the first question to the last byte, over as many nodes as it takes.
+//! Runs one download to completion, switching nodes if one is lost.
 
 use std::io;
 use std::os::unix::fs::FileExt as _;
@@ -23,16 +23,16 @@ use super::report::Report;
 use super::sums::{MAX_SUMS_BYTES, find};
 use crate::exit::{Exit, Failure};
 
-/// Nodes that may be lost in a row without a byte in between.
+/// How many nodes may be lost in a row without progress.
 const MAX_LOST: u32 = 8;
 
-/// Before another node is asked.
+/// The delay before trying another node.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// How much longer than its time a download may take until it is ended from here.
+/// How long after the timeout this process ends the download if the node has not.
 const GRACE: Duration = Duration::from_secs(5);
 
-/// A download, and all that is shown of it.
+/// A download with its output, progress display and report.
 #[derive(Debug)]
 pub(super) struct Session {
     pub(super) request: GetRequest,
@@ -53,14 +53,14 @@ enum Attempt {
 }
 
 impl Session {
-    /// Downloads, going on with another node when one is lost.
+    /// Runs the download, resuming on another node if one is lost.
     pub(super) async fn run(&mut self) -> Result<Exit, Failure> {
         let Some(limit) = self.request.timeout else {
             return self.attempts().await;
         };
         let ended = timeout(limit + GRACE, self.attempts()).await;
         ended.unwrap_or_else(|_| {
-            // A write that is under way ends, and what is half written is removed.
+            // Cancel any running write, so that the partial file is removed.
             self.stop.cancel();
             Err(Failure::from(GetError::Timeout))
         })
@@ -90,11 +90,11 @@ impl Session {
         }
     }
 
-    /// Looks up what the file must hash to.
+    /// Downloads the checksum file and looks up the expected digest.
     async fn find_digest(&mut self, sums: &Url) -> Result<Digest, Failure> {
         let mut request = self.remaining_request()?;
         if sums.origin() != request.url.origin() {
-            // They are for the file's server.
+            // The headers are meant only for the file's origin.
             request.headers.clear();
         }
         request.url = sums.clone();
@@ -132,7 +132,7 @@ impl Session {
         })
     }
 
-    /// The request with what is left of its time.
+    /// Returns the request with its timeout reduced by the elapsed time.
     fn remaining_request(&self) -> Result<GetRequest, Failure> {
         let mut request = self.request.clone();
         if let Some(limit) = request.timeout {
@@ -185,7 +185,7 @@ impl Session {
         }
     }
 
-    /// A part that lies wholly behind the end of the file is none.
+    /// Rejects a range that starts past the end of the file.
     fn check_range(&self, length: Option<u64>) -> Result<(), Failure> {
         match (self.request.range, length) {
             (Some((first, _)), Some(length)) if first >= length && first > 0 => {
@@ -206,7 +206,7 @@ impl Session {
     }
 
     async fn done(&mut self, summary: GetSummary) -> Result<(), Attempt> {
-        // It ends with a wait for the disk.
+        // `u64::MAX` selects a blocking thread, because finishing may sync the file.
         self.write(u64::MAX, move |output| {
             output.finish(&summary).map(|()| summary)
         })
@@ -214,13 +214,13 @@ impl Session {
         .map(|summary| self.report.summary(&summary))
     }
 
-    /// Writes what is readable up to byte `end`; aside, if it may take long, so that Ctrl-C is heard.
+    /// Runs a write up to byte `end`. Slow writes use a blocking thread, so that Ctrl-C is still handled.
     async fn write<T: Send + 'static>(
         &mut self,
         end: u64,
         write: impl FnOnce(&mut Output) -> Result<T, OutputError> + Send + 'static,
     ) -> Result<T, Attempt> {
-        // Only a write that never came back leaves none, and nothing is written after that.
+        // The output is missing only if an earlier write was abandoned.
         let Some(mut output) = self.output.take() else {
             return Err(Attempt::Failed(interrupted()));
         };
@@ -241,7 +241,7 @@ impl Session {
     }
 }
 
-/// Whether no other node would take the request either.
+/// Whether retrying on another node is pointless.
 const fn is_hopeless(error: &ClientError) -> bool {
     matches!(
         error,
@@ -251,13 +251,13 @@ const fn is_hopeless(error: &ClientError) -> bool {
     )
 }
 
-/// What Ctrl-C ends a download with.
+/// The failure for Ctrl-C.
 pub(super) fn interrupted() -> Failure {
     let what = "interrupted; what was verified is kept, and the same command resumes";
     Failure::new(Exit::Interrupted, anyhow!(what))
 }
 
-/// What an output that cannot be written ends a download with.
+/// Maps an output error to its exit code.
 pub(super) fn unwritable(error: OutputError) -> Failure {
     let exit = match &error {
         OutputError::Changed => Exit::SourceFailed,

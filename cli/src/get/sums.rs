@@ -1,4 +1,4 @@
-//! Files of checksums as people publish them beside their files: `SHA256SUMS`, `FILE.sha256` and their kin.
+//! Parses published checksum files such as `SHA256SUMS` and `FILE.sha256`.
 
 use dfnode_tracker::Digest;
 use url::Url;
@@ -9,10 +9,10 @@ use crate::text_file;
 /// The largest such file that is read.
 pub(super) const MAX_SUMS_BYTES: u64 = 16 * 1024 * 1024;
 
-/// Why a file of checksums does not tell what a file hashes to.
+/// Why a checksum file yields no digest.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(super) enum SumsError {
-    /// It is of other files, or no such file at all.
+    /// It does not list the file, or is not a checksum file.
     #[error("it has no SHA-256, BLAKE3 or MD5 of `{name}`")]
     Absent {
         /// The file's name.
@@ -32,7 +32,7 @@ pub(super) enum SumsError {
 /// If there is none, or more than one.
 pub(super) fn find(text: &[u8], sums: &Url, url: &Url) -> Result<Digest, SumsError> {
     let text = text_file::decode(text)
-        // The checksums are readable, if not each name.
+        // The digests are still readable, even if some names are not.
         .unwrap_or_else(|| String::from_utf8_lossy(text).into_owned());
     let is_blake3 = unescape(sums.path()).to_ascii_lowercase().contains("b3");
     let lines: Vec<Line> = text
@@ -79,7 +79,7 @@ pub(super) fn find(text: &[u8], sums: &Url, url: &Url) -> Result<Digest, SumsErr
     Ok(first.clone())
 }
 
-/// A digest and the file that it is of, without `./` in front.
+/// A digest and its file name, without a leading `./`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Line {
     digest: Digest,

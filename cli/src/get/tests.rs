@@ -1,4 +1,4 @@
-//! Whole downloads through a node that is made up.
+//! Complete downloads through a fake node.
 
 use std::fs;
 use std::future::Future;
@@ -57,7 +57,7 @@ impl Service for FakeNode {
     }
 }
 
-/// A host with a node that is made up, and one `dfnode get` on it.
+/// A host with a fake node.
 struct Host {
     folder: TempDir,
     downloads: mpsc::Receiver<DownloadSender>,
@@ -107,7 +107,7 @@ impl Host {
         self.downloads.recv().await.unwrap()
     }
 
-    /// The node dies; another one takes its place.
+    /// Kills the node and starts another.
     fn restart(&mut self) {
         self.node.abort();
         (self.node, self.downloads) = start(&self.folder);
@@ -125,7 +125,7 @@ impl Host {
         })
     }
 
-    /// What lies in the folder that was not there before the download.
+    /// Lists the files that the download left in the folder.
     fn left_behind(&self) -> Vec<String> {
         let names = fs::read_dir(self.folder.path()).unwrap();
         let names = names.map(|entry| entry.unwrap().file_name().into_string().unwrap());

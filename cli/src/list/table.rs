@@ -1,11 +1,11 @@
-//! Columns that stand below each other.
+//! Text tables with aligned columns.
 
 use std::fmt::Write as _;
 
-/// Between two columns.
+/// The spaces between two columns.
 const GAP: usize = 2;
 
-/// Rows below a heading, each column as wide as its widest word. The last one is not padded.
+/// Renders a table. Each column but the last is padded to its widest cell.
 pub(super) fn table<const N: usize>(heading: [&str; N], rows: &[[String; N]]) -> String {
     let heading = heading.map(str::to_owned);
     let lines = || std::iter::once(&heading).chain(rows);

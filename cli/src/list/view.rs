@@ -1,4 +1,4 @@
-//! A node, its peers and its tasks, for people and for programs.
+//! Text and JSON output for a node, its peers and its tasks.
 
 use std::fmt::Write as _;
 use std::net::SocketAddr;
@@ -12,15 +12,15 @@ use serde_json::{Value, json};
 use super::table::table;
 use crate::data_dir::DataDir;
 
-/// How much of a peer's name is shown: enough to tell peers apart.
+/// How many characters of a peer id are shown.
 const SHORT_NAME: usize = 16;
 
-/// A number of bytes for people.
+/// Formats a byte count with a binary unit.
 pub(super) fn size(bytes: u64) -> String {
     BinaryBytes(bytes).to_string()
 }
 
-/// A node for programs.
+/// Returns the node's status as JSON.
 pub(super) fn status(status: &Status, data_dir: &DataDir) -> Value {
     json!({
         "version": status.version,
@@ -52,7 +52,7 @@ pub(super) fn status(status: &Status, data_dir: &DataDir) -> Value {
     })
 }
 
-/// A node for people.
+/// Formats the node's status as text.
 pub(super) fn status_text(status: &Status, data_dir: &DataDir) -> String {
     let mut text = String::new();
     let mut line = |name: &str, value: String| {
@@ -130,7 +130,7 @@ pub(super) fn status_text(status: &Status, data_dir: &DataDir) -> String {
     text
 }
 
-/// A peer for programs.
+/// Returns a peer as JSON.
 pub(super) fn peer(peer: &PeerView) -> Value {
     json!({
         "peer": peer.peer,
@@ -146,7 +146,7 @@ pub(super) fn peer(peer: &PeerView) -> Value {
     })
 }
 
-/// Peers for people.
+/// Formats the peers as a table.
 pub(super) fn peers_text(peers: &[PeerView]) -> String {
     let rows: Vec<_> = peers
         .iter()
@@ -185,7 +185,7 @@ pub(super) fn peers_text(peers: &[PeerView]) -> String {
     )
 }
 
-/// A task for programs. There may be very many, so each is written as it is.
+/// A task as JSON. It borrows its fields, because there may be very many tasks.
 #[derive(Serialize)]
 pub(super) struct TaskRow<'a> {
     complete: bool,
@@ -217,7 +217,7 @@ impl<'a> From<&'a TaskView> for TaskRow<'a> {
     }
 }
 
-/// Tasks for people.
+/// Formats the tasks as a table.
 pub(super) fn tasks_text(tasks: &[TaskView]) -> String {
     let rows: Vec<_> = tasks
         .iter()

@@ -1,4 +1,4 @@
-//! What each engine reads, and where.
+//! The configuration files of each engine.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -11,13 +11,13 @@ use super::{OwnFile, Plan};
 use crate::args::{Engine, Mode, SetupArgs};
 use crate::exit::{Exit, Failure};
 
-/// What is not to go through the proxy.
+/// Hosts that bypass the proxy.
 const DIRECT: &str = "localhost,127.0.0.1,::1";
 const FAILS_CLOSED: &str =
     "While the node is down, nothing can be pulled: start dfnode before the engine.";
 const FAILS_OPEN: &str = "While the node is down, pulls go straight to the registry.";
 
-/// An engine as it is typed.
+/// Returns the engine's name on the command line.
 pub(super) const fn name(engine: Engine) -> &'static str {
     match engine {
         Engine::Docker => "docker",
@@ -27,7 +27,7 @@ pub(super) const fn name(engine: Engine) -> &'static str {
     }
 }
 
-/// How an engine is made to notice.
+/// Returns instructions for making the engine load a change.
 pub(super) fn restart(engine: Engine) -> String {
     match engine {
         Engine::Docker => "Then: systemctl daemon-reload && systemctl restart docker".to_owned(),
@@ -43,7 +43,7 @@ pub(super) fn restart(engine: Engine) -> String {
     }
 }
 
-/// What is to be done for an engine.
+/// Returns the setup steps for an engine.
 pub(super) fn plan(args: &SetupArgs, mode: Mode, proxy: SocketAddr) -> Result<Plan, Failure> {
     let url = format!("http://{proxy}");
     match (args.engine, mode) {
@@ -65,7 +65,7 @@ fn etc(args: &SetupArgs, path: &str) -> PathBuf {
     args.root.join("etc").join(path)
 }
 
-/// A piece of a systemd unit that sets the environment of a daemon.
+/// Plans a systemd drop-in that sets the service's proxy variables.
 fn unit(args: &SetupArgs, service: &str, url: &str) -> Result<Plan, Failure> {
     let folder = etc(args, &format!("systemd/system/{service}.service.d"));
     let path = folder.join("dfnode.conf");
@@ -90,7 +90,7 @@ fn unit(args: &SetupArgs, service: &str, url: &str) -> Result<Plan, Failure> {
     })
 }
 
-/// A file beside ours that names another proxy.
+/// Finds another drop-in that sets a proxy.
 fn other_proxy(folder: &Path, ours: &Path) -> Option<PathBuf> {
     let mut files: Vec<PathBuf> = fs::read_dir(folder)
         .ok()?
@@ -128,7 +128,7 @@ fn podman(args: &SetupArgs, url: &str) -> Plan {
 }
 
 fn docker_mirror(args: &SetupArgs, url: &str) -> Plan {
-    // The file is the administrator's, and can hold no mark.
+    // The administrator owns this file, and JSON cannot hold a marker comment.
     let path = etc(args, "docker/daemon.json");
     Plan {
         files: Vec::new(),

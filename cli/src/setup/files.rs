@@ -1,4 +1,4 @@
-//! Files of dfnode's own among those of others.
+//! Writes and removes dfnode's drop-in files.
 
 use std::fs::{self, Permissions};
 use std::io;
@@ -15,23 +15,23 @@ use crate::exit::{Exit, Failure};
 pub(super) const MARK: &str =
     "# Written by `dfnode setup`; `dfnode setup ENGINE --undo` takes it back.";
 
-/// Engines read what is made here, also those that users run.
+/// Rootless engines must be able to read the files too.
 const FILE_MODE: u32 = 0o644;
 /// As [`FILE_MODE`].
 const FOLDER_MODE: u32 = 0o755;
 
-/// What was there before.
+/// The result of writing a file.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Written {
-    /// Nothing.
+    /// The file was created.
     New,
-    /// An older file of ours, which lies here now.
+    /// An older dfnode file was replaced and backed up at this path.
     Replaced(PathBuf),
-    /// The very same.
+    /// The file was already up to date.
     Same,
 }
 
-/// Whether the file may be written: it is not there, or it is ours.
+/// Fails if the file exists and dfnode did not write it.
 pub(super) fn check(file: &OwnFile) -> Result<(), Failure> {
     match read(&file.path)? {
         Some(text) if !is_ours(&text) => {
@@ -46,7 +46,7 @@ pub(super) fn check(file: &OwnFile) -> Result<(), Failure> {
     }
 }
 
-/// Writes a file, keeping what was there.
+/// Writes a file, backing up any previous version.
 pub(super) fn write(file: &OwnFile) -> Result<Written, Failure> {
     check(file)?;
     let written = match read(&file.path)? {
@@ -71,7 +71,7 @@ pub(super) fn write(file: &OwnFile) -> Result<Written, Failure> {
     Ok(written)
 }
 
-/// Takes a file back, with what we kept of older ones of ours; says whether there was one.
+/// Removes a dfnode file and its backup. Returns whether there was one.
 pub(super) fn undo(file: &OwnFile) -> Result<bool, Failure> {
     let Some(text) = read(&file.path)? else {
         return Ok(false);

@@ -1,4 +1,4 @@
-//! Whether a proxy answers, before an engine is made to depend on it.
+//! Checks that the proxy responds before an engine is configured to depend on it.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -8,12 +8,12 @@ use anyhow::anyhow;
 
 use crate::exit::{Exit, Failure};
 
-/// How long it may take.
+/// The connect and read timeout.
 const PATIENCE: Duration = Duration::from_secs(3);
-/// The longest answer that is looked at.
+/// How much of the response is read.
 const MAX_ANSWER_BYTES: u64 = 4096;
 
-/// Asks the proxy for something that it does not have: only dfnode says so in this way.
+/// Requests an unknown path and recognizes dfnode by the reason phrase of the 404.
 pub(super) fn check(proxy: SocketAddr) -> Result<(), Failure> {
     let answer = ask(proxy).map_err(|error| {
         let what = format!("nothing answers on {proxy} ({error}); start `dfnode run` first");

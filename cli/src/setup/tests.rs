@@ -1,4 +1,4 @@
-//! What is written, what is left alone, and what is taken back.
+//! Tests of `--write` and `--undo`.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! Numbers of bytes as people write them.
+//! Human-readable byte counts and rates.
 
 use std::fmt;
 use std::num::NonZeroU64;
@@ -18,13 +18,13 @@ pub struct ByteSize(pub u64);
 #[serde(try_from = "String", into = "String")]
 pub struct ByteRate(NonZeroU64);
 
-/// Why a text is no number of bytes.
+/// Why a byte count cannot be parsed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ParseBytesError {
     /// It does not begin with a number.
     #[error("`{0}` does not begin with a number; write for example 10M, 1.5G or 64KiB")]
     Number(String),
-    /// What follows the number is no unit.
+    /// The unit is unknown.
     #[error(
         "`{0}` is no unit of bytes; use K, M, G, T (powers of 1000) or KiB, MiB, GiB, TiB (powers of 1024)"
     )]
@@ -32,7 +32,7 @@ pub enum ParseBytesError {
     /// The number does not fit.
     #[error("`{0}` is too large")]
     TooLarge(String),
-    /// A rate of nothing would never end.
+    /// The rate is zero.
     #[error("a limit must be above zero; leave it out for no limit")]
     Zero,
 }

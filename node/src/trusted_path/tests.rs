@@ -1,4 +1,4 @@
-//! Other users are numbers here, so only root can run most of these tests.
+//! Changing file owners requires root.
 
 use std::fs::Permissions;
 use std::io::{Read as _, Write as _, pipe};
@@ -10,7 +10,7 @@ use super::*;
 const ALICE: u32 = 4321;
 const BOB: u32 = 4322;
 
-/// A folder of root's, unless this is another user.
+/// A temporary folder, or `None` if the tests do not run as root.
 struct World(Option<tempfile::TempDir>);
 
 impl World {
@@ -90,7 +90,7 @@ fn a_link_counts_as_a_file_of_its_owner() {
     if world.0.is_none() {
         return;
     }
-    // As Kubernetes mounts a secret.
+    // This is how Kubernetes mounts a secret.
     world.folder("secret", 0o1777, 0);
     world.folder("secret/..2024", 0o755, 0);
     world.file("secret/..2024/key", 0);

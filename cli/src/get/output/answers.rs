@@ -1,4 +1,4 @@
-//! What file systems answer that cannot be mounted here.
+//! Reruns the output tests with injected system call results, to imitate file systems that tests cannot mount.
 
 #[expect(clippy::print_stderr, reason = "what is skipped is told")]
 #[path = "../../../../tests/forced/mod.rs"]
@@ -13,7 +13,7 @@ const MADE_MEANWHILE: &str = "get::output::tests::a_file_that_another_user_makes
 
 #[test]
 fn a_clone_of_nothing_is_no_copy() {
-    // ZFS 2.2.0 reports success for a part.
+    // ZFS 2.2.0 reports success for a partial clone.
     expect_success(again(OUTPUTS, "ioctl:retval=0", None));
 }
 
@@ -31,10 +31,10 @@ fn a_nameless_file_that_cannot_be_linked_is_copied() {
 
 #[test]
 fn an_old_file_that_cannot_be_replaced_is_written_over() {
-    // A mount point, and a mount where all files have the same rights.
+    // A mount point, and a file system with fixed permissions.
     expect_success(again(REPLACED, "/^rename:error=EBUSY", None));
     expect_success(again(REPLACED, "fchmod:error=EPERM", None));
-    // A file of the folder's owner, in a folder where everybody removes but what is his own.
+    // A file that belongs to the owner of a sticky folder.
     expect_success(again(REPLACED, "/^rename:error=EPERM", None));
 }
 

@@ -1,4 +1,4 @@
-//! Copying from file to file, by the kernel where it can.
+//! File-to-file copying, with `copy_file_range` where possible.
 
 use std::fs::File;
 use std::io;
@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::check;
 
-/// Bytes copied at a time where the kernel does not copy by itself.
+/// The buffer size of the read/write fallback.
 const BUFFER_BYTES: usize = 256 * 1024;
 
 /// Bytes that the kernel is asked to copy at a time.
@@ -38,8 +38,7 @@ pub(super) fn copy(
             ask,
         ) {
             Ok(1..) | Err(Errno::INTR) => {}
-            // File systems refuse, or copy nothing, for reasons of their own. If something is wrong, reading and writing
-            // say what.
+            // Some file systems fail or copy nothing here. The fallback reports any real error.
             Ok(0) | Err(_) => return copy_by_hand(source, target, from..run.end, to, stop),
         }
     }

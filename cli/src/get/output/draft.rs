@@ -1,4 +1,4 @@
-//! A file that is being made beside the name that it gets when it is whole.
+//! A temporary file that gets the output's name when it is complete.
 
 use std::fs::{self, File};
 use std::io;
@@ -16,50 +16,49 @@ use super::hidden::{self, HiddenName};
 use super::pipe_reader::{PipeReader, ended_early};
 use super::{folder_of, replaced};
 
-/// A smaller file is written before its room could be asked for.
+/// Preallocation does not pay off below this size.
 const WORTH_RESERVING_BYTES: u64 = 1024 * 1024;
 
-/// The part of a request for all of the content.
+/// The range that covers the whole content.
 const ALL: (u64, u64) = (0, u64::MAX);
 
-/// The file that is being made. Dropping it unfinished removes it.
+/// An incomplete output file. Dropping it removes the file.
 ///
-/// It is written from the front to the end, in whatever order the blocks come: `get` does not wait for the disk, and file
-/// systems write what lies in front first. So a power cut leaves a file that is visibly too short, and not one of the right
-/// length with holes.
+/// It is written sequentially, regardless of the order in which blocks arrive. `get` does not sync a new file, and file
+/// systems flush from the start, so a power failure leaves a visibly short file rather than one with holes.
 #[derive(Debug)]
 pub(super) struct Draft {
     path: PathBuf,
     file: File,
     place: DraftLocation,
     source: CacheFile,
-    /// The source, where it is a pipe.
+    /// Set if the node sends the data through a pipe.
     pipe_reader: Option<PipeReader>,
     part: (u64, u64),
-    /// What is in the file.
+    /// The number of bytes written.
     length: u64,
-    /// Nothing is written until the content is whole: its blocks can be shared then, or this is still the old file.
+    /// Writing is deferred until the content is complete, either to reflink it or to preserve the old file until then.
     waits: bool,
 }
 
-/// Where a draft lies.
+/// Where a draft is stored.
 #[derive(Debug)]
 enum DraftLocation {
     Nameless,
     Beside(HiddenName),
-    /// It is the old file itself, in whose place no other can be put.
+    /// The existing output file, which cannot be replaced and is overwritten in place.
     Old,
 }
 
 impl Draft {
-    /// Begins a file that is to be `part` of the content.
+    /// Creates a draft for `part` of the content.
     ///
-    /// An old file is replaced in one step where that can be done, else written over, as curl does: in a folder that takes no
-    /// new file, on a disk that has no room for both, or where the new file could not have the old one's rights.
+    /// An existing file is replaced atomically if possible. It is overwritten in place, as curl does, if the folder is
+    /// not writable, the disk cannot hold both files, or the permissions cannot be preserved.
     pub(super) fn new(path: &Path, started: &Started, part: (u64, u64)) -> io::Result<Self> {
         Self::beside(path, started, part).or_else(|error| {
             let over = Self::over(path, started, part);
-            // A full disk is what its user can mend.
+            // Prefer reporting a full disk, which the user can fix.
             over.map_err(|instead| {
                 if is_full(instead.kind()) {
                     instead
@@ -124,7 +123,7 @@ impl Draft {
         end.saturating_sub(self.part.0.saturating_add(self.length))
     }
 
-    /// Copies what is readable up to byte `end` of the content.
+    /// Copies the content up to byte `end`.
     pub(super) fn copy_to(&mut self, end: u64, stop: &CancellationToken) -> io::Result<()> {
         if self.waits {
             return Ok(());
@@ -156,21 +155,21 @@ impl Draft {
         self.fill(length, stop)?;
         let replaces = fs::symlink_metadata(&self.path).is_ok();
         if replaces {
-            // Else a power cut could leave the name with less, where the old file was whole.
+            // Otherwise a power failure could replace a complete old file with a truncated one.
             self.file.sync_data()?;
         }
         let name = match self.place {
             DraftLocation::Old => return Ok(()),
             DraftLocation::Beside(name) => Ok(name),
-            // Not everybody may link files.
+            // Hard links may be forbidden.
             DraftLocation::Nameless => hidden::name(&self.file, &self.path)
                 .or_else(|_| named_copy(&self.file, &self.path, length, stop)),
         };
         match name.and_then(|name| name.rename(&self.path)) {
             Ok(()) if replaces => sync_folder(folder_of(&self.path)),
             Ok(()) => Ok(()),
-            // A mount point stays, as a single file is that a container was given, and so does a file that this user may
-            // write to and not remove.
+            // Overwrite a file that cannot be replaced: a mount point (such as a file bind-mounted into a container),
+            // or a file that this user may write but not remove.
             Err(error) if matches!(error.kind(), ResourceBusy | PermissionDenied) => {
                 let old = open_old(&self.path)?;
                 reserve(&old, length)?;
@@ -183,21 +182,21 @@ impl Draft {
         }
     }
 
-    /// Has the file hold all `length` bytes.
+    /// Writes the rest of the `length` bytes.
     fn fill(&mut self, length: u64, stop: &CancellationToken) -> io::Result<()> {
         let waited = std::mem::take(&mut self.waits);
         if waited || self.length > length {
             if matches!(self.place, DraftLocation::Old) {
-                // Nothing of it is lost if there is too little room.
+                // Reserve first, so that the old file survives if the disk is full.
                 reserve(&self.file, length)?;
             }
-            // Not cut to its length: file systems may write the new length before the content.
+            // Truncate to zero, not to `length`: file systems may persist the length before the content.
             self.file.set_len(0)?;
             self.length = 0;
             if waited && self.part == ALL && self.share(length) {
                 return Ok(());
             }
-            // The cut gave the room back: it is taken again before others do.
+            // Truncating released the space, so reserve it again.
             reserve(&self.file, length)?;
         }
         self.copy_to(self.part.0.saturating_add(length), stop)?;
@@ -207,7 +206,7 @@ impl Draft {
         Ok(())
     }
 
-    /// A full disk is better known before the download than after it.
+    /// Preallocates the file, to detect a full disk before the download.
     fn reserve(&self, length: Option<u64>) -> io::Result<()> {
         let end = length.unwrap_or_default().min(self.part.1);
         let bytes = end.saturating_sub(self.part.0);
@@ -217,8 +216,8 @@ impl Draft {
         reserve(&self.file, bytes)
     }
 
-    /// Has the file share the blocks of its source, if all `length` bytes can be shared: a file system may report success
-    /// for a part of them.
+    /// Reflinks the cache file and returns whether all `length` bytes were cloned. Some file systems report success for
+    /// a partial clone.
     fn share(&self, length: u64) -> bool {
         let share = || {
             ioctl_ficlone(&self.file, &self.source.0)?;
@@ -232,18 +231,18 @@ impl Draft {
     }
 }
 
-/// Has the disk keep room for `bytes` of `file`.
+/// Preallocates `bytes` for `file`.
 fn reserve(file: &File, bytes: u64) -> io::Result<()> {
     match fallocate(file, FallocateFlags::KEEP_SIZE, 0, bytes) {
         Err(error @ (Errno::NOSPC | Errno::DQUOT | Errno::FBIG)) => Err(error.into()),
-        // Not every file system can.
+        // Not every file system supports `fallocate`.
         Ok(()) | Err(_) => Ok(()),
     }
 }
 
-/// A file that is there, to be written over. It may have been put there since the output was opened, so it is checked again.
+/// Opens an existing file for overwriting. It is checked again, as it may have appeared since the output was opened.
 fn open_old(path: &Path) -> io::Result<File> {
-    // Links were followed before, and a pipe must not hold this up.
+    // Symlinks are already resolved, and opening a FIFO must not block.
     let flags = OFlags::WRONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
     let old = File::from(open(path, flags, Mode::empty())?);
     replaced::check(path, &old.metadata()?)?;
@@ -266,11 +265,11 @@ fn named_copy(
     Ok(name)
 }
 
-/// Has a new name survive a power cut.
+/// Makes a rename durable.
 fn sync_folder(folder: &Path) -> io::Result<()> {
     use io::ErrorKind::{InvalidInput, PermissionDenied, Unsupported};
     match File::open(folder).and_then(|folder| folder.sync_all()) {
-        // A folder may be written that may not be read, and not every file system can.
+        // The folder may be writable but not readable, and some file systems cannot sync folders.
         Err(error) if !matches!(error.kind(), InvalidInput | PermissionDenied | Unsupported) => {
             Err(error)
         }

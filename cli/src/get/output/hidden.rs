@@ -1,4 +1,4 @@
-//! Files that are not to be seen until they are whole.
+//! Temporary files that stay hidden until they are complete.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -12,15 +12,15 @@ use super::folder_of;
 /// Where this process finds its open files.
 const OWN_FILES: &str = "/proc/self/fd";
 
-/// Names tried for a file.
+/// How many temporary names to try.
 const NAMES: u32 = 100;
 
-/// The hidden name of a file in the folder of the one that it is to become. Dropping it removes the file.
+/// A temporary name in the output's folder. Dropping it removes the file.
 #[derive(Debug)]
 pub(super) struct HiddenName(PathBuf);
 
 impl HiddenName {
-    /// Gives the file its final name, in one step.
+    /// Atomically renames the file to `path`.
     pub(super) fn rename(self, path: &Path) -> io::Result<()> {
         fs::rename(&self.0, path)
     }
@@ -28,23 +28,22 @@ impl HiddenName {
 
 impl Drop for HiddenName {
     fn drop(&mut self) {
-        // It has its final name by now, or nothing can be done about it.
+        // This fails if the file was renamed. Other errors cannot be handled here.
         let _ = fs::remove_file(&self.0);
     }
 }
 
-/// A file without a name in the folder of `path`, as most file systems can make one: nothing of it is left when this process
-/// is killed.
+/// Creates an `O_TMPFILE` file in the folder of `path`. It disappears if the process is killed.
 pub(super) fn create_nameless(path: &Path) -> io::Result<File> {
     if !Path::new(OWN_FILES).exists() {
-        // It could not be named later.
+        // Linking the file later requires `/proc`.
         return Err(io::ErrorKind::Unsupported.into());
     }
     let flags = OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC;
     Ok(open(folder_of(path), flags, Mode::from_raw_mode(0o666))?.into())
 }
 
-/// Names a file that has none.
+/// Links an `O_TMPFILE` file under a hidden name.
 pub(super) fn name(file: &File, path: &Path) -> io::Result<HiddenName> {
     let nameless = format!("{OWN_FILES}/{}", file.as_raw_fd());
     let follow = AtFlags::SYMLINK_FOLLOW;
@@ -52,7 +51,7 @@ pub(super) fn name(file: &File, path: &Path) -> io::Result<HiddenName> {
     beside(path, link).map(|((), hidden)| hidden)
 }
 
-/// A file with a hidden name in the folder of `path`.
+/// Creates a hidden file in the folder of `path`.
 pub(super) fn create(path: &Path) -> io::Result<(File, HiddenName)> {
     beside(path, |hidden| {
         let mut options = OpenOptions::new();
@@ -60,7 +59,7 @@ pub(super) fn create(path: &Path) -> io::Result<(File, HiddenName)> {
     })
 }
 
-/// Makes something under a new, hidden name in the same folder, so that renaming it is one step.
+/// Calls `make` with an unused hidden name in the folder of `path`, so that the final rename is atomic.
 fn beside<T>(path: &Path, make: impl Fn(&Path) -> io::Result<T>) -> io::Result<(T, HiddenName)> {
     let name = path.file_name().ok_or(io::ErrorKind::InvalidInput)?;
     let name: String = name.to_string_lossy().chars().take(64).collect();

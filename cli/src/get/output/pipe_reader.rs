@@ -1,4 +1,4 @@
-//! Bytes that come through a pipe, where the node has no room to keep them.
+//! Reads content that the node sends through a pipe because it has no space to cache it.
 
 use std::io::{self, Read as _};
 use std::time::Duration;
@@ -9,13 +9,13 @@ use tokio_util::sync::CancellationToken;
 
 use super::check;
 
-/// Bytes taken at a time.
+/// The read buffer size.
 const BUFFER_BYTES: usize = 256 * 1024;
 
-/// How long to wait for bytes before looking whether anybody still wants them.
+/// How long to wait for data between cancellation checks.
 const LOOK: Duration = Duration::from_millis(100);
 
-/// The end of a pipe, and how far into the content it is.
+/// The read end of a pipe and its offset in the content.
 #[derive(Debug)]
 pub(super) struct PipeReader {
     pipe: CacheFile,
@@ -23,7 +23,7 @@ pub(super) struct PipeReader {
 }
 
 impl PipeReader {
-    /// A node's file, if it is a pipe; it begins with byte `first` of the content.
+    /// Returns a reader if `file` is a pipe. The pipe starts at byte `first` of the content.
     pub(super) fn of(file: &CacheFile, first: u64) -> Option<Self> {
         file.is_pipe().then(|| Self {
             pipe: file.clone(),
@@ -31,8 +31,8 @@ impl PipeReader {
         })
     }
 
-    /// Takes bytes until the pipe is at byte `end` of the content; `take` is told where each piece lies. Returns
-    /// early if the node gave up: why, it tells next.
+    /// Reads up to byte `end`, passing each chunk and its offset to `take`. Returns early if the node closes the pipe;
+    /// the node's next event has the reason.
     pub(super) fn read_to<E: From<io::Error>>(
         &mut self,
         end: u64,
@@ -69,7 +69,7 @@ impl PipeReader {
     }
 }
 
-/// The error of an output that did not get all it was promised.
+/// The error for content that is shorter than announced.
 pub(super) fn ended_early() -> io::Error {
     io::Error::new(
         io::ErrorKind::UnexpectedEof,

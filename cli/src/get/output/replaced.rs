@@ -1,4 +1,4 @@
-//! The file that an output replaces: which one may be replaced, and what of it stays.
+//! Checks whether an existing output file may be replaced, and preserves its owner and permissions.
 
 use std::fs::{self, File, Metadata, Permissions};
 use std::io;
@@ -10,16 +10,16 @@ use rustix::io::Errno;
 
 use super::folder_of;
 
-/// Rights of single users and groups, as the kernel keeps them.
+/// The extended attribute that holds the POSIX ACL.
 const ACL: &str = "system.posix_acl_access";
-/// The longest list of them that is kept: more than any file system stores.
+/// An upper bound on the size of an ACL on any file system.
 const MAX_ACL_BYTES: usize = 64 * 1024;
 const STICKY: u32 = 0o1000;
 const WRITE_BY_OTHERS: u32 = 0o022;
 const GROUP: u32 = 0o070;
 
-/// Fails if `found` at `path` was put by another user into a folder where everybody may make files, as `/tmp`: it would
-/// give them the download. The kernel's `fs.protected_regular` and `fs.protected_fifos` refuse the same.
+/// Fails if `found` at `path` belongs to another user in a shared sticky folder such as `/tmp`, because that user would
+/// get the download. This mirrors the kernel's `fs.protected_regular` and `fs.protected_fifos`.
 pub(super) fn check(path: &Path, found: &Metadata) -> io::Result<()> {
     let folder = fs::metadata(folder_of(path))?;
     let is_common = folder.mode() & STICKY != 0 && folder.mode() & WRITE_BY_OTHERS != 0;
@@ -35,39 +35,39 @@ pub(super) fn check(path: &Path, found: &Metadata) -> io::Result<()> {
     Ok(())
 }
 
-/// Gives `new` the owner, where this user may give files away, and the rights of the file at `path`, if there is one.
+/// Copies the permissions and, if allowed, the owner of any file at `path` to `new`.
 ///
 /// # Errors
 ///
-/// Also if [`check`] refuses that file: it may have been put there since the output was opened.
+/// On I/O errors, and if [`check`] refuses the file, which may have appeared since the output was opened.
 pub(super) fn take_over(new: &File, path: &Path) -> io::Result<()> {
     let Some(old) = fs::symlink_metadata(path).ok().filter(Metadata::is_file) else {
         return Ok(());
     };
-    // What passes stays: in a common folder nobody but its owner can put something else in its place.
+    // There is no race after this check: in a sticky folder, other users cannot replace the file.
     check(path, &old)?;
     let fresh = new.metadata()?;
-    // A member of the group may give the file to it, if not to its owner.
+    // A group member can set the group even if it cannot set the owner.
     let has_group = old.gid() == fresh.gid() || fchown(new, None, Some(old.gid())).is_ok();
     let has_owner = old.uid() == fresh.uid() || fchown(new, Some(old.uid()), None).is_ok();
-    // Rights that a program has of its owner are not those of another.
+    // Drop setuid and setgid if the ownership changes.
     let is_kept = has_group && has_owner;
     let mut mode = old.mode() & if is_kept { 0o7777 } else { 0o1777 };
     if !has_group {
-        // They were for another group.
+        // The group bits were meant for another group.
         mode &= !GROUP;
     } else if !copy_acl(new, path)? {
-        // With a list the group's bits are the most that anybody in it has, and not what the group has.
+        // With an ACL, the group bits are the ACL mask, not the group's permissions.
         mode &= !GROUP;
     }
     if new.metadata()?.mode() & 0o7777 == mode {
-        // Some file systems give all files the same rights, and refuse to set any.
+        // Some file systems have fixed permissions and refuse `chmod`.
         return Ok(());
     }
     new.set_permissions(Permissions::from_mode(mode))
 }
 
-/// `false` if there is a list and `new` cannot have it.
+/// Returns `false` if `path` has an ACL that cannot be set on `new`.
 fn copy_acl(new: &File, path: &Path) -> io::Result<bool> {
     let mut list = vec![0; MAX_ACL_BYTES];
     match getxattr(path, ACL, &mut list[..]) {
@@ -85,7 +85,7 @@ mod tests {
 
     use super::*;
 
-    /// Its owner reads and writes, user 4321 reads, and nobody else may anything.
+    /// An ACL that grants only read/write to the owner and read to user 4321.
     fn list_for_one() -> Vec<u8> {
         let entries: [(u16, u16, u32); 5] = [
             (0x01, 6, u32::MAX),
@@ -110,7 +110,7 @@ mod tests {
         let file = File::create(&old).unwrap();
         let list = list_for_one();
         match fsetxattr(&file, ACL, &list, XattrFlags::empty()) {
-            // Not every file system has them.
+            // Not every file system supports ACLs.
             Err(Errno::OPNOTSUPP) => return,
             set => set.unwrap(),
         }
@@ -121,7 +121,7 @@ mod tests {
         assert_eq!(found[..length], list);
     }
 
-    /// Only root can give files to others.
+    /// Changing file owners requires root.
     #[test]
     fn what_another_user_put_into_a_common_folder_is_not_written_to() {
         if !rustix::process::geteuid().is_root() {

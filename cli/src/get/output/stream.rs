@@ -1,4 +1,4 @@
-//! Bytes written from front to back, as a pipe wants them.
+//! Sequential output, for stdout and pipes.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
@@ -16,12 +16,12 @@ use super::pipe_reader::{PipeReader, ended_early};
 /// Bytes written at a time.
 const BUFFER_BYTES: usize = 256 * 1024;
 
-/// Why a stream does not go on.
+/// Why a stream cannot continue.
 #[derive(Debug)]
 pub(super) enum StreamError {
-    /// It cannot be written, or the node's file cannot be read.
+    /// Writing the stream or reading the node's file failed.
     Io(io::Error),
-    /// What was written is not what is shown now.
+    /// The node's data differs from the bytes already written.
     Changed,
 }
 
@@ -31,29 +31,29 @@ impl From<io::Error> for StreamError {
     }
 }
 
-/// A stream, and how far into the content it is.
+/// A stream and its offset in the content.
 #[derive(Debug)]
 pub(super) struct Stream {
     file: File,
     first: u64,
     position: u64,
-    /// What was written.
+    /// The hash of the bytes written.
     written: blake3::Hasher,
-    /// What is shown now of what was written, until all of it was compared: nothing is written meanwhile.
+    /// After a restart, the hash of the node's copy of those bytes. Writing resumes once both hashes match.
     shown: Option<blake3::Hasher>,
     source: Option<(CacheFile, VersionId)>,
-    /// The source, where it is a pipe.
+    /// Set if the node sends the data through a pipe.
     pipe_reader: Option<PipeReader>,
 }
 
 impl Stream {
-    /// Stdout, to begin with byte `first` of the content.
+    /// Opens stdout, starting at byte `first` of the content.
     pub(super) fn stdout(first: u64) -> io::Result<Self> {
         let file = File::from(io::stdout().as_fd().try_clone_to_owned()?);
         Ok(Self::new(file, first))
     }
 
-    /// Something at `path` that is no regular file.
+    /// Opens the special file at `path`.
     pub(super) fn open(path: &Path, first: u64) -> io::Result<Self> {
         let file = OpenOptions::new().write(true).open(path)?;
         Ok(Self::new(file, first))
@@ -76,8 +76,8 @@ impl Stream {
         self.position > self.first
     }
 
-    /// Goes on with the bytes of `started`, if what was written so far is of the same version; whether it is still
-    /// what the node has of it, is seen before more is written.
+    /// Continues from the file of `started`. Returns `false` if bytes of another version were already written.
+    /// Otherwise the written bytes are compared with the file before more are written.
     pub(super) fn start(&mut self, started: &Started) -> bool {
         let same = self
             .source
@@ -86,14 +86,14 @@ impl Stream {
         if self.has_begun() && !same {
             return false;
         }
-        // A block that was shown may have been found false since, or another node may have it otherwise.
+        // A written block may have turned out to be corrupt, or another node may have different data.
         self.shown = self.has_begun().then(blake3::Hasher::new);
         self.source = Some((started.file.clone(), started.version));
         self.pipe_reader = PipeReader::of(&started.file, self.first);
         true
     }
 
-    /// Writes the content up to byte `end`, its last.
+    /// Writes the rest of the content, which ends at byte `end`.
     pub(super) fn finish(&mut self, end: u64, stop: &CancellationToken) -> Result<(), StreamError> {
         self.write_to(end, stop)?;
         if end < self.position {
@@ -123,7 +123,7 @@ impl Stream {
         let mut at = self.position;
         if self.shown.is_some() {
             if end < self.position {
-                // There is more to compare than can be read.
+                // The node does not yet have all the bytes to compare.
                 return Ok(());
             }
             self.shown = Some(blake3::Hasher::new());
@@ -141,7 +141,7 @@ impl Stream {
         Ok(())
     }
 
-    /// Takes the bytes at `at`: those that were written already are compared, those behind them written.
+    /// Handles `bytes` at offset `at`: compares those already written and writes the rest.
     fn take(&mut self, at: u64, bytes: &[u8]) -> Result<(), StreamError> {
         let known = usize::try_from(self.position.saturating_sub(at)).unwrap_or(usize::MAX);
         let (known, fresh) = bytes.split_at(known.min(bytes.len()));
