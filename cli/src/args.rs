@@ -7,7 +7,7 @@ mod node;
 
 use std::path::PathBuf;
 
-use clap::{Args, Parser, Subcommand, ValueEnum};
+use clap::{ArgMatches, Args, Parser, Subcommand, ValueEnum};
 use serde::{Deserialize, Serialize};
 
 use crate::value_parsers::StatusAddr;
@@ -243,4 +243,34 @@ pub(crate) enum LogFormat {
     Text,
     /// One JSON object per line.
     Json,
+}
+
+/// Makes `command` and its subcommands treat empty environment variables as unset.
+pub(crate) fn ignore_empty_variables(command: clap::Command) -> clap::Command {
+    let names: Vec<_> = command
+        .get_subcommands()
+        .map(|command| command.get_name().to_owned())
+        .collect();
+    let command = command.mut_args(|argument| {
+        let is_empty = argument
+            .get_env()
+            .and_then(std::env::var_os)
+            .is_some_and(|value| value.is_empty());
+        if is_empty {
+            argument.env(None::<&'static str>)
+        } else {
+            argument
+        }
+    });
+    names.iter().fold(command, |command, name| {
+        command.mut_subcommand(name, ignore_empty_variables)
+    })
+}
+
+/// Returns the matches of the innermost subcommand.
+pub(crate) fn leaf(matches: &ArgMatches) -> &ArgMatches {
+    match matches.subcommand() {
+        Some((_, inner)) => leaf(inner),
+        None => matches,
+    }
 }

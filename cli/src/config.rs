@@ -2,31 +2,24 @@
 //!
 //! All three are parsed into [`NodeArgs`] and merged key by key as TOML tables.
 
-mod check;
+mod certificates;
 mod file;
 mod folders;
-mod render;
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::num::NonZeroU8;
 use std::path::{Path, PathBuf};
 
-use anyhow::anyhow;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args as _};
-use dfnode_node::get::Role;
-use dfnode_node::limits::ByteSize;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use toml::Table;
 
-use crate::args::{LogArgs, LogFormat, NodeArgs};
+use crate::args::{LogArgs, NodeArgs};
 use crate::exit::{Exit, Failure};
-use crate::print;
-use crate::value_parsers::{Span, StatusAddr};
 
-pub(crate) use check::certificates;
+pub(crate) use certificates::certificates;
 use folders::data_folder;
 pub(crate) use folders::{FOLDER_MODE, SYSTEM_DATA, spare_folders, user_folders};
 
@@ -112,28 +105,6 @@ impl Settings {
     }
 }
 
-/// `dfnode config check`.
-pub(crate) fn check_command(settings: &Settings) -> Result<Exit, Failure> {
-    let mut faults = check::check(settings);
-    match faults.len() {
-        0 => print::line("the configuration is sound"),
-        1 => Err(faults.remove(0)),
-        count => {
-            let lines: Vec<_> = faults
-                .iter()
-                .map(|fault| format!("{:#}", fault.error))
-                .collect();
-            let what = format!("{count} faults\n{}", lines.join("\n"));
-            Err(Failure::new(faults[0].exit, anyhow!(what)))
-        }
-    }
-}
-
-/// `dfnode config print`.
-pub(crate) fn print_command(settings: &Settings) -> Result<Exit, Failure> {
-    print::text(&render::render(settings, &defaults(settings)?)?)
-}
-
 /// Reads the configuration file, if there is one.
 pub(crate) fn read_file(named: Option<&Path>) -> Result<Option<NodeArgs>, Failure> {
     Ok(file::read(named)?.map(|(_, values)| values))
@@ -154,36 +125,6 @@ pub(crate) fn node_folder(typed: Option<&Path>) -> Result<PathBuf, Failure> {
         Some(folder) => Ok(folder),
         None => Ok(data_folder()?),
     }
-}
-
-/// Returns the defaults that can be expressed as settings.
-fn defaults(settings: &Settings) -> Result<NodeArgs, Failure> {
-    let alone = crate::key::Membership::Alone;
-    let silent = Settings {
-        values: NodeArgs::default(),
-        ..settings.clone()
-    };
-    let config = crate::start::node_config(&silent, alone, Role::Daemon)?;
-    let proxy = dfnode_proxy::Config::new(settings.data.clone());
-    Ok(NodeArgs {
-        no_mdns: Some(false),
-        open: Some(false),
-        data: Some(settings.data.clone()),
-        listen: Some(config.listen),
-        status: config.status.map(StatusAddr::At),
-        proxy: Some(StatusAddr::At(proxy.listen)),
-        prefetch: Some(proxy.prefetch),
-        mirror_upstream: Some(proxy.mirror_upstream),
-        leech: Some(config.labels.leech),
-        cache_size: Some(ByteSize(config.store.cache_bytes)),
-        source_concurrency: u8::try_from(config.tracker.source_readers)
-            .ok()
-            .and_then(NonZeroU8::new),
-        max_age: Some(Span(config.max_age)),
-        log_format: Some(LogFormat::default()),
-        log_level: Some(crate::log::DEFAULT_LEVEL.to_owned()),
-        ..NodeArgs::default()
-    })
 }
 
 /// Merges two tables. A top-level key of `upper` replaces the same key of `lower`.
@@ -216,7 +157,7 @@ fn variable_of(key: &str) -> String {
 }
 
 /// Returns the keys of the node settings in `--help` order.
-fn keys() -> Vec<String> {
+pub(crate) fn keys() -> Vec<String> {
     let command = NodeArgs::augment_args(clap::Command::new("run"));
     let flags = command
         .get_arguments()
@@ -233,4 +174,4 @@ pub(crate) fn absolute(path: &Path) -> PathBuf {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

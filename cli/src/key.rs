@@ -119,7 +119,10 @@ fn nothing_to_join_with(settings: &Settings) -> String {
 
 #[cfg(test)]
 mod tests {
+    use tempfile::TempDir;
+
     use super::*;
+    use crate::config::tests::{load, loaded};
 
     #[test]
     fn what_is_typed_wins_over_the_variable_and_that_over_the_configuration() {
@@ -139,5 +142,50 @@ mod tests {
         assert_eq!(lookup(None, Some("key")), None);
         assert_eq!(lookup(None, Some("")), Some(PathBuf::from("/named")));
         assert_eq!(lookup(None, None), Some(PathBuf::from("/named")));
+    }
+
+    #[test]
+    fn joining_without_a_key_says_what_to_copy_where() {
+        let folder = TempDir::new().unwrap();
+        let settings = load(&folder, "", &["--join", "peer-a"])
+            .map_err(|failure| failure.error)
+            .unwrap();
+        let failure = membership(&settings).map(drop).unwrap_err();
+        assert_eq!(failure.exit, Exit::Cluster);
+        let text = failure.error.to_string();
+        for word in [
+            "dfnode key show",
+            "--open",
+            "--cluster-key",
+            &folder.path().join("cluster.key").display().to_string(),
+        ] {
+            assert!(text.contains(word), "{word}: {text}");
+        }
+    }
+
+    #[test]
+    fn a_node_that_stays_makes_a_key_and_one_that_does_not_is_alone() {
+        let folder = TempDir::new().unwrap();
+        let settings = load(&folder, "", &[])
+            .map_err(|failure| failure.error)
+            .unwrap();
+        assert!(matches!(membership(&settings), Ok(Membership::Alone)));
+        assert!(!folder.path().join("cluster.key").exists());
+        assert!(matches!(
+            membership_of_daemon(&settings, Membership::Alone),
+            Ok(Membership::Keyed(..))
+        ));
+        assert!(folder.path().join("cluster.key").exists());
+        assert!(matches!(membership(&settings), Ok(Membership::Keyed(..))));
+    }
+
+    #[test]
+    fn an_open_node_has_no_key() {
+        assert!(matches!(
+            membership(&loaded("open = true", &["--join", "a"])),
+            Ok(Membership::Open)
+        ));
+        let both = loaded("", &["--open", "--cluster-key", "/k"]);
+        assert_eq!(membership(&both).map(drop).unwrap_err().exit, Exit::Usage);
     }
 }

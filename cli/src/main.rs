@@ -3,6 +3,7 @@
 mod args;
 mod ca;
 mod config;
+mod config_command;
 mod data_dir;
 mod exit;
 mod get;
@@ -25,7 +26,7 @@ use clap::{ArgMatches, CommandFactory, FromArgMatches};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::runtime::{Builder, Runtime};
 
-use args::{Cli, Command, ConfigCommand, LogArgs};
+use args::{Cli, Command, ConfigCommand, LogArgs, ignore_empty_variables, leaf};
 use config::Settings;
 use exit::{Exit, Failure};
 
@@ -34,7 +35,7 @@ const GOODBYE: Duration = Duration::from_secs(1);
 
 fn main() -> ExitCode {
     raise_file_limit();
-    let matches = usual(Cli::command()).get_matches();
+    let matches = ignore_empty_variables(Cli::command()).get_matches();
     let outcome = match Cli::from_arg_matches(&matches) {
         Ok(cli) => dispatch(cli, leaf(&matches)),
         Err(error) => error.exit(),
@@ -83,10 +84,10 @@ fn dispatch(cli: Cli, matches: &ArgMatches) -> Result<Exit, Failure> {
         Command::Ca(command) => ca::command(command),
         Command::Setup(args) => setup::command(&args),
         Command::Config(ConfigCommand::Check(args)) => {
-            config::check_command(&Settings::load(&args, &cli.log, matches)?)
+            config_command::check(&Settings::load(&args, &cli.log, matches)?)
         }
         Command::Config(ConfigCommand::Print(args)) => {
-            config::print_command(&Settings::load(&args, &cli.log, matches)?)
+            config_command::print(&Settings::load(&args, &cli.log, matches)?)
         }
     }
 }
@@ -107,36 +108,6 @@ fn on<T>(runtime: Runtime, command: impl Future<Output = T>) -> T {
 fn one_thread(log: &LogArgs) -> Result<Runtime, Failure> {
     log::start(log.log_format, log.log_level.as_deref(), log::QUIET_LEVEL)?;
     Ok(Builder::new_current_thread().enable_all().build()?)
-}
-
-/// Makes `command` and its subcommands treat empty environment variables as unset.
-fn usual(command: clap::Command) -> clap::Command {
-    let names: Vec<_> = command
-        .get_subcommands()
-        .map(|command| command.get_name().to_owned())
-        .collect();
-    let command = command.mut_args(|argument| {
-        let is_empty = argument
-            .get_env()
-            .and_then(std::env::var_os)
-            .is_some_and(|value| value.is_empty());
-        if is_empty {
-            argument.env(None::<&'static str>)
-        } else {
-            argument
-        }
-    });
-    names
-        .iter()
-        .fold(command, |command, name| command.mut_subcommand(name, usual))
-}
-
-/// Returns the matches of the innermost subcommand.
-fn leaf(matches: &ArgMatches) -> &ArgMatches {
-    match matches.subcommand() {
-        Some((_, inner)) => leaf(inner),
-        None => matches,
-    }
 }
 
 #[cfg(test)]

@@ -163,3 +163,24 @@ fn set<T>(place: &mut T, value: Option<T>) {
         *place = value;
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::tests::loaded;
+
+    #[test]
+    fn the_node_of_a_download_takes_the_usual_port_from_nobody() {
+        let port = |file: &str, role| {
+            let config = node_config(&loaded(file, &[]), Membership::Alone, role);
+            config
+                .map_err(|failure| failure.error)
+                .unwrap()
+                .listen
+                .port()
+        };
+        assert_eq!(port("", Role::Daemon), 65000);
+        assert_eq!(port("", Role::Embedded), 0);
+        assert_eq!(port("listen = '[::]:7000'", Role::Embedded), 7000);
+    }
+}

@@ -6,11 +6,10 @@ use clap::{CommandFactory, FromArgMatches};
 use tempfile::TempDir;
 
 use super::*;
-use crate::args::{Cli, Command};
-use crate::key::{self, Membership};
+use crate::args::{Cli, Command, leaf};
 
 /// Loads the settings of `dfnode run`, with `file` as the configuration file inside the data folder.
-fn load(folder: &TempDir, file: &str, words: &[&str]) -> Result<Settings, Failure> {
+pub(crate) fn load(folder: &TempDir, file: &str, words: &[&str]) -> Result<Settings, Failure> {
     let path = folder.path().join("dfnode.toml");
     fs::write(&path, file)?;
     let path = path.display().to_string();
@@ -25,10 +24,10 @@ fn load(folder: &TempDir, file: &str, words: &[&str]) -> Result<Settings, Failur
     let Command::Run(args) = cli.command else {
         panic!("a run")
     };
-    Settings::load(&args, &cli.log, crate::leaf(&matches))
+    Settings::load(&args, &cli.log, leaf(&matches))
 }
 
-fn loaded(file: &str, words: &[&str]) -> Settings {
+pub(crate) fn loaded(file: &str, words: &[&str]) -> Settings {
     load(&TempDir::new().unwrap(), file, words)
         .map_err(|failure| failure.error)
         .unwrap()
@@ -171,137 +170,8 @@ fn a_file_that_was_named_must_be_there() {
     let Command::Run(args) = cli.command else {
         panic!("a run")
     };
-    let failure = Settings::load(&args, &cli.log, crate::leaf(&matches))
+    let failure = Settings::load(&args, &cli.log, leaf(&matches))
         .map(drop)
         .unwrap_err();
     assert!(format!("{:#}", failure.error).contains("/nonexistent/dfnode.toml"));
-}
-
-#[test]
-fn what_is_printed_names_every_origin_and_can_be_read_again() {
-    let folder = TempDir::new().unwrap();
-    let settings = load(
-        &folder,
-        "zone = 'z'\n[get]\nquiet = true\n",
-        &["--join", "peer-a"],
-    );
-    let settings = settings.map_err(|failure| failure.error).unwrap();
-    let defaults = defaults(&settings)
-        .map_err(|failure| failure.error)
-        .unwrap();
-    let text = render::render(&settings, &defaults)
-        .map_err(|failure| failure.error)
-        .unwrap();
-    let line = |start: &str| {
-        text.lines()
-            .find(|line| line.starts_with(start))
-            .unwrap_or_default()
-            .to_owned()
-    };
-    assert!(line("join = [\"peer-a\"]").ends_with("# --join"), "{text}");
-    assert!(line("zone = ").ends_with("dfnode.toml"), "{text}");
-    assert!(line("listen = ").ends_with("# default"), "{text}");
-    assert_eq!(line("# total-limit"), "# total-limit is not set");
-    let again = file::parse(Path::new("f"), &text)
-        .map_err(|failure| failure.error)
-        .unwrap();
-    assert_eq!(again.join, settings.values.join);
-    assert_eq!(again.get, settings.values.get);
-}
-
-#[test]
-fn joining_without_a_key_says_what_to_copy_where() {
-    let folder = TempDir::new().unwrap();
-    let settings = load(&folder, "", &["--join", "peer-a"])
-        .map_err(|failure| failure.error)
-        .unwrap();
-    let failure = key::membership(&settings).map(drop).unwrap_err();
-    assert_eq!(failure.exit, Exit::Cluster);
-    let text = failure.error.to_string();
-    for word in [
-        "dfnode key show",
-        "--open",
-        "--cluster-key",
-        &folder.path().join("cluster.key").display().to_string(),
-    ] {
-        assert!(text.contains(word), "{word}: {text}");
-    }
-}
-
-#[test]
-fn a_node_that_stays_makes_a_key_and_one_that_does_not_is_alone() {
-    let folder = TempDir::new().unwrap();
-    let settings = load(&folder, "", &[])
-        .map_err(|failure| failure.error)
-        .unwrap();
-    assert!(matches!(key::membership(&settings), Ok(Membership::Alone)));
-    assert!(!folder.path().join("cluster.key").exists());
-    assert!(matches!(
-        key::membership_of_daemon(&settings, Membership::Alone),
-        Ok(Membership::Keyed(..))
-    ));
-    assert!(folder.path().join("cluster.key").exists());
-    assert!(matches!(
-        key::membership(&settings),
-        Ok(Membership::Keyed(..))
-    ));
-}
-
-#[test]
-fn the_node_of_a_download_takes_the_usual_port_from_nobody() {
-    let port = |file: &str, role| {
-        let config = crate::start::node_config(&loaded(file, &[]), Membership::Alone, role);
-        config
-            .map_err(|failure| failure.error)
-            .unwrap()
-            .listen
-            .port()
-    };
-    assert_eq!(port("", Role::Daemon), 65000);
-    assert_eq!(port("", Role::Embedded), 0);
-    assert_eq!(port("listen = '[::]:7000'", Role::Embedded), 7000);
-}
-
-#[test]
-fn an_open_node_has_no_key() {
-    assert!(matches!(
-        key::membership(&loaded("open = true", &["--join", "a"])),
-        Ok(Membership::Open)
-    ));
-    let both = loaded("", &["--open", "--cluster-key", "/k"]);
-    assert_eq!(
-        key::membership(&both).map(drop).unwrap_err().exit,
-        Exit::Usage
-    );
-}
-
-#[test]
-fn a_check_finds_every_fault_at_once() {
-    let settings = loaded(
-        "cacert = '/nonexistent/a'\njoin-file = '/nonexistent/b'\nzone = 'longer than a name may be'\nlog-level = 'a=b=c'\n",
-        &[
-            "--cluster-key",
-            "/nonexistent/c",
-            "--upstream-proxy",
-            "https://elsewhere",
-        ],
-    );
-    let faults = check::check(&settings);
-    let text: Vec<_> = faults
-        .iter()
-        .map(|fault| format!("{:#}", fault.error))
-        .collect();
-    for name in [
-        "/nonexistent/a",
-        "/nonexistent/b",
-        "/nonexistent/c",
-        "15 bytes",
-        "upstream proxy",
-        "log level",
-    ] {
-        assert!(
-            text.iter().any(|text| text.contains(name)),
-            "{name}: {text:?}"
-        );
-    }
 }

@@ -13,7 +13,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 use super::progress::Progress;
-use crate::args::{Cli, Command, EmbeddedArgs};
+use crate::args::{Cli, Command, EmbeddedArgs, ignore_empty_variables, leaf};
 use crate::config::{Settings, spare_folders};
 use crate::exit::{Exit, Failure};
 use crate::key;
@@ -203,10 +203,10 @@ fn settings(args: &EmbeddedArgs) -> Result<Settings, Failure> {
     for member in &args.join {
         push("--join", member.to_string().into());
     }
-    let matches = crate::usual(Cli::command()).try_get_matches_from(words)?;
+    let matches = ignore_empty_variables(Cli::command()).try_get_matches_from(words)?;
     let cli = Cli::from_arg_matches(&matches)?;
     let Command::Run(run) = cli.command else {
         return Err(Failure::usage("no node to run"));
     };
-    Settings::load(&run, &cli.log, crate::leaf(&matches))
+    Settings::load(&run, &cli.log, leaf(&matches))
 }

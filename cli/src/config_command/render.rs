@@ -4,8 +4,8 @@ use std::fmt::Write as _;
 
 use toml::{Table, Value};
 
-use super::{Origin, Settings, keys, table_of};
 use crate::args::NodeArgs;
+use crate::config::{Origin, Settings, keys, table_of};
 use crate::exit::Failure;
 
 /// Values are padded to this width to align the origins.

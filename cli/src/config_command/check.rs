@@ -1,7 +1,7 @@
 //! `dfnode config check`: reports all errors that would keep a node from starting.
 
 use std::fs;
-use std::io::{self, Read as _};
+use std::io;
 use std::path::Path;
 
 use anyhow::{Context, ensure};
@@ -9,18 +9,11 @@ use dfnode_gossip::Zone;
 use dfnode_node::trusted_path;
 use dfnode_proxy::Proxy;
 
-use super::Settings;
-use crate::args::NodeArgs;
+use crate::config::{Settings, certificates};
 use crate::exit::{Exit, Failure};
 use crate::key;
 use crate::log;
 use crate::start::proxy_config;
-
-/// The line that starts a PEM certificate.
-const PEM_MARK: &str = "-----BEGIN CERTIFICATE-----";
-
-/// The size limit of a certificate file, which must fit into a request to the node.
-const MAX_CERTIFICATES_BYTES: usize = 768 * 1024;
 
 /// Returns all errors in the settings.
 pub(crate) fn check(settings: &Settings) -> Vec<Failure> {
@@ -58,34 +51,12 @@ pub(crate) fn check(settings: &Settings) -> Vec<Failure> {
 }
 
 fn proxy(settings: &Settings) -> Result<(), Failure> {
-    let config = proxy_config(&Settings {
-        // The certificate file is checked separately.
-        values: NodeArgs {
-            cacert: None,
-            ..settings.values.clone()
-        },
-        ..settings.clone()
-    })?;
+    let mut settings = settings.clone();
+    // The certificate file is checked separately.
+    settings.values.cacert = None;
+    let config = proxy_config(&settings)?;
     let checked = config.map_or(Ok(()), |config| Proxy::check(&config));
     checked.map_err(|error| Failure::new(Exit::Usage, error))
-}
-
-/// Reads a file of PEM certificates.
-pub(crate) fn certificates(path: &Path) -> anyhow::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    trusted_path::open(path)
-        .and_then(|mut file| file.read_to_end(&mut bytes))
-        .with_context(|| format!("cannot read the certificates {}", path.display()))?;
-    let is_pem = bytes
-        .windows(PEM_MARK.len())
-        .any(|window| window == PEM_MARK.as_bytes());
-    ensure!(is_pem, "{} holds no certificate in PEM", path.display());
-    ensure!(
-        bytes.len() <= MAX_CERTIFICATES_BYTES,
-        "{} is too long",
-        path.display()
-    );
-    Ok(bytes)
 }
 
 fn readable(path: &Path) -> anyhow::Result<()> {

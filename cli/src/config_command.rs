@@ -1,0 +1,137 @@
+//! `dfnode config check` and `dfnode config print`.
+
+mod check;
+mod render;
+
+use std::num::NonZeroU8;
+
+use anyhow::anyhow;
+use dfnode_node::get::Role;
+use dfnode_node::limits::ByteSize;
+
+use crate::args::{LogFormat, NodeArgs};
+use crate::config::Settings;
+use crate::exit::{Exit, Failure};
+use crate::key::Membership;
+use crate::start::node_config;
+use crate::value_parsers::{Span, StatusAddr};
+use crate::{log, print};
+
+/// `dfnode config check`.
+pub(crate) fn check(settings: &Settings) -> Result<Exit, Failure> {
+    let mut faults = check::check(settings);
+    match faults.len() {
+        0 => print::line("the configuration is sound"),
+        1 => Err(faults.remove(0)),
+        count => {
+            let lines: Vec<_> = faults
+                .iter()
+                .map(|fault| format!("{:#}", fault.error))
+                .collect();
+            let what = format!("{count} faults\n{}", lines.join("\n"));
+            Err(Failure::new(faults[0].exit, anyhow!(what)))
+        }
+    }
+}
+
+/// `dfnode config print`.
+pub(crate) fn print(settings: &Settings) -> Result<Exit, Failure> {
+    print::text(&render::render(settings, &defaults(settings)?)?)
+}
+
+/// Returns the defaults that can be expressed as settings.
+fn defaults(settings: &Settings) -> Result<NodeArgs, Failure> {
+    let alone = Membership::Alone;
+    let mut unset = settings.clone();
+    unset.values = NodeArgs::default();
+    let config = node_config(&unset, alone, Role::Daemon)?;
+    let proxy = dfnode_proxy::Config::new(settings.data.clone());
+    Ok(NodeArgs {
+        no_mdns: Some(false),
+        open: Some(false),
+        data: Some(settings.data.clone()),
+        listen: Some(config.listen),
+        status: config.status.map(StatusAddr::At),
+        proxy: Some(StatusAddr::At(proxy.listen)),
+        prefetch: Some(proxy.prefetch),
+        mirror_upstream: Some(proxy.mirror_upstream),
+        leech: Some(config.labels.leech),
+        cache_size: Some(ByteSize(config.store.cache_bytes)),
+        source_concurrency: u8::try_from(config.tracker.source_readers)
+            .ok()
+            .and_then(NonZeroU8::new),
+        max_age: Some(Span(config.max_age)),
+        log_format: Some(LogFormat::default()),
+        log_level: Some(log::DEFAULT_LEVEL.to_owned()),
+        ..NodeArgs::default()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use tempfile::TempDir;
+
+    use super::*;
+    use crate::config::tests::{load, loaded};
+
+    #[test]
+    fn what_is_printed_names_every_origin_and_can_be_read_again() {
+        let folder = TempDir::new().unwrap();
+        let settings = load(
+            &folder,
+            "zone = 'z'\n[get]\nquiet = true\n",
+            &["--join", "peer-a"],
+        );
+        let settings = settings.map_err(|failure| failure.error).unwrap();
+        let defaults = defaults(&settings)
+            .map_err(|failure| failure.error)
+            .unwrap();
+        let text = render::render(&settings, &defaults)
+            .map_err(|failure| failure.error)
+            .unwrap();
+        let line = |start: &str| {
+            text.lines()
+                .find(|line| line.starts_with(start))
+                .unwrap_or_default()
+                .to_owned()
+        };
+        assert!(line("join = [\"peer-a\"]").ends_with("# --join"), "{text}");
+        assert!(line("zone = ").ends_with("dfnode.toml"), "{text}");
+        assert!(line("listen = ").ends_with("# default"), "{text}");
+        assert_eq!(line("# total-limit"), "# total-limit is not set");
+        let again = loaded(&text, &[]).values;
+        assert_eq!(again.join, settings.values.join);
+        assert_eq!(again.get, settings.values.get);
+    }
+
+    #[test]
+    fn a_check_finds_every_fault_at_once() {
+        let settings = loaded(
+            "cacert = '/nonexistent/a'\njoin-file = '/nonexistent/b'\nzone = 'longer than a name may be'\nlog-level = 'a=b=c'\n",
+            &[
+                "--cluster-key",
+                "/nonexistent/c",
+                "--upstream-proxy",
+                "https://elsewhere",
+            ],
+        );
+        let faults = check::check(&settings);
+        let text: Vec<_> = faults
+            .iter()
+            .map(|fault| format!("{:#}", fault.error))
+            .collect();
+        for name in [
+            "/nonexistent/a",
+            "/nonexistent/b",
+            "/nonexistent/c",
+            "15 bytes",
+            "upstream proxy",
+            "log level",
+        ] {
+            assert!(
+                text.iter().any(|text| text.contains(name)),
+                "{name}: {text:?}"
+            );
+        }
+    }
+}
