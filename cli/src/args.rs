@@ -2,6 +2,7 @@
 //!
 //! These types hold the arguments as given; [`crate::config`] and the commands resolve them.
 
+mod bool_flag;
 mod get;
 mod node;
 

@@ -2,13 +2,13 @@
 
 use std::path::PathBuf;
 
-use clap::builder::BoolishValueParser;
 use clap::{ArgAction, Args};
 use dfnode_node::limits::ByteRate;
 use dfnode_tracker::Digest;
 use serde::{Deserialize, Serialize};
 use url::Url;
 
+use super::bool_flag::BoolFlag as _;
 use crate::exit;
 use crate::value_parsers::{self, Endpoint, Filter, Range, Span};
 
@@ -119,16 +119,12 @@ pub(crate) struct GetOptions {
     pub(crate) linger: Option<Span>,
 
     /// Print one JSON object at the end: on stdout, or on stderr with `-o -`
-    #[arg(long, env = "DFNODE_JSON", value_parser = BoolishValueParser::new())]
-    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
-    #[arg(hide_possible_values = true)]
+    #[arg(long, env = "DFNODE_JSON", bool_flag())]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) json: Option<bool>,
 
     /// Print only errors
-    #[arg(short, long, env = "DFNODE_QUIET", value_parser = BoolishValueParser::new())]
-    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
-    #[arg(hide_possible_values = true)]
+    #[arg(short, long, env = "DFNODE_QUIET", bool_flag())]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) quiet: Option<bool>,
 }

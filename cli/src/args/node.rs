@@ -5,12 +5,12 @@ use std::num::NonZeroU8;
 use std::path::PathBuf;
 
 use clap::Args;
-use clap::builder::BoolishValueParser;
 use dfnode_node::limits::{ByteRate, ByteSize};
 use dfnode_proxy::{HostPattern, Rule};
 use serde::{Deserialize, Serialize};
 use url::Url;
 
+use super::bool_flag::BoolFlag as _;
 use super::{GetOptions, LogFormat};
 use crate::value_parsers::{Advertised, Endpoint, Span, StatusAddr};
 
@@ -35,16 +35,12 @@ pub(crate) struct NodeArgs {
     pub(crate) join_file: Option<PathBuf>,
 
     /// Do not discover members on the local network with mDNS
-    #[arg(long, env = "DFNODE_NO_MDNS", value_parser = BoolishValueParser::new())]
-    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
-    #[arg(hide_possible_values = true)]
+    #[arg(long, env = "DFNODE_NO_MDNS", bool_flag())]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) no_mdns: Option<bool>,
 
     /// Run without a cluster key: any host that connects from a private address can join
-    #[arg(long, env = "DFNODE_OPEN", value_parser = BoolishValueParser::new())]
-    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
-    #[arg(hide_possible_values = true)]
+    #[arg(long, env = "DFNODE_OPEN", bool_flag())]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) open: Option<bool>,
 
@@ -92,9 +88,7 @@ pub(crate) struct NodeArgs {
     pub(crate) zone: Option<String>,
 
     /// Never upload
-    #[arg(long, env = "DFNODE_LEECH", value_parser = BoolishValueParser::new())]
-    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
-    #[arg(hide_possible_values = true)]
+    #[arg(long, env = "DFNODE_LEECH", bool_flag())]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) leech: Option<bool>,
 
@@ -168,9 +162,7 @@ pub(crate) struct NodeArgs {
     pub(crate) proxy_rule: Vec<Rule>,
 
     /// Fetch the whole blob even if the client requests a range or disconnects
-    #[arg(long, env = "DFNODE_PREFETCH", value_parser = BoolishValueParser::new())]
-    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
-    #[arg(hide_possible_values = true, help_heading = "Proxy")]
+    #[arg(long, env = "DFNODE_PREFETCH", bool_flag(), help_heading = "Proxy")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) prefetch: Option<bool>,
 

@@ -83,6 +83,22 @@ fn a_switch_can_be_turned_off_again() {
 }
 
 #[test]
+fn bool_flags_accept_the_common_spellings() {
+    for key in ["no-mdns", "open", "leech", "prefetch"] {
+        let value = |suffix: &str| {
+            let settings = loaded("", &[&format!("--{key}{suffix}")]);
+            table_of(&settings.values).unwrap()[key].as_bool()
+        };
+        for suffix in ["", "=true", "=1", "=yes", "=ON"] {
+            assert_eq!(value(suffix), Some(true), "--{key}{suffix}");
+        }
+        for suffix in ["=false", "=0", "=no", "=off"] {
+            assert_eq!(value(suffix), Some(false), "--{key}{suffix}");
+        }
+    }
+}
+
+#[test]
 fn every_flag_is_a_key_and_every_key_a_flag() {
     let every = "
         join = ['peer-a', 'peer-b:7000']
