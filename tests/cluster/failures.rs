@@ -5,7 +5,7 @@ use std::time::Duration;
 use dfnode_node::get::{GetError, GetRequest, SourcePolicy};
 use tokio::time::sleep;
 
-use crate::cluster::{Cluster, ME, collect, get};
+use crate::cluster::{Cluster, ME, collect, eventually, get};
 use crate::origin::{Origin, Resource, noise};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -117,7 +117,15 @@ async fn a_source_that_names_each_answer_anew_gives_the_file() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_leaves_says_so() {
-    let mut cluster = Cluster::start(3).await;
-    cluster.stop(2).await;
-    cluster.meet().await;
+    // No probe runs during the test, so only the leave message can remove the member.
+    let mut cluster = Cluster::start_with(2, |_, config| {
+        config.gossip.probe_period = Duration::from_hours(1);
+    })
+    .await;
+    cluster.stop(1).await;
+    let remaining = cluster.node(0);
+    eventually("the stopped node is no longer a member", async || {
+        remaining.status().await.peers == 0
+    })
+    .await;
 }
