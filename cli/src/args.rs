@@ -195,7 +195,7 @@ pub(crate) struct RmArgs {
     /// The URL as it was downloaded, or an id from `dfnode tasks`; use the id for image blobs and for files downloaded
     /// with custom headers or certificates
     #[arg(value_name = "URL|ID")]
-    pub(crate) what: crate::value_parsers::Removed,
+    pub(crate) what: crate::value_parsers::RemoveTarget,
 
     /// Remove the file from every node of the cluster
     #[arg(long)]

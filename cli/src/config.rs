@@ -21,7 +21,7 @@ use crate::exit::{Exit, Failure};
 
 pub(crate) use certificates::certificates;
 use folders::data_folder;
-pub(crate) use folders::{FOLDER_MODE, SYSTEM_DATA, spare_folders, user_folders};
+pub(crate) use folders::{FOLDER_MODE, SYSTEM_DATA, fallback_folders, user_folders};
 
 /// Where a value comes from.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -111,7 +111,7 @@ pub(crate) fn read_file(named: Option<&Path>) -> Result<Option<NodeArgs>, Failur
 }
 
 /// Reads the configuration file for a command without `--config`: `DFNODE_CONFIG`, else the default path.
-pub(crate) fn read_usual_file() -> Result<Option<NodeArgs>, Failure> {
+pub(crate) fn read_default_file() -> Result<Option<NodeArgs>, Failure> {
     let named = std::env::var_os("DFNODE_CONFIG").filter(|path| !path.is_empty());
     read_file(named.as_deref().map(Path::new))
 }
@@ -121,7 +121,7 @@ pub(crate) fn node_folder(typed: Option<&Path>) -> Result<PathBuf, Failure> {
     if let Some(folder) = typed {
         return Ok(folder.to_owned());
     }
-    match read_usual_file()?.and_then(|values| values.data) {
+    match read_default_file()?.and_then(|values| values.data) {
         Some(folder) => Ok(folder),
         None => Ok(data_folder()?),
     }

@@ -75,7 +75,7 @@ mod tests {
     use crate::config::tests::{load, loaded};
 
     #[test]
-    fn what_is_printed_names_every_origin_and_can_be_read_again() {
+    fn printed_settings_show_origins_and_parse_again() {
         let folder = TempDir::new().unwrap();
         let settings = load(
             &folder,

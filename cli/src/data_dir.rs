@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use dfnode_node::control::{Client, ClientError, SOCKET_NAME};
 use dfnode_node::trusted_path;
 
-use crate::config::{SYSTEM_DATA, read_file, read_usual_file, user_folders};
+use crate::config::{SYSTEM_DATA, read_default_file, read_file, user_folders};
 
 /// A possible data folder of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -31,22 +31,22 @@ impl DataDir {
 
 /// Returns the explicitly configured folders: only `--data` if given, else those from `DFNODE_DATA` and the
 /// configuration file (`config`, or the default file).
-fn named_places(typed: Option<&Path>, config: Option<&Path>) -> Vec<DataDir> {
+fn configured_dirs(typed: Option<&Path>, config: Option<&Path>) -> Vec<DataDir> {
     if let Some(folder) = typed {
         return vec![DataDir::new(folder.to_owned())];
     }
     // Commands that need the file report its errors.
-    let file = config.map_or_else(read_usual_file, |config| read_file(Some(config)));
-    let in_file = file.ok().flatten().and_then(|said| said.data);
+    let file = config.map_or_else(read_default_file, |config| read_file(Some(config)));
+    let in_file = file.ok().flatten().and_then(|configured| configured.data);
     let variable = env::var_os("DFNODE_DATA")
         .filter(|folder| !folder.is_empty())
         .map(PathBuf::from);
-    let said = [variable, in_file].into_iter().flatten();
-    said.map(DataDir::new).collect()
+    let configured = [variable, in_file].into_iter().flatten();
+    configured.map(DataDir::new).collect()
 }
 
 /// Returns the default folders: the user's, then the system's.
-fn usual_places() -> Vec<DataDir> {
+fn default_dirs() -> Vec<DataDir> {
     let system = PathBuf::from(SYSTEM_DATA);
     let folders = user_folders().into_iter().chain([system]);
     folders.map(DataDir::new).collect()
@@ -60,11 +60,11 @@ pub(crate) async fn find(
     config: Option<&Path>,
 ) -> Result<(DataDir, Client), Vec<(DataDir, ClientError)>> {
     let mut missed = Vec::new();
-    let named = named_places(typed, config);
+    let named = configured_dirs(typed, config);
     let usual = if typed.is_some() {
         Vec::new()
     } else {
-        usual_places()
+        default_dirs()
     };
     for data_dir in &named {
         match Client::connect(&data_dir.socket()).await {
@@ -95,25 +95,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_configuration_file_that_was_named_says_where_the_node_is() {
+    fn a_named_configuration_file_locates_the_node() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("named.toml");
         std::fs::write(&file, "data = '/named'\n").unwrap();
-        let places = named_places(None, Some(&file));
+        let places = configured_dirs(None, Some(&file));
         assert!(places.contains(&DataDir::new(PathBuf::from("/named"))));
     }
 
     #[test]
-    fn a_folder_that_was_typed_is_the_only_one() {
+    fn the_data_flag_excludes_other_folders() {
         assert_eq!(
-            named_places(Some(Path::new("/a")), None),
+            configured_dirs(Some(Path::new("/a")), None),
             [DataDir::new(PathBuf::from("/a"))]
         );
     }
 
     #[test]
     fn the_system_is_asked_last() {
-        let places = usual_places();
+        let places = default_dirs();
         assert_eq!(
             places.last(),
             Some(&DataDir::new(PathBuf::from(SYSTEM_DATA)))

@@ -120,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_number_is_documented() {
+    fn every_exit_code_is_documented() {
         let every = [
             Exit::Ok,
             Exit::Other,
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_of_a_download_have_the_documented_numbers() {
+    fn download_errors_have_the_documented_exit_codes() {
         let code = |error: GetError| Exit::from(&error).code();
         assert_eq!(code(GetError::SourceRefused { status: 403 }), 3);
         assert_eq!(code(GetError::NotFound), 4);

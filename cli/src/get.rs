@@ -30,11 +30,11 @@ use report::Report;
 use session::Session;
 
 /// How long a write may take to end after Ctrl-C.
-const GOODBYE: Duration = Duration::from_secs(2);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Where the report goes as JSON.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Told {
+enum ReportTarget {
     Stdout,
     /// Used when the download itself goes to stdout.
     Stderr,
@@ -72,13 +72,13 @@ pub(crate) async fn command(args: GetArgs) -> Result<Exit, Failure> {
         Err(error) => Err(session::unwritable(error)),
     };
     let is_stdout = output::is_stdout(&path);
-    let outcome = forgive_broken_pipe(outcome, is_stdout);
-    let told = json.then_some(if is_stdout {
-        Told::Stderr
+    let outcome = ignore_broken_pipe(outcome, is_stdout);
+    let target = json.then_some(if is_stdout {
+        ReportTarget::Stderr
     } else {
-        Told::Stdout
+        ReportTarget::Stdout
     });
-    finish(session, outcome, &options, told).await
+    finish(session, outcome, &options, target).await
 }
 
 /// Runs the download until it ends or is interrupted.
@@ -88,10 +88,10 @@ async fn interruptible(session: &mut Session) -> Result<Exit, Failure> {
     tokio::select! {
         biased;
         outcome = &mut download => return outcome,
-        () = signals::asked_to_stop() => stop.cancel(),
+        () = signals::shutdown_requested() => stop.cancel(),
     }
     // Allow time to remove a partial file, but do not hang on a blocked pipe.
-    timeout(GOODBYE, download)
+    timeout(SHUTDOWN_TIMEOUT, download)
         .await
         .unwrap_or_else(|_| Err(session::interrupted()))
 }
@@ -101,7 +101,7 @@ async fn finish(
     mut session: Session,
     outcome: Result<Exit, Failure>,
     options: &GetOptions,
-    told: Option<Told>,
+    target: Option<ReportTarget>,
 ) -> Result<Exit, Failure> {
     let seconds = Clock::now().saturating_since(session.started).as_secs_f64();
     session.report.end(seconds, &outcome);
@@ -115,7 +115,7 @@ async fn finish(
     {
         print::note(note);
     }
-    let printed = told.map_or(Ok(Exit::Ok), |told| print(&session.report, told));
+    let printed = target.map_or(Ok(Exit::Ok), |target| print(&session.report, target));
     // Remove any partial file before the slow steps.
     session.output = None;
     if let Some(embedded) = session.finder.into_embedded() {
@@ -130,11 +130,11 @@ async fn finish(
     outcome.and_then(|exit| printed.map(|_| exit))
 }
 
-fn print(report: &Report, told: Told) -> Result<Exit, Failure> {
+fn print(report: &Report, target: ReportTarget) -> Result<Exit, Failure> {
     let object = serde_json::to_string(report)?;
-    match told {
-        Told::Stdout => print::line(object),
-        Told::Stderr => {
+    match target {
+        ReportTarget::Stdout => print::line(object),
+        ReportTarget::Stderr => {
             print::note(object);
             Ok(Exit::Ok)
         }
@@ -142,7 +142,7 @@ fn print(report: &Report, told: Told) -> Result<Exit, Failure> {
 }
 
 /// Treats a broken stdout pipe as success, because readers such as `head` exit early.
-fn forgive_broken_pipe(outcome: Result<Exit, Failure>, is_stdout: bool) -> Result<Exit, Failure> {
+fn ignore_broken_pipe(outcome: Result<Exit, Failure>, is_stdout: bool) -> Result<Exit, Failure> {
     match outcome {
         Err(failure) if is_stdout && output::is_broken_pipe(&failure) => Ok(Exit::Ok),
         outcome => outcome,

@@ -8,7 +8,7 @@ use dfnode_node::cluster_key::{
 };
 
 use crate::args::{KeyCommand, ShowKeyArgs};
-use crate::config::{Origin, Settings, absolute, node_folder, read_usual_file};
+use crate::config::{Origin, Settings, absolute, node_folder, read_default_file};
 use crate::exit::{Exit, Failure};
 use crate::print;
 
@@ -33,8 +33,8 @@ pub(crate) fn command(command: KeyCommand) -> Result<Exit, Failure> {
 
 fn show(args: ShowKeyArgs) -> Result<Exit, Failure> {
     let data = node_folder(args.data.as_deref())?;
-    let in_file = read_usual_file()?.and_then(|values| values.cluster_key);
-    let found = under(KeyLookup::new(args.cluster_key, &data), in_file)
+    let in_file = read_default_file()?.and_then(|values| values.cluster_key);
+    let found = with_configured_file(KeyLookup::new(args.cluster_key, &data), in_file)
         .find()
         .map_err(unusable)?;
     let Some((keys, _)) = found else {
@@ -64,7 +64,7 @@ pub(crate) fn membership(settings: &Settings) -> Result<Membership, Failure> {
         None if values.join.is_empty() && values.join_file.is_none() => Ok(Membership::Alone),
         None => Err(Failure::new(
             Exit::Cluster,
-            anyhow!(nothing_to_join_with(settings)),
+            anyhow!(missing_key_message(settings)),
         )),
     }
 }
@@ -84,13 +84,13 @@ pub(crate) fn membership_of_daemon(
 fn lookup(settings: &Settings) -> KeyLookup {
     let values = settings.values.cluster_key.clone();
     if let Origin::File(_) = settings.origin("cluster-key") {
-        return under(KeyLookup::new(None, &settings.data), values);
+        return with_configured_file(KeyLookup::new(None, &settings.data), values);
     }
     KeyLookup::new(values, &settings.data)
 }
 
 /// Uses the configuration file's key path unless the flag or the variable is set.
-fn under(mut lookup: KeyLookup, in_file: Option<PathBuf>) -> KeyLookup {
+fn with_configured_file(mut lookup: KeyLookup, in_file: Option<PathBuf>) -> KeyLookup {
     let has_variable = lookup
         .variable
         .as_ref()
@@ -105,7 +105,7 @@ fn unusable(error: KeyError) -> Failure {
     Failure::new(Exit::Cluster, error)
 }
 
-fn nothing_to_join_with(settings: &Settings) -> String {
+fn missing_key_message(settings: &Settings) -> String {
     let here = absolute(&settings.data.join(KEY_FILE));
     format!(
         "to join a cluster this host needs the cluster's key, and has none.\n\
@@ -125,7 +125,7 @@ mod tests {
     use crate::config::tests::{load, loaded};
 
     #[test]
-    fn what_is_typed_wins_over_the_variable_and_that_over_the_configuration() {
+    fn key_precedence_is_flag_variable_file() {
         let lookup = |typed: Option<&str>, variable: Option<&str>| {
             let lookup = KeyLookup {
                 file: typed.map(PathBuf::from),
@@ -133,7 +133,7 @@ mod tests {
                 data: PathBuf::from("/data"),
                 system: PathBuf::from("/system"),
             };
-            under(lookup, Some(PathBuf::from("/named"))).file
+            with_configured_file(lookup, Some(PathBuf::from("/named"))).file
         };
         assert_eq!(
             lookup(Some("/typed"), Some("key")),
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn joining_without_a_key_says_what_to_copy_where() {
+    fn joining_without_a_key_explains_the_fix() {
         let folder = TempDir::new().unwrap();
         let settings = load(&folder, "", &["--join", "peer-a"])
             .map_err(|failure| failure.error)
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_stays_makes_a_key_and_one_that_does_not_is_alone() {
+    fn only_a_daemon_creates_a_key() {
         let folder = TempDir::new().unwrap();
         let settings = load(&folder, "", &[])
             .map_err(|failure| failure.error)

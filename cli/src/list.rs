@@ -13,7 +13,7 @@ use crate::args::{DataDirArgs, ListArgs, RmArgs};
 use crate::data_dir::{DataDir, find};
 use crate::exit::{Exit, Failure};
 use crate::print;
-use crate::value_parsers::Removed;
+use crate::value_parsers::RemoveTarget;
 
 /// `dfnode status`.
 pub(crate) async fn status(args: &ListArgs) -> Result<Exit, Failure> {
@@ -49,12 +49,12 @@ pub(crate) async fn tasks(args: &ListArgs) -> Result<Exit, Failure> {
 pub(crate) async fn remove(args: RmArgs) -> Result<Exit, Failure> {
     let (_, mut client) = node(&args.data_dir).await?;
     let what = match args.what {
-        Removed::Url(url) => TaskName::Url {
+        RemoveTarget::Url(url) => TaskName::Url {
             url,
             filter: args.filter.map(|filter| filter.0).unwrap_or_default(),
             tag: args.tag,
         },
-        Removed::Id(id) => TaskName::Id(task_here(&ids(&client.tasks().await?), &id)?),
+        RemoveTarget::Id(id) => TaskName::Id(find_task(&ids(&client.tasks().await?), &id)?),
     };
     let cluster = args.cluster;
     let request = RemoveRequest { what, cluster };
@@ -92,7 +92,7 @@ fn ids(tasks: &[TaskView]) -> Vec<TaskId> {
 }
 
 /// Finds the only task whose id starts with `id`.
-fn task_here(tasks: &[TaskId], id: &str) -> Result<TaskId, Failure> {
+fn find_task(tasks: &[TaskId], id: &str) -> Result<TaskId, Failure> {
     let mut found = tasks
         .iter()
         .copied()
@@ -138,14 +138,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_task_is_found_by_the_beginning_of_its_id() {
+    fn a_task_is_found_by_id_prefix() {
         let task = |first: u8, last: u8| {
             let mut bytes = [7; 32];
             (bytes[0], bytes[31]) = (first, last);
             TaskId::from_bytes(bytes)
         };
         let tasks = [task(1, 1), task(2, 1), task(2, 2)];
-        let found = |id: &str| task_here(&tasks, id).map_err(|failure| failure.exit);
+        let found = |id: &str| find_task(&tasks, id).map_err(|failure| failure.exit);
         assert_eq!(found(&tasks[0].short()), Ok(tasks[0]));
         assert_eq!(found(&tasks[2].short()), Err(Exit::Usage));
         assert_eq!(found(&tasks[2].to_string()), Ok(tasks[2]));

@@ -18,7 +18,7 @@ pub(crate) const QUIET_LEVEL: &str = "error";
 pub(crate) fn start(
     format: Option<LogFormat>,
     level: Option<&str>,
-    usual: &str,
+    default: &str,
 ) -> Result<(), Failure> {
     let variable = env::var(EnvFilter::DEFAULT_ENV)
         .ok()
@@ -26,7 +26,7 @@ pub(crate) fn start(
     let directives = level
         .map(str::to_owned)
         .or(variable)
-        .unwrap_or_else(|| usual.to_owned());
+        .unwrap_or_else(|| default.to_owned());
     let filter = filter(&directives)?;
     let lines = tracing_subscriber::fmt()
         .with_env_filter(filter)

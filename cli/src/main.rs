@@ -31,7 +31,7 @@ use config::Settings;
 use exit::{Exit, Failure};
 
 /// How long to wait for blocking threads at exit.
-const GOODBYE: Duration = Duration::from_secs(1);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
 fn main() -> ExitCode {
     raise_file_limit();
@@ -67,19 +67,19 @@ fn dispatch(cli: Cli, matches: &ArgMatches) -> Result<Exit, Failure> {
     match cli.command {
         Command::Run(args) => {
             let settings = Settings::load(&args, &cli.log, matches)?;
-            let said = &settings.values;
+            let values = &settings.values;
             log::start(
-                said.log_format,
-                said.log_level.as_deref(),
+                values.log_format,
+                values.log_level.as_deref(),
                 log::DEFAULT_LEVEL,
             )?;
-            on(threads::of_node()?, run::command(settings))
+            run_on(threads::of_node()?, run::command(settings))
         }
-        Command::Get(args) => on(one_thread(&cli.log)?, get::command(*args)),
-        Command::Status(args) => on(one_thread(&cli.log)?, list::status(&args)),
-        Command::Peers(args) => on(one_thread(&cli.log)?, list::peers(&args)),
-        Command::Tasks(args) => on(one_thread(&cli.log)?, list::tasks(&args)),
-        Command::Rm(args) => on(one_thread(&cli.log)?, list::remove(args)),
+        Command::Get(args) => run_on(one_thread(&cli.log)?, get::command(*args)),
+        Command::Status(args) => run_on(one_thread(&cli.log)?, list::status(&args)),
+        Command::Peers(args) => run_on(one_thread(&cli.log)?, list::peers(&args)),
+        Command::Tasks(args) => run_on(one_thread(&cli.log)?, list::tasks(&args)),
+        Command::Rm(args) => run_on(one_thread(&cli.log)?, list::remove(args)),
         Command::Key(command) => key::command(command),
         Command::Ca(command) => ca::command(command),
         Command::Setup(args) => setup::command(&args),
@@ -95,12 +95,12 @@ fn dispatch(cli: Cli, matches: &ArgMatches) -> Result<Exit, Failure> {
 /// Runs `command` on `runtime`, then shuts the runtime down with a timeout.
 ///
 /// Dropping the runtime would wait forever for a thread blocked on a pipe that nobody reads.
-fn on<T>(runtime: Runtime, command: impl Future<Output = T>) -> T {
+fn run_on<T>(runtime: Runtime, command: impl Future<Output = T>) -> T {
     let outcome = runtime.block_on(async {
-        signals::survive_large_files();
+        signals::ignore_sigxfsz();
         command.await
     });
-    runtime.shutdown_timeout(GOODBYE);
+    runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
     outcome
 }
 
@@ -117,10 +117,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_thread_that_is_stuck_is_not_waited_for() {
+    fn a_stuck_thread_does_not_block_exit() {
         let (news, never) = mpsc::channel::<()>();
         let runtime = Builder::new_current_thread().enable_all().build().unwrap();
-        let word = on(runtime, async move {
+        let word = run_on(runtime, async move {
             drop(tokio::task::spawn_blocking(move || never.recv()));
             "done"
         });

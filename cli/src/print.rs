@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_reader_of_what_is_printed_may_leave() {
+    fn only_broken_stdout_pipes_are_ignored() {
         let broken = || io::Error::from(io::ErrorKind::BrokenPipe);
         let printed: Failure = PrintError(broken()).into();
         assert!(is_broken_pipe(&printed));

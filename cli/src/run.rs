@@ -21,13 +21,13 @@ use crate::signals;
 use crate::start::{is_folder_in_use, make_folder, node_config, proxy_config};
 
 /// The retry interval while another node is releasing the data folder.
-const TRY_AGAIN: Duration = Duration::from_millis(50);
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The number of attempts, fifteen seconds in total.
-const TRIES: u32 = 300;
+const MAX_ATTEMPTS: u32 = 300;
 
 /// The timeout for a graceful shutdown.
-const STOP_PATIENCE: Duration = Duration::from_secs(20);
+const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Runs a node until it is stopped.
 pub(crate) async fn command(settings: Settings) -> Result<Exit, Failure> {
@@ -57,30 +57,30 @@ pub(crate) async fn command(settings: Settings) -> Result<Exit, Failure> {
         data = %settings.data.display(),
         "serving"
     );
-    let exit = stay(node).await;
+    let exit = run_until_stopped(node).await;
     if let Some(proxy) = proxy {
         proxy.stop().await;
     }
     exit
 }
 
-async fn stay(node: Node) -> Result<Exit, Failure> {
+async fn run_until_stopped(node: Node) -> Result<Exit, Failure> {
     let handle = node.handle();
     let mut stopped = Box::pin(node.stopped());
     tokio::select! {
         biased;
-        () = signals::asked_to_stop() => {}
+        () = signals::shutdown_requested() => {}
         // The node was stopped through the control socket.
         () = &mut stopped => return Ok(Exit::Ok),
     }
     info!("stopping; once more to stop at once");
     handle.shutdown();
     tokio::select! {
-        outcome = timeout(STOP_PATIENCE, stopped) => match outcome {
+        outcome = timeout(STOP_TIMEOUT, stopped) => match outcome {
             Ok(()) => Ok(Exit::Ok),
             Err(_) => Err(Failure::new(Exit::Other, anyhow!("the node did not stop in time"))),
         },
-        () = signals::asked_to_stop() => Ok(Exit::Interrupted),
+        () = signals::shutdown_requested() => Ok(Exit::Interrupted),
     }
 }
 
@@ -108,14 +108,14 @@ fn announce(membership: &Membership, settings: &Settings) {
 async fn start(config: Config, settings: &Settings) -> Result<Node, Failure> {
     let data_dir = DataDir::new(settings.data.clone());
     let mut last = None;
-    for _ in 0..TRIES {
+    for _ in 0..MAX_ATTEMPTS {
         match Node::start(config.clone()).await {
             Ok(node) => return Ok(node),
             Err(error) if !is_folder_in_use(&error) => return Err(not_started(error, settings)),
             Err(error) => last = Some(error),
         }
-        match ask_to_give_way(&data_dir).await {
-            Ok(()) | Err(ClientError::Absent | ClientError::Gone) => sleep(TRY_AGAIN).await,
+        match stop_embedded_node(&data_dir).await {
+            Ok(()) | Err(ClientError::Absent | ClientError::Gone) => sleep(RETRY_INTERVAL).await,
             Err(error) => {
                 let error = anyhow!(error);
                 let error = match last {
@@ -145,7 +145,7 @@ fn not_started(error: StartError, settings: &Settings) -> Failure {
 }
 
 /// Asks an embedded node to stop. Fails if the node is a daemon.
-async fn ask_to_give_way(data_dir: &DataDir) -> Result<(), ClientError> {
+async fn stop_embedded_node(data_dir: &DataDir) -> Result<(), ClientError> {
     let mut client = Client::connect(&data_dir.socket()).await?;
     let status = client.status().await?;
     match status.role {

@@ -15,7 +15,7 @@ use dfnode_proxy::Ca;
 
 use crate::args::{Engine, Mode, SetupArgs};
 use crate::ca::is_trusted;
-use crate::config::{node_folder, read_usual_file};
+use crate::config::{node_folder, read_default_file};
 use crate::exit::{Exit, Failure};
 use crate::print;
 use crate::value_parsers::StatusAddr;
@@ -26,9 +26,9 @@ use files::Written;
 #[derive(Debug, PartialEq, Eq)]
 struct Plan {
     /// The drop-in files to write.
-    files: Vec<OwnFile>,
+    files: Vec<DropIn>,
     /// Instructions for the administrator.
-    by_hand: Vec<String>,
+    manual_steps: Vec<String>,
     /// How to make the engine load the change.
     then: String,
     /// A description of the behaviour while the node is down.
@@ -37,7 +37,7 @@ struct Plan {
 
 /// A drop-in file that dfnode manages.
 #[derive(Debug, PartialEq, Eq)]
-struct OwnFile {
+struct DropIn {
     /// The file's path.
     path: PathBuf,
     /// The content. Its first line marks the file as dfnode's.
@@ -53,8 +53,8 @@ pub(crate) fn command(args: &SetupArgs) -> Result<Exit, Failure> {
     if args.undo {
         return undo(args);
     }
-    let in_file = read_usual_file()?.and_then(|said| said.proxy);
-    let proxy = listens(args.proxy, in_file)?;
+    let in_file = read_default_file()?.and_then(|values| values.proxy);
+    let proxy = proxy_addr(args.proxy, in_file)?;
     let plan = engines::plan(args, mode, proxy)?;
     if !args.write {
         return show(args, &plan);
@@ -74,24 +74,27 @@ pub(crate) fn command(args: &SetupArgs) -> Result<Exit, Failure> {
             Written::Same => print::note(format!("{} is as it should be", file.path.display())),
         }
     }
-    for step in plan.by_hand.iter().chain([&plan.then]) {
+    for step in plan.manual_steps.iter().chain([&plan.then]) {
         print::note(step);
     }
     Ok(Exit::Ok)
 }
 
 /// Returns the proxy's address. The command line overrides the configuration file.
-fn listens(typed: Option<StatusAddr>, in_file: Option<StatusAddr>) -> Result<SocketAddr, Failure> {
+fn proxy_addr(
+    typed: Option<StatusAddr>,
+    in_file: Option<StatusAddr>,
+) -> Result<SocketAddr, Failure> {
     match typed.or(in_file) {
         Some(StatusAddr::At(proxy)) => Ok(proxy),
-        None => Ok(usual_proxy()),
+        None => Ok(default_proxy()),
         Some(StatusAddr::Off) => Err(Failure::usage(
             "the proxy is off: there is nothing for an engine to pull through; say with --proxy where it listens",
         )),
     }
 }
 
-fn usual_proxy() -> SocketAddr {
+fn default_proxy() -> SocketAddr {
     dfnode_proxy::Config::new(PathBuf::new()).listen
 }
 
@@ -114,7 +117,7 @@ fn show(args: &SetupArgs, plan: &Plan) -> Result<Exit, Failure> {
     for file in &plan.files {
         print::line(format!("# {}\n{}", file.path.display(), file.text))?;
     }
-    for step in plan.by_hand.iter().chain([&plan.then]) {
+    for step in plan.manual_steps.iter().chain([&plan.then]) {
         print::line(step)?;
     }
     print::line(plan.when_down)?;
@@ -131,8 +134,8 @@ fn undo(args: &SetupArgs) -> Result<Exit, Failure> {
     let mut found = false;
     for mode in [Mode::Proxy, Mode::Mirror] {
         // Not every engine has every mode.
-        let files =
-            engines::plan(args, mode, usual_proxy()).map_or_else(|_| Vec::new(), |plan| plan.files);
+        let files = engines::plan(args, mode, default_proxy())
+            .map_or_else(|_| Vec::new(), |plan| plan.files);
         for file in files {
             if files::undo(&file)? {
                 print::note(format!("took back {}", file.path.display()));

@@ -6,7 +6,7 @@ use tokio::signal::unix::{SignalKind, signal};
 /// Handles `SIGXFSZ`, so that a write beyond `ulimit -f` fails instead of killing the process.
 ///
 /// Must be called within a runtime.
-pub(crate) fn survive_large_files() {
+pub(crate) fn ignore_sigxfsz() {
     // The handler outlives the dropped stream. On failure the default action stays.
     let _ = signal(SignalKind::from_raw(Signal::XFSZ.as_raw()));
 }
@@ -14,7 +14,7 @@ pub(crate) fn survive_large_files() {
 /// Resolves on `SIGINT` or `SIGTERM`.
 ///
 /// After the first call, these signals no longer terminate the process.
-pub(crate) async fn asked_to_stop() {
+pub(crate) async fn shutdown_requested() {
     let (Ok(mut interrupt), Ok(mut terminate)) = (
         signal(SignalKind::interrupt()),
         signal(SignalKind::terminate()),

@@ -56,7 +56,7 @@ pub(crate) fn node_config(
     config.advertise = values
         .advertise
         .iter()
-        .map(|told| SocketAddr::new(told.ip, told.port.unwrap_or(0)))
+        .map(|address| SocketAddr::new(address.ip, address.port.unwrap_or(0)))
         .collect();
     config.join = values
         .join
@@ -137,8 +137,8 @@ pub(crate) fn is_folder_unusable(error: &StartError) -> bool {
         | StartError::Status { .. } => return false,
     };
     // Only OS errors have an errno; dfnode's own checks do not.
-    let values = source.raw_os_error();
-    is_full(source.kind()) || values.is_some_and(|values| values != Errno::ACCESS.raw_os_error())
+    let errno = source.raw_os_error();
+    is_full(source.kind()) || errno.is_some_and(|errno| errno != Errno::ACCESS.raw_os_error())
 }
 
 fn store_config(settings: &Settings) -> Result<StoreConfig, Failure> {
@@ -158,9 +158,9 @@ fn store_config(settings: &Settings) -> Result<StoreConfig, Failure> {
     Ok(config)
 }
 
-fn set<T>(place: &mut T, value: Option<T>) {
+fn set<T>(target: &mut T, value: Option<T>) {
     if let Some(value) = value {
-        *place = value;
+        *target = value;
     }
 }
 
@@ -170,7 +170,7 @@ mod tests {
     use crate::config::tests::loaded;
 
     #[test]
-    fn the_node_of_a_download_takes_the_usual_port_from_nobody() {
+    fn an_embedded_node_avoids_the_default_port() {
         let port = |file: &str, role| {
             let config = node_config(&loaded(file, &[]), Membership::Alone, role);
             config

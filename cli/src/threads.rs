@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn threads_may_be_left_where_nothing_may_wait() {
+    async fn threads_can_be_dropped_inside_a_runtime() {
         drop(Threads::of_node().unwrap());
     }
 }

@@ -33,10 +33,10 @@ macro_rules! as_text {
 /// Why a value is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub(crate) struct WordError(String);
+pub(crate) struct ValueError(String);
 
-fn wrong<T>(what: impl Into<String>) -> Result<T, WordError> {
-    Err(WordError(what.into()))
+fn wrong<T>(what: impl Into<String>) -> Result<T, ValueError> {
+    Err(ValueError(what.into()))
 }
 
 /// A duration such as `5m`, `1h 30m` or `90` (seconds).
@@ -46,9 +46,9 @@ pub(crate) struct Span(pub(crate) Duration);
 as_text!(Span);
 
 impl FromStr for Span {
-    type Err = WordError;
+    type Err = ValueError;
 
-    fn from_str(text: &str) -> Result<Self, WordError> {
+    fn from_str(text: &str) -> Result<Self, ValueError> {
         let seconds = text.trim().parse().map(Duration::from_secs);
         seconds
             .or_else(|_| humantime::parse_duration(text))
@@ -107,9 +107,9 @@ pub(crate) struct Advertised {
 as_text!(Advertised);
 
 impl FromStr for Advertised {
-    type Err = WordError;
+    type Err = ValueError;
 
-    fn from_str(text: &str) -> Result<Self, WordError> {
+    fn from_str(text: &str) -> Result<Self, ValueError> {
         if let Ok(ip) = text.parse() {
             return Ok(Self { ip, port: None });
         }
@@ -146,9 +146,9 @@ pub(crate) enum StatusAddr {
 as_text!(StatusAddr);
 
 impl FromStr for StatusAddr {
-    type Err = WordError;
+    type Err = ValueError;
 
-    fn from_str(text: &str) -> Result<Self, WordError> {
+    fn from_str(text: &str) -> Result<Self, ValueError> {
         match (text, text.parse()) {
             ("off", _) => Ok(Self::Off),
             (_, Ok(address)) => Ok(Self::At(address)),
@@ -178,9 +178,9 @@ pub(crate) struct Header {
 }
 
 impl FromStr for Header {
-    type Err = WordError;
+    type Err = ValueError;
 
-    fn from_str(text: &str) -> Result<Self, WordError> {
+    fn from_str(text: &str) -> Result<Self, ValueError> {
         let Some((name, value)) = text.split_once(':') else {
             return wrong("a header is written `Name: value`");
         };
@@ -215,9 +215,9 @@ pub(crate) struct Range {
 }
 
 impl FromStr for Range {
-    type Err = WordError;
+    type Err = ValueError;
 
-    fn from_str(text: &str) -> Result<Self, WordError> {
+    fn from_str(text: &str) -> Result<Self, ValueError> {
         let parsed = text.split_once('-').and_then(|(first, last)| {
             let first = first.parse().ok()?;
             let last = if last.is_empty() {
@@ -264,7 +264,7 @@ impl From<Filter> for String {
 
 /// Reads `k1&k2`.
 #[expect(clippy::unnecessary_wraps, reason = "the shape that clap calls")]
-pub(crate) fn filter(text: &str) -> Result<Filter, WordError> {
+pub(crate) fn filter(text: &str) -> Result<Filter, ValueError> {
     Ok(Filter::from(text.to_owned()))
 }
 
@@ -278,17 +278,17 @@ const ID_DIGITS: std::ops::RangeInclusive<usize> = 10..=64;
 
 /// The target of `dfnode rm`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Removed {
+pub(crate) enum RemoveTarget {
     /// The task of this URL.
     Url(Url),
     /// The task whose id has this prefix.
     Id(String),
 }
 
-impl FromStr for Removed {
-    type Err = WordError;
+impl FromStr for RemoveTarget {
+    type Err = ValueError;
 
-    fn from_str(text: &str) -> Result<Self, WordError> {
+    fn from_str(text: &str) -> Result<Self, ValueError> {
         let is_hex = text.bytes().all(|byte| byte.is_ascii_hexdigit());
         if is_hex && ID_DIGITS.contains(&text.len()) {
             return Ok(Self::Id(text.to_ascii_lowercase()));
@@ -298,7 +298,7 @@ impl FromStr for Removed {
 }
 
 /// Reads a URL that can be downloaded.
-pub(crate) fn source_url(text: &str) -> Result<Url, WordError> {
+pub(crate) fn source_url(text: &str) -> Result<Url, ValueError> {
     let url = match text.parse::<Url>() {
         Ok(url) if check_scheme(&url).is_ok() => url,
         // `localhost:8000/file` parses: as the scheme `localhost`.
@@ -309,7 +309,7 @@ pub(crate) fn source_url(text: &str) -> Result<Url, WordError> {
             ));
         }
         Ok(url) => {
-            check_scheme(&url).map_err(|unknown| WordError(unknown.to_string()))?;
+            check_scheme(&url).map_err(|unknown| ValueError(unknown.to_string()))?;
             url
         }
         Err(error) => return wrong(format!("this is no URL: {error}")),
@@ -370,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn headers_hide_their_values_and_take_no_line_ends() {
+    fn headers_hide_values_and_reject_newlines() {
         let header: Header = "Authorization:  Bearer secret ".parse().unwrap();
         assert_eq!(
             (header.name.as_str(), header.value.as_str()),
@@ -384,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_count_first_and_last_byte_in() {
+    fn ranges_are_inclusive() {
         assert_eq!(
             "0-0".parse(),
             Ok(Range {
@@ -405,7 +405,7 @@ mod tests {
     }
 
     #[test]
-    fn a_url_without_scheme_is_told_how_to_be_one() {
+    fn a_missing_scheme_error_suggests_https() {
         for bare in [
             "example.com/file",
             "localhost:8000/file",
@@ -420,7 +420,7 @@ mod tests {
     }
 
     #[test]
-    fn only_urls_with_a_host_over_http_can_be_downloaded() {
+    fn urls_need_http_and_a_host() {
         assert!(source_url("http://example.com/a?b#c").is_ok());
         assert!(source_url("HTTPS://example.com").is_ok());
         for unsound in [
@@ -440,7 +440,7 @@ mod tests {
     }
 
     #[test]
-    fn a_word_survives_being_written_and_read_again() {
+    fn values_round_trip_through_text() {
         assert_eq!(
             "192.0.2.7".parse::<Advertised>().unwrap().to_string(),
             "192.0.2.7"

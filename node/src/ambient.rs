@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn the_end_of_time_is_a_moment_far_away() {
+    fn the_maximum_time_converts_without_overflow() {
         assert!(Clock::instant(Now::from_micros(u64::MAX)) > Clock::instant(Clock::now()));
     }
 

@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn the_places_are_asked_in_their_order() {
+    fn key_locations_are_searched_in_order() {
         let KeyFolders { root, mut lookup } = places();
         let found = |lookup: &KeyLookup| lookup.find().unwrap().map(|(keys, _)| keys);
         assert_eq!(found(&lookup), None);
@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn a_place_with_rubbish_is_never_passed_over() {
+    fn an_invalid_key_is_never_skipped() {
         let KeyFolders {
             root: _root,
             lookup,
@@ -355,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn the_text_form_goes_both_ways_and_debug_hides_the_token() {
+    fn tokens_round_trip_and_debug_hides_them() {
         let token = Token::generate();
         assert_eq!(token.to_string().parse::<Token>().unwrap(), token);
         assert!(!format!("{:?}", ClusterKeys::new(token.clone())).contains(&hex::encode(token.0)));

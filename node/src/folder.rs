@@ -52,7 +52,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_made_has_the_mode_and_what_was_there_keeps_its_own() {
+    fn only_new_folders_get_the_mode() {
         let root = tempfile::tempdir().unwrap();
         let there = root.path().join("there");
         fs::create_dir(&there).unwrap();

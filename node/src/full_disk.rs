@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_smaller_cache_makes_no_room_on_another_disk() {
+    fn eviction_does_not_help_another_disk() {
         let folder = tempfile::tempdir().unwrap();
         let cache = folder.path().join("cache");
         let is_helped = |path: &Path, kind: io::ErrorKind| {

@@ -27,11 +27,11 @@ const NAMES: &[&str] = &[
     "_outbound",
 ];
 /// The DNS timeout. A name that has never resolved in time is treated as global.
-const LOOKUP_LIMIT: Duration = Duration::from_secs(2);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a lookup result is cached.
-const KEPT: Duration = Duration::from_mins(1);
+const LOOKUP_TTL: Duration = Duration::from_mins(1);
 /// The prefix of a host marker.
-const MARK_FRONT: &str = "host-";
+const MARK_PREFIX: &str = "host-";
 const MARK_DIGITS: usize = 32;
 /// The capacity of the lookup cache.
 const MAX_NAMES: usize = 1024;
@@ -83,30 +83,30 @@ impl Here {
     async fn is_here(&self, url: &Url) -> bool {
         match url.host() {
             None => false,
-            Some(Host::Ipv4(ip)) => leads_here(&[ip.into()]),
-            Some(Host::Ipv6(ip)) => leads_here(&[ip.into()]),
+            Some(Host::Ipv4(ip)) => is_host_local(&[ip.into()]),
+            Some(Host::Ipv6(ip)) => is_host_local(&[ip.into()]),
             Some(Host::Domain(name)) => {
-                is_name_of_host(name) || self.leads_name_here(name, url).await
+                is_name_of_host(name) || self.resolves_host_local(name, url).await
             }
         }
     }
 
-    async fn leads_name_here(&self, name: &str, url: &Url) -> bool {
+    async fn resolves_host_local(&self, name: &str, url: &Url) -> bool {
         let before = self.lock().get(name).copied();
         if let Some((is_here, since)) = before
-            && since.elapsed() < KEPT
+            && since.elapsed() < LOOKUP_TTL
         {
             return is_here;
         }
-        let found = self.source.addresses(url, LOOKUP_LIMIT).await;
+        let found = self.source.addresses(url, LOOKUP_TIMEOUT).await;
         let is_here = match (found, before) {
-            (Some(found), _) => leads_here(&found),
+            (Some(found), _) => is_host_local(&found),
             // If the lookup fails, keep the previous result.
             (None, before) => before.is_some_and(|(is_here, _)| is_here),
         };
         let mut known = self.lock();
         if known.len() >= MAX_NAMES {
-            known.retain(|_, (_, since)| since.elapsed() < KEPT);
+            known.retain(|_, (_, since)| since.elapsed() < LOOKUP_TTL);
         }
         if known.len() < MAX_NAMES || known.contains_key(name) {
             known.insert(name.to_owned(), (is_here, Instant::now()));
@@ -121,7 +121,7 @@ impl Here {
 
 /// Strips the host marker from a tag. Returns `None` if there is no marker.
 pub(crate) fn before_mark(tag: &str) -> Option<&str> {
-    let (mark, tag) = tag.strip_prefix(MARK_FRONT)?.split_once('/')?;
+    let (mark, tag) = tag.strip_prefix(MARK_PREFIX)?.split_once('/')?;
     let is_mark = mark.len() == MARK_DIGITS && mark.bytes().all(|byte| byte.is_ascii_hexdigit());
     is_mark.then_some(tag)
 }
@@ -135,7 +135,7 @@ fn is_name_of_host(name: &str) -> bool {
     })
 }
 
-fn leads_here(addresses: &[IpAddr]) -> bool {
+fn is_host_local(addresses: &[IpAddr]) -> bool {
     let canonical = || addresses.iter().map(IpAddr::to_canonical);
     let is_own = |ip: IpAddr| ip.is_loopback() || ip.is_unspecified() || is_bridge_address(ip);
     // Many names resolve to a link-local address in addition to a global one.
@@ -155,11 +155,14 @@ fn mark() -> String {
     let network = std::fs::read_link("/proc/self/ns/net");
     let (Ok(boot), Ok(network)) = (boot, network) else {
         // Without `/proc`, each process counts as a separate host.
-        return format!("{MARK_FRONT}{}", hex::encode(ambient::random_bytes::<16>()));
+        return format!(
+            "{MARK_PREFIX}{}",
+            hex::encode(ambient::random_bytes::<16>())
+        );
     };
     let text = format!("{} {}", boot.trim(), network.display());
     let hash = blake3::hash(text.as_bytes()).to_hex();
-    format!("{MARK_FRONT}{}", &hash[..MARK_DIGITS])
+    format!("{MARK_PREFIX}{}", &hash[..MARK_DIGITS])
 }
 
 #[cfg(test)]
@@ -182,7 +185,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_lies_on_this_host_is_marked_and_nothing_else() {
+    async fn only_host_local_urls_are_marked() {
         let here = here();
         for url in [
             "http://localhost:9000/report",
@@ -215,7 +218,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_name_that_leads_here_in_vain_or_not_is_remembered() {
+    async fn lookup_results_are_cached() {
         let here = here();
         let url: Url = "http://files.example/f".parse().unwrap();
         let note = |is_here| {
@@ -229,10 +232,10 @@ mod tests {
     }
 
     #[test]
-    fn one_address_of_the_host_itself_is_enough_and_a_link_local_one_beside_others_is_not() {
+    fn host_local_means_any_loopback_or_all_linklocal() {
         let of = |list: &[&str]| {
             let list: Vec<IpAddr> = list.iter().map(|ip| ip.parse().unwrap()).collect();
-            leads_here(&list)
+            is_host_local(&list)
         };
         assert!(of(&["127.0.1.1", "10.0.0.1"]));
         assert!(of(&["fe80::1", "169.254.1.1"]));
@@ -241,7 +244,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn content_keeps_its_name_and_only_its_authority_is_the_hosts_own() {
+    async fn only_the_content_authority_is_marked() {
         let here = here();
         let digest = Digest::Sha256([1; 32]);
         let mut request = GetRequest::new("http://localhost:32000/v2/a/blobs/x".parse().unwrap());

@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn a_signature_verifies_under_the_name() {
+    fn a_signature_verifies_under_the_peer_id() {
         let identity = Identity::from_secret([7; 32]);
         let signature = Signature::from_bytes(&identity.sign(b"piece"));
         let key = VerifyingKey::from_bytes(identity.peer().as_bytes()).unwrap();
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn the_names_convert_both_ways() {
+    fn peer_ids_convert_both_ways() {
         let identity = Identity::generate();
         let libp2p = identity.keypair().public().to_peer_id();
         assert_eq!(peer_of(&libp2p), Some(identity.peer()));

@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rate_is_kept_within_five_percent_over_any_ten_seconds() {
+    fn the_rate_holds_within_five_percent() {
         for bytes_per_sec in [64_000, 1_000_000, 12_500_000, 125_000_000, 1_000_000_000] {
             for chunks in [
                 vec![1400],
@@ -259,7 +259,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn never_more_than_the_burst_and_the_rate_goes(
+        fn throughput_never_exceeds_burst_plus_rate(
             per_sec in 1_u64..2_000_000_000,
             takes in proptest::collection::vec((0_u64..3_000_000, 0_u64..5_000_000), 1..60),
         ) {

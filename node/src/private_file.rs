@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_written_over_has_the_new_content_alone_and_stays_where_it_was() {
+    fn overwrite_replaces_the_content_in_place() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("generation");
         assert!(overwrite(&path, b"one").is_err());

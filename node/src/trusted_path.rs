@@ -62,7 +62,7 @@ struct PathComponent {
     fd: OwnedFd,
     path: PathBuf,
     /// Whether users other than the owner can write to it.
-    is_common: bool,
+    is_shared: bool,
 }
 
 impl PathComponent {
@@ -70,7 +70,7 @@ impl PathComponent {
         Self {
             fd,
             path,
-            is_common: found.st_mode & WRITE_BY_OTHERS != 0,
+            is_shared: found.st_mode & WRITE_BY_OTHERS != 0,
         }
     }
 
@@ -116,7 +116,7 @@ fn follow(path: &Path) -> io::Result<OwnedFd> {
         let mut fd = last.look_up(&name)?;
         let mut found = fstat(&fd)?;
         let path = last.path.join(&name);
-        judge(&last, &path, &found, &mut trusted)?;
+        check_owner(&last, &path, &found, &mut trusted)?;
         if FileType::from_raw_mode(found.st_mode) == FileType::Symlink {
             links += 1;
             if links > MAX_LINKS {
@@ -160,7 +160,7 @@ fn names_backwards(path: &Path) -> Vec<OsString> {
 }
 
 /// Fails unless a `trusted` user put `path`, whose metadata is `found`, into `folder`.
-fn judge(
+fn check_owner(
     folder: &PathComponent,
     path: &Path,
     found: &Stat,
@@ -170,7 +170,7 @@ fn judge(
     if trusted.contains(&owner) {
         return Ok(());
     }
-    if folder.is_common && !folder.gives_files_to(owner) {
+    if folder.is_shared && !folder.gives_files_to(owner) {
         let (path, folder) = (path.display(), folder.path.display());
         let remedy = if FileType::from_raw_mode(found.st_mode) == FileType::Socket {
             // A node recreates its socket at each start, so the folder has to be fixed.

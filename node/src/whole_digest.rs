@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn known_digests_of_nothing_come_out() {
+    fn empty_input_has_the_known_digests() {
         let texts: Vec<String> = of_bytes(b"").iter().map(ToString::to_string).collect();
         assert_eq!(
             texts,
@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn blocks_in_any_order_and_one_replaced_give_the_digest_of_the_whole() {
+    async fn reordered_and_replaced_blocks_hash_correctly() {
         let folder = tempfile::tempdir().unwrap();
         let store = Store::open(folder.path(), StoreConfig::default())
             .unwrap()

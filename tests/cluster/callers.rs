@@ -14,7 +14,7 @@ fn with_header(origin: &Origin, (name, value): (&str, &str)) -> GetRequest {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_source_chose_by_a_callers_header_is_for_those_who_send_it() {
+async fn each_caller_gets_its_own_variant() {
     let (plain, chosen) = (noise(300_000, 60), noise(300_000, 61));
     for header in [("User-Agent", "Mozilla/5.0"), ("X-Device", "phone")] {
         let resource = Resource::file(&plain).varying_by(header.0, header.1, &chosen);
@@ -39,7 +39,7 @@ async fn what_a_source_chose_by_a_callers_header_is_for_those_who_send_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_came_first_does_not_choose_for_a_browser() {
+async fn a_cached_default_does_not_hide_variants() {
     let (plain, chosen) = (noise(300_000, 62), noise(300_000, 63));
     let header = ("User-Agent", "Mozilla/5.0");
     let resource = Resource::file(&plain).varying_by(header.0, header.1, &chosen);
@@ -53,7 +53,7 @@ async fn who_came_first_does_not_choose_for_a_browser() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_private_answer_is_for_nobody_who_shows_less() {
+async fn a_private_response_requires_the_credentials() {
     let (secret, login) = (noise(200_000, 66), noise(200_000, 67));
     let resource = Resource::file(&login).but_for("Bearer one", &secret);
     let resource = resource.named_by_its_bytes();
@@ -75,7 +75,7 @@ async fn a_private_answer_is_for_nobody_who_shows_less() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_token_does_not_hide_that_the_source_chooses_by_another_header() {
+async fn vary_applies_to_authorized_requests() {
     let (plain, chosen) = (noise(200_000, 68), noise(200_000, 69));
     let header = ("User-Agent", "Mozilla/5.0");
     let resource = Resource::file(&plain).varying_by(header.0, header.1, &chosen);
@@ -93,7 +93,7 @@ async fn a_token_does_not_hide_that_the_source_chooses_by_another_header() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_header_that_the_source_does_not_look_at_costs_no_copy() {
+async fn an_irrelevant_header_costs_no_extra_copy() {
     let file = noise(1_000_000, 64);
     let origin = Origin::start(&[("/file", Resource::file(&file))]).await;
     let cluster = Cluster::start(2).await;
@@ -110,7 +110,7 @@ async fn a_header_that_the_source_does_not_look_at_costs_no_copy() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_wants_little_a_second_slows_nobody_else() {
+async fn one_callers_limit_does_not_slow_others() {
     let file = noise(4_000_000, 65);
     let origin = Origin::start(&[("/file", Resource::file(&file))]).await;
     let cluster = Cluster::start(1).await;

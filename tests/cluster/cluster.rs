@@ -13,7 +13,7 @@ use tempfile::TempDir;
 use url::Url;
 
 /// The timeout of every wait.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The default caller.
 pub(crate) const ME: Caller = Caller { uid: 1000 };
@@ -169,7 +169,7 @@ pub(crate) async fn get_as(
 /// Follows a download to its end.
 pub(crate) async fn collect(download: Download) -> Result<Got, GetError> {
     let began = now();
-    tokio::time::timeout(PATIENCE, follow(download, began))
+    tokio::time::timeout(TIMEOUT, follow(download, began))
         .await
         .expect("a download never hangs")
 }
@@ -217,7 +217,7 @@ fn read(file: &File, progress: &GetProgress, bytes: &mut Vec<u8>) {
 pub(crate) async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool) {
     let began = now();
     while !holds().await {
-        assert!(began.elapsed() < PATIENCE, "in vain: {what}");
+        assert!(began.elapsed() < TIMEOUT, "in vain: {what}");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }

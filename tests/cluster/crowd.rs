@@ -8,7 +8,7 @@ use crate::cluster::{Cluster, get};
 use crate::origin::{Origin, Resource, noise};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn five_nodes_at_once_cost_the_source_one_copy() {
+async fn five_nodes_cost_the_source_one_copy() {
     let file = noise(20_000_000, 1);
     let origin = Origin::start(&[("/file", Resource::file(&file))]).await;
     let cluster = Cluster::start(5).await;
@@ -21,7 +21,7 @@ async fn five_nodes_at_once_cost_the_source_one_copy() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_small_file_is_one_request_with_a_body_for_the_whole_cluster() {
+async fn a_small_file_is_fetched_once() {
     let file = noise(4096, 2);
     let origin = Origin::start(&[("/small", Resource::file(&file))]).await;
     let cluster = Cluster::start(4).await;
@@ -49,7 +49,7 @@ async fn a_late_joiner_gets_everything_from_peers() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_small_file_that_a_neighbour_holds_takes_milliseconds() {
+async fn small_files_from_neighbours_take_milliseconds() {
     let file = noise(4096, 4);
     let origin = Origin::start(&[("/small", Resource::file(&file))]).await;
     let cluster = Cluster::start(3).await;

@@ -9,7 +9,7 @@ use crate::cluster::{Cluster, ME, collect, eventually, get};
 use crate::origin::{Origin, Resource, noise};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_dies_midway_does_not_stop_the_others() {
+async fn downloads_survive_a_peer_crash() {
     let file = noise(12_000_000, 20);
     let origin = Origin::start(&[("/file", Resource::file(&file).slowly(6_000_000))]).await;
     let mut cluster = Cluster::start(4).await;
@@ -33,7 +33,7 @@ async fn a_node_that_dies_midway_does_not_stop_the_others() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_source_that_is_gone_is_not_missed_while_a_peer_holds_the_file() {
+async fn peers_serve_when_the_source_is_down() {
     let file = noise(2_000_000, 21);
     let origin = Origin::start(&[("/file", Resource::file(&file))]).await;
     let cluster = Cluster::start(3).await;
@@ -46,7 +46,7 @@ async fn a_source_that_is_gone_is_not_missed_while_a_peer_holds_the_file() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_the_source_does_not_have_fails_with_its_own_error() {
+async fn a_missing_file_fails_with_not_found() {
     let origin = Origin::start(&[]).await;
     let cluster = Cluster::start(2).await;
     assert_eq!(
@@ -76,7 +76,7 @@ async fn without_source_only_peers_serve() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn content_that_changed_at_the_source_is_fetched_anew() {
+async fn changed_content_is_fetched_again() {
     let (old, new) = (noise(1_000_000, 23), noise(1_500_000, 24));
     let origin = Origin::start(&[("/file", Resource::file(&old))]).await;
     let cluster = Cluster::start(2).await;
@@ -104,9 +104,9 @@ async fn content_that_changed_at_the_source_is_fetched_anew() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_source_that_names_each_answer_anew_gives_the_file() {
+async fn source_only_tolerates_unstable_etags() {
     let file = noise(6_000_000, 51);
-    let resource = Resource::file(&file).named_anew_each_time();
+    let resource = Resource::file(&file).with_unstable_etag();
     let origin = Origin::start(&[("/file", resource)]).await;
     let cluster = Cluster::start(1).await;
     let mut request = GetRequest::new(origin.url("/file"));

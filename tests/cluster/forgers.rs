@@ -31,7 +31,7 @@ fn lies(task: TaskId, version: VersionId, victim: dfnode_gossip::PeerId) -> Vec<
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_packet_in_anothers_name_ends_neither_its_session_nor_its_link() {
+async fn forged_packets_end_neither_session_nor_link() {
     let file = noise(6_000_000, 55);
     let origin = Origin::start(&[("/file", Resource::file(&file).slowly(1_000_000))]).await;
     let cluster = Cluster::start(2).await;

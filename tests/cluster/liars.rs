@@ -8,7 +8,7 @@ use crate::cluster::{Cluster, eventually, get};
 use crate::origin::{Origin, Resource, noise};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_peer_that_alters_blocks_is_isolated_and_nobody_gets_one() {
+async fn a_peer_that_alters_blocks_is_isolated() {
     let file = noise(4_000_000, 50);
     let origin = Origin::start(&[("/file", Resource::file(&file))]).await;
     let cluster = Cluster::start_with(3, |index, config| {
@@ -34,7 +34,7 @@ async fn a_peer_that_alters_blocks_is_isolated_and_nobody_gets_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_reader_that_signs_altered_blocks_is_found_out_by_the_digest() {
+async fn the_digest_exposes_signed_corrupt_blocks() {
     let file = noise(2_000_000, 51);
     let origin = Origin::start(&[("/file", Resource::file(&file))]).await;
     let cluster = Cluster::start_with(3, |index, config| {
@@ -62,7 +62,7 @@ async fn a_reader_that_signs_altered_blocks_is_found_out_by_the_digest() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_names_a_wrong_digest_fails_alone() {
+async fn a_wrong_digest_fails_only_its_caller() {
     let file = noise(3_000_000, 53);
     let slow = Resource::file(&file).slowly(3_000_000);
     let origin = Origin::start(&[("/file", slow)]).await;
@@ -81,7 +81,7 @@ async fn who_names_a_wrong_digest_fails_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_digest_that_the_source_does_not_have_is_a_mismatch() {
+async fn a_wrong_digest_isolates_no_peer() {
     let origin = Origin::start(&[("/file", Resource::file(&noise(700_000, 52)))]).await;
     let cluster = Cluster::start(2).await;
     let mut request = GetRequest::new(origin.url("/file"));

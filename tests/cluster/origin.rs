@@ -38,7 +38,7 @@ pub(crate) struct Resource {
     /// A header named in `Vary`, a value, and the alternative body served for it under the same `ETag`.
     pub(crate) choice: Option<(String, String, Bytes)>,
     /// Whether every response has a different `ETag`.
-    pub(crate) is_fickle: bool,
+    pub(crate) has_unstable_etag: bool,
     /// The delay between 64 KiB chunks.
     pub(crate) pause: Duration,
 }
@@ -48,13 +48,13 @@ impl Resource {
     pub(crate) fn file(body: &[u8]) -> Self {
         Self {
             body: Bytes::copy_from_slice(body),
-            etag: Some(name_of(body)),
+            etag: Some(etag_of(body)),
             tells_length: true,
             ranges: true,
             readers: Vec::new(),
             other: None,
             choice: None,
-            is_fickle: false,
+            has_unstable_etag: false,
             pause: Duration::ZERO,
         }
     }
@@ -95,9 +95,9 @@ impl Resource {
     }
 
     /// Changes the `ETag` on every response, like replicas that disagree.
-    pub(crate) fn named_anew_each_time(self) -> Self {
+    pub(crate) fn with_unstable_etag(self) -> Self {
         Self {
-            is_fickle: true,
+            has_unstable_etag: true,
             ..self
         }
     }
@@ -105,7 +105,7 @@ impl Resource {
     /// Gives the alternative body its own `ETag`.
     pub(crate) fn named_by_its_bytes(mut self) -> Self {
         if let Some((_, body, etag)) = &mut self.other {
-            *etag = Some(name_of(body));
+            *etag = Some(etag_of(body));
         }
         self
     }
@@ -198,7 +198,7 @@ impl Drop for Origin {
 }
 
 /// Derives an `ETag` from the content.
-fn name_of(body: &[u8]) -> String {
+fn etag_of(body: &[u8]) -> String {
     format!("\"{}\"", &blake3::hash(body).to_hex()[..16])
 }
 
@@ -236,7 +236,7 @@ fn answer(request: &Request<Incoming>, shared: &Arc<Shared>) -> Response<Body> {
     let Some(mut resource) = resource else {
         return empty(StatusCode::NOT_FOUND);
     };
-    if resource.is_fickle {
+    if resource.has_unstable_etag {
         let number = shared.requests.load(Ordering::Relaxed);
         resource.etag = Some(format!("\"{number}\""));
     }

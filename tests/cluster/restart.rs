@@ -62,7 +62,7 @@ async fn a_second_node_is_refused_the_same_folder() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_was_killed_is_known_again_when_it_returns() {
+async fn a_killed_node_rejoins_after_restart() {
     let mut cluster = Cluster::start(3).await;
     cluster.kill(2).await;
     cluster.restart(2).await;
@@ -87,7 +87,7 @@ fn damage(cluster: &Cluster, index: usize, at: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_changed_while_the_node_was_down_is_asked_for_before_it_is_handed_out() {
+async fn the_cache_is_revalidated_after_restart() {
     let (old, new) = (noise(1_000_000, 52), noise(1_000_000, 53));
     let origin = Origin::start(&[("/file", Resource::file(&old))]).await;
     let mut cluster = Cluster::start(1).await;
@@ -114,7 +114,7 @@ fn open_files(cluster: &Cluster, index: usize) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_keeps_no_file_open_that_nobody_waits_for() {
+async fn idle_cache_files_are_closed() {
     let origin = Origin::start(&[]).await;
     let cluster = Cluster::start(1).await;
     for seed in 0..10 {
@@ -130,12 +130,12 @@ async fn a_node_keeps_no_file_open_that_nobody_waits_for() {
 }
 
 /// Waits for the coarse file system timestamp to advance.
-async fn let_the_stamp_age() {
+async fn wait_for_timestamp_tick() {
     tokio::time::sleep(Duration::from_millis(30)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_was_damaged_while_the_node_was_down_is_never_handed_out() {
+async fn data_corrupted_while_stopped_is_never_served() {
     let file = noise(5_000_000, 32);
     let origin = Origin::start(&[("/file", Resource::file(&file))]).await;
     let mut cluster = Cluster::start(2).await;
@@ -150,7 +150,7 @@ async fn what_was_damaged_while_the_node_was_down_is_never_handed_out() {
     let fetched = 5_000_000 - got.summary.from_cache;
     assert!((1..=300_000).contains(&fetched), "{:?}", got.summary);
     // Corrupt data is not uploaded either: the peer would isolate the sender.
-    let_the_stamp_age().await;
+    wait_for_timestamp_tick().await;
     damage(&cluster, 1, 4_000_000);
     assert!(cluster.get(0, url).await.unwrap().bytes == file);
     let peers = cluster.node(0).peers().await;
@@ -158,25 +158,25 @@ async fn what_was_damaged_while_the_node_was_down_is_never_handed_out() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_damaged_while_the_node_runs_is_never_handed_out() {
+async fn data_corrupted_while_running_is_never_served() {
     let file = noise(5_000_000, 33);
     let origin = Origin::start(&[("/file", Resource::file(&file))]).await;
     let cluster = Cluster::start(1).await;
     let url = origin.url("/file");
     cluster.get(0, url.clone()).await.unwrap();
-    let_the_stamp_age().await;
+    wait_for_timestamp_tick().await;
     damage(&cluster, 0, 3_000_000);
     let mut request = GetRequest::new(url.clone());
     request.range = Some((2_900_000, Some(3_100_000)));
     let got = get(&cluster.node(0), request).await.unwrap();
     assert!(got.bytes[2_900_000..] == file[2_900_000..=3_100_000]);
-    let_the_stamp_age().await;
+    wait_for_timestamp_tick().await;
     damage(&cluster, 0, 1_000_000);
     assert!(cluster.get(0, url).await.unwrap().bytes == file);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_damaged_while_a_get_runs_is_fetched_again_by_it() {
+async fn data_corrupted_during_a_download_is_refetched() {
     let file = noise(6_000_000, 34);
     let origin = Origin::start(&[("/file", Resource::file(&file).slowly(4_000_000))]).await;
     let cluster = Cluster::start(1).await;

@@ -27,7 +27,7 @@ async fn every_interesting_size_arrives_whole_on_two_nodes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stream_of_unknown_length_is_read_once_and_shared_while_it_runs() {
+async fn a_stream_is_read_once_and_shared() {
     let file = noise(3_000_000, 6);
     let origin = Origin::start(&[("/stream", Resource::stream(&file).slowly(6_000_000))]).await;
     let cluster = Cluster::start(3).await;
@@ -37,7 +37,7 @@ async fn a_stream_of_unknown_length_is_read_once_and_shared_while_it_runs() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_file_without_ranges_is_read_in_one_go() {
+async fn a_file_without_ranges_is_read_once() {
     let file = noise(6_000_000, 7);
     let origin = Origin::start(&[(
         "/file",
@@ -66,7 +66,7 @@ async fn a_range_is_done_before_the_rest() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn of_a_range_no_more_is_read_than_it_touches() {
+async fn a_range_reads_little_from_the_source() {
     let file = noise(40_000_000, 11);
     // The source is slow, so that the first response is dropped before it fills the socket buffers.
     let source = Resource::file(&file).slowly(20_000_000);
@@ -91,7 +91,7 @@ async fn of_a_range_no_more_is_read_than_it_touches() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_part_of_the_cache_is_shown_only_while_it_is_what_the_source_has() {
+async fn a_cached_range_is_revalidated() {
     let (old, new) = (noise(9_000_000, 12), noise(9_000_000, 13));
     let with_tag = |body: &[u8], etag: &str| Resource {
         etag: Some(etag.to_owned()),
@@ -130,7 +130,7 @@ async fn a_limit_on_a_download_holds() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_timeout_ends_a_download_and_asking_again_resumes() {
+async fn a_download_resumes_after_a_timeout() {
     let file = noise(4_000_000, 11);
     let origin = Origin::start(&[("/file", Resource::file(&file).slowly(2_000_000))]).await;
     let cluster = Cluster::start(1).await;
@@ -146,7 +146,7 @@ async fn a_timeout_ends_a_download_and_asking_again_resumes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_download_from_the_source_alone_asks_nobody_else_and_keeps_nothing() {
+async fn source_only_bypasses_peers_and_cache() {
     let file = noise(9_000_000, 12);
     let origin = Origin::start(&[
         ("/file", Resource::file(&file)),

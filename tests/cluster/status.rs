@@ -20,7 +20,7 @@ async fn ask(addr: SocketAddr, path: &str, host: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_page_that_listens_for_all_answers_all() {
+async fn a_public_page_accepts_any_host_header() {
     let cluster = Cluster::start_with(1, |_, config| {
         config.status = Some("0.0.0.0:0".parse().unwrap());
     })
@@ -35,7 +35,7 @@ async fn a_page_that_listens_for_all_answers_all() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_page_shows_the_node_to_this_host_alone_and_hides_queries() {
+async fn the_loopback_page_checks_host_and_hides_queries() {
     let origin = Origin::start(&[("/file", Resource::file(&noise(10_000, 60)))]).await;
     let cluster = Cluster::start_with(1, |_, config| {
         config.status = Some("127.0.0.1:0".parse().unwrap());

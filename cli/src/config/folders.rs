@@ -31,21 +31,21 @@ pub(crate) fn data_folder() -> anyhow::Result<PathBuf> {
     };
     match own {
         Some(folder) if is_writable(&folder) => Ok(folder),
-        Some(_) | None => private_folder(&temporary_places()),
+        Some(_) | None => private_folder(&temp_dirs()),
     }
 }
 
 /// The folders in which this user may have a node.
 pub(crate) fn user_folders() -> Vec<PathBuf> {
-    let places = temporary_places();
-    let private = places.iter().filter_map(|place| find_private(place));
+    let parents = temp_dirs();
+    let private = parents.iter().filter_map(|parent| find_private(parent));
     home_folder().into_iter().chain(private).collect()
 }
 
 /// Returns private temporary folders, created lazily, for a node that cannot use its data folder.
-pub(crate) fn spare_folders() -> impl Iterator<Item = PathBuf> {
-    let places = temporary_places().into_iter();
-    places.filter_map(|place| find_private(&place).or_else(|| make_private(&place).ok()))
+pub(crate) fn fallback_folders() -> impl Iterator<Item = PathBuf> {
+    let parents = temp_dirs().into_iter();
+    parents.filter_map(|parent| find_private(&parent).or_else(|| make_private(&parent).ok()))
 }
 
 /// Returns the data folder in the user's home, if there is a home.
@@ -56,19 +56,19 @@ fn home_folder() -> Option<PathBuf> {
 }
 
 /// Returns the temporary folders to try, typically largest first.
-fn temporary_places() -> Vec<PathBuf> {
+fn temp_dirs() -> Vec<PathBuf> {
     let named = ["TMPDIR", "XDG_RUNTIME_DIR"]
         .into_iter()
         .filter_map(folder_in);
     // `/dev/shm` is in memory, so it works when the disk is full.
     let usual = ["/tmp", "/var/tmp", "/dev/shm"].map(PathBuf::from);
-    let mut places: Vec<PathBuf> = Vec::new();
-    for place in named.chain(usual) {
-        if !places.contains(&place) {
-            places.push(place);
+    let mut parents: Vec<PathBuf> = Vec::new();
+    for parent in named.chain(usual) {
+        if !parents.contains(&parent) {
+            parents.push(parent);
         }
     }
-    places
+    parents
 }
 
 fn folder_in(variable: &str) -> Option<PathBuf> {
@@ -85,19 +85,19 @@ fn is_writable(folder: &Path) -> bool {
 }
 
 /// Returns this user's existing private folder, or creates one in the first candidate that allows it.
-fn private_folder(places: &[PathBuf]) -> anyhow::Result<PathBuf> {
-    if let Some(folder) = places.iter().find_map(|place| find_private(place)) {
+fn private_folder(parents: &[PathBuf]) -> anyhow::Result<PathBuf> {
+    if let Some(folder) = parents.iter().find_map(|parent| find_private(parent)) {
         return Ok(folder);
     }
-    let made = places.iter().find_map(|place| make_private(place).ok());
+    let made = parents.iter().find_map(|parent| make_private(parent).ok());
     made.ok_or_else(|| {
-        let places: Vec<_> = places
+        let parents: Vec<_> = parents
             .iter()
-            .map(|place| place.display().to_string())
+            .map(|parent| parent.display().to_string())
             .collect();
         anyhow!(
             "this user has no home folder that can be written to, and none can be made in {}; name a folder with --data",
-            places.join(", ")
+            parents.join(", ")
         )
     })
 }
@@ -108,9 +108,9 @@ fn private_name() -> String {
 }
 
 /// Finds a private folder that an earlier process of this user created.
-fn find_private(place: &Path) -> Option<PathBuf> {
+fn find_private(parent: &Path) -> Option<PathBuf> {
     let name = private_name();
-    let usual = place.join(&name);
+    let usual = parent.join(&name);
     if is_private(&usual) {
         return Some(usual);
     }
@@ -119,7 +119,7 @@ fn find_private(place: &Path) -> Option<PathBuf> {
     }
     // Another user has taken the default name.
     let further = format!("{name}-");
-    let entries = fs::read_dir(place).ok()?.flatten();
+    let entries = fs::read_dir(parent).ok()?.flatten();
     let named = entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(&further));
     named
         .map(|entry| entry.path())
@@ -128,14 +128,14 @@ fn find_private(place: &Path) -> Option<PathBuf> {
 }
 
 /// Makes a folder that did not exist before, so nobody else can have prepared it.
-fn make_private(place: &Path) -> io::Result<PathBuf> {
+fn make_private(parent: &Path) -> io::Result<PathBuf> {
     let mut builder = DirBuilder::new();
     builder.mode(PRIVATE_MODE);
-    let usual = place.join(private_name());
+    let usual = parent.join(private_name());
     if builder.create(&usual).is_ok() {
         return Ok(usual);
     }
-    let other = place.join(format!("{}-{:016x}", private_name(), ambient::seed()));
+    let other = parent.join(format!("{}-{:016x}", private_name(), ambient::seed()));
     builder.create(&other).map(|()| other)
 }
 
@@ -154,37 +154,41 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_private_folder_is_made_once_and_found_again() {
-        let place = tempfile::tempdir().unwrap();
-        let missing = place.path().join("missing");
-        let places = [missing, place.path().to_owned()];
-        let made = private_folder(&places).unwrap();
+    fn a_private_folder_is_reused() {
+        let parent = tempfile::tempdir().unwrap();
+        let missing = parent.path().join("missing");
+        let parents = [missing, parent.path().to_owned()];
+        let made = private_folder(&parents).unwrap();
         assert_eq!(fs::metadata(&made).unwrap().mode() & 0o777, PRIVATE_MODE);
-        assert_eq!(private_folder(&places).unwrap(), made);
-        assert!(private_folder(&places[..1]).is_err());
+        assert_eq!(private_folder(&parents).unwrap(), made);
+        assert!(private_folder(&parents[..1]).is_err());
     }
 
     #[test]
     fn a_folder_that_others_prepared_is_not_used() {
-        let place = tempfile::tempdir().unwrap();
+        let parent = tempfile::tempdir().unwrap();
         let elsewhere = tempfile::tempdir().unwrap();
-        let usual = place.path().join(private_name());
+        let usual = parent.path().join(private_name());
         symlink(elsewhere.path(), &usual).unwrap();
-        let places = [place.path().to_owned()];
-        let made = private_folder(&places).unwrap();
+        let parents = [parent.path().to_owned()];
+        let made = private_folder(&parents).unwrap();
         assert_ne!(made, usual);
-        assert_eq!(private_folder(&places).unwrap(), made, "found again");
+        assert_eq!(private_folder(&parents).unwrap(), made, "found again");
 
         fs::remove_file(&usual).unwrap();
         fs::create_dir(&usual).unwrap();
         fs::set_permissions(&usual, Permissions::from_mode(0o777)).unwrap();
-        assert_eq!(private_folder(&places).unwrap(), made, "others write there");
+        assert_eq!(
+            private_folder(&parents).unwrap(),
+            made,
+            "others write there"
+        );
     }
 
     #[test]
-    fn a_folder_is_writable_if_it_can_be_made() {
-        let place = tempfile::tempdir().unwrap();
-        assert!(is_writable(&place.path().join("a/b/c")));
+    fn a_creatable_folder_counts_as_writable() {
+        let parent = tempfile::tempdir().unwrap();
+        assert!(is_writable(&parent.path().join("a/b/c")));
         // Not even root can create folders in `/proc`.
         assert!(!is_writable(Path::new("/proc/self/a/b")));
     }

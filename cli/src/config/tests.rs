@@ -42,7 +42,7 @@ fn error(file: &str, words: &[&str]) -> String {
 }
 
 #[test]
-fn what_is_typed_wins_over_the_file() {
+fn flags_override_the_file() {
     let settings = loaded(
         "zone = 'file'\nleech = true\n",
         &["--zone", "typed", "--log-level", "debug"],
@@ -59,7 +59,7 @@ fn what_is_typed_wins_over_the_file() {
 }
 
 #[test]
-fn a_list_that_is_typed_replaces_that_of_the_file() {
+fn a_list_flag_replaces_the_configured_list() {
     let settings = loaded("join = ['a', 'b']", &["--join", "c", "--join", "d"]);
     let join: Vec<_> = settings
         .values
@@ -99,7 +99,7 @@ fn bool_flags_accept_the_common_spellings() {
 }
 
 #[test]
-fn every_flag_is_a_key_and_every_key_a_flag() {
+fn flags_and_keys_match() {
     let every = "
         join = ['peer-a', 'peer-b:7000']
         join-file = '/a'
@@ -145,7 +145,7 @@ fn every_flag_is_a_key_and_every_key_a_flag() {
 }
 
 #[test]
-fn a_flag_of_get_is_a_key_of_its_own_part() {
+fn get_options_have_their_own_table() {
     let file =
         "[get]\nlocal-limit = '10M'\ntimeout = '5m'\nfilter = 'a&b'\nquiet = true\nlinger = '1m'\n";
     let get = loaded(file, &[]).values.get.unwrap();
@@ -163,7 +163,7 @@ fn an_unknown_key_is_refused_with_its_line() {
 }
 
 #[test]
-fn a_value_that_makes_no_sense_is_refused_with_its_line() {
+fn invalid_values_are_reported_with_their_line() {
     for (file, word) in [
         ("\nlisten = 'here'", "line 2"),
         ("cache-size = '10 parsecs'", "parsecs"),

@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 
 use super::progress::Progress;
 use crate::args::{Cli, Command, EmbeddedArgs, ignore_empty_variables, leaf};
-use crate::config::{Settings, spare_folders};
+use crate::config::{Settings, fallback_folders};
 use crate::exit::{Exit, Failure};
 use crate::key;
 use crate::signals;
@@ -22,16 +22,16 @@ use crate::start::{is_folder_in_use, is_folder_unusable, make_folder, node_confi
 use crate::threads::Threads;
 
 /// How long a node with peers must be idle before it exits, by default.
-const IDLE_ENOUGH: Duration = Duration::from_secs(5);
+const DEFAULT_LINGER: Duration = Duration::from_secs(5);
 
 /// The interval between idle checks.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The timeout for a status request.
-const ANSWER_PATIENCE: Duration = Duration::from_secs(1);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The timeout for a graceful shutdown.
-const STOP_PATIENCE: Duration = Duration::from_secs(10);
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// An in-process node. It has its own runtime, because `get` is otherwise single-threaded.
 #[derive(Debug)]
@@ -41,7 +41,7 @@ pub(super) struct Embedded {
     stopped: JoinHandle<()>,
     /// The fallback folder, if one is used. Its cache is removed on exit: it may be small or in memory, and users do
     /// not expect a cache there.
-    spare: Option<PathBuf>,
+    fallback: Option<PathBuf>,
 }
 
 /// Why the embedded node did not start.
@@ -68,7 +68,7 @@ impl Embedded {
         let settings = settings(args)?;
         match Self::start_in(settings.data.clone(), &settings).await {
             Err(EmbeddedError::Unusable(failure)) => {
-                Ok(Self::start_in_spare(&settings, failure).await?)
+                Ok(Self::start_in_fallback(&settings, failure).await?)
             }
             outcome => outcome,
         }
@@ -79,13 +79,13 @@ impl Embedded {
         args: &EmbeddedArgs,
         why: Failure,
     ) -> Result<Self, Failure> {
-        Self::start_in_spare(&settings(args)?, why).await
+        Self::start_in_fallback(&settings(args)?, why).await
     }
 
-    async fn start_in_spare(settings: &Settings, why: Failure) -> Result<Self, Failure> {
-        for folder in spare_folders() {
+    async fn start_in_fallback(settings: &Settings, why: Failure) -> Result<Self, Failure> {
+        for folder in fallback_folders() {
             if let Ok(mut started) = Self::start_in(folder.clone(), settings).await {
-                started.spare = Some(folder.clone());
+                started.fallback = Some(folder.clone());
                 let why = format!("{:#}", why.error);
                 tracing::warn!(folder = %folder.display(), why, "the node of this download has another folder");
                 return Ok(started);
@@ -125,7 +125,7 @@ impl Embedded {
                     threads,
                     handle,
                     stopped,
-                    spare: None,
+                    fallback: None,
                 })
             }
             Err(error) if is_folder_in_use(&error) => Err(EmbeddedError::Busy),
@@ -142,10 +142,10 @@ impl Embedded {
     }
 
     /// Keeps uploading until the node has been idle for the given time. By default, only a node with peers waits.
-    pub(super) async fn linger(&self, said: Option<Duration>, progress: &Progress) {
-        let enough = match said {
-            Some(said) => said,
-            None if self.has_peers().await => IDLE_ENOUGH,
+    pub(super) async fn linger(&self, idle_time: Option<Duration>, progress: &Progress) {
+        let enough = match idle_time {
+            Some(idle_time) => idle_time,
+            None if self.has_peers().await => DEFAULT_LINGER,
             None => return,
         };
         if enough.is_zero() {
@@ -155,12 +155,12 @@ impl Embedded {
         progress.note("giving it to peers while they want it; Ctrl-C ends that");
         let left = async {
             while !is_idle() && !self.stopped.is_finished() {
-                sleep(LOOK).await;
+                sleep(POLL_INTERVAL).await;
             }
         };
         tokio::select! {
             () = left => {}
-            () = signals::asked_to_stop() => {}
+            () = signals::shutdown_requested() => {}
         }
     }
 
@@ -169,11 +169,11 @@ impl Embedded {
         self.handle.shutdown();
         // Data that is not flushed in time only has to be downloaded again.
         tokio::select! {
-            _ = timeout(STOP_PATIENCE, self.stopped) => {}
-            () = signals::asked_to_stop() => {}
+            _ = timeout(STOP_TIMEOUT, self.stopped) => {}
+            () = signals::shutdown_requested() => {}
         }
         drop(self.threads);
-        if let Some(folder) = self.spare
+        if let Some(folder) = self.fallback
             && let Err(error) = Node::remove_cache(&folder)
         {
             tracing::warn!(folder = %folder.display(), %error, "what this download cached there stays");
@@ -181,7 +181,7 @@ impl Embedded {
     }
 
     async fn has_peers(&self) -> bool {
-        timeout(ANSWER_PATIENCE, self.handle.status())
+        timeout(STATUS_TIMEOUT, self.handle.status())
             .await
             .is_ok_and(|status| status.peers > 0)
     }

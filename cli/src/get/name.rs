@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn the_name_is_the_last_part_of_the_path() {
+    fn the_name_is_the_last_path_segment() {
         assert_eq!(name("http://host/a/file.tar.gz?x=/y#z"), "file.tar.gz");
         assert_eq!(name("http://host/a%20b"), "a b");
         assert_eq!(name("http://host/%E4%BD%A0"), "你");

@@ -48,7 +48,7 @@ pub(super) fn login(
     }
     let path = match &args.netrc_file {
         Some(path) => path.clone(),
-        None => usual_file()?,
+        None => default_file()?,
     };
     if args.netrc_optional && !path.exists() {
         return Ok(in_url);
@@ -66,7 +66,7 @@ pub(super) fn login(
     Ok(login.or(in_url))
 }
 
-fn usual_file() -> anyhow::Result<PathBuf> {
+fn default_file() -> anyhow::Result<PathBuf> {
     let named = |variable| env::var_os(variable).filter(|value| !value.is_empty());
     named("NETRC")
         .map(PathBuf::from)
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_file_is_an_error_unless_it_is_optional() {
+    fn a_missing_file_fails_unless_optional() {
         let url: Url = "http://h/".parse().unwrap();
         let mut args = NetrcArgs {
             netrc_file: Some("/nonexistent/netrc".into()),
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_without_sense_is_named() {
+    fn an_invalid_line_is_reported() {
         assert_eq!(entries("machine h\nlogin \"a").err(), Some(2));
     }
 }

@@ -17,16 +17,16 @@ use crate::data_dir::{DataDir, find};
 use crate::exit::{Exit, Failure};
 
 /// The retry interval while a node is starting or stopping.
-const LOOK_AGAIN: Duration = Duration::from_millis(50);
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The number of attempts, ten seconds in total.
-const LOOKS: u32 = 200;
+const MAX_ATTEMPTS: u32 = 200;
 
 /// How long to wait for a lost daemon to restart before starting an embedded node.
-const DAEMON_PATIENCE: Duration = Duration::from_secs(20);
+const DAEMON_RESTART_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The timeout for a status request.
-const ANSWER_PATIENCE: Duration = Duration::from_secs(1);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Finds a running node or starts an embedded one.
 #[derive(Debug)]
@@ -39,7 +39,7 @@ pub(super) struct NodeFinder {
 
 /// A running download.
 #[derive(Debug)]
-pub(super) enum Doing {
+pub(super) enum ActiveDownload {
     /// Runs in another process on this host.
     Daemon(RemoteDownload),
     /// Runs in the embedded node.
@@ -48,7 +48,7 @@ pub(super) enum Doing {
 
 /// Why a download ended without success.
 #[derive(Debug)]
-pub(super) enum Ended {
+pub(super) enum DownloadError {
     /// The download failed.
     Failed(GetError),
     /// The node went away. Another node can resume the download.
@@ -73,21 +73,21 @@ impl NodeFinder {
     /// # Errors
     ///
     /// If no node is running and none can be started.
-    pub(super) async fn begin(&mut self, request: &GetRequest) -> Result<Doing, Failure> {
+    pub(super) async fn begin(&mut self, request: &GetRequest) -> Result<ActiveDownload, Failure> {
         let mut last = None;
         let began = Clock::now();
         let had_daemon = std::mem::take(&mut self.had_daemon);
-        let mut looks = 0;
-        while looks < LOOKS {
+        let mut attempts = 0;
+        while attempts < MAX_ATTEMPTS {
             if let Some(download) = self.begin_embedded(request).await? {
-                return Ok(Doing::Embedded(download));
+                return Ok(ActiveDownload::Embedded(download));
             }
             match find(self.args.data.as_deref(), self.args.config.as_deref()).await {
                 Ok((data_dir, client)) => match ask(&data_dir, client, request).await {
                     Ok(download) => {
                         let is_others = access(data_dir.folder(), Access::WRITE_OK).is_err();
                         self.had_daemon = is_others && (had_daemon || is_daemon(&data_dir).await);
-                        return Ok(Doing::Daemon(download));
+                        return Ok(ActiveDownload::Daemon(download));
                     }
                     Err(ClientError::TooLong) => {
                         return Err(Failure::usage("the request is too long"));
@@ -105,14 +105,14 @@ impl NodeFinder {
                 },
                 Err(missed) => {
                     last = missed.into_iter().next();
-                    if had_daemon && Clock::now().saturating_since(began) < DAEMON_PATIENCE {
-                        sleep(LOOK_AGAIN).await;
+                    if had_daemon && Clock::now().saturating_since(began) < DAEMON_RESTART_TIMEOUT {
+                        sleep(RETRY_INTERVAL).await;
                         continue;
                     }
                     match Embedded::start(&self.args).await {
                         Ok(embedded) => {
                             self.embedded = Some(embedded);
-                            looks += 1;
+                            attempts += 1;
                             continue;
                         }
                         // Another process has locked the folder. Its control socket should appear shortly.
@@ -123,8 +123,8 @@ impl NodeFinder {
                     }
                 }
             }
-            sleep(LOOK_AGAIN).await;
-            looks += 1;
+            sleep(RETRY_INTERVAL).await;
+            attempts += 1;
         }
         let (data_dir, error) =
             last.ok_or_else(|| Failure::usage("there is nowhere to look for a node"))?;
@@ -192,30 +192,30 @@ async fn is_daemon(data_dir: &DataDir) -> bool {
         let mut client = Client::connect(&data_dir.socket()).await?;
         client.status().await
     };
-    let status = timeout(ANSWER_PATIENCE, ask).await;
+    let status = timeout(STATUS_TIMEOUT, ask).await;
     matches!(status, Ok(Ok(status)) if status.role == Role::Daemon)
 }
 
-impl Doing {
+impl ActiveDownload {
     /// Waits for the next event. Must not be called after an error.
-    pub(super) async fn next(&mut self) -> Result<GetEvent, Ended> {
+    pub(super) async fn next(&mut self) -> Result<GetEvent, DownloadError> {
         match self {
             Self::Daemon(download) => match download.next().await {
                 Some(Ok(event)) => Ok(event),
-                Some(Err(RemoteError::Get(error))) => Err(Ended::of(error)),
-                Some(Err(RemoteError::Lost(error))) => Err(Ended::Lost(error)),
-                None => Err(Ended::Lost(ClientError::Gone)),
+                Some(Err(RemoteError::Get(error))) => Err(DownloadError::of(error)),
+                Some(Err(RemoteError::Lost(error))) => Err(DownloadError::Lost(error)),
+                None => Err(DownloadError::Lost(ClientError::Gone)),
             },
             Self::Embedded(download) => match download.next().await {
                 Some(Ok(event)) => Ok(event),
-                Some(Err(error)) => Err(Ended::of(error)),
-                None => Err(Ended::Lost(ClientError::Gone)),
+                Some(Err(error)) => Err(DownloadError::of(error)),
+                None => Err(DownloadError::Lost(ClientError::Gone)),
             },
         }
     }
 }
 
-impl Ended {
+impl DownloadError {
     fn of(error: GetError) -> Self {
         if error == GetError::Cancelled {
             Self::Lost(ClientError::Gone)
@@ -246,9 +246,12 @@ mod tests {
         let mut finder = NodeFinder::new(args.node);
         finder.had_daemon = true;
         let begins = tokio::spawn(async move { finder.begin(&request).await });
-        sleep(LOOK_AGAIN * 6).await;
+        sleep(RETRY_INTERVAL * 6).await;
         let (_node, _asked) = tests::start(&folder);
-        let doing = begins.await.unwrap();
-        assert!(matches!(doing, Ok(Doing::Daemon(_))), "{doing:?}");
+        let download = begins.await.unwrap();
+        assert!(
+            matches!(download, Ok(ActiveDownload::Daemon(_))),
+            "{download:?}"
+        );
     }
 }

@@ -57,11 +57,11 @@ pub(super) struct Output {
     stop: CancellationToken,
     /// The requested byte range, with an exclusive end.
     part: (u64, u64),
-    way: Way,
+    sink: Sink,
 }
 
 #[derive(Debug)]
-enum Way {
+enum Sink {
     File(Option<Draft>),
     Stream(Box<Stream>),
 }
@@ -84,18 +84,18 @@ impl Output {
             source,
         };
         let mut path = path.to_owned();
-        let way = match fs::metadata(&path) {
-            _ if is_stdout(&path) => Way::Stream(Box::new(Stream::stdout(first).map_err(failed)?)),
+        let sink = match fs::metadata(&path) {
+            _ if is_stdout(&path) => Sink::Stream(Box::new(Stream::stdout(first).map_err(failed)?)),
             Ok(found) if found.is_dir() => return Err(failed(io::ErrorKind::IsADirectory.into())),
             Ok(found) if !found.is_file() => {
                 replaced::check(&path, &found).map_err(failed)?;
-                Way::Stream(Box::new(Stream::open(&path, first).map_err(failed)?))
+                Sink::Stream(Box::new(Stream::open(&path, first).map_err(failed)?))
             }
             Ok(found) => {
                 // Replace the target of a symlink, not the link.
                 path = fs::canonicalize(&path).map_err(failed)?;
                 replaced::check(&path, &found).map_err(failed)?;
-                Way::File(None)
+                Sink::File(None)
             }
             Err(_) if names_a_folder(&path) => {
                 return Err(failed(io::ErrorKind::NotADirectory.into()));
@@ -103,16 +103,16 @@ impl Output {
             Err(error) => {
                 // Resolve only dangling links, never one that the kernel refuses to follow.
                 if error.kind() == io::ErrorKind::NotFound {
-                    path = behind_links(&path).map_err(failed)?;
+                    path = resolve_symlinks(&path).map_err(failed)?;
                 }
-                Way::File(None)
+                Sink::File(None)
             }
         };
         let output = Self {
             path,
             stop,
             part: (first, end),
-            way,
+            sink,
         };
         output.check_folder()?;
         Ok(output)
@@ -120,11 +120,11 @@ impl Output {
 
     /// Handles the start or restart of the download.
     pub(super) fn start(&mut self, started: &Started) -> Result<(), OutputError> {
-        let outcome = match &mut self.way {
-            Way::File(draft) => {
+        let outcome = match &mut self.sink {
+            Sink::File(draft) => {
                 Draft::new(&self.path, started, self.part).map(|made| *draft = Some(made))
             }
-            Way::Stream(stream) => {
+            Sink::Stream(stream) => {
                 if !stream.start(started) {
                     return Err(OutputError::Changed);
                 }
@@ -136,45 +136,45 @@ impl Output {
 
     /// Whether writing up to byte `end` should run on a blocking thread.
     pub(super) fn is_slow(&self, end: u64) -> bool {
-        match &self.way {
-            Way::File(draft) => draft
+        match &self.sink {
+            Sink::File(draft) => draft
                 .as_ref()
                 .is_some_and(|draft| draft.lacks(end) > QUICK_BYTES),
-            Way::Stream(_) => true,
+            Sink::Stream(_) => true,
         }
     }
 
     /// Copies newly available bytes. May block.
     pub(super) fn advance(&mut self, progress: &GetProgress) -> Result<(), OutputError> {
-        let outcome = match &mut self.way {
-            Way::File(draft) => draft
+        let outcome = match &mut self.sink {
+            Sink::File(draft) => draft
                 .as_mut()
                 .map_or(Ok(()), |draft| {
                     draft.copy_to(progress.contiguous, &self.stop)
                 })
                 .map_err(StreamError::Io),
-            Way::Stream(stream) => stream.write_to(progress.contiguous, &self.stop),
+            Sink::Stream(stream) => stream.write_to(progress.contiguous, &self.stop),
         };
         outcome.map_err(|error| self.ended(error))
     }
 
     /// Discards the data received so far.
     pub(super) fn restart(&mut self) {
-        match &mut self.way {
-            Way::File(draft) => *draft = None,
+        match &mut self.sink {
+            Sink::File(draft) => *draft = None,
             // A stream continues if the new data matches what it has already written.
-            Way::Stream(_) => {}
+            Sink::Stream(_) => {}
         }
     }
 
     /// Completes the output once the node has every byte.
     pub(super) fn finish(&mut self, summary: &GetSummary) -> Result<(), OutputError> {
-        let outcome = match &mut self.way {
-            Way::File(draft) => draft
+        let outcome = match &mut self.sink {
+            Sink::File(draft) => draft
                 .take()
                 .map_or(Ok(()), |draft| draft.finish(summary.bytes, &self.stop))
                 .map_err(StreamError::Io),
-            Way::Stream(stream) => {
+            Sink::Stream(stream) => {
                 stream.finish(self.part.0.saturating_add(summary.bytes), &self.stop)
             }
         };
@@ -183,7 +183,7 @@ impl Output {
 
     /// Fails before the download rather than after it if the folder is not there.
     fn check_folder(&self) -> Result<(), OutputError> {
-        let Way::File(_) = self.way else {
+        let Sink::File(_) = self.sink else {
             return Ok(());
         };
         match fs::metadata(folder_of(&self.path)) {
@@ -223,7 +223,7 @@ fn folder_of(path: &Path) -> &Path {
 }
 
 /// Follows symlinks at `path` and returns the final target, which need not exist.
-fn behind_links(path: &Path) -> io::Result<PathBuf> {
+fn resolve_symlinks(path: &Path) -> io::Result<PathBuf> {
     let mut path = path.to_owned();
     for _ in 0..MAX_LINKS {
         let Ok(target) = fs::read_link(&path) else {
@@ -260,6 +260,6 @@ pub(super) fn is_stdout(path: &Path) -> bool {
 }
 
 #[cfg(test)]
-mod answers;
+mod fault_tests;
 #[cfg(test)]
 mod tests;

@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn the_split_is_of_what_is_there() {
+    fn percentages_refer_to_downloaded_bytes() {
         let progress = GetProgress {
             done_bytes: 200,
             from_peers: 100,

@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn the_object_has_the_documented_fields_and_no_password() {
+    fn json_has_documented_fields_and_no_password() {
         let mut report = report();
         report.summary(&GetSummary {
             bytes: 3,
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_says_what_it_said_on_stderr() {
+    fn json_includes_the_error_message() {
         let mut report = report();
         report.end(0.5, &Err(Failure::usage("no")));
         let value = serde_json::to_value(&report).unwrap();

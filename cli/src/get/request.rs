@@ -259,14 +259,14 @@ mod tests {
     }
 
     #[test]
-    fn a_header_that_makes_no_sense_is_not_repeated() {
+    fn an_invalid_header_is_not_echoed() {
         let failure = build_of(&["http://host/a", "-H", "secret"]).unwrap_err();
         assert_eq!(failure.exit, Exit::Usage);
         assert!(!format!("{:#}", failure.error).contains("secret"));
     }
 
     #[test]
-    fn a_range_header_is_refused_with_the_flag_instead() {
+    fn a_range_header_error_suggests_the_flag() {
         let failure = build_of(&["http://host/a", "-H", "range: bytes=0-1"]).unwrap_err();
         assert_eq!(failure.exit, Exit::Usage);
         assert!(failure.error.to_string().contains("--range"));
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn what_excludes_each_other_is_refused() {
+    fn conflicting_or_invalid_flags_are_refused() {
         let digest = format!("sha256:{}", "0".repeat(64));
         for words in [
             &["--no-source", "--source-only"][..],

@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use url::Url;
 
-use super::node::{Doing, Ended, NodeFinder};
+use super::node::{ActiveDownload, DownloadError, NodeFinder};
 use super::output::{Output, OutputError};
 use super::progress::Progress;
 use super::report::Report;
@@ -27,7 +27,7 @@ use crate::exit::{Exit, Failure};
 const MAX_LOST: u32 = 8;
 
 /// The delay before trying another node.
-const PAUSE: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// How long after the timeout this process ends the download if the node has not.
 const GRACE: Duration = Duration::from_secs(5);
@@ -73,18 +73,18 @@ impl Session {
         let mut lost = 0;
         loop {
             let request = self.remaining_request()?;
-            let doing = self.unless_stopped_begin(&request).await?;
-            match self.follow(doing, &mut lost).await {
+            let download = self.unless_stopped_begin(&request).await?;
+            match self.follow(download, &mut lost).await {
                 Ok(()) => return Ok(Exit::Ok),
                 Err(Attempt::Failed(failure)) => return Err(failure),
                 Err(Attempt::Lost(error)) => {
                     lost += 1;
-                    if lost > MAX_LOST || is_hopeless(&error) {
+                    if lost > MAX_LOST || is_permanent(&error) {
                         return Err(Failure::new(Exit::Other, error));
                     }
                     self.progress
                         .note(&format!("{error}: going on with another node"));
-                    sleep(PAUSE).await;
+                    sleep(RETRY_DELAY).await;
                 }
             }
         }
@@ -99,26 +99,26 @@ impl Session {
         }
         request.url = sums.clone();
         request.pipe = false;
-        let mut doing = self.unless_stopped_begin(&request).await?;
+        let mut download = self.unless_stopped_begin(&request).await?;
         let mut file = None;
         let stop = self.stop.clone();
         let bytes = loop {
             let event = tokio::select! {
                 biased;
                 () = stop.cancelled() => return Err(interrupted()),
-                event = doing.next() => event,
+                event = download.next() => event,
             };
             match event {
                 Ok(GetEvent::Started(started)) => file = Some(started.file),
                 Ok(GetEvent::Restarted) => file = None,
                 Ok(GetEvent::Progress(_)) => {}
                 Ok(GetEvent::Done(summary)) => break summary.bytes,
-                Err(Ended::Failed(error)) => {
+                Err(DownloadError::Failed(error)) => {
                     let failure = Failure::from(error);
                     let error = failure.error.context("the file of checksums is not there");
                     return Err(Failure::new(failure.exit, error));
                 }
-                Err(Ended::Lost(error)) => return Err(Failure::new(Exit::Other, error)),
+                Err(DownloadError::Lost(error)) => return Err(Failure::new(Exit::Other, error)),
             }
         };
         let mut text = vec![0; usize::try_from(bytes.min(MAX_SUMS_BYTES))?];
@@ -143,21 +143,28 @@ impl Session {
         Ok(request)
     }
 
-    async fn unless_stopped_begin(&mut self, request: &GetRequest) -> Result<Doing, Failure> {
+    async fn unless_stopped_begin(
+        &mut self,
+        request: &GetRequest,
+    ) -> Result<ActiveDownload, Failure> {
         let stop = self.stop.clone();
         tokio::select! {
             biased;
             () = stop.cancelled() => Err(interrupted()),
-            doing = self.finder.begin(request) => doing,
+            download = self.finder.begin(request) => download,
         }
     }
 
-    async fn follow(&mut self, mut doing: Doing, lost: &mut u32) -> Result<(), Attempt> {
+    async fn follow(
+        &mut self,
+        mut download: ActiveDownload,
+        lost: &mut u32,
+    ) -> Result<(), Attempt> {
         loop {
             let event = tokio::select! {
                 biased;
                 () = self.stop.cancelled() => return Err(Attempt::Failed(interrupted())),
-                event = doing.next() => event,
+                event = download.next() => event,
             };
             match event {
                 Ok(GetEvent::Done(summary)) => return self.done(summary).await,
@@ -179,8 +186,10 @@ impl Session {
                     })
                     .await?;
                 }
-                Err(Ended::Failed(error)) => return Err(Attempt::Failed(Failure::from(error))),
-                Err(Ended::Lost(error)) => return Err(Attempt::Lost(error)),
+                Err(DownloadError::Failed(error)) => {
+                    return Err(Attempt::Failed(Failure::from(error)));
+                }
+                Err(DownloadError::Lost(error)) => return Err(Attempt::Lost(error)),
             }
         }
     }
@@ -242,7 +251,7 @@ impl Session {
 }
 
 /// Whether retrying on another node is pointless.
-const fn is_hopeless(error: &ClientError) -> bool {
+const fn is_permanent(error: &ClientError) -> bool {
     matches!(
         error,
         ClientError::Frame(FrameError::Version { .. })

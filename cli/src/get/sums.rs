@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn every_usual_way_to_write_a_line_is_read() {
+    fn common_checksum_formats_are_parsed() {
         let right = Ok(format!("sha256:{ONE}"));
         let other = format!("{TWO}  other.iso\r\n");
         for line in [
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn a_checksum_of_another_file_is_none() {
+    fn checksums_of_other_files_are_ignored() {
         for text in [
             format!("{ONE}  file.iso\n"),
             format!("{ONE}  my file.iso.torrent\n"),

@@ -170,7 +170,7 @@ fn exit_of(outcome: Result<Exit, Failure>) -> Exit {
 }
 
 #[tokio::test]
-async fn a_file_is_downloaded_by_the_node_of_the_host() {
+async fn get_uses_the_running_node() {
     let mut host = Host::new();
     let get = host.get(&[]);
     let node = host.asked().await;
@@ -199,7 +199,7 @@ async fn a_download_goes_on_when_its_node_dies() {
 }
 
 #[tokio::test]
-async fn a_node_that_gives_way_is_followed_by_the_next() {
+async fn a_download_survives_a_node_takeover() {
     let mut host = Host::new();
     let get = host.get(&[]);
     host.asked().await.fail(GetError::Cancelled);
@@ -222,7 +222,7 @@ async fn a_download_that_fails_leaves_nothing() {
 }
 
 #[tokio::test]
-async fn a_timeout_ends_a_download_even_if_the_node_does_not() {
+async fn the_client_enforces_the_timeout() {
     let mut host = Host::new();
     let get = host.get(&["--timeout", "0"]);
     assert_eq!(exit_of(get.await.unwrap()), Exit::Timeout);
@@ -233,7 +233,7 @@ async fn a_timeout_ends_a_download_even_if_the_node_does_not() {
 }
 
 #[tokio::test]
-async fn a_full_disk_has_a_number_of_its_own() {
+async fn a_full_disk_has_its_own_exit_code() {
     let mut host = Host::new();
     let words = ["-o", "/dev/full"];
     let data = host.folder.path().display().to_string();
@@ -259,7 +259,7 @@ async fn a_full_disk_has_a_number_of_its_own() {
 }
 
 #[tokio::test]
-async fn a_reader_of_stdout_that_has_seen_enough_is_no_failure() {
+async fn a_closed_stdout_is_not_a_failure() {
     let broken = || std::io::Error::from(std::io::ErrorKind::BrokenPipe);
     let unwritable = || {
         Err(session::unwritable(output::OutputError::Write {
@@ -267,7 +267,7 @@ async fn a_reader_of_stdout_that_has_seen_enough_is_no_failure() {
             source: broken(),
         }))
     };
-    let exit = |outcome, is_stdout| exit_of(forgive_broken_pipe(outcome, is_stdout));
+    let exit = |outcome, is_stdout| exit_of(ignore_broken_pipe(outcome, is_stdout));
     assert_eq!(exit(unwritable(), true), Exit::Ok);
     assert_eq!(exit(unwritable(), false), Exit::Other);
     assert_eq!(exit(Err(broken().into()), true), Exit::Other);

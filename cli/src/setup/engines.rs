@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use anyhow::anyhow;
 
 use super::files::MARK;
-use super::{OwnFile, Plan};
+use super::{DropIn, Plan};
 use crate::args::{Engine, Mode, SetupArgs};
 use crate::exit::{Exit, Failure};
 
@@ -83,8 +83,10 @@ fn unit(args: &SetupArgs, service: &str, url: &str) -> Result<Plan, Failure> {
          Environment=\"NO_PROXY={DIRECT}\"\n"
     );
     Ok(Plan {
-        files: vec![OwnFile { path, text }],
-        by_hand: vec!["Before: dfnode ca install, so that the engine trusts the proxy.".to_owned()],
+        files: vec![DropIn { path, text }],
+        manual_steps: vec![
+            "Before: dfnode ca install, so that the engine trusts the proxy.".to_owned(),
+        ],
         then: restart(args.engine),
         when_down: FAILS_CLOSED,
     })
@@ -114,11 +116,11 @@ fn podman(args: &SetupArgs, url: &str) -> Plan {
          # The proxy is this host's alone: containers would not reach it.\n[containers]\nhttp_proxy = false\n"
     );
     Plan {
-        files: vec![OwnFile {
+        files: vec![DropIn {
             path: etc(args, "containers/containers.conf.d/60-dfnode.conf"),
             text,
         }],
-        by_hand: vec![
+        manual_steps: vec![
             "Before: dfnode ca install, so that podman trusts the proxy.".to_owned(),
             format!("skopeo has no such file: HTTPS_PROXY={url} skopeo …"),
         ],
@@ -132,7 +134,7 @@ fn docker_mirror(args: &SetupArgs, url: &str) -> Plan {
     let path = etc(args, "docker/daemon.json");
     Plan {
         files: Vec::new(),
-        by_hand: vec![
+        manual_steps: vec![
             format!(
                 "In {}: {{ \"registry-mirrors\": [\"{url}\"] }}",
                 path.display()
@@ -152,9 +154,9 @@ fn containerd_mirror(args: &SetupArgs, url: &str) -> Plan {
         text.lines()
             .any(|line| line.trim().starts_with("config_path"))
     });
-    let mut by_hand = Vec::new();
+    let mut manual_steps = Vec::new();
     if !has_path {
-        by_hand.push(format!(
+        manual_steps.push(format!(
             "For Kubernetes, in {}, once, with a restart of containerd: \
              [plugins.\"io.containerd.grpc.v1.cri\".registry] config_path = \"{}\" \
              (containerd 2: [plugins.\"io.containerd.cri.v1.images\".registry]); ctr: --hosts-dir",
@@ -162,14 +164,14 @@ fn containerd_mirror(args: &SetupArgs, url: &str) -> Plan {
             folder.display()
         ));
     }
-    by_hand
+    manual_steps
         .push("A registry with a folder of its own in certs.d does not use _default.".to_owned());
     Plan {
-        files: vec![OwnFile {
+        files: vec![DropIn {
             path: folder.join("_default/hosts.toml"),
             text,
         }],
-        by_hand,
+        manual_steps,
         then: restart(args.engine),
         when_down: FAILS_OPEN,
     }

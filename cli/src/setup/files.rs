@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, anyhow};
 use dfnode_node::folder;
 
-use super::OwnFile;
+use super::DropIn;
 use crate::exit::{Exit, Failure};
 
 /// The first line of every file that dfnode wrote.
@@ -32,7 +32,7 @@ pub(super) enum Written {
 }
 
 /// Fails if the file exists and dfnode did not write it.
-pub(super) fn check(file: &OwnFile) -> Result<(), Failure> {
+pub(super) fn check(file: &DropIn) -> Result<(), Failure> {
     match read(&file.path)? {
         Some(text) if !is_ours(&text) => {
             let what = format!(
@@ -47,7 +47,7 @@ pub(super) fn check(file: &OwnFile) -> Result<(), Failure> {
 }
 
 /// Writes a file, backing up any previous version.
-pub(super) fn write(file: &OwnFile) -> Result<Written, Failure> {
+pub(super) fn write(file: &DropIn) -> Result<Written, Failure> {
     check(file)?;
     let written = match read(&file.path)? {
         Some(text) if text == file.text => return Ok(Written::Same),
@@ -72,7 +72,7 @@ pub(super) fn write(file: &OwnFile) -> Result<Written, Failure> {
 }
 
 /// Removes a dfnode file and its backup. Returns whether there was one.
-pub(super) fn undo(file: &OwnFile) -> Result<bool, Failure> {
+pub(super) fn undo(file: &DropIn) -> Result<bool, Failure> {
     let Some(text) = read(&file.path)? else {
         return Ok(false);
     };

@@ -9,7 +9,7 @@ use anyhow::anyhow;
 use crate::exit::{Exit, Failure};
 
 /// The connect and read timeout.
-const PATIENCE: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(3);
 /// How much of the response is read.
 const MAX_ANSWER_BYTES: u64 = 4096;
 
@@ -27,8 +27,8 @@ pub(super) fn check(proxy: SocketAddr) -> Result<(), Failure> {
 }
 
 fn ask(proxy: SocketAddr) -> std::io::Result<String> {
-    let mut stream = TcpStream::connect_timeout(&proxy, PATIENCE)?;
-    stream.set_read_timeout(Some(PATIENCE))?;
+    let mut stream = TcpStream::connect_timeout(&proxy, TIMEOUT)?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
     stream.write_all(b"GET /self-test HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")?;
     let mut answer = Vec::new();
     stream.take(MAX_ANSWER_BYTES).read_to_end(&mut answer)?;

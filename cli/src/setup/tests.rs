@@ -19,18 +19,18 @@ fn args(root: &TempDir, engine: Engine) -> SetupArgs {
 }
 
 fn plan(args: &SetupArgs, mode: Mode) -> Plan {
-    let proxy = listens(args.proxy, None).map_err(|failure| failure.error);
+    let proxy = proxy_addr(args.proxy, None).map_err(|failure| failure.error);
     engines::plan(args, mode, proxy.unwrap())
         .map_err(|failure| failure.error)
         .unwrap()
 }
 
-fn write(file: &OwnFile) -> Written {
+fn write(file: &DropIn) -> Written {
     files::write(file).map_err(|failure| failure.error).unwrap()
 }
 
 #[test]
-fn what_was_written_is_taken_back() {
+fn undo_removes_the_written_files() {
     let root = TempDir::new().unwrap();
     for engine in [
         Engine::Docker,
@@ -74,7 +74,7 @@ fn a_file_of_somebody_else_is_left_alone() {
 }
 
 #[test]
-fn an_older_file_of_ours_is_kept_when_it_is_replaced() {
+fn a_replaced_file_is_backed_up() {
     let root = TempDir::new().unwrap();
     let older = plan(&args(&root, Engine::Docker), Mode::Proxy);
     write(&older.files[0]);
@@ -103,7 +103,7 @@ fn another_proxy_is_not_overruled() {
         "[Service]\nEnvironment=\"HTTPS_PROXY=http://corp:3128\"\n",
     )
     .unwrap();
-    let plan = |engine| engines::plan(&args(&root, engine), Mode::Proxy, usual_proxy());
+    let plan = |engine| engines::plan(&args(&root, engine), Mode::Proxy, default_proxy());
     assert!(plan(Engine::Docker).is_err());
     assert!(plan(Engine::Crio).is_ok());
 }
@@ -121,7 +121,7 @@ fn nothing_is_written_while_no_proxy_answers() {
 }
 
 #[test]
-fn what_was_written_is_taken_back_where_the_proxy_is_off() {
+fn undo_works_with_the_proxy_off() {
     let root = TempDir::new().unwrap();
     let mut args = args(&root, Engine::Podman);
     let written = plan(&args, Mode::Proxy).files.remove(0);
@@ -134,9 +134,13 @@ fn what_was_written_is_taken_back_where_the_proxy_is_off() {
 }
 
 #[test]
-fn the_proxy_is_where_the_configuration_says_unless_something_else_is_typed() {
+fn the_proxy_flag_overrides_the_configuration() {
     let addr = |text: &str| Some(text.parse::<StatusAddr>().unwrap());
-    let found = |typed, in_file| listens(typed, in_file).ok().map(|found| found.to_string());
+    let found = |typed, in_file| {
+        proxy_addr(typed, in_file)
+            .ok()
+            .map(|found| found.to_string())
+    };
     let (typed, in_file) = (addr("127.0.0.1:1"), addr("127.0.0.1:2"));
     assert_eq!(found(typed, in_file).unwrap(), "127.0.0.1:1");
     assert_eq!(found(None, in_file).unwrap(), "127.0.0.1:2");

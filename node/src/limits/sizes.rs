@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_size_says_why() {
+    fn invalid_sizes_report_the_reason() {
         assert!(matches!(size(""), Err(ParseBytesError::Number(_))));
         assert!(matches!(size("fast"), Err(ParseBytesError::Unit(_))));
         assert!(matches!(size("1.2.3"), Err(ParseBytesError::Number(_))));

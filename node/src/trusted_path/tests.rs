@@ -50,7 +50,7 @@ impl World {
 }
 
 #[test]
-fn what_lies_in_a_common_folder_is_its_owners() {
+fn foreign_files_in_shared_folders_are_untrusted() {
     let world = World::new();
     if world.0.is_none() {
         return;
@@ -85,7 +85,7 @@ fn a_folder_given_to_a_user_is_trusted() {
 }
 
 #[test]
-fn a_link_counts_as_a_file_of_its_owner() {
+fn a_symlink_is_checked_by_its_owner() {
     let world = World::new();
     if world.0.is_none() {
         return;
@@ -143,7 +143,7 @@ fn an_open_pipe_is_read() {
 }
 
 #[test]
-fn what_is_missing_is_not_found() {
+fn a_missing_path_is_not_found() {
     let folder = tempfile::tempdir().unwrap();
     for name in ["missing", "missing/further"] {
         let error = check(&folder.path().join(name)).unwrap_err();

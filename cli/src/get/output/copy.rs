@@ -39,13 +39,13 @@ pub(super) fn copy(
         ) {
             Ok(1..) | Err(Errno::INTR) => {}
             // Some file systems fail or copy nothing here. The fallback reports any real error.
-            Ok(0) | Err(_) => return copy_by_hand(source, target, from..run.end, to, stop),
+            Ok(0) | Err(_) => return copy_buffered(source, target, from..run.end, to, stop),
         }
     }
     Ok(())
 }
 
-fn copy_by_hand(
+fn copy_buffered(
     source: &File,
     target: &File,
     run: Range<u64>,

@@ -30,7 +30,7 @@ const ALL: (u64, u64) = (0, u64::MAX);
 pub(super) struct Draft {
     path: PathBuf,
     file: File,
-    place: DraftLocation,
+    location: DraftLocation,
     source: CacheFile,
     /// Set if the node sends the data through a pipe.
     pipe_reader: Option<PipeReader>,
@@ -38,7 +38,7 @@ pub(super) struct Draft {
     /// The number of bytes written.
     length: u64,
     /// Writing is deferred until the content is complete, either to reflink it or to preserve the old file until then.
-    waits: bool,
+    is_deferred: bool,
 }
 
 /// Where a draft is stored.
@@ -70,16 +70,16 @@ impl Draft {
     }
 
     fn beside(path: &Path, started: &Started, part: (u64, u64)) -> io::Result<Self> {
-        let (file, place) = match hidden::create_nameless(path) {
+        let (file, location) = match hidden::create_nameless(path) {
             Ok(file) => (file, DraftLocation::Nameless),
             Err(_) => {
                 hidden::create(path).map(|(file, name)| (file, DraftLocation::Beside(name)))?
             }
         };
-        replaced::take_over(&file, path)?;
-        let mut made = Self::begin(path, file, place, started, part);
-        made.waits = part == ALL && made.share(0);
-        if !made.waits {
+        replaced::copy_permissions(&file, path)?;
+        let mut made = Self::begin(path, file, location, started, part);
+        made.is_deferred = part == ALL && made.reflink(0);
+        if !made.is_deferred {
             made.reserve(started.length)?;
         }
         Ok(made)
@@ -94,26 +94,26 @@ impl Draft {
         }
         let mut made = Self::begin(path, old, DraftLocation::Old, started, part);
         made.reserve(started.length)?;
-        made.waits = true;
+        made.is_deferred = true;
         Ok(made)
     }
 
     fn begin(
         path: &Path,
         file: File,
-        place: DraftLocation,
+        location: DraftLocation,
         started: &Started,
         part: (u64, u64),
     ) -> Self {
         Self {
             path: path.to_owned(),
             file,
-            place,
+            location,
             source: started.file.clone(),
             pipe_reader: PipeReader::of(&started.file, part.0),
             part,
             length: 0,
-            waits: false,
+            is_deferred: false,
         }
     }
 
@@ -125,7 +125,7 @@ impl Draft {
 
     /// Copies the content up to byte `end`.
     pub(super) fn copy_to(&mut self, end: u64, stop: &CancellationToken) -> io::Result<()> {
-        if self.waits {
+        if self.is_deferred {
             return Ok(());
         }
         if let Some(pipe_reader) = &mut self.pipe_reader {
@@ -158,7 +158,7 @@ impl Draft {
             // Otherwise a power failure could replace a complete old file with a truncated one.
             self.file.sync_data()?;
         }
-        let name = match self.place {
+        let name = match self.location {
             DraftLocation::Old => return Ok(()),
             DraftLocation::Beside(name) => Ok(name),
             // Hard links may be forbidden.
@@ -184,16 +184,16 @@ impl Draft {
 
     /// Writes the rest of the `length` bytes.
     fn fill(&mut self, length: u64, stop: &CancellationToken) -> io::Result<()> {
-        let waited = std::mem::take(&mut self.waits);
-        if waited || self.length > length {
-            if matches!(self.place, DraftLocation::Old) {
+        let was_deferred = std::mem::take(&mut self.is_deferred);
+        if was_deferred || self.length > length {
+            if matches!(self.location, DraftLocation::Old) {
                 // Reserve first, so that the old file survives if the disk is full.
                 reserve(&self.file, length)?;
             }
             // Truncate to zero, not to `length`: file systems may persist the length before the content.
             self.file.set_len(0)?;
             self.length = 0;
-            if waited && self.part == ALL && self.share(length) {
+            if was_deferred && self.part == ALL && self.reflink(length) {
                 return Ok(());
             }
             // Truncating released the space, so reserve it again.
@@ -218,8 +218,8 @@ impl Draft {
 
     /// Reflinks the cache file and returns whether all `length` bytes were cloned. Some file systems report success for
     /// a partial clone.
-    fn share(&self, length: u64) -> bool {
-        let share = || {
+    fn reflink(&self, length: u64) -> bool {
+        let reflink = || {
             ioctl_ficlone(&self.file, &self.source.0)?;
             let shared = self.file.metadata()?.len();
             if shared > length {
@@ -227,7 +227,7 @@ impl Draft {
             }
             io::Result::Ok(shared >= length)
         };
-        share().unwrap_or(false)
+        reflink().unwrap_or(false)
     }
 }
 
@@ -257,7 +257,7 @@ fn named_copy(
     stop: &CancellationToken,
 ) -> io::Result<HiddenName> {
     let (file, name) = hidden::create(path)?;
-    replaced::take_over(&file, path)?;
+    replaced::copy_permissions(&file, path)?;
     copy(whole, &file, 0..length, 0, stop)?;
     if fs::symlink_metadata(path).is_ok() {
         file.sync_data()?;

@@ -13,7 +13,7 @@ use super::check;
 const BUFFER_BYTES: usize = 256 * 1024;
 
 /// How long to wait for data between cancellation checks.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The read end of a pipe and its offset in the content.
 #[derive(Debug)]
@@ -59,7 +59,7 @@ impl PipeReader {
     }
 
     fn is_ready(&self) -> io::Result<bool> {
-        let look = Timespec::try_from(LOOK).map_err(io::Error::other)?;
+        let look = Timespec::try_from(POLL_INTERVAL).map_err(io::Error::other)?;
         let mut pipes = [PollFd::new(&self.pipe.0, PollFlags::IN)];
         match poll(&mut pipes, Some(&look)) {
             Ok(count) => Ok(count > 0),

@@ -40,7 +40,7 @@ pub(super) fn check(path: &Path, found: &Metadata) -> io::Result<()> {
 /// # Errors
 ///
 /// On I/O errors, and if [`check`] refuses the file, which may have appeared since the output was opened.
-pub(super) fn take_over(new: &File, path: &Path) -> io::Result<()> {
+pub(super) fn copy_permissions(new: &File, path: &Path) -> io::Result<()> {
     let Some(old) = fs::symlink_metadata(path).ok().filter(Metadata::is_file) else {
         return Ok(());
     };
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replaced_file_keeps_its_list_of_rights() {
+    fn a_replaced_file_keeps_its_acl() {
         let folder = tempfile::tempdir().unwrap();
         let (old, new) = (folder.path().join("old"), folder.path().join("new"));
         let file = File::create(&old).unwrap();
@@ -115,7 +115,7 @@ mod tests {
             set => set.unwrap(),
         }
         let new = File::create(&new).unwrap();
-        take_over(&new, &old).unwrap();
+        copy_permissions(&new, &old).unwrap();
         let mut found = vec![0; 1024];
         let length = fgetxattr(&new, ACL, &mut found[..]).unwrap();
         assert_eq!(found[..length], list);
@@ -123,7 +123,7 @@ mod tests {
 
     /// Changing file owners requires root.
     #[test]
-    fn what_another_user_put_into_a_common_folder_is_not_written_to() {
+    fn planted_files_in_shared_folders_are_refused() {
         if !rustix::process::geteuid().is_root() {
             return;
         }

@@ -40,7 +40,7 @@ pub(super) struct Stream {
     /// The hash of the bytes written.
     written: blake3::Hasher,
     /// After a restart, the hash of the node's copy of those bytes. Writing resumes once both hashes match.
-    shown: Option<blake3::Hasher>,
+    replayed: Option<blake3::Hasher>,
     source: Option<(CacheFile, VersionId)>,
     /// Set if the node sends the data through a pipe.
     pipe_reader: Option<PipeReader>,
@@ -65,7 +65,7 @@ impl Stream {
             first,
             position: first,
             written: blake3::Hasher::new(),
-            shown: None,
+            replayed: None,
             source: None,
             pipe_reader: None,
         }
@@ -87,7 +87,7 @@ impl Stream {
             return false;
         }
         // A written block may have turned out to be corrupt, or another node may have different data.
-        self.shown = self.has_begun().then(blake3::Hasher::new);
+        self.replayed = self.has_begun().then(blake3::Hasher::new);
         self.source = Some((started.file.clone(), started.version));
         self.pipe_reader = PipeReader::of(&started.file, self.first);
         true
@@ -99,7 +99,7 @@ impl Stream {
         if end < self.position {
             return Err(StreamError::Changed);
         }
-        if self.position < end || self.shown.is_some() {
+        if self.position < end || self.replayed.is_some() {
             return Err(ended_early().into());
         }
         Ok(())
@@ -121,12 +121,12 @@ impl Stream {
         };
         let mut buffer = vec![0; BUFFER_BYTES];
         let mut at = self.position;
-        if self.shown.is_some() {
+        if self.replayed.is_some() {
             if end < self.position {
                 // The node does not yet have all the bytes to compare.
                 return Ok(());
             }
-            self.shown = Some(blake3::Hasher::new());
+            self.replayed = Some(blake3::Hasher::new());
             at = self.first;
         }
         while at < end {
@@ -145,15 +145,15 @@ impl Stream {
     fn take(&mut self, at: u64, bytes: &[u8]) -> Result<(), StreamError> {
         let known = usize::try_from(self.position.saturating_sub(at)).unwrap_or(usize::MAX);
         let (known, fresh) = bytes.split_at(known.min(bytes.len()));
-        if let Some(shown) = &mut self.shown {
-            shown.update(known);
+        if let Some(replayed) = &mut self.replayed {
+            replayed.update(known);
             if at + (bytes.len() as u64) < self.position {
                 return Ok(());
             }
-            if shown.finalize() != self.written.finalize() {
+            if replayed.finalize() != self.written.finalize() {
                 return Err(StreamError::Changed);
             }
-            self.shown = None;
+            self.replayed = None;
         }
         self.file.write_all(fresh)?;
         self.written.update(fresh);

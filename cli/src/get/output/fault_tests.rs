@@ -12,25 +12,25 @@ const OLD: &str = "get::output::tests::an_old_file_outlives_";
 const MADE_MEANWHILE: &str = "get::output::tests::a_file_that_another_user_makes_meanwhile_";
 
 #[test]
-fn a_clone_of_nothing_is_no_copy() {
+fn an_incomplete_reflink_falls_back_to_copying() {
     // ZFS 2.2.0 reports success for a partial clone.
     expect_success(again(OUTPUTS, "ioctl:retval=0", None));
 }
 
 #[test]
-fn where_the_kernel_copies_nothing_it_is_done_by_hand() {
+fn a_failed_kernel_copy_falls_back() {
     // Overlays on kernels 5.6 to 5.10 copy 0 bytes.
     expect_success(again(OUTPUTS, "copy_file_range:retval=0", None));
     expect_success(again(OUTPUTS, "copy_file_range:error=ETXTBSY", None));
 }
 
 #[test]
-fn a_nameless_file_that_cannot_be_linked_is_copied() {
+fn an_unlinkable_temporary_file_is_copied() {
     expect_success(again(OUTPUTS, "linkat:error=EPERM", None));
 }
 
 #[test]
-fn an_old_file_that_cannot_be_replaced_is_written_over() {
+fn an_unreplaceable_file_is_overwritten() {
     // A mount point, and a file system with fixed permissions.
     expect_success(again(REPLACED, "/^rename:error=EBUSY", None));
     expect_success(again(REPLACED, "fchmod:error=EPERM", None));
@@ -39,11 +39,11 @@ fn an_old_file_that_cannot_be_replaced_is_written_over() {
 }
 
 #[test]
-fn another_users_file_that_cannot_be_replaced_is_not_written_over() {
+fn another_users_unreplaceable_file_is_not_overwritten() {
     expect_success(again(MADE_MEANWHILE, "/^rename:error=EPERM", None));
 }
 
 #[test]
-fn an_old_file_that_can_only_be_written_over_outlives_a_failed_download() {
+fn an_unreplaceable_file_survives_a_failed_download() {
     expect_success(again(OLD, "fchmod:error=EPERM", None));
 }
