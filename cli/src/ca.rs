@@ -81,13 +81,12 @@ fn install(data: &Path) -> Result<Exit, Failure> {
     let certificate = Ca::certificate_path(data);
     print::note(format!("the certificate is {}", certificate.display()));
     let Some((path, update)) = store() else {
-        let what =
-            "this system keeps its trusted certificates where dfnode does not know; add it by hand";
+        let what = "cannot find this system's trust store; add the certificate to it manually";
         return Err(Failure::new(Exit::Other, anyhow!(what)));
     };
     if !rustix::process::geteuid().is_root() {
         let what = format!(
-            "only root can have the system trust it: cp {} {} && {update}",
+            "only root can change the trust store; run as root: cp {} {} && {update}",
             certificate.display(),
             path.display()
         );
@@ -96,7 +95,10 @@ fn install(data: &Path) -> Result<Exit, Failure> {
     if let Ok(there) = fs::read(&path)
         && !is_ours(&there)
     {
-        let what = format!("{} is there already and is not dfnode's", path.display());
+        let what = format!(
+            "{} already exists and was not written by dfnode",
+            path.display()
+        );
         return Err(Failure::new(Exit::Other, anyhow!(what)));
     }
     fs::write(&path, ca.pem())
@@ -104,8 +106,8 @@ fn install(data: &Path) -> Result<Exit, Failure> {
         .with_context(|| format!("cannot write {}", path.display()))?;
     run(update)?;
     print::note(
-        "this system's programs trust it now; those that run already may have to be restarted \
-         (dockerd and containerd have)",
+        "added it to the system's trust store; running programs may need a restart \
+         (dockerd and containerd do)",
     );
     Ok(Exit::Ok)
 }
@@ -132,7 +134,7 @@ fn remove(data: &Path) -> Result<Exit, Failure> {
             }
         }
     }
-    print::note("a node that runs keeps its own until it is restarted");
+    print::note("a running node keeps using the old certificate authority until it is restarted");
     Ok(Exit::Ok)
 }
 

@@ -21,14 +21,14 @@ use crate::{log, print};
 pub(crate) fn check(settings: &Settings) -> Result<Exit, Failure> {
     let mut faults = check::check(settings);
     match faults.len() {
-        0 => print::line("the configuration is sound"),
+        0 => print::line("the configuration is valid"),
         1 => Err(faults.remove(0)),
         count => {
             let lines: Vec<_> = faults
                 .iter()
                 .map(|fault| format!("{:#}", fault.error))
                 .collect();
-            let what = format!("{count} faults\n{}", lines.join("\n"));
+            let what = format!("{count} errors\n{}", lines.join("\n"));
             Err(Failure::new(faults[0].exit, anyhow!(what)))
         }
     }

@@ -37,17 +37,17 @@ pub(crate) enum Exit {
 pub(crate) const HELP: &str = "\
 Exit codes:
     0  downloaded, and every byte verified
-    1  anything that is not below
-    2  the command makes no sense
+    1  any error not listed below
+    2  invalid arguments or configuration
     3  the source refused the request (401, 402, 403, 407, 410, 451)
-    4  the source has nothing at this URL (404)
-    5  the content is not what its digest says
+    4  the source does not have the file (404)
+    5  the content does not match its digest
     6  no space left
-    7  the timeout is over
+    7  the timeout expired
     8  the source cannot be reached, or fails
-    9  the cluster or its key
+    9  a problem with the cluster or its key
    10  --no-source, and no peer has it
-  130  interrupted; what was verified is kept, and the same command resumes";
+  130  interrupted; verified data is kept, and the same command resumes";
 
 impl Exit {
     /// Returns the numeric exit code.

@@ -109,8 +109,8 @@ fn missing_key_message(settings: &Settings) -> String {
     let here = absolute(&settings.data.join(KEY_FILE));
     format!(
         "to join a cluster this host needs the cluster's key, and has none.\n\
-         On a host of the cluster, `dfnode key show` prints it (it lies in DATA/{KEY_FILE} there). \
-         Copy it to {here} on this host, readable for this user alone; \
+         On a host of the cluster, `dfnode key show` prints it (it is stored in DATA/{KEY_FILE} there). \
+         Copy it to {here} on this host, readable only by this user; \
          or name its file with --cluster-key FILE; or put it into {KEY_VARIABLE}.\n\
          On a network that you trust, every node can be run with --open instead.",
         here = here.display()

@@ -77,10 +77,10 @@ pub(crate) async fn remove(args: RmArgs) -> Result<Exit, Failure> {
     let freed = if outcome.was_here {
         format!("freed {}", view::size(outcome.freed_bytes))
     } else {
-        "nothing of it was here".to_owned()
+        "not cached on this host".to_owned()
     };
     let announced = if outcome.announced {
-        ", and the cluster was told"
+        "; removal announced to the cluster"
     } else {
         ""
     };
@@ -104,7 +104,7 @@ fn find_task(tasks: &[TaskId], id: &str) -> Result<TaskId, Failure> {
             Err(Failure::new(Exit::NotFound, anyhow!(what)))
         }
         (Some(_), Some(_)) => Err(Failure::usage(format!(
-            "the ids of several tasks begin with {id}; `dfnode tasks --json` shows the whole of them"
+            "the ids of several tasks begin with {id}; `dfnode tasks --json` shows the full ids"
         ))),
     }
 }

@@ -47,5 +47,5 @@ pub(crate) fn check(directives: &str) -> Result<(), Failure> {
 
 fn filter(directives: &str) -> Result<EnvFilter, Failure> {
     EnvFilter::try_new(directives)
-        .map_err(|error| Failure::usage(format!("`{directives}` is no log level: {error}")))
+        .map_err(|error| Failure::usage(format!("`{directives}` is not a log level: {error}")))
 }

@@ -73,7 +73,7 @@ async fn run_until_stopped(node: Node) -> Result<Exit, Failure> {
         // The node was stopped through the control socket.
         () = &mut stopped => return Ok(Exit::Ok),
     }
-    info!("stopping; once more to stop at once");
+    info!("stopping; send the signal again to stop immediately");
     handle.shutdown();
     tokio::select! {
         outcome = timeout(STOP_TIMEOUT, stopped) => match outcome {
@@ -92,7 +92,7 @@ fn announce(membership: &Membership, settings: &Settings) {
              gets what it shares and can give it wrong files"
         ),
         Membership::Keyed(_, KeyOrigin::Created(path)) => info!(
-            "made a cluster key in {}; hosts that are to join need a copy of it",
+            "made a cluster key in {}; copy it to every host that should join",
             absolute(path).display()
         ),
         Membership::Keyed(_, KeyOrigin::File(path)) => info!("cluster key from {}", path.display()),
@@ -137,7 +137,7 @@ fn not_started(error: StartError, settings: &Settings) -> Failure {
     );
     let error = anyhow!(error);
     let error = if is_busy && settings.values.listen.is_none() {
-        error.context("another program has the usual port; give the node another with --listen")
+        error.context("the default port is in use; choose another with --listen")
     } else {
         error
     };

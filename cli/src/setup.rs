@@ -67,11 +67,11 @@ pub(crate) fn command(args: &SetupArgs) -> Result<Exit, Failure> {
         match files::write(file)? {
             Written::New => print::note(format!("wrote {}", file.path.display())),
             Written::Replaced(backup) => print::note(format!(
-                "wrote {}; what was there is in {}",
+                "wrote {}; the previous version is in {}",
                 file.path.display(),
                 backup.display()
             )),
-            Written::Same => print::note(format!("{} is as it should be", file.path.display())),
+            Written::Same => print::note(format!("{} is up to date", file.path.display())),
         }
     }
     for step in plan.manual_steps.iter().chain([&plan.then]) {
@@ -89,7 +89,7 @@ fn proxy_addr(
         Some(StatusAddr::At(proxy)) => Ok(proxy),
         None => Ok(default_proxy()),
         Some(StatusAddr::Off) => Err(Failure::usage(
-            "the proxy is off: there is nothing for an engine to pull through; say with --proxy where it listens",
+            "the proxy is off: there is nothing for an engine to pull through; give its address with --proxy",
         )),
     }
 }
@@ -138,7 +138,7 @@ fn undo(args: &SetupArgs) -> Result<Exit, Failure> {
             .map_or_else(|_| Vec::new(), |plan| plan.files);
         for file in files {
             if files::undo(&file)? {
-                print::note(format!("took back {}", file.path.display()));
+                print::note(format!("removed {}", file.path.display()));
                 found = true;
             }
         }
@@ -146,7 +146,7 @@ fn undo(args: &SetupArgs) -> Result<Exit, Failure> {
     if found {
         print::note(engines::restart(args.engine));
     } else {
-        print::note("there is nothing of dfnode's to take back");
+        print::note("nothing to undo: found no files written by dfnode");
     }
     Ok(Exit::Ok)
 }

@@ -55,7 +55,7 @@ impl FromStr for Span {
             .map(Self)
             .or_else(|_| {
                 wrong(format!(
-                    "`{text}` is no time; write for example 90s, 5m or 1h 30m"
+                    "`{text}` is not a duration; write for example 90s, 5m or 1h 30m"
                 ))
             })
     }
@@ -119,7 +119,7 @@ impl FromStr for Advertised {
                 port: Some(address.port()),
             }),
             Err(_) => wrong(format!(
-                "`{text}` is no address; write for example 192.0.2.7 or 192.0.2.7:65000"
+                "`{text}` is not an address; write for example 192.0.2.7 or 192.0.2.7:65000"
             )),
         }
     }
@@ -153,7 +153,7 @@ impl FromStr for StatusAddr {
             ("off", _) => Ok(Self::Off),
             (_, Ok(address)) => Ok(Self::At(address)),
             (_, Err(_)) => wrong(format!(
-                "`{text}` is no address; write for example 127.0.0.1:65002, or off"
+                "`{text}` is not an address; write for example 127.0.0.1:65002, or off"
             )),
         }
     }
@@ -186,7 +186,7 @@ impl FromStr for Header {
         };
         let is_token = |c: char| c.is_ascii_alphanumeric() || "!#$%&'*+-.^_`|~".contains(c);
         if name.is_empty() || !name.chars().all(is_token) {
-            return wrong("the name of a header has a character that names do not have");
+            return wrong("the header name is empty or contains an invalid character");
         }
         let value = value.trim();
         if value.contains(|c: char| c.is_control() && c != '\t') {
@@ -234,7 +234,7 @@ impl FromStr for Range {
             }) if last < first => wrong(format!("the range `{text}` ends before it begins")),
             Some(range) => Ok(range),
             None => wrong(format!(
-                "`{text}` is no range; write first and last byte, as in 0-1023, or 1024- to the end"
+                "`{text}` is not a range; write first and last byte, as in 0-1023, or 1024- to the end"
             )),
         }
     }
@@ -312,7 +312,7 @@ pub(crate) fn source_url(text: &str) -> Result<Url, ValueError> {
             check_scheme(&url).map_err(|unknown| ValueError(unknown.to_string()))?;
             url
         }
-        Err(error) => return wrong(format!("this is no URL: {error}")),
+        Err(error) => return wrong(format!("invalid URL: {error}")),
     };
     match url.host_str() {
         Some(host) if !host.is_empty() => Ok(url),

@@ -217,7 +217,7 @@ fn read(file: &File, progress: &GetProgress, bytes: &mut Vec<u8>) {
 pub(crate) async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool) {
     let began = now();
     while !holds().await {
-        assert!(began.elapsed() < TIMEOUT, "in vain: {what}");
+        assert!(began.elapsed() < TIMEOUT, "timed out waiting until: {what}");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }

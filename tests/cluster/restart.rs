@@ -97,10 +97,7 @@ async fn the_cache_is_revalidated_after_restart() {
     origin.put("/file", Resource::file(&new));
     cluster.restart(0).await;
     let got = cluster.get(0, url).await.unwrap();
-    assert!(
-        got.bytes == new,
-        "what lay in the cache was believed unasked"
-    );
+    assert!(got.bytes == new, "the cached file was not revalidated");
 }
 
 /// Files of a node's cache that this process has open.

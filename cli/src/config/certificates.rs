@@ -21,7 +21,7 @@ pub(crate) fn certificates(path: &Path) -> anyhow::Result<Vec<u8>> {
     let is_pem = bytes
         .windows(PEM_MARK.len())
         .any(|window| window == PEM_MARK.as_bytes());
-    ensure!(is_pem, "{} holds no certificate in PEM", path.display());
+    ensure!(is_pem, "{} contains no PEM certificate", path.display());
     ensure!(
         bytes.len() <= MAX_CERTIFICATES_BYTES,
         "{} is too long",

@@ -66,7 +66,7 @@ fn readable(path: &Path) -> anyhow::Result<()> {
 
 fn folder(path: &Path) -> anyhow::Result<()> {
     match fs::metadata(path) {
-        Ok(found) => ensure!(found.is_dir(), "{} is no folder", path.display()),
+        Ok(found) => ensure!(found.is_dir(), "{} is not a folder", path.display()),
         // The node creates the folder when it starts.
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         Err(error) => return Err(error).with_context(|| format!("cannot use {}", path.display())),

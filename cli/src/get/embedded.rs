@@ -87,7 +87,7 @@ impl Embedded {
             if let Ok(mut started) = Self::start_in(folder.clone(), settings).await {
                 started.fallback = Some(folder.clone());
                 let why = format!("{:#}", why.error);
-                tracing::warn!(folder = %folder.display(), why, "the node of this download has another folder");
+                tracing::warn!(folder = %folder.display(), why, "cannot use the data folder; using a temporary one for this download");
                 return Ok(started);
             }
         }
@@ -152,7 +152,7 @@ impl Embedded {
             return;
         }
         let is_idle = || self.handle.idle_for().is_some_and(|idle| idle >= enough);
-        progress.note("giving it to peers while they want it; Ctrl-C ends that");
+        progress.note("uploading to peers until they are done; press Ctrl-C to stop");
         let left = async {
             while !is_idle() && !self.stopped.is_finished() {
                 sleep(POLL_INTERVAL).await;
@@ -176,7 +176,7 @@ impl Embedded {
         if let Some(folder) = self.fallback
             && let Err(error) = Node::remove_cache(&folder)
         {
-            tracing::warn!(folder = %folder.display(), %error, "what this download cached there stays");
+            tracing::warn!(folder = %folder.display(), %error, "cannot remove the temporary cache");
         }
     }
 

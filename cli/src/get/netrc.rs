@@ -54,7 +54,7 @@ pub(super) fn login(
         return Ok(in_url);
     }
     let entries = entries(&text_file::read(&path)?)
-        .map_err(|line| anyhow!("{}, line {line}: a quote has no end", path.display()))?;
+        .map_err(|line| anyhow!("{}, line {line}: unterminated quote", path.display()))?;
     let host = url.host_str().unwrap_or_default();
     let host = host.trim_matches(['[', ']']);
     let user = in_url.as_ref().map(|login| login.user.as_str());

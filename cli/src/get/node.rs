@@ -96,7 +96,7 @@ impl NodeFinder {
                         if error.kind() == ErrorKind::PermissionDenied =>
                     {
                         let what = format!(
-                            "the node in {} is not asked, for it would get this request's credentials",
+                            "the node in {} is not trusted with this request's credentials",
                             data_dir.folder().display()
                         );
                         return Err(Failure::new(Exit::Other, anyhow!(error).context(what)));
@@ -181,7 +181,7 @@ async fn ask(
             return Err(ClientError::Connect(why));
         }
         let (folder, why) = (data_dir.folder().display(), why.to_string());
-        tracing::warn!(%folder, why, "another user's node does this download, and could give a false file");
+        tracing::warn!(%folder, why, "downloading through another user's node, which could return a forged file");
     }
     client.get(request.clone()).await
 }

@@ -46,7 +46,7 @@ pub(super) enum OutputError {
         source: io::Error,
     },
     /// The stream already contains bytes from an older version or from a block later found to be corrupt.
-    #[error("the content changed when a part of it was written already")]
+    #[error("the content changed after part of it was written; run the command again")]
     Changed,
 }
 

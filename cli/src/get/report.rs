@@ -111,7 +111,7 @@ impl Report {
         };
         let rate = HumanBytes(rate(self.bytes, self.seconds));
         let checked = if self.digest.is_some() && self.note.is_none() {
-            "; digest right"
+            "; digest verified"
         } else {
             ""
         };
@@ -149,7 +149,7 @@ fn peers(count: u32) -> String {
     clippy::cast_possible_truncation,
     clippy::cast_precision_loss,
     clippy::cast_sign_loss,
-    reason = "a rate for people"
+    reason = "the rate is only displayed"
 )]
 fn rate(bytes: u64, seconds: f64) -> u64 {
     (bytes as f64 / seconds.max(1e-3)) as u64

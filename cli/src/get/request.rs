@@ -60,7 +60,8 @@ pub(super) fn sums(args: &GetArgs) -> Result<Option<Url>, Failure> {
         return Ok(None);
     };
     let url = args.url.join(place);
-    let url = url.map_err(|error| Failure::usage(format!("--digest-from is no URL: {error}")))?;
+    let url =
+        url.map_err(|error| Failure::usage(format!("--digest-from is not a valid URL: {error}")))?;
     check_scheme(&url).map_err(|error| Failure::new(Exit::Usage, error))?;
     Ok(Some(url))
 }

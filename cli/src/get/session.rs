@@ -83,7 +83,7 @@ impl Session {
                         return Err(Failure::new(Exit::Other, error));
                     }
                     self.progress
-                        .note(&format!("{error}: going on with another node"));
+                        .note(&format!("{error}: continuing with another node"));
                     sleep(RETRY_DELAY).await;
                 }
             }
@@ -115,7 +115,7 @@ impl Session {
                 Ok(GetEvent::Done(summary)) => break summary.bytes,
                 Err(DownloadError::Failed(error)) => {
                     let failure = Failure::from(error);
-                    let error = failure.error.context("the file of checksums is not there");
+                    let error = failure.error.context("cannot download the checksum file");
                     return Err(Failure::new(failure.exit, error));
                 }
                 Err(DownloadError::Lost(error)) => return Err(Failure::new(Exit::Other, error)),
@@ -127,7 +127,7 @@ impl Session {
         }
         let found = find(&text, sums, &self.request.url);
         found.map_err(|error| {
-            let error = anyhow!(error).context("the file of checksums is of no use");
+            let error = anyhow!(error).context("cannot use the checksum file");
             Failure::new(Exit::Other, error)
         })
     }
@@ -173,13 +173,13 @@ impl Session {
                     self.advance(progress).await?;
                 }
                 Ok(GetEvent::Started(started)) => {
-                    tracing::debug!(id = started.id, task = %started.task, "download begun");
+                    tracing::debug!(id = started.id, task = %started.task, "download started");
                     self.check_range(started.length).map_err(Attempt::Failed)?;
                     self.write(0, move |output| output.start(&started)).await?;
                 }
                 Ok(GetEvent::Restarted) => {
                     self.progress
-                        .note("what came so far does not count any more: starting over");
+                        .note("the data received so far is no longer valid; starting over");
                     self.write(0, |output| {
                         output.restart();
                         Ok(())
@@ -262,7 +262,7 @@ const fn is_permanent(error: &ClientError) -> bool {
 
 /// The failure for Ctrl-C.
 pub(super) fn interrupted() -> Failure {
-    let what = "interrupted; what was verified is kept, and the same command resumes";
+    let what = "interrupted; verified data is kept, and the same command resumes";
     Failure::new(Exit::Interrupted, anyhow!(what))
 }
 

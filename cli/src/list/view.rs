@@ -78,14 +78,14 @@ pub(super) fn status_text(status: &Status, data_dir: &DataDir) -> String {
             .listen
             .map_or_else(|| "not at all".to_owned(), |address| address.to_string()),
     );
-    line("told", addresses(&status.advertised));
+    line("advertises", addresses(&status.advertised));
     if let Some(page) = status.status {
         line("page", format!("http://{page}/"));
     }
     let lock = if status.open {
         "open to anybody on this network"
     } else {
-        "closed by a key"
+        "protected by a key"
     };
     line(
         "cluster",
@@ -113,7 +113,7 @@ pub(super) fn status_text(status: &Status, data_dir: &DataDir) -> String {
     let received = [bytes.from_peers, bytes.from_source, bytes.from_cache].map(size);
     let [peers, source, cache] = received;
     line(
-        "moved",
+        "traffic",
         format!(
             "{peers} from peers, {source} from sources, {cache} from the cache, {} to peers",
             size(bytes.to_peers)
@@ -179,7 +179,7 @@ pub(super) fn peers_text(peers: &[PeerView]) -> String {
         .collect();
     table(
         [
-            "PEER", "ADDRESS", "ZONE", "STATE", "RTT", "FROM IT", "TO IT", "WHY",
+            "PEER", "ADDRESS", "ZONE", "STATE", "RTT", "RECEIVED", "SENT", "REASON",
         ],
         &rows,
     )

@@ -32,7 +32,7 @@ pub(super) fn restart(engine: Engine) -> String {
     match engine {
         Engine::Docker => "Then: systemctl daemon-reload && systemctl restart docker".to_owned(),
         Engine::Containerd => {
-            "containerd reads its mirrors anew at each pull; after a change of its environment: \
+            "containerd rereads its mirrors at each pull; after a change of its environment: \
              systemctl daemon-reload && systemctl restart containerd"
                 .to_owned()
         }
@@ -54,8 +54,7 @@ pub(super) fn plan(args: &SetupArgs, mode: Mode, proxy: SocketAddr) -> Result<Pl
         (Engine::Docker, Mode::Mirror) => Ok(docker_mirror(args, &url)),
         (Engine::Containerd, Mode::Mirror) => Ok(containerd_mirror(args, &url)),
         (Engine::Podman | Engine::Crio, Mode::Mirror) => {
-            let what =
-                "podman and CRI-O do not tell a mirror whose image they want; use --mode proxy";
+            let what = "podman and CRI-O do not tell a mirror which registry an image is from; use --mode proxy";
             Err(Failure::new(Exit::Usage, anyhow!(what)))
         }
     }
@@ -73,7 +72,7 @@ fn unit(args: &SetupArgs, service: &str, url: &str) -> Result<Plan, Failure> {
         && let Some(other) = other_proxy(&folder, &path)
     {
         let what = format!(
-            "{} sets another proxy already; have dfnode use that one (dfnode run --upstream-proxy URL) and take it out there",
+            "{} sets another proxy already; have dfnode use that one (dfnode run --upstream-proxy URL) and remove it from that file",
             other.display()
         );
         return Err(Failure::new(Exit::Other, anyhow!(what)));
@@ -139,7 +138,7 @@ fn docker_mirror(args: &SetupArgs, url: &str) -> Plan {
                 "In {}: {{ \"registry-mirrors\": [\"{url}\"] }}",
                 path.display()
             ),
-            "docker uses a mirror for images of Docker Hub alone.".to_owned(),
+            "docker uses a mirror only for Docker Hub images.".to_owned(),
         ],
         then: "Then: systemctl reload docker".to_owned(),
         when_down: FAILS_OPEN,

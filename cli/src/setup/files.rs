@@ -36,7 +36,7 @@ pub(super) fn check(file: &DropIn) -> Result<(), Failure> {
     match read(&file.path)? {
         Some(text) if !is_ours(&text) => {
             let what = format!(
-                "{} is there already and is not dfnode's; nothing was changed. Add this to it by hand:\n{}",
+                "{} already exists and was not written by dfnode; nothing was changed. Add this to it by hand:\n{}",
                 file.path.display(),
                 file.text
             );

@@ -22,7 +22,7 @@ pub(super) fn check(proxy: SocketAddr) -> Result<(), Failure> {
     if answer.starts_with("HTTP/1.1 404 dfnode:") {
         return Ok(());
     }
-    let what = format!("what answers on {proxy} is not dfnode's proxy");
+    let what = format!("the server on {proxy} is not dfnode's proxy");
     Err(Failure::new(Exit::Other, anyhow!(what)))
 }
 

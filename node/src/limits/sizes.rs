@@ -26,7 +26,7 @@ pub enum ParseBytesError {
     Number(String),
     /// The unit is unknown.
     #[error(
-        "`{0}` is no unit of bytes; use K, M, G, T (powers of 1000) or KiB, MiB, GiB, TiB (powers of 1024)"
+        "`{0}` is not a unit of bytes; use K, M, G, T (powers of 1000) or KiB, MiB, GiB, TiB (powers of 1024)"
     )]
     Unit(String),
     /// The number does not fit.

@@ -88,8 +88,8 @@ impl Draft {
     fn over(path: &Path, started: &Started, part: (u64, u64)) -> io::Result<Self> {
         let old = open_old(path)?;
         if started.file.is_pipe() {
-            let what = "it can only be written over, which waits until the download is whole, and there is no room to keep that: \
-                 make some, or choose another name";
+            let what = "it can only be overwritten once the download is complete, and there is no space to cache that: \
+                 free some space, or choose another name";
             return Err(io::Error::new(io::ErrorKind::StorageFull, what));
         }
         let mut made = Self::begin(path, old, DraftLocation::Old, started, part);

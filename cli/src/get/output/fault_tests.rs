@@ -1,6 +1,6 @@
 //! Reruns the output tests with injected system call results, to imitate file systems that tests cannot mount.
 
-#[expect(clippy::print_stderr, reason = "what is skipped is told")]
+#[expect(clippy::print_stderr, reason = "skipped tests are reported")]
 #[path = "../../../../tests/forced/mod.rs"]
 mod forced;
 

@@ -73,6 +73,6 @@ impl PipeReader {
 pub(super) fn ended_early() -> io::Error {
     io::Error::new(
         io::ErrorKind::UnexpectedEof,
-        "the node sent less than it told",
+        "the node sent fewer bytes than it announced",
     )
 }
