@@ -237,7 +237,7 @@ impl Bench {
             }
             _ => {
                 let [leave, number] = input.array();
-                self.gossip.saw_the_same(member(number, 0).peer);
+                self.gossip.state_hash_matched(member(number, 0).peer);
                 if leave == 0 {
                     self.gossip.leave(self.now);
                 }
@@ -338,7 +338,7 @@ impl Bench {
             "members differ from the Up and Down outputs: {members:?} {:?}",
             self.up
         );
-        let _ = self.gossip.glance();
+        let _ = self.gossip.state_hash();
     }
 }
 

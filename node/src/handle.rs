@@ -16,7 +16,7 @@ use crate::get::{
     Caller, Download, GetError, GetRequest, PeerView, RemoveError, RemoveOutcome, RemoveRequest,
     Status, TaskView,
 };
-use crate::here::Here;
+use crate::here::HostLocal;
 use crate::store::{Returns, RoomWatch, RoomWatches};
 
 /// A handle to a running node. It is cheap to clone, and dropping it does not stop the node.
@@ -29,7 +29,7 @@ pub struct Handle {
     pub(crate) places: RoomWatches,
     pub(crate) leave: CancellationToken,
     pub(crate) metrics: Arc<FurtherMetrics>,
-    pub(crate) here: Arc<Here>,
+    pub(crate) here: Arc<HostLocal>,
 }
 
 impl Handle {

@@ -38,7 +38,7 @@ const MAX_NAMES: usize = 1024;
 
 /// Distinguishes host-local URLs from global ones.
 #[derive(Debug)]
-pub(crate) struct Here {
+pub(crate) struct HostLocal {
     source: Source,
     /// This host's marker.
     mark: String,
@@ -46,7 +46,7 @@ pub(crate) struct Here {
     known: Mutex<BTreeMap<String, (bool, Instant)>>,
 }
 
-impl Here {
+impl HostLocal {
     pub(crate) fn new(source: Source) -> Self {
         Self {
             source,
@@ -120,7 +120,7 @@ impl Here {
 }
 
 /// Strips the host marker from a tag. Returns `None` if there is no marker.
-pub(crate) fn before_mark(tag: &str) -> Option<&str> {
+pub(crate) fn strip_host_marker(tag: &str) -> Option<&str> {
     let (mark, tag) = tag.strip_prefix(MARK_PREFIX)?.split_once('/')?;
     let is_mark = mark.len() == MARK_DIGITS && mark.bytes().all(|byte| byte.is_ascii_hexdigit());
     is_mark.then_some(tag)
@@ -173,11 +173,11 @@ mod tests {
     use crate::get::ContentName;
     use crate::source::SourceConfig;
 
-    fn here() -> Here {
-        Here::new(Source::new(&SourceConfig::default()).unwrap())
+    fn here() -> HostLocal {
+        HostLocal::new(Source::new(&SourceConfig::default()).unwrap())
     }
 
-    async fn tag(here: &Here, url: &str) -> String {
+    async fn tag(here: &HostLocal, url: &str) -> String {
         let mut request = GetRequest::new(url.parse().unwrap());
         request.tag = "mine".to_owned();
         here.localise(&mut request).await;
@@ -203,7 +203,7 @@ mod tests {
         ] {
             let marked = tag(&here, url).await;
             assert_eq!(marked, here.tag("mine"), "{url}");
-            assert_eq!(before_mark(&marked), Some("mine"));
+            assert_eq!(strip_host_marker(&marked), Some("mine"));
         }
         for url in [
             "http://10.1.2.3/f",
@@ -212,7 +212,7 @@ mod tests {
         ] {
             assert_eq!(tag(&here, url).await, "mine", "{url}");
         }
-        assert_eq!(before_mark("host-a/mine"), None);
+        assert_eq!(strip_host_marker("host-a/mine"), None);
         assert!(!is_name_of_host("notlocalhost"));
         assert!(!is_name_of_host("localhost.example"));
     }

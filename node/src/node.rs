@@ -26,12 +26,12 @@ use crate::folder;
 use crate::full_disk;
 use crate::get::{Caller, Role};
 use crate::handle::Handle;
-use crate::here::Here;
+use crate::here::HostLocal;
 use crate::identity::{Identity, IdentityError, libp2p_peer_of};
 use crate::limits::Limiter;
 use crate::source::{Source, SourceSetupError};
 use crate::status::StatusPage;
-use crate::store::{OpenError, Opened, Store, StoreEvent, StoredTask, clear, give_room};
+use crate::store::{OpenError, Opened, Store, StoreEvent, StoredTask, clear, remove_oldest_file};
 use crate::transport::{BindError, Incoming, Transport, TransportConfig};
 
 /// Other users can reach the socket in the node's folder but cannot list the folder or read keys and cache.
@@ -107,7 +107,8 @@ impl Node {
             match Box::pin(Self::begin(config.clone())).await {
                 // Some file systems need free space even to open a file, so evict from the cache and retry.
                 Err(error)
-                    if full_disk::can_cache_make_room(&error, &cache) && give_room(&cache) => {}
+                    if full_disk::can_cache_make_room(&error, &cache)
+                        && remove_oldest_file(&cache) => {}
                 outcome => return outcome,
             }
         }
@@ -148,7 +149,7 @@ impl Node {
             places: context.store.places(),
             leave: context.leave.clone(),
             metrics: Arc::default(),
-            here: Arc::new(Here::new(context.source.clone())),
+            here: Arc::new(HostLocal::new(context.source.clone())),
         };
         let (gossip, tracker) = resources.machines(&config, now);
         let (discovery, join_timeout) = start_discovery(&config, handle.me, &resources.transport);

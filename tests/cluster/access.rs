@@ -107,7 +107,7 @@ async fn credentialed_callers_get_their_own_response() {
     let (login, secret) = (noise(50_000, 54), noise(50_000, 55));
     for (path, resource) in [
         ("/secret", Resource::stream(&login)),
-        ("/secret", Resource::file(&login).without_a_name()),
+        ("/secret", Resource::file(&login).without_etag()),
     ] {
         let resource = resource.but_for("Bearer two", &secret);
         let origin = Origin::start(&[(path, resource)]).await;

@@ -56,7 +56,7 @@ async fn a_cached_default_does_not_hide_variants() {
 async fn a_private_response_requires_the_credentials() {
     let (secret, login) = (noise(200_000, 66), noise(200_000, 67));
     let resource = Resource::file(&login).but_for("Bearer one", &secret);
-    let resource = resource.named_by_its_bytes();
+    let resource = resource.with_separate_etag();
     let origin = Origin::start(&[("/file", resource)]).await;
     let cluster = Cluster::start(2).await;
     let agent = ("User-Agent", "Mozilla/5.0");

@@ -76,7 +76,7 @@ impl Resource {
     }
 
     /// Omits the `ETag`.
-    pub(crate) fn without_a_name(self) -> Self {
+    pub(crate) fn without_etag(self) -> Self {
         Self { etag: None, ..self }
     }
 
@@ -103,7 +103,7 @@ impl Resource {
     }
 
     /// Gives the alternative body its own `ETag`.
-    pub(crate) fn named_by_its_bytes(mut self) -> Self {
+    pub(crate) fn with_separate_etag(mut self) -> Self {
         if let Some((_, body, etag)) = &mut self.other {
             *etag = Some(etag_of(body));
         }

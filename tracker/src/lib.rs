@@ -54,6 +54,6 @@ pub use output::{BlameReason, Origin, Output, ReadPlan, TaskEvent, TaskFailure};
 pub use scope::Part;
 pub use session::Arrival;
 pub use signed_url::Signature;
-pub use task::Wish;
+pub use task::DownloadRequest;
 pub use tracker::{PieceReport, Tracker};
 pub use view::best_coordinators;

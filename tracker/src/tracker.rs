@@ -5,7 +5,7 @@ use dfnode_gossip::{Now, PeerId};
 use crate::ids::{BlockDigest, BlockIndex, TaskId, VersionId};
 use crate::output::BlameReason;
 use crate::session::Arrival;
-use crate::task::Wish;
+use crate::task::DownloadRequest;
 
 /// The operations that a peer calls on its tracker, which runs in the same process.
 ///
@@ -13,7 +13,7 @@ use crate::task::Wish;
 /// offers an upload, because only then does it know which neighbour has a free slot.
 pub trait Tracker {
     /// Registers a local caller for a task. Its events are emitted as [`crate::Output::Task`].
-    fn register(&mut self, now: Now, task: TaskId, wish: Wish);
+    fn register(&mut self, now: Now, task: TaskId, wish: DownloadRequest);
     /// Reports a block that was received from a peer and hashed. Its bytes stay parked until `Keep` or `Drop`.
     fn report_piece(&mut self, now: Now, report: PieceReport) -> Arrival;
     /// Reports that the last local caller left. The download stops, but held blocks are still served.

@@ -30,7 +30,7 @@ impl Gossip {
     /// Returns a 16-byte hash of our state. Members with equal hashes have nothing to exchange.
     ///
     /// The hash fits in a datagram, so idle members can compare state without connecting.
-    pub fn glance(&self) -> [u8; 16] {
+    pub fn state_hash(&self) -> [u8; 16] {
         let mut hasher = blake3::Hasher::new();
         for hash in self
             .roster
@@ -40,13 +40,13 @@ impl Gossip {
         {
             hasher.update(&hash.to_le_bytes());
         }
-        let mut glance = [0; 16];
-        glance.copy_from_slice(&hasher.finalize().as_bytes()[..16]);
-        glance
+        let mut state_hash = [0; 16];
+        state_hash.copy_from_slice(&hasher.finalize().as_bytes()[..16]);
+        state_hash
     }
 
     /// Records that a member's state hash equals ours, which makes a push/pull unnecessary.
-    pub fn saw_the_same(&mut self, from: PeerId) {
+    pub fn state_hash_matched(&mut self, from: PeerId) {
         self.schedule.in_contact_with(from);
     }
 

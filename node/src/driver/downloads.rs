@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_gossip::Now;
-use dfnode_tracker::{Part, TaskId, Tracker as _, VersionId, Wish};
+use dfnode_tracker::{DownloadRequest, Part, TaskId, Tracker as _, VersionId};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tracing::{info, info_span};
@@ -217,7 +217,7 @@ impl Driver {
             has_waited: waits.has_waited,
         };
         info!(id, task = %task.short(), host = request.url.host_str().unwrap_or_default(), "download begins");
-        let wish = self.wish_of(&request, credential, part_of(&request));
+        let wish = self.tracker_request(&request, credential, part_of(&request));
         let waiting = Waiting {
             request,
             credential,
@@ -267,13 +267,13 @@ impl Driver {
     }
 
     /// Translates a caller's request for the tracker.
-    pub(super) fn wish_of(
+    pub(super) fn tracker_request(
         &self,
         request: &GetRequest,
         credential: Credential,
         part: Option<Part>,
-    ) -> Wish {
-        Wish {
+    ) -> DownloadRequest {
+        DownloadRequest {
             can_read: request.source != SourcePolicy::Never,
             credentialed: credential.is_secret(),
             named: request.content.as_ref().map(ContentName::version),

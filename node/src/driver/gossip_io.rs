@@ -176,18 +176,18 @@ impl Driver {
 
     fn state_hash_packet(&self, tag: u8) -> Vec<u8> {
         let mut packet = vec![tag];
-        packet.extend_from_slice(&self.gossip.glance());
+        packet.extend_from_slice(&self.gossip.state_hash());
         packet
     }
 
     /// Handles a member's state hash.
     fn handle_state_hash(&mut self, from: PeerId, bytes: &[u8]) {
-        let Some((tag, glance)) = bytes.split_first() else {
+        let Some((tag, state_hash)) = bytes.split_first() else {
             return;
         };
-        let same = glance == self.gossip.glance();
+        let same = state_hash == self.gossip.state_hash();
         if same {
-            self.gossip.saw_the_same(from);
+            self.gossip.state_hash_matched(from);
         }
         if *tag == HASH_REQUEST {
             self.send_state_hash(&from, None, HASH_RESPONSE);

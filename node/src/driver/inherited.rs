@@ -44,7 +44,7 @@ impl Driver {
 
     /// Returns the request without its host marker, and the version cached for it.
     fn inherited(&self, request: &GetRequest) -> Option<(GetRequest, Meta)> {
-        let tag = here::before_mark(&request.tag)?.to_owned();
+        let tag = here::strip_host_marker(&request.tag)?.to_owned();
         if request.source == SourcePolicy::Only {
             return None;
         }
@@ -63,7 +63,7 @@ impl Driver {
             TaskName::Url { url, filter, tag } => (url, filter, tag),
         };
         let of = |tag: &str| task_of_url(url, filter, tag, &[], None);
-        let (task, older) = (of(tag), here::before_mark(tag).map(of));
+        let (task, older) = (of(tag), here::strip_host_marker(tag).map(of));
         let is_here = |task: &TaskId| self.tasks.entries.contains_key(task);
         match older.filter(is_here) {
             Some(older) if !is_here(&task) => older,

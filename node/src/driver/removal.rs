@@ -125,7 +125,7 @@ impl Driver {
             .map(|waiting| (Arc::clone(&waiting.request), waiting.credential))
             .collect();
         for (request, credential) in callers {
-            let wish = self.wish_of(&request, credential, part_of(&request));
+            let wish = self.tracker_request(&request, credential, part_of(&request));
             self.tracker.register(now, task, wish);
         }
     }

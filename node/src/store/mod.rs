@@ -48,7 +48,7 @@ pub use self::about::About;
 pub use self::config::{StoreConfig, disk_bytes};
 pub use self::error::{OpenError, PutError, ReadError, ReserveError};
 pub use self::progress::{Progress, WriteFailure};
-pub(crate) use self::reopen::{clear, give_room};
+pub(crate) use self::reopen::{clear, remove_oldest_file};
 pub use self::reserve::Pin;
 pub(crate) use self::room_watch::{Returns, RoomWatches};
 pub use self::room_watch::{RoomWatch, WORTH_BYTES};

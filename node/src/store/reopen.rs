@@ -107,7 +107,7 @@ fn warn_if_open(folder: &Path) -> io::Result<()> {
 
 /// Deletes the least recently modified task file, so that a node can start on a full disk. Returns `false` if there is
 /// none or the folder is locked.
-pub(crate) fn give_room(folder: &Path) -> bool {
+pub(crate) fn remove_oldest_file(folder: &Path) -> bool {
     let Ok(_lock) = FolderLock::take(folder) else {
         return false;
     };

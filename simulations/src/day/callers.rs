@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dfnode_tracker::{Part, TaskEvent, TaskId, Tracker as _, Wish};
+use dfnode_tracker::{DownloadRequest, Part, TaskEvent, TaskId, Tracker as _};
 
 use super::host::Request;
 use super::{Cluster, Event};
@@ -42,7 +42,7 @@ impl Cluster {
                 current: false,
             },
         );
-        let wish = Wish {
+        let wish = DownloadRequest {
             can_read: true,
             credentialed: false,
             named: None,

@@ -98,17 +98,17 @@ impl Cluster {
         let Some(partner) = self.alive(to) else {
             return false;
         };
-        let glance = partner.gossip.glance();
+        let state_hash = partner.gossip.state_hash();
         let Some(process) = self.alive(from) else {
             return false;
         };
         let is_member = process.gossip.member(&other).is_some();
-        if !process.gossip.synced() || !is_member || process.gossip.glance() != glance {
+        if !process.gossip.synced() || !is_member || process.gossip.state_hash() != state_hash {
             return false;
         }
-        process.gossip.saw_the_same(other);
+        process.gossip.state_hash_matched(other);
         if let Some(partner) = self.alive(to) {
-            partner.gossip.saw_the_same(one);
+            partner.gossip.state_hash_matched(one);
         }
         true
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dfnode_gossip::{Gossip, PeerId};
-use dfnode_tracker::{BlameReason, Output, TaskEvent, Tracker as _, Wish};
+use dfnode_tracker::{BlameReason, DownloadRequest, Output, TaskEvent, Tracker as _};
 use ed25519_dalek::Signer as _;
 
 use super::{Event, World};
@@ -136,7 +136,7 @@ impl World {
         }
         self.note("start", node, 0);
         self.nodes[node].started = Some(self.now);
-        let wish = Wish {
+        let wish = DownloadRequest {
             can_read: true,
             credentialed: false,
             named: None,

@@ -11,9 +11,9 @@ use super::input::Input;
 use super::{MAX_LOOKED_AT, layout, metas, sound};
 use crate::wire::decode;
 use crate::{
-    Arrival, BlockDigest, BlockIndex, BlockSet, Config, Extent, Lease, LinkState, LocalTracker,
-    MAX_BLOCKS, MemberChange, Message, Meta, Origin, Outcome, Output, PieceReport, ReadPlan,
-    SignedBatch, SourceFailure, SourceHead, TaskId, Tracker as _, Validators, VersionId, Wish,
+    Arrival, BlockDigest, BlockIndex, BlockSet, Config, DownloadRequest, Extent, Lease, LinkState,
+    LocalTracker, MAX_BLOCKS, MemberChange, Message, Meta, Origin, Outcome, Output, PieceReport,
+    ReadPlan, SignedBatch, SourceFailure, SourceHead, TaskId, Tracker as _, Validators, VersionId,
 };
 
 /// Maximum number of outputs per call. A table copy or a member's death fans out to all peers listed in earlier
@@ -136,7 +136,7 @@ impl Bench {
             6 => self.tracker.register(
                 now,
                 id,
-                Wish {
+                DownloadRequest {
                     can_read: version % 2 == 0,
                     credentialed: version / 2 % 2 == 0,
                     named: (version / 4 % 4 == 0).then(|| VersionId::from_bytes([1; 32])),

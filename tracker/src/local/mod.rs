@@ -32,7 +32,7 @@ use crate::output::{BlameReason, Output};
 use crate::reads::Unsigned;
 use crate::session::Arrival;
 use crate::slots::{SlotPool, Slots};
-use crate::task::{Task, Wish};
+use crate::task::{DownloadRequest, Task};
 use crate::tracker::{PieceReport, Tracker};
 use crate::view::View;
 
@@ -429,7 +429,7 @@ impl LocalTracker {
 }
 
 impl Tracker for LocalTracker {
-    fn register(&mut self, now: Now, id: TaskId, wish: Wish) {
+    fn register(&mut self, now: Now, id: TaskId, wish: DownloadRequest) {
         if self.tasks.len() >= MAX_TASKS
             && !self.tasks.contains(&id)
             && let Some(idle) = self.tasks.idle()

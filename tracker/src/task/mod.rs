@@ -30,7 +30,7 @@ use crate::session::{Arrival, Session};
 
 /// The combined requirements of a task's local callers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Wish {
+pub struct DownloadRequest {
     /// Whether this node may read the source for it.
     pub can_read: bool,
     /// Whether the callers' requests carry credentials. If so, the source must authorize them.
@@ -58,7 +58,7 @@ pub(crate) struct Task {
     id: TaskId,
     pub(crate) session: Session,
     registration: Registration,
-    wish: Option<Wish>,
+    wish: Option<DownloadRequest>,
     reads: BTreeMap<u64, Read>,
     /// Finished reads whose blocks have not spread yet, by lease id.
     spreading: BTreeMap<u64, Spreading>,
@@ -189,14 +189,14 @@ impl Task {
         }
     }
 
-    pub(crate) fn register(&mut self, cx: &mut Context<'_>, wish: Wish) {
+    pub(crate) fn register(&mut self, cx: &mut Context<'_>, wish: DownloadRequest) {
         let waited = self.waits();
         self.session.want_part(wish.part, self.wish.is_none());
         if !waited {
             self.session.last_gain = cx.now;
             self.reset_cut_off();
         }
-        let merged = self.wish.map_or(wish, |old| Wish {
+        let merged = self.wish.map_or(wish, |old| DownloadRequest {
             part: wish.part,
             can_read: old.can_read || wish.can_read,
             credentialed: old.credentialed && wish.credentialed,

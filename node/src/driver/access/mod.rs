@@ -187,7 +187,7 @@ impl Driver {
         // A sample may fall anywhere in the file, so a range request fetches all of it.
         let (asked, credential) = (Arc::clone(&waiting.request), waiting.credential);
         if asked.range.is_some() {
-            let wish = self.wish_of(&asked, credential, None);
+            let wish = self.tracker_request(&asked, credential, None);
             self.tracker.register(now, task, wish);
         }
         let Some(waiting) = self.tasks.waiting_mut(&task, caller) else {

@@ -5,11 +5,11 @@ use std::time::Duration;
 use super::cluster::{Cluster, task};
 use crate::ids::BlockIndex;
 use crate::output::Output;
-use crate::task::Wish;
+use crate::task::DownloadRequest;
 use crate::tracker::Tracker;
 
 fn want_with_credentials(cluster: &mut Cluster, node: usize) {
-    let wish = Wish {
+    let wish = DownloadRequest {
         can_read: true,
         credentialed: true,
         named: None,

@@ -13,7 +13,7 @@ use crate::message::{Batches, Extent, Lease, Message, Outcome, SignedBatch};
 use crate::meta::{Freshness, SourceFailure, SourceHead};
 use crate::output::{Output, TaskEvent, TaskFailure};
 use crate::session::Arrival;
-use crate::task::Wish;
+use crate::task::DownloadRequest;
 use crate::tracker::{PieceReport, Tracker};
 use crate::view::View;
 
@@ -185,7 +185,7 @@ impl Cluster {
 
     /// Registers a caller whose authority serves the version `named`.
     pub(super) fn want_named(&mut self, node: usize, named: Option<VersionId>) {
-        let wish = Wish {
+        let wish = DownloadRequest {
             can_read: true,
             credentialed: false,
             named,

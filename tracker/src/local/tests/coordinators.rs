@@ -10,7 +10,7 @@ use crate::layout::{MAX_BLOCK_BYTES, MAX_BLOCKS};
 use crate::message::{Extent, Message, Outcome, Register, Registered};
 use crate::meta::{Meta, SourceFailure, SourceHead};
 use crate::output::{BlameReason, TaskFailure};
-use crate::task::Wish;
+use crate::task::DownloadRequest;
 use crate::tracker::Tracker;
 
 const MOMENT: Duration = Duration::from_millis(100);
@@ -305,7 +305,7 @@ fn a_stale_response_does_not_prove_freshness() {
     cluster.nodes[node].service_down(cluster.now, &task());
     cluster.pass(Duration::from_secs(1));
 
-    let wish = Wish {
+    let wish = DownloadRequest {
         can_read: true,
         credentialed: false,
         named: None,
@@ -343,7 +343,7 @@ fn a_stale_response_does_not_prove_freshness() {
 
 /// Requests the cached file with revalidation.
 fn want_validated(cluster: &mut Cluster, node: usize, seen: Option<VersionId>) {
-    let wish = Wish {
+    let wish = DownloadRequest {
         can_read: true,
         credentialed: false,
         named: None,
@@ -496,7 +496,7 @@ fn a_downloading_node_registers_every_five_minutes() {
     let ranks = cluster.by_rank();
     let [coordinator, reader, taker] = [ranks[0], ranks[3], ranks[4]];
     cluster.want(reader);
-    let only_takes = Wish {
+    let only_takes = DownloadRequest {
         can_read: false,
         credentialed: false,
         named: None,

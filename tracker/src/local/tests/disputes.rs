@@ -14,7 +14,7 @@ use crate::local::{Config, LocalTracker};
 use crate::message::{Extent, SignedBatch};
 use crate::meta::{Meta, SourceFailure, SourceHead};
 use crate::output::{Output, TaskEvent, TaskFailure};
-use crate::task::Wish;
+use crate::task::DownloadRequest;
 use crate::tracker::Tracker;
 
 const NOW: Now = Now::from_micros(1_000_000);
@@ -80,7 +80,7 @@ fn holds(falsely_signed: &[u32], ranges: bool) -> Holder {
 
 impl Holder {
     fn want(&mut self) {
-        let wish = Wish {
+        let wish = DownloadRequest {
             can_read: true,
             credentialed: false,
             named: None,

@@ -7,7 +7,7 @@ use super::cluster::{Cluster, task};
 use crate::ids::BlockIndex;
 use crate::message::Extent;
 use crate::scope::Part;
-use crate::task::Wish;
+use crate::task::DownloadRequest;
 use crate::tracker::Tracker;
 
 const BLOCK: u64 = 32 << 10;
@@ -22,7 +22,7 @@ fn cluster(nodes: u8) -> Cluster {
 }
 
 fn want(cluster: &mut Cluster, node: usize, part: Option<Part>) {
-    let wish = Wish {
+    let wish = DownloadRequest {
         can_read: true,
         credentialed: false,
         named: None,
