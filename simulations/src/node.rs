@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dfnode_gossip::{Gossip, Member, Now, PeerId};
-use dfnode_tracker::{BlockIndex, LocalTracker, Origin};
+use dfnode_tracker::{BlockIndex, LocalTracker};
 use ed25519_dalek::SigningKey;
 
 use crate::links::FlowId;
@@ -54,8 +54,6 @@ pub(crate) struct SimNode {
     pub(crate) sending: BTreeMap<(PeerId, BlockIndex), FlowId>,
     /// Blocks that are arriving: their senders, by flow.
     pub(crate) receiving: BTreeMap<FlowId, (PeerId, BlockIndex)>,
-    /// Blocks whose bytes wait for the machine's verdict.
-    pub(crate) parked: BTreeMap<(BlockIndex, Origin), Bytes>,
     /// Blocks that the tracker accepted.
     pub(crate) kept: BTreeMap<BlockIndex, Bytes>,
     pub(crate) links: BTreeSet<PeerId>,

@@ -50,9 +50,8 @@ pub use message::{
     SignedBatch, TableCopy, UploadOffer, Want,
 };
 pub use meta::{Freshness, MAX_VALIDATOR_BYTES, Meta, SourceFailure, SourceHead, Validators};
-pub use output::{BlameReason, Origin, Output, ReadPlan, TaskEvent, TaskFailure};
+pub use output::{BlameReason, Output, ReadPlan, TaskEvent, TaskFailure, Verdict};
 pub use scope::Part;
-pub use session::Arrival;
 pub use signed_url::Signature;
 pub use task::DownloadRequest;
 pub use tracker::{PieceReport, Tracker};

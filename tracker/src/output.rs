@@ -35,7 +35,7 @@ pub enum Output {
         /// The lease to read under.
         lease: Lease,
     },
-    /// Stop a read and discard its parked blocks.
+    /// Stop a read.
     StopSource {
         /// The task.
         task: TaskId,
@@ -70,26 +70,6 @@ pub enum Output {
         task: TaskId,
         /// The block.
         block: BlockIndex,
-    },
-    /// The parked block matched its digest. Store it and make it readable immediately.
-    Keep {
-        /// The task.
-        task: TaskId,
-        /// The version.
-        version: VersionId,
-        /// The block.
-        block: BlockIndex,
-        /// Where the parked bytes came from.
-        origin: Origin,
-    },
-    /// Discard the parked block.
-    Drop {
-        /// The task.
-        task: TaskId,
-        /// The block.
-        block: BlockIndex,
-        /// Where the parked bytes came from.
-        origin: Origin,
     },
     /// Store these digests with the task, so that it can be served after a restart.
     KeepBatch {
@@ -137,13 +117,15 @@ pub enum Output {
     },
 }
 
-/// Where the bytes of a parked block came from.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Origin {
-    /// A peer's stream.
-    Peer(PeerId),
-    /// The read of the source under this lease.
-    Source(u64),
+/// What to do with a reported block. Act on it before polling outputs, which assume that a good block is stored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Verdict {
+    /// The block belongs to this version. Store it and make it readable.
+    Good(VersionId),
+    /// Discard the block: it is not needed, for example a duplicate or one of another version.
+    Useless,
+    /// Discard the block: it does not match its signed digest.
+    Altered,
 }
 
 /// A change in a task's state.

@@ -3,8 +3,7 @@
 use dfnode_gossip::{Now, PeerId};
 
 use crate::ids::{BlockDigest, BlockIndex, TaskId, VersionId};
-use crate::output::BlameReason;
-use crate::session::Arrival;
+use crate::output::{BlameReason, Verdict};
 use crate::task::DownloadRequest;
 
 /// The operations that a peer calls on its tracker, which runs in the same process.
@@ -14,8 +13,8 @@ use crate::task::DownloadRequest;
 pub trait Tracker {
     /// Registers a local caller for a task. Its events are emitted as [`crate::Output::Task`].
     fn register(&mut self, now: Now, task: TaskId, wish: DownloadRequest);
-    /// Reports a block that was received from a peer and hashed. Its bytes stay parked until `Keep` or `Drop`.
-    fn report_piece(&mut self, now: Now, report: PieceReport) -> Arrival;
+    /// Reports a block that was received from a peer and hashed.
+    fn report_piece(&mut self, now: Now, report: PieceReport) -> Verdict;
     /// Reports that the last local caller left. The download stops, but held blocks are still served.
     fn service_down(&mut self, now: Now, task: &TaskId);
     /// Reports a misbehaving peer, which is then isolated.

@@ -4,9 +4,10 @@ use std::borrow::Cow;
 use std::fs::File;
 use std::sync::Arc;
 
-use dfnode_gossip::Now;
+use bytes::Bytes;
+use dfnode_gossip::{Now, PeerId};
 use dfnode_tracker::{
-    BlockIndex, BlockSet, Digest, Meta, Origin, SignedBatch, TaskFailure, TaskId, Tracker as _,
+    BlockIndex, BlockSet, Digest, Meta, SignedBatch, TaskFailure, TaskId, Tracker as _, Verdict,
     VersionId,
 };
 use tokio::sync::watch;
@@ -181,35 +182,33 @@ impl Driver {
         }
     }
 
-    /// Stores a verified block, which makes it available to callers and peers.
-    pub(super) fn keep(
+    /// Stores a good block, which makes it available to callers and peers. `sender` is `None` for the source.
+    pub(super) fn apply_verdict(
         &mut self,
         now: Now,
-        task: TaskId,
-        version: VersionId,
-        (block, origin): (BlockIndex, Origin),
+        verdict: Verdict,
+        (task, block): (TaskId, BlockIndex),
+        sender: Option<PeerId>,
+        bytes: Bytes,
     ) {
-        let Some(bytes) = self.parked.take(task, origin, block) else {
-            warn!(task = %task.short(), %block, "a block to keep is not there");
+        let Verdict::Good(version) = verdict else {
+            self.context.stats.blocks_dropped.add(1);
             return;
         };
         let Some(entry) = self.tasks.entries.get_mut(&task) else {
             return;
         };
         let length = bytes.len() as u64;
-        match origin {
-            Origin::Peer(peer) => {
-                self.context.stats.from_peers.add(length);
-                self.peers.received(peer, length);
-                *entry.suppliers.entry(peer).or_default() += length;
-            }
-            Origin::Source(_) => {}
+        if let Some(peer) = sender {
+            self.context.stats.from_peers.add(length);
+            self.peers.received(peer, length);
+            *entry.suppliers.entry(peer).or_default() += length;
         }
         let peers = u32::try_from(entry.suppliers.len()).unwrap_or(u32::MAX);
         entry.state.send_if_modified(|state| {
-            match origin {
-                Origin::Peer(_) => state.from_peers += length,
-                Origin::Source(_) => state.from_source += length,
+            match sender {
+                Some(_) => state.from_peers += length,
+                None => state.from_source += length,
             }
             state.peers = peers;
             // The file's own progress wakes the callers.
@@ -238,7 +237,6 @@ impl Driver {
     /// The source has a newer version.
     pub(super) fn handle_restarted(&mut self, task: TaskId) {
         info!(task = %task.short(), "the content changed at the source; starting over");
-        self.parked.drop_task(task);
         if let Some(entry) = self.tasks.entries.get_mut(&task) {
             entry.restart();
         }
@@ -467,7 +465,6 @@ impl Driver {
 
     /// Drops the state of a task that is no longer stored.
     pub(super) fn forget(&mut self, now: Now, task: TaskId) {
-        self.parked.drop_task(task);
         self.stop_reads_of(task);
         self.tracker.forget(now, &task);
         if let Some(entry) = self.tasks.entries.get_mut(&task) {

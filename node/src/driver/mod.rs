@@ -19,7 +19,6 @@ mod gossip_io;
 mod inherited;
 mod links;
 mod outputs;
-mod parked;
 mod peers;
 mod pump;
 mod reading;
@@ -59,7 +58,6 @@ pub(crate) use views::NodeInfo;
 use self::access::Credential;
 use self::gossip_io::Joining;
 use self::links::Links;
-use self::parked::Parked;
 use self::peers::Peers;
 use self::sends::Sends;
 use self::source_reads::SourceReads;
@@ -119,7 +117,6 @@ pub(crate) struct Driver {
     tracker: LocalTracker,
     links: Links,
     reads: SourceReads,
-    parked: Parked,
     sends: Sends,
     tasks: Tasks,
     peers: Peers,
@@ -154,7 +151,6 @@ impl Driver {
             tracker,
             links: Links::default(),
             reads: SourceReads::default(),
-            parked: Parked::default(),
             sends: Sends::default(),
             tasks: Tasks::default(),
             peers: Peers::default(),

@@ -77,21 +77,6 @@ impl Driver {
             Output::StopReceive { from, task, block } => {
                 self.context.transport.stop_receive(&from, &task, block);
             }
-            Output::Keep {
-                task,
-                version,
-                block,
-                origin,
-            } => self.keep(now, task, version, (block, origin)),
-            Output::Drop {
-                task,
-                block,
-                origin,
-            } => {
-                if self.parked.take(task, origin, block).is_some() {
-                    self.context.stats.blocks_dropped.add(1);
-                }
-            }
             Output::KeepBatch { task, batch } => self.keep_batch(task, batch),
             Output::Sign { request, bytes } => {
                 let signature = self.context.identity.sign(&bytes);

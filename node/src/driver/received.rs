@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dfnode_gossip::{Now, PeerId};
-use dfnode_tracker::{BlockDigest, Origin, PieceReport, Tracker as _};
+use dfnode_tracker::{BlockDigest, PieceReport, Tracker as _};
 use futures::FutureExt as _;
 use tokio::time::timeout;
 use tracing::debug;
@@ -114,7 +114,7 @@ impl Driver {
         })
     }
 
-    /// A block's bytes are parked until the tracker has judged its digest.
+    /// Has the tracker verify a block's digest, and stores the block if it is good.
     pub(super) fn admit_block(
         &mut self,
         now: Now,
@@ -137,24 +137,14 @@ impl Driver {
             self.tracker.handle_block_lost(now, from, &task, block);
             return;
         }
-        if self
-            .parked
-            .park(task, Origin::Peer(from), block, body, None)
-            .is_err()
-        {
-            debug!(task = %task.short(), %block, "no room for a block");
-            self.tracker.handle_block_lost(now, from, &task, block);
-            return;
-        }
-        self.tracker.report_piece(
-            now,
-            PieceReport {
-                from,
-                task,
-                version,
-                block,
-                digest,
-            },
-        );
+        let report = PieceReport {
+            from,
+            task,
+            version,
+            block,
+            digest,
+        };
+        let verdict = self.tracker.report_piece(now, report);
+        self.apply_verdict(now, verdict, (task, block), Some(from), body);
     }
 }

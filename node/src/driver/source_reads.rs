@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use dfnode_gossip::Now;
 use dfnode_tracker::{
-    BlockDigest, BlockIndex, Extent, Freshness, Lease, Origin, ReadPlan, SourceFailure, SourceHead,
-    TaskId,
+    BlockDigest, BlockIndex, Extent, Freshness, Lease, ReadPlan, SourceFailure, SourceHead, TaskId,
 };
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -221,20 +220,11 @@ impl Driver {
             bytes,
             room,
         } = cut;
-        if self
-            .parked
-            .park(
-                key.task,
-                Origin::Source(key.lease),
-                block,
-                bytes,
-                Some(room),
-            )
-            .is_ok()
-        {
-            self.tracker
-                .handle_source_block(now, &key.task, key.lease, block, digest);
-        }
+        let verdict = self
+            .tracker
+            .handle_source_block(now, &key.task, key.lease, block, digest);
+        self.apply_verdict(now, verdict, (key.task, block), None, bytes);
+        drop(room);
     }
 
     /// A read ended by itself.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
 
 use dfnode_gossip::{Gossip, Labels, Member, Now, PeerId};
-use dfnode_tracker::{BlockDigest, BlockIndex, Config, LocalTracker, Meta, Origin, Part, TaskId};
+use dfnode_tracker::{Config, LocalTracker, Meta, Part, TaskId};
 use ed25519_dalek::SigningKey;
 
 use super::plan::Day;
@@ -43,8 +43,6 @@ pub(super) struct Process {
     pub(super) links: BTreeMap<PeerId, u64>,
     pub(super) dialling: BTreeSet<PeerId>,
     pub(super) reads: BTreeMap<(TaskId, u64), Read>,
-    /// Blocks whose bytes wait for the machine's verdict, and what they hash to.
-    pub(super) parked: BTreeMap<(TaskId, BlockIndex, Origin), BlockDigest>,
     pub(super) wishes: BTreeMap<TaskId, Request>,
 }
 
@@ -120,7 +118,6 @@ impl Host {
             links: BTreeMap::new(),
             dialling: BTreeSet::new(),
             reads: BTreeMap::new(),
-            parked: BTreeMap::new(),
             wishes: BTreeMap::new(),
         }));
     }

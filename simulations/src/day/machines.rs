@@ -68,21 +68,6 @@ impl Cluster {
                 }
             }
             Output::StopReceive { .. } => {}
-            Output::Keep {
-                task,
-                block,
-                origin,
-                ..
-            } => self.keep(host, task, block, origin),
-            Output::Drop {
-                task,
-                block,
-                origin,
-            } => {
-                if let Some(process) = self.alive(host) {
-                    process.parked.remove(&(task, block, origin));
-                }
-            }
             Output::KeepBatch { task, batch } => self.hosts[host].store.keep_batch(&task, batch),
             Output::Sign { request, bytes } => {
                 let signature = self.hosts[host].key.sign(&bytes).to_bytes();

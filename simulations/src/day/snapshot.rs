@@ -13,7 +13,7 @@ impl Snapshot {
         self.down += memory.down;
         self.uploads += tracker.uploads();
         self.downloads += tracker.downloads();
-        self.reads += process.reads.len() + process.parked.len() + process.wishes.len();
+        self.reads += process.reads.len() + process.wishes.len();
         self.tasks += load.tasks;
         self.neighbours += tracker.tasks().map(|task| task.neighbours).sum::<usize>();
         self.tables += load.tables;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dfnode_tracker::{
-    BlockDigest, BlockIndex, Extent, Lease, Origin, SourceHead, TaskId, Validators,
+    BlockDigest, BlockIndex, Extent, Lease, SourceHead, TaskId, Validators, Verdict,
 };
 
 use super::host::Read;
@@ -114,14 +114,14 @@ impl Cluster {
         let block = BlockIndex(read.next);
         read.next += 1;
         let digest = digest(&task, block);
-        process
-            .parked
-            .insert((task, block, Origin::Source(lease)), digest);
-        process
+        let verdict = process
             .tracker
             .handle_source_block(clock, &task, lease, block, digest);
         self.tasks[planned].read_bytes += self.tasks[planned].block_bytes(block);
         self.note("read", host, u64::from(block.0));
+        if let Verdict::Good(_) = verdict {
+            self.keep(host, task, block);
+        }
         self.drain(host);
         self.read_on(host, task, lease);
     }

@@ -1,7 +1,7 @@
 //! Block transfers between nodes.
 
 use dfnode_gossip::PeerId;
-use dfnode_tracker::{BlockIndex, Origin, PieceReport, TaskId, Tracker as _, VersionId};
+use dfnode_tracker::{BlockIndex, PieceReport, TaskId, Tracker as _, Verdict, VersionId};
 
 use super::source::{digest, transfer_time};
 use super::{Cluster, Event, LATENCY, Transfer};
@@ -54,9 +54,6 @@ impl Cluster {
             if let Some(last_active) = process.links.get_mut(&sender) {
                 *last_active = now;
             }
-            process
-                .parked
-                .insert((task, block, Origin::Peer(sender)), digest);
             let report = PieceReport {
                 from: sender,
                 task,
@@ -64,7 +61,12 @@ impl Cluster {
                 block,
                 digest,
             };
-            process.tracker.report_piece(clock, report);
+            if let Verdict::Good(_) = process.tracker.report_piece(clock, report) {
+                if process.tracker.digest(&task, block) != Some(digest) {
+                    self.violation(&format!("host {to} keeps a block that nobody signed"));
+                }
+                self.keep(to, task, block);
+            }
         }
         self.drain(to);
         if let Some(process) = self.alive(from) {
@@ -75,22 +77,9 @@ impl Cluster {
         self.drain(from);
     }
 
-    /// Stores a block and checks that it was received, matches the source and is new.
-    pub(super) fn keep(&mut self, host: usize, task: TaskId, block: BlockIndex, origin: Origin) {
+    /// Stores a block and checks that it is new.
+    pub(super) fn keep(&mut self, host: usize, task: TaskId, block: BlockIndex) {
         let now = self.now;
-        let parked = self
-            .alive(host)
-            .and_then(|process| process.parked.remove(&(task, block, origin)));
-        if parked != Some(digest(&task, block)) {
-            self.violation(&format!("host {host} keeps a block that never came"));
-        }
-        let signed = self
-            .alive(host)
-            .and_then(|process| process.tracker.digest(&task, block));
-        let unverified = matches!(origin, Origin::Peer(_)) && signed != parked;
-        if unverified {
-            self.violation(&format!("host {host} keeps a block that nobody signed"));
-        }
         if !self.hosts[host].store.keep(now, &task, block) {
             self.violation(&format!(
                 "host {host} keeps a block twice or without a store entry"

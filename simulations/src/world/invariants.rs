@@ -1,9 +1,9 @@
 //! Invariants that hold in every scenario, regardless of faults.
 
-use dfnode_tracker::{BlockIndex, Origin, VersionId};
+use dfnode_tracker::{BlockIndex, Verdict};
 
 use super::World;
-use crate::node::{End, SimNode};
+use crate::node::{Bytes, End, SimNode};
 
 /// Maximum violations per report. The first ones are the most useful.
 const MAX_VIOLATIONS: usize = 20;
@@ -16,16 +16,16 @@ impl World {
         }
     }
 
-    /// Stores a block and checks that it was received and matches the named version of the source.
-    pub(super) fn keep(
+    /// Stores a block that the tracker found good, and checks that it matches the named version of the source.
+    pub(super) fn apply_verdict(
         &mut self,
         node: usize,
-        version: VersionId,
+        verdict: Verdict,
         block: BlockIndex,
-        origin: Origin,
+        bytes: Bytes,
     ) {
-        let Some(bytes) = self.nodes[node].parked.remove(&(block, origin)) else {
-            return self.violation(&format!("node {node} keeps block {block} that never came"));
+        let Verdict::Good(version) = verdict else {
+            return;
         };
         if !bytes.genuine || self.revision_of(&version) != Some(bytes.revision) {
             self.wrong_blocks += 1;
@@ -61,18 +61,12 @@ impl World {
             }
             let (uploads, downloads) = (node.tracker.uploads(), node.tracker.downloads());
             let waits = node.end.is_none() && !node.liar;
-            let parked = node.parked.len();
             if waits {
                 self.violation(&format!("node {index} waits for ever"));
-            } else if !self.nodes.iter().any(SimNode::is_waited_for) {
-                if uploads + downloads > 0 {
-                    self.violation(&format!(
-                        "node {index} holds {uploads} uploads and {downloads} downloads after the run"
-                    ));
-                }
-                if parked > 0 {
-                    self.violation(&format!("node {index} forgot {parked} parked blocks"));
-                }
+            } else if !self.nodes.iter().any(SimNode::is_waited_for) && uploads + downloads > 0 {
+                self.violation(&format!(
+                    "node {index} holds {uploads} uploads and {downloads} downloads after the run"
+                ));
             }
         }
     }

@@ -63,15 +63,6 @@ impl World {
                 }
             }
             Output::StopReceive { .. } | Output::KeepBatch { .. } => {}
-            Output::Keep {
-                version,
-                block,
-                origin,
-                ..
-            } => self.keep(index, version, block, origin),
-            Output::Drop { block, origin, .. } => {
-                self.nodes[index].parked.remove(&(block, origin));
-            }
             Output::Sign { request, bytes } => {
                 let signature = self.nodes[index].key.sign(&bytes).to_bytes();
                 self.nodes[index]
@@ -103,7 +94,6 @@ impl World {
             TaskEvent::Restarted => {
                 self.note("anew", index, 0);
                 self.nodes[index].kept.clear();
-                self.nodes[index].parked.clear();
             }
             TaskEvent::Complete => {
                 self.completes(index);

@@ -68,7 +68,6 @@ impl World {
             reads: BTreeMap::new(),
             sending: BTreeMap::new(),
             receiving: BTreeMap::new(),
-            parked: BTreeMap::new(),
             kept: BTreeMap::new(),
             links: BTreeSet::new(),
             dialling: BTreeSet::new(),

@@ -1,7 +1,7 @@
 //! The simulated source and its reads.
 
 use dfnode_tracker::{
-    BlockIndex, Extent, Lease, Meta, Origin, SourceFailure, SourceHead, Validators, VersionId,
+    BlockIndex, Extent, Lease, Meta, SourceFailure, SourceHead, Validators, VersionId,
 };
 
 use super::{Event, Payload, World, log};
@@ -136,9 +136,10 @@ impl World {
         if wanted {
             let digest = Self::digest(block, bytes);
             let node = &mut self.nodes[index];
-            node.parked.insert((block, Origin::Source(lease)), bytes);
-            node.tracker
+            let verdict = node
+                .tracker
                 .handle_source_block(now, &task, lease, block, digest);
+            self.apply_verdict(index, verdict, block, bytes);
             self.drain(index);
         }
         self.read_on(index, lease);

@@ -1,7 +1,7 @@
 //! Block transfers between nodes.
 
 use dfnode_gossip::PeerId;
-use dfnode_tracker::{BlockDigest, BlockIndex, Origin, PieceReport, Tracker as _, VersionId};
+use dfnode_tracker::{BlockDigest, BlockIndex, PieceReport, Tracker as _, VersionId};
 
 use super::{Event, Payload, World};
 use crate::links::FlowId;
@@ -127,8 +127,7 @@ impl World {
         let (sender, receiver) = (self.nodes[from].member.peer, self.nodes[to].member.peer);
         self.note("block", to, u64::from(block.0));
         let node = &mut self.nodes[to];
-        node.parked.insert((block, Origin::Peer(sender)), bytes);
-        node.tracker.report_piece(
+        let verdict = node.tracker.report_piece(
             now,
             PieceReport {
                 from: sender,
@@ -138,6 +137,7 @@ impl World {
                 digest: Self::digest(block, bytes),
             },
         );
+        self.apply_verdict(to, verdict, block, bytes);
         self.drain(to);
         if let Some(node) = self.alive(from) {
             node.tracker

@@ -11,9 +11,9 @@ use super::input::Input;
 use super::{MAX_LOOKED_AT, layout, metas, sound};
 use crate::wire::decode;
 use crate::{
-    Arrival, BlockDigest, BlockIndex, BlockSet, Config, DownloadRequest, Extent, Lease, LinkState,
-    LocalTracker, MAX_BLOCKS, MemberChange, Message, Meta, Origin, Outcome, Output, PieceReport,
-    ReadPlan, SignedBatch, SourceFailure, SourceHead, TaskId, Tracker as _, Validators, VersionId,
+    BlockDigest, BlockIndex, BlockSet, Config, DownloadRequest, Extent, Lease, LinkState,
+    LocalTracker, MAX_BLOCKS, MemberChange, Message, Meta, Outcome, Output, PieceReport, ReadPlan,
+    SignedBatch, SourceFailure, SourceHead, TaskId, Tracker as _, Validators, Verdict, VersionId,
 };
 
 /// Maximum number of outputs per call. A table copy or a member's death fans out to all peers listed in earlier
@@ -42,8 +42,6 @@ struct Bench {
     /// The reads that the tracker requested, with their plans and positions.
     reads: BTreeMap<u64, (TaskId, Option<ReadPlan>, u32)>,
     unsigned: Vec<u64>,
-    /// Parked blocks that have been neither kept nor dropped.
-    parked: BTreeMap<(TaskId, u32, Origin), u32>,
 }
 
 /// One of a few peers; number 0 is the machine's own node.
@@ -91,7 +89,6 @@ impl Bench {
             now,
             reads: BTreeMap::new(),
             unsigned: Vec::new(),
-            parked: BTreeMap::new(),
         }
     }
 
@@ -260,8 +257,6 @@ impl Bench {
         }
         let (id, block) = (*task, *next);
         *next += 1;
-        let origin = Origin::Source(lease);
-        *self.parked.entry((id, block, origin)).or_default() += 1;
         self.tracker
             .handle_source_block(self.now, &id, lease, BlockIndex(block), digest(block));
     }
@@ -302,13 +297,9 @@ impl Bench {
             block: BlockIndex(block),
             digest: digest(bytes),
         };
-        *self
-            .parked
-            .entry((id, block, Origin::Peer(from)))
-            .or_default() += 1;
-        let arrival = self.tracker.report_piece(self.now, report);
+        let verdict = self.tracker.report_piece(self.now, report);
         let expected = self.tracker.digest(&id, BlockIndex(block));
-        if arrival == Arrival::Good {
+        if matches!(verdict, Verdict::Good(_)) {
             assert_eq!(expected, Some(digest(bytes)), "believed without a digest");
         }
     }
@@ -387,25 +378,6 @@ impl Bench {
                 }
                 Output::StopSource { task: _, lease } => {
                     self.reads.remove(&lease);
-                    // Stopping a read discards its parked blocks.
-                    self.parked
-                        .retain(|(_, _, origin), _| *origin != Origin::Source(lease));
-                }
-                Output::Keep {
-                    task,
-                    block,
-                    origin,
-                    ..
-                } => self.unpark(task, block, origin),
-                Output::Drop {
-                    task,
-                    block,
-                    origin,
-                } => {
-                    // A redundant drop is harmless.
-                    if self.parked.contains_key(&(task, block.0, origin)) {
-                        self.unpark(task, block, origin);
-                    }
                 }
                 Output::Sign { request, .. } => self.unsigned.push(request),
                 Output::KeepBatch { batch, .. } => {
@@ -422,21 +394,6 @@ impl Bench {
                 Output::Task { .. } | Output::Withdraw { .. } => {}
                 Output::Blame { peer: blamed, .. } => assert_ne!(blamed, peer(0)),
             }
-        }
-        let from_peers = self
-            .parked
-            .keys()
-            .any(|(_, _, origin)| matches!(origin, Origin::Peer(_)));
-        assert!(!from_peers, "a peer's block is neither kept nor dropped");
-    }
-
-    fn unpark(&mut self, task: TaskId, block: BlockIndex, origin: Origin) {
-        let key = (task, block.0, origin);
-        let count = self.parked.get_mut(&key);
-        let count = count.expect("a block was kept that is not there");
-        *count -= 1;
-        if *count == 0 {
-            self.parked.remove(&key);
         }
     }
 

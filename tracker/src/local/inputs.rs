@@ -7,7 +7,7 @@ use super::context;
 use crate::ids::{BlockDigest, BlockIndex, TaskId};
 use crate::message::SignedBatch;
 use crate::meta::{Freshness, SourceFailure, SourceHead};
-use crate::output::{Output, ReadPlan};
+use crate::output::{Output, ReadPlan, Verdict};
 use crate::reads::Unsigned;
 
 impl LocalTracker {
@@ -52,7 +52,7 @@ impl LocalTracker {
         self.settle(now);
     }
 
-    /// Reports a block that was read and hashed. Its bytes stay parked until `Keep` or `Drop`.
+    /// Reports a block that was read and hashed.
     pub fn handle_source_block(
         &mut self,
         now: Now,
@@ -60,20 +60,15 @@ impl LocalTracker {
         lease: u64,
         block: BlockIndex,
         digest: BlockDigest,
-    ) {
+    ) -> Verdict {
         let mut cx = context!(self, now);
-        match self.tasks.get_mut(id) {
-            Some(task) => {
-                let unsigned = task.handle_source_block(&mut cx, lease, block, digest);
-                self.sign(*id, unsigned);
-            }
-            None => self.outputs.push_back(Output::Drop {
-                task: *id,
-                block,
-                origin: crate::output::Origin::Source(lease),
-            }),
-        }
+        let (verdict, unsigned) = match self.tasks.get_mut(id) {
+            Some(task) => task.handle_source_block(&mut cx, lease, block, digest),
+            None => (Verdict::Useless, None),
+        };
+        self.sign(*id, unsigned);
         self.settle(now);
+        verdict
     }
 
     /// Reports that a read completed, was confirmed (304) or failed. A completed stream passes its total length.

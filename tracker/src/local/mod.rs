@@ -28,9 +28,8 @@ use crate::inventory::{Index, Outbox, Rounds};
 use crate::ledger::Verify;
 use crate::message::{Message, SignedBatch};
 use crate::meta::Meta;
-use crate::output::{BlameReason, Output};
+use crate::output::{BlameReason, Output, Verdict};
 use crate::reads::Unsigned;
-use crate::session::Arrival;
 use crate::slots::{SlotPool, Slots};
 use crate::task::{DownloadRequest, Task};
 use crate::tracker::{PieceReport, Tracker};
@@ -443,7 +442,7 @@ impl Tracker for LocalTracker {
         self.settle(now);
     }
 
-    fn report_piece(&mut self, now: Now, report: PieceReport) -> Arrival {
+    fn report_piece(&mut self, now: Now, report: PieceReport) -> Verdict {
         self.note_flow(now, &report.from);
         let mut cx = context!(self, now);
         let PieceReport {
@@ -453,19 +452,13 @@ impl Tracker for LocalTracker {
             block,
             digest,
         } = report;
-        let arrival = if let Some(task) = self.tasks.get_mut(&id) {
+        let verdict = if let Some(task) = self.tasks.get_mut(&id) {
             task.handle_block(&mut cx, from, version, block, digest)
         } else {
-            let origin = crate::output::Origin::Peer(from);
-            cx.out.push_back(Output::Drop {
-                task: id,
-                block,
-                origin,
-            });
-            Arrival::Useless
+            Verdict::Useless
         };
         self.settle(now);
-        arrival
+        verdict
     }
 
     fn service_down(&mut self, now: Now, id: &TaskId) {

@@ -10,7 +10,7 @@ use crate::blocks::BlockSet;
 use crate::context::Context;
 use crate::ids::{BlockDigest, BlockIndex, DigestTag, VersionId};
 use crate::message::{Cancel, Decline, DeclineReason, Message, UploadOffer, Want};
-use crate::output::Output;
+use crate::output::{Output, Verdict};
 
 /// A block in flight for this multiple of the average transfer time is also requested from a second neighbour.
 const HEDGE_FACTOR: u32 = 4;
@@ -36,17 +36,6 @@ pub(super) struct BlockRequest {
     last_byte: Now,
     /// The digest in the request. The sender has checked that it matches its own.
     tag: DigestTag,
-}
-
-/// The result of verifying a received block.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Arrival {
-    /// The block matches its signed digest.
-    Good,
-    /// The block is not needed, for example a duplicate or one of another version.
-    Useless,
-    /// The block does not match its signed digest.
-    Altered,
 }
 
 /// The deadline for a block that has just become the first missing one.
@@ -224,7 +213,7 @@ impl Session {
         version: VersionId,
         block: BlockIndex,
         digest: BlockDigest,
-    ) -> Arrival {
+    ) -> Verdict {
         self.heard(cx.now, &from);
         let asked = self.remove_request(cx, &from, block);
         let current = self.meta.as_ref().map(|meta| meta.version) == Some(version);
@@ -234,16 +223,16 @@ impl Session {
             .filter(|_| current && !self.have.contains(block))
         else {
             self.request_offers(cx);
-            return Arrival::Useless;
+            return Verdict::Useless;
         };
         if digest != expected {
             self.request_offers(cx);
             // The expected digest may have been corrected since the request, which is not the sender's fault.
             let promised = asked.is_some_and(|asked| asked.tag == expected.tag());
             return if promised {
-                Arrival::Altered
+                Verdict::Altered
             } else {
-                Arrival::Useless
+                Verdict::Useless
             };
         }
         if let Some(asked) = asked {
@@ -258,7 +247,7 @@ impl Session {
         self.gain(cx, block);
         self.request_offers(cx);
         self.offer(cx);
-        Arrival::Good
+        Verdict::Good(version)
     }
 
     /// Handles a block request that failed or was refused.

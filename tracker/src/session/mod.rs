@@ -35,8 +35,6 @@ use crate::meta::Meta;
 use crate::scope::{Part, Scope};
 use crate::task::free_unused;
 
-pub use self::download::Arrival;
-
 /// Maximum number of neighbours, inbound and outbound combined.
 pub(crate) const MAX_NEIGHBOURS: usize = 32;
 /// How often transfer timeouts are checked.

@@ -15,7 +15,7 @@ use crate::context::Context;
 use crate::ids::{BlockDigest, BlockIndex, VersionId};
 use crate::message::{Extent, Lease};
 use crate::meta::{Meta, SourceFailure};
-use crate::output::{BlameReason, Origin, Output, TaskFailure};
+use crate::output::{BlameReason, TaskFailure, Verdict};
 use crate::reads::{Purpose, Unsigned};
 
 /// Maximum number of signers sampled.
@@ -154,7 +154,7 @@ impl Task {
         block: BlockIndex,
         digest: BlockDigest,
         version: VersionId,
-    ) -> Option<Unsigned> {
+    ) -> (Verdict, Option<Unsigned>) {
         self.dispute.compared.insert(block);
         if self.session.ledger.digest(block) != Some(digest) {
             self.dispute.has_found = true;
@@ -166,25 +166,13 @@ impl Task {
         if let Some(read) = self.reads.get_mut(&lease) {
             read.done_to = block.0.saturating_add(1);
         }
-        let (task, origin) = (self.id, Origin::Source(lease));
         if self.session.have.contains(block) {
-            cx.out.push_back(Output::Drop {
-                task,
-                block,
-                origin,
-            });
-        } else {
-            // The block was lost during the read.
-            self.session.cancel_wanted(cx, block);
-            self.session.gain(cx, block);
-            cx.out.push_back(Output::Keep {
-                task,
-                version,
-                block,
-                origin,
-            });
+            return (Verdict::Useless, None);
         }
-        None
+        // The block was lost during the read.
+        self.session.cancel_wanted(cx, block);
+        self.session.gain(cx, block);
+        (Verdict::Good(version), None)
     }
 
     /// Keeps the source's bytes for a block whose signed digest differs, and blames the signer.
@@ -195,8 +183,7 @@ impl Task {
         block: BlockIndex,
         digest: BlockDigest,
         version: VersionId,
-    ) -> Option<Unsigned> {
-        let origin = Origin::Source(lease);
+    ) -> (Verdict, Option<Unsigned>) {
         if let Some(signer) = self
             .session
             .ledger
@@ -210,15 +197,11 @@ impl Task {
             self.session.cancel_wanted(cx, block);
             self.session.gain(cx, block);
         }
-        cx.out.push_back(Output::Keep {
-            task: self.id,
-            version,
-            block,
-            origin,
-        });
-        self.reads
+        let unsigned = self
+            .reads
             .get_mut(&lease)
-            .and_then(|read| read.block(cx.now, block, digest, self.session.have.len()))
+            .and_then(|read| read.block(cx.now, block, digest, self.session.have.len()));
+        (Verdict::Good(version), unsigned)
     }
 }
 

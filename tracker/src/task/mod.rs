@@ -22,11 +22,11 @@ use crate::ids::{BlockDigest, BlockIndex, TaskId, VersionId};
 use crate::inventory::TOLD_COORDINATORS;
 use crate::message::{LeaseEnd, Message};
 use crate::meta::is_fresh;
-use crate::output::{BlameReason, Origin, Output, TaskEvent, TaskFailure};
+use crate::output::{BlameReason, Output, TaskEvent, TaskFailure, Verdict};
 use crate::reads::{Purpose, Read, Unsigned};
 use crate::registration::{Registration, Step};
 use crate::scope::Part;
-use crate::session::{Arrival, Session};
+use crate::session::Session;
 
 /// The combined requirements of a task's local callers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -317,17 +317,10 @@ impl Task {
         version: VersionId,
         block: BlockIndex,
         digest: BlockDigest,
-    ) -> Arrival {
-        let arrival = self.session.handle_block(cx, from, version, block, digest);
-        let origin = Origin::Peer(from);
-        match arrival {
-            Arrival::Good => {
-                cx.out.push_back(Output::Keep {
-                    task: self.id,
-                    version,
-                    block,
-                    origin,
-                });
+    ) -> Verdict {
+        let verdict = self.session.handle_block(cx, from, version, block, digest);
+        match verdict {
+            Verdict::Good(_) => {
                 self.reset_cut_off();
                 if std::mem::take(&mut self.needs_confirmation)
                     && !self.heard
@@ -338,21 +331,12 @@ impl Task {
                 }
                 self.finish_if_done(cx);
             }
-            Arrival::Useless => cx.out.push_back(Output::Drop {
-                task: self.id,
-                block,
-                origin,
-            }),
-            Arrival::Altered => {
-                cx.out.push_back(Output::Drop {
-                    task: self.id,
-                    block,
-                    origin,
-                });
+            Verdict::Useless => {}
+            Verdict::Altered => {
                 cx.blame(from, BlameReason::AlteredBytes);
             }
         }
-        arrival
+        verdict
     }
 
     fn finish_if_done(&mut self, cx: &mut Context<'_>) {

@@ -9,7 +9,7 @@ use crate::context::Context;
 use crate::ids::{BlockDigest, BlockIndex};
 use crate::message::{Extent, Lease, LeaseEnd, SignedBatch};
 use crate::meta::{Freshness, Meta, SourceFailure, SourceHead};
-use crate::output::{Origin, Output, ReadPlan, TaskFailure};
+use crate::output::{Output, ReadPlan, TaskFailure, Verdict};
 use crate::reads::{Purpose, Read, Unsigned};
 
 impl Task {
@@ -182,22 +182,18 @@ impl Task {
         lease: u64,
         block: BlockIndex,
         digest: BlockDigest,
-    ) -> Option<Unsigned> {
-        let origin = Origin::Source(lease);
+    ) -> (Verdict, Option<Unsigned>) {
         let current = self.session.meta.as_ref().map(|meta| meta.version);
         let Some(read) = self
             .reads
             .get_mut(&lease)
             .filter(|read| read.meta.as_ref().map(|meta| meta.version) == current)
         else {
-            cx.out.push_back(Output::Drop {
-                task: self.id,
-                block,
-                origin,
-            });
-            return None;
+            return (Verdict::Useless, None);
         };
-        let version = current?;
+        let Some(version) = current else {
+            return (Verdict::Useless, None);
+        };
         if read.purpose == Purpose::Arbitration {
             return self.arbitrate(cx, lease, block, digest, version);
         }
@@ -209,12 +205,7 @@ impl Task {
             if self.source_is_stable() {
                 return self.overrule(cx, lease, block, digest, version);
             }
-            cx.out.push_back(Output::Drop {
-                task: self.id,
-                block,
-                origin,
-            });
-            return None;
+            return (Verdict::Useless, None);
         }
         let unsigned = if signed.is_some() {
             read.note_done(block);
@@ -223,22 +214,13 @@ impl Task {
             read.block(cx.now, block, digest, self.session.have.len())
         };
         self.session.reading.remove(block);
-        if self.session.have.contains(block) {
-            cx.out.push_back(Output::Drop {
-                task: self.id,
-                block,
-                origin,
-            });
+        let verdict = if self.session.have.contains(block) {
+            Verdict::Useless
         } else {
-            cx.out.push_back(Output::Keep {
-                task: self.id,
-                version,
-                block,
-                origin,
-            });
             self.session.cancel_wanted(cx, block);
             self.session.gain(cx, block);
-        }
+            Verdict::Good(version)
+        };
         let read = self.reads.get(&lease);
         if read.is_some_and(|read| self.meets_another(cx.now, read)) {
             cx.out.push_back(Output::StopSource {
@@ -251,7 +233,7 @@ impl Task {
         } else if read.is_some_and(|read| read.may_report(cx.now)) {
             self.report(cx, lease, None);
         }
-        unsigned
+        (verdict, unsigned)
     }
 
     /// Whether a read has reached blocks that neighbours already have from another reader.

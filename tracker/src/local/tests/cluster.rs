@@ -11,8 +11,7 @@ use crate::ids::{BlockDigest, BlockIndex, Digest, TaskId, VersionId};
 use crate::local::{Config, LinkState, LocalTracker, MemberChange};
 use crate::message::{Batches, Extent, Lease, Message, Outcome, SignedBatch};
 use crate::meta::{Freshness, SourceFailure, SourceHead};
-use crate::output::{Output, TaskEvent, TaskFailure};
-use crate::session::Arrival;
+use crate::output::{Output, TaskEvent, TaskFailure, Verdict};
 use crate::task::DownloadRequest;
 use crate::tracker::{PieceReport, Tracker};
 use crate::view::View;
@@ -229,8 +228,6 @@ impl Cluster {
                 | Output::SendBlock { .. }
                 | Output::StopSend { .. }
                 | Output::StopReceive { .. }
-                | Output::Keep { .. }
-                | Output::Drop { .. }
                 | Output::KeepBatch { .. }
                 | Output::Publish { .. }
                 | Output::Withdraw { .. }
@@ -427,9 +424,9 @@ impl Cluster {
             block,
             digest: bytes(block.0),
         };
-        let arrival = self.nodes[to].report_piece(self.now, report);
+        let verdict = self.nodes[to].report_piece(self.now, report);
         self.settle();
-        (arrival == Arrival::Good).then_some(block)
+        matches!(verdict, Verdict::Good(_)).then_some(block)
     }
 
     /// Has `signer` sign `digest` for a block and send it to `hearer`.

@@ -10,8 +10,7 @@ use crate::ids::{BlockDigest, BlockIndex};
 use crate::local::{Config, LinkState, LocalTracker};
 use crate::message::{Batches, Have, Hello, Message};
 use crate::meta::{Meta, SourceHead, Validators};
-use crate::output::{BlameReason, Output};
-use crate::session::Arrival;
+use crate::output::{BlameReason, Output, Verdict};
 use crate::tracker::{PieceReport, Tracker};
 
 /// One node read the first block of a task that a second wants.
@@ -28,7 +27,7 @@ pub(super) fn pair() -> (Cluster, usize, usize) {
     (cluster, reader, taker)
 }
 
-fn report(cluster: &mut Cluster, from: usize, to: usize, digest: BlockDigest) -> Arrival {
+fn report(cluster: &mut Cluster, from: usize, to: usize, digest: BlockDigest) -> Verdict {
     let report = PieceReport {
         from: cluster.peer(from),
         task: task(),
@@ -36,9 +35,9 @@ fn report(cluster: &mut Cluster, from: usize, to: usize, digest: BlockDigest) ->
         block: BlockIndex(0),
         digest,
     };
-    let arrival = cluster.nodes[to].report_piece(cluster.now, report);
+    let verdict = cluster.nodes[to].report_piece(cluster.now, report);
     cluster.settle();
-    arrival
+    verdict
 }
 
 #[test]
@@ -56,8 +55,8 @@ fn a_read_block_is_offered_requested_and_sent() {
 #[test]
 fn a_block_matching_its_digest_is_kept() {
     let (mut cluster, reader, taker) = pair();
-    let arrival = report(&mut cluster, reader, taker, bytes(0));
-    assert_eq!(arrival, Arrival::Good);
+    let verdict = report(&mut cluster, reader, taker, bytes(0));
+    assert!(matches!(verdict, Verdict::Good(_)));
     assert_eq!(cluster.nodes[taker].downloads(), 0);
     let view = cluster.nodes[taker].task(&task()).expect("a task");
     assert_eq!(view.blocks_held, 1);
@@ -66,7 +65,10 @@ fn a_block_matching_its_digest_is_kept() {
 #[test]
 fn a_damaged_block_is_fetched_again() {
     let (mut cluster, reader, taker) = pair();
-    assert_eq!(report(&mut cluster, reader, taker, bytes(0)), Arrival::Good);
+    assert!(matches!(
+        report(&mut cluster, reader, taker, bytes(0)),
+        Verdict::Good(_)
+    ));
     let now = cluster.now;
     let to = cluster.peer(taker);
     cluster.nodes[reader].handle_block_sent(now, to, &task(), BlockIndex(0), true);
@@ -91,8 +93,8 @@ fn a_damaged_block_is_fetched_again() {
 #[test]
 fn a_peer_that_alters_blocks_is_isolated() {
     let (mut cluster, reader, taker) = pair();
-    let arrival = report(&mut cluster, reader, taker, bytes(99));
-    assert_eq!(arrival, Arrival::Altered);
+    let verdict = report(&mut cluster, reader, taker, bytes(99));
+    assert_eq!(verdict, Verdict::Altered);
     let liar = cluster.peer(reader);
     assert_eq!(
         cluster.nodes[taker].isolated().get(&liar),
@@ -307,10 +309,9 @@ fn a_reader_blames_signers_that_contradict_the_source() {
         cluster.nodes[reader].isolated().get(&liar),
         Some(&BlameReason::FalseDigest)
     );
-    let arrival = report(&mut cluster, reader, taker, bytes(0));
-    assert_eq!(
-        arrival,
-        Arrival::Good,
+    let verdict = report(&mut cluster, reader, taker, bytes(0));
+    assert!(
+        matches!(verdict, Verdict::Good(_)),
         "what the source gave is what spreads"
     );
 }
