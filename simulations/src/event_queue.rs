@@ -134,8 +134,9 @@ impl<T> EventQueue<T> {
 
 #[cfg(test)]
 mod tests {
+    use dfnode_tracker::Rng;
+
     use super::*;
-    use crate::rng::Rng;
 
     /// Covers immediate events and events in the current bucket, in later buckets and beyond the ring.
     #[test]

@@ -11,7 +11,6 @@ mod links;
 mod node;
 mod plot;
 mod report;
-mod rng;
 mod scenario;
 mod signatures;
 mod world;

@@ -29,12 +29,6 @@ mod torrent;
     reason = "shared with the end-to-end tests, which need more of it"
 )]
 mod cluster;
-#[path = "../e2e/dice.rs"]
-#[expect(
-    dead_code,
-    reason = "shared with the end-to-end tests, which need more of it"
-)]
-mod dice;
 #[path = "../e2e/engines/mod.rs"]
 #[expect(
     dead_code,

@@ -4,18 +4,15 @@ use std::fs::File;
 use std::io::Read as _;
 use std::path::Path;
 
+use dfnode_tracker::Rng;
 use ring::digest::{Context, SHA256, digest};
 
-/// `length` bytes that do not compress and differ with `seed` (splitmix64: fast, and always the same).
+/// `length` bytes that do not compress and differ with `seed`.
 pub(crate) fn noise(seed: u64, length: usize) -> Vec<u8> {
-    let mut state = seed;
+    let mut rng = Rng::new(seed);
     let mut bytes = Vec::with_capacity(length + 8);
     while bytes.len() < length {
-        state = state.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mut mixed = state;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        bytes.extend_from_slice(&(mixed ^ (mixed >> 31)).to_le_bytes());
+        bytes.extend_from_slice(&rng.draw().to_le_bytes());
     }
     bytes.truncate(length);
     bytes

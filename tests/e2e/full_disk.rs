@@ -6,6 +6,8 @@ use std::process::{Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use dfnode_tracker::Rng;
+
 use crate::cluster::{Cluster, Node, Options};
 use crate::crowd::{as_float, expect_copies, expect_right, output};
 use crate::disk::{Ballast, Disk};
@@ -241,15 +243,12 @@ fn a_node_that_is_killed_over_and_over_resumes() {
         tasks[0]["done"].as_u64().unwrap_or_default()
     };
     // The delay varies between kills, but is the same in every run.
-    let mut moment = 0x9E37_79B9_u64;
+    let mut rng = Rng::new(1);
     let right = sha256(&content);
     for kill in 1..=kills {
         let log = node.host().dir().join("get.log");
         let get = Process::start(&mut node.get_command(&url, &output(&node)), &log);
-        moment = moment
-            .wrapping_mul(6_364_136_223_846_793_005)
-            .wrapping_add(1);
-        thread::sleep(Duration::from_millis(moment >> 33 & 255));
+        thread::sleep(Duration::from_millis(rng.below(256)));
         let verified = done(&node);
         // Wait for the one-second sync interval, plus the time that a slow disk needs.
         thread::sleep(Duration::from_millis(2_500));

@@ -17,7 +17,6 @@ mod chosen_by_client;
 mod cluster;
 mod crowd;
 mod deaths;
-mod dice;
 mod disk;
 mod engines;
 mod engines_themselves;

@@ -6,8 +6,9 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use dfnode_tracker::Rng;
+
 use crate::cluster::Node;
-use crate::dice::Dice;
 use crate::engines::PROXY;
 use crate::files::sha256_of;
 use crate::lab::{Host, Lab, Process, Shape, take_turn};
@@ -49,19 +50,19 @@ fn pull_and_cancel(
     end: Instant,
     results: &ClientStats,
 ) {
-    let mut dice = Dice::new(number);
+    let mut rng = Rng::new(number);
     let file = host.dir().join(format!("client-{number}"));
     let log = host.dir().join(format!("client-{number}.log"));
     while Instant::now() < end || !results.is_enough() {
-        let (address, blob) = dice.pick(blobs);
+        let (address, blob) = rng.pick(blobs);
         let _ = fs::remove_file(&file);
         loop {
             let mut command = curl(host);
             command.args(["--fail", "--proxy", &format!("http://{PROXY}")]);
             command.args(["-C", "-", "-o"]).arg(&file).arg(address);
             let mut reading = Process::start(&mut command, &log);
-            if dice.roll(2) == 0 {
-                thread::sleep(Duration::from_millis(dice.roll(300)));
+            if rng.below(2) == 0 {
+                thread::sleep(Duration::from_millis(rng.below(300)));
                 if reading.is_running() {
                     reading.kill();
                     results.cancelled.fetch_add(1, Ordering::Relaxed);

@@ -9,44 +9,9 @@ use crate::ids::TaskId;
 use crate::ledger::Verify;
 use crate::message::Message;
 use crate::output::{BlameReason, Output};
+use crate::rng::Rng;
 use crate::slots::Slots;
 use crate::view::View;
-
-/// A seeded, deterministic random number generator.
-#[derive(Debug)]
-pub(crate) struct Rng(u64);
-
-impl Rng {
-    pub(crate) const fn new(seed: u64) -> Self {
-        Self(seed)
-    }
-
-    /// The next number, by `SplitMix64`: uniform, fast, and good enough to break ties with.
-    pub(crate) const fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        mixed ^ (mixed >> 31)
-    }
-
-    /// A number below `end`, or 0 when `end` is 0.
-    pub(crate) const fn below(&mut self, end: u64) -> u64 {
-        let number = self.next();
-        if end == 0 { 0 } else { number % end }
-    }
-
-    /// Picks an element uniformly at random.
-    pub(crate) fn choose<T: Copy>(&mut self, among: &[T]) -> Option<T> {
-        among.get(self.choose_index(among)?).copied()
-    }
-
-    /// Picks an index into `among` uniformly at random.
-    pub(crate) fn choose_index<T>(&mut self, among: &[T]) -> Option<usize> {
-        let at = usize::try_from(self.below(among.len() as u64)).ok()?;
-        (at < among.len()).then_some(at)
-    }
-}
 
 /// The latest activity on an open link. It is tracked per link because the blocks of all tasks share one queue.
 #[derive(Debug, Clone, Copy)]

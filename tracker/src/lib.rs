@@ -22,6 +22,7 @@ mod meta;
 mod output;
 mod reads;
 mod registration;
+mod rng;
 mod scope;
 mod session;
 mod signed_url;
@@ -51,6 +52,7 @@ pub use message::{
 };
 pub use meta::{Freshness, MAX_VALIDATOR_BYTES, Meta, SourceFailure, SourceHead, Validators};
 pub use output::{BlameReason, Output, ReadPlan, TaskEvent, TaskFailure, Verdict};
+pub use rng::Rng;
 pub use scope::Part;
 pub use signed_url::Signature;
 pub use task::DownloadRequest;

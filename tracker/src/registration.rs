@@ -111,7 +111,7 @@ impl Registration {
     /// Prepares the reply to a coordinator's `Report` for a task at rest. Returns the request id to use.
     pub(crate) fn report_to(&mut self, cx: &mut Context<'_>, coordinator: PeerId) -> u64 {
         self.coordinator = Some(coordinator);
-        self.request = cx.rng.next() | 1;
+        self.request = cx.rng.draw() | 1;
         self.request
     }
 
@@ -210,7 +210,7 @@ impl Registration {
                 return self.give_up_rank(cx, gained.is_some(), peers);
             }
         } else {
-            self.request = cx.rng.next() | 1;
+            self.request = cx.rng.draw() | 1;
         }
         let coordinator = self.target(cx)?;
         let tries = self.asked.unwrap_or(0);
@@ -236,7 +236,7 @@ impl Registration {
             return None;
         }
         if self.rank_probe_request == 0 {
-            self.rank_probe_request = cx.rng.next() | 1;
+            self.rank_probe_request = cx.rng.draw() | 1;
         }
         Some(first)
     }

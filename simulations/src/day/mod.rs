@@ -22,13 +22,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dfnode_gossip::{Now, PeerId};
-use dfnode_tracker::{BlockIndex, TaskId, VersionId};
+use dfnode_tracker::{BlockIndex, Rng, TaskId, VersionId};
 
 use self::host::{Host, Process};
 pub use self::plan::{Day, DayProgress, DayReport, Snapshot};
 use self::tasks::{Counters, Planned};
 use crate::event_queue::EventQueue;
-use crate::rng::Rng;
 use crate::world::micros;
 
 /// Time for the cluster to form before the first task.

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use bytes::Bytes as Packet;
 use dfnode_gossip::{Now, PeerId};
-use dfnode_tracker::{BlockIndex, Layout, Message, Meta, TaskId, VersionId};
+use dfnode_tracker::{BlockIndex, Layout, Message, Meta, Rng, TaskId, VersionId};
 
 pub use self::progress::Progress;
 use self::sampling::Sampler;
@@ -27,7 +27,6 @@ use crate::event_queue::EventQueue;
 use crate::links::{self, FlowId, Links};
 use crate::node::{Bytes, SimNode};
 use crate::report::{Report, Traffic};
-use crate::rng::Rng;
 use crate::scenario::{Scenario, When};
 
 /// How long the run continues after the last download ends, so that pending work can finish.

@@ -4,8 +4,8 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use dfnode_node::limits::ByteSize;
+use dfnode_tracker::Rng;
 
-use crate::dice::Dice;
 use crate::lab::{Layout, Shape};
 
 /// How much slower the link of a slow host is.
@@ -150,9 +150,9 @@ impl Plan {
         let hosts = u32::try_from(self.hosts).unwrap();
         let last = hosts.saturating_sub(1).max(1);
         let mut starts: Vec<_> = (0..hosts).map(|turn| self.spread * turn / last).collect();
-        let mut dice = Dice::new(ORDER);
+        let mut rng = Rng::new(ORDER);
         for end in (1..starts.len()).rev() {
-            starts.swap(end, dice.place(end + 1));
+            starts.swap(end, rng.index(end + 1));
         }
         starts
     }

@@ -7,8 +7,9 @@ use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use dfnode_tracker::Rng;
+
 use super::{Published, World, lock};
-use crate::dice::Dice;
 use crate::engines::PROXY;
 use crate::files::sha256_of;
 use crate::lab::Process;
@@ -35,17 +36,17 @@ pub(super) struct ClientStats {
 
 /// Downloads until the run ends.
 pub(super) fn run(world: &World<'_>, index: usize, seed: u64) -> ClientStats {
-    let mut dice = Dice::new(seed ^ (index as u64 + 1) << 32);
+    let mut rng = Rng::new(seed ^ (index as u64 + 1) << 32);
     let mut results = ClientStats::default();
     while Instant::now() < world.end {
         let file = {
             let files = lock(&world.files);
             let recent = &files[files.len().saturating_sub(RECENT)..];
-            dice.pick(recent).clone()
+            rng.pick(recent).clone()
         };
         results.urls.insert(file.url.clone());
-        download(world, index, &file, &mut dice, &mut results);
-        thread::sleep(Duration::from_millis(dice.roll(500)));
+        download(world, index, &file, &mut rng, &mut results);
+        thread::sleep(Duration::from_millis(rng.below(500)));
     }
     results
 }
@@ -54,13 +55,13 @@ fn download(
     world: &World<'_>,
     index: usize,
     file: &Published,
-    dice: &mut Dice,
+    rng: &mut Rng,
     results: &mut ClientStats,
 ) {
     let host = &world.lab.hosts()[index];
     let output = host.dir().join("got");
     let _ = fs::remove_file(&output);
-    let by_proxy = dice.roll(3) == 0;
+    let by_proxy = rng.below(3) == 0;
     let mut command = if by_proxy {
         curl(host.command("curl"), &file.url, &output)
     } else {
@@ -70,8 +71,8 @@ fn download(
     let _ = fs::remove_file(&log);
     let began = Instant::now();
     let mut getting = Process::start(&mut command, &log);
-    let cancel_after = Duration::from_millis(dice.roll(4000));
-    let cancels = dice.roll(6) == 0;
+    let cancel_after = Duration::from_millis(rng.below(4000));
+    let cancels = rng.below(6) == 0;
     let mut seen = Seen {
         done: None,
         taken_bytes: 0,

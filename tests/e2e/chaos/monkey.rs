@@ -5,9 +5,10 @@ use std::io::Write as _;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use dfnode_tracker::Rng;
+
 use super::trouble::Affected;
 use super::{Plan, SMALL_DISK, World, lock};
-use crate::dice::Dice;
 use crate::lab::{Host, Job};
 
 /// The longest pause between faults.
@@ -23,27 +24,27 @@ const SILENT: &str = "source off";
 
 /// Publishes new files on the source until the run ends.
 pub(super) fn publish(world: &World<'_>, plan: &Plan, seed: u64) {
-    let mut dice = Dice::new(seed ^ 0xF11E);
+    let mut rng = Rng::new(seed ^ 0xF11E);
     for number in 1.. {
         thread::sleep(plan.publish_every);
         if Instant::now() >= world.end {
             return;
         }
-        world.publish(number, *dice.pick(plan.sizes));
+        world.publish(number, *rng.pick(plan.sizes));
     }
 }
 
 /// Injects and repairs faults until the run ends. No fault is active on return.
 pub(super) fn run(world: &World<'_>, seed: u64) {
-    let mut dice = Dice::new(seed ^ 0x000A_BE00);
+    let mut rng = Rng::new(seed ^ 0x000A_BE00);
     while Instant::now() < world.end {
-        thread::sleep(Duration::from_millis(dice.roll(as_millis(PAUSE))));
-        let index = dice.place(world.nodes.len());
-        let for_long = Duration::from_millis(200 + dice.roll(as_millis(BROKEN)));
-        match dice.roll(10) {
+        thread::sleep(Duration::from_millis(rng.below(as_millis(PAUSE))));
+        let index = rng.index(world.nodes.len());
+        let for_long = Duration::from_millis(200 + rng.below(as_millis(BROKEN)));
+        match rng.below(10) {
             0..=3 => kill(world, &[index], for_long),
             4 => {
-                let other = (index + 1 + dice.place(world.nodes.len() - 1)) % world.nodes.len();
+                let other = (index + 1 + rng.index(world.nodes.len() - 1)) % world.nodes.len();
                 kill(world, &[index, other], for_long);
             }
             5..=6 => unplug(world, index, for_long),

@@ -9,11 +9,12 @@ use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
+use dfnode_tracker::Rng;
+
 use self::journal::Journal;
 use self::mount::Disk;
 use crate::cluster::{Cluster, Node, Options};
 use crate::crowd::{expect_right, output};
-use crate::dice::Dice;
 use crate::files::{noise, sha256};
 use crate::lab::{Lab, Process, Shape, share_turn};
 use crate::origin::Origin;
@@ -43,13 +44,13 @@ fn blocks_lost_in_power_cuts_are_not_trusted() {
     let disk = Disk::mount(&host.dir().join("data"), SEED);
     let mut node = Node::new(host, Options::default());
     node.start_and_wait();
-    let mut dice = Dice::new(SEED);
+    let mut rng = Rng::new(SEED);
     let mut most = 0;
     let right = sha256(&content);
     for cut in 1..=cuts {
         let log = host.dir().join("get.log");
         let get = Process::start(&mut node.get_command(&url, &output(&node)), &log);
-        thread::sleep(Duration::from_millis(dice.roll(3000)));
+        thread::sleep(Duration::from_millis(rng.below(3000)));
         // A killed node syncs nothing more, as if the power had failed at that moment.
         drop(get);
         node.kill();
@@ -116,7 +117,7 @@ fn power_cuts_leave_outputs_whole_or_visibly_short() {
     cluster.wait_for_members(2, Duration::from_secs(20));
     let mut disk = Journal::mount(&lab.dir().join("disk.img"), &lab.dir().join("disk"));
     let outputs = ["one", "two"].map(|name| disk.path().join(name));
-    let mut dice = Dice::new(SEED);
+    let mut rng = Rng::new(SEED);
     let mut left = Vec::new();
     for _ in 0..cuts {
         // The first output replaces an existing file.
@@ -128,12 +129,12 @@ fn power_cuts_leave_outputs_whole_or_visibly_short() {
             let log = lab.dir().join(log.file_name().unwrap());
             gets.push(Process::start(&mut node.get_command(&url, output), &log));
             // A host that starts later reads later parts of the file.
-            thread::sleep(Duration::from_millis(dice.roll(100)));
+            thread::sleep(Duration::from_millis(rng.below(100)));
         }
         // Simulate the kernel's background writeback.
-        thread::sleep(Duration::from_millis(dice.roll(400)));
+        thread::sleep(Duration::from_millis(rng.below(400)));
         disk.write_back();
-        if dice.roll(4) > 0 {
+        if rng.below(4) > 0 {
             for get in &mut gets {
                 assert!(get.wait().success(), "{}", get.log());
             }

@@ -3,9 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
 
+use dfnode_tracker::Rng;
 use fuser::{Errno, FileType};
-
-use crate::dice::Dice;
 
 /// The unit of atomic writes: after a power cut each page is either old or new.
 const PAGE_BYTES: u64 = 4096;
@@ -75,9 +74,9 @@ impl Node {
     }
 
     /// Simulates a power cut: each unsynced page and name survives or is lost at random.
-    fn lose_power(&mut self, dice: &mut Dice) {
+    fn lose_power(&mut self, rng: &mut Rng) {
         for page in std::mem::take(&mut self.dirty) {
-            if dice.roll(2) == 0 {
+            if rng.below(2) == 0 {
                 self.keep(page);
             }
         }
@@ -87,7 +86,7 @@ impl Node {
             .into_iter()
             .chain(self.durable_names.clone().into_keys())
         {
-            if dice.roll(2) == 0 {
+            if rng.below(2) == 0 {
                 match self.names.get(&name) {
                     Some(node) => self.durable_names.insert(name, *node),
                     None => self.durable_names.remove(&name),
@@ -101,7 +100,7 @@ impl Node {
 pub(super) struct DiskModel {
     nodes: BTreeMap<u64, Node>,
     next: u64,
-    dice: Dice,
+    rng: Rng,
 }
 
 impl DiskModel {
@@ -110,7 +109,7 @@ impl DiskModel {
         Self {
             nodes: BTreeMap::from([(ROOT, root)]),
             next: ROOT + 1,
-            dice: Dice::new(seed),
+            rng: Rng::new(seed),
         }
     }
 
@@ -153,7 +152,7 @@ impl DiskModel {
     /// Simulates a power cut. No process may have a file open.
     pub(super) fn lose_power(&mut self) {
         for node in self.nodes.values_mut() {
-            node.lose_power(&mut self.dice);
+            node.lose_power(&mut self.rng);
         }
         let names = self.nodes.values().flat_map(|node| node.names.values());
         let found: BTreeSet<u64> = names.copied().chain([ROOT]).collect();

@@ -7,8 +7,9 @@ use std::sync::Mutex;
 use std::thread;
 use std::time::Duration;
 
+use dfnode_tracker::Rng;
+
 use crate::case::{Case, Plan, Tag};
-use crate::dice::Dice;
 use crate::server::Exchange;
 
 /// A date long past.
@@ -36,7 +37,7 @@ pub(crate) fn forget(case: Case) {
 struct Answer<'a, 'b> {
     it: &'a mut Exchange<'b>,
     plan: Plan,
-    dice: Dice,
+    rng: Rng,
     content: Vec<u8>,
     headers: Vec<(&'static str, String)>,
 }
@@ -66,12 +67,12 @@ pub(crate) fn answer(it: &mut Exchange<'_>) -> io::Result<()> {
     };
     let mut answer = Answer {
         it,
-        dice: case.dice(turn),
+        rng: case.rng(turn),
         content: case.content(&plan, version),
         headers,
         plan,
     };
-    if answer.dice.roll(100) < answer.plan.odd {
+    if answer.rng.below(100) < answer.plan.odd {
         answer.odd()
     } else {
         answer.usual()
@@ -110,7 +111,7 @@ impl Answer<'_, '_> {
     fn odd(&mut self) -> io::Result<()> {
         let all = self.content.len();
         let asked = self.it.request.range(all).unwrap_or(0..all);
-        match self.dice.roll(26) {
+        match self.rng.below(26) {
             0..=2 => self.failure(),
             3 | 4 => self.cut(asked.start, asked.end),
             5 => {
@@ -119,11 +120,11 @@ impl Answer<'_, '_> {
             }
             6 => self.stall(asked.start, asked.end),
             7 if asked.len() > 1 => {
-                let end = asked.start + 1 + self.dice.place(asked.len() - 1);
+                let end = asked.start + 1 + self.rng.index(asked.len() - 1);
                 self.part("206 Partial Content", asked.start, end, true)
             }
             8 if all > 1 => {
-                let start = self.dice.place(all - 1);
+                let start = self.rng.index(all - 1);
                 self.part("206 Partial Content", start, all, true)
             }
             9 if !asked.is_empty() => self.part("200 OK", asked.start, asked.end, true),
@@ -136,7 +137,7 @@ impl Answer<'_, '_> {
             14 => self.it.reply("412 Precondition Failed", &[], b""),
             15 => self.head("304 Not Modified"),
             16 => {
-                let hop = format!("{}/{}", self.it.request.path(), self.dice.roll(1000));
+                let hop = format!("{}/{}", self.it.request.path(), self.rng.below(1000));
                 self.it.redirect("302 Found", &hop)
             }
             17 => {
@@ -146,12 +147,12 @@ impl Answer<'_, '_> {
             }
             18 => self.chunked(all, true),
             19 => {
-                let end = self.dice.place(all + 1);
+                let end = self.rng.index(all + 1);
                 self.chunked(end, false)
             }
             20 => {
                 let bytes: Vec<u8> = (0..40)
-                    .map(|_| self.dice.roll(256).to_le_bytes()[0])
+                    .map(|_| self.rng.below(256).to_le_bytes()[0])
                     .collect();
                 self.it.close();
                 self.it.write(&bytes)
@@ -185,13 +186,13 @@ impl Answer<'_, '_> {
             "403 Forbidden",
             "404 Not Found",
         ];
-        let after = self.dice.roll(2).to_string();
-        let status = self.dice.pick(&STATUSES);
+        let after = self.rng.below(2).to_string();
+        let status = self.rng.pick(&STATUSES);
         self.it.reply(status, &[("Retry-After", &after)], b"no")
     }
 
     fn pause(&mut self) {
-        thread::sleep(Duration::from_millis(self.dice.roll(MAX_PAUSE_MS)));
+        thread::sleep(Duration::from_millis(self.rng.below(MAX_PAUSE_MS)));
     }
 
     fn head(&mut self, status: &str) -> io::Result<()> {
@@ -235,7 +236,7 @@ impl Answer<'_, '_> {
     /// Sends a part without `Content-Range`, which no client can use. Without `Range` in the request it would pass for
     /// the whole: some servers send whole files with status 206.
     fn unnamed_part(&mut self) -> io::Result<()> {
-        let start = self.dice.place(self.content.len() + 1);
+        let start = self.rng.index(self.content.len() + 1);
         self.sized("206 Partial Content", start..self.content.len())
     }
 
@@ -246,7 +247,7 @@ impl Answer<'_, '_> {
             let told = format!("bytes {start}-{}/{}", end - 1, self.content.len());
             self.headers.push(("Content-Range", told));
         }
-        let missing = 1 + self.dice.place(length + 10);
+        let missing = 1 + self.rng.index(length + 10);
         self.headers
             .push(("Content-Length", length.max(missing).to_string()));
         self.head(if is_part {
@@ -256,7 +257,7 @@ impl Answer<'_, '_> {
         })?;
         let sent = start..start + length.max(missing) - missing;
         self.it.body(&self.content[sent])?;
-        if self.dice.roll(2) == 0 {
+        if self.rng.below(2) == 0 {
             return self.it.reset();
         }
         self.it.close();
@@ -288,11 +289,11 @@ impl Answer<'_, '_> {
     fn chunked(&mut self, end: usize, ends: bool) -> io::Result<()> {
         self.headers
             .push(("Transfer-Encoding", "chunked".to_owned()));
-        if self.dice.roll(2) == 0 {
+        if self.rng.below(2) == 0 {
             // A length on a chunk boundary looks valid to a client that wrongly trusts it.
-            let length = match self.dice.roll(2) {
-                0 => self.dice.roll(4) * CHUNK_BYTES as u64,
-                _ => self.dice.roll(100_000),
+            let length = match self.rng.below(2) {
+                0 => self.rng.below(4) * CHUNK_BYTES as u64,
+                _ => self.rng.below(100_000),
             };
             self.headers.push(("Content-Length", length.to_string()));
         }

@@ -2,7 +2,8 @@
 
 use std::ops::Range;
 
-use crate::dice::Dice;
+use dfnode_tracker::Rng;
+
 use crate::files::noise;
 
 /// Sizes around the boundaries of a block (64 KiB) and of the first range (4 MiB).
@@ -53,23 +54,23 @@ pub(crate) struct Plan {
 
 impl Case {
     /// Returns this case's random generator for `purpose`.
-    pub(crate) fn dice(self, purpose: u64) -> Dice {
-        let mut dice = Dice::new(self.seed);
-        let mixed = dice.roll(u64::MAX) ^ self.number;
-        let mixed = Dice::new(mixed).roll(u64::MAX) ^ purpose;
-        Dice::new(mixed)
+    pub(crate) fn rng(self, purpose: u64) -> Rng {
+        let mut rng = Rng::new(self.seed);
+        let mixed = rng.below(u64::MAX) ^ self.number;
+        let mixed = Rng::new(mixed).below(u64::MAX) ^ purpose;
+        Rng::new(mixed)
     }
 
     /// Derives the properties from the case's numbers.
     pub(crate) fn plan(self) -> Plan {
-        let mut dice = self.dice(u64::MAX);
-        let bytes = match dice.roll(60) {
-            0 => dice.roll(BIG_BYTES),
-            1..=6 => *dice.pick(&EDGES),
-            _ => dice.roll(SMALL_BYTES),
+        let mut rng = self.rng(u64::MAX);
+        let bytes = match rng.below(60) {
+            0 => rng.below(BIG_BYTES),
+            1..=6 => *rng.pick(&EDGES),
+            _ => rng.below(SMALL_BYTES),
         };
         let bytes = usize::try_from(bytes).unwrap();
-        let tag = *dice.pick(&[
+        let tag = *rng.pick(&[
             Tag::Strong,
             Tag::Strong,
             Tag::Strong,
@@ -77,36 +78,36 @@ impl Case {
             Tag::Date,
             Tag::None,
         ]);
-        let changes = tag == Tag::Strong && dice.roll(4) == 0;
-        let node = dice.place(2);
-        let nodes = match dice.roll(8) {
+        let changes = tag == Tag::Strong && rng.below(4) == 0;
+        let node = rng.index(2);
+        let nodes = match rng.below(8) {
             0 | 1 => vec![0, 1],
             2 => vec![node, node],
             3 => vec![0, 1, 0],
             _ => vec![node],
         };
-        let part = (bytes > 0 && dice.roll(8) == 0).then(|| {
-            let start = dice.place(bytes);
-            start..start + 1 + dice.place(bytes - start)
+        let part = (bytes > 0 && rng.below(8) == 0).then(|| {
+            let start = rng.index(bytes);
+            start..start + 1 + rng.index(bytes - start)
         });
         Plan {
             bytes,
             tag,
-            ranges: dice.roll(6) > 0,
-            odd: *dice.pick(&[0, 5, 20, 50]),
-            changes_at: changes.then(|| 1 + dice.roll(4)),
-            at_once: dice.roll(3) > 0,
+            ranges: rng.below(6) > 0,
+            odd: *rng.pick(&[0, 5, 20, 50]),
+            changes_at: changes.then(|| 1 + rng.below(4)),
+            at_once: rng.below(3) > 0,
             nodes,
-            knows_digest: part.is_none() && !changes && dice.roll(6) == 0,
+            knows_digest: part.is_none() && !changes && rng.below(6) == 0,
             part,
         }
     }
 
     /// The file in its first (0) or second (1) version. Both have the same length in half of the cases.
     pub(crate) fn content(self, plan: &Plan, version: u64) -> Vec<u8> {
-        let mut dice = self.dice(u64::MAX - 1 - version);
-        let is_longer = version > 0 && dice.roll(2) == 0;
-        let bytes = plan.bytes + if is_longer { dice.place(1000) } else { 0 };
-        noise(dice.roll(u64::MAX), bytes)
+        let mut rng = self.rng(u64::MAX - 1 - version);
+        let is_longer = version > 0 && rng.below(2) == 0;
+        let bytes = plan.bytes + if is_longer { rng.index(1000) } else { 0 };
+        noise(rng.below(u64::MAX), bytes)
     }
 }

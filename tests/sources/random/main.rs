@@ -24,8 +24,6 @@ mod case;
     reason = "shared with the tests of the cluster, which need more of it"
 )]
 mod cluster;
-#[path = "../../e2e/dice.rs"]
-mod dice;
 #[path = "../../e2e/files.rs"]
 #[expect(
     dead_code,

@@ -39,7 +39,7 @@ impl Table {
             .registrants
             .iter()
             .filter(|(_, known)| cx.now.saturating_since(known.reported_at) > RECENT_REPORT)
-            .map(|(peer, _)| (cx.rng.next(), *peer))
+            .map(|(peer, _)| (cx.rng.draw(), *peer))
             .collect();
         stale.sort_unstable();
         for (_, peer) in stale.into_iter().take(MAX_ASKED) {

@@ -73,7 +73,7 @@ impl Table {
             }
         };
         let lease = Lease {
-            id: cx.rng.next() | 1,
+            id: cx.rng.draw() | 1,
             extent,
         };
         self.leases
@@ -174,7 +174,7 @@ impl Table {
                         || self.leases.has_unread_for(known)
                         || self.leases.unread.is_empty())
             })
-            .map(|(peer, _)| (self.leases.held_by(peer), cx.rng.next(), *peer))
+            .map(|(peer, _)| (self.leases.held_by(peer), cx.rng.draw(), *peer))
             .collect();
         self.search_backoff_until = eligible.is_empty().then(|| cx.now + SEARCH_BACKOFF);
         eligible.sort_unstable();
@@ -367,7 +367,7 @@ impl Table {
             .wanting()
             .into_iter()
             .filter(|peer| *peer != except)
-            .map(|peer| (cx.rng.next(), peer))
+            .map(|peer| (cx.rng.draw(), peer))
             .collect();
         waiting.sort_unstable();
         for (_, peer) in waiting {

@@ -7,9 +7,9 @@ use std::time::Duration;
 use dfnode_gossip::{Now, PeerId};
 
 use crate::blocks::BlockSet;
-use crate::context::Rng;
 use crate::message::NEVER_SPREADS;
 use crate::meta::Meta;
+use crate::rng::Rng;
 use crate::scope::Scope;
 
 /// A registrant counts as stalled for this long after it reports a stall.

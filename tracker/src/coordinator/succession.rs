@@ -130,7 +130,7 @@ impl Table {
             self.role = Role::Active;
             return;
         }
-        self.asked = cx.rng.next() | 1;
+        self.asked = cx.rng.draw() | 1;
         self.ask(cx, asked);
         self.role = Role::Asking {
             until: cx.now + timeout,

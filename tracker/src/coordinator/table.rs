@@ -307,7 +307,7 @@ impl Table {
                 (
                     cx.view.is_leech(&peer) || !known.holds().has_beyond(&lacking_holds),
                     known.named,
-                    cx.rng.next(),
+                    cx.rng.draw(),
                     peer,
                 )
             })

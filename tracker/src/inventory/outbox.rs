@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId};
 
-use crate::context::Rng;
 use crate::ids::TaskId;
 use crate::inventory::SCAN_BATCH;
 use crate::message::Inventory;
+use crate::rng::Rng;
 
 /// Maximum number of files per message, chosen to fit in a packet.
 pub(crate) const MAX_LISTED: usize = 128;
@@ -146,7 +146,7 @@ impl Outbox {
             };
             let rest = queue.files.len().saturating_sub(MAX_LISTED);
             let sent = queue.sent.insert(Sent {
-                request: rng.next() | 1,
+                request: rng.draw() | 1,
                 files: queue.files.split_off(rest),
                 tries: 0,
                 deadline: now + ACK_TIMEOUTS[0],

@@ -35,7 +35,7 @@ impl LocalTracker {
                     if !self.outbox.is_unanswered(coordinator) {
                         self.outbox.add(*coordinator, *id);
                     } else if coordinators.first() == Some(coordinator) {
-                        let request = cx.rng.next() | 1;
+                        let request = cx.rng.draw() | 1;
                         task.register_at(&mut cx, *coordinator, request);
                     }
                 }
@@ -58,7 +58,7 @@ impl LocalTracker {
         for (coordinator, id) in due.unlisted {
             let is_first = cx.coordinators(&id).first() == Some(&coordinator);
             if let Some(task) = self.tasks.get(&id).filter(|_| is_first) {
-                let request = cx.rng.next() | 1;
+                let request = cx.rng.draw() | 1;
                 task.register_at(&mut cx, coordinator, request);
             }
         }

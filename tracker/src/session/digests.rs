@@ -105,7 +105,7 @@ impl Session {
             .peers
             .iter()
             .filter(|(_, peer)| peer.is_partner())
-            .map(|(id, _)| (cx.rng.next(), *id))
+            .map(|(id, _)| (cx.rng.draw(), *id))
             .collect::<std::collections::BTreeSet<_>>()
             .into_iter()
             .collect();

@@ -139,7 +139,7 @@ impl Session {
                 [known],
                 [busy[0], busy[1], busy[2], busy[3], self.counts.common()],
             )
-            .map(|block| (self.counts.of(block), cx.rng.next(), block))
+            .map(|block| (self.counts.of(block), cx.rng.draw(), block))
             .min();
         let lowest = || theirs.iter_matching([known], busy).next();
         rarest

@@ -99,7 +99,7 @@ impl Session {
             let key = (
                 peer.uploads.len() + if is_suspect { MAX_NEIGHBOURS } else { 0 },
                 peer.lateness(fastest),
-                cx.rng.next(),
+                cx.rng.draw(),
                 *id,
             );
             let better = best

@@ -101,7 +101,7 @@ impl Task {
             return;
         };
         if let Some(run) = self.dispute.runs.pop_front() {
-            let id = cx.rng.next() | 1;
+            let id = cx.rng.draw() | 1;
             let extent = Extent::Blocks { meta, run };
             self.begin_read(cx, &Lease { id, extent }, Purpose::Arbitration);
             return;
@@ -212,7 +212,7 @@ fn samples(cx: &mut Context<'_>, signed: BTreeMap<PeerId, BlockSet>) -> VecDeque
         .filter_map(|(signer, blocks)| {
             let position = cx.rng.below(blocks.len().into());
             let sample = blocks.iter().nth(usize::try_from(position).ok()?)?;
-            Some((!cx.is_isolated(&signer), cx.rng.next(), sample))
+            Some((!cx.is_isolated(&signer), cx.rng.draw(), sample))
         })
         .collect();
     ranked.sort_unstable();

@@ -136,7 +136,7 @@ impl Task {
         let held = (first.0..due).find(|index| needless.contains(BlockIndex(*index)));
         let run = first.0..held.filter(|_| meta.ranges).unwrap_or(due);
         let lease = Lease {
-            id: cx.rng.next() | 1,
+            id: cx.rng.draw() | 1,
             extent: Extent::Blocks { meta, run },
         };
         self.begin_read(cx, &lease, Purpose::Unleased);

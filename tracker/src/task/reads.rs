@@ -88,7 +88,7 @@ impl Task {
     ) -> Option<ReadPlan> {
         let mut nonce = [0; 32];
         for chunk in nonce.chunks_exact_mut(8) {
-            chunk.copy_from_slice(&cx.rng.next().to_le_bytes());
+            chunk.copy_from_slice(&cx.rng.draw().to_le_bytes());
         }
         let is_probe = matches!(self.reads.get(&lease)?.lease.extent, Extent::Probe);
         if is_probe {

@@ -67,7 +67,7 @@ impl Task {
             return;
         }
         let lease = Lease {
-            id: cx.rng.next() | 1,
+            id: cx.rng.draw() | 1,
             extent: Extent::Validate { meta },
         };
         self.begin_read(cx, &lease, Purpose::Authorization);

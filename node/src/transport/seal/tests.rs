@@ -1,3 +1,4 @@
+use dfnode_tracker::Rng;
 use proptest::prelude::*;
 
 use super::*;
@@ -109,14 +110,11 @@ fn every_altered_or_cut_packet_is_refused() {
 #[test]
 fn a_million_datagrams_of_rubbish_do_nothing() {
     let bob = seal(2, &keys());
-    let mut state = 0x9e37_79b9_7f4a_7c15_u64;
+    let mut rng = Rng::new(1);
     let mut buffer = [0_u8; 160];
     for round in 0..1_000_000_usize {
         for chunk in buffer.chunks_mut(8) {
-            state ^= state << 13;
-            state ^= state >> 7;
-            state ^= state << 17;
-            chunk.copy_from_slice(&state.to_le_bytes());
+            chunk.copy_from_slice(&rng.draw().to_le_bytes());
         }
         buffer[0] = u8::try_from(round % 4).unwrap();
         let length = round % buffer.len();

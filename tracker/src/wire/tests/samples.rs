@@ -5,7 +5,6 @@ use std::ops::Range;
 
 use dfnode_gossip::PeerId;
 
-use crate::context::Rng;
 use crate::holds::Holds;
 use crate::ids::{BlockDigest, BlockIndex, Digest, TaskId, VersionId};
 use crate::layout::Layout;
@@ -15,6 +14,7 @@ use crate::message::{
     PeerRef, ReadDetail, Register, Registered, SignedBatch, TableCopy, UploadOffer, Want,
 };
 use crate::meta::{Meta, SourceFailure, Validators};
+use crate::rng::Rng;
 
 /// Kinds of messages.
 pub(super) const KINDS: usize = 21;
@@ -32,7 +32,7 @@ impl Draw {
     }
 
     pub(super) const fn byte(&mut self) -> u8 {
-        self.0.next().to_le_bytes()[0]
+        self.0.draw().to_le_bytes()[0]
     }
 
     fn number(&mut self) -> u32 {
@@ -108,7 +108,7 @@ impl Draw {
             }
         };
         Lease {
-            id: self.0.next(),
+            id: self.0.draw(),
             extent,
         }
     }
@@ -169,7 +169,7 @@ impl Draw {
             },
             4 => Outcome::Report,
             5 => Outcome::LeaseGone {
-                lease: self.0.next(),
+                lease: self.0.draw(),
             },
             _ => Outcome::Busy,
         }
@@ -215,7 +215,7 @@ impl Draw {
         match kind {
             0 => Message::Register(Register {
                 task,
-                request: self.0.next(),
+                request: self.0.draw(),
                 meta: self.maybe(Self::meta),
                 holds: self.holds(),
                 nearby: self.holds(),
@@ -226,18 +226,18 @@ impl Draw {
                 validated_ms: u64::from(self.number()),
                 stalled: self.coin(),
                 addr: self.maybe(Self::addr),
-                parts: self.some(3, |draw| (draw.0.next(), draw.maybe(|draw| draw.0.next()))),
+                parts: self.some(3, |draw| (draw.0.draw(), draw.maybe(|draw| draw.0.draw()))),
             }),
             1 => Message::Registered(Registered {
                 task,
-                request: self.0.next(),
+                request: self.0.draw(),
                 outcome: self.outcome(),
             }),
             2 => Message::LeaseReport(LeaseReport {
                 task,
-                lease: self.0.next(),
+                lease: self.0.draw(),
                 read_to: self.number(),
-                bytes: self.0.next(),
+                bytes: self.0.draw(),
                 meta: self.maybe(Self::meta),
                 unspread: self.number(),
                 end: self.maybe(|draw| match draw.below(3) {
@@ -249,7 +249,7 @@ impl Draw {
             3 => Message::Leave(task),
             4 => Message::CoordinatorProbe(CoordinatorProbe {
                 task,
-                request: self.0.next(),
+                request: self.0.draw(),
             }),
             17 => Message::Border(Border {
                 task,
@@ -258,18 +258,18 @@ impl Draw {
             }),
             18 => Message::ReadDetail(ReadDetail {
                 task,
-                lease: self.0.next(),
+                lease: self.0.draw(),
                 done_to: self.number(),
-                fresh_for_ms: self.maybe(|draw| draw.0.next()),
+                fresh_for_ms: self.maybe(|draw| draw.0.draw()),
             }),
             19 => Message::Inventory(Inventory {
-                request: self.0.next(),
+                request: self.0.draw(),
                 files: self.some(5, |draw| draw.task().prefix()),
             }),
-            20 => Message::InventoryNoted(self.0.next()),
+            20 => Message::InventoryNoted(self.0.draw()),
             _ => Message::CoordinatorState(CoordinatorState {
                 task,
-                request: self.0.next(),
+                request: self.0.draw(),
                 table: self.maybe(|draw| TableCopy {
                     meta: draw.maybe(Self::meta),
                     unread: draw.holds(),
@@ -295,7 +295,7 @@ impl Draw {
                     meta,
                     holds,
                     wants: self.coin(),
-                    age_ms: self.0.next(),
+                    age_ms: self.0.draw(),
                 })
             }
             7 => Message::Batches(Batches {
@@ -306,7 +306,7 @@ impl Draw {
                 task,
                 version: self.version(),
                 runs: self.some(5, Self::run),
-                length: self.maybe(|draw| draw.0.next()),
+                length: self.maybe(|draw| draw.0.draw()),
                 wants: self.coin(),
             }),
             9 => Message::Offer(UploadOffer {
