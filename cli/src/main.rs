@@ -14,6 +14,9 @@ mod print;
 mod run;
 mod setup;
 mod signals;
+#[cfg(test)]
+#[path = "../../tests/skip/mod.rs"]
+mod skip;
 mod start;
 mod text_file;
 mod threads;

@@ -20,6 +20,9 @@ pub mod limits;
 mod node;
 pub mod outbound;
 mod private_file;
+#[cfg(test)]
+#[path = "../../tests/skip/mod.rs"]
+mod skip;
 pub mod source;
 mod status;
 pub mod store;

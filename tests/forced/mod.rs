@@ -1,8 +1,5 @@
 //! Reruns tests with injected system call results, to imitate file systems that tests cannot mount.
 
-#[path = "../skip/mod.rs"]
-mod skip;
-
 use std::env;
 use std::path::Path;
 use std::process::Command;
@@ -23,7 +20,7 @@ pub(crate) fn again(tests: &str, answer: &str, file: Option<&Path>) -> Command {
 /// Runs the tests, and panics if one fails or none matches. Without strace it skips them, or fails with `CI=true`.
 pub(crate) fn expect_success(mut tests: Command) {
     let Ok(ran) = tests.output() else {
-        skip::skip_unless_ci("needs strace");
+        crate::skip::skip_unless_ci("needs strace");
         return;
     };
     // Shows errors of strace itself if the test fails.

@@ -16,6 +16,9 @@ struct World(Option<tempfile::TempDir>);
 impl World {
     fn new() -> Self {
         let is_root = rustix::process::geteuid().is_root();
+        if !is_root {
+            crate::skip::skip("needs root");
+        }
         Self(is_root.then(|| tempfile::tempdir().unwrap()))
     }
 

@@ -90,13 +90,11 @@ async fn range_requests_return_the_requested_bytes() {
     ] {
         let got = collect(client.get(&url).header("range", range)).await;
         let got = got.unwrap();
-        // Suffix ranges are relayed to the registry.
-        if range != "bytes=-7" {
-            assert_eq!(got.status, StatusCode::PARTIAL_CONTENT, "{range}");
-            let told = format!("bytes {}-{}/1000000", expected.start, expected.end - 1);
-            assert_eq!(got.headers["content-range"].to_str().unwrap(), told);
-            assert!(got.body == bytes.slice(expected), "{range}");
-        }
+
+        assert_eq!(got.status, StatusCode::PARTIAL_CONTENT, "{range}");
+        let told = format!("bytes {}-{}/1000000", expected.start, expected.end - 1);
+        assert_eq!(got.headers["content-range"].to_str().unwrap(), told);
+        assert!(got.body == bytes.slice(expected), "{range}");
     }
     let beyond = collect(client.get(&url).header("range", "bytes=1000000-")).await;
     let beyond = beyond.unwrap();

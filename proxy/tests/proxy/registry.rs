@@ -539,6 +539,9 @@ fn send(
             .unwrap()
             .split_once('-')
             .unwrap();
+        if first.is_empty() {
+            return (length.saturating_sub(last.parse().unwrap()), length - 1);
+        }
         let last = last.parse().unwrap_or(length - 1).min(length - 1);
         (first.parse::<usize>().unwrap(), last)
     });

@@ -1,6 +1,6 @@
 //! Reruns the output tests with injected system call results, to imitate file systems that tests cannot mount.
 
-#[expect(clippy::print_stderr, reason = "skipped tests are reported")]
+#[expect(clippy::print_stderr, reason = "it forwards the output of strace")]
 #[path = "../../../../tests/forced/mod.rs"]
 mod forced;
 

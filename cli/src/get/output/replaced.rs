@@ -125,7 +125,7 @@ mod tests {
     #[test]
     fn planted_files_in_shared_folders_are_refused() {
         if !rustix::process::geteuid().is_root() {
-            return;
+            return crate::skip::skip("needs root");
         }
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("out");

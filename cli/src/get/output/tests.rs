@@ -1,13 +1,5 @@
 //! Tests that drive an `Output` directly, without a node.
 
-#[expect(
-    dead_code,
-    clippy::duplicate_mod,
-    reason = "shared test code, which `forced` includes too"
-)]
-#[path = "../../../../tests/skip/mod.rs"]
-mod skip;
-
 use std::fs::File;
 use std::io::{Read, Write as _};
 use std::os::unix::fs::{PermissionsExt, symlink};
@@ -17,8 +9,8 @@ use dfnode_node::get::CacheFile;
 use dfnode_tracker::{TaskId, VersionId};
 use tempfile::TempDir;
 
-use self::skip::skip;
 use super::*;
+use crate::skip::skip;
 
 const CONTENT: &[u8] = b"0123456789";
 

@@ -1,6 +1,6 @@
 //! Transient disk errors.
 
-#[expect(clippy::print_stderr, reason = "what is skipped is told")]
+#[expect(clippy::print_stderr, reason = "it forwards the output of strace")]
 #[path = "../../../../tests/forced/mod.rs"]
 mod forced;
 
