@@ -6,6 +6,7 @@ mod view;
 use anyhow::anyhow;
 use dfnode_node::control::{Client, ClientError};
 use dfnode_node::get::{RemoveError, RemoveRequest, TaskName, TaskView};
+use dfnode_node::json;
 use dfnode_tracker::TaskId;
 use serde_json::json;
 
@@ -20,7 +21,7 @@ pub(crate) async fn status(args: &ListArgs) -> Result<Exit, Failure> {
     let (data_dir, mut client) = node(&args.data_dir).await?;
     let status = client.status().await?;
     if args.json {
-        return print::json(&view::status(&status, &data_dir));
+        return print::json(&json::status(&status, data_dir.folder()));
     }
     print::text(&view::status_text(&status, &data_dir))
 }
@@ -30,7 +31,7 @@ pub(crate) async fn peers(args: &ListArgs) -> Result<Exit, Failure> {
     let (_, mut client) = node(&args.data_dir).await?;
     let peers = client.peers().await?;
     if args.json {
-        return print::json(&peers.iter().map(view::peer).collect::<Vec<_>>());
+        return print::json(&peers.iter().map(json::peer).collect::<Vec<_>>());
     }
     print::text(&view::peers_text(&peers))
 }
@@ -40,7 +41,7 @@ pub(crate) async fn tasks(args: &ListArgs) -> Result<Exit, Failure> {
     let (_, mut client) = node(&args.data_dir).await?;
     let tasks = client.tasks().await?;
     if args.json {
-        return print::json(&tasks.iter().map(view::TaskRow::from).collect::<Vec<_>>());
+        return print::json(&json::tasks(&tasks));
     }
     print::text(&view::tasks_text(&tasks))
 }

@@ -16,6 +16,7 @@ pub mod get;
 mod handle;
 mod here;
 pub mod identity;
+pub mod json;
 pub mod limits;
 mod node;
 pub mod outbound;

@@ -167,7 +167,7 @@ impl Node {
             ));
         }
         if let Some(page) = page {
-            tasks.spawn(page.serve(handle.clone(), stop.clone()));
+            tasks.spawn(page.serve(handle.clone(), config.data.as_path().into(), stop.clone()));
         }
         let inputs = Inputs {
             commands: commanded,

@@ -7,6 +7,7 @@ mod page;
 use std::convert::Infallible;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,6 +19,7 @@ use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use serde::Serialize;
+use serde_json::{Value, json};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
@@ -26,8 +28,9 @@ use tokio_util::task::TaskTracker;
 use tracing::{debug, warn};
 use url::form_urlencoded;
 
-use crate::get::TaskView;
+use crate::get::{PeerView, TaskView};
 use crate::handle::Handle;
+use crate::json;
 
 /// Maximum number of concurrent connections.
 const MAX_CONNECTIONS: usize = 64;
@@ -59,7 +62,7 @@ impl StatusPage {
     }
 
     /// Serves until `stop`.
-    pub(crate) async fn serve(self, handle: Handle, stop: CancellationToken) {
+    pub(crate) async fn serve(self, handle: Handle, data: Arc<Path>, stop: CancellationToken) {
         let room = Arc::new(Semaphore::new(MAX_CONNECTIONS));
         let tasks = TaskTracker::new();
         let for_all = !self.addr.ip().is_loopback();
@@ -71,10 +74,10 @@ impl StatusPage {
             };
             match (accepted, Arc::clone(&room).try_acquire_owned()) {
                 (Ok((stream, _)), Ok(permit)) => {
-                    let (handle, stop) = (handle.clone(), stop.clone());
+                    let (handle, data, stop) = (handle.clone(), Arc::clone(&data), stop.clone());
                     tasks.spawn(async move {
                         let _ = stop
-                            .run_until_cancelled(serve_connection(stream, handle, for_all))
+                            .run_until_cancelled(serve_connection(stream, handle, data, for_all))
                             .await;
                         drop(permit);
                     });
@@ -89,14 +92,14 @@ impl StatusPage {
     }
 }
 
-async fn serve_connection(stream: TcpStream, handle: Handle, for_all: bool) {
+async fn serve_connection(stream: TcpStream, handle: Handle, data: Arc<Path>, for_all: bool) {
     let service = service_fn(move |request: Request<Incoming>| {
-        let handle = handle.clone();
+        let (handle, data) = (handle.clone(), Arc::clone(&data));
         async move {
             // On other addresses than loopback, the legitimate host names are unknown.
             let is_meant = for_all || names_this_host(request.headers().get(HOST));
             let answer = if is_meant {
-                answer(&request, &handle).await
+                answer(&request, &handle, &data).await
             } else {
                 elsewhere()
             };
@@ -118,7 +121,7 @@ fn elsewhere() -> Answer {
     )
 }
 
-async fn answer(request: &Request<Incoming>, handle: &Handle) -> Answer {
+async fn answer(request: &Request<Incoming>, handle: &Handle, data: &Path) -> Answer {
     if request.method() != Method::GET && request.method() != Method::HEAD {
         return text(
             StatusCode::METHOD_NOT_ALLOWED,
@@ -152,8 +155,8 @@ async fn answer(request: &Request<Incoming>, handle: &Handle) -> Answer {
                 body,
             )
         }
-        "/api/v1/status" => json(&handle.status().await),
-        "/api/v1/peers" => json(&handle.peers().await),
+        "/api/v1/status" => json(&status(handle, data).await),
+        "/api/v1/peers" => json(&handle.peers().await.iter().map(peer).collect::<Vec<_>>()),
         "/api/v1/tasks" => tasks(request.uri().query().unwrap_or_default(), handle).await,
         _ => text(
             StatusCode::NOT_FOUND,
@@ -163,14 +166,31 @@ async fn answer(request: &Request<Incoming>, handle: &Handle) -> Answer {
     }
 }
 
+/// The shared schema, plus the aliases that clients of the first release read.
+async fn status(handle: &Handle, data: &Path) -> Value {
+    let status = handle.status().await;
+    let mut object = json::status(&status, data);
+    object["uptime"] = json!(status.uptime);
+    object["idle"] = json!(status.idle);
+    object["bytes"] = json!(status.bytes);
+    object
+}
+
+/// The shared schema, plus the alias that clients of the first release read.
+fn peer(peer: &PeerView) -> Value {
+    let mut object = json::peer(peer);
+    object["rtt"] = json!(peer.rtt);
+    object
+}
+
 /// Lists all visible tasks, or with `newest=COUNT` the most recently used ones.
 async fn tasks(query: &str, handle: &Handle) -> Answer {
     let mut query = form_urlencoded::parse(query.as_bytes());
     let Some((_, count)) = query.find(|(name, _)| name == "newest") else {
-        return json(&visible(handle.tasks().await));
+        return json(&json::tasks(&visible(handle.tasks().await)));
     };
     match count.parse() {
-        Ok(count) => json(&handle.newest_tasks(count).await),
+        Ok(count) => json(&json::tasks(&handle.newest_tasks(count).await)),
         Err(_) => text(
             StatusCode::BAD_REQUEST,
             "text/plain",

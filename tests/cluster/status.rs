@@ -117,3 +117,28 @@ async fn the_page_hides_what_was_read_with_credentials() {
         assert!(!answer.contains("/secret"), "{path}: {answer}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_api_has_the_schema_and_aliases() {
+    let origin = Origin::start(&[("/file", Resource::file(&noise(10_000, 62)))]).await;
+    let cluster = Cluster::start_with(2, |_, config| {
+        config.status = Some("127.0.0.1:0".parse().unwrap());
+    })
+    .await;
+    cluster.get(0, origin.url("/file")).await.unwrap();
+    let addr = cluster.node(0).status().await.status.unwrap();
+    let api = async |route: &str| -> serde_json::Value {
+        let response = ask(addr, &format!("/api/v1/{route}"), "localhost").await;
+        serde_json::from_str(response.split_once("\r\n\r\n").unwrap().1).unwrap()
+    };
+    let (shown, tasks) = (api("tasks").await, cluster.node(0).tasks().await);
+    assert_eq!(shown[0]["task"], tasks[0].task.to_string());
+    assert_eq!(shown[0]["version"], tasks[0].version.unwrap().to_string());
+    let status = api("status").await;
+    assert_eq!(status["members"], 2);
+    assert_eq!(status["from_source"], 10_000);
+    assert_eq!(status["bytes"]["from_source"], 10_000);
+    assert!(status["uptime"]["secs"].is_u64() && status.get("idle").is_some());
+    let peers = api("peers").await;
+    assert!(peers[0].get("rtt_ms").is_some() && peers[0].get("rtt").is_some());
+}

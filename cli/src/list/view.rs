@@ -6,8 +6,6 @@ use std::time::Duration;
 
 use dfnode_node::get::{PeerView, Role, Status, TaskView};
 use indicatif::{BinaryBytes, HumanDuration};
-use serde::Serialize;
-use serde_json::{Value, json};
 
 use super::table::table;
 use crate::data_dir::DataDir;
@@ -18,38 +16,6 @@ const SHORT_NAME: usize = 16;
 /// Formats a byte count with a binary unit.
 pub(super) fn size(bytes: u64) -> String {
     BinaryBytes(bytes).to_string()
-}
-
-/// Returns the node's status as JSON.
-pub(super) fn status(status: &Status, data_dir: &DataDir) -> Value {
-    json!({
-        "version": status.version,
-        "peer": status.peer,
-        "role": status.role,
-        "pid": status.pid,
-        "data": data_dir.folder(),
-        "uptime_seconds": status.uptime.as_secs_f64(),
-        "listen": status.listen,
-        "advertised": status.advertised,
-        "status": status.status,
-        "open": status.open,
-        "ready": status.ready,
-        "zone": status.zone,
-        "leech": status.leech,
-        "members": u64::from(status.peers) + 1,
-        "peers": status.peers,
-        "links": status.links,
-        "tasks": status.tasks,
-        "downloads": status.downloads,
-        "uploads": status.uploads,
-        "idle_seconds": status.idle.map(|idle| idle.as_secs_f64()),
-        "cache_bytes": status.cache_bytes,
-        "cache_limit": status.cache_limit,
-        "from_peers": status.bytes.from_peers,
-        "from_source": status.bytes.from_source,
-        "from_cache": status.bytes.from_cache,
-        "to_peers": status.bytes.to_peers,
-    })
 }
 
 /// Formats the node's status as text.
@@ -130,22 +96,6 @@ pub(super) fn status_text(status: &Status, data_dir: &DataDir) -> String {
     text
 }
 
-/// Returns a peer as JSON.
-pub(super) fn peer(peer: &PeerView) -> Value {
-    json!({
-        "peer": peer.peer,
-        "addrs": peer.addrs,
-        "zone": peer.zone,
-        "state": peer.state,
-        "isolated": peer.isolated,
-        "reason": peer.reason,
-        "link": peer.link,
-        "rtt_ms": peer.rtt.map(|rtt| rtt.as_secs_f64() * 1e3),
-        "bytes_up": peer.bytes_up,
-        "bytes_down": peer.bytes_down,
-    })
-}
-
 /// Formats the peers as a table.
 pub(super) fn peers_text(peers: &[PeerView]) -> String {
     let rows: Vec<_> = peers
@@ -183,38 +133,6 @@ pub(super) fn peers_text(peers: &[PeerView]) -> String {
         ],
         &rows,
     )
-}
-
-/// A task as JSON. It borrows its fields, because there may be very many tasks.
-#[derive(Serialize)]
-pub(super) struct TaskRow<'a> {
-    complete: bool,
-    done: u64,
-    last_used_unix_ms: u64,
-    length: Option<u64>,
-    owners: Option<&'a [u32]>,
-    peers: u32,
-    readers: u32,
-    task: String,
-    url: &'a str,
-    version: Option<String>,
-}
-
-impl<'a> From<&'a TaskView> for TaskRow<'a> {
-    fn from(task: &'a TaskView) -> Self {
-        Self {
-            complete: task.complete,
-            done: task.done,
-            last_used_unix_ms: task.last_used_unix_ms,
-            length: task.length,
-            owners: task.owners.as_deref(),
-            peers: task.peers,
-            readers: task.readers,
-            task: task.task.to_string(),
-            url: &task.url,
-            version: task.version.map(|version| version.to_string()),
-        }
-    }
 }
 
 /// Formats the tasks as a table.

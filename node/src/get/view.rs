@@ -86,7 +86,7 @@ pub struct PeerView {
     pub addrs: Vec<SocketAddr>,
     /// Its zone.
     pub zone: String,
-    /// `alive`, `suspect` or `down`.
+    /// `alive` or `down`.
     pub state: String,
     /// Whether this node has isolated it.
     pub isolated: bool,
