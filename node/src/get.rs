@@ -24,7 +24,8 @@ use url::Url;
 
 pub use content::ContentName;
 pub(crate) use content::authority;
-pub use download::{Download, DownloadSender, Gone};
+pub use dfnode_tracker::WaitReason;
+pub use download::{Download, DownloadSender, Gone, WaitReasonCell};
 pub use error::{GetError, RemoveError};
 pub use headers::HeaderRole;
 pub use stream::{ByteStream, StreamError};

@@ -5,7 +5,7 @@ use std::path::Path;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::get::{PeerView, Status, TaskView};
+use crate::get::{PeerView, Status, TaskView, WaitReason};
 
 /// Returns the node's status as JSON. `data` is its data folder.
 pub fn status(status: &Status, data: &Path) -> Value {
@@ -73,6 +73,8 @@ struct TaskRow<'a> {
     task: String,
     url: &'a str,
     version: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    waiting_for: Option<WaitReason>,
 }
 
 impl<'a> From<&'a TaskView> for TaskRow<'a> {
@@ -88,6 +90,7 @@ impl<'a> From<&'a TaskView> for TaskRow<'a> {
             task: task.task.to_string(),
             url: &task.url,
             version: task.version.map(|version| version.to_string()),
+            waiting_for: task.waiting_for,
         }
     }
 }

@@ -117,6 +117,11 @@ impl Limiter {
         }
     }
 
+    /// Whether the burst is used up, so that bytes are being delayed.
+    pub(crate) fn is_exhausted(&self) -> bool {
+        !self.claim(0).is_zero()
+    }
+
     /// Whether there is no limit.
     pub fn is_unlimited(&self) -> bool {
         let shared = self.0.as_ref();

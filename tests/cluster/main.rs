@@ -17,3 +17,4 @@ mod origin;
 mod restart;
 mod sizes;
 mod status;
+mod wait_reasons;

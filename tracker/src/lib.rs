@@ -30,6 +30,7 @@ mod slots;
 mod task;
 mod tracker;
 mod view;
+mod wait_reason;
 pub mod wire;
 
 pub use blocks::BlockSet;
@@ -58,3 +59,4 @@ pub use signed_url::Signature;
 pub use task::DownloadRequest;
 pub use tracker::{PieceReport, Tracker};
 pub use view::best_coordinators;
+pub use wait_reason::WaitReason;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::anyhow;
 use dfnode_node::ambient::Clock;
 use dfnode_node::control::{Client, ClientError, RemoteDownload, RemoteError};
-use dfnode_node::get::{Caller, Download, GetError, GetEvent, GetRequest, Role};
+use dfnode_node::get::{Caller, Download, GetError, GetEvent, GetRequest, Role, WaitReasonCell};
 use dfnode_node::trusted_path;
 use rustix::fs::{Access, access};
 use tokio::time::{sleep, timeout};
@@ -197,6 +197,14 @@ async fn is_daemon(data_dir: &DataDir) -> bool {
 }
 
 impl ActiveDownload {
+    /// What the download waits for.
+    pub(super) fn wait_reason(&self) -> WaitReasonCell {
+        match self {
+            Self::Daemon(download) => download.wait_reason(),
+            Self::Embedded(download) => download.wait_reason(),
+        }
+    }
+
     /// Waits for the next event. Must not be called after an error.
     pub(super) async fn next(&mut self) -> Result<GetEvent, DownloadError> {
         match self {

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::os::unix::fs::FileExt as _;
+use std::pin::pin;
 use std::time::Duration;
 
 use anyhow::anyhow;
@@ -31,6 +32,9 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// How long after the timeout this process ends the download if the node has not.
 const GRACE: Duration = Duration::from_secs(5);
+
+/// A download without events for this long shows what it waits for. The time doubles with each message.
+const FIRST_WAIT_NOTE: Duration = Duration::from_secs(5);
 
 /// A download with its output, progress display and report.
 #[derive(Debug)]
@@ -106,7 +110,7 @@ impl Session {
             let event = tokio::select! {
                 biased;
                 () = stop.cancelled() => return Err(interrupted()),
-                event = download.next() => event,
+                event = next_event(&mut download, &self.progress) => event,
             };
             match event {
                 Ok(GetEvent::Started(started)) => file = Some(started.file),
@@ -164,7 +168,7 @@ impl Session {
             let event = tokio::select! {
                 biased;
                 () = self.stop.cancelled() => return Err(Attempt::Failed(interrupted())),
-                event = download.next() => event,
+                event = next_event(&mut download, &self.progress) => event,
             };
             match event {
                 Ok(GetEvent::Done(summary)) => return self.done(summary).await,
@@ -258,6 +262,29 @@ const fn is_permanent(error: &ClientError) -> bool {
             | ClientError::Refused(_)
             | ClientError::TooLong
     )
+}
+
+/// Waits for the next event, and tells the user why if that takes long.
+async fn next_event(
+    download: &mut ActiveDownload,
+    progress: &Progress,
+) -> Result<GetEvent, DownloadError> {
+    let reason = download.wait_reason();
+    let mut event = pin!(download.next());
+    let mut waited = Duration::ZERO;
+    loop {
+        let delay = waited.max(FIRST_WAIT_NOTE);
+        if let Ok(event) = timeout(delay, &mut event).await {
+            return event;
+        }
+        waited += delay;
+        if let Some(reason) = reason.get() {
+            let seconds = waited.as_secs();
+            progress.note(&format!(
+                "no progress for {seconds} s; waiting for {reason}"
+            ));
+        }
+    }
 }
 
 /// The failure for Ctrl-C.

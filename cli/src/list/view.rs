@@ -141,11 +141,14 @@ pub(super) fn tasks_text(tasks: &[TaskView]) -> String {
         .iter()
         .map(|task| {
             let length = task.length.map_or_else(|| "?".to_owned(), size);
-            let state = match (task.complete, task.readers) {
+            let mut state = match (task.complete, task.readers) {
                 (true, _) => "complete".to_owned(),
                 (false, 0) => format!("{} here", size(task.done)),
                 (false, _) => format!("{} so far", size(task.done)),
             };
+            if let Some(reason) = task.waiting_for {
+                let _ = write!(state, ", waiting for {reason}");
+            }
             [
                 task.task.short(),
                 length,

@@ -18,7 +18,7 @@ use super::wire::{
 };
 use crate::get::{
     CacheFile, GetError, GetEvent, GetRequest, PeerView, RemoveError, RemoveOutcome, RemoveRequest,
-    Started, Status, TaskView,
+    Started, Status, TaskView, WaitReasonCell,
 };
 
 /// A node that sends nothing for this long, not even a keep-alive, is considered dead.
@@ -91,6 +91,7 @@ pub struct RemoteDownload {
     events: u64,
     /// The number of events acknowledged, or `None` if the node did not ask for acknowledgements.
     acknowledged: Option<u64>,
+    wait_reason: WaitReasonCell,
 }
 
 impl Client {
@@ -180,12 +181,17 @@ impl Client {
     ///
     /// [`ClientError`] if the node could not be asked; its own errors come as events.
     pub async fn get(mut self, request: GetRequest) -> Result<RemoteDownload, ClientError> {
-        self.send(&Request::Get(Box::new(request))).await?;
+        let request = Request::Get {
+            request: Box::new(request),
+            wants_wait_reason: true,
+        };
+        self.send(&request).await?;
         Ok(RemoteDownload {
             channel: self.channel,
             ended: false,
             events: 0,
             acknowledged: None,
+            wait_reason: WaitReasonCell::default(),
         })
     }
 
@@ -218,6 +224,11 @@ impl RemoteDownload {
         Some(event)
     }
 
+    /// What the download waits for. The node sends it only while there are no events.
+    pub fn wait_reason(&self) -> WaitReasonCell {
+        self.wait_reason.clone()
+    }
+
     /// Acknowledges all events received so far.
     async fn acknowledge(&mut self) {
         if self.acknowledged.is_none_or(|told| told == self.events) {
@@ -235,13 +246,18 @@ impl RemoteDownload {
             let reply = read_reply(&mut self.channel)
                 .await
                 .map_err(RemoteError::Lost)?;
-            let Reply::Download(news) = reply else {
+            let Reply::Download(event) = reply else {
                 return Err(RemoteError::Lost(unexpected(reply)));
             };
-            if !matches!(news, DownloadEvent::Waiting) {
+            if let DownloadEvent::WaitingFor(reason) = event {
+                self.wait_reason.set(Some(reason));
+            } else {
+                self.wait_reason.set(None);
+            }
+            if !matches!(event, DownloadEvent::Waiting | DownloadEvent::WaitingFor(_)) {
                 self.events += 1;
             }
-            return match news {
+            return match event {
                 DownloadEvent::Started {
                     id,
                     task,
@@ -267,7 +283,7 @@ impl RemoteDownload {
                 DownloadEvent::Restarted => Ok(GetEvent::Restarted),
                 DownloadEvent::Done(summary) => Ok(GetEvent::Done(summary)),
                 DownloadEvent::Failed(error) => Err(RemoteError::Get(error)),
-                DownloadEvent::Waiting => continue,
+                DownloadEvent::Waiting | DownloadEvent::WaitingFor(_) => continue,
             };
         }
     }

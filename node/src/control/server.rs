@@ -21,7 +21,9 @@ use super::wire::{
     DownloadEvent, MAX_HANDLED_BYTES, MAX_REPLY_BYTES, MAX_REQUEST_BYTES, Reply, Request, decode,
     encode,
 };
-use crate::get::{Caller, Download, GetEvent, GetRequest, RemoveError, RemoveRequest, TaskView};
+use crate::get::{
+    Caller, Download, GetEvent, GetRequest, RemoveError, RemoveRequest, TaskView, WaitReason,
+};
 
 /// The limit on connections of all users together.
 const MAX_CONNECTIONS: usize = 4096;
@@ -131,6 +133,7 @@ impl Server {
             named,
             server: self.clone(),
             channel: Channel::new(stream),
+            wants_wait_reason: false,
             _permit: permit,
         })
     }
@@ -148,6 +151,7 @@ pub(super) struct Connection {
     named: Caller,
     server: Server,
     channel: Channel,
+    wants_wait_reason: bool,
     _permit: ConnectionPermit,
 }
 
@@ -190,7 +194,13 @@ impl Connection {
         request: Request,
     ) -> Result<(), Disconnected> {
         match request {
-            Request::Get(request) => self.get(service, *request).await,
+            Request::Get {
+                request,
+                wants_wait_reason,
+            } => {
+                self.wants_wait_reason = wants_wait_reason;
+                self.get(service, *request).await
+            }
             Request::Status => {
                 self.reply(&Reply::Status(Box::new(service.status().await)))
                     .await
@@ -251,7 +261,7 @@ impl Connection {
                 biased;
                 permit = &mut turn => return Ok(permit),
                 () = self.channel.hung_up() => return Err(Disconnected),
-                () = sleep(KEEPALIVE_INTERVAL) => self.report(DownloadEvent::Waiting).await?,
+                () = sleep(KEEPALIVE_INTERVAL) => self.keep_alive(Some(WaitReason::Limit)).await?,
             }
         }
     }
@@ -268,7 +278,7 @@ impl Connection {
                 biased;
                 outcome = &mut begin => break outcome,
                 () = self.channel.hung_up() => return Err(Disconnected),
-                () = sleep(KEEPALIVE_INTERVAL) => self.report(DownloadEvent::Waiting).await?,
+                () = sleep(KEEPALIVE_INTERVAL) => self.keep_alive(None).await?,
             }
         };
         match outcome {
@@ -297,7 +307,7 @@ impl Connection {
                 event = download.next() => event,
                 () = sleep(CATCH_UP_INTERVAL), if is_behind => continue,
                 () = sleep(KEEPALIVE_INTERVAL) => {
-                    self.report(DownloadEvent::Waiting).await?;
+                    self.keep_alive(download.wait_reason().get()).await?;
                     continue;
                 }
             };
@@ -349,6 +359,12 @@ impl Connection {
             GetEvent::Restarted => self.report(DownloadEvent::Restarted).await,
             GetEvent::Done(summary) => self.report(DownloadEvent::Done(summary)).await,
         }
+    }
+
+    async fn keep_alive(&mut self, reason: Option<WaitReason>) -> Result<(), Disconnected> {
+        let reason = reason.filter(|_| self.wants_wait_reason);
+        self.report(reason.map_or(DownloadEvent::Waiting, DownloadEvent::WaitingFor))
+            .await
     }
 
     async fn report(&mut self, event: DownloadEvent) -> Result<(), Disconnected> {

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::get::{
     GetError, GetProgress, GetRequest, GetSummary, PeerView, RemoveError, RemoveOutcome,
-    RemoveRequest, Status, TaskView,
+    RemoveRequest, Status, TaskView, WaitReason,
 };
 use dfnode_tracker::{TaskId, VersionId};
 
@@ -30,7 +30,13 @@ pub(super) const MAX_HANDLED_BYTES: usize = 64;
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Request {
-    Get(Box<GetRequest>),
+    Get {
+        #[serde(flatten)]
+        request: Box<GetRequest>,
+        /// Whether the caller understands [`DownloadEvent::WaitingFor`].
+        #[serde(default)]
+        wants_wait_reason: bool,
+    },
     Status,
     Peers,
     Tasks,
@@ -76,6 +82,8 @@ pub(super) enum DownloadEvent {
     Failed(GetError),
     /// A keep-alive.
     Waiting,
+    /// Replaces `Waiting` for callers that ask for it, if the reason is known.
+    WaitingFor(WaitReason),
 }
 
 /// The header of a frame.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_gossip::Now;
-use dfnode_tracker::{DownloadRequest, Part, TaskId, Tracker as _, VersionId};
+use dfnode_tracker::{DownloadRequest, Part, TaskId, Tracker as _, VersionId, WaitReason};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tracing::{info, info_span};
@@ -31,7 +31,7 @@ const MAX_SEEN_AGE: Duration = Duration::from_secs(2);
 
 /// A caller's history of waiting for free space.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Waits {
+pub(crate) struct SpaceRetries {
     /// Whether it has already waited once.
     pub(super) has_waited: bool,
     /// Its failed returns from a direct download to the cache.
@@ -77,25 +77,31 @@ impl Driver {
         if job.request.source == SourcePolicy::Only {
             self.get_direct(task, credential, job, None);
         } else {
-            self.join(now, task, owner, credential, job, Waits::default());
+            self.join(now, task, owner, credential, job, SpaceRetries::default());
         }
     }
 
-    /// Starts a direct download, on request or because the cache cannot serve the caller. With `waits`, the download
+    /// Starts a direct download, on request or because the cache cannot serve the caller. With `space_retries`, the download
     /// may return to the cache once there is free space.
     fn get_direct(
         &mut self,
         task: TaskId,
         credential: Credential,
         job: DownloadJob,
-        waits: Option<Waits>,
+        space_retries: Option<SpaceRetries>,
     ) {
         let number = self.tasks.next_caller();
         let id = short_id(number, task);
         info!(id, task = %task.short(), "download from the source alone begins");
+        job.sender.wait_reason().set(Some(WaitReason::Source));
         self.directs += 1;
         let context = self.context.clone();
-        let space = waits.map(|waits| context.store.places().watch(Some(task), waits.returns));
+        let space = space_retries.map(|space_retries| {
+            context
+                .store
+                .places()
+                .watch(Some(task), space_retries.returns)
+        });
         self.context.spawn(async move {
             let back = Box::pin(direct::run(&context, task, id, job, space)).await;
             context.report(Report::DirectEnded).await;
@@ -122,6 +128,7 @@ impl Driver {
     ) {
         let delay = Duration::from_millis(bytes / (SPACE_WAIT_BYTES_PER_SEC / 1000));
         let delay = delay.min(MAX_SPACE_WAIT);
+        job.sender.wait_reason().set(Some(WaitReason::Room));
         let timeout = job.request.timeout.unwrap_or(Duration::MAX);
         self.directs += 1;
         let context = self.context.clone();
@@ -157,7 +164,7 @@ impl Driver {
         owner: Option<Credential>,
         credential: Credential,
         job: DownloadJob,
-        waits: Waits,
+        space_retries: SpaceRetries,
     ) {
         let DownloadJob {
             caller,
@@ -200,6 +207,7 @@ impl Driver {
                 .grant(now, version, (credential, caller.uid));
         }
         let access = watch::Sender::new(AccessDecision::Pending);
+        let wait_reason = sender.wait_reason();
         let pump = Pump {
             id: id.clone(),
             task,
@@ -214,7 +222,7 @@ impl Driver {
             state: entry.state.subscribe(),
             stats: Arc::clone(&self.context.stats),
             takes_pipe,
-            has_waited: waits.has_waited,
+            has_waited: space_retries.has_waited,
         };
         info!(id, task = %task.short(), host = request.url.host_str().unwrap_or_default(), "download begins");
         let wish = self.tracker_request(&request, credential, part_of(&request));
@@ -223,12 +231,13 @@ impl Driver {
             credential,
             uid: caller.uid,
             access,
-            waits,
+            space_retries,
+            wait_reason,
             asked: false,
             check: None,
             refused: false,
         };
-        self.tasks.enter(&task, number, waiting);
+        self.tasks.enter(now, &task, number, waiting);
         self.tasks.adjust_limit(&task, default_limit);
         let context = self.context.clone();
         self.context
@@ -308,7 +317,7 @@ impl Driver {
                     Some(owner),
                     waiting.credential,
                     job,
-                    Waits::default(),
+                    SpaceRetries::default(),
                 );
             }
             Left::NoSpace { sender, bytes } => {
@@ -317,7 +326,7 @@ impl Driver {
                     request,
                     sender,
                 };
-                let returns = waiting.waits.returns;
+                let returns = waiting.space_retries.returns;
                 let part = wanted(part_of(&job.request), Some(bytes));
                 let bytes = part.end - part.start;
                 self.wait_for_space(task, waiting.credential, bytes, job, returns);
@@ -330,12 +339,12 @@ impl Driver {
                 };
                 // Without peers, returning to the cache would only read the delivered bytes from the source again.
                 let is_alone = self.gossip.members().next().is_none();
-                let waits = reached.filter(|_| !is_alone).map(|reached| {
-                    let mut waits = waiting.waits;
-                    waits.returns.lost(reached);
-                    waits
+                let space_retries = reached.filter(|_| !is_alone).map(|reached| {
+                    let mut space_retries = waiting.space_retries;
+                    space_retries.returns.lost(reached);
+                    space_retries
                 });
-                self.get_direct(task, waiting.credential, job, waits);
+                self.get_direct(task, waiting.credential, job, space_retries);
             }
         }
         let is_last = self

@@ -32,6 +32,7 @@ mod stats;
 mod task_state;
 mod tasks;
 mod views;
+mod wait_reason;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -125,6 +126,7 @@ pub(crate) struct Driver {
     /// Number of callers that download directly or wait for free space.
     directs: usize,
     next_housekeeping: Now,
+    wait_reasons_published: Now,
 }
 
 /// One input to the loop.
@@ -158,6 +160,7 @@ impl Driver {
             private_tasks: BTreeSet::new(),
             directs: 0,
             next_housekeeping: now + HOUSEKEEPING,
+            wait_reasons_published: now,
         }
     }
 
@@ -251,6 +254,9 @@ impl Driver {
             self.check_ready(now);
             self.drain(now);
         }
+        if self.wait_reasons_due().is_some_and(|due| due <= now) {
+            self.publish_wait_reasons(now);
+        }
         if self.next_housekeeping <= now {
             self.next_housekeeping = now + HOUSEKEEPING;
             self.close_idle_links(now);
@@ -272,6 +278,7 @@ impl Driver {
             self.gossip.poll_timeout(),
             self.tracker.poll_timeout(),
             self.joining.give_up_at,
+            self.wait_reasons_due(),
         ]
         .into_iter()
         .flatten()

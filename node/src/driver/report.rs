@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 
 use super::Driver;
 use super::access::{Answer, Credential};
-use super::downloads::{DownloadJob, Waits};
+use super::downloads::{DownloadJob, SpaceRetries};
 use super::files::ReservedFile;
 use super::pump::Left;
 use super::sends::{SendKey, Sent};
@@ -132,11 +132,11 @@ impl Driver {
                 returns,
             } => {
                 let owner = self.owner_of(&job.request, credential);
-                let waits = Waits {
+                let space_retries = SpaceRetries {
                     has_waited: true,
                     returns,
                 };
-                self.join(now, task, owner, credential, *job, waits);
+                self.join(now, task, owner, credential, *job, space_retries);
             }
             Report::Damaged { task, block } => self.handle_damaged(now, task, block),
             Report::SyncStart { open } => self.handle_sync_start(now, open),

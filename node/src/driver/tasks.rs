@@ -4,16 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;
 use std::sync::Arc;
 
+use dfnode_gossip::Now;
 use dfnode_tracker::{Digest, Meta, SourceFailure, TaskId};
 use tokio::sync::watch;
 use url::Url;
 
 use super::access::{AccessDecision, Authorizations, Credential, SharedCheck, is_denial};
-use super::downloads::Waits;
+use super::downloads::SpaceRetries;
 use super::pump::same_kind;
 use super::task_state::TaskState;
+use super::wait_reason::Stall;
 use crate::ambient::unix_millis;
-use crate::get::{GetRequest, SourcePolicy};
+use crate::get::{GetRequest, SourcePolicy, WaitReasonCell};
 use crate::limits::{ByteRate, Limiter};
 use crate::store::Pin;
 
@@ -24,6 +26,8 @@ const USE_NOTED_EVERY_MS: u64 = 10_000;
 #[derive(Default)]
 pub(super) struct Tasks {
     pub(super) entries: BTreeMap<TaskId, Entry>,
+    /// The tasks that have callers.
+    pub(super) active: BTreeMap<TaskId, Stall>,
     next_caller: u64,
     callers: usize,
 }
@@ -71,7 +75,8 @@ pub(super) struct Waiting {
     pub(super) credential: Credential,
     pub(super) uid: u32,
     pub(super) access: watch::Sender<AccessDecision>,
-    pub(super) waits: Waits,
+    pub(super) wait_reason: WaitReasonCell,
+    pub(super) space_retries: SpaceRetries,
     /// Whether the source was asked about this caller already.
     pub(super) asked: bool,
     /// The caller's authorization request, until a validation lease takes it.
@@ -307,10 +312,13 @@ impl Tasks {
     }
 
     /// Adds a caller to an existing task.
-    pub(super) fn enter(&mut self, task: &TaskId, caller: u64, waiting: Waiting) {
+    pub(super) fn enter(&mut self, now: Now, task: &TaskId, caller: u64, waiting: Waiting) {
         if let Some(entry) = self.entries.get_mut(task) {
             entry.callers.insert(caller, waiting);
             self.callers += 1;
+            self.active
+                .entry(*task)
+                .or_insert_with(|| Stall::new(now, 0));
         }
     }
 
@@ -321,6 +329,7 @@ impl Tasks {
         if callers.is_empty() {
             // An emptied map keeps its allocation for eleven entries, and most tasks have no callers.
             *callers = BTreeMap::new();
+            self.active.remove(task);
         }
         self.callers -= 1;
         Some(waiting)

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-use super::{GetError, GetEvent, GetProgress};
+use super::{GetError, GetEvent, GetProgress, WaitReason};
 
 /// A download under way: dropping it leaves the download, and what was verified stays in the cache.
 #[derive(Debug)]
@@ -29,8 +29,24 @@ pub struct DownloadSender {
 #[error("the caller has left the download")]
 pub struct Gone;
 
+/// What a download currently waits for. Clones share the value, which may be a few seconds old.
+#[derive(Debug, Clone, Default)]
+pub struct WaitReasonCell(Arc<Mutex<Option<WaitReason>>>);
+
+impl WaitReasonCell {
+    /// Returns the latest reason, or `None` if the node has named none.
+    pub fn get(&self) -> Option<WaitReason> {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn set(&self, reason: Option<WaitReason>) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = reason;
+    }
+}
+
 #[derive(Debug, Default)]
 struct Shared {
+    wait_reason: WaitReasonCell,
     queue: Mutex<Queue>,
     ready: Notify,
     fetched: Notify,
@@ -80,6 +96,11 @@ impl Download {
         }
     }
 
+    /// What the download waits for.
+    pub fn wait_reason(&self) -> WaitReasonCell {
+        self.shared.wait_reason.clone()
+    }
+
     /// Sets whether the caller that events are forwarded to is still processing earlier ones.
     pub(crate) fn hold(&self, is_busy: bool) {
         self.shared.lock().held = is_busy;
@@ -107,6 +128,11 @@ impl DownloadSender {
         }
         self.shared.push(event);
         Ok(())
+    }
+
+    /// The cell that the caller reads.
+    pub(crate) fn wait_reason(&self) -> WaitReasonCell {
+        self.shared.wait_reason.clone()
     }
 
     /// Ends the download with an error.

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use dfnode_tracker::{TaskId, VersionId};
+use dfnode_tracker::{TaskId, VersionId, WaitReason};
 use serde::{Deserialize, Serialize};
 
 /// The mode that a node runs in.
@@ -125,4 +125,7 @@ pub struct TaskView {
     pub last_used_unix_ms: u64,
     /// For a private task, the users whose credentials the source accepted. Only they and root see the task.
     pub owners: Option<Vec<u32>>,
+    /// What its callers wait for.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub waiting_for: Option<WaitReason>,
 }

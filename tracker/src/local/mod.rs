@@ -35,6 +35,7 @@ use crate::slots::{SlotPool, Slots};
 use crate::task::{DownloadRequest, Task};
 use crate::tracker::{PieceReport, Tracker};
 use crate::view::View;
+use crate::wait_reason::WaitReason;
 
 /// Above this many tasks, a new task evicts an idle one. The store limits the tasks that hold data.
 const MAX_TASKS: usize = 16_384;
@@ -350,6 +351,11 @@ impl LocalTracker {
     pub fn neighbours(&self, id: &TaskId) -> usize {
         let task = self.tasks.get(id);
         task.map_or(0, |task| task.session.neighbours().count())
+    }
+
+    /// What the local callers of a task need from the cluster or the source, if anything.
+    pub fn wait_reason(&self, id: &TaskId) -> Option<WaitReason> {
+        self.tasks.get(id)?.wait_reason()
     }
 
     /// All tasks that this node knows.

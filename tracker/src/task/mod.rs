@@ -27,6 +27,7 @@ use crate::reads::{Purpose, Read, Unsigned};
 use crate::registration::{Registration, Step};
 use crate::scope::Part;
 use crate::session::Session;
+use crate::wait_reason::WaitReason;
 
 /// The combined requirements of a task's local callers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -163,6 +164,24 @@ impl Task {
         self.wish.is_some()
             && !self.complete_emitted
             && !(self.current && self.session.has_its_part())
+    }
+
+    pub(crate) fn wait_reason(&self) -> Option<WaitReason> {
+        if !self.waits() {
+            return None;
+        }
+        let session = &self.session;
+        let authorizes = |read: &Read| read.purpose == Purpose::Authorization;
+        let has_all = session.is_complete() || session.has_its_part();
+        Some(if has_all || self.reads.values().any(authorizes) {
+            WaitReason::Validation
+        } else if !self.reads.is_empty() {
+            WaitReason::Source
+        } else if session.meta.is_some() && session.neighbour_count() > 0 {
+            WaitReason::Peers
+        } else {
+            WaitReason::Lease
+        })
     }
 
     pub(crate) fn readers(&self) -> usize {

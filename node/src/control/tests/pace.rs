@@ -61,7 +61,10 @@ async fn older_callers_need_not_acknowledge_events() {
     let mut fixture = Fixture::new();
     let stream = UnixStream::connect(fixture.socket()).await.unwrap();
     let mut caller = Channel::taking_files(stream);
-    let get = Request::Get(Box::new(request("file")));
+    let get = Request::Get {
+        request: Box::new(request("file")),
+        wants_wait_reason: false,
+    };
     let frame = encode(&get, MAX_REQUEST_BYTES).unwrap();
     caller.write(&frame, None).await.unwrap();
     let (_, _, sender) = fixture.downloads.recv().await.unwrap();

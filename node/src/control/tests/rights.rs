@@ -68,7 +68,14 @@ async fn private_tasks_are_hidden_from_other_users() {
 async fn downloads_beyond_the_user_limit_wait() {
     let (node, mut asked) = node();
     let server = Server::of(OWNER);
-    let frame = encode(&Request::Get(Box::new(request("file"))), MAX_REQUEST_BYTES).unwrap();
+    let frame = encode(
+        &Request::Get {
+            request: Box::new(request("file")),
+            wants_wait_reason: false,
+        },
+        MAX_REQUEST_BYTES,
+    )
+    .unwrap();
     let (mut callers, mut downloads) = (Vec::new(), Vec::new());
     for number in 0..=MAX_DOWNLOADS_PER_USER {
         let (ours, theirs) = UnixStream::pair().unwrap();
