@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use dfnode_node::cluster_key::{ClusterKeys, Token};
 use dfnode_node::get::{
-    Caller, GetError, GetRequest, RemoveError, RemoveRequest, SourcePolicy, TaskName,
+    Caller, GetError, GetEvent, GetRequest, RemoveError, RemoveRequest, SourcePolicy, TaskName,
 };
 
-use crate::cluster::{Cluster, ME, eventually, get, get_as};
+use crate::cluster::{Cluster, ME, collect, eventually, get, get_as};
 use crate::origin::{Origin, Resource, noise};
 
 fn with_token(origin: &Origin, token: &str) -> GetRequest {
@@ -281,4 +281,30 @@ async fn one_request_both_authorizes_and_validates() {
         assert_eq!(get(&node, request).await.unwrap().bytes, file);
         assert_eq!(origin.requests() - before, 1, "node {index}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_authorization_ends_with_its_version() {
+    let (old, new) = (noise(6_000_000, 72), noise(100_000, 73));
+    let origin = Origin::start(&[("/secret", Resource::file(&old).slowly(2_000_000))]).await;
+    let cluster = Cluster::start(1).await;
+    let node = cluster.node(0);
+    let mut revoked = node
+        .get(ME, with_token(&origin, "Bearer old"))
+        .await
+        .unwrap();
+    revoked.next().await.unwrap().unwrap();
+    let mut entitled = node
+        .get(ME, with_token(&origin, "Bearer new"))
+        .await
+        .unwrap();
+    entitled.next().await.unwrap().unwrap();
+    // The request for the second piece finds the new version.
+    origin.put("/secret", Resource::file(&new).only_for("Bearer new"));
+    while let Some(Ok(event)) = revoked.next().await {
+        if let GetEvent::Started(started) = event {
+            assert_ne!(started.length, Some(new.len() as u64));
+        }
+    }
+    assert!(collect(entitled).await.unwrap().bytes == new);
 }

@@ -167,6 +167,13 @@ impl Entry {
     pub(super) fn restart(&mut self) {
         self.meta = None;
         self.authorizations.clear_authorities();
+        // An authorization is valid for one version. Withdraw it before callers can see the next.
+        for caller in self.callers.values_mut() {
+            if *caller.access.borrow() == AccessDecision::Granted {
+                caller.access.send_replace(AccessDecision::Pending);
+                caller.asked = false;
+            }
+        }
         self.file = FileState::Absent;
         (self.complete, self.is_unchecked) = (false, false);
         self.disputed = None;
