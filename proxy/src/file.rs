@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_node::get::GetRequest;
-use dfnode_node::source::{is_chosen, is_credentialed, named_version};
+use dfnode_node::source::{is_chosen, is_credentialed, named_version, validated_version};
 use dfnode_tracker::{Signature, VersionId};
 use hyper::header::{
     ACCEPT_ENCODING, CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_ENCODING, CONTENT_LANGUAGE,
@@ -92,6 +92,7 @@ pub(crate) async fn serve(
     // coordinator.
     let seen = named_version(&about);
     get.seen = seen
+        .or_else(|| validated_version(&about, told?))
         .filter(|_| !is_chosen(&about, &get.headers))
         .map(|version| (version, Instant::now()));
     let is_private = is_credentialed(&get.url, &get.headers) || Signature::of(&get.url).is_there();

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dfnode_tracker::{Freshness, MAX_VALIDATOR_BYTES, SourceHead, Validators, VersionId};
+use dfnode_tracker::{Freshness, MAX_VALIDATOR_BYTES, Meta, SourceHead, Validators, VersionId};
 use hyper::header::{self, AsHeaderName, HeaderMap};
 
 use super::checksums;
@@ -129,6 +129,16 @@ fn expires(headers: &HeaderMap) -> Option<Duration> {
 /// Returns the version id that nodes derive from these response headers.
 pub fn named_version(headers: &HeaderMap) -> Option<VersionId> {
     read(Held::Unclear, headers, true).named()
+}
+
+/// Like [`named_version`], but also derives the id from a `Last-Modified` that is old enough and the content's `length`.
+pub fn validated_version(headers: &HeaderMap, length: u64) -> Option<VersionId> {
+    let head = SourceHead {
+        length: Some(length),
+        ..read(Held::Unclear, headers, true)
+    };
+    let meta = Meta::of(&head, [0; 32])?;
+    (!meta.single).then_some(meta.version)
 }
 
 fn validators(headers: &HeaderMap) -> Validators {

@@ -42,7 +42,7 @@ use tokio::task::AbortHandle;
 use url::Url;
 
 pub use self::client::SourceSetupError;
-pub use self::head::{is_chosen, named_version};
+pub use self::head::{is_chosen, named_version, validated_version};
 pub use self::headers::{is_credentialed, leave_origin};
 pub use self::held::{Held, held};
 pub use self::redact::Redacted;

@@ -373,3 +373,27 @@ async fn upgraded_connections_count_toward_the_limit() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cached_file_costs_one_request() {
+    let world = World::start_with(1, |config| config.rules = vec!["shared".parse().unwrap()]).await;
+    for modified in [None, Some("Wed, 21 Oct 2015 07:28:00 GMT")] {
+        let kind = Kind {
+            is_plain: true,
+            modified,
+            ..Kind::default()
+        };
+        let registry = world.registry(kind).await;
+        let bytes = content(43, 100_000);
+        registry.put_as("a", "shared", &bytes);
+        let url = registry.blob_url("a", "shared");
+        world.host(0).get(&url).await;
+        let before = registry.counts().requests.load(SeqCst);
+        assert!(world.host(0).get(&url).await.body == bytes);
+        assert_eq!(
+            registry.counts().requests.load(SeqCst),
+            before + 1,
+            "{modified:?}"
+        );
+    }
+}
