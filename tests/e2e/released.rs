@@ -248,7 +248,7 @@ fn the_first_releases_private_files_stay_private() {
     let mut node = Node::new(&lab.hosts()[0], Options::default());
     released_data::write_to(node.data());
     node.start_and_wait();
-    let _source = guarded_source(node.host());
+    let source = guarded_source(node.host());
     let cached = CACHED
         .into_iter()
         .find(|cached| !is_public(cached))
@@ -261,6 +261,10 @@ fn the_first_releases_private_files_stay_private() {
     let stranger = node.host().dir().join("stranger");
     let refused = node.get(&url, &stranger).run();
     assert_ne!(refused.code, Some(0), "{refused:#?}");
+    drop(source);
+    let guess = ["-H", "Authorization: Basic d3Jvbmc=", "--timeout", "3s"];
+    let while_down = node.get_with(&url, &stranger, &guess).run();
+    assert_ne!(while_down.code, Some(0), "{while_down:#?}");
     assert!(!stranger.exists());
 }
 
