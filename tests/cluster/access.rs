@@ -308,3 +308,18 @@ async fn an_authorization_ends_with_its_version() {
     }
     assert!(collect(entitled).await.unwrap().bytes == new);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_proxys_check_is_not_repeated() {
+    let file = noise(100_000, 74);
+    let origin =
+        Origin::start(&[("/secret", Resource::file(&file).only_for("Bearer right"))]).await;
+    let cluster = Cluster::start(2).await;
+    let mut request = with_token(&origin, "Bearer right");
+    get(&cluster.node(0), request.clone()).await.unwrap();
+    let version = cluster.node(0).tasks().await[0].version.unwrap();
+    let before = origin.requests();
+    request.seen = Some((version, tokio::time::Instant::now()));
+    assert!(get(&cluster.node(1), request).await.unwrap().bytes == file);
+    assert_eq!(origin.requests(), before);
+}

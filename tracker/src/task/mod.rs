@@ -230,6 +230,9 @@ impl Task {
         self.restarts = 0;
         self.is_refused = false;
         let is_seen = wish.seen.is_some() && wish.seen == self.version();
+        if is_seen || self.version().is_none() {
+            self.authorized_version = wish.seen.or(self.authorized_version);
+        }
         if is_seen {
             self.validated = Some(cx.now);
         }
