@@ -73,7 +73,9 @@ pub(crate) struct Registration {
     rank_probe_request: u64,
     /// Whether the ranks were already retried after a source read failed while acting alone.
     retried_ranks: bool,
-    /// Whether the last registration, if any, said that no local caller is waiting.
+    /// Whether the last registration said that a local caller is waiting.
+    sent_wants: bool,
+    /// Whether the coordinator, if any, has answered a registration that said that no local caller is waiting.
     reported_idle: bool,
 }
 
@@ -94,6 +96,7 @@ impl Registration {
             next_rank_probe: now,
             rank_probe_request: 0,
             retried_ranks: false,
+            sent_wants: false,
             reported_idle: true,
         }
     }
@@ -215,6 +218,7 @@ impl Registration {
         let coordinator = self.target(cx)?;
         let tries = self.asked.unwrap_or(0);
         self.asked = Some(tries + 1);
+        self.sent_wants = gained.is_some();
         self.unanswered_since.get_or_insert(cx.now);
         self.next = cx.now + ATTEMPT_TIMEOUTS[(tries as usize).min(ATTEMPT_TIMEOUTS.len() - 1)];
         Some(Step::Ask {
@@ -358,7 +362,7 @@ impl Registration {
         // Once a real coordinator responds, allow another retry of the ranks.
         self.retried_ranks &= self.acting;
         self.answered = now;
-        self.reported_idle = !wants;
+        self.reported_idle = !wants && !self.sent_wants;
         self.asked = None;
         self.unanswered_since = None;
         self.redirects = 0;
@@ -366,6 +370,9 @@ impl Registration {
         self.next = now
             + if wants {
                 STALL_TIMEOUT
+            } else if self.sent_wants {
+                // The download ended before this response. The coordinator keeps its table until it learns that.
+                Duration::ZERO
             } else {
                 KEEPALIVE_PERIOD
             };
@@ -373,6 +380,7 @@ impl Registration {
 
     /// Handles `Failed`. The coordinator still considers this node to be waiting.
     pub(crate) fn failed(&mut self, now: Now) {
+        self.sent_wants = false;
         self.welcomed(now, false);
         self.reported_idle = false;
     }

@@ -41,6 +41,8 @@ const MAX_TABLES: usize = 4096;
 /// Above the limit, no table is created and registrants' blocks are not recorded: registrants are still served, but not
 /// listed as holders.
 pub(crate) const MAX_TABLE_BYTES: usize = 256 << 20;
+/// How many tables a full node examines to find an idle one. This bounds the cost of a registration.
+const EVICTION_CANDIDATES: usize = 64;
 /// A table expires after this long without a message. Holders register every five minutes.
 const TABLE_TTL: Duration = Duration::from_mins(15);
 
@@ -174,7 +176,7 @@ impl Coordinators {
         from: PeerId,
         probe: &CoordinatorProbe,
     ) {
-        if !cx.ready || !self.tables.contains(&probe.task) && !self.has_capacity() {
+        if !cx.ready || !self.tables.contains(&probe.task) && !self.has_capacity(cx.now) {
             return;
         }
         let copy = self
@@ -278,20 +280,28 @@ impl Coordinators {
         self.tables.len() >= MAX_TABLES || self.bytes() >= MAX_TABLE_BYTES
     }
 
+    /// Finds a table that may make way for a new one, among the least recently used.
+    pub(crate) fn evictable(&self, now: Now) -> Option<TaskId> {
+        let mut oldest = self.tables.by_use().take(EVICTION_CANDIDATES);
+        oldest
+            .find(|table| table.is_idle(now))
+            .map(|table| table.task)
+    }
+
     /// Whether another table fits, if necessary by evicting an idle one.
-    fn has_capacity(&self) -> bool {
-        !self.is_full() || self.tables.by_use().any(Table::is_idle)
+    fn has_capacity(&self, now: Now) -> bool {
+        !self.is_full() || self.evictable(now).is_some()
     }
 
     /// Returns whether another table fits. If the registrant `wants` blocks, evicts an idle table when necessary; its
     /// holders will register again.
     fn ensure_capacity(&mut self, now: Now, wants: bool) -> bool {
         self.forget_unused(now);
-        if wants && self.is_full() {
-            let idle = self.tables.by_use().find(|table| table.is_idle());
-            if let Some(idle) = idle.map(|table| table.task) {
-                self.tables.remove(&idle);
-            }
+        if wants
+            && self.is_full()
+            && let Some(idle) = self.evictable(now)
+        {
+            self.tables.remove(&idle);
         }
         !self.is_full()
     }

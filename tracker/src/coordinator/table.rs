@@ -23,6 +23,8 @@ const PEER_SAMPLE_SIZE: usize = 64;
 const COPY_DELAY: Duration = Duration::from_millis(50);
 /// While registrations arrive, rank 2 gets a copy this often even without changes, so that its table does not expire.
 const COPY_PERIOD: Duration = Duration::from_mins(5);
+/// A registrant that gets no blocks registers twice a second. After this long without a message, none is waiting.
+const ABANDONED_AFTER: Duration = Duration::from_secs(10);
 
 /// This node's coordinator role for the task.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -96,9 +98,11 @@ impl Table {
         self.registrants.bytes() + self.leases.bytes()
     }
 
-    /// Whether there are no leases and no registrant wants blocks.
-    pub(super) fn is_idle(&self) -> bool {
-        self.leases.out.is_empty() && self.registrants.values().all(|known| !known.wants)
+    /// Whether no download depends on the table: it is only a copy, or has no leases and no registrant that waits.
+    pub(super) fn is_idle(&self, now: Now) -> bool {
+        let is_abandoned = now.saturating_since(self.last_used) >= ABANDONED_AFTER;
+        let nobody_waits = is_abandoned || self.registrants.values().all(|known| !known.wants);
+        !self.acts() || self.leases.out.is_empty() && nobody_waits
     }
 
     pub(super) fn changed(&mut self, now: Now) {

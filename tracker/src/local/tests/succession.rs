@@ -6,10 +6,11 @@ use dfnode_gossip::{Event, EventKind};
 
 use super::cluster::{Cluster, task};
 use crate::holds::Holds;
-use crate::ids::TaskId;
+use crate::ids::{BlockIndex, TaskId};
 use crate::message::{CoordinatorState, Message, Outcome, Register};
 use crate::meta::{Meta, SourceFailure, SourceHead, Validators};
 use crate::output::Output;
+use crate::tracker::Tracker as _;
 
 fn register(task: TaskId, wants: bool) -> Register {
     Register {
@@ -237,6 +238,44 @@ fn isolating_rank_one_causes_only_a_short_delay() {
         Some(crate::output::BlameReason::AlteredBytes),
     );
     cluster.want(ranks[4]);
+    cluster.pass(Duration::from_secs(15));
+    assert_eq!(cluster.reads().len(), 1);
+}
+
+#[test]
+fn a_finished_download_leaves_evictable_tables() {
+    for rank in 0..4 {
+        let mut cluster = Cluster::new(4);
+        cluster.file_bytes = 4096;
+        let (ranks, now) = (cluster.by_rank(), cluster.now);
+        cluster.want(ranks[rank]);
+        cluster.head(ranks[rank]);
+        cluster.read_block(ranks[rank], BlockIndex(0));
+        cluster.end_read(ranks[rank]);
+        assert_eq!(cluster.completions(ranks[rank]), 1);
+        cluster.nodes[ranks[rank]].service_down(now, &task());
+        cluster.pass(Duration::from_secs(1));
+        let tables = &cluster.nodes[ranks[0]].coordinators;
+        assert_eq!(tables.evictable(cluster.now), Some(task()), "rank {rank}");
+    }
+}
+
+#[test]
+fn a_full_coordinator_evicts_abandoned_tables() {
+    let mut cluster = Cluster::new(2);
+    let ranks = cluster.by_rank();
+    cluster.dead.insert(ranks[1]);
+    for id in too_many() {
+        let (now, gone) = (cluster.now, cluster.peer(ranks[1]));
+        let request = Register {
+            can_read: false,
+            ..register(id, true)
+        };
+        cluster.nodes[ranks[0]]
+            .handle_message(now, gone, Message::Register(request))
+            .expect("a sound message");
+    }
+    cluster.want(ranks[0]);
     cluster.pass(Duration::from_secs(15));
     assert_eq!(cluster.reads().len(), 1);
 }
