@@ -120,7 +120,8 @@ async fn fetch(
 fn time_of(node: &Node<'_>, word: &str) -> f64 {
     let run = |_| {
         let began = Instant::now();
-        assert!(node.json(word).is_some(), "dfnode {word}:\n{}", node.log());
+        let output = node.command(&[word, "--json"]).output().unwrap();
+        assert!(output.status.success(), "dfnode {word}:\n{}", node.log());
         began.elapsed().as_secs_f64() * 1e3
     };
     median((0..RUNS).map(run).collect())
