@@ -104,10 +104,12 @@ impl Seen {
         if self.young.contains_key(peer) {
             return;
         }
+        // Take the record first, because a rotation drops the old generation.
+        let known = self.old.remove(peer);
         if self.young.len() >= MAX_SENDERS / 2 {
             self.old = std::mem::take(&mut self.young);
         }
-        if let Some(record) = self.old.remove(peer) {
+        if let Some(record) = known {
             self.young.insert(*peer, record);
         }
     }
