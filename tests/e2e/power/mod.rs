@@ -119,7 +119,9 @@ fn power_cuts_leave_outputs_whole_or_visibly_short() {
     let outputs = ["one", "two"].map(|name| disk.path().join(name));
     let mut rng = Rng::new(SEED);
     let mut left = Vec::new();
-    for _ in 0..cuts {
+    for cut in 1..=cuts {
+        // These downloads take over a minute, so the kernel writes some pages back by itself.
+        let is_slow = cut % 64 == 0;
         // The first output replaces an existing file.
         fs::write(&outputs[0], OLD).unwrap();
         disk.write_back();
@@ -127,13 +129,21 @@ fn power_cuts_leave_outputs_whole_or_visibly_short() {
         for (node, output) in cluster.nodes().iter().zip(&outputs) {
             let log = output.with_extension("log");
             let log = lab.dir().join(log.file_name().unwrap());
-            gets.push(Process::start(&mut node.get_command(&url, output), &log));
+            let mut get = node.get_command(&url, output);
+            if is_slow {
+                get.args(["--local-limit", "160K"]);
+            }
+            gets.push(Process::start(&mut get, &log));
             // A host that starts later reads later parts of the file.
             thread::sleep(Duration::from_millis(rng.below(100)));
         }
         // Simulate the kernel's background writeback.
         thread::sleep(Duration::from_millis(rng.below(400)));
         disk.write_back();
+        if is_slow {
+            thread::sleep(Duration::from_secs(61));
+            assert!(gets.iter_mut().all(Process::is_running));
+        }
         if rng.below(4) > 0 {
             for get in &mut gets {
                 assert!(get.wait().success(), "{}", get.log());
