@@ -135,7 +135,7 @@ fn one_of_two_has_a_full_disk(
         let get = scope.spawn(|| Job::new(command).run());
         let ballast = fill(small);
         let give_up = Instant::now() + Duration::from_secs(30);
-        let alone = ["passing it through", "the upstream itself goes on"];
+        let alone = ["bypassing the cache", "the upstream itself goes on"];
         while !alone.iter().any(|words| small.log().contains(words)) {
             assert!(Instant::now() < give_up, "{}", small.log());
             thread::sleep(Duration::from_millis(50));
@@ -216,7 +216,7 @@ fn a_node_on_a_full_disk_serves_downloads() {
     expect_copies(origin.copies("kept"), contents[0].len(), 1.01);
     origin.publish("new", &contents[1]);
     ask(&node, "new", &contents[1]);
-    assert!(node.log().contains("passing it through"), "{}", node.log());
+    assert!(node.log().contains("bypassing the cache"), "{}", node.log());
     drop(ballast);
 }
 

@@ -125,7 +125,7 @@ mod tests {
     #[test]
     fn planted_files_in_shared_folders_are_refused() {
         if !rustix::process::geteuid().is_root() {
-            return crate::skip::skip("needs root");
+            return crate::skip::skip_unless_ci("needs root");
         }
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("out");

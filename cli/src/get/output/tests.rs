@@ -10,7 +10,7 @@ use dfnode_tracker::{TaskId, VersionId};
 use tempfile::TempDir;
 
 use super::*;
-use crate::skip::skip;
+use crate::skip::skip_unless_ci;
 
 const CONTENT: &[u8] = b"0123456789";
 
@@ -114,7 +114,7 @@ fn a_download_whose_process_is_killed_leaves_nothing() {
     if supports_tmpfile(&folder) {
         assert_eq!(names(&folder), [""; 0]);
     } else {
-        skip("needs a file system with O_TMPFILE");
+        skip_unless_ci("needs a file system with O_TMPFILE");
     }
 }
 
@@ -159,7 +159,7 @@ fn a_dangling_symlink_gets_its_target_created() {
 fn a_replaced_file_keeps_its_owner() {
     use std::os::unix::fs::{MetadataExt as _, chown};
     if !rustix::process::geteuid().is_root() {
-        skip("needs root (for chown)");
+        skip_unless_ci("needs root (for chown)");
         return;
     }
     let folder = TempDir::new().unwrap();
@@ -179,7 +179,7 @@ fn a_replaced_file_keeps_its_owner() {
 fn a_file_that_another_user_makes_meanwhile_gets_nothing() {
     use std::os::unix::fs::{MetadataExt as _, chown};
     if !rustix::process::geteuid().is_root() {
-        skip("needs root (for chown)");
+        skip_unless_ci("needs root (for chown)");
         return;
     }
     let folder = TempDir::new().unwrap();
