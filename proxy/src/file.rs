@@ -88,14 +88,14 @@ pub(crate) async fn serve(
     let mut get = GetRequest::new(url);
     get.headers = for_source(request.headers());
     get.max_age = Some(Duration::ZERO);
+    let is_private = is_credentialed(&get.url, &get.headers) || Signature::of(&get.url).is_there();
     // The source just confirmed this version to this client. A node that has it need not revalidate or wait for the
     // coordinator.
     let seen = named_version(&about);
     get.seen = seen
-        .or_else(|| validated_version(&about, told?))
+        .or_else(|| validated_version(&about, told?).filter(|_| !is_private))
         .filter(|_| !is_chosen(&about, &get.headers))
         .map(|version| (version, Instant::now()));
-    let is_private = is_credentialed(&get.url, &get.headers) || Signature::of(&get.url).is_there();
     let started = match open(shared, get.clone(), wanted).await {
         Ok(started) => started,
         Err(error) => {

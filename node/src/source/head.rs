@@ -132,13 +132,16 @@ pub fn named_version(headers: &HeaderMap) -> Option<VersionId> {
 }
 
 /// Like [`named_version`], but also derives the id from a `Last-Modified` that is old enough and the content's `length`.
+///
+/// A date does not tell per-user contents apart, so this is only for requests without credentials.
 pub fn validated_version(headers: &HeaderMap, length: u64) -> Option<VersionId> {
     let head = SourceHead {
         length: Some(length),
         ..read(Held::Unclear, headers, true)
     };
     let meta = Meta::of(&head, [0; 32])?;
-    (!meta.single).then_some(meta.version)
+    // A checksum may differ under the same date, and only a validation compares it.
+    (!meta.single && meta.digest.is_none()).then_some(meta.version)
 }
 
 fn validators(headers: &HeaderMap) -> Validators {
