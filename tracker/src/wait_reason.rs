@@ -21,6 +21,9 @@ pub enum WaitReason {
     Room,
     /// A rate limit, or the limit on concurrent downloads, applies.
     Limit,
+    /// A reason that a newer node sent.
+    #[serde(other)]
+    Unknown,
 }
 
 impl fmt::Display for WaitReason {
@@ -33,6 +36,7 @@ impl fmt::Display for WaitReason {
             Self::Peers => "peers",
             Self::Room => "room in the cache",
             Self::Limit => "a limit",
+            Self::Unknown => "the node",
         })
     }
 }
