@@ -50,6 +50,8 @@ pub use self::error::{OpenError, PutError, ReadError, ReserveError};
 pub use self::progress::{Progress, WriteFailure};
 pub(crate) use self::reopen::{clear, remove_oldest_file};
 pub use self::reserve::Pin;
+/// The name of [`RoomWatch`] in the first release.
+pub use self::room_watch::RoomWatch as PlaceWatch;
 pub(crate) use self::room_watch::{Returns, RoomWatches};
 pub use self::room_watch::{RoomWatch, WORTH_BYTES};
 pub use self::view::{Opened, StoreEvent, StoreStats, StoredTask, TaskSummary};
