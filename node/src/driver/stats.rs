@@ -5,15 +5,15 @@ crate::counters! {
     pub(crate) struct Stats {
         from_peers: "received_peer_bytes" => "Payload of blocks that peers sent and that were kept",
         from_source: "received_source_bytes" => "Payload read from sources",
-        from_cache: "served_cache_bytes" => "Payload that local callers got and that was here before they asked",
+        from_cache: "served_cache_bytes" => "Payload served to local callers from the cache",
         to_peers: "sent_peer_bytes" => "Payload sent to peers",
-        gossip_sent: "gossip_sent_bytes" => "Gossip packets sent, before sealing",
-        gossip_received: "gossip_received_bytes" => "Gossip packets received, after opening",
+        gossip_sent: "gossip_sent_bytes" => "Gossip packets sent, before encryption",
+        gossip_received: "gossip_received_bytes" => "Gossip packets received, after decryption",
         messages_sent: "messages_sent" => "Messages of the tracker sent",
         messages_received: "messages_received" => "Messages of the tracker received",
-        violations: "violations" => "Things that peers sent and that make no sense",
+        violations: "violations" => "Protocol violations by peers",
         blocks_dropped: "blocks_dropped" => "Blocks that were dropped unverified or useless",
-        source_reads: "source_reads" => "Reads of sources that began",
+        source_reads: "source_reads" => "Source reads started",
         downloads: "downloads" => "Downloads that local callers asked for",
     }
 }
