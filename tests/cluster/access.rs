@@ -286,7 +286,7 @@ async fn one_request_both_authorizes_and_validates() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_authorization_ends_with_its_version() {
     let (old, new) = (noise(6_000_000, 72), noise(100_000, 73));
-    let origin = Origin::start(&[("/secret", Resource::file(&old).slowly(2_000_000))]).await;
+    let origin = Origin::start(&[("/secret", Resource::file(&old).slowly(1_000_000))]).await;
     let cluster = Cluster::start(1).await;
     let node = cluster.node(0);
     let mut revoked = node
@@ -301,11 +301,14 @@ async fn an_authorization_ends_with_its_version() {
     entitled.next().await.unwrap().unwrap();
     // The request for the second piece finds the new version.
     origin.put("/secret", Resource::file(&new).only_for("Bearer new"));
-    while let Some(Ok(event)) = revoked.next().await {
-        if let GetEvent::Started(started) = event {
-            assert_ne!(started.length, Some(new.len() as u64));
+    let error = loop {
+        match revoked.next().await.unwrap() {
+            Ok(GetEvent::Started(started)) => assert_ne!(started.length, Some(new.len() as u64)),
+            Ok(_) => {}
+            Err(error) => break error,
         }
-    }
+    };
+    assert!(matches!(error, GetError::SourceRefused { .. }), "{error}");
     assert!(collect(entitled).await.unwrap().bytes == new);
 }
 
