@@ -138,19 +138,18 @@ impl Body {
             return Err(Close::Violation);
         }
         self.bytes.extend_from_slice(chunk);
-        if self.bytes.len() - self.hashed >= HASH_STRIDE {
-            self.hash();
-        }
+        // BLAKE3 is fastest on input that begins and ends at a multiple of a large power of two.
+        self.hash_to(self.bytes.len() / HASH_STRIDE * HASH_STRIDE);
         Ok(())
     }
 
-    fn hash(&mut self) {
-        self.hasher.update(&self.bytes[self.hashed..]);
-        self.hashed = self.bytes.len();
+    fn hash_to(&mut self, end: usize) {
+        self.hasher.update(&self.bytes[self.hashed..end]);
+        self.hashed = end;
     }
 
     pub(super) fn finish(mut self) -> (Bytes, BlockDigest) {
-        self.hash();
+        self.hash_to(self.bytes.len());
         let digest = BlockDigest(*self.hasher.finalize().as_bytes());
         (self.bytes.freeze(), digest)
     }

@@ -22,6 +22,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dfnode_gossip::PeerId;
 use rustix::net::sockopt;
+use tokio::io::BufReader;
 use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 
@@ -33,7 +34,10 @@ pub(super) use receive::accept;
 pub(super) use send::open;
 use send::{Job, Jobs};
 
-pub(super) type Stream = tokio_rustls::TlsStream<TcpStream>;
+pub(super) type Stream = tokio_rustls::TlsStream<BufReader<TcpStream>>;
+
+/// The read buffer of an incoming lane. Without it, rustls reads the socket 4 KiB at a time.
+const READ_BYTES: usize = 64 * 1024;
 
 /// The limit on all lanes in both directions. Each needs a file descriptor, and a process often has only 1024. Further
 /// blocks use the links.
@@ -79,6 +83,8 @@ impl Opener {
         let room = self.room()?;
         let stream = TcpStream::connect(addr).await?;
         prepare(&stream)?;
+        // This end reads only one byte for each block.
+        let stream = BufReader::new(stream);
         let stream = self.tls.connector.connect(tls::server_name(), stream);
         let stream = Stream::from(stream.await?);
         if tls::peer_behind(stream.get_ref().1) != Some(peer) {
@@ -90,6 +96,7 @@ impl Opener {
     /// Completes the handshake of an incoming lane and identifies the peer.
     pub(super) async fn accept(&self, stream: TcpStream) -> io::Result<(PeerId, Lane)> {
         prepare(&stream)?;
+        let stream = BufReader::with_capacity(READ_BYTES, stream);
         let stream = Stream::from(self.tls.acceptor.accept(stream).await?);
         let peer = tls::peer_behind(stream.get_ref().1);
         let peer = peer.ok_or_else(|| io::Error::other("it shows no peer's certificate"))?;

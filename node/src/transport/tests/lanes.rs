@@ -41,7 +41,7 @@ impl Pair {
         let stream = TcpStream::connect(self.bob.addr()).await.unwrap();
         let connector = &self.alice.transport.0.lanes.tls.connector;
         connector
-            .connect(tls::server_name(), stream)
+            .connect(tls::server_name(), tokio::io::BufReader::new(stream))
             .await
             .unwrap()
             .into()
