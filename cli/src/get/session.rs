@@ -281,7 +281,7 @@ async fn next_event(
         if let Some(reason) = reason.get() {
             let seconds = waited.as_secs();
             progress.note(&format!(
-                "no progress for {seconds} s; waiting for {reason}"
+                "no new block for {seconds} s; waiting for {reason}"
             ));
         }
     }
