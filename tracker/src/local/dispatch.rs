@@ -52,6 +52,7 @@ impl LocalTracker {
                 self.coordinators.handle_leave(&mut cx, from, &task);
             }
             Message::CoordinatorProbe(probe) => {
+                self.refer_holders(now, &probe.task, from);
                 let mut cx = context!(self, now);
                 self.coordinators.handle_probe(&mut cx, from, &probe);
             }

@@ -6,8 +6,11 @@ use super::{LocalTracker, context};
 use crate::holds::Holds;
 use crate::ids::TaskId;
 use crate::inventory::{SCAN_BATCH, TOLD_COORDINATORS};
-use crate::message::{Inventory, Message, Register};
+use crate::message::{Inventory, Message, Outcome, Register, Registered};
 use crate::task::Task;
+
+/// How many holders are referred to a new coordinator.
+const REFERRED_HOLDERS: usize = 3;
 
 impl LocalTracker {
     /// Advances the running or due round and sends pending inventories.
@@ -83,6 +86,24 @@ impl LocalTracker {
             self.index.note(now, from, file);
         } else {
             self.index.forget(from, file);
+        }
+    }
+
+    /// Has known holders register with `coordinator`, if that is rank 1. It may have joined too recently to have their
+    /// inventories.
+    pub(super) fn refer_holders(&mut self, now: Now, id: &TaskId, coordinator: PeerId) {
+        let holders = self.holders_of(id);
+        let mut cx = context!(self, now);
+        if holders.is_empty() || cx.coordinators(id).first() != Some(&coordinator) {
+            return;
+        }
+        for holder in holders.into_iter().take(REFERRED_HOLDERS) {
+            let redirect = Registered {
+                task: *id,
+                request: 0,
+                outcome: Outcome::Redirect { coordinator },
+            };
+            cx.send(holder, Message::Registered(redirect));
         }
     }
 

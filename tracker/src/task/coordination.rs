@@ -105,9 +105,15 @@ impl Task {
             }
             return;
         }
-        if registered.outcome == Outcome::Report && self.is_at_rest() {
-            let request = self.registration.report_to(cx, from);
-            self.register_at(cx, from, request);
+        // A task at rest has no timer, so it registers only when a coordinator asks it or refers it to another.
+        let asked_by = if let Outcome::Redirect { coordinator } = registered.outcome {
+            (registered.request == 0 && !cx.is_isolated(&coordinator)).then_some(coordinator)
+        } else {
+            (registered.outcome == Outcome::Report).then_some(from)
+        };
+        if let Some(coordinator) = asked_by.filter(|_| self.is_at_rest()) {
+            let request = self.registration.report_to(cx, coordinator);
+            self.register_at(cx, coordinator, request);
             return;
         }
         let Registered {

@@ -112,3 +112,15 @@ fn idle_files_cost_only_periodic_inventories() {
     assert!(sent(&cluster, about) > 0);
     assert!(is_found(&mut cluster, ranks[4], ranks[5]));
 }
+
+#[test]
+fn a_new_coordinator_hears_of_holders_at_once() {
+    let (mut cluster, ranks) = one_holds_many();
+    cluster.restart(ranks[0]);
+    cluster.sent.clear();
+    // No time passes, so no inventory is sent.
+    cluster.want(ranks[0]);
+    assert!(cluster.sent.iter().any(|(_, from, to, message)| {
+        (*from, *to) == (ranks[5], ranks[0]) && matches!(message, Message::Register(_))
+    }));
+}
