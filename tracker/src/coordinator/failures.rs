@@ -45,6 +45,8 @@ pub(super) struct FailureStreak {
     /// When the last byte arrived, or else when the first failed read started.
     since: Option<Now>,
     last: Option<Now>,
+    /// The byte count of the last read that received any.
+    last_bytes: u64,
     /// Failures that were permanent for their reader.
     finals: u32,
 }
@@ -62,10 +64,16 @@ impl FailureStreak {
         self.last = Some(now);
     }
 
-    /// Records that the source sent data, even if less than a block.
-    pub(super) const fn note_bytes(&mut self) {
+    /// Records that a read has received `bytes` so far, even if less than a block.
+    ///
+    /// If a source always breaks off at one offset, each further host receives the same bytes again. They do not extend
+    /// the retry time.
+    pub(super) const fn note_bytes(&mut self, bytes: u64) {
         self.count = 0;
-        self.since = None;
+        if bytes != self.last_bytes {
+            self.since = None;
+        }
+        self.last_bytes = bytes;
     }
 
     fn backoff(&self) -> Duration {
@@ -313,5 +321,26 @@ impl Table {
             self.leases.not_before = None;
         }
         self.grant_others(cx, limits);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_new_bytes_extend_the_retry_time() {
+        let at = |second: u64| Now::from_micros(second * 1_000_000);
+        for (bytes, is_over) in [(100, true), (200, false)] {
+            let mut streak = FailureStreak::default();
+            streak.note_bytes(100);
+            streak.add(at(0), at(0));
+            streak.note_bytes(bytes);
+            for second in 14..19 {
+                assert!(!streak.is_over(at(second), MIN_RETRY_TIME));
+                streak.add(at(second), at(second));
+            }
+            assert_eq!(streak.is_over(at(19), MIN_RETRY_TIME), is_over);
+        }
     }
 }

@@ -240,7 +240,7 @@ impl Table {
                 out.bytes = report.bytes.max(out.bytes);
                 out.last_data_at = cx.now;
                 if is_kept {
-                    self.leases.failing.note_bytes();
+                    self.leases.failing.note_bytes(report.bytes);
                 }
             }
             if report.read_to > out.read_to {
