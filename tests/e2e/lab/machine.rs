@@ -14,11 +14,11 @@ use std::time::{Duration, Instant};
 use super::netns::Netns;
 use super::process::Process;
 
-/// Builds the root and then sleeps to keep it alive. The arguments are the host's folder, the lab's, and the host's
-/// name. `ip netns exec` would hide the control groups, hence the plain `nsenter` around it.
+/// Builds the root and then sleeps to keep it alive. The arguments are the host's folder, the lab's, the host's
+/// name, and dfnode. `ip netns exec` would hide the control groups, hence the plain `nsenter` around it.
 const SET_UP: &str = r#"
 set -eu
-dir=$1 lab=$2 name=$3
+dir=$1 lab=$2 name=$3 programs=${4%/*}
 hostname "$name"
 mount --make-rprivate /
 mkdir -p "$dir/root"
@@ -28,8 +28,11 @@ mount -t overlay overlay -o "lowerdir=/,upperdir=$dir/root/upper,workdir=$dir/ro
 cd "$dir/root/merged"
 for kernel in proc sys dev; do mount --rbind /$kernel $kernel; done
 mount -t tmpfs tmpfs dev/shm
-mkdir -p "./$lab"
-mount --bind "$lab" "./$lab"
+# The overlay shows only the root file system, and the programs under test may be on another.
+for shared in "$programs" "$lab"; do
+    mkdir -p "./$shared"
+    mount --bind "$shared" "./$shared"
+done
 for engine in docker containerd containers; do
     mkdir -p "$dir/volumes/$engine" var/lib/$engine
     mount --bind "$dir/volumes/$engine" var/lib/$engine
@@ -79,6 +82,7 @@ impl Machine {
         command.arg(format!("--net={}", net.display()));
         command.args(["unshare", "--mount", "--uts", "--ipc", "sh", "-c", SET_UP]);
         command.args(["sh".as_ref(), dir, lab, name.as_ref()]);
+        command.arg(env!("CARGO_BIN_EXE_dfnode"));
         let mut keeper = Process::start(&mut command, &dir.join("keeper.log"));
         let give_up = Instant::now() + SET_UP_TIMEOUT;
         while !dir.join("furnished").exists() {
