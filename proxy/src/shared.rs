@@ -3,13 +3,11 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
 
 use dfnode_node::Handle;
 use dfnode_node::get::{ByteStream, Caller, GetError, GetRequest};
 use rustls::crypto::CryptoProvider;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{debug, info};
@@ -24,9 +22,6 @@ use crate::origin::{Authority, Origin};
 use crate::stats::Stats;
 use crate::token_state::Tokens;
 use crate::upstream::Upstream;
-
-/// How often a proxy without a certificate authority looks for one.
-const CA_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// State shared by all connections.
 pub(crate) struct Shared {
@@ -65,7 +60,6 @@ struct Certificates {
     data: PathBuf,
     provider: Arc<CryptoProvider>,
     leaves: Option<Arc<LeafCache>>,
-    looked: Instant,
 }
 
 impl Shared {
@@ -97,7 +91,6 @@ impl Shared {
                 leaves: ca.map(|ca| Arc::new(LeafCache::new(ca, Arc::clone(&provider)))),
                 data: config.data,
                 provider,
-                looked: Instant::now(),
             }),
             tasks: TaskTracker::new(),
             stop: CancellationToken::new(),
@@ -137,10 +130,11 @@ impl Shared {
     }
 
     /// Returns the cache of host certificates, if a certificate authority exists.
+    ///
+    /// Until one exists, every call looks for it, so that the first pull after `dfnode setup` is shared.
     pub(crate) fn leaves(&self) -> Option<Arc<LeafCache>> {
         let mut certificates = self.leaves.lock().unwrap_or_else(PoisonError::into_inner);
-        if certificates.leaves.is_none() && certificates.looked.elapsed() >= CA_POLL_INTERVAL {
-            certificates.looked = Instant::now();
+        if certificates.leaves.is_none() {
             match Ca::load(&certificates.data) {
                 Ok(Some(ca)) => {
                     info!(
