@@ -21,6 +21,7 @@ pub mod limits;
 mod node;
 pub mod outbound;
 mod private_file;
+pub mod service_user;
 #[cfg(test)]
 #[path = "../../tests/skip/mod.rs"]
 mod skip;

@@ -6,12 +6,12 @@
 use std::fs::{self, OpenOptions, Permissions};
 use std::io::{self, Write as _};
 use std::net::IpAddr;
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _};
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 
 use dfnode_node::ambient;
 use dfnode_node::outbound::OWN_AUTHORITY;
-use dfnode_node::trusted_path;
+use dfnode_node::{service_user, trusted_path};
 use rcgen::{
     BasicConstraints, Certificate, CertificateParams, DistinguishedName, DnType,
     ExtendedKeyUsagePurpose, IsCa, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, SanType,
@@ -266,6 +266,9 @@ fn write(path: &Path, bytes: &[u8], mode: u32) -> Result<(), CaError> {
         .and_then(|mut file| {
             // Override the umask.
             file.set_permissions(Permissions::from_mode(mode))?;
+            if let Some(service) = path.parent().and_then(service_user::owner_of) {
+                fchown(&file, Some(service), None)?;
+            }
             file.write_all(bytes)?;
             file.sync_all()
         })
