@@ -20,7 +20,7 @@ pub(crate) use node::NodeArgs;
 #[derive(Debug, Parser)]
 #[command(
     name = "dfnode",
-    version,
+    version = env!("DFNODE_VERSION"),
     propagate_version = true,
     infer_subcommands = false
 )]
@@ -58,6 +58,17 @@ pub(crate) enum Command {
     /// Check or print the configuration
     #[command(subcommand)]
     Config(ConfigCommand),
+    /// Print a shell's completion script
+    Completions {
+        /// The shell that loads the script
+        shell: clap_complete::Shell,
+    },
+    /// Write the man pages into a folder
+    Man {
+        /// The folder, which is created if it is missing
+        #[arg(value_name = "DIR")]
+        folder: PathBuf,
+    },
 }
 
 /// Subcommands of `dfnode key`.

@@ -10,6 +10,7 @@ mod get;
 mod key;
 mod list;
 mod log;
+mod manual;
 mod print;
 mod run;
 mod setup;
@@ -18,6 +19,7 @@ mod signals;
 #[path = "../../tests/skip/mod.rs"]
 mod skip;
 mod start;
+mod systemd;
 mod text_file;
 mod threads;
 mod value_parsers;
@@ -83,6 +85,8 @@ fn dispatch(cli: Cli, matches: &ArgMatches) -> Result<Exit, Failure> {
         Command::Peers(args) => run_on(one_thread(&cli.log)?, list::peers(&args)),
         Command::Tasks(args) => run_on(one_thread(&cli.log)?, list::tasks(&args)),
         Command::Rm(args) => run_on(one_thread(&cli.log)?, list::remove(args)),
+        Command::Completions { shell } => manual::print_completions(shell),
+        Command::Man { folder } => manual::write_pages(&folder),
         Command::Key(command) => key::command(command),
         Command::Ca(command) => ca::command(command),
         Command::Setup(args) => setup::command(&args),

@@ -50,6 +50,7 @@ pub(crate) async fn command(settings: Settings) -> Result<Exit, Failure> {
             }
         },
     };
+    crate::systemd::report_ready(node.handle());
     info!(
         listen = %node.listen_addr(),
         proxy = proxy.as_ref().map(|proxy| format!("http://{}/", proxy.addr())),
