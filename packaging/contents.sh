@@ -1,0 +1,42 @@
+# The texts and files that several kinds of package share.
+
+summary='Peer-to-peer distribution of files and container images'
+description='The source sends each file about once, however many hosts ask for it, and the
+hosts exchange verified blocks. There is no central server. dfnode is a
+downloader, and a proxy and mirror for docker, containerd, podman and CRI-O.'
+dfget_summary='Dragonfly-compatible dfget command for dfnode'
+dfget_description='This package links dfget to dfnode, which takes the flags of the Dragonfly
+client when it is called by that name.'
+maintainer=${DFNODE_MAINTAINER:-dfnode maintainers <maintainers@dfnode.example>}
+
+# Installs the program under the prefix $1, with man pages and completions. $2 is the name of zsh's folder.
+install_program() {
+    local share=$1/share zsh=${2:-site-functions}
+    install -D "$binary" "$1/bin/dfnode"
+    dfnode man "$share/man/man1"
+    gzip -9n "$share"/man/man1/*
+    mkdir -p "$share"/{bash-completion/completions,"zsh/$zsh",fish/vendor_completions.d}
+    dfnode completions bash >"$share/bash-completion/completions/dfnode"
+    dfnode completions zsh >"$share/zsh/$zsh/_dfnode"
+    dfnode completions fish >"$share/fish/vendor_completions.d/dfnode.fish"
+}
+
+# Installs the manual under the prefix $1.
+install_manual() {
+    install -Dm644 -t "$1/share/doc/dfnode" "$repository"/{README,ARCHITECTURE}.md
+    cp -r --no-preserve=mode "$repository/docs" "$1/share/doc/dfnode/"
+}
+
+# Installs the service into the root $1, with its unit in the folder $2.
+install_service() {
+    install -Dm644 -t "$1/$2" "$here/systemd/dfnode.service"
+    install -Dm644 "$here/systemd/sysusers.conf" "$1/usr/lib/sysusers.d/dfnode.conf"
+    install -D -t "$1/usr/libexec/dfnode" "$here"/systemd/{prepare,release-engines}
+    install -Dm644 -t "$1/etc/dfnode" "$here/systemd/dfnode.toml"
+}
+
+# Links dfget to dfnode under the prefix $1.
+link_dfget() {
+    mkdir -p "$1/bin"
+    ln -s dfnode "$1/bin/dfget"
+}
