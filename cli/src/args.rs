@@ -120,15 +120,15 @@ pub(crate) struct SetupArgs {
     #[arg(value_name = "ENGINE")]
     pub(crate) engine: Engine,
 
-    /// Write the files instead of only showing them
+    /// Make the changes, with backups, instead of only showing them
     #[arg(long, conflicts_with = "undo")]
     pub(crate) write: bool,
 
-    /// Remove the files that --write created
+    /// Take back what --write changed
     #[arg(long)]
     pub(crate) undo: bool,
 
-    /// How the engine uses the node [default: mirror for containerd, proxy for the others]
+    /// How the engine uses the node [default: mirror where it covers all registries, else proxy]
     #[arg(long, value_name = "MODE")]
     pub(crate) mode: Option<Mode>,
 
@@ -140,7 +140,7 @@ pub(crate) struct SetupArgs {
     #[arg(long, value_name = "DIR", env = "DFNODE_DATA")]
     pub(crate) data: Option<PathBuf>,
 
-    /// The folder that holds the host's /etc
+    /// The folder under which the host's folders, such as /etc, are mounted
     #[arg(
         long,
         value_name = "DIR",
@@ -148,6 +148,10 @@ pub(crate) struct SetupArgs {
         hide_default_value = true
     )]
     pub(crate) root: PathBuf,
+
+    /// Write only in this folder of the host, containerd's certs.d; no node needs to run
+    #[arg(long, value_name = "DIR")]
+    pub(crate) hosts_dir: Option<PathBuf>,
 }
 
 /// A container engine.
@@ -168,7 +172,7 @@ pub(crate) enum Engine {
 pub(crate) enum Mode {
     /// Through `HTTPS_PROXY`, for all registries. Pulls fail while the node is down.
     Proxy,
-    /// As a registry mirror (with docker, for Docker Hub only). Pulls go to the registry while the node is down.
+    /// As a registry mirror (with docker's classic image store, for Docker Hub only). Pulls go to the registry while the node is down.
     Mirror,
 }
 

@@ -1,35 +1,19 @@
 //! `dfnode ca`: manages the proxy's certificate authority and its entry in the system's trust store.
 
-use std::fs::{self, Permissions};
+use std::fs;
 use std::io;
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
-use anyhow::{Context, anyhow, bail};
+use anyhow::{Context, anyhow};
 use dfnode_proxy::Ca;
 
 use crate::args::{CaArgs, CaCommand};
 use crate::config::node_folder;
 use crate::exit::{Exit, Failure};
 use crate::print;
+use crate::setup::host::Host;
+use crate::setup::trust::Store;
 use crate::start::make_folder;
-
-/// The certificate's file name in the trust store.
-const FILE: &str = "dfnode.crt";
-
-/// All users must be able to read the certificate.
-const CERTIFICATE_MODE: u32 = 0o644;
-
-/// Known trust store folders, each with the command that applies a change.
-const STORES: &[(&str, &str)] = &[
-    ("/usr/local/share/ca-certificates", "update-ca-certificates"),
-    ("/etc/pki/ca-trust/source/anchors", "update-ca-trust"),
-    (
-        "/etc/ca-certificates/trust-source/anchors",
-        "update-ca-trust",
-    ),
-];
 
 /// `dfnode ca …`.
 pub(crate) fn command(command: CaCommand) -> Result<Exit, Failure> {
@@ -61,50 +45,26 @@ fn existing(data: &Path) -> Result<Ca, Failure> {
     found.ok_or_else(absent)
 }
 
-/// Returns the certificate's path in this system's trust store, and the update command.
-fn store() -> Option<(PathBuf, &'static str)> {
-    STORES
-        .iter()
-        .find(|(folder, _)| Path::new(folder).is_dir())
-        .map(|(folder, update)| (Path::new(folder).join(FILE), *update))
-}
-
-/// Whether `ca` is in the system's trust store.
-pub(crate) fn is_trusted(ca: &Ca) -> bool {
-    let pem = store().and_then(|(path, _)| fs::read_to_string(path).ok());
-    pem.as_deref() == Some(ca.pem())
+/// Loads or creates the CA.
+pub(crate) fn load_or_create(data: &Path) -> Result<Ca, Failure> {
+    make_folder(data)?;
+    Ok(Ca::load_or_create(data)?)
 }
 
 fn install(data: &Path) -> Result<Exit, Failure> {
-    make_folder(data)?;
-    let ca = Ca::load_or_create(data)?;
+    let ca = load_or_create(data)?;
     let certificate = Ca::certificate_path(data);
     print::note(format!("the certificate is {}", certificate.display()));
-    let Some((path, update)) = store() else {
-        let what = "cannot find this system's trust store; add the certificate to it manually";
-        return Err(Failure::new(Exit::Other, anyhow!(what)));
-    };
+    let host = Host::new(Path::new("/"));
+    let store = Store::of(&host);
     if !rustix::process::geteuid().is_root() {
         let what = format!(
-            "only root can change the trust store; run as root: cp {} {} && {update}",
-            certificate.display(),
-            path.display()
+            "only root can change the trust store; run as root: {}",
+            store.manual_command(&certificate)
         );
         return Err(Failure::new(Exit::Other, anyhow!(what)));
     }
-    if let Ok(there) = fs::read(&path)
-        && !is_ours(&there)
-    {
-        let what = format!(
-            "{} already exists and was not written by dfnode",
-            path.display()
-        );
-        return Err(Failure::new(Exit::Other, anyhow!(what)));
-    }
-    fs::write(&path, ca.pem())
-        .and_then(|()| fs::set_permissions(&path, Permissions::from_mode(CERTIFICATE_MODE)))
-        .with_context(|| format!("cannot write {}", path.display()))?;
-    run(update)?;
+    store.install(&host, ca.pem())?;
     print::note(
         "added it to the system's trust store; running programs may need a restart \
          (dockerd and containerd do)",
@@ -113,16 +73,8 @@ fn install(data: &Path) -> Result<Exit, Failure> {
 }
 
 fn remove(data: &Path) -> Result<Exit, Failure> {
-    if let Some((path, update)) = store() {
-        match fs::read(&path) {
-            Ok(there) if is_ours(&there) => {
-                fs::remove_file(&path)
-                    .with_context(|| format!("cannot remove {}", path.display()))?;
-                run(update)?;
-            }
-            Ok(_) | Err(_) => {}
-        }
-    }
+    let host = Host::new(Path::new("/"));
+    Store::of(&host).remove(&host)?;
     for path in [Ca::key_path(data), Ca::certificate_path(data)] {
         match fs::remove_file(&path) {
             Ok(()) => print::note(format!("removed {}", path.display())),
@@ -136,22 +88,4 @@ fn remove(data: &Path) -> Result<Exit, Failure> {
     }
     print::note("a running node keeps using the old certificate authority until it is restarted");
     Ok(Exit::Ok)
-}
-
-/// Whether a file is a certificate of a dfnode proxy.
-fn is_ours(pem: &[u8]) -> bool {
-    dfnode_proxy::is_own_certificate(pem)
-}
-
-fn run(program: &str) -> anyhow::Result<()> {
-    let output = Command::new(program)
-        .output()
-        .with_context(|| format!("cannot run {program}"))?;
-    if !output.status.success() {
-        bail!(
-            "{program} failed: {}",
-            String::from_utf8_lossy(&output.stderr).trim()
-        );
-    }
-    Ok(())
 }

@@ -1,83 +1,106 @@
 //! `dfnode setup`: configures a container engine to pull through this host's node.
 //!
-//! It writes only drop-in files, never the administrator's files. If an engine has no drop-in folder, it prints the
-//! change instead. It never restarts an engine.
+//! Each engine's module reads the effective configuration from a [`host::Host`] and fills a [`Plan`]. `--write` applies
+//! the plan through a [`Journal`], then inspects the host again and reports what it finds. No engine is restarted,
+//! because that can stop containers.
 
-mod engines;
-mod files;
+mod containerd;
+mod docker;
+mod documents;
+pub(crate) mod host;
+mod hosts_dir;
+mod hosts_file;
+pub(crate) mod inspect;
+mod journal;
+mod plan;
+mod podman;
+mod podman_build;
 mod probe;
+mod process;
+mod proxy_mode;
+mod report;
+mod revert;
+mod service;
+pub(crate) mod trust;
+mod variables;
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
-
-use anyhow::anyhow;
-use dfnode_proxy::Ca;
+use std::path::{Component, PathBuf};
+use std::time::Duration;
 
 use crate::args::{Engine, Mode, SetupArgs};
-use crate::ca::is_trusted;
 use crate::config::{node_folder, read_default_file};
 use crate::exit::{Exit, Failure};
-use crate::print;
 use crate::value_parsers::StatusAddr;
+use crate::{ca, print};
 
-use files::Written;
+use host::Host;
+use inspect::Survey;
+use journal::Journal;
+use plan::{Plan, Scope};
 
-/// The setup steps for one engine.
-#[derive(Debug, PartialEq, Eq)]
-struct Plan {
-    /// The drop-in files to write.
-    files: Vec<DropIn>,
-    /// Instructions for the administrator.
-    manual_steps: Vec<String>,
-    /// How to make the engine load the change.
-    then: String,
-    /// A description of the behaviour while the node is down.
-    when_down: &'static str,
-}
-
-/// A drop-in file that dfnode manages.
-#[derive(Debug, PartialEq, Eq)]
-struct DropIn {
-    /// The file's path.
-    path: PathBuf,
-    /// The content. Its first line marks the file as dfnode's.
-    text: String,
-}
+/// How long a running node may pass pulls through before it finds a new certificate authority.
+const CA_PICKUP: Duration = Duration::from_secs(2);
 
 /// `dfnode setup …`.
 pub(crate) fn command(args: &SetupArgs) -> Result<Exit, Failure> {
-    let mode = args.mode.unwrap_or(match args.engine {
-        Engine::Containerd => Mode::Mirror,
-        Engine::Docker | Engine::Podman | Engine::Crio => Mode::Proxy,
-    });
+    check(args)?;
     if args.undo {
         return undo(args);
     }
     let in_file = read_default_file()?.and_then(|values| values.proxy);
     let proxy = proxy_addr(args.proxy, in_file)?;
-    let plan = engines::plan(args, mode, proxy)?;
-    if !args.write {
-        return show(args, &plan);
+    // With --hosts-dir, setup prepares for a node that starts later.
+    let (data, answer) = match args.hosts_dir {
+        Some(_) => (PathBuf::new(), Ok(())),
+        None => (node_folder(args.data.as_deref())?, probe::check(proxy)),
+    };
+    let survey = Survey {
+        root: &args.root,
+        proxy,
+        data: &data,
+        hosts_dir: args.hosts_dir.as_deref(),
+    };
+    if args.write {
+        answer?;
+        return write(args, &survey);
     }
-    check(args, mode, proxy)?;
-    for file in &plan.files {
-        files::check(file)?;
-    }
-    for file in &plan.files {
-        match files::write(file)? {
-            Written::New => print::note(format!("wrote {}", file.path.display())),
-            Written::Replaced(backup) => print::note(format!(
-                "wrote {}; the previous version is in {}",
-                file.path.display(),
-                backup.display()
-            )),
-            Written::Same => print::note(format!("{} is up to date", file.path.display())),
+    let mut plans = survey.plans(args.engine, args.mode)?;
+    for plan in &mut plans {
+        if let Err(silent) = &answer {
+            plan.lacks(Scope::All, &silent.problem, &silent.remedy);
         }
+        print::line(report::describe(plan))?;
     }
-    for step in plan.manual_steps.iter().chain([&plan.then]) {
-        print::note(step);
+    if plans.iter().any(Plan::has_work) {
+        print::line("Nothing was changed; add --write to make these changes.")?;
     }
     Ok(Exit::Ok)
+}
+
+fn check(args: &SetupArgs) -> Result<(), Failure> {
+    if matches!(args.engine, Engine::Podman | Engine::Crio)
+        && args.mode == Some(Mode::Mirror)
+        && !args.undo
+    {
+        return Err(Failure::usage(
+            "podman and CRI-O do not tell a mirror which registry an image is from; use --mode proxy",
+        ));
+    }
+    let Some(folder) = &args.hosts_dir else {
+        return Ok(());
+    };
+    if args.engine != Engine::Containerd || args.mode == Some(Mode::Proxy) {
+        return Err(Failure::usage(
+            "--hosts-dir is only for containerd in mirror mode",
+        ));
+    }
+    if !folder.is_absolute() || folder.components().any(|part| part == Component::ParentDir) {
+        return Err(Failure::usage(
+            "--hosts-dir needs the folder's absolute path on the host, such as /etc/containerd/certs.d",
+        ));
+    }
+    Ok(())
 }
 
 /// Returns the proxy's address. The command line overrides the configuration file.
@@ -87,69 +110,76 @@ fn proxy_addr(
 ) -> Result<SocketAddr, Failure> {
     match typed.or(in_file) {
         Some(StatusAddr::At(proxy)) => Ok(proxy),
-        None => Ok(default_proxy()),
+        None => Ok(dfnode_proxy::Config::new(PathBuf::new()).listen),
         Some(StatusAddr::Off) => Err(Failure::usage(
             "the proxy is off: there is nothing for an engine to pull through; give its address with --proxy",
         )),
     }
 }
 
-fn default_proxy() -> SocketAddr {
-    dfnode_proxy::Config::new(PathBuf::new()).listen
-}
-
-/// Checks that the proxy responds and, in proxy mode, that the system trusts its CA.
-fn check(args: &SetupArgs, mode: Mode, proxy: SocketAddr) -> Result<(), Failure> {
-    probe::check(proxy)?;
-    if mode == Mode::Mirror {
-        return Ok(());
-    }
-    match Ca::load(&node_folder(args.data.as_deref())?)? {
-        Some(ca) if is_trusted(&ca) => Ok(()),
-        Some(_) | None => {
-            let what = "this system does not trust the proxy's certificate authority yet; run `dfnode ca install` first";
-            Err(Failure::new(Exit::Other, anyhow!(what)))
+fn write(args: &SetupArgs, survey: &Survey<'_>) -> Result<Exit, Failure> {
+    let host = Host::new(&args.root);
+    let mut journal = Journal::of_engine(&host, args.engine, survey.hosts_dir)?;
+    let plans = survey.plans(args.engine, args.mode)?;
+    // An engine that uses the proxy without trusting it cannot pull, so trust comes first.
+    if plans.iter().any(|plan| plan.untrusted) {
+        let is_new = !dfnode_proxy::Ca::certificate_path(survey.data).exists();
+        trust::add(&host, ca::load_or_create(survey.data)?.pem())?;
+        if is_new {
+            std::thread::sleep(CA_PICKUP);
         }
     }
-}
-
-fn show(args: &SetupArgs, plan: &Plan) -> Result<Exit, Failure> {
-    for file in &plan.files {
-        print::line(format!("# {}\n{}", file.path.display(), file.text))?;
+    for change in plans.iter().flat_map(|plan| &plan.changes) {
+        journal.write(&change.path, &change.text)?;
     }
-    for step in plan.manual_steps.iter().chain([&plan.then]) {
-        print::line(step)?;
+    for path in plans.iter().flat_map(|plan| &plan.obsolete) {
+        journal.restore(path)?;
     }
-    print::line(plan.when_down)?;
-    if plan.files.is_empty() {
-        return Ok(Exit::Ok);
+    let mut exit = Exit::Ok;
+    for plan in survey.plans(args.engine, args.mode)? {
+        print::note(report::describe(&plan));
+        if plan.is_blocked() && args.hosts_dir.is_none() {
+            exit = Exit::Other;
+        }
     }
-    let engine = engines::name(args.engine);
-    print::line(format!(
-        "Nothing was changed; `dfnode setup {engine} --write` writes it."
-    ))
+    Ok(exit)
 }
 
 fn undo(args: &SetupArgs) -> Result<Exit, Failure> {
-    let mut found = false;
-    for mode in [Mode::Proxy, Mode::Mirror] {
-        // Not every engine has every mode.
-        let files = engines::plan(args, mode, default_proxy())
-            .map_or_else(|_| Vec::new(), |plan| plan.files);
-        for file in files {
-            if files::undo(&file)? {
-                print::note(format!("removed {}", file.path.display()));
-                found = true;
-            }
-        }
+    let host = Host::new(&args.root);
+    let restored = Journal::of_engine(&host, args.engine, args.hosts_dir.as_deref())?.undo()?;
+    if args.hosts_dir.is_none() {
+        trust::remove_if_unused(&host)?;
     }
-    if found {
-        print::note(engines::restart(args.engine));
-    } else {
+    if restored.is_empty() {
         print::note("nothing to undo: found no files written by dfnode");
+    } else if args.engine == Engine::Podman
+        || restored.iter().all(|path| path.ends_with(hosts_dir::FILE))
+    {
+        print::note("There is nothing to restart.");
+    } else {
+        let service = service::Service::load(&host, inspect::name(args.engine));
+        print::note(format!("Then: {}", service.restart()));
     }
     Ok(Exit::Ok)
 }
 
 #[cfg(test)]
-mod tests;
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_proxy_flag_overrides_the_configuration() {
+        let addr = |text: &str| Some(text.parse::<StatusAddr>().unwrap());
+        let found = |typed, in_file| {
+            proxy_addr(typed, in_file)
+                .ok()
+                .map(|found| found.to_string())
+        };
+        let (typed, in_file) = (addr("127.0.0.1:1"), addr("127.0.0.1:2"));
+        assert_eq!(found(typed, in_file).unwrap(), "127.0.0.1:1");
+        assert_eq!(found(None, in_file).unwrap(), "127.0.0.1:2");
+        assert_eq!(found(None, None).unwrap(), "127.0.0.1:65001");
+        assert_eq!(found(None, addr("off")), None);
+    }
+}

@@ -1,5 +1,9 @@
 //! The engines use the configuration that `dfnode setup` writes.
 
+mod fixture;
+mod fixtures;
+mod real_engines;
+
 use crate::cluster::{Cluster, Node};
 use crate::engines::{self, Client, Engines, Way};
 use crate::engines_themselves::{TestImages, expected};

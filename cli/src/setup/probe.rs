@@ -4,9 +4,7 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-use anyhow::anyhow;
-
-use crate::exit::{Exit, Failure};
+use super::inspect::Finding;
 
 /// The connect and read timeout.
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -14,16 +12,16 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_ANSWER_BYTES: u64 = 4096;
 
 /// Requests an unknown path and recognizes dfnode by the reason phrase of the 404.
-pub(super) fn check(proxy: SocketAddr) -> Result<(), Failure> {
+pub(super) fn check(proxy: SocketAddr) -> Result<(), Finding> {
     let answer = ask(proxy).map_err(|error| {
-        let what = format!("nothing answers on {proxy} ({error}); start `dfnode run` first");
-        Failure::new(Exit::Other, anyhow!(what))
+        let what = format!("nothing answers on {proxy} ({error})");
+        Finding::new(what, "start `dfnode run` first")
     })?;
     if answer.starts_with("HTTP/1.1 404 dfnode:") {
         return Ok(());
     }
     let what = format!("the server on {proxy} is not dfnode's proxy");
-    Err(Failure::new(Exit::Other, anyhow!(what)))
+    Err(Finding::new(what, "give the proxy's address with --proxy"))
 }
 
 fn ask(proxy: SocketAddr) -> std::io::Result<String> {

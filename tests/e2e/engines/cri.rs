@@ -12,7 +12,7 @@ use crate::lab::{Finished, Host};
 use crate::registries::User;
 
 /// Asks containerd to pull `image`; returns the id that it answers with.
-pub(super) fn pull(
+pub(crate) fn pull(
     host: &Host,
     socket: &Path,
     image: &str,
@@ -38,7 +38,7 @@ pub(super) fn pull(
 }
 
 /// Whether the service answers at all.
-pub(super) fn is_ready(host: &Host, socket: &Path) -> bool {
+pub(crate) fn is_ready(host: &Host, socket: &Path) -> bool {
     // VersionResponse { version, … } is never empty.
     ask(host, socket, "RuntimeService/Version", &[]).is_ok_and(|asked| !asked.reply.is_empty())
 }

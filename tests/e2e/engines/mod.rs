@@ -4,7 +4,7 @@
 //! commands and get theirs with each call.
 
 mod containerd;
-mod cri;
+pub(crate) mod cri;
 mod docker;
 mod tools;
 

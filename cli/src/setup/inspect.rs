@@ -1,0 +1,200 @@
+//! Finds a host's engines and how each reaches the node. It changes nothing.
+
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+
+use clap::ValueEnum as _;
+
+use super::host::Host;
+use super::journal::Journal;
+use super::plan::{Context, Plan, Scope};
+use super::{containerd, docker, podman, proxy_mode, report};
+use crate::args::{Engine, Mode};
+
+/// A problem and how to solve it.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{problem}; {remedy}")]
+pub(crate) struct Finding {
+    pub(crate) problem: String,
+    pub(crate) remedy: String,
+}
+
+impl Finding {
+    pub(super) fn new(problem: impl Into<String>, remedy: impl Into<String>) -> Self {
+        Self {
+            problem: problem.into(),
+            remedy: remedy.into(),
+        }
+    }
+}
+
+/// The state of one engine.
+#[derive(Debug)]
+#[expect(dead_code, reason = "for `dfnode doctor`")]
+pub(crate) struct EngineReport {
+    pub(crate) engine: Engine,
+    /// Such as `docker` or `containerd of k3s`.
+    pub(crate) name: String,
+    /// How it reaches the node, if it does.
+    pub(crate) route: Option<Mode>,
+    /// Whether only Docker Hub images use that route.
+    pub(crate) hub_only: bool,
+    /// The daemon's socket on the host.
+    pub(crate) socket: Option<PathBuf>,
+    /// Whether that socket serves the Container Runtime Interface.
+    pub(crate) has_cri: bool,
+    /// The folder of its `hosts.toml` files on the host.
+    pub(crate) hosts_dir: Option<PathBuf>,
+    /// Empty if all pulls go through the node.
+    pub(crate) findings: Vec<Finding>,
+}
+
+/// Lists the engines of the host under `root`, for the node with this proxy address and data folder.
+#[expect(dead_code, reason = "for `dfnode doctor`")]
+pub(crate) fn engines(root: &Path, proxy: SocketAddr, data: &Path) -> Vec<EngineReport> {
+    let survey = Survey {
+        root,
+        proxy,
+        data,
+        hosts_dir: None,
+    };
+    let host = Host::new(root);
+    let mut reports = Vec::new();
+    for &engine in Engine::value_variants()
+        .iter()
+        .filter(|engine| is_installed(&host, **engine))
+    {
+        let plans = survey
+            .in_use(engine)
+            .map_or_else(|| survey.in_mode(engine, None), Ok);
+        let plans = plans.unwrap_or_else(|refusal| {
+            let mut plan = Plan::new(name(engine), Mode::Proxy);
+            plan.manual.push((Scope::All, refusal));
+            vec![plan]
+        });
+        let pulling = plans
+            .into_iter()
+            .filter(|plan| !only_serves_docker(&host, engine, plan));
+        reports.extend(pulling.map(|plan| summarize(engine, plan)));
+    }
+    reports
+}
+
+/// Whether this is the containerd that comes with docker, and never pulls.
+fn only_serves_docker(host: &Host, engine: Engine, plan: &Plan) -> bool {
+    engine == Engine::Containerd
+        && plan.hosts_dir.is_some()
+        && !plan.has_cri
+        && is_installed(host, Engine::Docker)
+        && host.program("nerdctl").is_none()
+}
+
+fn summarize(engine: Engine, plan: Plan) -> EngineReport {
+    let remedy = format!("run as root: dfnode setup {} --write", name(engine));
+    let findings = plan
+        .pending()
+        .map(|change| change.problem.as_str())
+        .chain(plan.untrusted.then_some(report::UNTRUSTED))
+        .map(|problem| Finding::new(problem, &remedy))
+        .chain(plan.manual.iter().map(|(_, step)| step.clone()))
+        .collect();
+    EngineReport {
+        engine,
+        route: plan.reaches_node().then_some(plan.mode),
+        name: plan.name,
+        hub_only: plan.hub_only,
+        socket: plan.socket,
+        has_cri: plan.has_cri,
+        hosts_dir: plan.hosts_dir,
+        findings,
+    }
+}
+
+/// Returns the engine's name on the command line.
+pub(super) const fn name(engine: Engine) -> &'static str {
+    match engine {
+        Engine::Docker => "docker",
+        Engine::Containerd => "containerd",
+        Engine::Podman => "podman",
+        Engine::Crio => "crio",
+    }
+}
+
+/// Whether the host has the engine. A mounted host may show only its settings.
+fn is_installed(host: &Host, engine: Engine) -> bool {
+    let (program, settings) = match engine {
+        Engine::Containerd if containerd::is_bundled(host) => return true,
+        Engine::Containerd => ("containerd", "/etc/containerd"),
+        Engine::Docker => ("dockerd", docker::SETTINGS),
+        Engine::Podman => ("podman", "/etc/containers/containers.conf"),
+        Engine::Crio => ("crio", "/etc/crio"),
+    };
+    host.program(program).is_some()
+        || !host.is_local() && (host.has(settings) || host.has(proxy_mode::drop_in(engine)))
+}
+
+/// The host to inspect, and its node.
+pub(super) struct Survey<'a> {
+    pub(super) root: &'a Path,
+    pub(super) proxy: SocketAddr,
+    pub(super) data: &'a Path,
+    pub(super) hosts_dir: Option<&'a Path>,
+}
+
+impl Survey<'_> {
+    /// Returns a plan for each installation of an engine. Without `mode`, one that covers all registries is kept.
+    pub(super) fn plans(&self, engine: Engine, mode: Option<Mode>) -> Result<Vec<Plan>, Finding> {
+        if mode.is_none()
+            && self.hosts_dir.is_none()
+            && let Some(plans) = self.in_use(engine)
+            && !plans.iter().any(|plan| plan.hub_only)
+        {
+            return Ok(plans);
+        }
+        self.in_mode(engine, mode)
+    }
+
+    /// Returns the plans for the mode that the engine's files are set to.
+    fn in_use(&self, engine: Engine) -> Option<Vec<Plan>> {
+        [Mode::Proxy, Mode::Mirror]
+            .into_iter()
+            .filter_map(|mode| self.in_mode(engine, Some(mode)).ok())
+            .find(|plans| !plans.iter().any(|plan| plan.misses(Scope::All)))
+    }
+
+    fn in_mode(&self, engine: Engine, mode: Option<Mode>) -> Result<Vec<Plan>, Finding> {
+        let host = Host::new(self.root);
+        // Only root can read a journal. Other users see setup's changes as the administrator's.
+        let journal = Journal::of_engine(&host, engine, self.hosts_dir);
+        let context = Context {
+            host: journal.map_or_else(|_| host.clone(), |journal| journal.original_host()),
+            proxy: reachable(self.proxy),
+            data: self.data,
+            hosts_dir: self.hosts_dir,
+        };
+        let mut plans = match engine {
+            Engine::Containerd => containerd::plans(&context, mode.unwrap_or(Mode::Mirror))?,
+            Engine::Docker => vec![docker::plan(&context, mode)?],
+            Engine::Podman => vec![podman::plan(&context)?],
+            Engine::Crio => vec![proxy_mode::crio(&context)?],
+        };
+        let mut obsolete = context.host.overlay;
+        for change in plans.iter().flat_map(|plan| &plan.changes) {
+            obsolete.remove(&change.path);
+        }
+        if let Some(first) = plans.first_mut() {
+            first.obsolete = obsolete.into_keys().collect();
+        }
+        Ok(plans)
+    }
+}
+
+/// Replaces a wildcard listen address by loopback.
+fn reachable(mut proxy: SocketAddr) -> SocketAddr {
+    match &mut proxy {
+        SocketAddr::V4(any) if any.ip().is_unspecified() => any.set_ip(Ipv4Addr::LOCALHOST),
+        SocketAddr::V6(any) if any.ip().is_unspecified() => any.set_ip(Ipv6Addr::LOCALHOST),
+        SocketAddr::V4(_) | SocketAddr::V6(_) => {}
+    }
+    proxy
+}

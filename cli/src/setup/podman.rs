@@ -1,0 +1,239 @@
+//! Plans for podman and buildah.
+//!
+//! They take variables from `engine.env` in `containers.conf`. The last file with that key replaces the whole list,
+//! and a variable that the user already has stays as it is.
+
+use std::path::{Path, PathBuf};
+
+use toml_edit::{Array, DocumentMut, Item};
+
+use super::documents::{self, strings};
+use super::host::Host;
+use super::inspect::Finding;
+use super::journal::MARK;
+use super::plan::{Change, Context, Plan, Scope};
+use super::variables::Variables;
+use super::{podman_build, proxy_mode, trust};
+use crate::args::{Engine, Mode};
+
+const ENV: [&str; 2] = ["engine", "env"];
+
+/// Configuration files in the order in which podman reads them.
+pub(super) struct Settings(Vec<(PathBuf, DocumentMut)>);
+
+impl Settings {
+    fn load(host: &Host, folders: &[&Path]) -> Result<Self, Finding> {
+        let mut files = Vec::new();
+        for folder in folders {
+            for path in [
+                vec![folder.join("containers.conf")],
+                host.list(folder.join("containers.conf.d"), ".conf"),
+            ]
+            .concat()
+            {
+                let document = documents::toml(&path, &host.read(&path)?.unwrap_or_default())?;
+                files.push((path, document));
+            }
+        }
+        Ok(Self(files))
+    }
+
+    /// Returns the effective value of a key, and its file.
+    pub(super) fn get(&self, keys: &[&str]) -> Option<(&Path, &Item)> {
+        self.0.iter().rev().find_map(|(path, document)| {
+            Some((path.as_path(), documents::get(document.as_item(), keys)?))
+        })
+    }
+
+    /// Applies the files' `engine.env` to the variables of earlier files.
+    fn variables(&self, mut variables: Variables) -> Variables {
+        for (path, document) in &self.0 {
+            let Some(list) = documents::get(document.as_item(), &ENV) else {
+                continue;
+            };
+            let earlier =
+                std::mem::replace(&mut variables, Variables::of(strings(Some(list)), path));
+            let mut options = list
+                .as_array()
+                .into_iter()
+                .flatten()
+                .filter_map(|item| item.as_inline_table()?.get("append")?.as_bool());
+            // Within a list, the first assignment counts.
+            if options.any(|appends| appends) {
+                variables.extend(earlier);
+            }
+        }
+        variables
+    }
+}
+
+/// Plans for podman.
+pub(super) fn plan(context: &Context<'_>) -> Result<Plan, Finding> {
+    let host = &context.host;
+    let mut plan = Plan::new("podman", Mode::Proxy);
+    let settings = Settings::load(
+        host,
+        &["/usr/share/containers", "/etc/containers"].map(Path::new),
+    )?;
+    let present = settings.variables(Variables::default());
+    proxy_mode::check_upstream(context, &present)?;
+    proxy_mode::check_exceptions(&mut plan, &present);
+    trust::check(context, &mut plan);
+    let wanted = proxy_mode::assignments(context, &present, false);
+    configure(context, &mut plan, &settings, &wanted)?;
+    check_shells(context, &mut plan)?;
+    for home in host.homes() {
+        if let Ok(own) = Settings::load(host, &[&home.join(".config/containers")])
+            && let Some((path, _)) = own.get(&ENV)
+            && !proxy_mode::uses_node(context, &own.variables(Variables::of(&wanted, path)))
+        {
+            let problem = format!(
+                "{} replaces engine.env, so that user's pulls bypass the node",
+                path.display()
+            );
+            plan.lacks(
+                Scope::Some,
+                problem,
+                format!("add \"{}\" to that list", wanted[1]),
+            );
+        }
+    }
+    plan.notes.push(format!(
+        "skopeo does not read these settings, and needs {}",
+        wanted[1]
+    ));
+    Ok(plan)
+}
+
+fn configure(
+    context: &Context<'_>,
+    plan: &mut Plan,
+    settings: &Settings,
+    wanted: &[String],
+) -> Result<(), Finding> {
+    let host = &context.host;
+    let drop_in = proxy_mode::drop_in(Engine::Podman);
+    let mut edits = podman_build::plan(context, plan, settings);
+    let mut variables = settings.variables(Variables::default());
+    if !proxy_mode::uses_node(context, &variables) {
+        variables
+            .0
+            .retain(|name, _| !["http_proxy", "https_proxy", "no_proxy"].contains(&name.as_str()));
+        variables.extend(Variables::of(wanted, &drop_in));
+        let list: Array = variables
+            .0
+            .iter()
+            .map(|(name, setting)| format!("{name}={}", setting.value))
+            .collect();
+        edits.insert(0, (ENV.to_vec(), list.into()));
+    }
+    // Each key goes into dfnode's drop-in, unless a later one sets it.
+    let target = |keys: &[&str]| {
+        let last = settings.get(keys).map(|(path, _)| path);
+        last.filter(|path| path.parent() == drop_in.parent() && *path > drop_in.as_path())
+            .unwrap_or(&drop_in)
+    };
+    edits.sort_by_key(|(keys, _)| target(keys));
+    for edits in edits.chunk_by(|one, other| target(&one.0) == target(&other.0)) {
+        let path = target(&edits[0].0);
+        let mut document = documents::toml(path, &host.text(path))?;
+        let mut lines = Vec::new();
+        for (keys, value) in edits {
+            documents::set(path, &mut document, keys, value)?;
+            let shown = if *keys == ENV {
+                format!("{wanted:?}")
+            } else {
+                value.to_string()
+            };
+            lines.push(format!("{} = {shown}", keys.join(".")));
+        }
+        let has_proxy = host
+            .read_from_disk(path)?
+            .is_some_and(|text| text.contains(&wanted[1]));
+        let (scope, problem) = if edits[0].0 == ENV && !has_proxy {
+            (
+                Scope::All,
+                "podman's engine.env does not name the node as its proxy",
+            )
+        } else {
+            (
+                Scope::Some,
+                "podman's settings for containers and builds are not up to date",
+            )
+        };
+        let text = if host.has(path) {
+            document.to_string()
+        } else {
+            format!("{MARK}\n{document}")
+        };
+        plan.needs(
+            host,
+            Change {
+                path: path.to_owned(),
+                text,
+                scope,
+                problem: problem.to_owned(),
+                excerpt: lines.join("\n"),
+            },
+        );
+    }
+    Ok(())
+}
+
+/// Reports variables that users already have. `sudo` hides them, so their usual files are read too.
+fn check_shells(context: &Context<'_>, plan: &mut Plan) -> Result<(), Finding> {
+    let host = &context.host;
+    let script = |path: PathBuf| Variables::of_script(&host.text(&path), &path);
+    let own =
+        std::env::vars_os().map(|(name, value)| format!("{}={}", name.display(), value.display()));
+    let shared = ["/etc/environment", "/etc/profile"]
+        .map(PathBuf::from)
+        .into_iter()
+        .chain(host.list("/etc/profile.d", ".sh"));
+    for variables in shared
+        .map(script)
+        .chain([Variables::of(own, Path::new("this shell's environment"))])
+    {
+        // `engine.env` overrides a proxy in lower case, which podman may need to reach registries.
+        if !variables.0.contains_key("HTTPS_PROXY") {
+            proxy_mode::check_upstream(context, &variables)?;
+        }
+        check_shell(context, plan, &variables, Scope::All);
+    }
+    for home in host.homes() {
+        for file in [".profile", ".bash_profile", ".bashrc", ".zshenv", ".zshrc"] {
+            check_shell(context, plan, &script(home.join(file)), Scope::Some);
+        }
+    }
+    Ok(())
+}
+
+fn check_shell(context: &Context<'_>, plan: &mut Plan, variables: &Variables, scope: Scope) {
+    if let Some(proxy) = variables
+        .0
+        .get("HTTPS_PROXY")
+        .filter(|proxy| !proxy_mode::names_node(context, proxy))
+    {
+        plan.lacks(
+            scope,
+            format!("{} sets HTTPS_PROXY, which podman prefers to its own settings", proxy.source.display()),
+            "keep only the lower-case https_proxy there, and give that proxy to the node (dfnode run --upstream-proxy URL)",
+        );
+    } else if let Err(finding) = proxy_mode::check_upstream(context, variables) {
+        plan.manual.push((scope, finding));
+    }
+    if let Some(file) = variables
+        .0
+        .get("CONTAINERS_CONF")
+        .filter(|file| !file.value.is_empty())
+    {
+        let problem = format!(
+            "{} sets CONTAINERS_CONF, so podman ignores the system's settings",
+            file.source.display()
+        );
+        plan.lacks(scope, problem, "use CONTAINERS_CONF_OVERRIDE instead");
+    }
+    if variables.0.contains_key("NO_PROXY") {
+        proxy_mode::check_exceptions(plan, variables);
+    }
+}

@@ -1,0 +1,175 @@
+//! The node's certificate authority in a host's trust store.
+
+use std::fs;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context as _, ensure};
+use clap::ValueEnum as _;
+use dfnode_proxy::{Ca, is_own_certificate};
+
+use super::host::Host;
+use super::journal::Journal;
+use super::plan::{Context, Plan, Scope};
+use super::proxy_mode;
+use crate::args::Engine;
+use crate::print;
+
+/// The stores of SUSE, Debian, Red Hat and Arch, each with the command that applies a change.
+const STORES: [(&str, &str); 4] = [
+    ("/etc/pki/trust/anchors", "update-ca-certificates"),
+    ("/usr/local/share/ca-certificates", "update-ca-certificates"),
+    ("/etc/pki/ca-trust/source/anchors", "update-ca-trust"),
+    (
+        "/etc/ca-certificates/trust-source/anchors",
+        "update-ca-trust",
+    ),
+];
+/// All engines are Go programs, which trust every file in these folders on any distribution.
+const GO_FOLDERS: [&str; 2] = ["/etc/ssl/certs", "/etc/pki/tls/certs"];
+/// Bundles outside those folders that Go programs read.
+const GO_BUNDLES: [&str; 3] = [
+    "/etc/ssl/ca-bundle.pem",
+    "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",
+    "/etc/ssl/cert.pem",
+];
+/// The engines share the certificate, so it has its own journal.
+const JOURNAL: &str = "trust";
+
+/// A host's trust store.
+pub(crate) struct Store {
+    /// Where the certificate belongs.
+    pub(super) path: PathBuf,
+    update: Option<&'static str>,
+}
+
+impl Store {
+    /// Finds the distribution's store, or else a folder that the engines read.
+    pub(crate) fn of(host: &Host) -> Self {
+        let known = STORES.into_iter().find(|(folder, update)| {
+            host.has(folder) && (!host.is_local() || host.program(update).is_some())
+        });
+        let (folder, update) = known.unzip();
+        Self {
+            path: Path::new(folder.unwrap_or(GO_FOLDERS[0])).join("dfnode.crt"),
+            update,
+        }
+    }
+
+    /// Returns the shell command that installs a certificate.
+    pub(crate) fn manual_command(&self, certificate: &Path) -> String {
+        let update = self
+            .update
+            .map(|update| format!(" && {update}"))
+            .unwrap_or_default();
+        format!(
+            "cp {} {}{update}",
+            certificate.display(),
+            self.path.display()
+        )
+    }
+
+    /// Installs a certificate, which `setup --undo` then leaves in place.
+    pub(crate) fn install(&self, host: &Host, pem: &str) -> anyhow::Result<()> {
+        self.prepare(host)?;
+        if host.text(&self.path) != pem {
+            host.write(&self.path, pem, 0o644)?;
+        }
+        Journal::named(host, JOURNAL)?.forget(&self.path)?;
+        self.update(host)
+    }
+
+    /// Removes dfnode's certificate.
+    pub(crate) fn remove(&self, host: &Host) -> anyhow::Result<()> {
+        if !self.holds_ours(host) {
+            return Ok(());
+        }
+        host.remove(&self.path)?;
+        self.update(host)
+    }
+
+    fn holds_ours(&self, host: &Host) -> bool {
+        is_own_certificate(host.text(&self.path).as_bytes())
+    }
+
+    fn prepare(&self, host: &Host) -> anyhow::Result<()> {
+        let path = self.path.display();
+        ensure!(
+            !host.has(&self.path) || self.holds_ours(host),
+            "{path} already exists and was not written by dfnode"
+        );
+        if self.update.is_none() {
+            print::note(format!(
+                "this system's trust store is of an unknown kind; container engines read {path}, but other programs may not"
+            ));
+        }
+        Ok(())
+    }
+
+    fn update(&self, host: &Host) -> anyhow::Result<()> {
+        let Some(name) = self.update.filter(|_| host.is_local()) else {
+            return Ok(());
+        };
+        let output = Command::new(host.program(name).unwrap_or_default()).output();
+        let output = output.with_context(|| format!("cannot run {name}"))?;
+        ensure!(
+            output.status.success(),
+            "{name} failed: {}",
+            String::from_utf8_lossy(&output.stderr).trim()
+        );
+        Ok(())
+    }
+}
+
+/// Whether engines that start on the host trust this certificate.
+pub(crate) fn is_trusted(host: &Host, pem: &str) -> bool {
+    let compact = |text: &str| text.lines().map(str::trim).collect::<String>();
+    let wanted = compact(pem);
+    let files = GO_FOLDERS.iter().flat_map(|folder| host.list(folder, ""));
+    !wanted.is_empty()
+        && files
+            .chain(GO_BUNDLES.map(PathBuf::from))
+            .any(|path| compact(&host.text(path)).contains(&wanted))
+}
+
+/// Adds missing trust to a plan.
+pub(super) fn check(context: &Context<'_>, plan: &mut Plan) {
+    let host = &context.host;
+    let store = Store::of(host);
+    let installed = host.text(&store.path);
+    let pem = match fs::read_to_string(Ca::certificate_path(context.data)) {
+        Err(error) if error.kind() == ErrorKind::PermissionDenied => installed.clone(),
+        read => read.unwrap_or_default(),
+    };
+    if is_trusted(host, &pem) {
+        return;
+    }
+    match store.update {
+        Some(update) if !host.is_local() && !pem.is_empty() && pem == installed => plan.lacks(
+            Scope::Reload,
+            format!("the host has not loaded {}", store.path.display()),
+            format!("run on the host: {update}"),
+        ),
+        Some(_) | None => plan.untrusted = true,
+    }
+}
+
+/// Installs a certificate for as long as an engine uses the proxy.
+pub(super) fn add(host: &Host, pem: &str) -> anyhow::Result<()> {
+    let store = Store::of(host);
+    store.prepare(host)?;
+    Journal::named(host, JOURNAL)?.write(&store.path, pem)?;
+    store.update(host)
+}
+
+/// Takes back [`add`], unless an engine still uses the proxy.
+pub(super) fn remove_if_unused(host: &Host) -> anyhow::Result<()> {
+    let is_used = Engine::value_variants()
+        .iter()
+        .any(|engine| host.has(proxy_mode::drop_in(*engine)));
+    if is_used || Journal::named(host, JOURNAL)?.undo()?.is_empty() {
+        return Ok(());
+    }
+    Store::of(host).update(host)
+}
