@@ -10,6 +10,7 @@ mod error;
 mod headers;
 mod stream;
 mod view;
+mod wait;
 
 use std::fs::File;
 use std::ops::Range;
@@ -25,11 +26,12 @@ use url::Url;
 pub use content::ContentName;
 pub(crate) use content::authority;
 pub use dfnode_tracker::WaitReason;
-pub use download::{Download, DownloadSender, Gone, WaitReasonCell};
+pub use download::{Download, DownloadSender, Gone};
 pub use error::{GetError, RemoveError};
 pub use headers::HeaderRole;
 pub use stream::{ByteStream, StreamError};
 pub use view::{BytesView, PeerView, Role, Status, TaskView};
+pub use wait::{Retry, SourceWait, WaitReasonCell};
 
 /// The local user whose permissions apply to a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -184,6 +184,7 @@ impl Client {
         let request = Request::Get {
             request: Box::new(request),
             wants_wait_reason: true,
+            wants_source_wait: true,
         };
         self.send(&request).await?;
         Ok(RemoteDownload {
@@ -241,6 +242,22 @@ impl RemoteDownload {
         self.acknowledged = Some(self.events);
     }
 
+    /// Records what `event` says about the wait. Returns whether it is only a keep-alive.
+    fn note_wait(&self, event: &DownloadEvent) -> bool {
+        let wait = if let DownloadEvent::Stalled { reason, source } = event {
+            Some((*reason, Some(source.clone())))
+        } else if let DownloadEvent::WaitingFor(reason) = event {
+            Some((Some(*reason), None))
+        } else {
+            matches!(event, DownloadEvent::Waiting).then_some((None, None))
+        };
+        let is_keep_alive = wait.is_some();
+        let (reason, source) = wait.unwrap_or_default();
+        self.wait_reason.set(reason);
+        self.wait_reason.set_source(source);
+        is_keep_alive
+    }
+
     async fn read_event(&mut self) -> Result<GetEvent, RemoteError> {
         loop {
             let reply = read_reply(&mut self.channel)
@@ -249,12 +266,7 @@ impl RemoteDownload {
             let Reply::Download(event) = reply else {
                 return Err(RemoteError::Lost(unexpected(reply)));
             };
-            if let DownloadEvent::WaitingFor(reason) = event {
-                self.wait_reason.set(Some(reason));
-            } else {
-                self.wait_reason.set(None);
-            }
-            if !matches!(event, DownloadEvent::Waiting | DownloadEvent::WaitingFor(_)) {
+            if !self.note_wait(&event) {
                 self.events += 1;
             }
             return match event {
@@ -283,7 +295,9 @@ impl RemoteDownload {
                 DownloadEvent::Restarted => Ok(GetEvent::Restarted),
                 DownloadEvent::Done(summary) => Ok(GetEvent::Done(summary)),
                 DownloadEvent::Failed(error) => Err(RemoteError::Get(error)),
-                DownloadEvent::Waiting | DownloadEvent::WaitingFor(_) => continue,
+                DownloadEvent::Waiting
+                | DownloadEvent::WaitingFor(_)
+                | DownloadEvent::Stalled { .. } => continue,
             };
         }
     }

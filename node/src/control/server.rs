@@ -22,7 +22,8 @@ use super::wire::{
     encode,
 };
 use crate::get::{
-    Caller, Download, GetEvent, GetRequest, RemoveError, RemoveRequest, TaskView, WaitReason,
+    Caller, Download, GetEvent, GetRequest, RemoveError, RemoveRequest, SourceWait, TaskView,
+    WaitReason,
 };
 
 /// The limit on connections of all users together.
@@ -134,6 +135,7 @@ impl Server {
             server: self.clone(),
             channel: Channel::new(stream),
             wants_wait_reason: false,
+            wants_source_wait: false,
             _permit: permit,
         })
     }
@@ -152,6 +154,7 @@ pub(super) struct Connection {
     server: Server,
     channel: Channel,
     wants_wait_reason: bool,
+    wants_source_wait: bool,
     _permit: ConnectionPermit,
 }
 
@@ -197,8 +200,10 @@ impl Connection {
             Request::Get {
                 request,
                 wants_wait_reason,
+                wants_source_wait,
             } => {
                 self.wants_wait_reason = wants_wait_reason;
+                self.wants_source_wait = wants_source_wait;
                 self.get(service, *request).await
             }
             Request::Status => {
@@ -261,7 +266,7 @@ impl Connection {
                 biased;
                 permit = &mut turn => return Ok(permit),
                 () = self.channel.hung_up() => return Err(Disconnected),
-                () = sleep(KEEPALIVE_INTERVAL) => self.keep_alive(Some(WaitReason::Limit)).await?,
+                () = sleep(KEEPALIVE_INTERVAL) => self.keep_alive(Some(WaitReason::Limit), None).await?,
             }
         }
     }
@@ -278,7 +283,7 @@ impl Connection {
                 biased;
                 outcome = &mut begin => break outcome,
                 () = self.channel.hung_up() => return Err(Disconnected),
-                () = sleep(KEEPALIVE_INTERVAL) => self.keep_alive(None).await?,
+                () = sleep(KEEPALIVE_INTERVAL) => self.keep_alive(None, None).await?,
             }
         };
         match outcome {
@@ -298,6 +303,7 @@ impl Connection {
                 None => self.channel.is_behind(),
             };
             download.hold(is_behind);
+            let wait = download.wait_reason();
             let event = tokio::select! {
                 biased;
                 number = self.read_handled() => {
@@ -306,8 +312,8 @@ impl Connection {
                 }
                 event = download.next() => event,
                 () = sleep(CATCH_UP_INTERVAL), if is_behind => continue,
-                () = sleep(KEEPALIVE_INTERVAL) => {
-                    self.keep_alive(download.wait_reason().get()).await?;
+                _ = timeout(KEEPALIVE_INTERVAL, wait.retried()) => {
+                    self.keep_alive(wait.get(), wait.source()).await?;
                     continue;
                 }
             };
@@ -361,7 +367,14 @@ impl Connection {
         }
     }
 
-    async fn keep_alive(&mut self, reason: Option<WaitReason>) -> Result<(), Disconnected> {
+    async fn keep_alive(
+        &mut self,
+        reason: Option<WaitReason>,
+        source: Option<SourceWait>,
+    ) -> Result<(), Disconnected> {
+        if let Some(source) = source.filter(|_| self.wants_source_wait) {
+            return self.report(DownloadEvent::Stalled { reason, source }).await;
+        }
         let reason = reason.filter(|_| self.wants_wait_reason);
         self.report(reason.map_or(DownloadEvent::Waiting, DownloadEvent::WaitingFor))
             .await

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::get::{
     GetError, GetProgress, GetRequest, GetSummary, PeerView, RemoveError, RemoveOutcome,
-    RemoveRequest, Status, TaskView, WaitReason,
+    RemoveRequest, SourceWait, Status, TaskView, WaitReason,
 };
 use dfnode_tracker::{TaskId, VersionId};
 
@@ -36,6 +36,9 @@ pub(super) enum Request {
         /// Whether the caller understands [`DownloadEvent::WaitingFor`].
         #[serde(default)]
         wants_wait_reason: bool,
+        /// Whether the caller understands [`DownloadEvent::Stalled`].
+        #[serde(default)]
+        wants_source_wait: bool,
     },
     Status,
     Peers,
@@ -84,6 +87,11 @@ pub(super) enum DownloadEvent {
     Waiting,
     /// Replaces `Waiting` for callers that ask for it, if the reason is known.
     WaitingFor(WaitReason),
+    /// Replaces both for callers that ask for it. It is also sent as soon as a read of the source fails.
+    Stalled {
+        reason: Option<WaitReason>,
+        source: SourceWait,
+    },
 }
 
 /// The header of a frame.

@@ -181,6 +181,8 @@ impl Direct<'_> {
                 // Another read of it may give other bytes.
                 self.start_over().await?;
             }
+            let wait = self.job.sender.wait_reason();
+            wait.note_failure(&self.job.request.url, &failure, MAX_FAILURES + 1);
             sleep(pause).await;
         }
         Ok(())
@@ -238,6 +240,7 @@ impl Direct<'_> {
                 }
                 SourceEvent::Bytes(bytes) => {
                     self.context.stats.from_source.add(bytes.len() as u64);
+                    self.job.sender.wait_reason().reset_source();
                     at = self.write(at, bytes).await?;
                     if self.can_come_back().await {
                         return Err(Stop::CacheHasRoom);

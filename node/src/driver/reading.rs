@@ -118,6 +118,7 @@ impl<'a> Reading<'a> {
                 return Ok(Some(length));
             }
             let gained = cutter.position().saturating_sub(before);
+            let broke = ended.clone().err();
             match ended {
                 Ok(_) | Err(SourceFailure::Transient { .. }) if gained > 0 && !meta.single => {}
                 Ok(_) => {
@@ -137,6 +138,12 @@ impl<'a> Reading<'a> {
                 (pause * 2).min(MAX_BACKOFF)
             };
             debug!(task = %self.key.task.short(), at = request.from, "the source's response ended early; resuming");
+            if let Some(failure) = broke {
+                let task = self.key.task;
+                self.context
+                    .report(Report::SourceResumes { task, failure })
+                    .await;
+            }
             sleep(pause).await;
         }
     }

@@ -3,7 +3,8 @@
 use bytes::Bytes;
 use dfnode_gossip::PeerId;
 use dfnode_tracker::{
-    BlockDigest, BlockIndex, Digest, Freshness, Meta, ReadPlan, SourceHead, TaskId, VersionId,
+    BlockDigest, BlockIndex, Digest, Freshness, Meta, ReadPlan, SourceFailure, SourceHead, TaskId,
+    VersionId,
 };
 use tokio::sync::oneshot;
 
@@ -62,6 +63,11 @@ pub(crate) enum Report {
     },
     /// A block was read from the source.
     SourceBlock { key: ReadKey, cut: CutBlock },
+    /// A response broke off, and the read requests the rest.
+    SourceResumes {
+        task: TaskId,
+        failure: SourceFailure,
+    },
     /// A read ended by itself.
     SourceEnd { key: ReadKey, end: ReadEnd },
     /// An upload ended.
@@ -154,6 +160,7 @@ impl Driver {
             }
             Report::SourceChosen { key, goes_on } => self.handle_source_chosen(now, key, goes_on),
             Report::SourceBlock { key, cut } => self.handle_source_block(now, key, cut),
+            Report::SourceResumes { task, failure } => self.publish_source_failure(&task, &failure),
             Report::SourceEnd { key, end } => self.handle_source_end(now, key, end),
             Report::Sent { key, turn, sent } => self.handle_sent(now, key, turn, sent),
             Report::Admitted {

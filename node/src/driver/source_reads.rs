@@ -193,6 +193,7 @@ impl Driver {
         if self.reads.running.contains_key(&key) {
             self.tracker
                 .handle_source_bytes(now, &key.task, key.lease, bytes);
+            self.publish_source_bytes(&key.task);
         }
     }
 
@@ -243,6 +244,10 @@ impl Driver {
                 info!(task = %key.task.short(), lease = key.lease, %failure, "a read of the source failed");
                 self.tasks
                     .note_source_failure(&key.task, running.caller, failure);
+                // A failed validation is not retried; the cached version is used.
+                if !matches!(running.extent, Extent::Validate { .. }) {
+                    self.publish_source_failure(&key.task, failure);
+                }
                 let is_ones_own =
                     matches!(&running.extent, Extent::Validate { meta } if meta.single);
                 if is_ones_own && *failure == SourceFailure::Changed {

@@ -3,18 +3,20 @@
 use std::time::Duration;
 
 use dfnode_gossip::Now;
-use dfnode_tracker::{TaskId, WaitReason};
+use dfnode_tracker::{SourceFailure, TaskId, WaitReason};
 use futures::FutureExt as _;
 use tracing::info;
 
 use super::Driver;
 use super::access::AccessDecision;
-use super::tasks::{Entry, FileState};
+use super::tasks::{Entry, FileState, Waiting};
 
 /// How often callers are told the reason.
 const PUBLISH_INTERVAL: Duration = Duration::from_secs(1);
 /// A task that gains no block for this long is logged. The time doubles with each line.
 const FIRST_LOG_AFTER: Duration = Duration::from_secs(5);
+/// The number of failed reads in a row after which a coordinator gives up.
+const SOURCE_ATTEMPTS: u32 = 5;
 
 /// Measures how long a task with callers has gained no block.
 pub(super) struct Stall {
@@ -70,6 +72,26 @@ impl Driver {
             }
         }
         Some(reason)
+    }
+
+    /// Tells the callers of `task` that the source is sending.
+    pub(super) fn publish_source_bytes(&self, task: &TaskId) {
+        for caller in self.callers_of(task) {
+            caller.wait_reason.reset_source();
+        }
+    }
+
+    /// Tells the callers of `task` that a request to the source has failed.
+    pub(super) fn publish_source_failure(&self, task: &TaskId, failure: &SourceFailure) {
+        for caller in self.callers_of(task) {
+            let (wait, url) = (&caller.wait_reason, &caller.request.url);
+            wait.note_failure(url, failure, SOURCE_ATTEMPTS);
+        }
+    }
+
+    fn callers_of(&self, task: &TaskId) -> impl Iterator<Item = &Waiting> {
+        let entry = self.tasks.entries.get(task);
+        entry.into_iter().flat_map(|entry| entry.callers.values())
     }
 
     /// When [`Self::publish_wait_reasons`] is due. An idle node does not wake up for it.

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-use super::{GetError, GetEvent, GetProgress, WaitReason};
+use super::{GetError, GetEvent, GetProgress, WaitReasonCell};
 
 /// A download under way: dropping it leaves the download, and what was verified stays in the cache.
 #[derive(Debug)]
@@ -28,21 +28,6 @@ pub struct DownloadSender {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the caller has left the download")]
 pub struct Gone;
-
-/// What a download currently waits for. Clones share the value, which may be a few seconds old.
-#[derive(Debug, Clone, Default)]
-pub struct WaitReasonCell(Arc<Mutex<Option<WaitReason>>>);
-
-impl WaitReasonCell {
-    /// Returns the latest reason, or `None` if the node has named none.
-    pub fn get(&self) -> Option<WaitReason> {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(crate) fn set(&self, reason: Option<WaitReason>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = reason;
-    }
-}
 
 #[derive(Debug, Default)]
 struct Shared {
@@ -66,6 +51,7 @@ impl Download {
     /// Both ends of a new download.
     pub fn channel() -> (DownloadSender, Self) {
         let shared = Arc::new(Shared::default());
+        shared.wait_reason.reset_source();
         (
             DownloadSender {
                 shared: Arc::clone(&shared),
@@ -177,7 +163,10 @@ impl Shared {
     fn push(&self, event: GetEvent) {
         match event {
             GetEvent::Done(summary) => return self.end(Ok(GetEvent::Done(summary))),
-            GetEvent::Progress(progress) => self.lock().push_progress(progress),
+            GetEvent::Progress(progress) => {
+                self.wait_reason.reset_source();
+                self.lock().push_progress(progress);
+            }
             GetEvent::Restarted => {
                 let mut queue = self.lock();
                 queue.events.clear();

@@ -64,6 +64,7 @@ async fn older_callers_need_not_acknowledge_events() {
     let get = Request::Get {
         request: Box::new(request("file")),
         wants_wait_reason: false,
+        wants_source_wait: false,
     };
     let frame = encode(&get, MAX_REQUEST_BYTES).unwrap();
     caller.write(&frame, None).await.unwrap();

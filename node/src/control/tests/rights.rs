@@ -72,6 +72,7 @@ async fn downloads_beyond_the_user_limit_wait() {
         &Request::Get {
             request: Box::new(request("file")),
             wants_wait_reason: false,
+            wants_source_wait: false,
         },
         MAX_REQUEST_BYTES,
     )

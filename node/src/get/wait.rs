@@ -1,0 +1,115 @@
+//! What a download waits for, and how its source behaves meanwhile.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use dfnode_gossip::Now;
+use dfnode_tracker::{SourceFailure, WaitReason};
+use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
+use url::Url;
+
+use crate::ambient::Clock;
+
+/// How the source has behaved since a download last received data.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SourceWait {
+    /// The time since the last data, even if that did not complete a block.
+    pub silence: Duration,
+    /// The attempt that follows a failed read, if one has failed.
+    pub retry: Option<Retry>,
+}
+
+/// Another attempt to read the source.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Retry {
+    /// Why the attempt before it failed.
+    pub cause: String,
+    /// This host's attempt number. The first retry is attempt 2.
+    pub attempt: u32,
+    /// The usual number of attempts. A download that has begun gets more if they fail quickly.
+    pub of: u32,
+}
+
+/// What a download currently waits for. Clones share the value, which may be a few seconds old.
+#[derive(Debug, Clone, Default)]
+pub struct WaitReasonCell(Arc<Shared>);
+
+#[derive(Debug, Default)]
+struct Shared {
+    state: Mutex<State>,
+    retried: Notify,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    reason: Option<WaitReason>,
+    /// The source's behaviour, and when its silence was measured.
+    source: Option<(SourceWait, Now)>,
+}
+
+impl WaitReasonCell {
+    /// Returns the latest reason, or `None` if the node has named none.
+    pub fn get(&self) -> Option<WaitReason> {
+        self.lock().reason
+    }
+
+    /// Returns how the source behaves, or `None` if the node has not said.
+    pub fn source(&self) -> Option<SourceWait> {
+        let (mut source, measured) = self.lock().source.clone()?;
+        let age = Clock::now().saturating_since(measured);
+        source.silence = source.silence.saturating_add(age);
+        Some(source)
+    }
+
+    pub(crate) fn set(&self, reason: Option<WaitReason>) {
+        self.lock().reason = reason;
+    }
+
+    pub(crate) fn set_source(&self, source: Option<SourceWait>) {
+        let is_retry = source.as_ref().is_some_and(|source| source.retry.is_some());
+        self.lock().source = source.map(|source| (source, Clock::now()));
+        if is_retry {
+            self.0.retried.notify_one();
+        }
+    }
+
+    /// Restarts the silence and the count of attempts.
+    pub(crate) fn reset_source(&self) {
+        self.set_source(Some(SourceWait::default()));
+    }
+
+    /// Counts a failed read of `url`, if such a failure is retried, against `of` attempts.
+    pub(crate) fn note_failure(&self, url: &Url, failure: &SourceFailure, of: u32) {
+        let cause = match failure {
+            SourceFailure::Transient { what } => what.clone(),
+            SourceFailure::Busy {
+                status,
+                retry_after_ms,
+            } => format!(
+                "{} is busy (status {status}) and gets a pause of {} s",
+                url.host_str().unwrap_or("the source"),
+                retry_after_ms.div_ceil(1000)
+            ),
+            SourceFailure::Refused { .. }
+            | SourceFailure::NotFound
+            | SourceFailure::Final { .. }
+            | SourceFailure::Changed => return,
+        };
+        if let Some((source, _)) = &mut self.lock().source {
+            let failed = source.retry.as_ref().map_or(1, |retry| retry.attempt);
+            let attempt = failed.saturating_add(1);
+            source.retry = Some(Retry { cause, attempt, of });
+        }
+        self.0.retried.notify_one();
+    }
+
+    /// Waits until there may be a new [`Retry`]. Only one waiter wakes up.
+    pub async fn retried(&self) {
+        self.0.retried.notified().await;
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
