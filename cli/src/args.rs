@@ -3,7 +3,9 @@
 //! These types hold the arguments as given; [`crate::config`] and the commands resolve them.
 
 mod bool_flag;
+mod examples;
 mod get;
+pub(crate) mod habits;
 mod node;
 
 use std::path::PathBuf;
@@ -13,6 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::value_parsers::StatusAddr;
 
+pub(crate) use examples::with_examples;
 pub(crate) use get::{EmbeddedArgs, GetArgs, GetOptions, NetrcArgs};
 pub(crate) use node::NodeArgs;
 

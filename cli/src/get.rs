@@ -1,5 +1,6 @@
 //! `dfnode get`: downloads one URL through a running or embedded node.
 
+mod checksum;
 mod embedded;
 mod name;
 mod netrc;
@@ -11,6 +12,7 @@ mod request;
 mod session;
 mod sums;
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use dfnode_node::ambient::Clock;
@@ -23,11 +25,14 @@ use crate::exit::{Exit, Failure};
 use crate::print;
 use crate::signals;
 
+pub(crate) use checksum::Checksum;
+pub(crate) use name::unescape;
 use node::NodeFinder;
 use output::Output;
 use progress::Progress;
 use report::Report;
 use session::Session;
+pub(crate) use session::interrupted;
 
 /// How long a write may take to end after Ctrl-C.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
@@ -45,10 +50,7 @@ pub(crate) async fn command(args: GetArgs) -> Result<Exit, Failure> {
     let options = options(&args)?;
     let request = request::build(&args, &options)?;
     let sums = request::sums(&args)?;
-    let path = args
-        .output
-        .clone()
-        .unwrap_or_else(|| name::of(&request.url));
+    let path = output_path(&args);
     let report = Report::new(&request.url, &path);
     let (quiet, json) = (options.quiet == Some(true), options.json == Some(true));
     let stop = CancellationToken::new();
@@ -56,10 +58,11 @@ pub(crate) async fn command(args: GetArgs) -> Result<Exit, Failure> {
     let mut session = Session {
         request,
         sums,
+        checksum: args.checksum.clone(),
         finder: NodeFinder::new(args.node.clone()),
         output: None,
         report,
-        progress: Progress::new(quiet || json, started),
+        progress: Progress::new(quiet || json, &args.url, &path),
         stop,
         started,
     };
@@ -81,6 +84,11 @@ pub(crate) async fn command(args: GetArgs) -> Result<Exit, Failure> {
     finish(session, outcome, &options, target).await
 }
 
+/// The output that `args` name or imply.
+pub(crate) fn output_path(args: &GetArgs) -> PathBuf {
+    args.output.clone().unwrap_or_else(|| name::of(&args.url))
+}
+
 /// Runs the download until it ends or is interrupted.
 async fn interruptible(session: &mut Session) -> Result<Exit, Failure> {
     let stop = session.stop.clone();
@@ -93,7 +101,7 @@ async fn interruptible(session: &mut Session) -> Result<Exit, Failure> {
     // Allow time to remove a partial file, but do not hang on a blocked pipe.
     timeout(SHUTDOWN_TIMEOUT, download)
         .await
-        .unwrap_or_else(|_| Err(session::interrupted()))
+        .unwrap_or_else(|_| Err(interrupted()))
 }
 
 /// Reports the outcome, then lets the embedded node linger for its peers and stops it.
@@ -150,7 +158,7 @@ fn ignore_broken_pipe(outcome: Result<Exit, Failure>, is_stdout: bool) -> Result
 }
 
 /// Merges the command-line options over the `[get]` table of the configuration file.
-fn options(args: &GetArgs) -> Result<GetOptions, Failure> {
+pub(crate) fn options(args: &GetArgs) -> Result<GetOptions, Failure> {
     let Some(file) = config::read_file(args.node.config.as_deref())?.and_then(|file| file.get)
     else {
         return Ok(args.options.clone());

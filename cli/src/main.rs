@@ -5,6 +5,7 @@ mod ca;
 mod config;
 mod config_command;
 mod data_dir;
+mod dfget;
 mod exit;
 mod get;
 mod key;
@@ -24,6 +25,8 @@ mod text_file;
 mod threads;
 mod value_parsers;
 
+use std::ffi::OsString;
+use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -31,7 +34,9 @@ use clap::{ArgMatches, CommandFactory, FromArgMatches};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::runtime::{Builder, Runtime};
 
-use args::{Cli, Command, ConfigCommand, LogArgs, ignore_empty_variables, leaf};
+use args::{
+    Cli, Command, ConfigCommand, LogArgs, habits, ignore_empty_variables, leaf, with_examples,
+};
 use config::Settings;
 use exit::{Exit, Failure};
 
@@ -40,21 +45,32 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
 fn main() -> ExitCode {
     raise_file_limit();
-    let matches = ignore_empty_variables(Cli::command()).get_matches();
-    let outcome = match Cli::from_arg_matches(&matches) {
-        Ok(cli) => dispatch(cli, leaf(&matches)),
-        Err(error) => error.exit(),
+    let words: Vec<_> = std::env::args_os().collect();
+    let (name, outcome) = match words.split_first() {
+        Some((program, words)) if Path::new(program).ends_with(dfget::NAME) => {
+            (dfget::NAME, dfget::command(words.to_vec()))
+        }
+        _ => ("dfnode", dfnode(&words)),
     };
     let exit = match outcome {
         Ok(exit) => exit,
         Err(failure) if print::is_broken_pipe(&failure) => Exit::Ok,
         Err(failure) => {
-            print::note(format!("dfnode: {:#}", failure.error));
+            print::note(format!("{name}: {:#}", failure.error));
             failure.exit
         }
     };
     // Threads that are stuck in a slow read or write are not waited for.
     std::process::exit(exit.code().into())
+}
+
+/// Runs the command line `words`, which begins with the program's name.
+fn dfnode(words: &[OsString]) -> Result<Exit, Failure> {
+    let parser = with_examples(ignore_empty_variables(Cli::command()));
+    let explain = |error| habits::explain(error, words);
+    let matches = parser.try_get_matches_from(words).map_err(explain)?;
+    let cli = Cli::from_arg_matches(&matches).map_err(explain)?;
+    dispatch(cli, leaf(&matches))
 }
 
 /// Raises the open file limit to the hard limit, because every caller and peer needs descriptors.

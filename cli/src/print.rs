@@ -35,7 +35,12 @@ pub(crate) fn json<T: Serialize>(what: &T) -> Result<Exit, Failure> {
 
 /// Writes a line to stderr, ignoring errors.
 pub(crate) fn note(what: impl Display) {
-    let _ = writeln!(io::stderr().lock(), "{what}");
+    to_stderr(&format!("{what}\n"));
+}
+
+/// Writes `text` to stderr, ignoring errors. A single write keeps it apart from the output of other processes.
+pub(crate) fn to_stderr(text: &str) {
+    let _ = io::stderr().write_all(text.as_bytes());
 }
 
 /// Whether `failure` means that the reader of stdout closed the pipe.

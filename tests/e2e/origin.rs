@@ -13,6 +13,7 @@ use crate::lab::{Host, Process, SOURCE_NAME, program};
 /// nginx, serving a folder over http (80), https (443) and https with an untrusted certificate (8443).
 ///
 /// The response for /chosen/`name` varies by `User-Agent`: browsers get /browser.`name`, other clients /other.`name`.
+/// Folders below /tree/ have index pages.
 pub(crate) struct Origin {
     process: Option<Process>,
     dir: PathBuf,
@@ -203,6 +204,7 @@ http {{
         listen 80; listen [::]:80; listen 443 ssl; listen [::]:443 ssl;
         ssl_certificate {dir}/trusted.pem;
         ssl_certificate_key {dir}/trusted.key;
+        location /tree/ {{ autoindex on; }}
         location /chosen/ {{
             add_header Vary User-Agent;
             rewrite ^/chosen/(?<file>.*)$ /$client.$file break;

@@ -10,6 +10,7 @@ use url::Url;
 
 use super::bool_flag::BoolFlag as _;
 use crate::exit;
+use crate::get::Checksum;
 use crate::value_parsers::{self, Endpoint, Filter, Range, Span};
 
 /// One download.
@@ -43,6 +44,10 @@ pub(crate) struct GetArgs {
     /// Read the digest from a checksum file, absolute or relative to the URL, such as `SHA256SUMS` or `FILE.sha256`
     #[arg(long, value_name = "URL", conflicts_with_all = ["digest", "md5"])]
     pub(crate) digest_from: Option<String>,
+
+    /// A digest that this process checks. Only `dfget` sets it.
+    #[arg(skip)]
+    pub(crate) checksum: Option<Checksum>,
 
     /// Download only bytes A to B (inclusive, counted from 0); `A-` reads to the end
     #[arg(long, value_name = "A-B", conflicts_with_all = ["digest", "md5", "digest_from"])]

@@ -35,7 +35,7 @@ fn cut(name: &str) -> &str {
 }
 
 /// Percent-decodes `part`. Invalid UTF-8 becomes the replacement character.
-pub(super) fn unescape(part: &str) -> String {
+pub(crate) fn unescape(part: &str) -> String {
     let mut bytes = Vec::with_capacity(part.len());
     let mut rest = part.as_bytes();
     while let Some((&byte, after)) = rest.split_first() {

@@ -1,170 +1,194 @@
 //! Download progress on stderr: a bar on a terminal, periodic lines otherwise.
+//!
+//! A timer drives the display, so it stays current while nothing arrives.
 
-use std::io::{self, IsTerminal};
+mod figures;
+mod layout;
+mod stall;
+mod terminal;
+
+use std::io::{self, IsTerminal as _};
+use std::path::Path;
+use std::pin::pin;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use dfnode_gossip::Now;
-use dfnode_node::get::GetProgress;
-use indicatif::{BinaryBytes, ProgressBar, ProgressDrawTarget, ProgressStyle};
+use dfnode_node::ambient::Clock;
+use dfnode_node::get::{GetProgress, WaitReasonCell};
+use tokio::time::sleep;
+use tokio_util::task::AbortOnDropHandle;
+use url::Url;
 
+use super::{name, output};
 use crate::print;
+use figures::Figures;
+use stall::{Awaited, Stall};
+use terminal::Terminal;
+
+/// The interval between updates of the display.
+const TICK: Duration = Duration::from_millis(200);
 
 /// The interval between progress lines.
 const LINE_PERIOD: Duration = Duration::from_secs(10);
 
-/// The bar's maximum refresh rate.
-const DRAWS_PER_SEC: u8 = 10;
+/// The time until the first progress line on a terminal. It doubles up to [`LINE_PERIOD`].
+const FIRST_LINE_ON_TERMINAL: Duration = Duration::from_secs(1);
 
-/// The template of the bar.
-const BAR: &str =
-    "{wide_bar} {binary_bytes}/{binary_total_bytes} {binary_bytes_per_sec} eta {eta} {msg}";
+/// A longer file name is shortened.
+const MAX_NAME_COLUMNS: usize = 60;
 
-/// The template while the length is unknown.
-const SPINNER: &str = "{spinner} {binary_bytes} {binary_bytes_per_sec} {msg}";
-
-/// The progress display.
-#[derive(Debug)]
-pub(super) enum Progress {
-    /// No output.
-    Quiet,
-    /// A bar on a terminal.
-    Bar(ProgressBar),
-    /// Periodic lines.
-    Lines(Lines),
+/// The progress display. The default shows nothing.
+#[derive(Debug, Default)]
+pub(super) struct Progress {
+    display: Option<Arc<Mutex<Display>>>,
+    timer: Option<AbortOnDropHandle<()>>,
 }
 
-/// The time and byte count of the last line.
 #[derive(Debug)]
-pub(super) struct Lines {
-    last: Now,
-    bytes_before: u64,
+struct Display {
+    name: String,
+    is_stdout: bool,
+    terminal: Option<Terminal>,
+    figures: Figures,
+    stall: Stall,
+    last_line: Now,
+    line_period: Duration,
 }
 
 impl Progress {
-    /// Chooses the display that suits stderr.
-    pub(super) fn new(quiet: bool, now: Now) -> Self {
+    /// Starts the display for a download of `url` to `path`, unless `quiet`.
+    pub(super) fn new(quiet: bool, url: &Url, path: &Path) -> Self {
         if quiet {
-            Self::Quiet
-        } else if io::stderr().is_terminal() {
-            let bar = ProgressBar::with_draw_target(
-                None,
-                ProgressDrawTarget::stderr_with_hz(DRAWS_PER_SEC),
-            );
-            Self::Bar(bar.with_style(style(SPINNER)))
-        } else {
-            Self::Lines(Lines {
-                last: now,
-                bytes_before: 0,
-            })
+            return Self::default();
         }
+        let display = Some(Arc::new(Mutex::new(Display::new(url, path))));
+        let shared = Self {
+            display: display.clone(),
+            timer: None,
+        };
+        let timer = tokio::spawn(async move {
+            loop {
+                sleep(TICK).await;
+                shared.with(|display| display.tick(Clock::now()));
+            }
+        });
+        let timer = Some(AbortOnDropHandle::new(timer));
+        Self { display, timer }
     }
 
-    /// Shows `progress`.
-    pub(super) fn show(&mut self, progress: &GetProgress, now: Now) {
-        match self {
-            Self::Quiet => {}
-            Self::Bar(bar) => draw(bar, progress),
-            Self::Lines(lines) => lines.show(progress, now),
-        }
+    /// Records `progress` for the next update.
+    pub(super) fn show(&self, progress: &GetProgress) {
+        self.with(|display| display.figures.update(progress));
+    }
+
+    /// Shows the `length` before the first block arrives.
+    pub(super) fn show_length(&self, length: u64) {
+        self.with(|display| display.figures.length = Some(length.max(display.figures.done)));
+    }
+
+    /// Records that the download is looking for a node.
+    pub(super) fn waits_for_node(&self) {
+        self.waits_for(Awaited::Node);
+    }
+
+    /// Awaits the node's next `event` for `url`. Meanwhile `cell` explains the wait.
+    pub(super) async fn wait<T>(
+        &self,
+        url: &Url,
+        cell: WaitReasonCell,
+        event: impl Future<Output = T>,
+    ) -> T {
+        self.waits_for(Awaited::Data {
+            host: url.host_str().unwrap_or_default().to_owned(),
+            cell: cell.clone(),
+        });
+        let mut event = pin!(event);
+        let event = loop {
+            tokio::select! {
+                biased;
+                event = &mut event => break event,
+                // A retry may succeed before the next tick.
+                () = cell.retried() => self.with(|display| display.tick(Clock::now())),
+            }
+        };
+        self.waits_for(Awaited::Output);
+        event
+    }
+
+    fn waits_for(&self, awaited: Awaited) {
+        self.with(|display| display.stall = Stall::new(awaited, Clock::now()));
     }
 
     /// Prints a message, above the bar if there is one.
     pub(super) fn note(&self, what: &str) {
-        match self {
-            Self::Quiet => {}
-            Self::Bar(bar) => bar.suspend(|| print::note(what)),
-            Self::Lines(_) => print::note(what),
-        }
+        self.with(|display| display.print(what));
     }
 
-    /// Clears the bar and prints the final `line`.
-    pub(super) fn end(&self, line: Option<&str>) {
-        if let Self::Bar(bar) = self {
-            bar.finish_and_clear();
-        }
-        match (self, line) {
-            (Self::Bar(_) | Self::Lines(_), Some(line)) => print::note(line),
-            (Self::Quiet, _) | (_, None) => {}
+    /// Removes the bar and prints the final `line`.
+    pub(super) fn end(&mut self, line: Option<&str>) {
+        self.timer = None;
+        self.with(|display| {
+            if let Some(terminal) = &mut display.terminal {
+                terminal.remove_bar();
+            }
+            if let Some(line) = line {
+                display.print(line);
+            }
+        });
+    }
+
+    fn with(&self, change: impl FnOnce(&mut Display)) {
+        if let Some(display) = &self.display {
+            change(&mut display.lock().unwrap_or_else(PoisonError::into_inner));
         }
     }
 }
 
-fn draw(bar: &ProgressBar, progress: &GetProgress) {
-    if bar.length() != progress.length
-        && let Some(length) = progress.length
-    {
-        bar.set_length(length);
-        bar.set_style(style(BAR));
+impl Display {
+    fn new(url: &Url, path: &Path) -> Self {
+        let (is_stdout, now) = (output::is_stdout(path), Clock::now());
+        let in_url = name::of(url);
+        let is_named = !is_stdout && path.parent() != Some(Path::new("/dev"));
+        let name = path.file_name().filter(|_| is_named);
+        let name = name.unwrap_or(in_url.as_os_str()).to_string_lossy();
+        // A bar would overwrite content that goes to the same screen.
+        let terminal = Terminal::of_stderr().filter(|_| !(is_stdout && io::stdout().is_terminal()));
+        Self {
+            name: layout::shorten(&name.replace(char::is_control, "?"), MAX_NAME_COLUMNS),
+            is_stdout,
+            line_period: terminal
+                .as_ref()
+                .map_or(LINE_PERIOD, |_| FIRST_LINE_ON_TERMINAL),
+            terminal,
+            figures: Figures::new(now),
+            stall: Stall::new(Awaited::Node, now),
+            last_line: now,
+        }
     }
-    bar.set_message(split(progress));
-    bar.set_position(progress.done_bytes);
-}
 
-fn style(template: &str) -> ProgressStyle {
-    // The templates are constants; a wrong one would show in the test below.
-    ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar())
-}
-
-impl Lines {
-    fn show(&mut self, progress: &GetProgress, now: Now) {
-        let passed = now.saturating_since(self.last);
-        if passed < LINE_PERIOD {
+    fn tick(&mut self, now: Now) {
+        self.figures.sample(now);
+        if self.is_stdout && self.stall.is_output_blocked(now) {
+            // The reader may be a pager, which owns the screen.
             return;
         }
-        let bytes = progress.done_bytes.saturating_sub(self.bytes_before);
-        let rate = BinaryBytes(bytes / passed.as_secs());
-        let whole = progress
-            .length
-            .map(|length| format!(" of {}", BinaryBytes(length)))
-            .unwrap_or_default();
-        print::note(format!(
-            "{}{whole}, {rate}/s, {}",
-            BinaryBytes(progress.done_bytes),
-            split(progress)
-        ));
-        self.bytes_before = progress.done_bytes;
-        self.last = now;
-    }
-}
-
-/// Formats the percentages from peers, source and cache.
-fn split(progress: &GetProgress) -> String {
-    let whole = progress.done_bytes.max(1);
-    let share = |bytes: u64| bytes.saturating_mul(100) / whole;
-    format!(
-        "peers {}% source {}% cache {}% ({} peers)",
-        share(progress.from_peers),
-        share(progress.from_source),
-        share(progress.from_cache),
-        progress.peers
-    )
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_templates_are_sound() {
-        for template in [BAR, SPINNER] {
-            assert!(ProgressStyle::with_template(template).is_ok(), "{template}");
+        if let Some(message) = self.stall.message(now, &self.figures) {
+            self.print(&format!("{}: {message}", self.name));
+        }
+        let bar = |columns| layout::bar(&self.name, &self.figures, columns);
+        let has_bar = self.terminal.as_mut().is_some_and(|it| it.draw_bar(bar));
+        if !has_bar && now.saturating_since(self.last_line) >= self.line_period {
+            self.print(&layout::line(&self.name, &self.figures));
+            self.last_line = now;
+            self.line_period = LINE_PERIOD.min(self.line_period * 2);
         }
     }
 
-    #[test]
-    fn percentages_refer_to_downloaded_bytes() {
-        let progress = GetProgress {
-            done_bytes: 200,
-            from_peers: 100,
-            from_source: 50,
-            from_cache: 50,
-            peers: 3,
-            ..GetProgress::default()
-        };
-        assert_eq!(split(&progress), "peers 50% source 25% cache 25% (3 peers)");
-        assert_eq!(
-            split(&GetProgress::default()),
-            "peers 0% source 0% cache 0% (0 peers)"
-        );
+    fn print(&self, line: &str) {
+        match &self.terminal {
+            Some(terminal) => terminal.print(line),
+            None => print::note(line),
+        }
     }
 }

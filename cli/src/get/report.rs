@@ -23,7 +23,7 @@ pub(super) struct Report {
     digest: Option<String>,
     exit: u8,
     error: Option<String>,
-    #[serde(skip)]
+    #[serde(skip_serializing_if = "Option::is_none")]
     note: Option<String>,
 }
 
@@ -208,6 +208,17 @@ mod tests {
         report.end(0.5, &Err(Failure::usage("no")));
         let value = serde_json::to_value(&report).unwrap();
         assert_eq!((&value["exit"], &value["error"]), (&2.into(), &"no".into()));
+    }
+
+    #[test]
+    fn json_includes_the_note() {
+        let mut report = report();
+        report.summary(&GetSummary {
+            note: Some("another digest".to_owned()),
+            ..GetSummary::default()
+        });
+        let value = serde_json::to_value(&report).unwrap();
+        assert_eq!(value["note"], "another digest");
     }
 
     #[test]

@@ -47,8 +47,8 @@ pub(super) fn build(args: &GetArgs, options: &GetOptions) -> Result<GetRequest, 
         (_, true) => SourcePolicy::Only,
         (false, false) => SourcePolicy::Auto,
     };
-    // Every kind of output can be written sequentially, so the node may use a pipe.
-    request.pipe = true;
+    // Every kind of output can be written sequentially, so the node may use a pipe, unless the bytes are read twice.
+    request.pipe = args.checksum.is_none();
     let cacert = options.cacert.as_deref().map(certificates).transpose();
     request.cacert = cacert.map_err(|error| Failure::new(Exit::Usage, error))?;
     Ok(request)

@@ -2,7 +2,6 @@
 
 use std::io;
 use std::os::unix::fs::FileExt as _;
-use std::pin::pin;
 use std::time::Duration;
 
 use anyhow::anyhow;
@@ -10,13 +9,14 @@ use dfnode_gossip::Now;
 use dfnode_node::ambient::Clock;
 use dfnode_node::control::{ClientError, FrameError};
 use dfnode_node::disk::is_full;
-use dfnode_node::get::{GetError, GetEvent, GetProgress, GetRequest, GetSummary};
+use dfnode_node::get::{CacheFile, GetError, GetEvent, GetProgress, GetRequest, GetSummary};
 use dfnode_tracker::Digest;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use url::Url;
 
+use super::checksum::Checksum;
 use super::node::{ActiveDownload, DownloadError, NodeFinder};
 use super::output::{Output, OutputError};
 use super::progress::Progress;
@@ -33,15 +33,13 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// How long after the timeout this process ends the download if the node has not.
 const GRACE: Duration = Duration::from_secs(5);
 
-/// A download without events for this long shows what it waits for. The time doubles with each message.
-const FIRST_WAIT_NOTE: Duration = Duration::from_secs(5);
-
 /// A download with its output, progress display and report.
 #[derive(Debug)]
 pub(super) struct Session {
     pub(super) request: GetRequest,
     /// Where the file's checksum is published.
     pub(super) sums: Option<Url>,
+    pub(super) checksum: Option<Checksum>,
     pub(super) finder: NodeFinder,
     pub(super) output: Option<Output>,
     pub(super) report: Report,
@@ -110,7 +108,7 @@ impl Session {
             let event = tokio::select! {
                 biased;
                 () = stop.cancelled() => return Err(interrupted()),
-                event = next_event(&mut download, &self.progress) => event,
+                event = next_event(&mut download, sums, &self.progress) => event,
             };
             match event {
                 Ok(GetEvent::Started(started)) => file = Some(started.file),
@@ -151,6 +149,7 @@ impl Session {
         &mut self,
         request: &GetRequest,
     ) -> Result<ActiveDownload, Failure> {
+        self.progress.waits_for_node();
         let stop = self.stop.clone();
         tokio::select! {
             biased;
@@ -164,24 +163,35 @@ impl Session {
         mut download: ActiveDownload,
         lost: &mut u32,
     ) -> Result<(), Attempt> {
+        let mut file = None;
         loop {
             let event = tokio::select! {
                 biased;
                 () = self.stop.cancelled() => return Err(Attempt::Failed(interrupted())),
-                event = next_event(&mut download, &self.progress) => event,
+                event = next_event(&mut download, &self.request.url, &self.progress) => event,
             };
             match event {
-                Ok(GetEvent::Done(summary)) => return self.done(summary).await,
+                Ok(GetEvent::Done(summary)) => {
+                    self.verify(file, summary.bytes)
+                        .await
+                        .map_err(Attempt::Failed)?;
+                    return self.done(summary).await;
+                }
                 Ok(GetEvent::Progress(progress)) => {
                     *lost = 0;
                     self.advance(progress).await?;
                 }
                 Ok(GetEvent::Started(started)) => {
                     tracing::debug!(id = started.id, task = %started.task, "download started");
+                    if let (Some(length), None) = (started.length, self.request.range) {
+                        self.progress.show_length(length);
+                    }
+                    file = self.checksum.is_some().then(|| started.file.clone());
                     self.check_range(started.length).map_err(Attempt::Failed)?;
                     self.write(0, move |output| output.start(&started)).await?;
                 }
                 Ok(GetEvent::Restarted) => {
+                    self.progress.show(&GetProgress::default());
                     self.progress
                         .note("the data received so far is no longer valid; starting over");
                     self.write(0, |output| {
@@ -198,6 +208,16 @@ impl Session {
         }
     }
 
+    /// Checks the complete `file` against the checksum, if there is one.
+    async fn verify(&mut self, file: Option<CacheFile>, length: u64) -> Result<(), Failure> {
+        let Some(checksum) = self.checksum.take() else {
+            return Ok(());
+        };
+        let file = file.ok_or_else(|| anyhow!("the node delivered no file to verify"))?;
+        let stop = self.stop.clone();
+        spawn_blocking(move || checksum.verify(&file.0, length, &stop)).await?
+    }
+
     /// Rejects a range that starts past the end of the file.
     fn check_range(&self, length: Option<u64>) -> Result<(), Failure> {
         match (self.request.range, length) {
@@ -212,7 +232,7 @@ impl Session {
 
     async fn advance(&mut self, progress: GetProgress) -> Result<(), Attempt> {
         self.report.progress(&progress);
-        self.progress.show(&progress, Clock::now());
+        self.progress.show(&progress);
         let readable = progress.contiguous;
         self.write(readable, move |output| output.advance(&progress))
             .await
@@ -267,28 +287,15 @@ const fn is_permanent(error: &ClientError) -> bool {
 /// Waits for the next event, and tells the user why if that takes long.
 async fn next_event(
     download: &mut ActiveDownload,
+    url: &Url,
     progress: &Progress,
 ) -> Result<GetEvent, DownloadError> {
     let reason = download.wait_reason();
-    let mut event = pin!(download.next());
-    let mut waited = Duration::ZERO;
-    loop {
-        let delay = waited.max(FIRST_WAIT_NOTE);
-        if let Ok(event) = timeout(delay, &mut event).await {
-            return event;
-        }
-        waited += delay;
-        if let Some(reason) = reason.get() {
-            let seconds = waited.as_secs();
-            progress.note(&format!(
-                "no new block for {seconds} s; waiting for {reason}"
-            ));
-        }
-    }
+    progress.wait(url, reason, download.next()).await
 }
 
 /// The failure for Ctrl-C.
-pub(super) fn interrupted() -> Failure {
+pub(crate) fn interrupted() -> Failure {
     let what = "interrupted; verified data is kept, and the same command resumes";
     Failure::new(Exit::Interrupted, anyhow!(what))
 }

@@ -1,0 +1,173 @@
+//! Translates a `dfget` command line into the arguments of `dfnode get`.
+
+use std::ffi::OsString;
+
+use clap::{CommandFactory as _, FromArgMatches as _};
+use dfnode_node::limits::ByteSize;
+
+use super::command_line::{CommandLine, assignment};
+use crate::args::{Cli, GetArgs, LogArgs, ignore_empty_variables, leaf};
+use crate::exit::Failure;
+use crate::get::Checksum;
+use crate::value_parsers::{Span, source_url};
+
+/// The flags that select a folder's files.
+const FOLDER_FLAGS: [&str; 6] = [
+    "--max-files",
+    "--list",
+    "--level",
+    "--accept-regex",
+    "--reject-regex",
+    "--include-files",
+];
+
+/// Builds the arguments with the parser of `dfnode get`, so that its checks and variables apply.
+pub(super) fn arguments(line: &CommandLine) -> Result<(GetArgs, LogArgs), Failure> {
+    let mut words = vec!["dfnode".into(), "get".into(), url(line)?.into()];
+    words.extend(unchanged(line));
+    words.extend(content(line));
+    words.extend(transfer(line)?);
+    let digest = line.last("--digest");
+    let checksum = digest.map(Checksum::parse).transpose()?.flatten();
+    if checksum.is_some() {
+        // The node cannot tell from this digest that its cached version is outdated.
+        words.push("--max-age=0".into());
+    } else {
+        words.extend(digest.map(|digest| assignment("--digest", digest)));
+    }
+    let matches = ignore_empty_variables(Cli::command()).try_get_matches_from(words);
+    let matches = matches.map_err(|error| {
+        let text = error.to_string();
+        let first = text.split("\n\n").next().unwrap_or_default();
+        Failure::usage(first.trim_start_matches("error: "))
+    })?;
+    let mut args = GetArgs::from_arg_matches(leaf(&matches))?;
+    if checksum.is_some() && args.range.is_some() {
+        return Err(Failure::usage(
+            "--digest checks a whole file, and cannot be used with a range",
+        ));
+    }
+    args.checksum = checksum;
+    Ok((args, LogArgs::from_arg_matches(&matches)?))
+}
+
+/// The lines for stderr about flags that have no effect, or only part of their effect in Dragonfly.
+pub(super) fn notes(line: &CommandLine) -> Vec<String> {
+    let mut notes = line.ignored();
+    let has = |flag: &&'static str| line.last(flag).is_some();
+    let partial = [
+        (
+            "--totallimit",
+            "limits only this download; `dfnode run --total-limit` limits the host",
+        ),
+        (
+            "--content-for-calculating-task-id",
+            "keeps downloads apart, but different URLs are not shared as one file",
+        ),
+    ];
+    let partial = partial.into_iter().filter(|(flag, _)| has(flag));
+    notes.extend(partial.map(|(flag, effect)| format!("{flag} {effect}")));
+    if let Some(pattern @ ("cdn" | "seed-peer")) = line.last("--pattern") {
+        notes.push(format!("ignoring --pattern {pattern}: all hosts are peers"));
+    }
+    if !line.is_on("--recursive") {
+        let unused = FOLDER_FLAGS.into_iter().filter(has);
+        notes.extend(unused.map(|flag| format!("ignoring {flag}: it needs -r")));
+    }
+    notes
+}
+
+fn url(line: &CommandLine) -> Result<&str, Failure> {
+    let text = match (line.last("--url"), &line.operands[..]) {
+        (Some(url), []) => Some(url),
+        (None, [url]) => url.to_str(),
+        _ => None,
+    };
+    let text = text.ok_or_else(|| Failure::usage("give one URL, as in `dfget URL -O FILE`"))?;
+    source_url(text).map(|_| text).map_err(|error| {
+        let advice = match text.split_once("://").unwrap_or_default().0 {
+            "s3" | "gs" | "abs" | "oss" | "obs" | "cos" => "; use a presigned URL of the object",
+            "hf" | "modelscope" | "opencsg" | "hdfs" => "; use the file's https download URL",
+            _ => "",
+        };
+        Failure::usage(format!("{error}{advice}"))
+    })
+}
+
+/// The flags that `get` has under the same name.
+fn unchanged(line: &CommandLine) -> impl Iterator<Item = OsString> {
+    let once = [
+        "--output",
+        "--md5",
+        "--data",
+        "--cluster-key",
+        "--json",
+        "--quiet",
+    ];
+    once.into_iter()
+        .filter_map(|flag| Some(assignment(flag, line.values(flag).next_back()?)))
+        .chain(line.all("--join").map(|host| assignment("--join", host)))
+        .chain(line.is_on("--no-source").then(|| "--no-source".into()))
+}
+
+/// The flags that select the content.
+fn content(line: &CommandLine) -> Vec<OsString> {
+    let mut words = Vec::new();
+    let mut range = line.last("--range");
+    for header in line.all("--header") {
+        match header.split_once(':') {
+            Some((name, value)) if name.eq_ignore_ascii_case("range") => range = Some(value),
+            _ => words.push(assignment("--header", header)),
+        }
+    }
+    let range = range.map(|range| range.trim().trim_start_matches("bytes="));
+    words.extend(range.map(|range| assignment("--range", range)));
+    let filter = line.all("--filter").collect::<Vec<_>>().join("&");
+    let tag = [
+        "--tag",
+        "--application",
+        "--content-for-calculating-task-id",
+    ];
+    let tag = tag
+        .map(|flag| line.last(flag).unwrap_or_default())
+        .join("\t");
+    for (flag, value) in [
+        ("--filter", &*filter),
+        ("--tag", tag.trim_end_matches('\t')),
+    ] {
+        words.extend((!value.is_empty()).then(|| assignment(flag, value)));
+    }
+    words
+}
+
+/// The flags that say how the content is transferred.
+fn transfer(line: &CommandLine) -> Result<Vec<OsString>, Failure> {
+    let mut words = Vec::new();
+    let rates = [rate(line, "--locallimit")?, rate(line, "--totallimit")?];
+    let lowest = rates.into_iter().filter(|rate| *rate > 0).min();
+    words.extend(lowest.map(|rate| assignment("--local-limit", rate.to_string())));
+    let is_zero = |text: &str| text.parse().is_ok_and(|span: Span| span.0.is_zero());
+    let timeout = line.last("--timeout").filter(|text| !is_zero(text));
+    words.extend(timeout.map(|time| assignment("--timeout", time)));
+    match line.last("--pattern") {
+        None | Some("p2p" | "cdn" | "seed-peer") => {}
+        Some("source") => words.push("--source-only".into()),
+        Some(_) => return Err(Failure::usage("--pattern is p2p, cdn or source")),
+    }
+    Ok(words)
+}
+
+/// Reads a rate in bytes per second, where 0 is no limit. Dragonfly's units are powers of 1024.
+fn rate(line: &CommandLine, flag: &'static str) -> Result<u64, Failure> {
+    let text = line.last(flag).unwrap_or("0");
+    let mut binary = text.to_uppercase().trim_end_matches(['I', 'B']).to_owned();
+    if binary.ends_with(char::is_alphabetic) {
+        binary.push_str("iB");
+    }
+    let wrong = |_| {
+        Failure::usage(format!(
+            "`{text}` is not a rate; write for example 20M or 512K"
+        ))
+    };
+    binary.parse().map(|ByteSize(bytes)| bytes).map_err(wrong)
+}
