@@ -161,27 +161,16 @@ pub(crate) fn realm_of(challenge: &str) -> Option<Url> {
     Url::parse(realm).ok()
 }
 
-/// Whether two hosts belong to the same domain.
+/// Whether two hosts are equal or have the same registrable domain, according to the Public Suffix List.
 pub(crate) fn is_same_domain(one: &Authority, two: &Authority) -> bool {
-    let (one, two) = (one.host(), two.host());
-    if one == two {
-        return true;
-    }
-    let domain = |host: &str| -> Option<String> {
-        let is_address = host.parse::<std::net::IpAddr>().is_ok();
-        let labels: Vec<&str> = host.rsplitn(3, '.').collect();
-        (!is_address && labels.len() == 3).then(|| format!("{}.{}", labels[1], labels[0]))
-    };
-    // A two-label name such as `a.b` may be the other's parent domain.
-    let is_below = |host: &str, domain: &str| {
-        domain.contains('.')
-            && host
-                .strip_suffix(domain)
-                .is_some_and(|front| front.ends_with('.'))
-    };
-    domain(one).is_some_and(|shared| domain(two) == Some(shared))
-        || is_below(one, two)
-        || is_below(two, one)
+    owner(one) == owner(two)
+}
+
+/// Returns the registrable domain, or the whole host if it has none.
+fn owner(authority: &Authority) -> &str {
+    let host = authority.host().trim_end_matches('.');
+    let is_name = host.parse::<std::net::IpAddr>().is_err();
+    psl::domain_str(host).filter(|_| is_name).unwrap_or(host)
 }
 
 #[cfg(test)]
@@ -220,6 +209,11 @@ mod tests {
         assert!(same_domain("ghcr.io", "ghcr.io"));
         assert!(!same_domain("registry.evil.example", "www.bank.example"));
         assert!(!same_domain("10.0.0.1", "11.0.0.1"));
+        assert!(same_domain("registry.a.co.uk", "auth.a.co.uk"));
+        assert!(!same_domain("a.co.uk", "b.co.uk"));
+        assert!(!same_domain("a.co.uk", "co.uk"));
+        assert!(!same_domain("a.github.io", "b.github.io"));
+        assert!(!same_domain("a.example.", "b.example."));
         assert!(!same_domain("evil.test", "bank.test"));
     }
 
