@@ -5,6 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
+use crate::text::BOM;
 use crate::{ambient, private_file};
 
 /// The name of the key's file in the data folder.
@@ -134,7 +135,7 @@ impl FromStr for ClusterKeys {
         let mut tokens = text
             .lines()
             .filter(|line| !line.trim_start().starts_with('#'))
-            .flat_map(|line| line.split(|c: char| c == ',' || c.is_whitespace()))
+            .flat_map(|line| line.split(|c: char| c == ',' || c == BOM || c.is_whitespace()))
             .filter(|word| !word.is_empty())
             .map(str::parse::<Token>);
         let current = tokens.next().ok_or(ParseKeyError::Empty)??;

@@ -28,6 +28,7 @@ mod skip;
 pub mod source;
 mod status;
 pub mod store;
+pub mod text;
 pub mod transport;
 pub mod trusted_path;
 pub mod whole_digest;

@@ -3,34 +3,22 @@
 //! Writes are atomic, except for the in-place variants meant for a full disk.
 
 use std::fs::{File, OpenOptions, Permissions};
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::os::unix::fs::{FileExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-use crate::{ambient, trusted_path};
+use crate::{ambient, text, trusted_path};
 
 /// Reads a file. More than `limit` bytes is an error, because dfnode cannot have written such a file.
 pub(crate) fn read(path: &Path, limit: u64) -> io::Result<String> {
-    read_opened(File::open(path)?, limit)
+    String::from_utf8(text::read_bytes(File::open(path)?, limit)?).map_err(text::invalid)
 }
 
 /// Reads a key from a trusted path. Also returns the permission bits for group and others.
 pub(crate) fn read_key(path: &Path, limit: u64) -> io::Result<(String, u32)> {
     let file = trusted_path::open(path)?;
     let others_may = file.metadata()?.permissions().mode() & 0o077;
-    Ok((read_opened(file, limit)?, others_may))
-}
-
-fn read_opened(file: File, limit: u64) -> io::Result<String> {
-    let mut text = String::new();
-    file.take(limit + 1).read_to_string(&mut text)?;
-    if text.len() as u64 > limit {
-        return Err(io::Error::new(
-            io::ErrorKind::InvalidData,
-            format!("larger than {limit} bytes"),
-        ));
-    }
-    Ok(text)
+    Ok((text::read(file, limit)?, others_may))
 }
 
 /// Opens or creates a file for reading and writing, checks that its path is trusted, and sets mode 0600.

@@ -4,7 +4,6 @@ use dfnode_tracker::Digest;
 use url::Url;
 
 use super::name::unescape;
-use crate::text_file;
 
 /// The largest such file that is read.
 pub(super) const MAX_SUMS_BYTES: u64 = 16 * 1024 * 1024;
@@ -31,9 +30,9 @@ pub(super) enum SumsError {
 /// # Errors
 /// If there is none, or more than one.
 pub(super) fn find(text: &[u8], sums: &Url, url: &Url) -> Result<Digest, SumsError> {
-    let text = text_file::decode(text)
+    let text = dfnode_node::text::decode(text)
         // The digests are still readable, even if some names are not.
-        .unwrap_or_else(|| String::from_utf8_lossy(text).into_owned());
+        .unwrap_or_else(|_| String::from_utf8_lossy(text).into_owned());
     let is_blake3 = unescape(sums.path()).to_ascii_lowercase().contains("b3");
     let lines: Vec<Line> = text
         .lines()

@@ -1,12 +1,14 @@
 //! `--join-file`: one target a line, read again when it changes.
 
 use std::collections::BTreeSet;
+use std::fs::File;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use super::candidates::MAX_ADDRS;
-use super::join::JoinTarget;
-use crate::private_file;
+use super::join::{JoinTarget, ParseTargetError};
+use crate::text;
 
 /// Large enough for [`MAX_ADDRS`] long addresses.
 const MAX_FILE_BYTES: u64 = 1024 * 1024;
@@ -30,13 +32,13 @@ impl JoinFile {
         if looks == self.seen {
             return None;
         }
-        let text = private_file::read(&self.path, MAX_FILE_BYTES)
+        let lines = read_join_file(&self.path)
             .inspect_err(|error| {
                 tracing::warn!(path = %self.path.display(), %error, "cannot read the join file");
             })
             .ok()?;
         self.seen = looks;
-        Some(parse(&self.path, &text))
+        Some(valid(&self.path, lines))
     }
 }
 
@@ -45,15 +47,30 @@ fn look(path: &Path) -> Option<(SystemTime, u64)> {
     Some((metadata.modified().ok()?, metadata.len()))
 }
 
-/// Parses one target per line. Skips empty lines and `#` comments, and logs and skips invalid lines.
-fn parse(path: &Path, text: &str) -> BTreeSet<JoinTarget> {
-    text.lines()
-        .map(|line| line.split('#').next().unwrap_or_default().trim())
-        .filter(|line| !line.is_empty())
-        .filter_map(|line| {
-            line.parse()
+/// A line's number and its target.
+pub type JoinLine = (usize, Result<JoinTarget, ParseTargetError>);
+
+/// Reads one target per line. Skips empty lines and `#` comments.
+///
+/// # Errors
+/// If the file cannot be read as text.
+pub fn read_join_file(path: &Path) -> io::Result<Vec<JoinLine>> {
+    let text = text::read(File::open(path)?, MAX_FILE_BYTES)?;
+    let lines = text
+        .lines()
+        .map(|line| line.split('#').next().unwrap_or_default().trim());
+    let lines = (1..).zip(lines).filter(|(_, line)| !line.is_empty());
+    Ok(lines.map(|(number, line)| (number, line.parse())).collect())
+}
+
+/// Logs and skips invalid lines.
+fn valid(path: &Path, lines: Vec<JoinLine>) -> BTreeSet<JoinTarget> {
+    lines
+        .into_iter()
+        .filter_map(|(line, target)| {
+            target
                 .inspect_err(|error| {
-                    tracing::warn!(path = %path.display(), %error, "a line of the join file is skipped");
+                    tracing::warn!(path = %path.display(), line, %error, "a line of the join file is skipped");
                 })
                 .ok()
         })
