@@ -264,18 +264,20 @@ pub(crate) enum LogFormat {
     Json,
 }
 
-/// Makes `command` and its subcommands treat empty environment variables as unset.
+/// Makes `command` and its subcommands treat empty environment variables as unset. `config check` does so
+/// with invalid ones too, and reports them with the other errors.
 pub(crate) fn ignore_empty_variables(command: clap::Command) -> clap::Command {
     let names: Vec<_> = command
         .get_subcommands()
         .map(|command| command.get_name().to_owned())
         .collect();
+    let is_check = command.get_name() == "check";
     let command = command.mut_args(|argument| {
         let is_empty = argument
             .get_env()
             .and_then(std::env::var_os)
             .is_some_and(|value| value.is_empty());
-        if is_empty {
+        if is_empty || is_check && crate::config::variable_error(&argument).is_some() {
             argument.env(None::<&'static str>)
         } else {
             argument

@@ -5,13 +5,16 @@
 mod certificates;
 mod file;
 mod folders;
+mod parse;
+mod upstream;
 
 use std::collections::BTreeMap;
+use std::error::Error as _;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
 use clap::parser::ValueSource;
-use clap::{ArgMatches, Args as _};
+use clap::{Arg, ArgMatches, Args as _};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use toml::Table;
@@ -22,6 +25,7 @@ use crate::exit::{Exit, Failure};
 pub(crate) use certificates::certificates;
 use folders::data_folder;
 pub(crate) use folders::{FOLDER_MODE, SYSTEM_DATA, fallback_folders, user_folders};
+pub(crate) use upstream::{Choice, ProxyVariables, Upstream, routes, without_login};
 
 /// Where a value comes from.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -54,6 +58,8 @@ pub(crate) struct Settings {
     pub(crate) values: NodeArgs,
     /// The origin of each value, by key.
     origins: BTreeMap<String, Origin>,
+    /// The usual proxy variables, which apply where `values` say nothing.
+    proxy_variables: ProxyVariables,
     /// The file that was read.
     pub(crate) file: Option<PathBuf>,
     /// The node's folder.
@@ -71,11 +77,23 @@ impl Settings {
         log: &LogArgs,
         matches: &ArgMatches,
     ) -> Result<Self, Failure> {
+        let mut faults = Vec::new();
+        let settings = Self::load_valid(args, log, matches, &mut faults);
+        Failure::if_any(faults).and(settings)
+    }
+
+    /// Like [`Settings::load`], but skips the mistakes in the file and adds them to `faults`.
+    pub(crate) fn load_valid(
+        args: &NodeArgs,
+        log: &LogArgs,
+        matches: &ArgMatches,
+        faults: &mut Vec<Failure>,
+    ) -> Result<Self, Failure> {
         let mut typed = args.clone();
         typed.log_format = log.log_format;
         typed.log_level.clone_from(&log.log_level);
         let typed = table_of(&typed)?;
-        let (file, from_file) = match file::read(args.config.as_deref())? {
+        let (file, from_file) = match file::read(args.config.as_deref(), faults) {
             Some((path, read)) => (Some(path), table_of(&read)?),
             None => (None, Table::new()),
         };
@@ -94,6 +112,7 @@ impl Settings {
         Ok(Self {
             values,
             origins,
+            proxy_variables: ProxyVariables::read(),
             file,
             data,
         })
@@ -107,7 +126,10 @@ impl Settings {
 
 /// Reads the configuration file, if there is one.
 pub(crate) fn read_file(named: Option<&Path>) -> Result<Option<NodeArgs>, Failure> {
-    Ok(file::read(named)?.map(|(_, values)| values))
+    let mut faults = Vec::new();
+    let read = file::read(named, &mut faults);
+    Failure::if_any(faults)?;
+    Ok(read.map(|(_, values)| values))
 }
 
 /// Reads the configuration file for a command without `--config`: `DFNODE_CONFIG`, else the default path.
@@ -154,6 +176,18 @@ fn origin_of(key: &str, matches: &ArgMatches) -> Origin {
 /// Returns the environment variable for `key`.
 fn variable_of(key: &str) -> String {
     format!("DFNODE_{}", key.replace('-', "_").to_uppercase())
+}
+
+/// Returns the error in the value of an argument's environment variable, if there is one.
+pub(crate) fn variable_error(argument: &Arg) -> Option<Failure> {
+    let name = argument.get_env()?;
+    std::env::var_os(name).filter(|value| !value.is_empty())?;
+    let alone = clap::Command::new("dfnode").arg(argument.clone());
+    let error = alone.try_get_matches_from(["dfnode"]).err()?;
+    let why = error
+        .source()
+        .map_or_else(|| error.kind().to_string(), ToString::to_string);
+    Some(Failure::usage(format!("{}: {why}", name.display())))
 }
 
 /// Returns the keys of the node settings in `--help` order.

@@ -5,12 +5,12 @@ mod render;
 
 use std::num::NonZeroU8;
 
-use anyhow::anyhow;
+use clap::{ArgMatches, Args as _};
 use dfnode_node::get::Role;
 use dfnode_node::limits::ByteSize;
 
-use crate::args::{LogFormat, NodeArgs};
-use crate::config::Settings;
+use crate::args::{LogArgs, LogFormat, NodeArgs};
+use crate::config::{Settings, Upstream, variable_error};
 use crate::exit::{Exit, Failure};
 use crate::key::Membership;
 use crate::start::node_config;
@@ -18,20 +18,20 @@ use crate::value_parsers::{Span, StatusAddr};
 use crate::{log, print};
 
 /// `dfnode config check`.
-pub(crate) fn check(settings: &Settings) -> Result<Exit, Failure> {
-    let mut faults = check::check(settings);
-    match faults.len() {
-        0 => print::line("the configuration is valid"),
-        1 => Err(faults.remove(0)),
-        count => {
-            let lines: Vec<_> = faults
-                .iter()
-                .map(|fault| format!("{:#}", fault.error))
-                .collect();
-            let what = format!("{count} errors\n{}", lines.join("\n"));
-            Err(Failure::new(faults[0].exit, anyhow!(what)))
+pub(crate) fn check(args: &NodeArgs, log: &LogArgs, matches: &ArgMatches) -> Result<Exit, Failure> {
+    let run = NodeArgs::augment_args(clap::Command::new("run"));
+    let mut faults = run.get_arguments().filter_map(variable_error).collect();
+    match Settings::load_valid(args, log, matches, &mut faults) {
+        Ok(settings) => {
+            for ignored in Upstream::of(&settings).ignored {
+                print::note(format!("warning: {ignored}"));
+            }
+            faults.extend(check::check(&settings));
         }
+        Err(fault) => faults.push(fault),
     }
+    Failure::if_any(faults)?;
+    print::line("the configuration is valid")
 }
 
 /// `dfnode config print`.

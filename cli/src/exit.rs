@@ -99,6 +99,19 @@ impl Failure {
         }
     }
 
+    /// Fails with all `faults`, one per line, and the exit code of the first.
+    pub(crate) fn if_any(mut faults: Vec<Self>) -> Result<(), Self> {
+        if faults.len() < 2 {
+            return faults.pop().map_or(Ok(()), Err);
+        }
+        let lines: Vec<_> = faults
+            .iter()
+            .map(|fault| format!("{:#}", fault.error))
+            .collect();
+        let what = format!("{} errors\n{}", lines.len(), lines.join("\n"));
+        Err(Self::new(faults[0].exit, anyhow::Error::msg(what)))
+    }
+
     /// Creates a usage error.
     pub(crate) fn usage(what: impl Into<String>) -> Self {
         Self::new(Exit::Usage, anyhow::Error::msg(what.into()))

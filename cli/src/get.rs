@@ -126,7 +126,12 @@ async fn finish(
     let printed = target.map_or(Ok(Exit::Ok), |target| print(&session.report, target));
     // Remove any partial file before the slow steps.
     session.output = None;
-    if let Some(embedded) = session.finder.into_embedded() {
+    let embedded = session.finder.into_embedded();
+    if options.quiet != Some(true) && target.is_none() {
+        let (url, failure) = (&session.request.url, outcome.as_ref().err());
+        config::ProxyVariables::read().explain(url, embedded.is_some(), failure);
+    }
+    if let Some(embedded) = embedded {
         if outcome.is_ok() {
             embedded
                 .linger(options.linger.map(|span| span.0), &session.progress)

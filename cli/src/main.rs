@@ -107,7 +107,7 @@ fn dispatch(cli: Cli, matches: &ArgMatches) -> Result<Exit, Failure> {
         Command::Ca(command) => ca::command(command),
         Command::Setup(args) => setup::command(&args),
         Command::Config(ConfigCommand::Check(args)) => {
-            config_command::check(&Settings::load(&args, &cli.log, matches)?)
+            config_command::check(&args, &cli.log, matches)
         }
         Command::Config(ConfigCommand::Print(args)) => {
             config_command::print(&Settings::load(&args, &cli.log, matches)?)

@@ -1,6 +1,7 @@
 //! `dfnode run`: the daemon.
 
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::anyhow;
@@ -13,7 +14,7 @@ use dfnode_proxy::Proxy;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
-use crate::config::{Settings, absolute};
+use crate::config::{Settings, absolute, routes};
 use crate::data_dir::DataDir;
 use crate::exit::{Exit, Failure};
 use crate::key::{self, Membership};
@@ -108,9 +109,10 @@ fn announce(membership: &Membership, settings: &Settings) {
 /// Starts the node, taking the folder over from an embedded node if necessary.
 async fn start(config: Config, settings: &Settings) -> Result<Node, Failure> {
     let data_dir = DataDir::new(settings.data.clone());
+    let routes = routes(settings, Role::Daemon)?;
     let mut last = None;
     for _ in 0..MAX_ATTEMPTS {
-        match Node::start(config.clone()).await {
+        match Node::start_with_routes(config.clone(), Arc::clone(&routes)).await {
             Ok(node) => return Ok(node),
             Err(error) if !is_folder_in_use(&error) => return Err(not_started(error, settings)),
             Err(error) => last = Some(error),

@@ -84,8 +84,6 @@ pub(crate) fn node_config(
         let pem = certificates(path).map_err(|error| Failure::new(Exit::Usage, error))?;
         config.source.cacert.push(pem);
     }
-    config.source.proxy.clone_from(&values.upstream_proxy);
-    config.source.direct.clone_from(&values.upstream_direct);
     match values.status {
         Some(StatusAddr::At(address)) => config.status = Some(address),
         Some(StatusAddr::Off) => config.status = None,
@@ -107,8 +105,6 @@ pub(crate) fn proxy_config(settings: &Settings) -> Result<Option<ProxyConfig>, F
     config.rules.clone_from(&values.proxy_rule);
     set(&mut config.prefetch, values.prefetch);
     set(&mut config.mirror_upstream, values.mirror_upstream.clone());
-    config.upstream_proxy.clone_from(&values.upstream_proxy);
-    config.upstream_direct.clone_from(&values.upstream_direct);
     if let Some(path) = &values.cacert {
         let pem = certificates(path).map_err(|error| Failure::new(Exit::Usage, error))?;
         config.cacert.push(pem);

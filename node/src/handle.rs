@@ -17,6 +17,7 @@ use crate::get::{
     Status, TaskView,
 };
 use crate::here::HostLocal;
+use crate::outbound::Routes;
 use crate::store::{Returns, RoomWatch, RoomWatches};
 
 /// A handle to a running node. It is cheap to clone, and dropping it does not stop the node.
@@ -29,6 +30,7 @@ pub struct Handle {
     pub(crate) places: RoomWatches,
     pub(crate) leave: CancellationToken,
     pub(crate) metrics: Arc<FurtherMetrics>,
+    pub(crate) routes: Arc<Routes>,
     pub(crate) here: Arc<HostLocal>,
 }
 
@@ -51,6 +53,11 @@ impl Handle {
             .await
             .map_err(|_| GetError::Cancelled)?;
         Ok(download)
+    }
+
+    /// Returns the node's upstream proxies, which its own proxy uses too.
+    pub const fn routes(&self) -> &Arc<Routes> {
+        &self.routes
     }
 
     /// Watches for free space on behalf of a download that bypasses the full cache. Pass its `task` if known.

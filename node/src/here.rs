@@ -126,6 +126,12 @@ pub(crate) fn strip_host_marker(tag: &str) -> Option<&str> {
     is_mark.then_some(tag)
 }
 
+/// Whether a name or address is host-local, as far as that shows without a lookup.
+pub(crate) fn is_evidently_local(host: &str) -> bool {
+    host.parse()
+        .map_or_else(|_| is_name_of_host(host), |ip| is_host_local(&[ip]))
+}
+
 /// Whether `name` is a well-known name for the local host.
 fn is_name_of_host(name: &str) -> bool {
     let name = name.strip_suffix('.').unwrap_or(name);

@@ -29,6 +29,7 @@ use crate::handle::Handle;
 use crate::here::HostLocal;
 use crate::identity::{Identity, IdentityError, libp2p_peer_of};
 use crate::limits::Limiter;
+use crate::outbound::Routes;
 use crate::source::{Source, SourceSetupError};
 use crate::status::StatusPage;
 use crate::store::{OpenError, Opened, Store, StoreEvent, StoredTask, clear, remove_oldest_file};
@@ -102,9 +103,21 @@ impl Node {
     /// # Errors
     /// See [`StartError`]; nothing is left running.
     pub async fn start(config: Config) -> Result<Self, StartError> {
+        let routes = config.source.routes()?;
+        Self::start_with_routes(config, routes).await
+    }
+
+    /// Like [`Node::start`], with `routes` instead of the proxy settings of `config.source`.
+    ///
+    /// # Errors
+    /// See [`StartError`]; nothing is left running.
+    pub async fn start_with_routes(
+        config: Config,
+        routes: Arc<Routes>,
+    ) -> Result<Self, StartError> {
         let cache = config.data.join(CACHE_FOLDER);
         for _ in 0..full_disk::MAX_REMOVED_FILES {
-            match Box::pin(Self::begin(config.clone())).await {
+            match Box::pin(Self::begin(config.clone(), &routes)).await {
                 // Some file systems need free space even to open a file, so evict from the cache and retry.
                 Err(error)
                     if full_disk::can_cache_make_room(&error, &cache)
@@ -112,7 +125,7 @@ impl Node {
                 outcome => return outcome,
             }
         }
-        Box::pin(Self::begin(config)).await
+        Box::pin(Self::begin(config, &routes)).await
     }
 
     /// Empties the cache in the data folder of a node that will not run again.
@@ -124,9 +137,9 @@ impl Node {
         clear(&data.join(CACHE_FOLDER))
     }
 
-    async fn begin(config: Config) -> Result<Self, StartError> {
+    async fn begin(config: Config, routes: &Arc<Routes>) -> Result<Self, StartError> {
         let now = Clock::now();
-        let resources = Resources::open(&config).await?;
+        let resources = Resources::open(&config, routes).await?;
         let page = status_page(&config).await?;
         let control = bind_control_socket(&config)?;
         let listen = resources.transport.local_addr();
@@ -149,6 +162,7 @@ impl Node {
             places: context.store.places(),
             leave: context.leave.clone(),
             metrics: Arc::default(),
+            routes: Arc::clone(routes),
             here: Arc::new(HostLocal::new(context.source.clone())),
         };
         let (gossip, tracker) = resources.machines(&config, now);
@@ -253,7 +267,7 @@ struct Resources {
 }
 
 impl Resources {
-    async fn open(config: &Config) -> Result<Self, StartError> {
+    async fn open(config: &Config, routes: &Arc<Routes>) -> Result<Self, StartError> {
         let unusable = |path: PathBuf| move |source| StartError::Folder { path, source };
         folder::make_trusted(&config.data, FOLDER_MODE).map_err(unusable(config.data.clone()))?;
         // The store's lock comes first: two nodes must not share a folder, a key or a generation.
@@ -266,7 +280,7 @@ impl Resources {
         let identity = Identity::load_or_create(&config.data)?;
         let path = config.data.join(GENERATION_FILE);
         let generation = next_generation(&path).map_err(unusable(path))?;
-        let source = Source::new(&config.source)?;
+        let source = Source::with_routes(&config.source, routes)?;
         let (transport, incoming) = bind(config, &identity).await?;
         Ok(Self {
             store,

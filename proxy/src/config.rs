@@ -35,10 +35,6 @@ pub struct Config {
     pub prefetch: bool,
     /// The registry for mirror requests that name none, such as docker's. Default: Docker Hub.
     pub mirror_upstream: Url,
-    /// The upstream proxy. Environment variables are ignored, because they may point to this proxy. Default: none.
-    pub upstream_proxy: Option<Url>,
-    /// Hosts that are reached without that proxy. Default: none.
-    pub upstream_direct: Vec<HostPattern>,
     /// Additional trust roots for upstreams, in PEM. The system's roots are trusted too, except dfnode's own CAs.
     pub cacert: Vec<Vec<u8>>,
     /// Maximum number of concurrent client connections and tunnels. Default: 4096.
@@ -86,8 +82,6 @@ impl Config {
             rules: Vec::new(),
             prefetch: false,
             mirror_upstream: Url::parse(DOCKER_HUB).expect("a URL"),
-            upstream_proxy: None,
-            upstream_direct: Vec::new(),
             cacert: Vec::new(),
             max_connections: MAX_CONNECTIONS,
             timeouts: Timeouts::default(),

@@ -5,11 +5,11 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dfnode_node::outbound::HttpError;
+use dfnode_node::outbound::{HttpError, Via};
 use hyper::body::Incoming;
 use hyper::rt::{Read, Write};
 use hyper::upgrade::{OnUpgrade, Upgraded};
-use hyper::{Request, Response, StatusCode};
+use hyper::{HeaderMap, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use rustls::AlertDescription;
 use tokio::net::TcpStream;
@@ -43,17 +43,13 @@ enum Route {
 
 /// Answers a CONNECT.
 pub(crate) async fn serve(shared: &Arc<Shared>, mut request: Request<Incoming>) -> Response<Body> {
-    let target = request
-        .uri()
-        .authority()
-        .and_then(|target| Authority::parse(target.as_str(), None));
-    let Some(target) = target else {
+    let Some(target) = target(&request) else {
         return error_response::error(StatusCode::BAD_REQUEST, "CONNECT needs a host and a port");
     };
     let Some(permit) = shared.try_permit() else {
         return error_response::too_many_connections();
     };
-    let route = match choose(shared, &target).await {
+    let route = match choose(shared, &target, request.headers()).await {
         Ok(route) => route,
         Err(error) => {
             shared.stats.failures.add(1);
@@ -81,15 +77,28 @@ pub(crate) async fn serve(shared: &Arc<Shared>, mut request: Request<Incoming>) 
     Response::new(body::empty())
 }
 
-async fn choose(shared: &Shared, target: &Authority) -> Result<Route, UpstreamError> {
-    if let Some(leaves) = shared
-        .leaves()
-        .filter(|_| !shared.hosts.is_rejected(target))
+/// Returns the host and port that a CONNECT names.
+pub(crate) fn target<B>(request: &Request<B>) -> Option<Authority> {
+    Authority::parse(request.uri().authority()?.as_str(), None)
+}
+
+async fn choose(
+    shared: &Shared,
+    target: &Authority,
+    headers: &HeaderMap,
+) -> Result<Route, UpstreamError> {
+    // Nodes do not trust each other's certificate authorities.
+    if !Via::has_any_node(headers)
+        && let Some(leaves) = shared
+            .leaves()
+            .filter(|_| !shared.hosts.is_rejected(target))
         && should_intercept(shared, target).await?
     {
         return Ok(Route::Intercept(leaves));
     }
-    Ok(Route::Tunnel(shared.upstream.dialer().dial(target).await?))
+    Ok(Route::Tunnel(
+        shared.upstream.dialer().dial(target, headers).await?,
+    ))
 }
 
 /// Whether to intercept connections to `target`. It must serve TLS with a trusted certificate. Otherwise clients would

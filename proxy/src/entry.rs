@@ -3,8 +3,9 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use hyper::body::Incoming;
-use hyper::header::{HOST, HeaderValue, VIA};
+use dfnode_node::outbound::Via;
+use hyper::body::{Body as _, Incoming};
+use hyper::header::{HOST, HeaderValue};
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
@@ -15,7 +16,8 @@ use crate::connect;
 use crate::error_response;
 use crate::exchange;
 use crate::mirror;
-use crate::origin::Origin;
+use crate::origin::{Origin, Scheme};
+use crate::relay;
 use crate::server;
 use crate::shared::Shared;
 
@@ -31,7 +33,7 @@ pub(crate) async fn serve_connection(shared: &Arc<Shared>, stream: TcpStream) {
 }
 
 async fn answer(shared: &Arc<Shared>, request: Request<Incoming>) -> Response<Body> {
-    if comes_from_here(shared, &request) {
+    if ends_loop(shared, &request) {
         return error_response::error(
             StatusCode::LOOP_DETECTED,
             "the request came back to this proxy",
@@ -50,7 +52,7 @@ async fn answer(shared: &Arc<Shared>, request: Request<Incoming>) -> Response<Bo
         );
     };
     let mut request = request.map(body::incoming);
-    let (name, host) = (shared.upstream.name(), request.uri().authority());
+    let host = request.uri().authority();
     let host = host.map(|host| host.as_str().rsplit('@').next().unwrap_or_default());
     let host = host.and_then(|host| HeaderValue::from_str(host).ok());
     let headers = request.headers_mut();
@@ -58,20 +60,33 @@ async fn answer(shared: &Arc<Shared>, request: Request<Incoming>) -> Response<Bo
     if let Some(host) = host {
         headers.insert(HOST, host);
     }
-    if let Ok(via) = HeaderValue::from_str(&format!("1.1 {name}")) {
-        headers.append(VIA, via);
+    let is_from_node = Via::has_any_node(headers);
+    shared.node.routes().via().add_to(headers);
+    if is_from_node {
+        // That node may be reading the source for the cluster, so a shared download would wait for itself.
+        shared.stats.requests.add(1);
+        return Box::pin(relay::relay(shared, &origin, request)).await;
     }
     Box::pin(exchange::serve(shared, &origin, request)).await
 }
 
-/// Whether this proxy has already forwarded the request.
-fn comes_from_here(shared: &Shared, request: &Request<Incoming>) -> bool {
-    let name = shared.upstream.name();
-    request
-        .headers()
-        .get_all(VIA)
-        .iter()
-        .filter_map(|via| via.to_str().ok())
-        .flat_map(|via| via.split(','))
-        .any(|hop| hop.split_whitespace().nth(1) == Some(name))
+/// Records a loop if this node sent the request, and returns whether to respond with 508.
+fn ends_loop(shared: &Shared, request: &Request<Incoming>) -> bool {
+    let routes = shared.node.routes();
+    if !routes.via().is_in(request.headers()) {
+        return false;
+    }
+    let is_tunnel = request.method() == Method::CONNECT;
+    let origin = if is_tunnel {
+        let scheme = Scheme::Https;
+        connect::target(request).map(|authority| Origin { scheme, authority })
+    } else {
+        Origin::of_uri(request.uri())
+    };
+    let Some(origin) = origin else {
+        return true;
+    };
+    routes.record_loop(origin);
+    // The sender cannot repeat a body, so such a request goes direct from here.
+    is_tunnel || request.body().is_end_stream()
 }

@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dfnode_node::outbound::{DialConfig, Dialer, TlsTrust, TrustError, UnusableProxy, keep_alive};
-use dfnode_node::{Handle, ambient};
+use dfnode_node::Handle;
+use dfnode_node::outbound::{DialConfig, Dialer, TlsTrust, TrustError, keep_alive};
 use tokio::net::TcpListener;
 use tokio::time::sleep;
 use tracing::{info, warn};
@@ -43,9 +43,6 @@ pub enum StartError {
     /// The trust roots for upstreams cannot be loaded.
     #[error(transparent)]
     Trust(#[from] TrustError),
-    /// The upstream proxy URL is unusable.
-    #[error(transparent)]
-    UpstreamProxy(#[from] UnusableProxy),
     /// The mirror's default upstream URL is unusable.
     #[error("the mirror's upstream must be an http:// or https:// URL with a host")]
     MirrorUpstream,
@@ -58,28 +55,16 @@ pub struct Proxy {
     addr: SocketAddr,
 }
 
-fn dialer(config: &Config, listen: SocketAddr) -> Result<Dialer, StartError> {
-    let name = format!("dfnode-{:08x}", ambient::seed() >> 32);
-    let config = DialConfig {
-        proxy: config.upstream_proxy.clone(),
-        direct: config.upstream_direct.clone(),
-        own: Some((listen, name)),
-        ..dial_config()
-    };
-    Ok(Dialer::new(config)?)
-}
-
 fn mirror(config: &Config) -> Result<Origin, StartError> {
     Origin::of_url(&config.mirror_upstream).ok_or(StartError::MirrorUpstream)
 }
 
 impl Proxy {
-    /// Validates the upstream URLs in `config` without listening.
+    /// Validates the mirror's upstream URL in `config` without listening.
     ///
     /// # Errors
     /// See [`StartError`].
     pub fn check(config: &Config) -> Result<(), StartError> {
-        dialer(config, config.listen)?;
         mirror(config).map(drop)
     }
 
@@ -97,7 +82,11 @@ impl Proxy {
         let listener = TcpListener::bind(config.listen).await.map_err(bind)?;
         let listen = listener.local_addr().map_err(bind)?;
         let trust = TlsTrust::new(config.cacert.iter().map(Vec::as_slice))?;
-        let dialer = Arc::new(dialer(&config, listen)?);
+        let dialer = Arc::new(Dialer::new(DialConfig {
+            routes: Arc::clone(node.routes()),
+            own: Some(listen),
+            ..dial_config()
+        }));
         let ca = Ca::load(&config.data)?;
         let upstream = Upstream::new(dialer, trust);
         let mirror = mirror(&config)?;

@@ -83,8 +83,10 @@ pub(crate) async fn send(
 pub(crate) async fn ask(
     shared: &Shared,
     origin: &Origin,
-    question: Request<Body>,
+    mut question: Request<Body>,
 ) -> Result<Response<Body>, UpstreamError> {
+    let routes = shared.node.routes();
+    routes.bypass_cache(origin, question.headers_mut());
     let asked = timeout(
         shared.timeouts.response,
         send(shared, origin, question, None),

@@ -65,11 +65,6 @@ impl Upstream {
         self.client.dialer()
     }
 
-    /// Returns this proxy's `Via` name.
-    pub(crate) fn name(&self) -> &str {
-        self.dialer().name().unwrap_or_default()
-    }
-
     /// Checks that `authority` serves TLS with a trusted certificate, and pools the connection.
     pub(crate) async fn handshake(&self, authority: &Authority) -> Result<(), UpstreamError> {
         let origin = Origin {

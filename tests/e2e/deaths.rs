@@ -18,7 +18,7 @@ const HEADERS: f64 = 1.05;
 const TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Waits until `ready` or panics.
-fn wait_until(what: &str, mut ready: impl FnMut() -> bool) {
+pub(crate) fn wait_until(what: &str, mut ready: impl FnMut() -> bool) {
     let give_up = Instant::now() + TIMEOUT;
     while !ready() {
         assert!(

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use dfnode_node::limits::{ByteRate, ByteSize};
+use dfnode_node::outbound::DirectRule;
 use dfnode_proxy::{HostPattern, Rule};
 use serde::{Deserialize, Serialize};
 use url::Url;
@@ -176,18 +177,19 @@ pub(crate) struct NodeArgs {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) mirror_upstream: Option<Url>,
 
-    /// An HTTP proxy for reaching sources and registries; `HTTP_PROXY` and `HTTPS_PROXY` are ignored because they may
-    /// point to this node
+    /// An HTTP proxy for reaching sources and registries [default: `http_proxy` and `https_proxy`]
     #[arg(
         long,
         value_name = "URL",
         env = "DFNODE_UPSTREAM_PROXY",
+        hide_env_values = true,
         help_heading = "Proxy"
     )]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) upstream_proxy: Option<Url>,
 
-    /// Bypass --upstream-proxy for this host
+    /// Bypass the upstream proxy for this host and its subdomains, for a network such as `10.0.0.0/8`, or with `*` for
+    /// all [default: `no_proxy`]
     #[arg(
         long,
         value_name = "HOST[:PORT]",
@@ -196,7 +198,7 @@ pub(crate) struct NodeArgs {
         help_heading = "Proxy"
     )]
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) upstream_direct: Vec<HostPattern>,
+    pub(crate) upstream_direct: Vec<DirectRule>,
 
     /// As `--log-format`.
     #[arg(skip)]

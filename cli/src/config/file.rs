@@ -1,56 +1,40 @@
 //! The configuration file.
 
-use std::io;
+use std::io::ErrorKind::{NotFound, PermissionDenied};
 use std::path::{Path, PathBuf};
 
-use anyhow::Context;
-use dfnode_node::trusted_path;
+use dfnode_node::{text, trusted_path};
 
+use super::parse::parse;
 use crate::args::NodeArgs;
-use crate::exit::{Exit, Failure};
+use crate::exit::Failure;
+use crate::text_file::MAX_FILE_BYTES;
 
 /// The default path of the file.
 pub(super) const DEFAULT_PATH: &str = "/etc/dfnode/dfnode.toml";
 
-/// The longest file that is read.
-const MAX_FILE_BYTES: u64 = 1024 * 1024;
-
 /// Reads the named file, or else the default file if it exists and is readable.
-pub(super) fn read(named: Option<&Path>) -> Result<Option<(PathBuf, NodeArgs)>, Failure> {
+///
+/// Returns the valid settings, and adds the mistakes to `faults`.
+pub(super) fn read(named: Option<&Path>, faults: &mut Vec<Failure>) -> Option<(PathBuf, NodeArgs)> {
     let path = named.unwrap_or_else(|| Path::new(DEFAULT_PATH));
-    match read_text(path) {
-        Ok(text) => parse(path, &text).map(|read| Some((path.to_owned(), read))),
+    let name = path.display();
+    // The file names keys, certificates and folders that the node trusts.
+    match trusted_path::open(path).and_then(|file| text::read(file, MAX_FILE_BYTES)) {
+        Ok(text) => {
+            let (values, mistakes) = parse(&text);
+            for (line, what) in mistakes {
+                faults.push(Failure::usage(format!("{name}, line {line}: {what}")));
+            }
+            Some((path.to_owned(), values))
+        }
         // The default file may be readable only by the daemon. A user's `get` works without it.
-        Err(error)
-            if named.is_none()
-                && matches!(
-                    error.kind(),
-                    io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied
-                ) =>
-        {
-            Ok(None)
+        Err(error) if named.is_none() && matches!(error.kind(), NotFound | PermissionDenied) => {
+            None
         }
         Err(error) => {
-            let error =
-                Err::<(), _>(error).with_context(|| format!("cannot read {}", path.display()));
-            error
-                .map(|()| None)
-                .map_err(|error| Failure::new(Exit::Usage, error))
+            faults.push(Failure::usage(format!("cannot read {name}: {error}")));
+            None
         }
     }
-}
-
-fn read_text(path: &Path) -> io::Result<String> {
-    // The file names keys, certificates and folders that the node trusts.
-    let file = trusted_path::open(path)?;
-    if file.metadata()?.len() > MAX_FILE_BYTES {
-        return Err(io::ErrorKind::FileTooLarge.into());
-    }
-    io::read_to_string(file)
-}
-
-/// Parses `text`. An error points at the invalid line.
-pub(super) fn parse(path: &Path, text: &str) -> Result<NodeArgs, Failure> {
-    toml::from_str(text)
-        .map_err(|error| Failure::new(Exit::Usage, anyhow::anyhow!("{}: {error}", path.display())))
 }

@@ -24,7 +24,9 @@ pub(crate) fn load(folder: &TempDir, file: &str, words: &[&str]) -> Result<Setti
     let Command::Run(args) = cli.command else {
         panic!("a run")
     };
-    Settings::load(&args, &cli.log, leaf(&matches))
+    let mut settings = Settings::load(&args, &cli.log, leaf(&matches))?;
+    settings.proxy_variables = ProxyVariables::default();
+    Ok(settings)
 }
 
 pub(crate) fn loaded(file: &str, words: &[&str]) -> Settings {
@@ -129,9 +131,8 @@ fn flags_and_keys_match() {
         log-format = 'json'
         log-level = 'debug'
         ";
-    let values = file::parse(Path::new("f"), every)
-        .map_err(|failure| failure.error)
-        .unwrap();
+    let (values, mistakes) = parse::parse(every);
+    assert_eq!(mistakes, []);
     let mut in_file: Vec<_> = table_of(&values)
         .map_err(|failure| failure.error)
         .unwrap()
@@ -171,6 +172,8 @@ fn invalid_values_are_reported_with_their_line() {
         ("source-concurrency = 0", "line 1"),
         ("leech = 'maybe'", "line 1"),
         ("[get]\ntimeout = 'soon'", "line 2"),
+        ("zone\u{a0}= 'a'", "no-break"),
+        ("zone: a\njoin: b", "line 2: join"),
         ("= 1", "line 1"),
     ] {
         let error = error(file, &[]);

@@ -1,4 +1,4 @@
-//! `dfnode config check`: reports all errors that would keep a node from starting.
+//! `dfnode config check`: finds the errors in settings that parse, and in the files that they name.
 
 use std::fs;
 use std::io;
@@ -6,6 +6,8 @@ use std::path::Path;
 
 use anyhow::{Context, ensure};
 use dfnode_gossip::Zone;
+use dfnode_node::discovery::read_join_file;
+use dfnode_node::outbound::{HttpProxy, trusting};
 use dfnode_node::trusted_path;
 use dfnode_proxy::Proxy;
 
@@ -19,17 +21,17 @@ use crate::start::proxy_config;
 pub(crate) fn check(settings: &Settings) -> Vec<Failure> {
     let values = &settings.values;
     let files = [
+        values.cacert.as_deref().map(trusted),
         values
-            .cacert
-            .as_deref()
-            .map(|path| certificates(path).map(drop)),
-        values.join_file.as_deref().map(readable),
+            .upstream_proxy
+            .as_ref()
+            .map(|url| Ok(HttpProxy::new(url).map(drop)?)),
         Some(folder(&settings.data)),
         values
             .get
             .as_ref()
             .and_then(|get| get.cacert.as_deref())
-            .map(|path| certificates(path).map(drop)),
+            .map(trusted),
         values
             .zone
             .as_deref()
@@ -45,6 +47,7 @@ pub(crate) fn check(settings: &Settings) -> Vec<Failure> {
             .as_deref()
             .and_then(|level| log::check(level).err()),
     );
+    faults.extend(values.join_file.iter().flat_map(|path| members(path)));
     faults.extend(key::membership(settings).err());
     faults.extend(proxy(settings).err());
     faults
@@ -59,9 +62,22 @@ fn proxy(settings: &Settings) -> Result<(), Failure> {
     checked.map_err(|error| Failure::new(Exit::Usage, error))
 }
 
-fn readable(path: &Path) -> anyhow::Result<()> {
-    fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
+fn trusted(path: &Path) -> anyhow::Result<()> {
+    let pem = certificates(path)?;
+    trusting([pem.as_slice()]).with_context(|| format!("cannot use {}", path.display()))?;
     Ok(())
+}
+
+fn members(path: &Path) -> Vec<Failure> {
+    let name = path.display();
+    match read_join_file(path) {
+        Ok(lines) => lines
+            .into_iter()
+            .filter_map(|(line, target)| Some(format!("{name}, line {line}: {}", target.err()?)))
+            .map(Failure::usage)
+            .collect(),
+        Err(error) => vec![Failure::usage(format!("cannot read {name}: {error}"))],
+    }
 }
 
 fn folder(path: &Path) -> anyhow::Result<()> {

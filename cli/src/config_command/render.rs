@@ -5,15 +5,23 @@ use std::fmt::Write as _;
 use toml::{Table, Value};
 
 use crate::args::NodeArgs;
-use crate::config::{Origin, Settings, keys, table_of};
+use crate::config::{Choice, Origin, Settings, Upstream, keys, table_of, without_login};
 use crate::exit::Failure;
 
 /// Values are padded to this width to align the origins.
 const VALUE_WIDTH: usize = 44;
 
-/// Renders the resolved settings. Only the path of the cluster key is shown, never the key.
+/// Renders the resolved settings. The cluster key and the logins in URLs are never shown.
 pub(crate) fn render(settings: &Settings, defaults: &NodeArgs) -> Result<String, Failure> {
-    let values = table_of(&settings.values)?;
+    let mut values = table_of(&settings.values)?;
+    for (key, url) in [
+        ("upstream-proxy", &settings.values.upstream_proxy),
+        ("mirror-upstream", &settings.values.mirror_upstream),
+    ] {
+        if let Some(url) = url {
+            values.insert(key.to_owned(), without_login(url).into());
+        }
+    }
     let defaults = table_of(defaults)?;
     let mut text = String::new();
     if let Some(file) = &settings.file {
@@ -30,10 +38,38 @@ pub(crate) fn render(settings: &Settings, defaults: &NodeArgs) -> Result<String,
             },
         }
     }
+    upstream(&mut text, &Upstream::of(settings));
     if let Some(Value::Table(get)) = values.get("get") {
         part(&mut text, get, settings.origin("get"));
     }
     Ok(text)
+}
+
+/// Adds the routes in effect. They are comments, because no key can hold a proxy for one scheme.
+fn upstream(text: &mut String, upstream: &Upstream) {
+    text.push_str("\n# How sources and registries are reached:\n");
+    for (scheme, choice) in [("http", &upstream.http), ("https", &upstream.https)] {
+        let route = match choice {
+            None => "direct".to_owned(),
+            Some(Choice {
+                origin,
+                is_own: true,
+                ..
+            }) => format!("direct ({origin} names dfnode's own proxy)"),
+            Some(Choice { url, origin, .. }) => {
+                format!("through {} ({origin})", without_login(url))
+            }
+        };
+        let _ = writeln!(text, "# {scheme}: {route}");
+    }
+    if !upstream.direct.is_empty() {
+        let rules: Vec<_> = upstream.direct.iter().map(ToString::to_string).collect();
+        let (rules, origin) = (rules.join(", "), &upstream.direct_origin);
+        let _ = writeln!(text, "# direct: {rules} ({origin})");
+    }
+    for ignored in &upstream.ignored {
+        let _ = writeln!(text, "# {}", ignored.replace(char::is_control, " "));
+    }
 }
 
 fn part(text: &mut String, values: &Table, origin: &Origin) {

@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 
 use super::progress::Progress;
 use crate::args::{Cli, Command, EmbeddedArgs, ignore_empty_variables, leaf};
-use crate::config::{Settings, fallback_folders};
+use crate::config::{Settings, fallback_folders, routes};
 use crate::exit::{Exit, Failure};
 use crate::key;
 use crate::signals;
@@ -112,9 +112,10 @@ impl Embedded {
             }
         })?;
         let config = node_config(&settings, membership, Role::Embedded)?;
+        let routes = routes(&settings, Role::Embedded)?;
         let threads = Threads::of_node().map_err(Failure::from)?;
         let started = threads
-            .spawn(Node::start(config))
+            .spawn(Node::start_with_routes(config, routes))
             .await
             .map_err(Failure::from)?;
         match started {

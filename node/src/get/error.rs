@@ -2,11 +2,20 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::outbound::LOGIN_ADVICE;
+
+fn refusal(status: u16) -> String {
+    if status == 407 {
+        return format!("a proxy refused the request with status 407; {LOGIN_ADVICE}");
+    }
+    format!("the source refused the request with status {status}")
+}
+
 /// Why a download ended without its content. Verified blocks are kept in every case.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum GetError {
     /// The source refused these credentials, or takes none. The same request fails again.
-    #[error("the source refused the request with status {status}")]
+    #[error("{}", refusal(*status))]
     SourceRefused {
         /// 401, 402, 403, 407, 410 or 451.
         status: u16,

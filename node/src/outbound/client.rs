@@ -21,6 +21,7 @@ use super::origin::{Authority, Origin, Scheme};
 use super::pool::Pool;
 use super::socket::{AckDeadline, Socket};
 use super::tls::{TlsError, TlsErrorKind, TlsTrust, tls_error};
+use super::via::Via;
 
 /// Maximum size of a response head, and of a single read.
 const MAX_HEAD_BYTES: usize = 256 * 1024;
@@ -119,14 +120,38 @@ impl HttpClient {
     /// A server may close a pooled connection at any time, and a firewall may drop its state. The request is then
     /// retried once on a new connection, unless the server may have acted on it. A slow response causes no retry.
     ///
+    /// If the upstream proxy leads back to this node, the request is sent again directly.
+    ///
     /// # Errors
     /// See [`HttpError`].
-    pub async fn send(&self, mut request: Request<Body>) -> Result<Response<Incoming>, HttpError> {
+    pub async fn send(&self, request: Request<Body>) -> Result<Response<Incoming>, HttpError> {
+        let origin = Origin::of_uri(request.uri()).ok_or(HttpError::NoHost)?;
+        let routes = self.dialer().routes();
+        let is_forwarded = origin.scheme == Scheme::Http && routes.proxy_for(&origin).is_some();
+        let again = (is_forwarded && request.body().is_end_stream()).then(|| copy(&request));
+        let answer = self.send_to(origin.clone(), request).await?;
+        // The status alone proves no loop: a server could send it to make the node bypass the proxy.
+        match again.filter(|_| answer.status().is_server_error() && routes.is_looping(&origin)) {
+            Some(again) => self.send_to(origin, again).await,
+            None => Ok(answer),
+        }
+    }
+
+    async fn send_to(
+        &self,
+        origin: Origin,
+        mut request: Request<Body>,
+    ) -> Result<Response<Incoming>, HttpError> {
         let uri = request.uri().clone();
-        let origin = Origin::of_uri(&uri).ok_or(HttpError::NoHost)?;
-        if let Some(mut connection) = self.shared.pool.take(&origin) {
+        let routes = self.dialer().routes();
+        let is_usable =
+            |pooled: &Connection| pooled.forwarding.is_none() || !routes.is_looping(&origin);
+        if let Some(mut connection) = self.shared.pool.take(&origin).filter(is_usable) {
             let copy = is_repeatable(&request).then(|| copy(&request));
-            match connection.ask(request, POOLED_ACK_TIMEOUT).await {
+            match connection
+                .ask(request, routes.via(), POOLED_ACK_TIMEOUT)
+                .await
+            {
                 Ok(answer) => {
                     self.shared.pool.keep_when_ready(origin, connection);
                     return Ok(answer);
@@ -143,7 +168,7 @@ impl HttpClient {
             self.shared.dialer.forget(&origin.authority);
         }
         let mut connection = self.connect(&origin, None).await?;
-        let answer = connection.ask(request, NEW_ACK_TIMEOUT).await;
+        let answer = connection.ask(request, routes.via(), NEW_ACK_TIMEOUT).await;
         let answer = answer.map_err(|(error, _unsent)| self.broken(&origin, &error))?;
         self.shared.pool.keep_when_ready(origin, connection);
         Ok(answer)
@@ -222,6 +247,7 @@ impl Connection {
     async fn ask(
         &mut self,
         mut request: Request<Body>,
+        via: &Via,
         acknowledged: Duration,
     ) -> Result<Response<Incoming>, (hyper::Error, Option<Request<Body>>)> {
         if let Some(host) = host_header(request.uri()) {
@@ -229,6 +255,7 @@ impl Connection {
         }
         match &self.forwarding {
             Some(Forwarding { login }) => {
+                via.add_to(request.headers_mut());
                 if let Some(login) = login {
                     request
                         .headers_mut()
@@ -243,7 +270,11 @@ impl Connection {
         }
         let asked = self.requests.try_send_request(request).await;
         asked.map_err(|mut error| {
-            let unsent = error.take_message();
+            let mut unsent = error.take_message();
+            if let (Some(request), Some(_)) = (&mut unsent, &self.forwarding) {
+                // The next connection may be a direct one.
+                request.headers_mut().remove(PROXY_AUTHORIZATION);
+            }
             (error.into_error(), unsent)
         })
     }

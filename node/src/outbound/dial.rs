@@ -2,35 +2,35 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use hyper::header::HeaderValue;
+use hyper::header::{HeaderMap, HeaderValue};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
-use url::Url;
 
-use super::host_pattern::HostPattern;
-use super::http_proxy::{HttpProxy, UnusableProxy};
+use super::http_proxy::HttpProxy;
 use super::lookup::{self, LookupError, Names};
 use super::origin::{Authority, Origin, Scheme};
+use super::routes::Routes;
 use super::socket::keep_alive;
 
 /// Maximum number of addresses tried per name.
 const MAX_ADDRESSES: usize = 8;
 /// Delay between the starts of two connection attempts.
 const STAGGER: Duration = Duration::from_millis(250);
+/// Timeout for resolving a name that a proxy on another host connects to. Such a host often has no working DNS.
+const PROXIED_LOOKUP_LIMIT: Duration = Duration::from_millis(500);
 
 /// Settings for outgoing connections.
 #[derive(Debug, Clone)]
 pub struct DialConfig {
-    /// The upstream HTTP proxy.
-    pub proxy: Option<Url>,
-    /// Hosts that are reached without that proxy.
-    pub direct: Vec<HostPattern>,
-    /// The listen address and `Via` name of this process's own proxy, for loop detection.
-    pub own: Option<(SocketAddr, String)>,
+    /// The upstream proxies.
+    pub routes: Arc<Routes>,
+    /// The listen address of this process's own proxy, which is never a valid destination.
+    pub own: Option<SocketAddr>,
     /// Upper bound on the DNS timeout, which otherwise follows the resolver's settings.
     pub lookup_limit: Duration,
     /// Connect timeout, excluding the DNS lookup. Default: 5 s.
@@ -40,8 +40,7 @@ pub struct DialConfig {
 impl Default for DialConfig {
     fn default() -> Self {
         Self {
-            proxy: None,
-            direct: Vec::new(),
+            routes: Arc::default(),
             own: None,
             lookup_limit: Duration::MAX,
             connect_limit: Duration::from_secs(5),
@@ -64,16 +63,40 @@ pub enum DialError {
     /// The address is this process's own proxy.
     #[error("{0} leads back to this proxy")]
     Loop(String),
+    /// The upstream proxy itself is unreachable.
+    #[error("upstream proxy: {0}")]
+    Proxy(Box<Self>),
     /// The upstream proxy did not open a tunnel to the host.
-    #[error("the upstream proxy did not connect to {0}: {1}")]
-    Proxy(String, String),
+    #[error("the upstream proxy {proxy} did not connect to {host}: {what}")]
+    Tunnel {
+        /// The proxy's host and port.
+        proxy: String,
+        /// The destination.
+        host: String,
+        /// The status of the proxy's response, if it sent one.
+        status: Option<u16>,
+        /// The reason.
+        what: String,
+    },
+}
+
+impl DialError {
+    /// Whether the upstream proxy forbids the connection, so that a retry fails too.
+    pub(crate) const fn is_final(&self) -> bool {
+        matches!(
+            self,
+            Self::Tunnel {
+                status: Some(401 | 403 | 405 | 407),
+                ..
+            }
+        )
+    }
 }
 
 /// Opens TCP connections.
 #[derive(Debug)]
 pub struct Dialer {
     config: DialConfig,
-    proxy: Option<HttpProxy>,
     names: Names,
 }
 
@@ -93,62 +116,78 @@ pub(super) struct Forwarding {
 
 impl Dialer {
     /// Creates a dialer.
-    ///
-    /// # Errors
-    /// If the proxy URL in `config` is unusable.
-    pub fn new(config: DialConfig) -> Result<Self, UnusableProxy> {
-        Ok(Self {
-            proxy: config.proxy.as_ref().map(HttpProxy::new).transpose()?,
+    pub fn new(config: DialConfig) -> Self {
+        Self {
             config,
             names: Names::default(),
-        })
+        }
     }
 
-    /// Returns the `Via` name of this process's proxy.
-    pub fn name(&self) -> Option<&str> {
-        self.config.own.as_ref().map(|(_, name)| name.as_str())
+    /// Returns the upstream proxies.
+    pub fn routes(&self) -> &Routes {
+        &self.config.routes
     }
 
     pub(super) const fn connect_limit(&self) -> Duration {
         self.config.connect_limit
     }
 
-    /// Opens a raw byte stream to `authority`, through a CONNECT tunnel if an upstream proxy applies.
+    /// Opens a raw byte stream to `authority`, through a CONNECT tunnel if an upstream proxy applies. `client` holds
+    /// the headers of the request that asks for the stream, if there is one.
     ///
     /// # Errors
     /// See [`DialError`].
-    pub async fn dial(&self, authority: &Authority) -> Result<TcpStream, DialError> {
-        let Some(proxy) = self.proxy_for(authority) else {
-            return self.reach(authority).await;
+    pub async fn dial(
+        &self,
+        authority: &Authority,
+        client: &HeaderMap,
+    ) -> Result<TcpStream, DialError> {
+        let origin = Origin {
+            scheme: Scheme::Https,
+            authority: authority.clone(),
         };
-        let stream = self.reach(&proxy.authority).await?;
-        let opened = proxy.open_tunnel(stream, authority, self.name());
-        match timeout(self.config.connect_limit, opened).await {
-            Ok(opened) => opened.map_err(|what| DialError::Proxy(authority.to_string(), what)),
-            Err(_) => Err(self.silent(authority)),
+        if let Some((proxy, stream)) = self.reach_proxy(&origin).await? {
+            let via = self.routes().via().after(client);
+            // The proxy resolves the name before it responds.
+            let limit = self.lookup_limit() + self.config.connect_limit;
+            match timeout(limit, proxy.open_tunnel(stream, authority, &via)).await {
+                Ok(Err(DialError::Tunnel {
+                    status: Some(508), ..
+                })) => {}
+                // A proxy in between may replace the 508 with another status.
+                Ok(Err(_)) if self.routes().is_looping(&origin) => {}
+                Ok(opened) => return opened,
+                Err(_) => {
+                    let silent = DialError::Silent(authority.to_string(), limit);
+                    return Err(DialError::Proxy(Box::new(silent)));
+                }
+            }
         }
+        self.reach_directly(authority).await
     }
 
     /// Opens a connection for requests to `origin`. An upstream proxy forwards plain HTTP request by request, because
     /// many allow CONNECT only to port 443.
     pub(super) async fn dial_origin(&self, origin: &Origin) -> Result<Dialed, DialError> {
-        let proxy = self.proxy_for(&origin.authority);
-        let (stream, forwarding) = match proxy.filter(|_| origin.scheme == Scheme::Http) {
-            Some(proxy) => (
-                self.reach(&proxy.authority).await?,
-                Some(Forwarding {
-                    login: proxy.login.clone(),
-                }),
-            ),
-            None => (self.dial(&origin.authority).await?, None),
+        let (stream, forwarding) = if origin.scheme == Scheme::Https {
+            (self.dial(&origin.authority, &HeaderMap::new()).await?, None)
+        } else if let Some((proxy, stream)) = self.reach_proxy(origin).await? {
+            let login = proxy.login.clone();
+            (stream, Some(Forwarding { login }))
+        } else {
+            (self.reach_directly(&origin.authority).await?, None)
         };
         Ok(Dialed { stream, forwarding })
     }
 
-    /// Resolves `authority`. Returns `None` if it is reached through a proxy, or the lookup fails or exceeds `limit`.
-    pub async fn addresses(&self, authority: &Authority, limit: Duration) -> Option<Vec<IpAddr>> {
-        if self.proxy_for(authority).is_some() {
-            return None;
+    /// Resolves the host of `origin`. Returns `None` if the lookup fails or exceeds `limit`.
+    ///
+    /// The result matters behind a proxy too, which may run on this host or lead back to this node.
+    pub async fn addresses(&self, origin: &Origin, mut limit: Duration) -> Option<Vec<IpAddr>> {
+        let authority = &origin.authority;
+        let proxy = self.routes().proxy_for(origin);
+        if proxy.is_some_and(|proxy| !proxy.is_local()) {
+            limit = limit.min(PROXIED_LOOKUP_LIMIT);
         }
         let found = self.names.find(authority.host(), limit).await.ok()?;
         Some(found.iter().map(SocketAddr::ip).collect())
@@ -159,12 +198,31 @@ impl Dialer {
         self.names.forget(authority.host());
     }
 
-    fn proxy_for(&self, authority: &Authority) -> Option<&HttpProxy> {
-        let is_direct = || {
-            let mut direct = self.config.direct.iter();
-            direct.any(|pattern| pattern.matches(authority))
+    /// Connects to the proxy for `origin`. Returns `None` if the origin is reached directly.
+    async fn reach_proxy(
+        &self,
+        origin: &Origin,
+    ) -> Result<Option<(&HttpProxy, TcpStream)>, DialError> {
+        let Some(proxy) = self.routes().proxy_for(origin) else {
+            return Ok(None);
         };
-        self.proxy.as_ref().filter(|_| !is_direct())
+        match self.reach(&proxy.authority).await {
+            Ok(stream) => Ok(Some((proxy, stream))),
+            Err(DialError::Refused(..)) if proxy.is_optional => Ok(None),
+            Err(error) => Err(DialError::Proxy(Box::new(error))),
+        }
+    }
+
+    async fn reach_directly(&self, authority: &Authority) -> Result<TcpStream, DialError> {
+        let stream = self.reach(authority).await?;
+        if self.is_own(&stream) {
+            return Err(DialError::Loop(authority.to_string()));
+        }
+        Ok(stream)
+    }
+
+    fn lookup_limit(&self) -> Duration {
+        lookup::time_limit().min(self.config.lookup_limit)
     }
 
     fn silent(&self, authority: &Authority) -> DialError {
@@ -172,8 +230,7 @@ impl Dialer {
     }
 
     async fn reach(&self, authority: &Authority) -> Result<TcpStream, DialError> {
-        let limit = lookup::time_limit().min(self.config.lookup_limit);
-        let found = self.names.find(authority.host(), limit).await;
+        let found = self.names.find(authority.host(), self.lookup_limit()).await;
         let found = found.map_err(|error| DialError::Unknown(authority.to_string(), error))?;
         let connecting = self.connect(authority, &found);
         let connected = timeout(self.config.connect_limit, connecting).await;
@@ -203,9 +260,6 @@ impl Dialer {
         let mut last = io::Error::from(io::ErrorKind::NotFound);
         while let Some(tried) = tries.next().await {
             match tried {
-                Ok(stream) if self.is_own(&stream) => {
-                    return Err(DialError::Loop(authority.to_string()));
-                }
                 Ok(stream) => {
                     keep_alive(&stream);
                     return Ok(stream);
@@ -218,7 +272,7 @@ impl Dialer {
 
     /// Whether `stream` is connected to this process's own proxy.
     fn is_own(&self, stream: &TcpStream) -> bool {
-        let Some((own, _)) = &self.config.own else {
+        let Some(own) = &self.config.own else {
             return false;
         };
         let (Ok(there), Ok(here)) = (stream.peer_addr(), stream.local_addr()) else {
@@ -241,7 +295,7 @@ mod tests {
     async fn dialing_skips_a_dead_address() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
-        let dialer = Dialer::new(DialConfig::default()).unwrap();
+        let dialer = Dialer::new(DialConfig::default());
         let authority = Authority::parse(&format!("two.example:{port}"), None).unwrap();
         // Nothing listens on the first address.
         let found = ["127.0.0.2:0", "127.0.0.1:0"].map(|address| address.parse().unwrap());
@@ -255,12 +309,12 @@ mod tests {
     async fn upstream_proxy_tunnels_https_and_forwards_http() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let there = listener.local_addr().unwrap();
+        let proxy = HttpProxy::new(&format!("http://me:secret@{there}").parse().unwrap()).ok();
+        let direct = vec!["127.0.0.1".parse().unwrap()];
         let dialer = Dialer::new(DialConfig {
-            proxy: Some(format!("http://me:secret@{there}").parse().unwrap()),
-            direct: vec!["127.0.0.1".parse().unwrap()],
+            routes: Arc::new(Routes::new(proxy.clone(), proxy, direct)),
             ..DialConfig::default()
         });
-        let dialer = dialer.unwrap();
         let origin = |text: &str| Origin::of_url(&text.parse().unwrap()).unwrap();
 
         let plain = dialer.dial_origin(&origin("http://a.invalid/")).await;

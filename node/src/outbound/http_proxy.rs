@@ -1,14 +1,22 @@
 //! The client side of an upstream HTTP proxy.
 
+use std::io;
+
 use hyper::header::HeaderValue;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use url::Url;
 
+use super::dial::DialError;
 use super::origin::{Authority, Origin, Scheme};
+use crate::here::is_evidently_local;
 
 /// Maximum size of a proxy's response to CONNECT.
 const MAX_REPLY_BYTES: usize = 16 * 1024;
+
+/// The remedy for status 407.
+pub(crate) const LOGIN_ADVICE: &str =
+    "give a valid login in the proxy's URL: http://USER:PASSWORD@HOST:PORT";
 
 /// The proxy URL is not an http URL with a host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -16,37 +24,84 @@ const MAX_REPLY_BYTES: usize = 16 * 1024;
 pub struct UnusableProxy;
 
 /// An upstream HTTP proxy.
-#[derive(Debug)]
-pub(super) struct HttpProxy {
+#[derive(Debug, Clone)]
+pub struct HttpProxy {
+    /// Whether hosts such as `localhost` are reached directly if the proxy is on another host. Default: no.
+    pub skips_host_local: bool,
+    /// Whether to connect directly while nothing listens at the proxy's address. Default: no.
+    pub is_optional: bool,
     pub(super) authority: Authority,
     /// The `Proxy-Authorization` value.
     pub(super) login: Option<HeaderValue>,
 }
 
 impl HttpProxy {
-    pub(super) fn new(url: &Url) -> Result<Self, UnusableProxy> {
+    /// Takes the address and the login from `url`.
+    ///
+    /// # Errors
+    /// See [`UnusableProxy`].
+    pub fn new(url: &Url) -> Result<Self, UnusableProxy> {
         let origin = Origin::of_url(url).filter(|origin| origin.scheme == Scheme::Http);
         let origin = origin.ok_or(UnusableProxy)?;
         let has_login = !url.username().is_empty() || url.password().is_some();
         let login = has_login.then(|| format!("Basic {}", basic(url)));
         let login = login.map(|login| HeaderValue::try_from(login).map_err(|_| UnusableProxy));
+        let mut login = login.transpose()?;
+        if let Some(login) = &mut login {
+            login.set_sensitive(true);
+        }
         Ok(Self {
+            skips_host_local: false,
+            is_optional: false,
             authority: origin.authority,
-            login: login.transpose()?,
+            login,
         })
     }
 
-    /// Sends CONNECT for `authority` on `stream`. If the proxy refuses, the error is its status line. `name` is this
-    /// host's `Via` name, if it acts as a proxy itself.
+    /// Whether the proxy runs on this host.
+    pub(super) fn is_local(&self) -> bool {
+        is_evidently_local(self.authority.host())
+    }
+
+    /// Whether requests for `authority` may go to this proxy.
+    pub(super) fn serves(&self, authority: &Authority) -> bool {
+        !self.skips_host_local || !is_evidently_local(authority.host()) || self.is_local()
+    }
+
+    /// Sends CONNECT for `authority` on `stream`, with this `Via` header.
     pub(super) async fn open_tunnel(
         &self,
         mut stream: TcpStream,
         authority: &Authority,
-        name: Option<&str>,
-    ) -> Result<TcpStream, String> {
-        let via = name.map(|name| format!("Via: 1.1 {name}\r\n"));
-        let via = via.unwrap_or_default();
-        let request = format!("CONNECT {authority} HTTP/1.1\r\nHost: {authority}\r\n{via}");
+        via: &str,
+    ) -> Result<TcpStream, DialError> {
+        let failed = |status, what| DialError::Tunnel {
+            proxy: self.authority.to_string(),
+            host: authority.to_string(),
+            status,
+            what,
+        };
+        let line = self.connect(&mut stream, authority, via).await;
+        let line = line.map_err(|error| failed(None, error.to_string()))?;
+        let status = line
+            .strip_prefix("HTTP/1.")
+            .and_then(|rest| rest.split(' ').nth(1)?.parse().ok());
+        match status {
+            Some(200..300) => Ok(stream),
+            Some(407) => Err(failed(status, format!("status 407; {LOGIN_ADVICE}"))),
+            _ => Err(failed(status, line)),
+        }
+    }
+
+    /// Sends CONNECT and returns the status line of the response.
+    async fn connect(
+        &self,
+        stream: &mut TcpStream,
+        authority: &Authority,
+        via: &str,
+    ) -> io::Result<String> {
+        let request =
+            format!("CONNECT {authority} HTTP/1.1\r\nHost: {authority}\r\nVia: {via}\r\n");
         let mut request = request.into_bytes();
         if let Some(login) = &self.login {
             request.extend_from_slice(b"Proxy-Authorization: ");
@@ -54,25 +109,17 @@ impl HttpProxy {
             request.extend_from_slice(b"\r\n");
         }
         request.extend_from_slice(b"\r\n");
-        let written = stream.write_all(&request).await;
-        written.map_err(|error| error.to_string())?;
+        stream.write_all(&request).await?;
         let mut reply = Vec::new();
         // Read byte by byte, because everything after the empty line belongs to the tunnel.
         while !reply.ends_with(b"\r\n\r\n") {
-            let byte = stream.read_u8().await;
-            reply.push(byte.map_err(|error| error.to_string())?);
+            reply.push(stream.read_u8().await?);
             if reply.len() > MAX_REPLY_BYTES {
-                return Err("response head too large".to_owned());
+                return Err(io::Error::other("response head too large"));
             }
         }
         let line = reply.split(|byte| *byte == b'\r').next();
-        let line = String::from_utf8_lossy(line.unwrap_or_default());
-        let status = line.split(' ').nth(1).unwrap_or_default();
-        if line.starts_with("HTTP/1.") && status.starts_with('2') {
-            Ok(stream)
-        } else {
-            Err(line.into_owned())
-        }
+        Ok(String::from_utf8_lossy(line.unwrap_or_default()).into_owned())
     }
 }
 

@@ -80,7 +80,7 @@ pub(super) async fn explain(dialer: &Dialer, host: &Authority) -> Option<String>
 }
 
 async fn ask(dialer: &Dialer, host: &Authority) -> Option<Vec<u8>> {
-    let mut stream = dialer.dial(host).await.ok()?;
+    let mut stream = dialer.dial(host, &hyper::HeaderMap::new()).await.ok()?;
     stream.write_all(&client_hello(host.host())).await.ok()?;
     let mut answer = Vec::new();
     // Handshake messages may be split across records at any point.

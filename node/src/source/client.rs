@@ -8,7 +8,7 @@ use std::time::Duration;
 use dfnode_tracker::SourceFailure;
 use http_body_util::BodyExt as _;
 use hyper::header::{ACCEPT, AUTHORIZATION, HeaderMap, HeaderValue, USER_AGENT};
-use hyper::{Request, Uri};
+use hyper::{Request, StatusCode, Uri};
 use url::Url;
 
 use super::SourceConfig;
@@ -17,7 +17,7 @@ use super::redact::host_of;
 use super::response::Response;
 use crate::outbound::origin::Origin;
 use crate::outbound::{
-    self, DialConfig, Dialer, HttpClient, HttpError, TlsTrust, TrustError, UnusableProxy,
+    self, DialConfig, Dialer, HttpClient, HttpError, Routes, TlsTrust, TrustError, UnusableProxy,
 };
 
 /// Maximum number of cached clients with caller-supplied roots.
@@ -52,13 +52,12 @@ pub(super) struct Client {
 }
 
 impl Clients {
-    pub(super) fn new(config: SourceConfig) -> Result<Self, SourceSetupError> {
+    pub(super) fn new(config: SourceConfig, routes: Arc<Routes>) -> Result<Self, SourceSetupError> {
         let dialer = Arc::new(Dialer::new(DialConfig {
-            proxy: config.proxy.clone(),
-            direct: config.direct.clone(),
+            routes,
             connect_limit: config.patience.connect,
             ..DialConfig::default()
-        })?);
+        }));
         Ok(Self {
             common: Client::new(&config, &dialer, None)?,
             config,
@@ -67,10 +66,10 @@ impl Clients {
         })
     }
 
-    /// Resolves a URL's host, if this host connects to it directly.
+    /// Resolves a URL's host.
     pub(super) async fn addresses(&self, url: &Url, limit: Duration) -> Option<Vec<IpAddr>> {
         let origin = Origin::of_url(url)?;
-        self.dialer.addresses(&origin.authority, limit).await
+        self.dialer.addresses(&origin, limit).await
     }
 
     /// Returns a client that also trusts the caller's `cacert`.
@@ -117,7 +116,10 @@ impl Client {
         let request = request
             .ok_or_else(|| final_(format!("cannot build a request to {host} from this URL")));
         match self.http.send(request?).await {
-            Ok(answer) => Ok(answer.map(|body| body.map_err(Into::into).boxed())),
+            Ok(answer) => match proxy_error(&answer) {
+                Some(why) => Err(transient(format!("a proxy cannot reach {host}: {why}"))),
+                None => Ok(answer.map(|body| body.map_err(Into::into).boxed())),
+            },
             Err(error) => Err(failure(&self.http.explain(error).await)),
         }
     }
@@ -146,8 +148,17 @@ impl Client {
             });
             usual(AUTHORIZATION, login);
         }
+        let routes = self.http.dialer().routes();
+        routes.bypass_cache(&Origin::of_url(url)?, request.headers_mut());
         Some(request)
     }
+}
+
+/// Returns the reason if squid generated this 503, which would otherwise pass for a busy source.
+fn proxy_error<B>(answer: &hyper::Response<B>) -> Option<&str> {
+    let why = answer.headers().get("x-squid-error")?.to_str().ok()?;
+    let why = why.split(' ').next();
+    why.filter(|_| answer.status() == StatusCode::SERVICE_UNAVAILABLE)
 }
 
 /// Classifies a request error as final or transient.
@@ -155,7 +166,8 @@ fn failure(error: &HttpError) -> SourceFailure {
     let is_final = match error {
         HttpError::NoHost | HttpError::WantsCertificate(_) => true,
         HttpError::Tls(error) => error.is_final(),
-        HttpError::Dial(_) | HttpError::Broken { .. } => false,
+        HttpError::Dial(error) => error.is_final(),
+        HttpError::Broken { .. } => false,
     };
     let what = error.to_string();
     if is_final {

@@ -9,6 +9,7 @@ mod validate;
 
 use std::net::IpAddr;
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -32,15 +33,19 @@ use super::send::{FinalResponse, Target, send};
 use super::timeouts::Patience;
 use super::version_match::{Fit, fit};
 use super::{HeadAt, SourceConfig, SourceEvent, SourceRequest, SourceSetupError, sample};
+use crate::outbound::Routes;
 
 /// The schemes that this reader handles.
 pub(super) const SCHEMES: &[&str] = &["http", "https"];
 
 /// Creates the HTTP reader.
-pub(super) fn open(config: &SourceConfig) -> Result<Box<dyn Reader>, SourceSetupError> {
+pub(super) fn open(
+    config: &SourceConfig,
+    routes: &Arc<Routes>,
+) -> Result<Box<dyn Reader>, SourceSetupError> {
     Ok(Box::new(Http {
         patience: config.patience,
-        clients: Clients::new(config.clone())?,
+        clients: Clients::new(config.clone(), Arc::clone(routes))?,
         hints: Hints::default(),
     }))
 }

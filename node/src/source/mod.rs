@@ -54,7 +54,7 @@ use self::body::{ReadError, Sink};
 use self::schemes::Readers;
 use crate::get::ContentName;
 use crate::limits::Limiter;
-use crate::outbound::HostPattern;
+use crate::outbound::{HttpProxy, Routes};
 
 /// Capacity of a read's channel: about 10 MB at the largest socket read size.
 const MAX_WAITING_EVENTS: usize = 32;
@@ -64,10 +64,10 @@ const MAX_WAITING_EVENTS: usize = 32;
 pub struct SourceConfig {
     /// Additional trust roots in PEM. The system's roots are always trusted.
     pub cacert: Vec<Vec<u8>>,
-    /// The upstream proxy. Proxy environment variables are ignored, because they may point to this node.
+    /// The upstream proxy. The library reads no proxy variables.
     pub proxy: Option<Url>,
-    /// Hosts that are read without that proxy.
-    pub direct: Vec<HostPattern>,
+    /// Hosts that are read without that proxy, written as in `no_proxy`. Invalid entries match nothing.
+    pub direct: Vec<String>,
     /// Timeouts for sources.
     pub patience: Patience,
     /// The `User-Agent` sent if the caller sets none.
@@ -83,6 +83,18 @@ impl Default for SourceConfig {
             patience: Patience::default(),
             user_agent: concat!("dfnode/", env!("CARGO_PKG_VERSION")).to_owned(),
         }
+    }
+}
+
+impl SourceConfig {
+    pub(crate) fn routes(&self) -> Result<Arc<Routes>, SourceSetupError> {
+        let proxy = self.proxy.as_ref().map(HttpProxy::new).transpose()?;
+        let direct = self.direct.iter().filter_map(|rule| rule.parse().ok());
+        Ok(Arc::new(Routes::new(
+            proxy.clone(),
+            proxy,
+            direct.collect(),
+        )))
     }
 }
 
@@ -158,10 +170,18 @@ impl Source {
     /// # Errors
     /// If a certificate or the proxy of `config` cannot be used.
     pub fn new(config: &SourceConfig) -> Result<Self, SourceSetupError> {
+        Self::with_routes(config, &config.routes()?)
+    }
+
+    /// Like [`Source::new`], with `routes` instead of the proxy settings of `config`.
+    pub(crate) fn with_routes(
+        config: &SourceConfig,
+        routes: &Arc<Routes>,
+    ) -> Result<Self, SourceSetupError> {
         let patience = config.patience;
         Ok(Self {
             shared: Arc::new(Shared {
-                readers: Readers::open(config)?,
+                readers: Readers::open(config, routes)?,
                 patience,
             }),
         })

@@ -5,6 +5,7 @@
 use std::fmt::Debug;
 use std::net::IpAddr;
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,6 +16,7 @@ use url::Url;
 use super::body::{ReadError, Sink};
 use super::http;
 use super::{SourceConfig, SourceRequest, SourceSetupError};
+use crate::outbound::Routes;
 
 /// Reads one kind of source.
 pub(super) trait Reader: Debug + Send + Sync {
@@ -43,8 +45,10 @@ pub(super) trait Reader: Debug + Send + Sync {
 /// A kind of source.
 struct Kind {
     schemes: &'static [&'static str],
-    open: fn(&SourceConfig) -> Result<Box<dyn Reader>, SourceSetupError>,
+    open: Open,
 }
+
+type Open = fn(&SourceConfig, &Arc<Routes>) -> Result<Box<dyn Reader>, SourceSetupError>;
 
 const KINDS: &[Kind] = &[Kind {
     schemes: http::SCHEMES,
@@ -88,8 +92,11 @@ fn known() -> String {
 pub(super) struct Readers(Vec<Box<dyn Reader>>);
 
 impl Readers {
-    pub(super) fn open(config: &SourceConfig) -> Result<Self, SourceSetupError> {
-        let readers = KINDS.iter().map(|kind| (kind.open)(config));
+    pub(super) fn open(
+        config: &SourceConfig,
+        routes: &Arc<Routes>,
+    ) -> Result<Self, SourceSetupError> {
+        let readers = KINDS.iter().map(|kind| (kind.open)(config, routes));
         readers.collect::<Result<_, _>>().map(Self)
     }
 

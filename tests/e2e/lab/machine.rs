@@ -99,7 +99,7 @@ impl Machine {
     /// A command that will run `program` inside. The child's pid is the program's: `nsenter` execs it.
     pub(super) fn command(&self, program: impl AsRef<OsStr>) -> Command {
         let keeper = self.keeper.pid().as_raw_nonzero();
-        let mut command = Command::new("nsenter");
+        let mut command = super::without_proxies("nsenter");
         command.arg(format!("--net={}", self.net.display()));
         for kind in ["mnt", "uts", "ipc"] {
             let option = if kind == "mnt" { "mount" } else { kind };

@@ -132,6 +132,17 @@ impl Lab {
     }
 }
 
+/// Returns a command without the proxy variables of the machine that runs the tests.
+fn without_proxies(program: &str) -> Command {
+    let mut command = Command::new(program);
+    for (name, _) in env::vars_os() {
+        if name.to_string_lossy().to_lowercase().ends_with("_proxy") {
+            command.env_remove(name);
+        }
+    }
+    command
+}
+
 /// No resolver listens here, so a name that is not in /etc/hosts fails at once.
 const NO_RESOLVER: &str = "nameserver 127.0.0.1\noptions attempts:1 timeout:1\n";
 

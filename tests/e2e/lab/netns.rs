@@ -65,7 +65,7 @@ impl Netns {
 
     /// A command that will run `program` inside.
     pub(super) fn command(&self, program: impl AsRef<OsStr>) -> Command {
-        let mut command = Command::new("ip");
+        let mut command = super::without_proxies("ip");
         command.args(["netns", "exec", &self.name]).arg(program);
         command
     }

@@ -7,6 +7,7 @@ use tokio::net::{TcpListener, TcpStream};
 
 use super::*;
 use crate::outbound::DialConfig;
+use crate::outbound::{HttpProxy, Routes};
 
 /// Server behaviour after the first response on a connection.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -75,7 +76,7 @@ async fn serve(stream: TcpStream, requests: Arc<AtomicUsize>, then: Then) {
 }
 
 fn client() -> HttpClient {
-    let dialer = Dialer::new(DialConfig::default()).unwrap();
+    let dialer = Dialer::new(DialConfig::default());
     HttpClient::new(Arc::new(dialer), TlsTrust::new([]).unwrap())
 }
 
@@ -129,11 +130,12 @@ async fn upstream_proxies_get_absolute_urls() {
         stream.write_all(answer).await.unwrap();
         String::from_utf8(head[..count].to_vec()).unwrap()
     });
+    let proxy = HttpProxy::new(&proxy.parse().unwrap()).ok();
     let dialer = Dialer::new(DialConfig {
-        proxy: Some(proxy.parse().unwrap()),
+        routes: Arc::new(Routes::new(proxy, None, Vec::new())),
         ..DialConfig::default()
     });
-    let client = HttpClient::new(Arc::new(dialer.unwrap()), TlsTrust::new([]).unwrap());
+    let client = HttpClient::new(Arc::new(dialer), TlsTrust::new([]).unwrap());
     let mut request = copy(&Request::new(()));
     *request.uri_mut() = "http://a.invalid:81/x?y".parse().unwrap();
     request
