@@ -48,6 +48,7 @@ fn defaults(settings: &Settings) -> Result<NodeArgs, Failure> {
     let proxy = dfnode_proxy::Config::new(settings.data.clone());
     Ok(NodeArgs {
         no_mdns: Some(false),
+        no_hard_links: Some(false),
         open: Some(false),
         data: Some(settings.data.clone()),
         listen: Some(config.listen),

@@ -113,7 +113,10 @@ async fn start(config: Config, settings: &Settings) -> Result<Node, Failure> {
     let mut last = None;
     for _ in 0..MAX_ATTEMPTS {
         match Node::start_with_routes(config.clone(), Arc::clone(&routes)).await {
-            Ok(node) => return Ok(node),
+            Ok(node) => {
+                node.set_lends(settings.values.no_hard_links != Some(true));
+                return Ok(node);
+            }
             Err(error) if !is_folder_in_use(&error) => return Err(not_started(error, settings)),
             Err(error) => last = Some(error),
         }

@@ -209,6 +209,11 @@ impl Node {
         self.handle.clone()
     }
 
+    /// Sets whether callers may [borrow](crate::get::Download::borrow_file) cache files. Default: no.
+    pub fn set_lends(&self, lends: bool) {
+        self.store.set_lends(lends);
+    }
+
     /// The address on which the node listens for peers.
     pub const fn listen_addr(&self) -> SocketAddr {
         self.listen

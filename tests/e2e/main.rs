@@ -34,6 +34,7 @@ mod http;
 mod lab;
 mod lab_itself;
 mod liars;
+mod linked;
 mod many_callers;
 mod membership;
 mod networks;

@@ -114,6 +114,11 @@ pub(crate) struct NodeArgs {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) cache_ttl: Option<Span>,
 
+    /// Always copy outputs from the cache, instead of hard-linking large files
+    #[arg(long, env = "DFNODE_NO_HARD_LINKS", bool_flag())]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) no_hard_links: Option<bool>,
+
     /// How many nodes may read one file from its source at once [default: 16]
     #[arg(long, value_name = "COUNT", env = "DFNODE_SOURCE_CONCURRENCY")]
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -118,6 +118,7 @@ fn flags_and_keys_match() {
         local-limit = '10M'
         cache-size = '50G'
         cache-ttl = '30d'
+        no-hard-links = true
         proxy = '127.0.0.1:65001'
         registry = ['registry.example']
         proxy-rule = ['^https?://mirror[.]example/']

@@ -120,6 +120,7 @@ impl Embedded {
             .map_err(Failure::from)?;
         match started {
             Ok(node) => {
+                node.set_lends(settings.values.no_hard_links != Some(true));
                 let handle = node.handle();
                 let stopped = threads.spawn(node.stopped());
                 Ok(Self {

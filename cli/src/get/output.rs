@@ -1,4 +1,4 @@
-//! The output of a download. This process copies it from the node's cache file, with the user's permissions.
+//! The output of a download. This process copies or links the node's cache file, with the user's permissions.
 //!
 //! A regular file appears complete or not at all. Stdout and special files (pipes, `/dev/null`) are written
 //! sequentially during the download.
@@ -6,6 +6,7 @@
 mod copy;
 mod draft;
 mod hidden;
+mod link;
 mod pipe_reader;
 mod replaced;
 mod stream;
@@ -58,6 +59,7 @@ pub(super) struct Output {
     /// The requested byte range, with an exclusive end.
     part: (u64, u64),
     sink: Sink,
+    is_offered: bool,
 }
 
 #[derive(Debug)]
@@ -113,17 +115,22 @@ impl Output {
             stop,
             part: (first, end),
             sink,
+            is_offered: false,
         };
         output.check_folder()?;
         Ok(output)
     }
 
+    /// Sets whether the node offers to lend the file of the next [`Self::start`].
+    pub(super) const fn set_offered(&mut self, is_offered: bool) {
+        self.is_offered = is_offered;
+    }
+
     /// Handles the start or restart of the download.
     pub(super) fn start(&mut self, started: &Started) -> Result<(), OutputError> {
         let outcome = match &mut self.sink {
-            Sink::File(draft) => {
-                Draft::new(&self.path, started, self.part).map(|made| *draft = Some(made))
-            }
+            Sink::File(draft) => Draft::new(&self.path, started, self.part, self.is_offered)
+                .map(|made| *draft = Some(made)),
             Sink::Stream(stream) => {
                 if !stream.start(started) {
                     return Err(OutputError::Changed);
@@ -164,6 +171,19 @@ impl Output {
             Sink::File(draft) => *draft = None,
             // A stream continues if the new data matches what it has already written.
             Sink::Stream(_) => {}
+        }
+    }
+
+    /// Whether the cache file can become the output.
+    pub(super) fn can_link(&self) -> bool {
+        matches!(&self.sink, Sink::File(Some(draft)) if draft.can_link())
+    }
+
+    /// Links the borrowed cache file. If this returns `false`, [`Self::finish`] copies it.
+    pub(super) fn link(&mut self, length: u64) -> bool {
+        match &mut self.sink {
+            Sink::File(draft) => draft.take_if(|draft| draft.link(length)).is_some(),
+            Sink::Stream(_) => false,
         }
     }
 

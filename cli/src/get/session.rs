@@ -175,7 +175,7 @@ impl Session {
                     self.verify(file, summary.bytes)
                         .await
                         .map_err(Attempt::Failed)?;
-                    return self.done(summary).await;
+                    return self.done(summary, download).await;
                 }
                 Ok(GetEvent::Progress(progress)) => {
                     *lost = 0;
@@ -188,7 +188,12 @@ impl Session {
                     }
                     file = self.checksum.is_some().then(|| started.file.clone());
                     self.check_range(started.length).map_err(Attempt::Failed)?;
-                    self.write(0, move |output| output.start(&started)).await?;
+                    let is_offered = download.offers_file();
+                    self.write(0, move |output| {
+                        output.set_offered(is_offered);
+                        output.start(&started)
+                    })
+                    .await?;
                 }
                 Ok(GetEvent::Restarted) => {
                     self.progress.show(&GetProgress::default());
@@ -238,7 +243,18 @@ impl Session {
             .await
     }
 
-    async fn done(&mut self, summary: GetSummary) -> Result<(), Attempt> {
+    async fn done(
+        &mut self,
+        summary: GetSummary,
+        mut download: ActiveDownload,
+    ) -> Result<(), Attempt> {
+        if let Some(output) = &mut self.output
+            && output.can_link()
+            && download.borrow_file().await
+            && output.link(summary.bytes)
+        {
+            download.confirm_link().await;
+        }
         // `u64::MAX` selects a blocking thread, because finishing may sync the file.
         self.write(u64::MAX, move |output| {
             output.finish(&summary).map(|()| summary)

@@ -85,7 +85,8 @@ pub struct Client {
 /// A download that runs in a daemon. Dropping it detaches this caller.
 #[derive(Debug)]
 pub struct RemoteDownload {
-    channel: Channel,
+    client: Client,
+    offers_file: bool,
     ended: bool,
     /// The number of events received.
     events: u64,
@@ -188,7 +189,8 @@ impl Client {
         };
         self.send(&request).await?;
         Ok(RemoteDownload {
-            channel: self.channel,
+            client: self,
+            offers_file: false,
             ended: false,
             events: 0,
             acknowledged: None,
@@ -230,6 +232,26 @@ impl RemoteDownload {
         self.wait_reason.clone()
     }
 
+    /// See [`Download::offers_file`](crate::get::Download::offers_file).
+    pub const fn offers_file(&self) -> bool {
+        self.offers_file
+    }
+
+    /// See [`Download::borrow_file`](crate::get::Download::borrow_file).
+    pub async fn borrow_file(&mut self) -> bool {
+        self.offers_file
+            && matches!(
+                self.client.ask(&Request::Borrow).await,
+                Ok(Reply::Lent(true))
+            )
+    }
+
+    /// See [`Download::confirm_link`](crate::get::Download::confirm_link).
+    pub async fn confirm_link(&mut self) {
+        // The output is complete even if the node is gone.
+        let _ = self.client.ask(&Request::Linked).await;
+    }
+
     /// Acknowledges all events received so far.
     async fn acknowledge(&mut self) {
         if self.acknowledged.is_none_or(|told| told == self.events) {
@@ -237,7 +259,7 @@ impl RemoteDownload {
         }
         if let Some(frame) = encode(&Request::Handled(self.events), MAX_HANDLED_BYTES) {
             // The node may have sent its final event before it disconnected, so go on reading after an error.
-            let _ = timeout(RESPONSE_TIMEOUT, self.channel.write(&frame, None)).await;
+            let _ = timeout(RESPONSE_TIMEOUT, self.client.channel.write(&frame, None)).await;
         }
         self.acknowledged = Some(self.events);
     }
@@ -260,7 +282,7 @@ impl RemoteDownload {
 
     async fn read_event(&mut self) -> Result<GetEvent, RemoteError> {
         loop {
-            let reply = read_reply(&mut self.channel)
+            let reply = read_reply(&mut self.client.channel)
                 .await
                 .map_err(RemoteError::Lost)?;
             let Reply::Download(event) = reply else {
@@ -276,11 +298,13 @@ impl RemoteDownload {
                     version,
                     length,
                     wants_handled,
+                    offers_file,
                 } => {
+                    self.offers_file = offers_file;
                     if wants_handled {
                         self.acknowledged.get_or_insert(0);
                     }
-                    let file = self.channel.take_file();
+                    let file = self.client.channel.take_file();
                     let file = file.ok_or(RemoteError::Lost(ClientError::Nonsense))?;
                     let file = CacheFile(Arc::new(File::from(file)));
                     Ok(GetEvent::Started(Started {

@@ -1,7 +1,8 @@
 //! The server side of the control socket: accepts callers and authorizes their requests.
 
+mod relay;
+
 use std::io;
-use std::os::fd::AsFd;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,12 +19,10 @@ use super::limiter::{ConnectionPermit, Limiter};
 use super::listener::ControlListener;
 use super::unmapped_users::UnmappedUsers;
 use super::wire::{
-    DownloadEvent, MAX_HANDLED_BYTES, MAX_REPLY_BYTES, MAX_REQUEST_BYTES, Reply, Request, decode,
-    encode,
+    DownloadEvent, MAX_REPLY_BYTES, MAX_REQUEST_BYTES, Reply, Request, decode, encode,
 };
 use crate::get::{
-    Caller, Download, GetEvent, GetRequest, RemoveError, RemoveRequest, SourceWait, TaskView,
-    WaitReason,
+    Caller, Download, GetRequest, RemoveError, RemoveRequest, SourceWait, TaskView, WaitReason,
 };
 
 /// The limit on connections of all users together.
@@ -47,12 +46,6 @@ const WRITE_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// How often a waiting caller gets a keep-alive.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(3);
-
-/// How often to check whether a slow caller has caught up.
-const CATCH_UP_INTERVAL: Duration = Duration::from_millis(100);
-
-/// Events sent ahead of the one that the caller is handling, so that its next bytes are verified and still in memory.
-const EVENTS_AHEAD: u64 = 1;
 
 /// How long shutdown waits for open connections to finish.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
@@ -136,6 +129,7 @@ impl Server {
             channel: Channel::new(stream),
             wants_wait_reason: false,
             wants_source_wait: false,
+            ended: None,
             _permit: permit,
         })
     }
@@ -155,6 +149,8 @@ pub(super) struct Connection {
     channel: Channel,
     wants_wait_reason: bool,
     wants_source_wait: bool,
+    /// The last download, whose file the caller may borrow.
+    ended: Option<Download>,
     _permit: ConnectionPermit,
 }
 
@@ -220,6 +216,17 @@ impl Connection {
             Request::Shutdown => self.shutdown(service).await,
             // A late acknowledgement for a download that has ended.
             Request::Handled(_) => Ok(()),
+            Request::Borrow | Request::Linked => {
+                let is_lent = match &mut self.ended {
+                    Some(download) if request == Request::Borrow => download.borrow_file().await,
+                    Some(download) => {
+                        download.confirm_link().await;
+                        true
+                    }
+                    None => false,
+                };
+                self.reply(&Reply::Lent(is_lent)).await
+            }
         }
     }
 
@@ -289,81 +296,6 @@ impl Connection {
         match outcome {
             Ok(download) => self.relay(download).await,
             Err(error) => self.report(DownloadEvent::Failed(error)).await,
-        }
-    }
-
-    /// Forwards a download's events until it ends or the caller disconnects.
-    async fn relay(&mut self, mut download: Download) -> Result<(), Disconnected> {
-        let mut sent: u64 = 0;
-        let mut handled: Option<u64> = None;
-        loop {
-            let is_behind = match handled {
-                Some(handled) => sent > handled.saturating_add(EVENTS_AHEAD),
-                // Callers of older releases send no acknowledgements.
-                None => self.channel.is_behind(),
-            };
-            download.hold(is_behind);
-            let wait = download.wait_reason();
-            let event = tokio::select! {
-                biased;
-                number = self.read_handled() => {
-                    handled = Some(number?);
-                    continue;
-                }
-                event = download.next() => event,
-                () = sleep(CATCH_UP_INTERVAL), if is_behind => continue,
-                _ = timeout(KEEPALIVE_INTERVAL, wait.retried()) => {
-                    self.keep_alive(wait.get(), wait.source()).await?;
-                    continue;
-                }
-            };
-            match event {
-                None => return Ok(()),
-                Some(Err(error)) => self.report(DownloadEvent::Failed(error)).await?,
-                Some(Ok(event)) => self.send_event(event).await?,
-            }
-            sent += 1;
-        }
-    }
-
-    /// Reads the number of events that the caller has handled. Any other input ends the download.
-    ///
-    /// # Cancel safety
-    ///
-    /// Dropping the future loses nothing.
-    async fn read_handled(&mut self) -> Result<u64, Disconnected> {
-        let body = self
-            .channel
-            .read(MAX_HANDLED_BYTES)
-            .await?
-            .ok_or(Disconnected)?;
-        let Ok(Request::Handled(number)) = decode(&body) else {
-            return Err(Disconnected);
-        };
-        Ok(number)
-    }
-
-    async fn send_event(&mut self, event: GetEvent) -> Result<(), Disconnected> {
-        match event {
-            GetEvent::Started(started) => {
-                let reply = Reply::Download(DownloadEvent::Started {
-                    id: started.id,
-                    task: started.task,
-                    version: started.version,
-                    length: started.length,
-                    wants_handled: true,
-                });
-                let frame = encode(&reply, MAX_REPLY_BYTES).ok_or(Disconnected)?;
-                let file = started.file.0.as_fd();
-                Ok(
-                    timeout(WRITE_TIMEOUT, self.channel.write(&frame, Some(file)))
-                        .await
-                        .map_err(|_| Disconnected)??,
-                )
-            }
-            GetEvent::Progress(progress) => self.report(DownloadEvent::Progress(progress)).await,
-            GetEvent::Restarted => self.report(DownloadEvent::Restarted).await,
-            GetEvent::Done(summary) => self.report(DownloadEvent::Done(summary)).await,
         }
     }
 

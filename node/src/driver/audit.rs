@@ -10,6 +10,7 @@ use dfnode_tracker::{BlockIndex, TaskId};
 use tokio::task::JoinHandle;
 
 use super::{DriverContext, Report};
+use crate::disk::is_full;
 use crate::get::{DownloadSender, GetError};
 use crate::store::ReadError;
 
@@ -61,10 +62,10 @@ impl Audit {
         }
     }
 
-    /// Resets the audit after the file was replaced.
+    /// Resets the audit after a restart. Unverified ranges stay withheld, because the file may be the same.
     pub(super) fn restart(&mut self) {
         self.had.clear();
-        self.unseen.clear();
+        self.unseen = self.unseen().into();
         self.running = None;
         self.closed = false;
     }
@@ -141,6 +142,10 @@ impl Audit {
             Ok(Ok(damaged)) => damaged,
             // The task was removed. The caller learns this from the task's state.
             Ok(Err(ReadError::Absent)) => Vec::new(),
+            // Lent blocks need space to be copied back.
+            Ok(Err(ReadError::Io(error))) if is_full(error.kind()) => {
+                return Err(GetError::NoSpace);
+            }
             Ok(Err(error)) => {
                 let what = error.to_string();
                 return Err(GetError::Internal { what });

@@ -192,6 +192,9 @@ impl Driver {
                 entry.authorizations.add_user(caller.uid);
             }
         }
+        if self.context.store.note_caller(task, number) {
+            entry.close_file();
+        }
         let had = self
             .context
             .store
@@ -211,6 +214,8 @@ impl Driver {
         let pump = Pump {
             id: id.clone(),
             task,
+            caller,
+            store: self.context.store.clone(),
             sender,
             access: access.subscribe(),
             request: Arc::clone(&request),

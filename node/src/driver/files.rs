@@ -18,11 +18,10 @@ use super::downloads::part_of;
 use super::pump::{same_kind, wanted};
 use super::task_state::Ready;
 use super::tasks::{Entry, FileState};
-use super::{Driver, DriverContext, Report};
+use super::{Driver, DriverContext, Report, whole_check};
 use crate::ambient::unix_millis;
 use crate::get::{GetError, authority};
 use crate::store::{About, Progress, ReserveError};
-use crate::whole_digest;
 
 /// An encoded ellipsis that replaces a query, which may hold secrets.
 const HIDDEN_QUERY: &str = "?%E2%80%A6";
@@ -158,6 +157,9 @@ impl Driver {
             // The task was removed and recreated in the meantime.
             Ok(file) if file.written.borrow().gone => self.ensure_file(now, task),
             Ok(file) => {
+                for caller in entry.callers.keys() {
+                    self.context.store.note_caller(task, *caller);
+                }
                 entry.file = FileState::Ready;
                 let ready = Ready {
                     meta: meta.clone(),
@@ -284,35 +286,7 @@ impl Driver {
         }
         let context = self.context.clone();
         self.context.spawn(async move {
-            let found = whole_digest::of_task(&context.store, task, &meta, &wanted).await;
-            let is_wrong = |got: &Digest| {
-                wanted
-                    .iter()
-                    .any(|wanted| same_kind(got, wanted) && got != wanted)
-            };
-            if found.as_ref().is_ok_and(|found| found.iter().any(is_wrong)) {
-                // Rule out local disk damage before suspecting a signer.
-                let damaged = context
-                    .store
-                    .audit(task, 0..u64::MAX)
-                    .await
-                    .unwrap_or_default();
-                for block in &damaged {
-                    let block = *block;
-                    context.report(Report::Damaged { task, block }).await;
-                }
-                if !damaged.is_empty() {
-                    return;
-                }
-            }
-            let found = found.map_err(|error| error.to_string());
-            context
-                .report(Report::Checked {
-                    task,
-                    version: meta.version,
-                    found,
-                })
-                .await;
+            whole_check::run(&context, task, meta, &wanted).await;
         });
     }
 
@@ -372,7 +346,16 @@ impl Driver {
 
     /// Handles a block that the store dropped as damaged.
     pub(super) fn handle_damaged(&mut self, now: Now, task: TaskId, block: BlockIndex) {
-        warn!(task = %task.short(), %block, "a block was damaged on disk");
+        if !self.context.store.is_lent(task) {
+            warn!(task = %task.short(), %block, "a block was damaged on disk");
+        } else if self
+            .tasks
+            .entries
+            .get(&task)
+            .is_some_and(|one| one.complete)
+        {
+            info!(task = %task.short(), "a linked output has changed; its changed blocks are dropped from the cache");
+        }
         if let Some(entry) = self.tasks.entries.get_mut(&task) {
             entry.complete = false;
             // Completeness and the whole-file digests must be established again.

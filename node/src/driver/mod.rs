@@ -33,6 +33,7 @@ mod task_state;
 mod tasks;
 mod views;
 mod wait_reason;
+mod whole_check;
 
 use std::collections::BTreeSet;
 use std::time::Duration;

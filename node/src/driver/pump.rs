@@ -19,11 +19,11 @@ use super::source_reads::for_source;
 use super::task_state::{Ready, TaskState};
 use crate::ambient::Clock;
 use crate::get::{
-    CacheFile, DownloadSender, GetError, GetEvent, GetProgress, GetRequest, GetSummary, Gone,
-    SourcePolicy, Started,
+    CacheFile, Caller, DownloadSender, GetError, GetEvent, GetProgress, GetRequest, GetSummary,
+    Gone, SourcePolicy, Started,
 };
 use crate::source::Source;
-use crate::store::Progress;
+use crate::store::{Progress, Store};
 
 /// Minimum interval between progress events.
 const PROGRESS_PERIOD: Duration = Duration::from_millis(100);
@@ -32,6 +32,8 @@ const PROGRESS_PERIOD: Duration = Duration::from_millis(100);
 pub(super) struct Pump {
     pub(super) id: String,
     pub(super) task: TaskId,
+    pub(super) caller: Caller,
+    pub(super) store: Store,
     pub(super) sender: DownloadSender,
     pub(super) state: watch::Receiver<TaskState>,
     pub(super) access: watch::Receiver<AccessDecision>,
@@ -149,8 +151,9 @@ impl Pump {
     pub(super) async fn run(mut self) -> Left {
         let deadline = self.request.timeout.map(|timeout| Instant::now() + timeout);
         let mut written: Option<watch::Receiver<Progress>> = None;
+        let mut failed = None;
         loop {
-            match self.step() {
+            match failed.take().unwrap_or_else(|| self.step()) {
                 Ok(Step::Wait) => {}
                 Ok(Step::Ended) | Err(Gone) => return Left::Done,
                 Ok(Step::Moved) => return Left::Moved(self.sender),
@@ -187,8 +190,8 @@ impl Pump {
                     match audited {
                         Ok(audited) => self.note_damage(&audited),
                         Err(error) => {
-                            self.sender.fail(error);
-                            return Left::Done;
+                            let space_needed = (error == GetError::NoSpace).then_some(0);
+                            failed = Some(self.fail_for_lack_of_space(error, space_needed));
                         }
                     }
                     false
@@ -348,6 +351,10 @@ impl Pump {
             file,
         };
         self.reported.started = Some(started.clone());
+        if self.request.range.is_none() {
+            self.sender
+                .offer(self.store.offer(self.task, &ready.written, self.caller));
+        }
         self.sender.send(GetEvent::Started(started))
     }
 

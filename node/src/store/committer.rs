@@ -1,6 +1,7 @@
 //! The background thread that makes written blocks durable.
 //!
-//! Files are synced before the index is updated, so every indexed block is on disk. Transfers never wait for a commit.
+//! Files are synced before the index is updated, so every indexed block is on disk, unless its file is fresh
+//! (`entry/fresh.rs`). Transfers never wait for a commit.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -14,7 +15,7 @@ use tracing::warn;
 use super::entry::{Entry, Snapshot};
 use super::error::ReserveError;
 use super::index::Changes;
-use super::inner::Inner;
+use super::inner::{Inner, unlink_lent};
 use super::progress::WriteFailure;
 
 /// The longest delay between a write and the start of its commit.
@@ -44,8 +45,12 @@ struct Work {
 }
 
 impl Work {
+    const fn is_requested(&self) -> bool {
+        self.stop || self.asked > self.begun
+    }
+
     const fn is_urgent(&self) -> bool {
-        self.stop || self.asked > self.begun || self.bytes >= MAX_BEHIND_BYTES
+        self.is_requested() || self.bytes >= MAX_BEHIND_BYTES
     }
 
     fn is_idle(&self) -> bool {
@@ -167,7 +172,7 @@ pub(super) fn run(inner: &Inner) {
 fn commit(inner: &Inner, work: &Work) -> Result<(), ()> {
     let mut taken = Vec::new();
     for entry in work.dirty.values() {
-        let Some(snapshot) = entry.snapshot() else {
+        let Some(snapshot) = entry.snapshot(work.is_requested()) else {
             continue;
         };
         match sync(&snapshot) {
@@ -190,24 +195,23 @@ fn commit(inner: &Inner, work: &Work) -> Result<(), ()> {
         warn!(%error, "cannot sync the folder of the cache");
     }
     let (entries, snapshots): (Vec<_>, Vec<_>) = taken.into_iter().unzip();
-    let mut files = Vec::new();
-    let mut changes = Changes {
+    let changes = Changes {
         removed: work.removals.clone(),
-        tasks: Vec::new(),
+        tasks: snapshots.into_iter().map(|one| one.change).collect(),
     };
-    for snapshot in snapshots {
-        files.push(snapshot.file);
-        changes.tasks.push(snapshot.change);
+    if let Err(error) = inner.index.apply(&changes) {
+        warn!(%error, "cannot write the index of the cache; trying again");
+        return Err(());
     }
-    let Err(error) = inner.index.apply(&changes) else {
-        inner.close_unpinned(&entries);
-        return Ok(());
-    };
-    warn!(%error, "cannot write the index of the cache; trying again");
-    for ((entry, file), change) in entries.iter().zip(files).zip(changes.tasks) {
-        entry.undo_snapshot(Snapshot { file, change });
+    for (entry, change) in entries.iter().zip(&changes.tasks) {
+        entry.committed(change);
+        unlink_lent(entry);
+        if entry.is_unsynced() {
+            inner.committer.touch(entry, 0);
+        }
     }
-    Err(())
+    inner.close_unpinned(&entries);
+    Ok(())
 }
 
 fn sync(snapshot: &Snapshot) -> std::io::Result<()> {

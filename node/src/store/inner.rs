@@ -6,7 +6,7 @@ use std::fs;
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
@@ -34,6 +34,9 @@ pub(super) struct Inner {
     pub(super) index: Index,
     pub(super) written_bytes: AtomicU64,
     pub(super) evicted_tasks: AtomicU64,
+    pub(super) lends: AtomicBool,
+    /// Each lent file that stays open holds a clone.
+    pub(super) open_loans: Arc<()>,
     catalog: Mutex<Catalog>,
     /// Serializes reservations, so that two cannot claim the same free space.
     admission: Mutex<()>,
@@ -56,6 +59,8 @@ impl Inner {
             index,
             written_bytes: AtomicU64::new(0),
             evicted_tasks: AtomicU64::new(0),
+            lends: AtomicBool::new(false),
+            open_loans: Arc::default(),
             catalog,
             admission: Mutex::new(()),
             events,
@@ -168,7 +173,7 @@ impl Inner {
         self.catalog().would_fit(&self.config, task, bytes, free)
     }
 
-    fn free_bytes(&self) -> u64 {
+    pub(super) fn free_bytes(&self) -> u64 {
         super::disk_bytes(&self.folder).map_or(u64::MAX, |(_, free)| free)
     }
 
@@ -277,6 +282,7 @@ impl Inner {
     fn delete(&self, entry: &Entry, why: ReserveError) {
         self.queue.count_waiting(0, entry.remove(why));
         unlink(&entry.path);
+        unlink_lent(entry);
         self.committer.schedule_removal(entry.task);
     }
 
@@ -284,7 +290,8 @@ impl Inner {
     pub(super) fn written(&self, entry: &Arc<Entry>, bytes: u64) {
         self.queue.count_waiting(0, bytes);
         self.written_bytes.fetch_add(bytes, Ordering::Relaxed);
-        self.committer.touch(entry, bytes);
+        let to_sync = if entry.is_fresh() { 0 } else { bytes };
+        self.committer.touch(entry, to_sync);
     }
 
     /// Stops writing a task. Written blocks are kept, and a new reservation resumes from them.
@@ -303,11 +310,11 @@ impl Inner {
         if let Some(digests) = entry.digests() {
             return Ok(digests);
         }
-        let stored = self.index.batches(entry.task).map_err(|error| {
+        let loaded = entry.load_digests(|| self.index.batches(entry.task));
+        loaded.map_err(|error| {
             warn!(task = %entry.task, %error, "cannot read the digests of a task");
-            io::Error::other(error.to_string())
-        })?;
-        Ok(entry.keep_digests(stored))
+            io::Error::other(error.to_string()).into()
+        })
     }
 
     /// Verifies the unverified blocks in `range`, then drops and returns the damaged ones. Blocking.
@@ -345,6 +352,10 @@ impl Inner {
         block: BlockIndex,
         digest: Option<BlockDigest>,
     ) -> Result<Option<Bytes>, ReadError> {
+        let _not_lent_meanwhile = entry.delay_loan();
+        if let Some(bytes) = self.read_lent(entry, block, digest)? {
+            return Ok(Some(bytes));
+        }
         entry.check(Clock::now())?;
         let round = entry.round();
         let (range, exact, verified) = match entry.locate(block) {
@@ -411,6 +422,13 @@ impl Inner {
         for entry in idle {
             entry.close_idle();
         }
+    }
+}
+
+/// Removes the store's link to an output, if the task has no more use for it.
+pub(super) fn unlink_lent(entry: &Entry) {
+    if let Some(lent) = entry.end_loan() {
+        unlink(&lent.path);
     }
 }
 

@@ -3,7 +3,7 @@
 //! Each version of a task has one file, written out of order. After [`put`](Store::put), a block can be read from
 //! memory at once. Writer threads copy it into the file. At most one second or 64 MiB later, a commit syncs the file
 //! and records the block in the index. After a crash the index is authoritative: blocks that it lists are on disk, and
-//! all others count as missing.
+//! all others count as missing. Only large files that arrive quickly are listed before their sync (`entry/fresh.rs`).
 //!
 //! Every method may be called from an event loop: disk work happens on the store's threads or on the
 //! runtime's blocking ones. [`Store::open`], [`Store::open_file`] and [`Store::remove`] make a few short
@@ -19,6 +19,8 @@ mod error;
 pub(crate) mod fuzzing;
 mod index;
 mod inner;
+mod lend;
+mod lent_file;
 mod lock;
 mod newer;
 mod progress;
@@ -47,6 +49,7 @@ use tokio::task::spawn_blocking;
 pub use self::about::About;
 pub use self::config::{StoreConfig, disk_bytes};
 pub use self::error::{OpenError, PutError, ReadError, ReserveError};
+pub(crate) use self::lend::{LoanOffer, NewLoan};
 pub use self::progress::{Progress, WriteFailure};
 pub(crate) use self::reopen::{clear, remove_oldest_file};
 pub use self::reserve::Pin;

@@ -119,7 +119,7 @@ impl Store {
         }
     }
 
-    /// Waits until everything put so far is on disk and in the index.
+    /// Waits until everything put so far is in the index and, except for large files that have just arrived, synced.
     pub async fn flush(&self) {
         let inner = self.inner();
         for mut opened in inner.openings() {

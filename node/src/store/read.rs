@@ -124,6 +124,7 @@ impl Store {
             return Ok(Vec::new());
         }
         let _one_at_a_time = entry.auditing.lock().await;
+        self.copy_back(&entry, &range).await?;
         let (inner, audited) = (Arc::clone(self.inner()), Arc::clone(&entry));
         let audited = spawn_blocking(move || inner.audit(&audited, &range, touches)).await;
         self.inner().note_read(task);

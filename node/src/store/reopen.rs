@@ -14,6 +14,7 @@ use super::entry::Entry;
 use super::error::OpenError;
 use super::index::{Index, Indexed};
 use super::inner::Inner;
+use super::lent_file::{LentFile, lent_path};
 use super::lock::{FolderLock, LOCK_FILE};
 use super::newer::NewerTask;
 use super::{StoreConfig, StoreEvent, StoredTask};
@@ -57,12 +58,12 @@ pub(super) fn reopen(
     }
     for found in loaded.tasks {
         let path = inner.path_of(found.task, found.record.generation);
-        let is_there = is_long_enough(&path, &found);
-        if is_there {
-            if let Some(files) = files.get_mut(&found.task) {
-                files.remove(&path);
-            }
-            let restored = |unwritten| Entry::restored(&found, path, unwritten);
+        let files = files.entry(found.task).or_default();
+        let lent = files.take(&lent_path(&path));
+        if lent.is_some() || is_long_enough(&path, &found) {
+            files.remove(&path);
+            let lent = lent.map(|path| LentFile::new(path, None));
+            let restored = |unwritten| Entry::restored(&found, path, unwritten).with_loan(lent);
             inner.catalog().restore(restored);
             tasks.push(stored(found));
         } else {

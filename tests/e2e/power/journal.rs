@@ -5,19 +5,19 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The size of the sparse disk image.
-const BYTES: u64 = 256 << 20;
+const BYTES: u64 = 1 << 30;
 /// Stops a file system without further writes to its disk: `FS_IOC_SHUTDOWN` without a log flush.
 const CUT: &str = "import fcntl, os, struct, sys
 fcntl.ioctl(os.open(sys.argv[1], os.O_RDONLY), 0x8004587d, struct.pack('I', 2))";
 
 /// A mounted disk; unmounted on drop.
-pub(super) struct Journal {
+pub(crate) struct Journal {
     image: PathBuf,
     at: PathBuf,
 }
 
 impl Journal {
-    pub(super) fn mount(image: &Path, at: &Path) -> Self {
+    pub(crate) fn mount(image: &Path, at: &Path) -> Self {
         File::create(image).unwrap().set_len(BYTES).unwrap();
         run(Command::new("mkfs.ext4").args(["-q", "-F"]).arg(image));
         fs::create_dir_all(at).unwrap();
@@ -36,18 +36,18 @@ impl Journal {
             .arg(&self.at));
     }
 
-    pub(super) fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         &self.at
     }
 
     /// Syncs everything written so far.
-    pub(super) fn write_back(&self) {
+    pub(crate) fn write_back(&self) {
         rustix::fs::syncfs(File::open(&self.at).unwrap()).unwrap();
     }
 
     /// Commits the journal, as ext4 does every few seconds, which persists names but not necessarily data. Then cuts
     /// the power. `end` must stop all processes with open files on the disk.
-    pub(super) fn lose_power(&mut self, end: impl FnOnce()) {
+    pub(crate) fn lose_power(&mut self, end: impl FnOnce()) {
         File::create(self.at.join("bystander"))
             .unwrap()
             .sync_all()

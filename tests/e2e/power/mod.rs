@@ -1,6 +1,7 @@
 //! Power cuts: which data survives on disk, and which of it a node trusts.
 
-mod journal;
+pub(crate) mod journal;
+mod linked;
 mod mount;
 mod platter;
 
@@ -31,7 +32,8 @@ fn blocks_lost_in_power_cuts_are_not_trusted() {
     };
     mount::make_device();
     let (cuts, length) = if full() {
-        (200, 100_000_000)
+        // The index lists the blocks of larger files before they are synced. `linked` covers those.
+        (200, 60_000_000)
     } else {
         (6, 40_000_000)
     };

@@ -45,10 +45,18 @@ pub(super) fn create_nameless(path: &Path) -> io::Result<File> {
 
 /// Links an `O_TMPFILE` file under a hidden name.
 pub(super) fn name(file: &File, path: &Path) -> io::Result<HiddenName> {
-    let nameless = format!("{OWN_FILES}/{}", file.as_raw_fd());
+    beside(path, |hidden| link(file, hidden)).map(|((), hidden)| hidden)
+}
+
+/// Gives an open file the name `path`, unless that exists.
+pub(super) fn link(file: &File, path: &Path) -> io::Result<()> {
     let follow = AtFlags::SYMLINK_FOLLOW;
-    let link = |hidden: &Path| Ok(linkat(CWD, &nameless, CWD, hidden, follow)?);
-    beside(path, link).map(|((), hidden)| hidden)
+    Ok(linkat(CWD, own_path(file), CWD, path, follow)?)
+}
+
+/// The symlink through which this process reaches an open file.
+pub(super) fn own_path(file: &File) -> String {
+    format!("{OWN_FILES}/{}", file.as_raw_fd())
 }
 
 /// Creates a hidden file in the folder of `path`.

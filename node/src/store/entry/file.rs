@@ -13,6 +13,27 @@ use rustix::buffer::spare_capacity;
 use super::{Entry, Opening, Stage, Stamp, Written};
 use crate::store::error::ReadError;
 
+/// Reads a range. Returns `None` if the file ends before it or, with `exact`, within it. Blocking.
+pub(in crate::store) fn read_range(
+    file: &File,
+    range: &Range<u64>,
+    exact: bool,
+) -> Result<Option<Bytes>, ReadError> {
+    let length = usize::try_from(range.end - range.start).unwrap_or(usize::MAX);
+    let mut bytes = Vec::with_capacity(length);
+    while bytes.len() < length {
+        let offset = range.start + bytes.len() as u64;
+        match rustix::io::pread(file, spare_capacity(&mut bytes), offset) {
+            Ok(0) => break,
+            Ok(_) | Err(rustix::io::Errno::INTR) => {}
+            Err(errno) => return Err(ReadError::Io(errno.into())),
+        }
+    }
+    bytes.truncate(length);
+    let whole = bytes.len() == length || (!exact && !bytes.is_empty());
+    Ok(whole.then(|| Bytes::from(bytes)))
+}
+
 impl Entry {
     /// Reads a range of the file. Blocking.
     pub(in crate::store) fn read_range(
@@ -20,20 +41,7 @@ impl Entry {
         range: &Range<u64>,
         exact: bool,
     ) -> Result<Option<Bytes>, ReadError> {
-        let file = self.file()?;
-        let length = usize::try_from(range.end - range.start).unwrap_or(usize::MAX);
-        let mut bytes = Vec::with_capacity(length);
-        while bytes.len() < length {
-            let offset = range.start + bytes.len() as u64;
-            match rustix::io::pread(&file, spare_capacity(&mut bytes), offset) {
-                Ok(0) => break,
-                Ok(_) | Err(rustix::io::Errno::INTR) => {}
-                Err(errno) => return Err(ReadError::Io(errno.into())),
-            }
-        }
-        bytes.truncate(length);
-        let whole = bytes.len() == length || (!exact && !bytes.is_empty());
-        Ok(whole.then(|| Bytes::from(bytes)))
+        read_range(&*self.file()?, range, exact)
     }
 
     /// Returns the file, opening it if needed. Blocks briefly.

@@ -7,6 +7,9 @@
 mod account;
 mod begun;
 mod file;
+mod fresh;
+mod loan;
+mod snapshot;
 mod verification;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,7 +17,7 @@ use std::fs::File;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
 use bytes::Bytes;
 use dfnode_tracker::{BlockIndex, Meta, SignedBatch, TaskId, VersionId};
@@ -23,15 +26,18 @@ use tokio::sync::watch;
 pub(super) use self::account::Unwritten;
 #[cfg(test)]
 pub(super) use self::begun::MAX_BEGUN;
-pub(super) use self::verification::{Digests, Stamp};
+pub(super) use self::file::read_range;
+pub(super) use self::snapshot::Snapshot;
+pub(super) use self::verification::{Digests, Stamp, Verification};
 
 use self::account::Account;
-use self::verification::Verification;
+use self::fresh::Fresh;
+use self::loan::Loan;
 use crate::store::about::About;
 use crate::store::error::{PutError, ReserveError};
-use crate::store::index::{Indexed, TaskChange};
+use crate::store::index::Indexed;
 use crate::store::progress::WriteFailure;
-use crate::store::record::{BegunBlock, BegunRecord, TaskRecord};
+use crate::store::record::BegunBlock;
 
 /// Digests that a task's batches may hold, as a multiple of its blocks: signers may overlap.
 const MAX_DIGESTS_PER_BLOCK: u32 = 8;
@@ -58,6 +64,8 @@ pub(super) struct Entry {
     /// Whether space is reserved only for the requested parts.
     is_part: AtomicBool,
     state: Mutex<State>,
+    /// Shared by reads, and exclusive while the file is being lent.
+    lending: RwLock<()>,
     /// Held during an audit, so that concurrent audits do not verify the same blocks twice.
     pub(super) auditing: tokio::sync::Mutex<()>,
 }
@@ -91,6 +99,25 @@ struct State {
     /// Bytes were written since the last sync.
     unsynced: bool,
     verification: Verification,
+    fresh: Option<Box<Fresh>>,
+    loan: Option<Box<Loan>>,
+    /// Whether the file was lent and no caller has come since.
+    is_newly_lent: bool,
+}
+
+impl State {
+    fn overlaps(&self, block: BlockIndex, range: &Range<u64>) -> bool {
+        let place = self.meta.layout.range_of(block);
+        place.start < range.end && range.start < place.end
+    }
+
+    /// Forgets what is known about the stored bytes of a block.
+    fn took_back(&mut self, block: BlockIndex) {
+        self.verification.took_back(block);
+        self.unlend(block);
+        // Without a sync, a power cut could bring the old bytes back, and they may have a digest too.
+        self.fresh = None;
+    }
 }
 
 /// The result of [`Entry::put`].
@@ -125,13 +152,6 @@ pub(super) enum Written {
     Dropped,
 }
 
-/// The state of a task to commit.
-pub(super) struct Snapshot {
-    /// The file to sync before `change` is written to the index.
-    pub(super) file: Option<Arc<File>>,
-    pub(super) change: TaskChange,
-}
-
 impl Entry {
     pub(super) fn new(
         task: TaskId,
@@ -164,7 +184,11 @@ impl Entry {
                 digests: 0,
                 unsynced: false,
                 verification: Verification::default(),
+                fresh: Fresh::of(meta),
+                loan: None,
+                is_newly_lent: false,
             }),
+            lending: RwLock::new(()),
             auditing: tokio::sync::Mutex::new(()),
         }
     }
@@ -190,6 +214,7 @@ impl Entry {
         {
             let mut state = entry.lock();
             state.complete = record.complete;
+            state.fresh = None;
             state.stage = Stage::Ready;
             state.first_batch = indexed.next_batch;
             state.begun = indexed
@@ -334,7 +359,7 @@ impl Entry {
         let was_written = self.take_back(block);
         if was_written {
             state.unsynced = true;
-            state.verification.took_back(block);
+            state.took_back(block);
         }
         state.begun.remove(&block);
         let replaced = state.pending.insert(block, bytes);
@@ -362,7 +387,7 @@ impl Entry {
     pub(super) fn discard(&self, block: BlockIndex) -> u64 {
         let mut state = self.lock();
         self.take_back(block);
-        state.verification.took_back(block);
+        state.took_back(block);
         state.complete = false;
         state
             .pending
@@ -384,6 +409,9 @@ impl Entry {
             return Err(PutError::TooManyBatches);
         }
         state.digests = digests;
+        if let Some(fresh) = &mut state.fresh {
+            fresh.note_signed(&batch);
+        }
         state.batches.push(batch);
         state.verification.drop_digests();
         Ok(())
@@ -434,51 +462,6 @@ impl Entry {
             true
         });
         take_pending(&mut state)
-    }
-
-    /// Takes the state to commit. Returns `None` if the task has no file.
-    pub(super) fn snapshot(&self) -> Option<Snapshot> {
-        let mut state = self.lock();
-        if state.stage != Stage::Ready {
-            return None;
-        }
-        let unsynced = std::mem::take(&mut state.unsynced);
-        let batches = std::mem::take(&mut state.batches);
-        let first_batch = state.first_batch;
-        state.first_batch += batches.len() as u64;
-        let record = TaskRecord {
-            generation: self.generation,
-            used_at_ms: self.used_at_ms(),
-            complete: state.complete,
-            meta: state.meta.clone(),
-            about: state.about.clone(),
-        };
-        let have = self.progress.borrow().written.clone();
-        let begun = BegunRecord {
-            generation: self.generation,
-            blocks: state.begun.values().cloned().collect(),
-        };
-        let change = TaskChange {
-            task: self.task,
-            record,
-            have,
-            begun,
-            first_batch,
-            batches,
-        };
-        Some(Snapshot {
-            file: state.file.clone().filter(|_| unsynced),
-            change,
-        })
-    }
-
-    /// Puts a snapshot back after a failed commit, so that the next commit includes it.
-    pub(super) fn undo_snapshot(&self, snapshot: Snapshot) {
-        let mut state = self.lock();
-        state.unsynced |= snapshot.file.is_some();
-        state.first_batch = snapshot.change.first_batch;
-        let newer = std::mem::replace(&mut state.batches, snapshot.change.batches);
-        state.batches.extend(newer);
     }
 }
 

@@ -40,10 +40,13 @@ impl Digests {
 
     /// Whether `bytes` match one of the block's digests, or the block has none.
     pub(in crate::store) fn allow(&self, block: BlockIndex, bytes: &[u8]) -> bool {
-        let Some(known) = self.0.get(&block) else {
-            return true;
-        };
-        known.contains(&BlockDigest::of(bytes))
+        !self.0.contains_key(&block) || self.confirm(block, bytes)
+    }
+
+    /// Whether `bytes` match one of the block's digests.
+    pub(in crate::store) fn confirm(&self, block: BlockIndex, bytes: &[u8]) -> bool {
+        let known = self.0.get(&block);
+        known.is_some_and(|known| known.contains(&BlockDigest::of(bytes)))
     }
 }
 
@@ -74,7 +77,7 @@ impl From<&Metadata> for Stamp {
 
 /// The verification state of a file.
 #[derive(Debug, Default)]
-pub(super) struct Verification {
+pub(in crate::store) struct Verification {
     /// Blocks that need no verification.
     verified: BlockSet,
     /// Incremented when `verified` is cleared, which invalidates verifications in progress.
@@ -93,7 +96,7 @@ pub(super) struct Verification {
 }
 
 impl Verification {
-    pub(super) fn wrote(&mut self, block: BlockIndex) {
+    pub(in crate::store) fn wrote(&mut self, block: BlockIndex) {
         self.verified.insert(block);
     }
 
@@ -110,12 +113,18 @@ impl Verification {
         self.verified.remove(block);
     }
 
+    /// Starts over for another file.
+    pub(super) fn forget_file(&mut self) {
+        (self.verified, self.stamp) = (BlockSet::new(), None);
+        self.round += 1;
+    }
+
     /// Drops the cached digests, because they are outdated or the task is idle.
     pub(super) fn drop_digests(&mut self) {
         self.digests = None;
     }
 
-    pub(super) fn is_verified(&self, block: BlockIndex) -> bool {
+    pub(in crate::store) fn is_verified(&self, block: BlockIndex) -> bool {
         self.verified.contains(block)
     }
 
@@ -124,7 +133,7 @@ impl Verification {
     }
 
     /// Starts a new round if the stamp changed or the round expired. No write may be in progress.
-    fn check(&mut self, stamp: Stamp, now: Now) {
+    pub(in crate::store) fn check(&mut self, stamp: Stamp, now: Now) {
         let is_touched = self.stamp.is_some_and(|known| known != stamp);
         self.touches += u64::from(is_touched);
         let since = *self.since.get_or_insert(now);
@@ -157,15 +166,10 @@ impl Entry {
     /// Returns the unverified blocks that overlap `range`, and the current round.
     pub(in crate::store) fn unverified(&self, range: &Range<u64>) -> (Vec<BlockIndex>, u64) {
         let state = self.lock();
-        let layout = state.meta.layout;
         let written = self.progress.borrow().written.clone();
-        let reaches = |block: &BlockIndex| {
-            let place = layout.range_of(*block);
-            place.start < range.end && range.start < place.end
-        };
         let unverified = written
             .minus(&state.verification.verified)
-            .filter(reaches)
+            .filter(|block| state.overlaps(*block, range))
             .collect();
         (unverified, state.verification.round)
     }
@@ -175,13 +179,23 @@ impl Entry {
         self.lock().verification.digests.clone()
     }
 
-    /// Caches the digests of the batches `stored` in the index and of the uncommitted ones.
-    pub(in crate::store) fn keep_digests(&self, mut stored: Vec<SignedBatch>) -> Arc<Digests> {
-        let mut state = self.lock();
+    /// Caches the digests of the uncommitted batches and of those that `load` reads from the index.
+    pub(in crate::store) fn load_digests<E>(
+        &self,
+        load: impl Fn() -> Result<Vec<SignedBatch>, E>,
+    ) -> Result<Arc<Digests>, E> {
+        let (mut stored, mut state) = loop {
+            let first_batch = self.lock().first_batch;
+            let (stored, state) = (load()?, self.lock());
+            // Otherwise a commit has moved batches to the index after it was read.
+            if state.first_batch == first_batch {
+                break (stored, state);
+            }
+        };
         stored.extend(state.batches.iter().cloned());
         let digests = Arc::new(Digests::of(&stored));
         state.verification.digests = Some(Arc::clone(&digests));
-        digests
+        Ok(digests)
     }
 
     /// Compares a block with its digest; `false` if it is damaged or cannot be read. Blocking.
@@ -212,6 +226,7 @@ impl Entry {
         let mut state = self.lock();
         if state.verification.round == round {
             state.verification.verified.insert(block);
+            state.unlend(block);
         }
     }
 

@@ -233,7 +233,8 @@ async fn verification_expires_after_an_hour() {
         .inner
         .entry(task(1))
         .unwrap()
-        .keep_digests(vec![other]);
+        .load_digests(|| Ok::<_, ()>(vec![other.clone()]))
+        .unwrap();
     tokio::time::advance(std::time::Duration::from_mins(30)).await;
     assert_eq!(store.audit(task(1), 0..u64::MAX).await.unwrap(), []);
     tokio::time::advance(std::time::Duration::from_mins(31)).await;
@@ -253,7 +254,9 @@ async fn slow_readers_cause_no_second_verification() {
     }
     // From here on, every verification fails.
     let entry = store.0.inner.entry(task(1)).unwrap();
-    entry.keep_digests(vec![true_batch(&meta, 2)]);
+    entry
+        .load_digests(|| Ok::<_, ()>(vec![true_batch(&meta, 2)]))
+        .unwrap();
     let again = || store.audit_since(task(1), 0..16 * 32_768, Some(touches));
     assert_eq!(again().await.unwrap(), []);
     corrupt(folder.path(), 0);

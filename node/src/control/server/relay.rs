@@ -1,0 +1,101 @@
+//! Forwards a download's events at the pace of its caller.
+
+use std::os::fd::AsFd;
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+
+use super::{Connection, Disconnected, KEEPALIVE_INTERVAL, WRITE_TIMEOUT};
+use crate::control::wire::{
+    DownloadEvent, MAX_HANDLED_BYTES, MAX_REPLY_BYTES, Reply, Request, decode, encode,
+};
+use crate::get::{Download, GetEvent};
+
+/// How often to check whether a slow caller has caught up.
+const CATCH_UP_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Events sent ahead of the one that the caller is handling, so that its next bytes are verified and still in memory.
+const EVENTS_AHEAD: u64 = 1;
+
+impl Connection {
+    /// Forwards a download's events until it ends or the caller disconnects.
+    pub(super) async fn relay(&mut self, mut download: Download) -> Result<(), Disconnected> {
+        let mut sent: u64 = 0;
+        let mut handled: Option<u64> = None;
+        loop {
+            let is_behind = match handled {
+                Some(handled) => sent > handled.saturating_add(EVENTS_AHEAD),
+                // Callers of older releases send no acknowledgements.
+                None => self.channel.is_behind(),
+            };
+            download.hold(is_behind);
+            let wait = download.wait_reason();
+            let event = tokio::select! {
+                biased;
+                number = self.read_handled() => {
+                    handled = Some(number?);
+                    continue;
+                }
+                event = download.next() => event,
+                () = sleep(CATCH_UP_INTERVAL), if is_behind => continue,
+                _ = timeout(KEEPALIVE_INTERVAL, wait.retried()) => {
+                    self.keep_alive(wait.get(), wait.source()).await?;
+                    continue;
+                }
+            };
+            let is_last = matches!(event, Some(Ok(GetEvent::Done(_))));
+            match event {
+                None => return Ok(()),
+                Some(Err(error)) => self.report(DownloadEvent::Failed(error)).await?,
+                Some(Ok(event)) => self.send_event(event, download.offers_file()).await?,
+            }
+            if is_last {
+                self.ended = Some(download);
+                return Ok(());
+            }
+            sent += 1;
+        }
+    }
+
+    /// Reads the number of events that the caller has handled. Any other input ends the download.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future loses nothing.
+    async fn read_handled(&mut self) -> Result<u64, Disconnected> {
+        let body = self
+            .channel
+            .read(MAX_HANDLED_BYTES)
+            .await?
+            .ok_or(Disconnected)?;
+        let Ok(Request::Handled(number)) = decode(&body) else {
+            return Err(Disconnected);
+        };
+        Ok(number)
+    }
+
+    async fn send_event(&mut self, event: GetEvent, offers_file: bool) -> Result<(), Disconnected> {
+        match event {
+            GetEvent::Started(started) => {
+                let reply = Reply::Download(DownloadEvent::Started {
+                    id: started.id,
+                    task: started.task,
+                    version: started.version,
+                    length: started.length,
+                    wants_handled: true,
+                    offers_file,
+                });
+                let frame = encode(&reply, MAX_REPLY_BYTES).ok_or(Disconnected)?;
+                let file = started.file.0.as_fd();
+                Ok(
+                    timeout(WRITE_TIMEOUT, self.channel.write(&frame, Some(file)))
+                        .await
+                        .map_err(|_| Disconnected)??,
+                )
+            }
+            GetEvent::Progress(progress) => self.report(DownloadEvent::Progress(progress)).await,
+            GetEvent::Restarted => self.report(DownloadEvent::Restarted).await,
+            GetEvent::Done(summary) => self.report(DownloadEvent::Done(summary)).await,
+        }
+    }
+}
