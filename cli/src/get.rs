@@ -116,12 +116,13 @@ async fn finish(
     session
         .progress
         .end(outcome.is_ok().then(|| session.report.line()).as_deref());
-    if let Some(note) = session
-        .report
-        .note()
-        .filter(|_| options.quiet != Some(true))
-    {
-        print::note(note);
+    if options.quiet != Some(true) {
+        for note in session.finder.take_notes().await {
+            print::note(note);
+        }
+        if let Some(note) = session.report.note() {
+            print::note(note);
+        }
     }
     let printed = target.map_or(Ok(Exit::Ok), |target| print(&session.report, target));
     // Remove any partial file before the slow steps.

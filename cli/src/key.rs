@@ -1,5 +1,7 @@
 //! Cluster key lookup, and `dfnode key`.
 
+mod remember;
+
 use std::path::PathBuf;
 
 use anyhow::anyhow;
@@ -12,8 +14,10 @@ use crate::config::{Origin, Settings, absolute, node_folder, read_default_file};
 use crate::exit::{Exit, Failure};
 use crate::print;
 
+pub(crate) use remember::NamedKey;
+
 /// How a node belongs to a cluster.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) enum Membership {
     /// Nodes with the same key are peers.
     Keyed(ClusterKeys, KeyOrigin),

@@ -20,10 +20,11 @@ use crate::value_parsers::RemoveTarget;
 pub(crate) async fn status(args: &ListArgs) -> Result<Exit, Failure> {
     let (data_dir, mut client) = node(&args.data_dir).await?;
     let status = client.status().await?;
+    let warnings = client.warnings().await?;
     if args.json {
-        return print::json(&json::status(&status, data_dir.folder()));
+        return print::json(&json::status(&status, &warnings, data_dir.folder()));
     }
-    print::text(&view::status_text(&status, &data_dir))
+    print::text(&view::status_text(&status, &warnings, &data_dir))
 }
 
 /// `dfnode peers`.

@@ -37,8 +37,12 @@ pub(crate) async fn command(settings: Settings) -> Result<Exit, Failure> {
     make_folder(&settings.data)?;
     let membership = key::membership_of_daemon(&settings, membership)?;
     announce(&membership, &settings);
+    let named_key = key::NamedKey::of(&membership, &settings);
     let proxy = proxy_config(&settings)?;
     let node = start(node_config(&settings, membership, Role::Daemon)?, &settings).await?;
+    if let Some(key) = named_key {
+        key.remember(node.handle());
+    }
     let proxy = match proxy {
         None => None,
         Some(config) => match Proxy::start(config, node.handle()).await {

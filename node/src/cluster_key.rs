@@ -1,5 +1,7 @@
 //! The cluster key: a shared secret that grants membership.
 
+mod remember;
+
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};

@@ -8,6 +8,7 @@ use dfnode_tracker::TaskId;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
+use crate::Warning;
 use crate::ambient::Clock;
 use crate::control::Service;
 use crate::driver::{Activity, Command, DownloadJob, Stats};
@@ -28,6 +29,7 @@ pub struct Handle {
     pub(crate) activity: Arc<Activity>,
     pub(crate) stats: Arc<Stats>,
     pub(crate) places: RoomWatches,
+    pub(crate) joined: CancellationToken,
     pub(crate) leave: CancellationToken,
     pub(crate) metrics: Arc<FurtherMetrics>,
     pub(crate) routes: Arc<Routes>,
@@ -68,6 +70,16 @@ impl Handle {
     /// Returns the node's status, or the default value if the node is stopping.
     pub async fn status(&self) -> Status {
         self.ask(Command::Status).await.unwrap_or_default()
+    }
+
+    /// Lists the node's current problems, such as a failing join.
+    pub async fn warnings(&self) -> Vec<Warning> {
+        self.ask(Command::Warnings).await.unwrap_or_default()
+    }
+
+    /// Waits until the node has had its first peer, which may be never.
+    pub async fn joined(&self) {
+        self.joined.cancelled().await;
     }
 
     /// Lists all known peers.
@@ -139,6 +151,10 @@ impl Service for Handle {
 
     async fn status(&self) -> Status {
         Self::status(self).await
+    }
+
+    async fn warnings(&self) -> Vec<Warning> {
+        Self::warnings(self).await
     }
 
     async fn peers(&self) -> Vec<PeerView> {

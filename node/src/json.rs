@@ -5,10 +5,11 @@ use std::path::Path;
 use serde::Serialize;
 use serde_json::{Value, json};
 
+use crate::Warning;
 use crate::get::{PeerView, Status, TaskView, WaitReason};
 
 /// Returns the node's status as JSON. `data` is its data folder.
-pub fn status(status: &Status, data: &Path) -> Value {
+pub fn status(status: &Status, warnings: &[Warning], data: &Path) -> Value {
     json!({
         "version": status.version,
         "peer": status.peer,
@@ -36,6 +37,7 @@ pub fn status(status: &Status, data: &Path) -> Value {
         "from_source": status.bytes.from_source,
         "from_cache": status.bytes.from_cache,
         "to_peers": status.bytes.to_peers,
+        "warnings": warnings,
     })
 }
 

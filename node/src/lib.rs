@@ -31,6 +31,7 @@ pub mod store;
 pub mod text;
 pub mod transport;
 pub mod trusted_path;
+mod warning;
 pub mod whole_digest;
 
 pub use config::Config;
@@ -38,3 +39,4 @@ pub use driver::Fault;
 pub use further_metrics::{Counter, MetricRow};
 pub use handle::Handle;
 pub use node::{Node, StartError};
+pub use warning::{Warning, WarningKind};

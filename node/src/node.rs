@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use dfnode_gossip::{Gossip, MAX_ADDRS, Member, Now, PeerId};
+use dfnode_gossip::{Gossip, Member, Now, PeerId};
 use dfnode_tracker::LocalTracker;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
@@ -17,10 +17,10 @@ use tracing::{info, warn};
 use crate::ambient::{self, Clock};
 use crate::config::Config;
 use crate::control::{self, ControlListener, Guests, ListenError, SOCKET_NAME};
-use crate::discovery::{Discovery, DiscoveryConfig, MdnsConfig, remembered};
+use crate::discovery::{Discovery, DiscoveryConfig, MdnsConfig};
 use crate::driver::{
-    Activity, COMMANDS_AHEAD, Driver, DriverContext, Faults, GENERATION_FILE, Inputs, JOIN_TIMEOUT,
-    Limits, NodeInfo, REJOIN_TIMEOUT, REPORTS_AHEAD, Report, Stats, next_generation,
+    Activity, COMMANDS_AHEAD, Driver, DriverContext, Faults, GENERATION_FILE, Inputs, Joining,
+    Limits, NodeInfo, REPORTS_AHEAD, Report, Stats, next_generation,
 };
 use crate::folder;
 use crate::full_disk;
@@ -150,6 +150,7 @@ impl Node {
             listen,
             status,
             is_open: config.keys.is_open(),
+            has_fixed_addrs: !config.advertise.is_empty(),
         };
         let (commands, commanded) = mpsc::channel(COMMANDS_AHEAD);
         let (reports, reported) = mpsc::channel(REPORTS_AHEAD);
@@ -160,13 +161,15 @@ impl Node {
             activity: Arc::clone(&context.activity),
             stats: Arc::clone(&context.stats),
             places: context.store.places(),
+            joined: context.joined.clone(),
             leave: context.leave.clone(),
             metrics: Arc::default(),
             routes: Arc::clone(routes),
             here: Arc::new(HostLocal::new(context.source.clone())),
         };
         let (gossip, tracker) = resources.machines(&config, now);
-        let (discovery, join_timeout) = start_discovery(&config, handle.me, &resources.transport);
+        let joining = Joining::new(now, &config);
+        let discovery = start_discovery(&config, &joining, handle.me, &resources.transport);
         let (store, transport) = (resources.store, resources.transport);
         let (tasks, stop) = (context.tasks.clone(), context.stop.clone());
         if let Some(listener) = control {
@@ -190,7 +193,7 @@ impl Node {
             discovery,
             stored: resources.events,
         };
-        let driver = Driver::new(context, gossip, tracker, now, join_timeout);
+        let driver = Driver::new(context, gossip, tracker, now, joining);
         let looping = tokio::spawn(Box::pin(driver.run(inputs, resources.stored)));
         Ok(Self {
             handle,
@@ -302,7 +305,7 @@ impl Resources {
     fn machines(&self, config: &Config, now: Now) -> (Gossip, LocalTracker) {
         let me = Member {
             peer: self.identity.peer(),
-            addrs: addresses(config, &self.transport),
+            addrs: self.transport.advertised(),
             generation: self.generation,
             labels: config.labels,
         };
@@ -346,6 +349,7 @@ impl Resources {
             faults: Faults::new(config.fault),
             reports,
             tasks: TaskTracker::new(),
+            joined: CancellationToken::new(),
             leave: CancellationToken::new(),
             stop: CancellationToken::new(),
         }
@@ -392,18 +396,12 @@ async fn bind(config: &Config, identity: &Identity) -> Result<(Transport, Incomi
     }
 }
 
-/// Starts discovery. Also returns the join timeout, if there are addresses to join.
 fn start_discovery(
     config: &Config,
+    joining: &Joining,
     me: PeerId,
     transport: &Transport,
-) -> (Discovery, Option<Duration>) {
-    let remembered = remembered::load(&config.data);
-    let join_timeout = if !config.join.is_empty() || config.join_file.is_some() {
-        Some(JOIN_TIMEOUT)
-    } else {
-        (!remembered.is_empty()).then_some(REJOIN_TIMEOUT)
-    };
+) -> Discovery {
     let announced = transport.clone();
     let mdns = libp2p_peer_of(&me)
         .filter(|_| config.mdns)
@@ -411,30 +409,10 @@ fn start_discovery(
             me,
             advertised: Box::new(move || announced.advertised()),
         });
-    let discovery = Discovery::start(DiscoveryConfig {
-        join: config.join.clone(),
+    Discovery::start(DiscoveryConfig {
+        join: joining.targets.clone(),
         join_file: config.join_file.clone(),
-        remembered,
+        remembered: joining.remembered.addrs(),
         mdns,
-    });
-    (discovery, join_timeout)
-}
-
-/// The addresses to advertise to peers.
-fn addresses(config: &Config, transport: &Transport) -> Vec<SocketAddr> {
-    let port = transport.local_addr().port();
-    let mut addrs: Vec<SocketAddr> = if config.advertise.is_empty() {
-        transport.advertised()
-    } else {
-        let with_port = |addr: &SocketAddr| {
-            if addr.port() == 0 {
-                SocketAddr::new(addr.ip(), port)
-            } else {
-                *addr
-            }
-        };
-        config.advertise.iter().map(with_port).collect()
-    };
-    addrs.truncate(MAX_ADDRS);
-    addrs
+    })
 }

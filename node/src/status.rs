@@ -169,7 +169,7 @@ async fn answer(request: &Request<Incoming>, handle: &Handle, data: &Path) -> An
 /// The shared schema, plus the aliases that clients of the first release read.
 async fn status(handle: &Handle, data: &Path) -> Value {
     let status = handle.status().await;
-    let mut object = json::status(&status, data);
+    let mut object = json::status(&status, &handle.warnings().await, data);
     object["uptime"] = json!(status.uptime);
     object["idle"] = json!(status.idle);
     object["bytes"] = json!(status.bytes);

@@ -209,6 +209,36 @@ impl<'lab> Node<'lab> {
         started.elapsed()
     }
 
+    /// Stops it if it runs, and starts it with these arguments of `dfnode run` only.
+    pub(crate) fn restart_with(&mut self, args: &[&str]) {
+        if let Some(mut process) = self.process.take() {
+            process.signal(rustix::process::Signal::TERM);
+            process.wait();
+        }
+        self.options.run = args.iter().map(|&arg| arg.to_owned()).collect();
+        self.start_and_wait();
+    }
+
+    /// Waits until the output of `dfnode COMMAND --json` contains `text`.
+    pub(crate) fn wait_until_shown(&self, command: &str, text: &str) {
+        self.wait_until_printed(&[command, "--json"], text);
+    }
+
+    /// Waits until the output of `dfnode ARGS…` contains `text`.
+    pub(crate) fn wait_until_printed(&self, args: &[&str], text: &str) {
+        let started = Instant::now();
+        loop {
+            let printed = self.command(args).output().unwrap().stdout;
+            let printed = String::from_utf8_lossy(&printed);
+            if printed.contains(text) {
+                return;
+            }
+            let is_in_time = started.elapsed() < Duration::from_secs(90);
+            assert!(is_in_time, "no {text} in {printed}\n{}", self.log());
+            thread::sleep(Duration::from_millis(100));
+        }
+    }
+
     /// Kills the process with SIGKILL, so that no handler runs.
     pub(crate) fn kill(&mut self) {
         self.process = None;

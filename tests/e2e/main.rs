@@ -10,6 +10,7 @@
     reason = "test code outside the node: it measures real time and prints progress"
 )]
 
+mod addresses;
 mod authorisation;
 mod cache_reads;
 mod chaos;
@@ -30,7 +31,9 @@ mod folders;
 mod full_disk;
 mod guarded;
 mod helper_process;
+mod homes;
 mod http;
+mod joining;
 mod lab;
 mod lab_itself;
 mod liars;

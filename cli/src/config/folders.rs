@@ -132,7 +132,8 @@ fn make_private(parent: &Path) -> io::Result<PathBuf> {
     let mut builder = DirBuilder::new();
     builder.mode(PRIVATE_MODE);
     let usual = parent.join(private_name());
-    if builder.create(&usual).is_ok() {
+    // Another process of this user may have made it a moment ago.
+    if builder.create(&usual).is_ok() || is_private(&usual) {
         return Ok(usual);
     }
     let other = parent.join(format!("{}-{:016x}", private_name(), ambient::seed()));

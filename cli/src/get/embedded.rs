@@ -8,15 +8,15 @@ use std::time::Duration;
 use clap::{CommandFactory, FromArgMatches};
 use dfnode_node::disk::is_full;
 use dfnode_node::get::Role;
-use dfnode_node::{Handle, Node};
+use dfnode_node::{Handle, Node, WarningKind};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 use super::progress::Progress;
 use crate::args::{Cli, Command, EmbeddedArgs, ignore_empty_variables, leaf};
-use crate::config::{Settings, fallback_folders, routes};
+use crate::config::{Origin, Settings, fallback_folders, routes};
 use crate::exit::{Exit, Failure};
-use crate::key;
+use crate::key::{self, Membership};
 use crate::signals;
 use crate::start::{is_folder_in_use, is_folder_unusable, make_folder, node_config};
 use crate::threads::Threads;
@@ -42,6 +42,8 @@ pub(super) struct Embedded {
     /// The fallback folder, if one is used. Its cache is removed on exit: it may be small or in memory, and users do
     /// not expect a cache there.
     fallback: Option<PathBuf>,
+    /// Why the node runs outside the configured cluster.
+    excluded: Option<String>,
 }
 
 /// Why the embedded node did not start.
@@ -50,6 +52,7 @@ pub(super) enum EmbeddedError {
     /// Another process has locked the folder. Its control socket should appear shortly.
     Busy,
     /// The folder's file system is full or lacks locks, links or sockets, or a node on another host uses the folder.
+    /// A folder that the user did not choose is also unusable if access to it is denied.
     Unusable(Failure),
     /// Any other error.
     Failed(Failure),
@@ -61,14 +64,50 @@ impl From<Failure> for EmbeddedError {
     }
 }
 
+/// The settings and membership of the node. They are read once, because the key may come from a pipe.
+struct Plan {
+    settings: Settings,
+    membership: Membership,
+    excluded: Option<String>,
+}
+
+impl Plan {
+    /// A user who may not read the host's key downloads alone, unless the command line asks for the cluster.
+    fn new(args: &EmbeddedArgs) -> Result<Self, Failure> {
+        let mut settings = settings(args)?;
+        let (membership, excluded) = match key::membership(&settings) {
+            Err(failure) if is_denied(&failure) && cluster_flags(args).is_none() => {
+                settings.values.join.clear();
+                settings.values.join_file = None;
+                let why = format!("downloading without peers: {:#}", failure.error);
+                (Membership::Alone, Some(why))
+            }
+            found => (found?, None),
+        };
+        Ok(Self {
+            settings,
+            membership,
+            excluded,
+        })
+    }
+
+    /// Whether the user chose the data folder, and so should hear that it cannot be used.
+    fn has_chosen_folder(&self) -> bool {
+        matches!(
+            self.settings.origin("data"),
+            Origin::Flag(_) | Origin::Variable(_)
+        )
+    }
+}
+
 impl Embedded {
     /// Starts a node for one download, configured like `dfnode run`. It runs alone if no cluster is configured, and
     /// picks another port if its own is in use.
     pub(super) async fn start(args: &EmbeddedArgs) -> Result<Self, EmbeddedError> {
-        let settings = settings(args)?;
-        match Self::start_in(settings.data.clone(), &settings).await {
+        let plan = Plan::new(args)?;
+        match Self::start_in(plan.settings.data.clone(), &plan).await {
             Err(EmbeddedError::Unusable(failure)) => {
-                Ok(Self::start_in_fallback(&settings, failure).await?)
+                Ok(Self::start_in_fallback(&plan, failure).await?)
             }
             outcome => outcome,
         }
@@ -79,12 +118,12 @@ impl Embedded {
         args: &EmbeddedArgs,
         why: Failure,
     ) -> Result<Self, Failure> {
-        Self::start_in_fallback(&settings(args)?, why).await
+        Self::start_in_fallback(&Plan::new(args)?, why).await
     }
 
-    async fn start_in_fallback(settings: &Settings, why: Failure) -> Result<Self, Failure> {
+    async fn start_in_fallback(plan: &Plan, why: Failure) -> Result<Self, Failure> {
         for folder in fallback_folders() {
-            if let Ok(mut started) = Self::start_in(folder.clone(), settings).await {
+            if let Ok(mut started) = Self::start_in(folder.clone(), plan).await {
                 started.fallback = Some(folder.clone());
                 let why = format!("{:#}", why.error);
                 tracing::warn!(folder = %folder.display(), why, "cannot use the data folder; using a temporary one for this download");
@@ -94,24 +133,17 @@ impl Embedded {
         Err(why)
     }
 
-    async fn start_in(data: PathBuf, settings: &Settings) -> Result<Self, EmbeddedError> {
-        // Look up the key in the configured folder, even if the node uses a fallback folder.
-        let membership = key::membership(settings)?;
-        let mut settings = settings.clone();
+    async fn start_in(data: PathBuf, plan: &Plan) -> Result<Self, EmbeddedError> {
+        let mut settings = plan.settings.clone();
         settings.data = data;
         make_folder(&settings.data).map_err(|failure| {
-            let mut causes = failure.error.chain();
-            let is_full = causes.any(|cause| {
-                let cause = cause.downcast_ref::<io::Error>();
-                cause.is_some_and(|cause| is_full(cause.kind()))
-            });
-            if is_full {
+            if has_cause(&failure, is_full) || !plan.has_chosen_folder() {
                 EmbeddedError::Unusable(failure)
             } else {
                 EmbeddedError::Failed(failure)
             }
         })?;
-        let config = node_config(&settings, membership, Role::Embedded)?;
+        let config = node_config(&settings, plan.membership.clone(), Role::Embedded)?;
         let routes = routes(&settings, Role::Embedded)?;
         let threads = Threads::of_node().map_err(Failure::from)?;
         let started = threads
@@ -128,19 +160,36 @@ impl Embedded {
                     handle,
                     stopped,
                     fallback: None,
+                    excluded: plan.excluded.clone(),
                 })
             }
             Err(error) if is_folder_in_use(&error) => Err(EmbeddedError::Busy),
             Err(error) if is_folder_unusable(&error) => {
                 Err(EmbeddedError::Unusable(Failure::new(Exit::Other, error)))
             }
-            Err(error) => Err(Failure::new(Exit::Other, error).into()),
+            Err(error) => match Failure::new(Exit::Other, error) {
+                failure if is_denied(&failure) && !plan.has_chosen_folder() => {
+                    Err(EmbeddedError::Unusable(failure))
+                }
+                failure => Err(failure.into()),
+            },
         }
     }
 
     /// Returns the node's handle.
     pub(super) const fn handle(&self) -> &Handle {
         &self.handle
+    }
+
+    /// Explains why the node has not joined its cluster.
+    pub(super) async fn join_problems(&self) -> Vec<String> {
+        let warnings = timeout(STATUS_TIMEOUT, self.handle.warnings()).await;
+        let warnings = warnings.into_iter().flatten();
+        let joins = warnings.filter(|warning| warning.kind == WarningKind::Join);
+        joins
+            .map(|warning| warning.to_string())
+            .chain(self.excluded.clone())
+            .collect()
     }
 
     /// Keeps uploading until the node has been idle for the given time. By default, only a node with peers waits.
@@ -187,6 +236,26 @@ impl Embedded {
             .await
             .is_ok_and(|status| status.peers > 0)
     }
+}
+
+/// Names the flags that select a cluster, if any was given.
+pub(super) const fn cluster_flags(args: &EmbeddedArgs) -> Option<&'static str> {
+    match (args.join.is_empty(), &args.cluster_key) {
+        (true, None) => None,
+        (true, Some(_)) => Some("--cluster-key"),
+        (false, None) => Some("--join"),
+        (false, Some(_)) => Some("--join and --cluster-key"),
+    }
+}
+
+fn is_denied(failure: &Failure) -> bool {
+    has_cause(failure, |kind| kind == io::ErrorKind::PermissionDenied)
+}
+
+fn has_cause(failure: &Failure, is_meant: impl Fn(io::ErrorKind) -> bool) -> bool {
+    let causes = failure.error.chain();
+    let mut causes = causes.filter_map(|cause| cause.downcast_ref::<io::Error>());
+    causes.any(|cause| is_meant(cause.kind()))
 }
 
 /// Resolves the settings as `dfnode run` would, from the same variables and file.

@@ -11,7 +11,7 @@ use dfnode_node::trusted_path;
 use rustix::fs::{Access, access};
 use tokio::time::{sleep, timeout};
 
-use super::embedded::{Embedded, EmbeddedError};
+use super::embedded::{Embedded, EmbeddedError, cluster_flags};
 use crate::args::EmbeddedArgs;
 use crate::data_dir::{DataDir, find};
 use crate::exit::{Exit, Failure};
@@ -35,6 +35,10 @@ pub(super) struct NodeFinder {
     embedded: Option<Embedded>,
     /// Another user's daemon began the last download.
     had_daemon: bool,
+    /// The folder of the running node that began the last download.
+    running: Option<DataDir>,
+    /// Whether [`Self::take_notes`] has returned any.
+    has_noted: bool,
 }
 
 /// A running download.
@@ -62,6 +66,8 @@ impl NodeFinder {
             args,
             embedded: None,
             had_daemon: false,
+            running: None,
+            has_noted: false,
         }
     }
 
@@ -87,6 +93,7 @@ impl NodeFinder {
                     Ok(download) => {
                         let is_others = access(data_dir.folder(), Access::WRITE_OK).is_err();
                         self.had_daemon = is_others && (had_daemon || is_daemon(&data_dir).await);
+                        self.running = Some(data_dir);
                         return Ok(ActiveDownload::Daemon(download));
                     }
                     Err(ClientError::TooLong) => {
@@ -139,6 +146,24 @@ impl NodeFinder {
         // The process may be on another host that shares the folder over a network file system.
         self.embedded = Some(Embedded::start_elsewhere(&self.args, failure).await?);
         Box::pin(self.begin(request)).await
+    }
+
+    /// Explains, once, why the download does not use the cluster that the user asked for.
+    pub(super) async fn take_notes(&mut self) -> Vec<String> {
+        if self.has_noted {
+            return Vec::new();
+        }
+        let notes = match (&self.embedded, &self.running, cluster_flags(&self.args)) {
+            (Some(embedded), ..) => embedded.join_problems().await,
+            (None, Some(running), Some(flags)) => vec![format!(
+                "ignoring {flags}: the running node in {} decides which cluster is used; \
+                 to use another cluster, name another folder with --data",
+                running.folder().display()
+            )],
+            (None, ..) => Vec::new(),
+        };
+        self.has_noted = !notes.is_empty();
+        notes
     }
 
     /// The node in this process, if there is one.

@@ -120,6 +120,11 @@ impl Progress {
         self.with(|display| display.stall = Stall::new(awaited, Clock::now()));
     }
 
+    /// Whether anything is displayed.
+    pub(super) const fn is_shown(&self) -> bool {
+        self.display.is_some()
+    }
+
     /// Prints a message, above the bar if there is one.
     pub(super) fn note(&self, what: &str) {
         self.with(|display| display.print(what));

@@ -134,6 +134,15 @@ impl Session {
         })
     }
 
+    /// Shows problems with the cluster early. Without a progress display, they are printed at the end.
+    async fn note_cluster(&mut self) {
+        if self.progress.is_shown() {
+            for note in self.finder.take_notes().await {
+                self.progress.note(&note);
+            }
+        }
+    }
+
     /// Returns the request with its timeout reduced by the elapsed time.
     fn remaining_request(&self) -> Result<GetRequest, Failure> {
         let mut request = self.request.clone();
@@ -187,6 +196,7 @@ impl Session {
                         self.progress.show_length(length);
                     }
                     file = self.checksum.is_some().then(|| started.file.clone());
+                    self.note_cluster().await;
                     self.check_range(started.length).map_err(Attempt::Failed)?;
                     let is_offered = download.offers_file();
                     self.write(0, move |output| {

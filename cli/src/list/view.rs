@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use dfnode_node::Warning;
 use dfnode_node::get::{PeerView, Role, Status, TaskView};
 use indicatif::{BinaryBytes, HumanDuration};
 
@@ -19,7 +20,7 @@ pub(super) fn size(bytes: u64) -> String {
 }
 
 /// Formats the node's status as text.
-pub(super) fn status_text(status: &Status, data_dir: &DataDir) -> String {
+pub(super) fn status_text(status: &Status, warnings: &[Warning], data_dir: &DataDir) -> String {
     let mut text = String::new();
     let mut line = |name: &str, value: String| {
         let _ = writeln!(text, "{name:<10} {value}");
@@ -57,6 +58,9 @@ pub(super) fn status_text(status: &Status, data_dir: &DataDir) -> String {
         "cluster",
         format!("{} peers, {} connected; {lock}", status.peers, status.links),
     );
+    for warning in warnings {
+        line("warning", warning.to_string());
+    }
     if !status.zone.is_empty() {
         line("zone", status.zone.clone());
     }

@@ -16,6 +16,7 @@ use super::wire::{
     DownloadEvent, MAX_HANDLED_BYTES, MAX_REPLY_BYTES, MAX_REQUEST_BYTES, Reply, Request, decode,
     encode,
 };
+use crate::Warning;
 use crate::get::{
     CacheFile, GetError, GetEvent, GetRequest, PeerView, RemoveError, RemoveOutcome, RemoveRequest,
     Started, Status, TaskView, WaitReasonCell,
@@ -119,6 +120,20 @@ impl Client {
             return Err(unexpected(reply));
         };
         Ok(*status)
+    }
+
+    /// Lists the node's current problems. It ends the connection, because an older node hangs up and lists none.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError`] if the node could not be asked.
+    pub async fn warnings(mut self) -> Result<Vec<Warning>, ClientError> {
+        match self.ask(&Request::Warnings).await {
+            Ok(Reply::Warnings(warnings)) => Ok(warnings),
+            Ok(Reply::Refused(_)) => Ok(Vec::new()),
+            Ok(reply) => Err(unexpected(reply)),
+            Err(error) => Err(error),
+        }
     }
 
     /// Every peer that the node knows.

@@ -28,6 +28,7 @@ pub use client::{Client, ClientError, RemoteDownload, RemoteError};
 pub use listener::{ControlListener, Guests, ListenError};
 pub use server::serve;
 
+use crate::Warning;
 use crate::get::{
     Caller, Download, GetError, GetRequest, PeerView, RemoveError, RemoveOutcome, RemoveRequest,
     Status, TaskView,
@@ -50,6 +51,11 @@ pub trait Service: Clone + Send + Sync + 'static {
 
     /// Returns the node's status.
     fn status(&self) -> impl Future<Output = Status> + Send;
+
+    /// Lists the node's current problems.
+    fn warnings(&self) -> impl Future<Output = Vec<Warning>> + Send {
+        async { Vec::new() }
+    }
 
     /// Every peer it knows.
     fn peers(&self) -> impl Future<Output = Vec<PeerView>> + Send;

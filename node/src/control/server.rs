@@ -206,6 +206,7 @@ impl Connection {
                 self.reply(&Reply::Status(Box::new(service.status().await)))
                     .await
             }
+            Request::Warnings => self.reply(&Reply::Warnings(service.warnings().await)).await,
             Request::Peers => self.reply(&Reply::Peers(service.peers().await)).await,
             Request::Tasks => {
                 let mut tasks = service.tasks().await;

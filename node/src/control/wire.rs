@@ -5,6 +5,7 @@
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::Warning;
 use crate::get::{
     GetError, GetProgress, GetRequest, GetSummary, PeerView, RemoveError, RemoveOutcome,
     RemoveRequest, SourceWait, Status, TaskView, WaitReason,
@@ -41,6 +42,7 @@ pub(super) enum Request {
         wants_source_wait: bool,
     },
     Status,
+    Warnings,
     Peers,
     Tasks,
     Remove(RemoveRequest),
@@ -61,6 +63,7 @@ pub(super) enum Reply {
     /// One of the answers to [`Request::Get`].
     Download(DownloadEvent),
     Status(Box<Status>),
+    Warnings(Vec<Warning>),
     Peers(Vec<PeerView>),
     Tasks(Vec<TaskView>),
     Removed(Result<RemoveOutcome, RemoveError>),

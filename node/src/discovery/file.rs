@@ -26,6 +26,10 @@ impl JoinFile {
         Self { path, seen: None }
     }
 
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
+    }
+
     /// The targets, if the file changed since the last call. It may be missing for a while.
     pub(crate) fn read_if_changed(&mut self) -> Option<BTreeSet<JoinTarget>> {
         let looks = look(&self.path);

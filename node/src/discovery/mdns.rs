@@ -1,11 +1,14 @@
-//! Finds members on the local network with libp2p's mDNS.
+//! Finds members on the local network by mDNS: libp2p's over IPv4, and [`ipv6`].
 //!
 //! The behaviour is polled directly, without a `Swarm`. Only dialling a discovered node shows whether it runs dfnode
 //! and belongs to this cluster.
 
+mod ipv6;
+
 use std::collections::BTreeSet;
 use std::future::poll_fn;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use libp2p::core::transport::ListenerId;
@@ -31,6 +34,8 @@ pub(crate) type Advertised = Box<dyn Fn() -> Vec<SocketAddr> + Send + Sync>;
 /// Announces this node and finds others, until the receiver is dropped.
 pub(crate) fn start(me: PeerId, advertised: Advertised) -> mpsc::Receiver<SocketAddr> {
     let (found, receiver) = mpsc::channel(MAX_WAITING);
+    let advertised = Arc::new(advertised);
+    tokio::spawn(ipv6::run(Arc::clone(&advertised), found.clone()));
     tokio::spawn(async move {
         while !found.is_closed() {
             match Behaviour::new(Config::default(), me) {

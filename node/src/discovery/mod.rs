@@ -7,10 +7,12 @@ mod candidates;
 mod file;
 mod join;
 mod mdns;
+mod outcomes;
 pub mod remembered;
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -25,7 +27,10 @@ use self::candidates::{Candidates, MAX_ADDRS};
 use self::file::JoinFile;
 pub use self::file::{JoinLine, read_join_file};
 pub use self::join::{JoinTarget, ParseTargetError};
+use self::outcomes::Outcomes;
+use crate::Warning;
 use crate::ambient::{self, Clock};
+use crate::transport::ConnectError;
 
 /// How often the join file is checked and, while the node is alone, names are resolved.
 const LOOKUP_INTERVAL: Duration = Duration::from_secs(5);
@@ -50,7 +55,7 @@ pub struct DiscoveryConfig {
     pub join: Vec<JoinTarget>,
     /// `--join-file`.
     pub join_file: Option<PathBuf>,
-    /// Members of the last run, see [`remembered::load`].
+    /// Members of the last run.
     pub remembered: Vec<SocketAddr>,
     /// How to announce this node by mDNS and find others; `None` with `--no-mdns`.
     pub mdns: Option<MdnsConfig>,
@@ -72,13 +77,22 @@ pub struct Discovery {
     targets: BTreeSet<JoinTarget>,
     file: Option<JoinFile>,
     file_targets: BTreeSet<JoinTarget>,
-    lookups: JoinSet<Vec<(SocketAddr, FoundBy)>>,
+    outcomes: Outcomes,
+    lookups: JoinSet<Lookup>,
     lookup_permits: Arc<Semaphore>,
     /// Whether the warning about too many addresses has been logged.
     is_full: bool,
     looked_up: Option<Instant>,
     ticks: tokio::time::Interval,
     mdns: Option<mpsc::Receiver<SocketAddr>>,
+}
+
+/// The result of resolving a target.
+#[derive(Debug)]
+struct Lookup {
+    target: JoinTarget,
+    found_by: FoundBy,
+    addrs: io::Result<BTreeSet<SocketAddr>>,
 }
 
 impl Discovery {
@@ -103,6 +117,7 @@ impl Discovery {
             targets: join.into_iter().collect(),
             file: join_file.map(JoinFile::new),
             file_targets: BTreeSet::new(),
+            outcomes: Outcomes::default(),
             lookups: JoinSet::new(),
             lookup_permits: Arc::new(Semaphore::new(MAX_LOOKUPS)),
             is_full: false,
@@ -131,9 +146,9 @@ impl Discovery {
             tokio::select! {
                 () = sleep_until(due.map_or_else(Instant::now, Clock::instant)), if due.is_some() => {}
                 _ = self.ticks.tick() => self.look(),
-                Some(found) = self.lookups.join_next() => {
-                    for (addr, found_by) in found.unwrap_or_default() {
-                        self.found(addr, found_by);
+                Some(lookup) = self.lookups.join_next() => {
+                    if let Ok(lookup) = lookup {
+                        self.resolved(lookup);
                     }
                 }
                 found = from_mdns(&mut self.mdns) => {
@@ -146,12 +161,42 @@ impl Discovery {
     /// Records the outcome for a candidate. Report a known member's address as [`Tried::Member`] without dialling it.
     pub fn tried(&mut self, candidate: Candidate, tried: Tried) {
         self.candidates.tried(Clock::now(), candidate.addr, tried);
+        if tried == Tried::Member {
+            self.outcomes.reached(candidate.addr);
+        }
+    }
+
+    /// Records and logs why a candidate gave no link.
+    pub(crate) fn failed(&mut self, candidate: Candidate, error: &ConnectError) {
+        let addr = candidate.addr;
+        let is_target = self.outcomes.failed(addr, error);
+        if !is_target && matches!(error, ConnectError::WrongClusterKey(_)) {
+            tracing::warn!(%addr, %error, "cannot join through this address");
+        } else {
+            tracing::debug!(%addr, %error, "cannot join through this address");
+        }
+        let is_myself = matches!(error, ConnectError::Myself(_));
+        self.tried(
+            candidate,
+            if is_myself {
+                Tried::Myself
+            } else {
+                Tried::Failed
+            },
+        );
+    }
+
+    /// Explains why no target has led to one of `members`. A node that `is_ready` has stopped waiting for answers.
+    pub(crate) fn warnings(&self, members: &BTreeSet<SocketAddr>, is_ready: bool) -> Vec<Warning> {
+        self.outcomes
+            .warnings(members, is_ready && members.is_empty())
     }
 
     /// Records whether this node has no other member. A node starts alone.
     pub fn set_alone(&mut self, alone: bool) {
         if alone && !self.alone {
             self.looked_up = None;
+            self.outcomes.lost_members();
         }
         self.alone = alone;
         self.candidates.set_alone(Clock::now(), alone);
@@ -165,6 +210,13 @@ impl Discovery {
     /// Whether names of members are being looked up.
     pub fn is_looking_up(&self) -> bool {
         !self.lookups.is_empty()
+    }
+
+    fn resolved(&mut self, lookup: Lookup) {
+        for addr in lookup.addrs.iter().flatten() {
+            self.found(*addr, lookup.found_by);
+        }
+        self.outcomes.resolved(&lookup.target, lookup.addrs);
     }
 
     fn found(&mut self, addr: SocketAddr, found_by: FoundBy) {
@@ -195,6 +247,12 @@ impl Discovery {
             return;
         }
         self.looked_up = Some(Instant::now());
+        self.outcomes
+            .set_targets(self.targets.union(&self.file_targets));
+        if let Some(file) = &self.file {
+            self.outcomes
+                .file_read(file.path(), !self.file_targets.is_empty());
+        }
         let joined = self.targets.iter().map(|target| (target, FoundBy::Join));
         let listed = self
             .file_targets
@@ -208,18 +266,13 @@ impl Discovery {
     }
 }
 
-async fn look_up(
-    target: JoinTarget,
-    found_by: FoundBy,
-    permits: Arc<Semaphore>,
-) -> Vec<(SocketAddr, FoundBy)> {
+async fn look_up(target: JoinTarget, found_by: FoundBy, permits: Arc<Semaphore>) -> Lookup {
     let _permit = permits.acquire().await;
-    match target.resolve().await {
-        Ok(addrs) => addrs.into_iter().map(|addr| (addr, found_by)).collect(),
-        Err(error) => {
-            tracing::debug!(%target, %error, "the name was not found");
-            Vec::new()
-        }
+    let addrs = target.resolve().await;
+    Lookup {
+        target,
+        found_by,
+        addrs,
     }
 }
 

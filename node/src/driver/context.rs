@@ -39,6 +39,8 @@ pub(crate) struct DriverContext {
     pub(crate) faults: Faults,
     pub(crate) reports: mpsc::Sender<Report>,
     pub(crate) tasks: TaskTracker,
+    /// Fires when the node has its first peer.
+    pub(crate) joined: CancellationToken,
     /// Asks the loop to leave the cluster gracefully and exit.
     pub(crate) leave: CancellationToken,
     /// Ends everything at once.

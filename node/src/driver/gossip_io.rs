@@ -1,4 +1,4 @@
-//! Network I/O for the gossip state machine: packets, push/pull exchanges and joining.
+//! Network I/O for the gossip state machine: packets and push/pull exchanges.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -9,12 +9,10 @@ use dfnode_gossip::{Member, Now, PeerId};
 use dfnode_tracker::wire;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
-use tracing::{debug, info, trace, warn};
+use tracing::{debug, trace, warn};
 
 use super::{Driver, DriverContext, Report};
-use crate::discovery::remembered::{self, MAX_REMEMBERED};
-use crate::discovery::{Candidate, Discovery, FoundBy, Tried};
-use crate::transport::{Close, ConnectError, Link, PacketKind, SyncReply};
+use crate::transport::{Close, Link, PacketKind, SyncReply};
 
 /// Timeout of a push/pull. There is no retry, because push/pulls are periodic.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(10);
@@ -24,56 +22,14 @@ const MAX_HASH_REQUESTS: usize = 64;
 const HASH_REQUEST: u8 = 0;
 /// First byte of a state hash packet that needs no response.
 const HASH_RESPONSE: u8 = 1;
-/// Maximum number of concurrent dials to members that answered a ping.
-const MAX_ANSWERED: usize = 4;
-/// How long the node waits for a configured join address to respond before it serves alone.
-pub(crate) const JOIN_TIMEOUT: Duration = Duration::from_secs(2);
-/// The join timeout when the only known addresses are those saved before the last restart.
-pub(crate) const REJOIN_TIMEOUT: Duration = Duration::from_millis(500);
-/// Extra time for resolving join addresses. The system resolver tries the second name server after five seconds.
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(6);
-/// How long members whose names resolved late have to respond.
-const LATE_JOIN_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The state of joining the cluster and synchronizing with it.
+/// The exchanges of state under way.
 #[derive(Default)]
-pub(super) struct Joining {
-    /// Push/pulls under way.
-    pub(super) syncing: BTreeSet<PeerId>,
+pub(super) struct Syncs {
+    /// Members with which this node has begun a push/pull.
+    running: BTreeSet<PeerId>,
     /// Members that were asked for their state hash.
-    pub(super) hash_requests: BTreeSet<PeerId>,
-    /// Addresses that answered a ping and are being dialled.
-    answered: BTreeSet<SocketAddr>,
-    /// The member addresses that were last saved.
-    pub(super) remembered: Vec<SocketAddr>,
-    /// When to start serving even if no member has responded.
-    pub(super) give_up_at: Option<Now>,
-    pub(super) ready: bool,
-    /// The deadline for pending name lookups.
-    names_until: Now,
-}
-
-impl Joining {
-    /// `join_timeout` is `None` if there is no cluster to join.
-    pub(super) fn new(now: Now, join_timeout: Option<Duration>) -> Self {
-        let give_up_at = join_timeout.map(|join_timeout| now + join_timeout);
-        Self {
-            give_up_at,
-            names_until: give_up_at.unwrap_or(now) + LOOKUP_TIMEOUT,
-            ..Self::default()
-        }
-    }
-
-    /// Extends the join timeout while names are still being resolved.
-    pub(super) fn wait_for_names(&mut self, now: Now, discovery: &Discovery) {
-        if let Some(at) = &mut self.give_up_at
-            && *at <= now
-            && now < self.names_until
-            && discovery.is_looking_up()
-        {
-            *at = now + LATE_JOIN_TIMEOUT;
-        }
-    }
+    hash_requests: BTreeSet<PeerId>,
 }
 
 impl Driver {
@@ -94,6 +50,7 @@ impl Driver {
             }
             PacketKind::Tracker => self.handle_packet_message(now, from, bytes),
             PacketKind::Glance => self.handle_state_hash(from, bytes),
+            PacketKind::Address => self.handle_address_report(now, bytes),
         }
     }
 
@@ -153,10 +110,10 @@ impl Driver {
             self.sync_with(member);
             return;
         }
-        if self.joining.hash_requests.len() >= MAX_HASH_REQUESTS {
-            self.joining.hash_requests.clear();
+        if self.syncs.hash_requests.len() >= MAX_HASH_REQUESTS {
+            self.syncs.hash_requests.clear();
         }
-        self.joining.hash_requests.insert(peer);
+        self.syncs.hash_requests.insert(peer);
         self.send_state_hash(&peer, Some(&member.addrs), HASH_REQUEST);
     }
 
@@ -191,7 +148,7 @@ impl Driver {
         }
         if *tag == HASH_REQUEST {
             self.send_state_hash(&from, None, HASH_RESPONSE);
-        } else if self.joining.hash_requests.remove(&from)
+        } else if self.syncs.hash_requests.remove(&from)
             && !same
             && let Some(member) = self.gossip.member(&from).cloned()
         {
@@ -213,7 +170,7 @@ impl Driver {
                 .copied()
                 .collect::<Vec<_>>(),
         );
-        if !self.joining.syncing.insert(peer) {
+        if !self.syncs.running.insert(peer) {
             return;
         }
         let context = self.context.clone();
@@ -227,9 +184,9 @@ impl Driver {
     }
 
     /// Starts a push/pull over an existing link.
-    fn sync_over(&mut self, link: Link) {
+    pub(super) fn sync_over(&mut self, link: Link) {
         let peer = link.peer();
-        if !self.joining.syncing.insert(peer) {
+        if !self.syncs.running.insert(peer) {
             return;
         }
         let context = self.context.clone();
@@ -264,7 +221,7 @@ impl Driver {
 
     /// A push/pull that we began has ended.
     pub(super) fn handle_sync_ended(&mut self, now: Now, peer: PeerId, result: Result<(), String>) {
-        self.joining.syncing.remove(&peer);
+        self.syncs.running.remove(&peer);
         if let Err(error) = result {
             debug!(peer = %peer.short(), error, "push/pull failed");
         }
@@ -301,114 +258,11 @@ impl Driver {
         }
     }
 
-    /// Dials a discovered address unless it belongs to a known member.
-    pub(super) fn handle_candidate(&mut self, discovery: &mut Discovery, candidate: Candidate) {
-        let is_known = self
-            .gossip
-            .members()
-            .any(|member| member.addrs.contains(&candidate.addr));
-        if is_known {
-            discovery.tried(candidate, Tried::Member);
-            return;
-        }
-        self.dial(candidate);
-    }
-
     /// Probes addresses for members. A state hash request is the smallest packet that every release answers.
     pub(super) fn ping(&self, addrs: Vec<SocketAddr>) {
         let packet = self.state_hash_packet(HASH_REQUEST);
         let transport = &self.context.transport;
         transport.send_packet(PacketKind::Glance, addrs, &packet);
-    }
-
-    /// Dials a member that answered a ping.
-    fn handle_ping_answer(&mut self, from: &PeerId) {
-        let Some(addr) = self.context.transport.places_of(from)[0] else {
-            return;
-        };
-        if self.joining.answered.len() < MAX_ANSWERED && self.joining.answered.insert(addr) {
-            self.dial(Candidate {
-                addr,
-                found_by: FoundBy::Join,
-            });
-        }
-    }
-
-    fn dial(&self, candidate: Candidate) {
-        let context = self.context.clone();
-        self.context.spawn(async move {
-            let link = context.transport.connect(&[candidate.addr], None).await;
-            context.report(Report::Joined { candidate, link }).await;
-        });
-    }
-
-    /// Handles the result of dialling a candidate.
-    pub(super) fn handle_joined(
-        &mut self,
-        discovery: &mut Discovery,
-        candidate: Candidate,
-        link: Result<Link, ConnectError>,
-    ) {
-        self.joining.answered.remove(&candidate.addr);
-        let tried = match link {
-            Ok(link) => {
-                info!(peer = %link.peer().short(), addr = %link.remote(), "found the cluster");
-                self.sync_over(link);
-                Tried::Member
-            }
-            Err(ConnectError::Myself(_)) => Tried::Myself,
-            Err(error @ ConnectError::WrongClusterKey(_)) => {
-                warn!(addr = %candidate.addr, %error, "cannot join through this address");
-                Tried::Failed
-            }
-            Err(error) => {
-                debug!(addr = %candidate.addr, %error, "cannot join through this address");
-                Tried::Failed
-            }
-        };
-        discovery.tried(candidate, tried);
-    }
-
-    /// Whether no other member is known.
-    pub(super) fn is_alone(&self) -> bool {
-        self.gossip
-            .members()
-            .all(|member| member.peer == self.context.me)
-    }
-
-    /// Saves member addresses, so that the node can rejoin after a restart.
-    pub(super) fn remember_members(&mut self) {
-        let others = self
-            .gossip
-            .members()
-            .filter(|member| member.peer != self.context.me);
-        let addrs: Vec<SocketAddr> = others
-            .filter_map(|member| member.addrs.first().copied())
-            .take(MAX_REMEMBERED)
-            .collect();
-        // A node that has lost all peers keeps their last addresses.
-        if addrs.is_empty() || addrs == self.joining.remembered {
-            return;
-        }
-        self.joining.remembered.clone_from(&addrs);
-        let data = self.context.data.clone();
-        self.context.tasks.spawn_blocking(move || {
-            if let Err(error) = remembered::save(&data, &addrs) {
-                warn!(%error, "the cluster's members could not be stored");
-            }
-        });
-    }
-
-    /// Enables the tracker once gossip has synchronized, or there is no cluster to wait for.
-    pub(super) fn check_ready(&mut self, now: Now) {
-        let is_late = self.joining.give_up_at.is_none_or(|at| now >= at);
-        if self.joining.ready || !is_late && !self.gossip.synced() {
-            return;
-        }
-        self.joining.ready = true;
-        self.joining.give_up_at = None;
-        info!(members = self.gossip.members().count(), "ready");
-        self.tracker.set_ready(now);
     }
 
     /// Saves a raised generation, so that the next start uses a higher one.

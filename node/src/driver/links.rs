@@ -294,6 +294,7 @@ impl Driver {
                 generation,
             },
         );
+        self.check_address(peer);
         self.tracker.handle_link(now, peer, LinkState::Up);
     }
 
@@ -301,6 +302,7 @@ impl Driver {
     pub(super) fn handle_link_down(&mut self, now: Now, peer: PeerId) {
         if self.links.up.remove(&peer).is_some() {
             debug!(peer = %peer.short(), "link down");
+            self.check_address(peer);
             self.tracker.handle_link(now, peer, LinkState::Down);
         }
     }

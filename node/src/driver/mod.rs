@@ -5,6 +5,7 @@
 
 mod access;
 mod activity;
+mod address_check;
 mod audit;
 mod context;
 mod cutter;
@@ -17,8 +18,10 @@ mod files;
 mod generation;
 mod gossip_io;
 mod inherited;
+mod joining;
 mod links;
 mod outputs;
+mod own_address;
 mod peers;
 mod pump;
 mod reading;
@@ -52,18 +55,21 @@ pub(crate) use downloads::DownloadJob;
 pub use faults::Fault;
 pub(crate) use faults::Faults;
 pub(crate) use generation::next as next_generation;
-pub(crate) use gossip_io::{JOIN_TIMEOUT, REJOIN_TIMEOUT};
+pub(crate) use joining::Joining;
 pub(crate) use report::Report;
 pub(crate) use stats::Stats;
 pub(crate) use views::NodeInfo;
 
 use self::access::Credential;
-use self::gossip_io::Joining;
+use self::address_check::AddressChecks;
+use self::gossip_io::Syncs;
 use self::links::Links;
+use self::own_address::OwnAddress;
 use self::peers::Peers;
 use self::sends::Sends;
 use self::source_reads::SourceReads;
 use self::tasks::Tasks;
+use crate::Warning;
 use crate::ambient::Clock;
 use crate::discovery::{Discovery, Search};
 use crate::get::{Caller, PeerView, RemoveError, RemoveOutcome, RemoveRequest, Status, TaskView};
@@ -89,6 +95,8 @@ pub(crate) enum Command {
     Get(DownloadJob),
     /// Report the node's status.
     Status(oneshot::Sender<Status>),
+    /// List the node's current problems.
+    Warnings(oneshot::Sender<Vec<Warning>>),
     /// List all peers.
     Peers(oneshot::Sender<Vec<PeerView>>),
     /// List all tasks.
@@ -123,6 +131,9 @@ pub(crate) struct Driver {
     tasks: Tasks,
     peers: Peers,
     joining: Joining,
+    syncs: Syncs,
+    own_address: OwnAddress,
+    address_checks: AddressChecks,
     private_tasks: BTreeSet<(TaskId, Credential)>,
     /// Number of callers that download directly or wait for free space.
     directs: usize,
@@ -140,15 +151,16 @@ enum Input {
 }
 
 impl Driver {
-    /// Creates a driver. `join_timeout` is how long to wait for the cluster, or `None` if there is none to join.
+    /// Creates a driver.
     pub(crate) fn new(
         context: DriverContext,
         gossip: Gossip,
         tracker: LocalTracker,
         now: Now,
-        join_timeout: Option<Duration>,
+        joining: Joining,
     ) -> Self {
         Self {
+            own_address: OwnAddress::new(gossip.me()),
             context,
             gossip,
             tracker,
@@ -157,7 +169,9 @@ impl Driver {
             sends: Sends::default(),
             tasks: Tasks::default(),
             peers: Peers::default(),
-            joining: Joining::new(now, join_timeout),
+            joining,
+            syncs: Syncs::default(),
+            address_checks: AddressChecks::default(),
             private_tasks: BTreeSet::new(),
             directs: 0,
             next_housekeeping: now + HOUSEKEEPING,
@@ -203,7 +217,7 @@ impl Driver {
 
     fn handle(&mut self, now: Now, input: Input, discovery: &mut Discovery) {
         match input {
-            Input::Command(command) => self.handle_command(now, command),
+            Input::Command(command) => self.handle_command(now, command, discovery),
             Input::Arrival(arrival) => self.handle_arrival(now, arrival),
             Input::Report(Report::Joined { candidate, link }) => {
                 self.handle_joined(discovery, candidate, link);
@@ -218,11 +232,16 @@ impl Driver {
         self.drain(now);
     }
 
-    fn handle_command(&mut self, now: Now, command: Command) {
+    fn handle_command(&mut self, now: Now, command: Command, discovery: &Discovery) {
         // The caller may have stopped waiting for the reply.
         match command {
             Command::Get(job) => self.handle_get(now, job),
             Command::Status(reply) => drop(reply.send(self.status(now))),
+            Command::Warnings(reply) => {
+                let mut warnings = self.join_warnings(discovery);
+                warnings.extend(self.own_address.warning());
+                drop(reply.send(warnings));
+            }
             Command::Peers(reply) => drop(reply.send(self.peer_views(now))),
             Command::Tasks(reply) => drop(reply.send(self.task_views())),
             Command::NewestTasks(count, reply) => {
@@ -262,6 +281,7 @@ impl Driver {
             self.next_housekeeping = now + HOUSEKEEPING;
             self.close_idle_links(now);
             self.remember_members();
+            self.check_shared_address(now);
             self.end_isolations(now);
             let store = self.context.store.clone();
             self.context.spawn(async move {

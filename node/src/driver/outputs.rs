@@ -31,6 +31,8 @@ impl Driver {
             GossipOutput::Up(member) | GossipOutput::Changed(member) => {
                 debug!(peer = %member.peer.short(), addrs = ?member.addrs, "member");
                 self.follow(now, &member);
+                self.check_address(member.peer);
+                self.note_first_peer();
                 self.tracker.handle_member(now, &MemberChange::Up(member));
             }
             GossipOutput::Down(peer) => {

@@ -18,6 +18,8 @@ pub(crate) struct NodeInfo {
     pub(crate) listen: SocketAddr,
     pub(crate) status: Option<SocketAddr>,
     pub(crate) is_open: bool,
+    /// Whether `--advertise` was given.
+    pub(crate) has_fixed_addrs: bool,
 }
 
 impl Driver {

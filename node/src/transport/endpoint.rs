@@ -66,16 +66,14 @@ pub(crate) fn start(
     tls: TlsConfigs,
     identity: &Identity,
 ) -> io::Result<Endpoint> {
-    let transport = Arc::new(transport_config());
+    let client = client_config(&tls);
     let mut server = ServerConfig::with_crypto(tls.server);
     server
-        .transport_config(Arc::clone(&transport))
+        .transport_config(Arc::new(transport_config()))
         .migration(false)
         .max_incoming(MAX_PENDING)
         .incoming_buffer_size(MAX_EARLY_BYTES)
         .incoming_buffer_size_total(MAX_EARLY_BYTES_TOTAL);
-    let mut client = ClientConfig::new(tls.client);
-    client.transport_config(transport);
 
     let mut config = endpoint_config(identity);
     config.grease_quic_bit(false);
@@ -83,6 +81,13 @@ pub(crate) fn start(
     let mut endpoint = Endpoint::new_with_abstract_socket(config, Some(server), socket, runtime)?;
     endpoint.set_default_client_config(client);
     Ok(endpoint)
+}
+
+/// The configuration of outgoing connections.
+pub(super) fn client_config(tls: &TlsConfigs) -> ClientConfig {
+    let mut client = ClientConfig::new(Arc::clone(&tls.client) as _);
+    client.transport_config(Arc::new(transport_config()));
+    client
 }
 
 /// Derives the stateless reset key from the identity, so that it survives a restart. A node that crashed can then reset

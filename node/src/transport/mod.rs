@@ -23,6 +23,7 @@ mod lane;
 mod link;
 mod links;
 mod private_net;
+mod reach;
 mod receiving;
 mod refused;
 mod replay;
@@ -58,6 +59,7 @@ pub use self::dial::ConnectError;
 use self::handshakes::HandshakeLimiter;
 pub use self::link::Link;
 use self::links::Links;
+pub(crate) use self::private_net::is_private;
 use self::refused::Refused;
 use self::seal::Seal;
 pub use self::seal::{MAX_PACKET_BODY_BYTES, PacketKind, SEAL_BYTES};
@@ -252,7 +254,11 @@ impl Transport {
         if self.0.advertise.is_empty() {
             addresses::advertised(self.0.local, self.0.keys.is_open())
         } else {
-            self.0.advertise.clone()
+            let with_port = |addr: &SocketAddr| match addr.port() {
+                0 => SocketAddr::new(addr.ip(), self.0.local.port()),
+                _ => *addr,
+            };
+            self.0.advertise.iter().map(with_port).collect()
         }
     }
 
@@ -373,7 +379,7 @@ fn check_private(listen: SocketAddr, advertise: &[SocketAddr]) -> Result<(), Bin
     match advertise
         .iter()
         .chain(listen)
-        .find(|addr| !private_net::is_private(addr.ip()))
+        .find(|addr| !is_private(addr.ip()))
     {
         Some(public) => Err(BindError::PublicAddress(*public)),
         None => Ok(()),

@@ -41,6 +41,8 @@ pub enum PacketKind {
     Tracker,
     /// A state hash that two members compare before they connect for a push/pull.
     Glance,
+    /// A report on where the receiver can be reached.
+    Address,
 }
 
 impl PacketKind {
@@ -49,6 +51,7 @@ impl PacketKind {
             Self::Gossip => 1,
             Self::Tracker => 2,
             Self::Glance => 3,
+            Self::Address => 4,
         }
     }
 
@@ -57,6 +60,7 @@ impl PacketKind {
             1 => Some(Self::Gossip),
             2 => Some(Self::Tracker),
             3 => Some(Self::Glance),
+            4 => Some(Self::Address),
             _ => None,
         }
     }

@@ -13,6 +13,7 @@
 //! Everything is named after this process, and gone when the [`Lab`] is dropped. Anything that a killed run left behind
 //! is removed by the next one.
 
+mod container;
 mod layout;
 mod link;
 mod machine;
@@ -249,6 +250,13 @@ impl Host {
             Some(machine) => machine.command(program),
             None => self.netns.command(program),
         }
+    }
+
+    /// Runs a shell script inside this host, and panics if any of its commands fails.
+    pub(crate) fn configure(&self, script: &str) {
+        let mut shell = self.command("sh");
+        shell.args(["-ec", script]);
+        Job::new(shell).run().expect_success(script);
     }
 
     /// Returns the counters of this host's link, Ethernet headers included.

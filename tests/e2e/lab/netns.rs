@@ -27,7 +27,15 @@ pub(super) struct Netns {
 impl Netns {
     /// Makes a namespace named after this process, lab `number` and `tag`, loopback up.
     pub(super) fn create(number: u32, tag: &str) -> Self {
-        let name = format!("{PREFIX}-{}-{number}-{tag}", std::process::id());
+        Self::named(format!("{PREFIX}-{}-{number}-{tag}", std::process::id()))
+    }
+
+    /// Makes a namespace that is named after this one.
+    pub(super) fn create_beside(&self, tag: &str) -> Self {
+        Self::named(format!("{}-{tag}", self.name))
+    }
+
+    fn named(name: String) -> Self {
         run(Command::new("ip").args(["netns", "add", &name]));
         let netns = Self { name };
         netns.ip(&["link", "set", "lo", "up"]);

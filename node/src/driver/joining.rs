@@ -1,0 +1,196 @@
+//! Joins the cluster: dials discovered addresses, decides when the node is ready, and remembers the members.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use dfnode_gossip::{Now, PeerId};
+use tracing::{info, warn};
+
+use super::{Driver, Report};
+use crate::discovery::remembered::Remembered;
+use crate::discovery::{Candidate, Discovery, FoundBy, JoinTarget, Tried};
+use crate::get::Role;
+use crate::transport::{ConnectError, Link};
+use crate::{Config, Warning};
+
+/// Maximum number of concurrent dials to members that answered a ping.
+const MAX_ANSWERED: usize = 4;
+/// How long the node waits for a configured join address to respond before it serves alone.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(2);
+/// The join timeout when the only known addresses are those saved before the last restart.
+const REJOIN_TIMEOUT: Duration = Duration::from_millis(500);
+/// Extra time for resolving join addresses. The system resolver tries the second name server after five seconds.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(6);
+/// How long members whose names resolved late have to respond.
+const LATE_JOIN_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// The state of joining the cluster.
+pub(crate) struct Joining {
+    /// Addresses that answered a ping and are being dialled.
+    answered: BTreeSet<SocketAddr>,
+    /// Whether the settings name members.
+    is_configured: bool,
+    /// The targets of `--join`. A daemon that is given no members uses those of its last start.
+    pub(crate) targets: Vec<JoinTarget>,
+    pub(crate) remembered: Remembered,
+    /// When to start serving even if no member has responded.
+    pub(super) give_up_at: Option<Now>,
+    pub(super) ready: bool,
+    /// The deadline for pending name lookups.
+    names_until: Now,
+}
+
+impl Joining {
+    /// Combines the configured members with those that the data folder remembers.
+    pub(crate) fn new(now: Now, config: &Config) -> Self {
+        let remembered = Remembered::load(&config.data, &config.keys);
+        let is_configured = !config.join.is_empty() || config.join_file.is_some();
+        let targets = if is_configured || config.role == Role::Embedded {
+            config.join.clone()
+        } else {
+            remembered.targets().to_vec()
+        };
+        let give_up_at = if is_configured || !targets.is_empty() {
+            Some(now + JOIN_TIMEOUT)
+        } else {
+            (!remembered.addrs().is_empty()).then(|| now + REJOIN_TIMEOUT)
+        };
+        Self {
+            answered: BTreeSet::new(),
+            is_configured,
+            targets,
+            remembered,
+            give_up_at,
+            ready: false,
+            names_until: give_up_at.unwrap_or(now) + LOOKUP_TIMEOUT,
+        }
+    }
+
+    /// Extends the join timeout while names are still being resolved.
+    pub(super) fn wait_for_names(&mut self, now: Now, discovery: &Discovery) {
+        if let Some(at) = &mut self.give_up_at
+            && *at <= now
+            && now < self.names_until
+            && discovery.is_looking_up()
+        {
+            *at = now + LATE_JOIN_TIMEOUT;
+        }
+    }
+}
+
+impl Driver {
+    /// Dials a discovered address unless it belongs to a known member.
+    pub(super) fn handle_candidate(&mut self, discovery: &mut Discovery, candidate: Candidate) {
+        let is_known = self
+            .gossip
+            .members()
+            .any(|member| member.addrs.contains(&candidate.addr));
+        if is_known {
+            discovery.tried(candidate, Tried::Member);
+            return;
+        }
+        self.dial(candidate);
+    }
+
+    /// Dials a member that answered a ping.
+    pub(super) fn handle_ping_answer(&mut self, from: &PeerId) {
+        let Some(addr) = self.context.transport.places_of(from)[0] else {
+            return;
+        };
+        if self.joining.answered.len() < MAX_ANSWERED && self.joining.answered.insert(addr) {
+            self.dial(Candidate {
+                addr,
+                found_by: FoundBy::Join,
+            });
+        }
+    }
+
+    fn dial(&self, candidate: Candidate) {
+        let context = self.context.clone();
+        self.context.spawn(async move {
+            let link = context.transport.connect(&[candidate.addr], None).await;
+            context.report(Report::Joined { candidate, link }).await;
+        });
+    }
+
+    /// Handles the result of dialling a candidate.
+    pub(super) fn handle_joined(
+        &mut self,
+        discovery: &mut Discovery,
+        candidate: Candidate,
+        link: Result<Link, ConnectError>,
+    ) {
+        self.joining.answered.remove(&candidate.addr);
+        match link {
+            Ok(link) => {
+                info!(peer = %link.peer().short(), addr = %link.remote(), "found the cluster");
+                self.sync_over(link);
+                discovery.tried(candidate, Tried::Member);
+            }
+            Err(error) => discovery.failed(candidate, &error),
+        }
+    }
+
+    /// Explains why the node has not joined. Targets from an earlier start matter only while it is alone.
+    pub(super) fn join_warnings(&self, discovery: &Discovery) -> Vec<Warning> {
+        if !self.joining.is_configured && !self.is_alone() {
+            return Vec::new();
+        }
+        let addrs = self.gossip.members().flat_map(|member| &member.addrs);
+        discovery.warnings(&addrs.copied().collect(), self.joining.ready)
+    }
+
+    /// Remembers the cluster as soon as the node has its first peer.
+    pub(super) fn note_first_peer(&mut self) {
+        if !self.context.joined.is_cancelled() {
+            self.context.joined.cancel();
+            self.remember_members();
+        }
+    }
+
+    /// Whether no other member is known.
+    pub(super) fn is_alone(&self) -> bool {
+        self.gossip
+            .members()
+            .all(|member| member.peer == self.context.me)
+    }
+
+    /// Saves member addresses, so that the node can rejoin after a restart.
+    pub(super) fn remember_members(&mut self) {
+        let own = &self.gossip.me().addrs;
+        // Containers on different hosts may have the same address.
+        let addrs = self.gossip.members().filter_map(|member| {
+            member
+                .addrs
+                .iter()
+                .copied()
+                .find(|addr| !own.contains(addr))
+        });
+        let targets: &[JoinTarget] = match self.context.about.role {
+            Role::Daemon => &self.joining.targets,
+            Role::Embedded => &[],
+        };
+        if !self.joining.remembered.update(targets, addrs) {
+            return;
+        }
+        let remembered = self.joining.remembered.clone();
+        self.context.tasks.spawn_blocking(move || {
+            if let Err(error) = remembered.save() {
+                warn!(%error, "the cluster's members could not be stored");
+            }
+        });
+    }
+
+    /// Enables the tracker once gossip has synchronized, or there is no cluster to wait for.
+    pub(super) fn check_ready(&mut self, now: Now) {
+        let is_late = self.joining.give_up_at.is_none_or(|at| now >= at);
+        if self.joining.ready || !is_late && !self.gossip.synced() {
+            return;
+        }
+        self.joining.ready = true;
+        self.joining.give_up_at = None;
+        info!(members = self.gossip.members().count(), "ready");
+        self.tracker.set_ready(now);
+    }
+}
