@@ -26,7 +26,6 @@ mod variables;
 
 use std::net::SocketAddr;
 use std::path::{Component, PathBuf};
-use std::time::Duration;
 
 use crate::args::{Engine, Mode, SetupArgs};
 use crate::config::{node_folder, read_default_file};
@@ -38,9 +37,6 @@ use host::Host;
 use inspect::Survey;
 use journal::Journal;
 use plan::{Plan, Scope};
-
-/// How long a running node may pass pulls through before it finds a new certificate authority.
-const CA_PICKUP: Duration = Duration::from_secs(2);
 
 /// `dfnode setup …`.
 pub(crate) fn command(args: &SetupArgs) -> Result<Exit, Failure> {
@@ -123,11 +119,7 @@ fn write(args: &SetupArgs, survey: &Survey<'_>) -> Result<Exit, Failure> {
     let plans = survey.plans(args.engine, args.mode)?;
     // An engine that uses the proxy without trusting it cannot pull, so trust comes first.
     if plans.iter().any(|plan| plan.untrusted) {
-        let is_new = !dfnode_proxy::Ca::certificate_path(survey.data).exists();
         trust::add(&host, ca::load_or_create(survey.data)?.pem())?;
-        if is_new {
-            std::thread::sleep(CA_PICKUP);
-        }
     }
     for change in plans.iter().flat_map(|plan| &plan.changes) {
         journal.write(&change.path, &change.text)?;

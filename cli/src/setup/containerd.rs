@@ -308,6 +308,7 @@ impl<'a> Planner<'a> {
             None if self.plan.changes.iter().any(|change| change.path == *path) => {
                 self.plan.needs_start(host, restart);
             }
+            None if !host.has("/proc/1") => self.plan.notes.push(format!("the host's processes are not visible; containerd needs a restart if {} has changed since it started", path.display())),
             Some(_) | None => {}
         }
     }

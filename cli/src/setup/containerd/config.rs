@@ -55,17 +55,16 @@ impl Config {
                 .unwrap_or_else(|| format!("{MARK}\nversion = 2\n"));
             documents::toml(path, &text)
         };
-        let format_of = |document: &DocumentMut| document.get("version").and_then(Item::as_integer);
         let main_format = format_of(&read(&installation.config)?).unwrap_or(1);
         let version = installation
             .version
             .unwrap_or(if main_format > 2 { (2, 1) } else { (1, 7) });
-        let mut files: Vec<File> = Vec::new();
+        let mut files: Vec<(PathBuf, DocumentMut)> = Vec::new();
         let mut pending = VecDeque::from([installation.config.clone()]);
         while let Some(path) = pending.pop_front() {
             if files
                 .iter()
-                .any(|file| host.locate(&file.path) == host.locate(&path))
+                .any(|(seen, _)| host.locate(seen) == host.locate(&path))
             {
                 continue;
             }
@@ -76,19 +75,21 @@ impl Config {
             if version >= (2, 2) && path == Path::new(CONFIG) && !document.contains_key("imports") {
                 pending.extend(host.list("/etc/containerd/conf.d", ".toml"));
             }
-            let has = |plugin| documents::get(document.as_item(), &["plugins", plugin]).is_some();
-            let plugin = match format_of(&document).unwrap_or(main_format) {
-                ..=1 if version < (2, 0) || !has(PLUGINS[1]) => PLUGINS[0],
-                ..=2 => PLUGINS[1],
-                _ => PLUGINS[2],
-            };
-            files.push(File {
-                path,
-                document,
-                plugin,
-            });
+            files.push((path, document));
         }
-        Ok(Self { files, version })
+        let last_format = files
+            .iter()
+            .rev()
+            .find_map(|(_, document)| format_of(document).filter(|format| *format > 1));
+        let file = |(path, document)| File {
+            plugin: plugin_name(&document, version, last_format),
+            path,
+            document,
+        };
+        Ok(Self {
+            files: files.into_iter().map(file).collect(),
+            version,
+        })
     }
 
     /// Returns the files whose plugin settings count, the strongest first. In 1.x an import replaces all of them.
@@ -179,6 +180,41 @@ impl Config {
             || is("disable_snapshot_annotations", false)
             || downloads.is_some_and(|count| count != 3)
             || !self.registries("configs").is_empty()
+    }
+}
+
+fn format_of(document: &DocumentMut) -> Option<i64> {
+    document.get("version")?.as_integer()
+}
+
+/// Returns the plugin name that counts in a file. `last_format` is the last `version` above 1 in any file.
+fn plugin_name(document: &DocumentMut, version: Version, last_format: Option<i64>) -> &'static str {
+    let [short, old, new] = PLUGINS;
+    if version < (2, 0) {
+        return if last_format.is_some() { old } else { short };
+    }
+    // Before 2.3, older names are converted after merging, and only if the result is of version 2.
+    let format = format_of(document).unwrap_or(1);
+    let is_converted = if version < (2, 3) {
+        last_format == Some(2)
+    } else {
+        format < 3
+    };
+    let has = |keys: &[&str]| {
+        document
+            .get("plugins")
+            .and_then(|plugins| documents::get(plugins, keys))
+            .is_some()
+    };
+    let older = if format < 2 && has(&[short]) {
+        short
+    } else {
+        old
+    };
+    if is_converted && (has(&[older, "registry"]) || !has(&[new])) {
+        older
+    } else {
+        new
     }
 }
 
