@@ -82,6 +82,7 @@ pub(super) fn plan(context: &Context<'_>) -> Result<Plan, Finding> {
     let wanted = proxy_mode::assignments(context, &present, false);
     configure(context, &mut plan, &settings, &wanted)?;
     check_shells(context, &mut plan)?;
+    check_prefix(host, &mut plan);
     for home in host.homes() {
         if let Ok(own) = Settings::load(host, &[&home.join(".config/containers")])
             && let Some((path, _)) = own.get(&ENV)
@@ -178,6 +179,25 @@ fn configure(
         );
     }
     Ok(())
+}
+
+/// Reports a podman that is built to read its settings below its own prefix, as conda's is.
+fn check_prefix(host: &Host, plan: &mut Plan) {
+    const DROP_INS: &str = "etc/containers/containers.conf.d";
+    let Some(prefix) = host.program("podman").map(|program| program.join("../..")) else {
+        return;
+    };
+    let own = host.locate(prefix.join(DROP_INS));
+    if host.locate(&prefix) != host.locate("/usr")
+        && host.has(prefix.join("etc/containers"))
+        && own != host.locate(DROP_INS)
+    {
+        plan.lacks(
+            Scope::All,
+            "this podman has its own settings folder instead of /etc/containers",
+            format!("ln -sT /{DROP_INS} {}", own.display()),
+        );
+    }
 }
 
 /// Reports variables that users already have. `sudo` hides them, so their usual files are read too.
