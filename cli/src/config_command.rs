@@ -61,6 +61,7 @@ fn defaults(settings: &Settings) -> Result<NodeArgs, Failure> {
         source_concurrency: u8::try_from(config.tracker.source_readers)
             .ok()
             .and_then(NonZeroU8::new),
+        drain_timeout: Some(Span(crate::run::DRAIN_TIMEOUT)),
         max_age: Some(Span(config.max_age)),
         log_format: Some(LogFormat::default()),
         log_level: Some(log::DEFAULT_LEVEL.to_owned()),

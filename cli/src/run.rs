@@ -9,7 +9,7 @@ use dfnode_node::cluster_key::KeyOrigin;
 use dfnode_node::control::{Client, ClientError};
 use dfnode_node::get::Role;
 use dfnode_node::transport::BindError;
-use dfnode_node::{Config, Node, StartError};
+use dfnode_node::{Config, Handle, Node, StartError};
 use dfnode_proxy::Proxy;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
@@ -27,7 +27,13 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// The number of attempts, fifteen seconds in total.
 const MAX_ATTEMPTS: u32 = 300;
 
-/// The timeout for a graceful shutdown.
+/// The default of `--drain-timeout`.
+pub(crate) const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// How often a drain checks whether downloads are left.
+const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The timeout for notifying peers and flushing the store, after the drain.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Runs a node until it is stopped.
@@ -63,14 +69,18 @@ pub(crate) async fn command(settings: Settings) -> Result<Exit, Failure> {
         data = %settings.data.display(),
         "serving"
     );
-    let exit = run_until_stopped(node).await;
-    if let Some(proxy) = proxy {
-        proxy.stop().await;
-    }
-    exit
+    let limit = settings
+        .values
+        .drain_timeout
+        .map_or(DRAIN_TIMEOUT, |span| span.0);
+    run_until_stopped(node, proxy, limit).await
 }
 
-async fn run_until_stopped(node: Node) -> Result<Exit, Failure> {
+async fn run_until_stopped(
+    node: Node,
+    proxy: Option<Proxy>,
+    drain_timeout: Duration,
+) -> Result<Exit, Failure> {
     let handle = node.handle();
     let mut stopped = Box::pin(node.stopped());
     tokio::select! {
@@ -79,14 +89,42 @@ async fn run_until_stopped(node: Node) -> Result<Exit, Failure> {
         // The node was stopped through the control socket.
         () = &mut stopped => return Ok(Exit::Ok),
     }
-    info!("stopping; send the signal again to stop immediately");
-    handle.shutdown();
+    let stop = async {
+        handle.announce_stop();
+        info!("stopping; send the signal again to stop immediately");
+        drain(&handle, proxy, drain_timeout).await;
+        handle.shutdown();
+        timeout(STOP_TIMEOUT, stopped).await
+    };
     tokio::select! {
-        outcome = timeout(STOP_TIMEOUT, stopped) => match outcome {
+        biased;
+        () = signals::shutdown_requested() => Ok(Exit::Interrupted),
+        outcome = stop => match outcome {
             Ok(()) => Ok(Exit::Ok),
             Err(_) => Err(Failure::new(Exit::Other, anyhow!("the node did not stop in time"))),
         },
-        () = signals::shutdown_requested() => Ok(Exit::Interrupted),
+    }
+}
+
+/// Waits at most `limit` for this host's pulls and downloads, then stops the proxy. Peers are not waited for, because
+/// they turn to other peers or the source.
+async fn drain(node: &Handle, proxy: Option<Proxy>, limit: Duration) {
+    let finished = async {
+        if let Some(proxy) = &proxy {
+            proxy.drain().await;
+        }
+        while node.status().await.downloads > 0 {
+            sleep(DRAIN_POLL_INTERVAL).await;
+        }
+    };
+    if timeout(limit, finished).await.is_err() && !limit.is_zero() {
+        warn!(
+            "closing the pulls and downloads that did not finish within {}; --drain-timeout gives them longer",
+            humantime::format_duration(limit)
+        );
+    }
+    if let Some(proxy) = proxy {
+        proxy.stop().await;
     }
 }
 

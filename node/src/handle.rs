@@ -31,6 +31,7 @@ pub struct Handle {
     pub(crate) places: RoomWatches,
     pub(crate) joined: CancellationToken,
     pub(crate) leave: CancellationToken,
+    pub(crate) stopping: CancellationToken,
     pub(crate) metrics: Arc<FurtherMetrics>,
     pub(crate) routes: Arc<Routes>,
     pub(crate) here: Arc<HostLocal>,
@@ -115,6 +116,11 @@ impl Handle {
         self.ask(|reply| Command::Remove(caller, request, reply))
             .await
             .ok_or_else(stopping)?
+    }
+
+    /// Makes `/readyz` report that the node is about to stop. It keeps serving until [`shutdown`](Self::shutdown).
+    pub fn announce_stop(&self) {
+        self.stopping.cancel();
     }
 
     /// Starts a graceful shutdown, which notifies peers and flushes the store. Returns immediately.

@@ -156,6 +156,7 @@ impl Node {
         let (reports, reported) = mpsc::channel(REPORTS_AHEAD);
         let context = resources.context(&config, about, reports);
         let handle = Handle {
+            stopping: CancellationToken::new(),
             commands,
             me: context.me,
             activity: Arc::clone(&context.activity),

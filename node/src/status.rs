@@ -136,6 +136,11 @@ async fn answer(request: &Request<Incoming>, handle: &Handle, data: &Path) -> An
             page::PAGE.to_owned(),
         ),
         "/healthz" => text(StatusCode::OK, "text/plain", "ok\n".to_owned()),
+        "/readyz" if handle.stopping.is_cancelled() => text(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "text/plain",
+            "stopping\n".to_owned(),
+        ),
         "/readyz" => {
             if handle.status().await.ready {
                 text(StatusCode::OK, "text/plain", "ready\n".to_owned())

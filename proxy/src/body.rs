@@ -29,3 +29,13 @@ pub(crate) fn full(bytes: impl Into<Bytes>) -> Body {
 pub(crate) fn incoming(body: Incoming) -> Body {
     body.map_err(Into::into).boxed_unsync()
 }
+
+/// Keeps `guard` until `body` is dropped.
+pub(crate) fn holding(body: Body, guard: impl Send + 'static) -> Body {
+    // Unlike `map_frame`, `map_err` keeps the body's length.
+    let holder = move |error: BodyError| {
+        let _held = &guard;
+        error
+    };
+    body.map_err(holder).boxed_unsync()
+}

@@ -65,11 +65,13 @@ pub(crate) async fn serve(shared: &Arc<Shared>, mut request: Request<Incoming>) 
                 drop(permit);
             });
         }
+        Route::Tunnel(_) if shared.drain.has_begun() => return error_response::stopping(),
         Route::Tunnel(stream) => {
             shared.stats.tunnels.add(1);
             debug!(host = %target, "tunnel");
+            let closing = shared.drain.closing.clone();
             shared.spawn(async move {
-                tunnel::join(client, stream).await;
+                tunnel::join(client, stream, closing).await;
                 drop(permit);
             });
         }
@@ -184,7 +186,7 @@ where
             Ok::<_, Infallible>(exchange::serve(&shared, &origin, request).await)
         }
     };
-    if let Err(error) = server::serve(shared.timeouts, stream, service).await {
+    if let Err(error) = server::serve(shared, stream, service).await {
         debug!(host = %origin.authority, %error, "a client's connection broke");
     }
 }

@@ -27,7 +27,7 @@ pub(crate) async fn serve_connection(shared: &Arc<Shared>, stream: TcpStream) {
         let shared = Arc::clone(shared);
         async move { Ok::<_, Infallible>(answer(&shared, request).await) }
     };
-    if let Err(error) = server::serve(shared.timeouts, TokioIo::new(stream), service).await {
+    if let Err(error) = server::serve(shared, TokioIo::new(stream), service).await {
         debug!(%error, "a client's connection broke");
     }
 }

@@ -5,18 +5,37 @@ use std::sync::Arc;
 use hyper::header::HOST;
 use hyper::{Method, Request, Response};
 
-use crate::body::Body;
+use crate::body::{self, Body};
 use crate::origin::Origin;
 use crate::path;
 use crate::shared::Shared;
-use crate::{blob, file, relay, token};
+use crate::{blob, error_response, file, relay, token};
 
-/// Serves a request for `origin`.
+/// Marks a request that the client sends to the registry itself if the proxy refuses it.
+#[derive(Clone, Copy)]
+pub(crate) struct HasFallback;
+
+/// Serves a request for `origin`, unless a [drain](crate::drain) refuses it.
 pub(crate) async fn serve(
     shared: &Arc<Shared>,
     origin: &Origin,
     request: Request<Body>,
 ) -> Response<Body> {
+    let path = request.uri().path();
+    let is_token = shared.tokens.is_realm(origin, path);
+    let has_fallback = request.extensions().get::<HasFallback>().is_some();
+    let depends_on_proxy = !has_fallback && (is_token || path.starts_with("/v2/"));
+    // A push ends with the PUT of its manifest.
+    let continues = is_token || path::is_image_content(path) || request.method() == Method::PUT;
+    if shared.drain.has_begun() && !(depends_on_proxy && continues) {
+        return error_response::stopping();
+    }
+    let pull = depends_on_proxy.then(|| shared.drain.pulls.guard());
+    let answer = route(shared, origin, request).await;
+    answer.map(|content| body::holding(content, pull))
+}
+
+async fn route(shared: &Arc<Shared>, origin: &Origin, request: Request<Body>) -> Response<Body> {
     shared.stats.requests.add(1);
     let is_get = request.method() == Method::GET;
     let is_theirs = is_for(origin, &request);

@@ -10,6 +10,7 @@
 //! - `exchange` routes each request to `blob`, `file`, `token` or `relay`.
 //! - `download` builds the responses that come from the node, and `failover` streams their bodies.
 //! - `shared` holds the state that all handlers use, and `server` speaks HTTP to clients.
+//! - `drain` lets the pulls under way finish before the proxy stops.
 //! - `upstream` sends requests through [`dfnode_node::outbound`].
 
 mod authorization_cache;
@@ -21,6 +22,7 @@ mod config;
 mod connect;
 mod credential;
 mod download;
+mod drain;
 mod entry;
 mod error_response;
 mod exchange;

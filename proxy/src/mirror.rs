@@ -38,6 +38,8 @@ pub(crate) async fn serve(shared: &Arc<Shared>, mut request: Request<Body>) -> R
         );
     }
     let (namespace, query) = split(uri.query().unwrap_or_default());
+    // Only containerd names the registry.
+    let fallback = namespace.is_some().then_some(exchange::HasFallback);
     let origin = match namespace {
         None => Some(shared.mirror.clone()),
         Some(namespace) => upstream_of(&namespace),
@@ -55,6 +57,9 @@ pub(crate) async fn serve(shared: &Arc<Shared>, mut request: Request<Body>) -> R
     };
     *request.uri_mut() = path;
     request.headers_mut().remove(HOST);
+    if let Some(fallback) = fallback {
+        request.extensions_mut().insert(fallback);
+    }
     let answer = exchange::serve(shared, &origin, request).await;
     if answer.status() == StatusCode::BAD_GATEWAY {
         // Clients fall back to the registry sooner on a 503.

@@ -22,6 +22,11 @@ pub(crate) fn blob(path: &str) -> Option<Digest> {
     is_plain.then(|| last.parse().ok())?
 }
 
+/// Whether the path is of a blob, an upload or a manifest by digest, which clients request after a pull or push began.
+pub(crate) fn is_image_content(path: &str) -> bool {
+    path.starts_with("/v2/") && (path.contains("/blobs/") || path.contains("/manifests/sha256:"))
+}
+
 fn is_repository(name: &str) -> bool {
     let is_part = |part: &str| {
         let is_word = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();

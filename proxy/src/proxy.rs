@@ -101,7 +101,7 @@ impl Proxy {
         if !listen.ip().is_loopback() {
             warn!(%listen, "anyone who can reach this address can use this host's network through the proxy");
         }
-        tokio::spawn(accept(Arc::clone(&shared), listener));
+        shared.spawn(accept(Arc::clone(&shared), listener));
         Ok(Self {
             shared,
             addr: listen,
@@ -111,6 +111,15 @@ impl Proxy {
     /// Returns the listen address.
     pub const fn addr(&self) -> SocketAddr {
         self.addr
+    }
+
+    /// Refuses new pulls, and resolves when those under way have finished and all connections are closed.
+    ///
+    /// Clients decide how long that takes, so use a timeout and then [`stop`](Self::stop).
+    pub async fn drain(&self) {
+        self.shared.drain.finish_pulls().await;
+        self.shared.tasks.close();
+        self.shared.tasks.wait().await;
     }
 
     /// Cancels all connections and waits briefly for them to close.
@@ -132,7 +141,7 @@ async fn accept(shared: Arc<Shared>, listener: TcpListener) {
     loop {
         let accepted = tokio::select! {
             biased;
-            () = shared.stop.cancelled() => return,
+            () = shared.drain.closing.cancelled() => return,
             accepted = listener.accept() => accepted,
         };
         match accepted {

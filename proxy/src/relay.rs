@@ -107,9 +107,10 @@ fn finish(
     strip(answer.headers_mut());
     if let (StatusCode::SWITCHING_PROTOCOLS, Some((client, permit))) = (answer.status(), client) {
         let there = hyper::upgrade::on(&mut answer);
+        let closing = shared.drain.closing.clone();
         shared.spawn(async move {
             if let Ok(there) = there.await {
-                tunnel::join(client, TokioIo::new(there)).await;
+                tunnel::join(client, TokioIo::new(there), closing).await;
             }
             drop(permit);
         });

@@ -11,10 +11,11 @@ use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use hyper_util::server::conn::auto;
-use tokio::time::timeout;
+use tokio::time::sleep;
 
 use crate::body::{Body, BodyError};
 use crate::config::Timeouts;
+use crate::shared::Shared;
 
 /// Maximum size of a request head.
 const MAX_HEAD_BYTES: usize = 64 * 1024;
@@ -22,9 +23,9 @@ const MAX_HEAD_BYTES: usize = 64 * 1024;
 const MAX_STREAMS: u32 = 128;
 
 /// Serves a connection until it closes, or until its first request is overdue. hyper has no timeout for the initial
-/// bytes that determine the HTTP version.
+/// bytes that determine the HTTP version. A drain closes the connection after the responses under way.
 pub(crate) async fn serve<T, F>(
-    timeouts: Timeouts,
+    shared: &Shared,
     stream: T,
     service: impl Fn(Request<Incoming>) -> F,
 ) -> Result<(), BodyError>
@@ -38,13 +39,23 @@ where
         asked.store(true, Ordering::Relaxed);
         service(request)
     });
-    let serving = builder(timeouts);
+    let serving = builder(shared.timeouts);
     let mut connection = pin!(serving.serve_connection_with_upgrades(stream, service));
-    match timeout(timeouts.head, connection.as_mut()).await {
-        Ok(ended) => ended,
-        Err(_) if has_asked.load(Ordering::Relaxed) => connection.await,
-        Err(_) => Err("no request arrived in time".into()),
+    let overdue = async {
+        sleep(shared.timeouts.head).await;
+        !has_asked.load(Ordering::Relaxed)
+    };
+    tokio::select! {
+        biased;
+        ended = connection.as_mut() => return ended,
+        true = overdue => return Err("no request arrived in time".into()),
+        () = shared.drain.closing.cancelled() => {}
     }
+    if !has_asked.load(Ordering::Relaxed) {
+        return Ok(());
+    }
+    connection.as_mut().graceful_shutdown();
+    connection.await
 }
 
 pub(crate) fn builder(timeouts: Timeouts) -> auto::Builder<TokioExecutor> {

@@ -15,6 +15,7 @@ use tracing::{debug, info};
 use crate::authorization_cache::{AuthorizationCache, Key};
 use crate::ca::Ca;
 use crate::config::{Config, Rule, Timeouts};
+use crate::drain::Drain;
 use crate::hosts::Hosts;
 use crate::keyed_lock::KeyedLocks;
 use crate::leaf::LeafCache;
@@ -43,6 +44,7 @@ pub(crate) struct Shared {
     /// Permits for client connections and tunnels.
     permits: Arc<Semaphore>,
     leaves: Mutex<Certificates>,
+    pub(crate) drain: Drain,
     pub(crate) tasks: TaskTracker,
     pub(crate) stop: CancellationToken,
 }
@@ -92,6 +94,7 @@ impl Shared {
                 data: config.data,
                 provider,
             }),
+            drain: Drain::default(),
             tasks: TaskTracker::new(),
             stop: CancellationToken::new(),
             node,

@@ -1,17 +1,49 @@
 //! Copies bytes unchanged in both directions.
 
+use std::time::Duration;
+
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite, copy_bidirectional};
+use tokio_util::io::{InspectReader, InspectWriter};
+use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
-/// Connects the upgraded client connection to `there`. A half-close is forwarded, and there is no idle timeout.
-pub(crate) async fn join<T: AsyncRead + AsyncWrite + Unpin>(client: OnUpgrade, mut there: T) {
+use crate::drain::Activity;
+
+/// The proxy cannot see the requests in a tunnel, so a drain takes this much silence as their end.
+const SILENCE: Duration = Duration::from_secs(2);
+
+/// Connects the upgraded client connection to `there`. A half-close is forwarded, and there is no idle timeout before
+/// `closing`.
+pub(crate) async fn join(
+    client: OnUpgrade,
+    there: impl AsyncRead + AsyncWrite + Unpin,
+    closing: CancellationToken,
+) {
     let here = match client.await {
-        Ok(here) => here,
+        Ok(here) => TokioIo::new(here),
         Err(error) => return debug!(%error, "a client left before its tunnel was open"),
     };
-    if let Err(error) = copy_bidirectional(&mut TokioIo::new(here), &mut there).await {
-        debug!(%error, "a tunnel broke");
+    let bytes = Activity::default();
+    let (mut here, mut there) = (counted(here, &bytes), counted(there, &bytes));
+    let drained = async {
+        closing.cancelled().await;
+        bytes.idle_for(SILENCE).await;
+    };
+    tokio::select! {
+        copied = copy_bidirectional(&mut here, &mut there) => if let Err(error) = copied {
+            debug!(%error, "a tunnel broke");
+        },
+        () = drained => {}
     }
+}
+
+/// Counts a byte as unfinished from when one end reads it until the other writes it.
+fn counted(
+    end: impl AsyncRead + AsyncWrite + Unpin,
+    bytes: &Activity,
+) -> impl AsyncRead + AsyncWrite + Unpin {
+    let end = InspectReader::new(end, |read| bytes.begin(read.len()));
+    InspectWriter::new(end, |written| bytes.finish(written.len()))
 }

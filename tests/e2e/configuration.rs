@@ -7,10 +7,10 @@ use tempfile::TempDir;
 
 use crate::cluster::{Cluster, DFNODE, Node, Options};
 use crate::crowd::{expect_right, output};
-use crate::deaths::wait_until;
 use crate::files::sha256;
 use crate::lab::{Finished, Job, Lab, Shape, share_turn};
 use crate::origin::Origin;
+use crate::wait::wait_until;
 
 /// Runs `dfnode config VERB` in a folder with these files. The first is the configuration.
 fn config(verb: &str, files: &[(&str, &[u8])], variables: &[(&str, &str)]) -> Finished {

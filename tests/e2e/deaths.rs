@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::cluster::Cluster;
 use crate::crowd::{as_float, expect_copies, expect_right, output};
@@ -10,24 +10,13 @@ use crate::files::{noise, sha256};
 use crate::lab::{Host, Lab, Process, Shape, run_all, take_turn};
 use crate::origin::Origin;
 use crate::sizes::full;
+use crate::wait::wait_until;
 
 /// How many copies may leave the source, by its link's counter, when two of eight hosts die.
 const COPIES_WITH_DEATHS: f64 = 1.15;
 /// The overhead factor of Ethernet, IP and TCP headers and acknowledgements.
 const HEADERS: f64 = 1.05;
 const TIMEOUT: Duration = Duration::from_mins(1);
-
-/// Waits until `ready` or panics.
-pub(crate) fn wait_until(what: &str, mut ready: impl FnMut() -> bool) {
-    let give_up = Instant::now() + TIMEOUT;
-    while !ready() {
-        assert!(
-            Instant::now() < give_up,
-            "{what} did not happen in {TIMEOUT:?}"
-        );
-        thread::sleep(Duration::from_millis(10));
-    }
-}
 
 /// The hosts that read from the source right now: those with a connection to its port.
 pub(crate) fn readers(lab: &Lab) -> BTreeSet<String> {

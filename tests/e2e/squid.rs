@@ -2,8 +2,8 @@
 
 use std::fs;
 
-use crate::deaths::wait_until;
 use crate::lab::{Host, Process, program};
+use crate::wait::wait_until;
 
 const SETTINGS: &str = "
 http_port 3128

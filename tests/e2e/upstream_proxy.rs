@@ -7,7 +7,6 @@ use std::fs;
 
 use crate::cluster::{Cluster, DFNODE, Node, Options};
 use crate::crowd::{expect_right, output};
-use crate::deaths::wait_until;
 use crate::engines::{Client, Engines, Way};
 use crate::engines_themselves::expected;
 use crate::files::{noise, sha256};
@@ -15,6 +14,7 @@ use crate::lab::{Finished, Host, Job, Lab, Shape, share_turn};
 use crate::origin::Origin;
 use crate::proxy_curl::curl;
 use crate::registries::{self, ALICE, BOB, Registries};
+use crate::wait::wait_until;
 use crate::{proxied, squid};
 
 const PROGRAMS: &[&str] = &["nginx", "curl", "squid"];

@@ -119,6 +119,11 @@ pub(crate) struct NodeArgs {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) no_hard_links: Option<bool>,
 
+    /// On SIGTERM or Ctrl-C, give pulls and downloads under way this long to finish [default: 20s]
+    #[arg(long, value_name = "TIME", env = "DFNODE_DRAIN_TIMEOUT")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) drain_timeout: Option<Span>,
+
     /// How many nodes may read one file from its source at once [default: 16]
     #[arg(long, value_name = "COUNT", env = "DFNODE_SOURCE_CONCURRENCY")]
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -119,6 +119,7 @@ fn flags_and_keys_match() {
         cache-size = '50G'
         cache-ttl = '30d'
         no-hard-links = true
+        drain-timeout = '1m'
         proxy = '127.0.0.1:65001'
         registry = ['registry.example']
         proxy-rule = ['^https?://mirror[.]example/']

@@ -8,7 +8,7 @@ use reqwest::{Client, StatusCode};
 use crate::registry::{Kind, PublicCa, Registry, content};
 use crate::world::{World, collect};
 
-fn client() -> Client {
+pub(crate) fn client() -> Client {
     Client::builder()
         .tls_backend_preconfigured(trusting([]).unwrap())
         .no_proxy()

@@ -114,6 +114,10 @@ impl Host {
         self.proxy.addr()
     }
 
+    pub(crate) const fn proxy(&self) -> &Proxy {
+        &self.proxy
+    }
+
     pub(crate) const fn node(&self) -> &Handle {
         &self.handle
     }
