@@ -155,6 +155,14 @@ pub(crate) struct SetupArgs {
     /// Write only in this folder of the host, containerd's certs.d; no node needs to run
     #[arg(long, value_name = "DIR")]
     pub(crate) hosts_dir: Option<PathBuf>,
+
+    /// Keep running, and take the changes back while the node does not answer and on SIGTERM
+    #[arg(long, requires_all = ["write", "hosts_dir"], conflicts_with = "undo")]
+    pub(crate) watch: bool,
+
+    /// With --watch, also take the changes back while this name does not resolve
+    #[arg(long, value_name = "NAME", requires = "watch")]
+    pub(crate) watch_dns: Option<String>,
 }
 
 /// A container engine.

@@ -23,6 +23,7 @@ mod revert;
 mod service;
 pub(crate) mod trust;
 mod variables;
+mod watch;
 
 use std::net::SocketAddr;
 use std::path::{Component, PathBuf};
@@ -57,6 +58,9 @@ pub(crate) fn command(args: &SetupArgs) -> Result<Exit, Failure> {
         data: &data,
         hosts_dir: args.hosts_dir.as_deref(),
     };
+    if args.watch {
+        return watch::run(args, &survey);
+    }
     if args.write {
         answer?;
         return write(args, &survey);

@@ -14,6 +14,7 @@ mod addresses;
 mod authorisation;
 mod cache_reads;
 mod chaos;
+mod chart;
 mod chosen_by_client;
 mod cluster;
 mod configuration;

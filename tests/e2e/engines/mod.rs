@@ -170,7 +170,7 @@ fn run(command: Command) -> Result<Finished, Box<Finished>> {
 }
 
 /// Creates a scratch folder on `host`.
-fn fresh_folder(host: &Host, name: &str) -> PathBuf {
+pub(crate) fn fresh_folder(host: &Host, name: &str) -> PathBuf {
     static FOLDERS: AtomicU32 = AtomicU32::new(0);
     let number = FOLDERS.fetch_add(1, Ordering::Relaxed);
     let folder = host.dir().join(format!("{name}-{number}"));

@@ -1,0 +1,86 @@
+//! `setup --watch`: keeps the mirror configured only while the node can serve pulls.
+//!
+//! containerd skips a mirror that refuses connections, but it waits for one that hangs or cannot resolve names.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use tokio::net::lookup_host;
+use tokio::runtime::Builder;
+use tokio::task::spawn_blocking;
+use tokio::time::{sleep, timeout};
+
+use super::host::Host;
+use super::inspect::Survey;
+use super::journal::Journal;
+use super::plan::Plan;
+use super::{probe, write};
+use crate::args::SetupArgs;
+use crate::exit::{Exit, Failure};
+use crate::{print, run_on, signals};
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// Allows for one lost query, which the resolver repeats after five seconds.
+const DNS_TIMEOUT: Duration = Duration::from_secs(7);
+
+/// Follows the node until a signal or an error, then takes the changes back.
+pub(super) fn run(args: &SetupArgs, survey: &Survey<'_>) -> Result<Exit, Failure> {
+    let runtime = Builder::new_current_thread().enable_all().build()?;
+    run_on(runtime, async {
+        let outcome = tokio::select! {
+            biased;
+            () = signals::shutdown_requested() => Ok(Exit::Ok),
+            failure = follow(args, survey) => failure,
+        };
+        let restored = restore(args);
+        outcome.and(restored)
+    })
+}
+
+async fn follow(args: &SetupArgs, survey: &Survey<'_>) -> Result<Exit, Failure> {
+    let mut last = None;
+    loop {
+        let health = check(survey.proxy, args.watch_dns.as_deref()).await;
+        let has_changed = last.as_ref() != Some(&health);
+        match &health {
+            // Other programs may add a registry's folder, or replace a file.
+            Ok(())
+                if has_changed
+                    || survey
+                        .plans(args.engine, args.mode)?
+                        .iter()
+                        .any(Plan::has_work) =>
+            {
+                write(args, survey)?;
+            }
+            Err(problem) if has_changed => {
+                restore(args)?;
+                print::note(format!(
+                    "Waiting: {problem}; pulls go straight to the registry."
+                ));
+            }
+            Ok(()) | Err(_) => {}
+        }
+        last = Some(health);
+        sleep(CHECK_INTERVAL).await;
+    }
+}
+
+/// Fails with the reason why the node cannot serve pulls.
+async fn check(proxy: SocketAddr, name: Option<&str>) -> Result<(), String> {
+    let answer = spawn_blocking(move || probe::check(proxy)).await;
+    answer
+        .map_err(|error| error.to_string())?
+        .map_err(|finding| finding.problem)?;
+    let Some(name) = name else { return Ok(()) };
+    match timeout(DNS_TIMEOUT, lookup_host((name, 0))).await {
+        Ok(Ok(_)) => Ok(()),
+        Ok(Err(_)) | Err(_) => Err(format!("cannot resolve {name}, so DNS does not work")),
+    }
+}
+
+fn restore(args: &SetupArgs) -> Result<Exit, Failure> {
+    let host = Host::new(&args.root);
+    Journal::of_engine(&host, args.engine, args.hosts_dir.as_deref())?.undo()?;
+    Ok(Exit::Ok)
+}
