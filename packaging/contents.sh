@@ -35,8 +35,9 @@ install_service() {
     install -Dm644 -t "$1/etc/dfnode" "$here/systemd/dfnode.toml"
 }
 
-# Links dfget to dfnode under the prefix $1.
+# Links dfget to dfnode under the prefix $1, with a man page.
 link_dfget() {
-    mkdir -p "$1/bin"
+    mkdir -p "$1"/{bin,share/man/man1}
+    gzip -9n <"$here/dfget.1" >"$1/share/man/man1/dfget.1.gz"
     ln -s dfnode "$1/bin/dfget"
 }

@@ -22,7 +22,7 @@ package_image() {
 
 stage_image() {
     install -D "$binary" "$1/usr/bin/dfnode"
-    [ -z "$dfget" ] || link_dfget "$1/usr"
+    [ -z "$dfget" ] || ln -s dfnode "$1/usr/bin/dfget"
     install -Dm644 -t "$1/usr/share/licenses/dfnode" "$repository/LICENSE"
     install -d "$1/etc/ssl/certs"
     install -dm1777 "$1/tmp"

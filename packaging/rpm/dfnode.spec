@@ -7,6 +7,8 @@
 %global clamp_mtime_to_source_date_epoch 1
 # The package installs into an empty root: only the service needs a shell, and the scriptlets are in rpm's own Lua.
 %global __requires_exclude_from ^/usr/libexec/
+# rpm assumes that a position-independent binary needs the dynamic loader, even a static one.
+%global __requires_exclude ^rtld
 
 Name: dfnode
 Version: %{getenv:version}
@@ -67,11 +69,12 @@ if posix.access("/run/systemd/system") then os.execute("systemctl daemon-reload"
 /usr/share/fish/vendor_completions.d/dfnode.fish
 /usr/share/zsh/site-functions/_dfnode
 %doc /usr/share/doc/dfnode
-%doc /usr/share/man/man1/*
+%doc /usr/share/man/man1/dfnode*
 %license /usr/share/licenses/dfnode
 
 %files dfget
 /usr/bin/dfget
+%doc /usr/share/man/man1/dfget.1.gz
 
 %changelog
 * %{getenv:day} %{getenv:maintainer} - %{version}-%{release}
