@@ -28,8 +28,10 @@ compile() {
     [ -d "$("${RUSTC:-rustc}" --print target-libdir --target "$target")" ] ||
         fail "Rust's standard library for $arch is missing; run: rustup target add $target"
     [ -z "$cross" ] || export "$linker=${!linker:-${cross}gcc}"
+    # In a static binary, the crate getrandom would otherwise need /dev/urandom, which a bare root lacks.
+    local flags='-C target-feature=+crt-static --cfg getrandom_backend="linux_getrandom"'
     # With --target, the flags do not apply to procedural macros, which cannot be static.
-    RUSTFLAGS="${RUSTFLAGS:-} -C target-feature=+crt-static" \
+    RUSTFLAGS="${RUSTFLAGS:-} $flags" \
         cargo rustc --manifest-path "$repository/cli/Cargo.toml" --target-dir "$target_dir" --locked \
         --profile dist --bin dfnode --target "$target" -- -C "link-arg=$here/static/resolver.c"
     binary=$target_dir/$target/dist/dfnode
