@@ -146,6 +146,7 @@ impl Embedded {
         let config = node_config(&settings, plan.membership.clone(), Role::Embedded)?;
         let routes = routes(&settings, Role::Embedded)?;
         let threads = Threads::of_node().map_err(Failure::from)?;
+        refuse_folder_of_service(&settings)?;
         let started = threads
             .spawn(Node::start_with_routes(config, routes))
             .await
@@ -280,4 +281,14 @@ fn settings(args: &EmbeddedArgs) -> Result<Settings, Failure> {
         return Err(Failure::usage("no node to run"));
     };
     Settings::load(&run, &cli.log, leaf(&matches))
+}
+
+/// Keeps root's node out of the service's folder, where its lock would prevent the service from starting.
+fn refuse_folder_of_service(settings: &Settings) -> Result<(), EmbeddedError> {
+    if dfnode_node::service_user::owner_of(&settings.data).is_none() {
+        return Ok(());
+    }
+    let folder = settings.data.display();
+    let why = anyhow::anyhow!("{folder} belongs to the service; run `systemctl start dfnode`");
+    Err(EmbeddedError::Unusable(Failure::new(Exit::Other, why)))
 }

@@ -7,7 +7,7 @@ use anyhow::anyhow;
 use dfnode_node::ambient::Clock;
 use dfnode_node::control::{Client, ClientError, RemoteDownload, RemoteError};
 use dfnode_node::get::{Caller, Download, GetError, GetEvent, GetRequest, Role, WaitReasonCell};
-use dfnode_node::trusted_path;
+use dfnode_node::{service_user, trusted_path};
 use rustix::fs::{Access, access};
 use tokio::time::{sleep, timeout};
 
@@ -91,7 +91,8 @@ impl NodeFinder {
             match find(self.args.data.as_deref(), self.args.config.as_deref()).await {
                 Ok((data_dir, client)) => match ask(&data_dir, client, request).await {
                     Ok(download) => {
-                        let is_others = access(data_dir.folder(), Access::WRITE_OK).is_err();
+                        let is_others = access(data_dir.folder(), Access::WRITE_OK).is_err()
+                            || service_user::owner_of(data_dir.folder()).is_some();
                         self.had_daemon = is_others && (had_daemon || is_daemon(&data_dir).await);
                         self.running = Some(data_dir);
                         return Ok(ActiveDownload::Daemon(download));
