@@ -47,6 +47,7 @@ mod origin;
 mod outages;
 mod output_disk;
 mod own_addresses;
+mod packages;
 mod passing;
 mod power;
 mod progress;
