@@ -3,6 +3,7 @@
 //! These types hold the arguments as given; [`crate::config`] and the commands resolve them.
 
 mod bool_flag;
+mod doctor;
 mod examples;
 mod get;
 pub(crate) mod habits;
@@ -15,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::value_parsers::StatusAddr;
 
+pub(crate) use doctor::DoctorArgs;
 pub(crate) use examples::with_examples;
 pub(crate) use get::{EmbeddedArgs, GetArgs, GetOptions, NetrcArgs};
 pub(crate) use node::NodeArgs;
@@ -58,6 +60,8 @@ pub(crate) enum Command {
     Ca(CaCommand),
     /// Show or write the configuration that makes a container engine pull through this host's node
     Setup(SetupArgs),
+    /// Check the node, its cluster and this host's container engines, and say how to fix each problem
+    Doctor(DoctorArgs),
     /// Check or print the configuration
     #[command(subcommand)]
     Config(ConfigCommand),

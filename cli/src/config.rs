@@ -10,16 +10,17 @@ mod upstream;
 
 use std::collections::BTreeMap;
 use std::error::Error as _;
+use std::ffi::OsString;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
 use clap::parser::ValueSource;
-use clap::{Arg, ArgMatches, Args as _};
+use clap::{Arg, ArgMatches, Args as _, CommandFactory as _, FromArgMatches as _};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use toml::Table;
 
-use crate::args::{LogArgs, NodeArgs};
+use crate::args::{Cli, Command, LogArgs, NodeArgs, ignore_empty_variables, leaf};
 use crate::exit::{Exit, Failure};
 
 pub(crate) use certificates::certificates;
@@ -116,6 +117,17 @@ impl Settings {
             file,
             data,
         })
+    }
+
+    /// Resolves the settings as `dfnode run` would with these flags.
+    pub(crate) fn of_run(flags: Vec<OsString>) -> Result<Self, Failure> {
+        let words = ["dfnode".into(), "run".into()].into_iter().chain(flags);
+        let matches = ignore_empty_variables(Cli::command()).try_get_matches_from(words)?;
+        let cli = Cli::from_arg_matches(&matches)?;
+        let Command::Run(run) = cli.command else {
+            return Err(Failure::usage("no node to run"));
+        };
+        Self::load(&run, &cli.log, leaf(&matches))
     }
 
     /// Where the value of `key` comes from.

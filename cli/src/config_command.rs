@@ -17,6 +17,8 @@ use crate::start::node_config;
 use crate::value_parsers::{Span, StatusAddr};
 use crate::{log, print};
 
+pub(crate) use check::check as faults;
+
 /// `dfnode config check`.
 pub(crate) fn check(args: &NodeArgs, log: &LogArgs, matches: &ArgMatches) -> Result<Exit, Failure> {
     let run = NodeArgs::augment_args(clap::Command::new("run"));

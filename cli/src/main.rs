@@ -6,6 +6,7 @@ mod config;
 mod config_command;
 mod data_dir;
 mod dfget;
+mod doctor;
 mod exit;
 mod get;
 mod key;
@@ -103,6 +104,7 @@ fn dispatch(cli: Cli, matches: &ArgMatches) -> Result<Exit, Failure> {
         Command::Rm(args) => run_on(one_thread(&cli.log)?, list::remove(args)),
         Command::Completions { shell } => manual::print_completions(shell),
         Command::Man { folder } => manual::write_pages(&folder),
+        Command::Doctor(args) => run_on(one_thread(&cli.log)?, doctor::command(&args)),
         Command::Key(command) => key::command(command),
         Command::Ca(command) => ca::command(command),
         Command::Setup(args) => setup::command(&args),

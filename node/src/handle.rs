@@ -10,6 +10,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::Warning;
 use crate::ambient::Clock;
+use crate::checkup::{Checker, Checkup, ProxyState};
 use crate::control::Service;
 use crate::driver::{Activity, Command, DownloadJob, Stats};
 use crate::further_metrics::{FurtherMetrics, MetricRow};
@@ -32,6 +33,7 @@ pub struct Handle {
     pub(crate) joined: CancellationToken,
     pub(crate) leave: CancellationToken,
     pub(crate) stopping: CancellationToken,
+    pub(crate) checker: Arc<Checker>,
     pub(crate) metrics: Arc<FurtherMetrics>,
     pub(crate) routes: Arc<Routes>,
     pub(crate) here: Arc<HostLocal>,
@@ -133,6 +135,11 @@ impl Handle {
         self.metrics.set(Box::new(rows));
     }
 
+    /// Adds the proxy's state to checkups. Only the first call has an effect.
+    pub fn show_proxy(&self, state: impl Fn() -> Option<ProxyState> + Send + Sync + 'static) {
+        let _ = self.checker.proxy.set(Box::new(state));
+    }
+
     /// How long there has been neither a download nor an upload; `None` while there is one.
     pub fn idle_for(&self) -> Option<Duration> {
         self.activity.idle_for(Clock::now())
@@ -177,6 +184,10 @@ impl Service for Handle {
         request: RemoveRequest,
     ) -> Result<RemoveOutcome, RemoveError> {
         Self::remove(self, caller, request).await
+    }
+
+    async fn checkup(&self) -> Option<Checkup> {
+        Box::pin(self.checker.run(self.ask(Command::ClusterView))).await
     }
 
     async fn shutdown(&self) {

@@ -1,6 +1,7 @@
 //! The node: runs the gossip and tracker state machines with sockets, disk, clock and keys.
 
 pub mod ambient;
+pub mod checkup;
 pub mod cluster_key;
 pub mod config;
 pub mod control;

@@ -15,6 +15,7 @@ use tokio_util::task::TaskTracker;
 use tracing::{info, warn};
 
 use crate::ambient::{self, Clock};
+use crate::checkup::Checker;
 use crate::config::Config;
 use crate::control::{self, ControlListener, Guests, ListenError, SOCKET_NAME};
 use crate::discovery::{Discovery, DiscoveryConfig, MdnsConfig};
@@ -38,7 +39,7 @@ use crate::transport::{BindError, Incoming, Transport, TransportConfig};
 /// Other users can reach the socket in the node's folder but cannot list the folder or read keys and cache.
 const FOLDER_MODE: u32 = 0o711;
 /// The folder of the cache within the node's.
-const CACHE_FOLDER: &str = "cache";
+pub(crate) const CACHE_FOLDER: &str = "cache";
 /// Key derivation context for hashing credentials.
 const CREDENTIAL_PURPOSE: &str = "dfnode 1 credential hash";
 /// How long shutdown waits for background tasks.
@@ -164,6 +165,7 @@ impl Node {
             places: context.store.places(),
             joined: context.joined.clone(),
             leave: context.leave.clone(),
+            checker: Arc::new(Checker::new(&config)),
             metrics: Arc::default(),
             routes: Arc::clone(routes),
             here: Arc::new(HostLocal::new(context.source.clone())),

@@ -27,6 +27,7 @@ use crate::origin::{Authority, Origin, Scheme};
 use crate::probe;
 use crate::server;
 use crate::shared::Shared;
+use crate::test_image::TEST_REGISTRY;
 use crate::tunnel;
 use crate::upstream::UpstreamError;
 
@@ -89,6 +90,11 @@ async fn choose(
     target: &Authority,
     headers: &HeaderMap,
 ) -> Result<Route, UpstreamError> {
+    if target.host() == TEST_REGISTRY
+        && let Some(leaves) = shared.leaves()
+    {
+        return Ok(Route::Intercept(leaves));
+    }
     // Nodes do not trust each other's certificate authorities.
     if !Via::has_any_node(headers)
         && let Some(leaves) = shared

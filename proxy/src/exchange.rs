@@ -9,7 +9,7 @@ use crate::body::{self, Body};
 use crate::origin::Origin;
 use crate::path;
 use crate::shared::Shared;
-use crate::{blob, error_response, file, relay, token};
+use crate::{blob, error_response, file, relay, test_image, token};
 
 /// Marks a request that the client sends to the registry itself if the proxy refuses it.
 #[derive(Clone, Copy)]
@@ -37,6 +37,9 @@ pub(crate) async fn serve(
 
 async fn route(shared: &Arc<Shared>, origin: &Origin, request: Request<Body>) -> Response<Body> {
     shared.stats.requests.add(1);
+    if let Some(response) = test_image::serve(shared, origin, &request) {
+        return response;
+    }
     let is_get = request.method() == Method::GET;
     let is_theirs = is_for(origin, &request);
     let digest = path::blob(request.uri().path()).filter(|_| is_get && is_theirs);

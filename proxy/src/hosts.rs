@@ -94,6 +94,13 @@ impl Hosts {
         at.is_some_and(|at| at.elapsed() < REJECTED_AGE)
     }
 
+    /// Lists the hosts for which interception failed recently.
+    pub(crate) fn rejected(&self) -> Vec<Authority> {
+        let mut hosts: Vec<Authority> = self.lock().rejected.keys().cloned().collect();
+        hosts.retain(|host| self.is_rejected(host));
+        hosts
+    }
+
     /// Records that interception failed: a client rejected the proxy's certificate, or the host asked for the client's.
     pub(crate) fn reject(&self, host: Authority) {
         remember(&mut self.lock().rejected, host, Instant::now(), |at| *at);

@@ -33,6 +33,11 @@ impl LeafCache {
         }
     }
 
+    /// The authority that signs the certificates.
+    pub(crate) const fn ca(&self) -> &Ca {
+        &self.ca
+    }
+
     /// Returns the TLS server configuration for `host`, a name or an address.
     pub(crate) fn get(&self, host: &str) -> io::Result<Arc<ServerConfig>> {
         let now = Instant::now();

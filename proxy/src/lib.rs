@@ -7,7 +7,7 @@
 //!
 //! - [`Proxy`] listens. `entry` dispatches CONNECT, absolute URLs and mirror paths.
 //! - `connect` intercepts TLS (`hosts`, `probe`, `leaf`) or tunnels it (`tunnel`).
-//! - `exchange` routes each request to `blob`, `file`, `token` or `relay`.
+//! - `exchange` routes each request to `blob`, `file`, `token`, `test_image` or `relay`.
 //! - `download` builds the responses that come from the node, and `failover` streams their bodies.
 //! - `shared` holds the state that all handlers use, and `server` speaks HTTP to clients.
 //! - `drain` lets the pulls under way finish before the proxy stops.
@@ -43,6 +43,7 @@ mod relay;
 mod server;
 mod shared;
 mod stats;
+mod test_image;
 mod token;
 mod token_state;
 mod tunnel;
@@ -52,5 +53,6 @@ pub use ca::{Ca, CaError, is_own_certificate};
 pub use config::{Config, PROXY_PORT, ParseRuleError, Rule, Timeouts};
 pub use dfnode_node::outbound::{HostPattern, ParseHostError};
 pub use proxy::{Proxy, StartError};
+pub use test_image::{TEST_REGISTRY, test_image_name};
 
 use dfnode_node::outbound::origin;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_node::Handle;
+use dfnode_node::checkup::ProxyState;
 use dfnode_node::outbound::{DialConfig, Dialer, TlsTrust, TrustError, keep_alive};
 use tokio::net::TcpListener;
 use tokio::time::sleep;
@@ -59,6 +60,16 @@ fn mirror(config: &Config) -> Result<Origin, StartError> {
     Origin::of_url(&config.mirror_upstream).ok_or(StartError::MirrorUpstream)
 }
 
+fn state(shared: &Shared) -> ProxyState {
+    let mut tunnelled = shared.hosts.rejected();
+    tunnelled.retain(|host| host.host() != crate::TEST_REGISTRY);
+    ProxyState {
+        addr: shared.listen,
+        authority: shared.leaves().map(|leaves| leaves.ca().pem().to_owned()),
+        tunnelled: tunnelled.iter().map(ToString::to_string).collect(),
+    }
+}
+
 impl Proxy {
     /// Validates the mirror's upstream URL in `config` without listening.
     ///
@@ -93,6 +104,10 @@ impl Proxy {
         let shared = Arc::new(Shared::new(config, node, listen, upstream, mirror, ca));
         let stats = Arc::clone(&shared.stats);
         shared.node.show_metrics(move || stats.rows());
+        let weak = Arc::downgrade(&shared);
+        shared
+            .node
+            .show_proxy(move || Some(state(&*weak.upgrade()?)));
         if shared.leaves().is_none() {
             info!(
                 "no certificate authority yet (dfnode ca install): TLS connections are tunnelled, mirror mode works"

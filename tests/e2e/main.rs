@@ -22,6 +22,7 @@ mod crowd;
 mod deaths;
 mod dfget;
 mod disk;
+mod doctor;
 mod drain;
 mod engines;
 mod engines_themselves;

@@ -13,6 +13,7 @@ const OVERVIEW: &[(&str, &str)] = &[
     ),
     ("setup docker --write", "pull images through the node"),
     ("status", "see what the node does"),
+    ("doctor", "find out what is wrong"),
 ];
 
 /// The examples of all subcommands. Each shows those that begin with its name.
@@ -43,6 +44,8 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("setup containerd", "show what would change"),
     ("setup docker --write", "configure docker (as root)"),
     ("setup docker --undo", "take the change back"),
+    ("doctor", "check everything (as root, to test all engines)"),
+    ("doctor --json", "the same for scripts; exit code 1 if a check fails"),
     ("config check", "check this host's configuration"),
     ("config check --config new.toml", "check a file before installing it"),
     ("config print", "show each setting and its origin"),

@@ -5,7 +5,6 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{CommandFactory, FromArgMatches};
 use dfnode_node::disk::is_full;
 use dfnode_node::get::Role;
 use dfnode_node::{Handle, Node, WarningKind};
@@ -13,7 +12,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 use super::progress::Progress;
-use crate::args::{Cli, Command, EmbeddedArgs, ignore_empty_variables, leaf};
+use crate::args::EmbeddedArgs;
 use crate::config::{Origin, Settings, fallback_folders, routes};
 use crate::exit::{Exit, Failure};
 use crate::key::{self, Membership};
@@ -261,7 +260,7 @@ fn has_cause(failure: &Failure, is_meant: impl Fn(io::ErrorKind) -> bool) -> boo
 
 /// Resolves the settings as `dfnode run` would, from the same variables and file.
 fn settings(args: &EmbeddedArgs) -> Result<Settings, Failure> {
-    let mut words: Vec<OsString> = vec!["dfnode".into(), "run".into()];
+    let mut words: Vec<OsString> = Vec::new();
     let mut push = |flag: &str, value: OsString| words.extend([flag.into(), value]);
     if let Some(data) = &args.data {
         push("--data", data.into());
@@ -275,12 +274,7 @@ fn settings(args: &EmbeddedArgs) -> Result<Settings, Failure> {
     for member in &args.join {
         push("--join", member.to_string().into());
     }
-    let matches = ignore_empty_variables(Cli::command()).try_get_matches_from(words)?;
-    let cli = Cli::from_arg_matches(&matches)?;
-    let Command::Run(run) = cli.command else {
-        return Err(Failure::usage("no node to run"));
-    };
-    Settings::load(&run, &cli.log, leaf(&matches))
+    Settings::of_run(words)
 }
 
 /// Keeps root's node out of the service's folder, where its lock would prevent the service from starting.

@@ -30,7 +30,6 @@ impl Finding {
 
 /// The state of one engine.
 #[derive(Debug)]
-#[expect(dead_code, reason = "for `dfnode doctor`")]
 pub(crate) struct EngineReport {
     pub(crate) engine: Engine,
     /// Such as `docker` or `containerd of k3s`.
@@ -39,6 +38,8 @@ pub(crate) struct EngineReport {
     pub(crate) route: Option<Mode>,
     /// Whether only Docker Hub images use that route.
     pub(crate) hub_only: bool,
+    /// Whether some pulls may bypass the node even if a test pull does not.
+    pub(crate) has_exceptions: bool,
     /// The daemon's socket on the host.
     pub(crate) socket: Option<PathBuf>,
     /// Whether that socket serves the Container Runtime Interface.
@@ -50,7 +51,6 @@ pub(crate) struct EngineReport {
 }
 
 /// Lists the engines of the host under `root`, for the node with this proxy address and data folder.
-#[expect(dead_code, reason = "for `dfnode doctor`")]
 pub(crate) fn engines(root: &Path, proxy: SocketAddr, data: &Path) -> Vec<EngineReport> {
     let survey = Survey {
         root,
@@ -101,6 +101,7 @@ fn summarize(engine: Engine, plan: Plan) -> EngineReport {
     EngineReport {
         engine,
         route: plan.reaches_node().then_some(plan.mode),
+        has_exceptions: plan.misses(Scope::Some) || plan.misses(Scope::Reload),
         name: plan.name,
         hub_only: plan.hub_only,
         socket: plan.socket,
@@ -111,7 +112,7 @@ fn summarize(engine: Engine, plan: Plan) -> EngineReport {
 }
 
 /// Returns the engine's name on the command line.
-pub(super) const fn name(engine: Engine) -> &'static str {
+pub(crate) const fn name(engine: Engine) -> &'static str {
     match engine {
         Engine::Docker => "docker",
         Engine::Containerd => "containerd",
@@ -190,7 +191,7 @@ impl Survey<'_> {
 }
 
 /// Replaces a wildcard listen address by loopback.
-fn reachable(mut proxy: SocketAddr) -> SocketAddr {
+pub(crate) fn reachable(mut proxy: SocketAddr) -> SocketAddr {
     match &mut proxy {
         SocketAddr::V4(any) if any.ip().is_unspecified() => any.set_ip(Ipv4Addr::LOCALHOST),
         SocketAddr::V6(any) if any.ip().is_unspecified() => any.set_ip(Ipv6Addr::LOCALHOST),

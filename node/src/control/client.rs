@@ -17,6 +17,7 @@ use super::wire::{
     encode,
 };
 use crate::Warning;
+use crate::checkup::Checkup;
 use crate::get::{
     CacheFile, GetError, GetEvent, GetRequest, PeerView, RemoveError, RemoveOutcome, RemoveRequest,
     Started, Status, TaskView, WaitReasonCell,
@@ -176,6 +177,19 @@ impl Client {
             return Err(unexpected(reply));
         };
         Ok(outcome)
+    }
+
+    /// Has the node probe other hosts and its disk. Returns `None` if it is stopping or cannot open a socket.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError::Refused`] if the node is of a release without checkups.
+    pub async fn checkup(&mut self) -> Result<Option<Checkup>, ClientError> {
+        let reply = self.ask(&Request::Checkup).await?;
+        let Reply::Checkup(checkup) = reply else {
+            return Err(unexpected(reply));
+        };
+        Ok(checkup.map(|checkup| *checkup))
     }
 
     /// Makes the node stop.

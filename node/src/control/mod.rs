@@ -29,6 +29,7 @@ pub use listener::{ControlListener, Guests, ListenError};
 pub use server::serve;
 
 use crate::Warning;
+use crate::checkup::Checkup;
 use crate::get::{
     Caller, Download, GetError, GetRequest, PeerView, RemoveError, RemoveOutcome, RemoveRequest,
     Status, TaskView,
@@ -69,6 +70,11 @@ pub trait Service: Clone + Send + Sync + 'static {
         caller: Caller,
         request: RemoveRequest,
     ) -> impl Future<Output = Result<RemoveOutcome, RemoveError>> + Send;
+
+    /// Probes other hosts and the disk, which takes a few seconds if one is silent. Returns `None` if it cannot.
+    fn checkup(&self) -> impl Future<Output = Option<Checkup>> + Send {
+        async { None }
+    }
 
     /// Begins to stop the node; returns before it has stopped.
     fn shutdown(&self) -> impl Future<Output = ()> + Send;

@@ -214,6 +214,10 @@ impl Connection {
                 self.reply(&Reply::Tasks(tasks)).await
             }
             Request::Remove(request) => self.remove(service, request).await,
+            Request::Checkup => {
+                let checkup = service.checkup().await.map(Box::new);
+                self.reply(&Reply::Checkup(checkup)).await
+            }
             Request::Shutdown => self.shutdown(service).await,
             // A late acknowledgement for a download that has ended.
             Request::Handled(_) => Ok(()),

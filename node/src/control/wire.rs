@@ -6,6 +6,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::Warning;
+use crate::checkup::Checkup;
 use crate::get::{
     GetError, GetProgress, GetRequest, GetSummary, PeerView, RemoveError, RemoveOutcome,
     RemoveRequest, SourceWait, Status, TaskView, WaitReason,
@@ -46,6 +47,8 @@ pub(super) enum Request {
     Peers,
     Tasks,
     Remove(RemoveRequest),
+    /// An older node refuses this request and hangs up.
+    Checkup,
     Shutdown,
     /// Acknowledges this many events of the current download, and gets no response. Callers send it only if
     /// [`DownloadEvent::Started`] asked for it, because an older node treats it as a disconnect.
@@ -67,6 +70,7 @@ pub(super) enum Reply {
     Peers(Vec<PeerView>),
     Tasks(Vec<TaskView>),
     Removed(Result<RemoveOutcome, RemoveError>),
+    Checkup(Option<Box<Checkup>>),
     Stopping,
     /// Whether [`Request::Borrow`] or [`Request::Linked`] succeeded.
     Lent(bool),

@@ -24,7 +24,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 
 pub use self::candidates::{Candidate, FoundBy, Tried};
 use self::candidates::{Candidates, MAX_ADDRS};
-use self::file::JoinFile;
+pub(crate) use self::file::JoinFile;
 pub use self::file::{JoinLine, read_join_file};
 pub use self::join::{JoinTarget, ParseTargetError};
 use self::outcomes::Outcomes;

@@ -71,6 +71,7 @@ use self::source_reads::SourceReads;
 use self::tasks::Tasks;
 use crate::Warning;
 use crate::ambient::Clock;
+use crate::checkup::{ClusterView, FormerMembers};
 use crate::discovery::{Discovery, Search};
 use crate::get::{Caller, PeerView, RemoveError, RemoveOutcome, RemoveRequest, Status, TaskView};
 use crate::store::{StoreEvent, StoredTask};
@@ -103,6 +104,8 @@ pub(crate) enum Command {
     Tasks(oneshot::Sender<Vec<TaskView>>),
     /// List up to this many recently used tasks, omitting private ones.
     NewestTasks(usize, oneshot::Sender<Vec<TaskView>>),
+    /// Describe the cluster for a checkup.
+    ClusterView(oneshot::Sender<ClusterView>),
     /// Forget a task.
     Remove(
         Caller,
@@ -129,6 +132,7 @@ pub(crate) struct Driver {
     reads: SourceReads,
     sends: Sends,
     tasks: Tasks,
+    former_members: FormerMembers,
     peers: Peers,
     joining: Joining,
     syncs: Syncs,
@@ -168,6 +172,7 @@ impl Driver {
             reads: SourceReads::default(),
             sends: Sends::default(),
             tasks: Tasks::default(),
+            former_members: FormerMembers::default(),
             peers: Peers::default(),
             joining,
             syncs: Syncs::default(),
@@ -247,6 +252,7 @@ impl Driver {
             Command::NewestTasks(count, reply) => {
                 drop(reply.send(self.newest_task_views(count)));
             }
+            Command::ClusterView(reply) => drop(reply.send(self.cluster_view())),
             Command::Remove(caller, request, reply) => {
                 self.handle_remove(now, caller, &request, reply);
             }

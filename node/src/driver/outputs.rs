@@ -37,6 +37,7 @@ impl Driver {
             }
             GossipOutput::Down(peer) => {
                 debug!(peer = %peer.short(), "member down");
+                self.former_members.add(peer);
                 self.tracker.handle_member(now, &MemberChange::Down(peer));
             }
             GossipOutput::Event(event) => {

@@ -8,6 +8,7 @@ use dfnode_tracker::TaskId;
 
 use super::Driver;
 use super::files::storable;
+use crate::checkup::ClusterView;
 use crate::get::{BytesView, PeerView, Role, Status, TaskView};
 
 /// Properties that are fixed while the node runs.
@@ -99,6 +100,19 @@ impl Driver {
             rtt: link.map(crate::transport::Link::rtt),
             bytes_up: counts.up,
             bytes_down: counts.down,
+        }
+    }
+
+    /// Describes the cluster for a checkup.
+    pub(super) fn cluster_view(&self) -> ClusterView {
+        let members = self.gossip.members();
+        let others = members.filter(|member| member.peer != self.context.me);
+        ClusterView {
+            transport: self.context.transport.clone(),
+            me: self.gossip.me().clone(),
+            members: others.cloned().collect(),
+            former: self.former_members.clone(),
+            remembered: self.joining.remembered.addrs(),
         }
     }
 

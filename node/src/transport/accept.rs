@@ -11,7 +11,7 @@ use super::close::Close;
 use super::handshakes::{Decision, HandshakePermit};
 use super::link::Link;
 use super::links::{Entered, KEPT, MAX_LINKS};
-use super::{Shared, admission, demux, endpoint};
+use super::{Shared, admission, demux, endpoint, probe};
 use crate::ambient::Clock;
 
 /// How often links are checked for unresponsive peers.
@@ -78,9 +78,14 @@ impl Shared {
             why.close(&connection);
             return Err(format!("{why:?}"));
         }
-        let admitted = admission::accept(self.admission(), connection, peer)
+        let admitted = admission::accept(self.admission(), connection.clone(), peer)
             .await
+            .inspect_err(|error| self.visitors.note_refusal(&connection, error))
             .map_err(|error| error.to_string())?;
+        if probe::is_visit(&connection) {
+            tokio::spawn(probe::answer(Arc::clone(self), admitted));
+            return Ok(());
+        }
         match self.establish(admitted).await {
             Ok(_) | Err(Close::Duplicate) => Ok(()),
             Err(close) => Err(format!("{close:?}")),

@@ -90,6 +90,21 @@ pub(super) fn client_config(tls: &TlsConfigs) -> ClientConfig {
     client
 }
 
+/// Starts an endpoint that only dials.
+pub(super) fn start_client(
+    socket: std::net::UdpSocket,
+    client: ClientConfig,
+) -> io::Result<Endpoint> {
+    let mut endpoint = Endpoint::new(
+        EndpointConfig::default(),
+        None,
+        socket,
+        Arc::new(TokioRuntime),
+    )?;
+    endpoint.set_default_client_config(client);
+    Ok(endpoint)
+}
+
 /// Derives the stateless reset key from the identity, so that it survives a restart. A node that crashed can then reset
 /// its old links at once; otherwise peers would use them until they time out.
 fn endpoint_config(identity: &Identity) -> EndpointConfig {

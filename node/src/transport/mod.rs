@@ -23,6 +23,7 @@ mod lane;
 mod link;
 mod links;
 mod private_net;
+mod probe;
 mod reach;
 mod receiving;
 mod refused;
@@ -60,6 +61,8 @@ use self::handshakes::HandshakeLimiter;
 pub use self::link::Link;
 use self::links::Links;
 pub(crate) use self::private_net::is_private;
+pub(crate) use self::probe::{MAX_TARGETS, Prober, Target};
+pub use self::probe::{PathProbe, Reach, Visit};
 use self::refused::Refused;
 use self::seal::Seal;
 pub use self::seal::{MAX_PACKET_BODY_BYTES, PacketKind, SEAL_BYTES};
@@ -135,6 +138,7 @@ struct Shared {
     links: Arc<Links>,
     handshakes: Arc<HandshakeLimiter>,
     refused: Refused,
+    visitors: probe::Visitors,
     arrivals: Arrivals,
     stop: CancellationToken,
 }
@@ -226,6 +230,7 @@ impl Transport {
             links,
             handshakes: Arc::default(),
             refused: Refused::default(),
+            visitors: probe::Visitors::new(),
             arrivals,
             stop,
         });

@@ -84,6 +84,10 @@ impl Seen {
         self.record(peer).map(|record| record.addr)
     }
 
+    pub(crate) fn heard_at(&self, peer: &PeerId) -> Option<Now> {
+        Some(self.record(peer)?.starts.last()?.heard)
+    }
+
     /// Records a sender's advertised addresses. A start at one of them immediately supersedes a start at an
     /// unadvertised address.
     pub(crate) fn set_advertised(&mut self, peer: &PeerId, addrs: &[SocketAddr]) {

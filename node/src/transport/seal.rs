@@ -208,6 +208,11 @@ impl Seal {
         self.seen().addr_of(peer)
     }
 
+    /// When the newest packet of `peer` arrived.
+    pub(crate) fn heard_at(&self, peer: &PeerId) -> Option<dfnode_gossip::Now> {
+        self.seen().heard_at(peer)
+    }
+
     /// Records the peer's advertised addresses.
     pub(crate) fn set_advertised(&self, peer: &PeerId, addrs: &[SocketAddr]) {
         self.seen().set_advertised(peer, addrs);

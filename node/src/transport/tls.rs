@@ -27,6 +27,9 @@ const SUPPORTED: Protocols = Protocols {
     lanes: &["dfnode-lane/1"],
 };
 
+/// The protocol of [probes](super::probe). Every node accepts it, and only a prober offers it.
+pub(super) const PROBE_PROTOCOL: &str = "dfnode-probe/1";
+
 /// Names of protocols, best first.
 struct Protocols {
     /// By QUIC.
@@ -71,6 +74,15 @@ impl TlsConfigs {
         Self::speaking(&SUPPORTED, identity, allow)
     }
 
+    /// Also offers the protocol of links, so that every release completes the handshake.
+    pub(super) fn for_probes(identity: &Identity) -> Result<Self, TlsError> {
+        let protocols = Protocols {
+            links: &[PROBE_PROTOCOL, "dfnode/1"],
+            ..SUPPORTED
+        };
+        Self::speaking(&protocols, identity, None)
+    }
+
     fn speaking(
         protocols: &Protocols,
         identity: &Identity,
@@ -105,7 +117,7 @@ impl TlsConfigs {
             .map_err(|error| failed(&error))?
             .with_client_cert_verifier(verifier)
             .with_cert_resolver(resolver);
-        server.alpn_protocols = alpn(protocols.links);
+        server.alpn_protocols = alpn(&[&[PROBE_PROTOCOL], protocols.links].concat());
         server.send_tls13_tickets = 0;
 
         let (mut lane_client, mut lane_server) = (client.clone(), server.clone());

@@ -1,4 +1,4 @@
-//! What `dfnode setup --root` says and writes on the hosts of `tests/hosts`.
+//! What `dfnode setup --root` says and writes on the hosts of `tests/hosts`, and what `dfnode doctor` finds there.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -54,12 +54,43 @@ impl<'a> Mounted<'a> {
         fs::read_to_string(under(&self.root, path)).unwrap_or_default()
     }
 
+    /// `doctor` must agree with what `setup` has said, and name the same problems.
+    fn check_doctor(&self, said: &str) {
+        // `doctor` judges the default mode, and leaves out a containerd that never pulls.
+        let ([engine], false) = (
+            &self.fixture.args()[..],
+            said.contains("CRI plugin is disabled"),
+        ) else {
+            return;
+        };
+        let (name, (_, page)) = (&self.fixture.name, self.dfnode(&["doctor"]));
+        let mark = if said.contains("Done:") {
+            "note"
+        } else {
+            "FAIL"
+        };
+        let topics = page.replace("CRI-O", "crio");
+        assert!(
+            topics.contains(&format!("{mark}  {engine}")),
+            "{name}: {said}{page}"
+        );
+        for line in said.lines() {
+            if let Some(("Missing" | "To do", problem)) = line.split_once(": ") {
+                assert!(
+                    page.contains(problem.trim_end_matches('.')),
+                    "{name}: {line}\n{page}"
+                );
+            }
+        }
+    }
+
     fn check(&self) {
         let Self { fixture, root, .. } = self;
         let (name, original) = (&fixture.name, snapshot(root));
         if fixture.values("refused").is_empty() {
             let shown = self.setup(&[], 0);
             fixture.expect("before", &shown);
+            self.check_doctor(&shown);
             assert!(!shown.contains("Done:"), "{name}: {shown}");
             assert_eq!(snapshot(root), original, "{name}: showing wrote");
             self.check_write();
@@ -67,6 +98,7 @@ impl<'a> Mounted<'a> {
         } else {
             fixture.expect("refused", &self.setup(&[], 1));
             fixture.expect("refused", &self.setup(&["--write"], 1));
+            self.check_doctor("");
         }
         assert_eq!(snapshot(root), original, "{name}");
     }
@@ -80,6 +112,7 @@ impl<'a> Mounted<'a> {
             .map_or(0, |code| code.parse().unwrap());
         let first = self.setup(&["--write"], code);
         fixture.expect("after", &first);
+        self.check_doctor(&first);
         assert!(!first.contains("Missing:"), "{name}: {first}");
         for (path, words) in fixture.pairs("file") {
             fixture.expect_words(words, &self.read(path));

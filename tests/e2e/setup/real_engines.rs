@@ -133,6 +133,20 @@ impl Scene<'_> {
         done.stdout + &done.stderr
     }
 
+    /// Waits until `doctor` shows exactly these of `ok` and `FAIL` for `engine`. A pull can time out on a busy machine.
+    fn expect_doctor(&self, index: usize, engine: &str, expected: [bool; 2]) {
+        let give_up = Instant::now() + TIMEOUT;
+        loop {
+            let doctor = Job::new(self.cluster.nodes()[index].command(&["doctor"]));
+            let page = doctor.run().stdout;
+            if ["ok  ", "FAIL"].map(|mark| page.contains(&format!("{mark}  {engine}"))) == expected
+            {
+                return;
+            }
+            assert!(Instant::now() < give_up, "{expected:?}: {page}");
+        }
+    }
+
     fn check(&mut self, fixture: &Fixture) {
         let is_private = fixture.text.contains("$AUTHORITY");
         let (name, index, engine) = (&fixture.name, usize::from(is_private), fixture.args()[0]);
@@ -147,6 +161,7 @@ impl Scene<'_> {
         if said.contains("Not finished") {
             assert!(said.contains("has older settings"), "{name}: {said}");
             assert!(!self.is_shared(index, fixture, shared[0]), "{name}: {said}");
+            self.expect_doctor(index, engine, [false, true]);
             drop(daemon);
             daemon = Daemon::start(host, engine);
             said = self.setup(index, fixture, &[]);
@@ -166,6 +181,7 @@ impl Scene<'_> {
                 "{name}, {registry}: {said}"
             );
         }
+        self.expect_doctor(index, engine, [true, said.contains("To do:")]);
         if is_private {
             self.cluster.node_mut(index).kill();
             self.pull(host, fixture, shared[0]);
@@ -233,6 +249,12 @@ fn check_all(engine: &str) {
         let host = scene.cluster.nodes()[0].host();
         // Without this program setup uses the folder that the engines read, which saves seconds for each fixture.
         run(host, "rm /usr/sbin/update-ca-certificates");
+        if engine != "podman" {
+            // `doctor` would wait for its retries each time.
+            for node in scene.cluster.nodes() {
+                run(node.host(), "rm $(command -v podman)");
+            }
+        }
         let mut fixtures = Fixture::all();
         fixtures.retain(|fixture| {
             fixture.args()[0] == engine

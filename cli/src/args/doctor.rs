@@ -1,0 +1,26 @@
+//! Arguments of `dfnode doctor`.
+
+use std::path::PathBuf;
+
+use clap::Args;
+
+use super::DataDirArgs;
+
+/// Arguments of `dfnode doctor`.
+#[derive(Debug, Args)]
+pub(crate) struct DoctorArgs {
+    /// Print JSON
+    #[arg(long)]
+    pub(crate) json: bool,
+
+    #[command(flatten)]
+    pub(crate) data_dir: DataDirArgs,
+
+    /// The node's configuration file [default: the same as for `dfnode run`]
+    #[arg(long, value_name = "FILE", env = "DFNODE_CONFIG")]
+    pub(crate) config: Option<PathBuf>,
+
+    /// Read the engines' configuration under this folder, and pull nothing
+    #[arg(long, value_name = "DIR")]
+    pub(crate) root: Option<PathBuf>,
+}

@@ -1,0 +1,60 @@
+//! `dfnode doctor`: checks this host's node, its cluster and its container engines.
+//!
+//! The node measures ([`dfnode_node::checkup`]), and the modules here turn the measurements into lines of the page.
+
+mod authority;
+mod clock;
+mod cluster;
+mod cri;
+mod disk;
+mod engines;
+mod key;
+mod node;
+mod page;
+mod paths;
+mod pull;
+
+use std::path::Path;
+
+use self::node::Subject;
+use crate::args::DoctorArgs;
+use crate::exit::{Exit, Failure};
+use crate::print;
+
+/// Prints the page. The exit code is 1 if any check fails.
+pub(crate) async fn command(args: &DoctorArgs) -> Result<Exit, Failure> {
+    let root = args.root.as_deref().filter(|root| *root != Path::new("/"));
+    if let Some(root) = root.filter(|root| !root.is_dir()) {
+        return Err(Failure::usage(format!(
+            "--root: {} is not a folder",
+            root.display()
+        )));
+    }
+    let (subject, mut checks) = Subject::find(args).await;
+    let mut paths = Vec::new();
+    if let Some((status, checkup)) = &subject.running {
+        paths = paths::all(status, checkup);
+        checks.extend(cluster::check(checkup));
+        checks.extend(paths::check(&paths));
+        checks.extend(cluster::warnings(&subject.warnings, checkup));
+    }
+    checks.extend(key::check(&subject));
+    checks.push(clock::check(subject.checkup()));
+    checks.push(disk::check(&subject));
+    let reports = engines::find(&subject, root);
+    let needs_trust = root.is_none() && !engines::all_use_mirrors(&reports);
+    checks.extend(authority::check(&subject, needs_trust));
+    checks.extend(engines::check(&subject, &reports, root).await);
+    let is_healthy = !checks.iter().any(page::Check::is_failure);
+    let printed = if args.json {
+        print::json(&serde_json::json!({ "ok": is_healthy, "checks": checks, "paths": paths }))
+    } else {
+        print::text(&page::render(&checks, page::Style::of_stdout()))
+    };
+    match printed {
+        // A closed pipe must not turn failed checks into success.
+        Err(failure) if !print::is_broken_pipe(&failure) => Err(failure),
+        _ if is_healthy => Ok(Exit::Ok),
+        _ => Ok(Exit::Other),
+    }
+}

@@ -1,0 +1,101 @@
+//! Checks the certificate authority with which the proxy intercepts TLS.
+
+use std::path::Path;
+use std::{fs, io};
+
+use dfnode_node::ambient;
+use dfnode_proxy::{Ca, CaError};
+use x509_parser::pem::parse_x509_pem;
+
+use super::node::{RESTART, Subject};
+use super::page::{Check, list};
+use crate::setup::host::Host;
+use crate::setup::trust;
+
+const TOPIC: &str = "ca";
+const RENEW: &str =
+    "run `dfnode ca remove` and `dfnode ca install`, then restart the node and the engines";
+/// An authority fails the check this long before it expires.
+const RENEWAL_SECONDS: i64 = 30 * 24 * 3600;
+
+/// `needs_trust` tells whether this system must trust the authority.
+pub(super) fn check(subject: &Subject, needs_trust: bool) -> Vec<Check> {
+    let proxy = subject.checkup().and_then(|checkup| checkup.proxy.as_ref());
+    let in_use = proxy.and_then(|proxy| proxy.authority.as_ref());
+    let mut checks = vec![match stored(subject) {
+        Err(what) => Check::fail(TOPIC, what, RENEW),
+        Ok(stored) if in_use.is_some() && in_use != stored.as_ref() => Check::fail(
+            TOPIC,
+            "the node still uses a certificate authority that was removed or replaced",
+            RESTART,
+        ),
+        Ok(None) => Check::ok(
+            TOPIC,
+            "there is no certificate authority; only engines in proxy mode need one",
+        ),
+        Ok(Some(_)) if proxy.is_some() && in_use.is_none() => Check::fail(
+            TOPIC,
+            "the node cannot load the certificate authority",
+            format!(
+                "make the node's user the owner of {}",
+                Ca::key_path(&subject.data).display()
+            ),
+        ),
+        Ok(Some(pem)) => certificate(&pem, needs_trust)
+            .unwrap_or_else(|| Check::fail(TOPIC, "the authority's certificate is damaged", RENEW)),
+    }];
+    checks.extend(proxy.and_then(|proxy| list(&proxy.tunnelled)).map(|hosts| {
+        Check::fail(
+            TOPIC,
+            format!(
+                "pulls from {hosts} are not shared: a client distrusted the authority, or the registry wants client certificates"
+            ),
+            "restart that client after `dfnode ca install`, then restart the node or wait ten minutes",
+        )
+    }));
+    checks
+}
+
+/// Returns the certificate in the data folder, after checking it against the key if this user can read that.
+fn stored(subject: &Subject) -> Result<Option<String>, String> {
+    let pem = fs::read_to_string(Ca::certificate_path(&subject.data)).ok();
+    match Ca::load(&subject.data) {
+        Ok(None) if pem.is_some() => Err("the certificate authority has lost its key".to_owned()),
+        Ok(_) => Ok(pem),
+        Err(CaError::File { source, .. }) if source.kind() == io::ErrorKind::PermissionDenied => {
+            Ok(pem)
+        }
+        Err(error) => Err(format!("{:#}", anyhow::anyhow!(error))),
+    }
+}
+
+/// Returns `None` if `text` is not a certificate.
+fn certificate(text: &str, needs_trust: bool) -> Option<Check> {
+    let (_, pem) = parse_x509_pem(text.as_bytes()).ok()?;
+    let validity = pem.parse_x509().ok()?.validity().clone();
+    let [from, until] = [validity.not_before, validity.not_after];
+    let [first_day, last_day] = [from, until].map(|time| time.to_datetime().date());
+    let now = i64::try_from(ambient::unix_millis() / 1000).ok()?;
+    if !(from.timestamp()..until.timestamp() - RENEWAL_SECONDS).contains(&now) {
+        let what =
+            format!("the certificate authority is valid only from {first_day} to {last_day}");
+        return Some(Check::fail(
+            TOPIC,
+            what,
+            format!("if the clock is right, {RENEW}"),
+        ));
+    }
+    let valid = format!("the certificate authority is valid until {last_day}");
+    if !needs_trust {
+        return Some(Check::ok(TOPIC, valid));
+    }
+    Some(if trust::is_trusted(&Host::new(Path::new("/")), text) {
+        Check::ok(TOPIC, format!("{valid}, and this system trusts it"))
+    } else {
+        Check::fail(
+            TOPIC,
+            "this system does not trust the node's certificate authority",
+            "run `sudo dfnode ca install`, then restart the engines; `dfnode ca remove` deletes an unused one",
+        )
+    })
+}

@@ -1,0 +1,178 @@
+//! Checks each container engine: its configuration, and a real pull.
+
+use std::io;
+use std::path::Path;
+
+use dfnode_proxy::{TEST_REGISTRY, test_image_name};
+use futures::future::join_all;
+
+use super::node::Subject;
+use super::page::Check;
+use super::pull::{Outcome, Puller};
+use crate::args::{Engine, Mode};
+use crate::setup::inspect::{self, EngineReport};
+
+/// Reads the configuration of this host's engines, or of those under `root`.
+pub(super) fn find(subject: &Subject, root: Option<&Path>) -> Vec<EngineReport> {
+    let proxy = subject.proxy().unwrap_or(super::node::DEFAULT_PROXY);
+    inspect::engines(root.unwrap_or_else(|| Path::new("/")), proxy, &subject.data)
+}
+
+/// Whether there are engines, and none of them needs the certificate authority.
+pub(super) fn all_use_mirrors(reports: &[EngineReport]) -> bool {
+    !reports.is_empty()
+        && reports
+            .iter()
+            .all(|report| report.route == Some(Mode::Mirror))
+}
+
+/// Checks the engines. Those under a `root` get no test pull.
+pub(super) async fn check(
+    subject: &Subject,
+    reports: &[EngineReport],
+    root: Option<&Path>,
+) -> Vec<Check> {
+    if reports.is_empty() {
+        return vec![Check::ok("engines", "no container engine is installed")];
+    }
+    if subject.proxy().is_none() {
+        return reports.iter().map(without_proxy).collect();
+    }
+    let peer = match (&subject.running, root) {
+        (_, Some(_)) => Err("--root only reads files"),
+        (None, None) => Err("no node serves the test image"),
+        (Some((status, _)), None) => Ok(status.peer.as_str()),
+    };
+    let checks = join_all(reports.iter().map(|report| check_engine(report, peer))).await;
+    checks.into_iter().flatten().collect()
+}
+
+fn without_proxy(report: &EngineReport) -> Check {
+    let name = inspect::name(report.engine);
+    if report.route.is_none() {
+        return Check::note(
+            &report.name,
+            "it pulls without the node, whose proxy is off",
+        );
+    }
+    Check::fail(
+        &report.name,
+        "it is set up to use the node's proxy, which is off",
+        format!("run the node without `--proxy off`, or run `sudo dfnode setup {name} --undo`"),
+    )
+}
+
+/// `peer` is the node that serves the test image, or the reason not to pull.
+async fn check_engine(report: &EngineReport, peer: Result<&str, &str>) -> Vec<Check> {
+    let puller = puller(report).ok_or("it has no CRI socket");
+    let (is_proven, pull) = match peer.and_then(|peer| Ok((peer, puller?))) {
+        Ok((peer, puller)) => {
+            let registry = if report.hub_only && report.route.is_some() {
+                "docker.io"
+            } else {
+                TEST_REGISTRY
+            };
+            let image = test_image_name(registry, peer);
+            let outcome = puller.test(&image).await;
+            (
+                matches!(outcome, Outcome::Pulled | Outcome::Left(_)),
+                describe(report, &puller, &image, outcome),
+            )
+        }
+        Err(why) => (false, untested(report, why)),
+    };
+    // Such an engine was started with settings that are not in its files.
+    let has_other_route = is_proven && !report.has_exceptions;
+    let mut checks: Vec<Check> = findings(report)
+        .map(|check| check.noted_if(has_other_route))
+        .collect();
+    if is_proven || checks.is_empty() {
+        checks.push(pull);
+    }
+    checks
+}
+
+/// Returns one line for each remedy.
+fn findings(report: &EngineReport) -> impl Iterator<Item = Check> {
+    let groups = report
+        .findings
+        .chunk_by(|one, next| one.remedy == next.remedy);
+    groups.map(|group| {
+        let mut problems: Vec<&str> = group
+            .iter()
+            .map(|finding| finding.problem.as_str())
+            .collect();
+        problems.dedup();
+        Check::fail(&report.name, problems.join("; "), &group[0].remedy)
+    })
+}
+
+fn puller(report: &EngineReport) -> Option<Puller> {
+    Some(match report.engine {
+        Engine::Docker | Engine::Podman => Puller::Program(inspect::name(report.engine)),
+        Engine::Containerd if !report.has_cri => Puller::Ctr {
+            socket: report.socket.clone()?,
+            hosts_dir: report.hosts_dir.clone()?,
+        },
+        Engine::Containerd | Engine::Crio => Puller::Cri(report.socket.clone()?),
+    })
+}
+
+fn describe(report: &EngineReport, puller: &Puller, image: &str, outcome: Outcome) -> Check {
+    let (name, pull) = (&report.name, puller.describe());
+    match outcome {
+        Outcome::Pulled if report.hub_only => Check::ok(
+            name,
+            format!("{pull} came through the node, which mirrors only Docker Hub"),
+        ),
+        Outcome::Pulled => Check::ok(name, format!("{pull} came through the node")),
+        Outcome::Left(error) => Check::note(
+            name,
+            format!("{pull} came through the node, but {image} was not removed: {error}"),
+        ),
+        Outcome::Failed(error) => {
+            let error = error.to_string().replace(image, "the test image");
+            Check::fail(
+                name,
+                format!("{pull} did not come through the node: {error}"),
+                remedy(report, &error),
+            )
+        }
+        Outcome::Unavailable(error) => untested(report, &unavailable(&error)),
+    }
+}
+
+/// The remedy for a failed pull by an engine whose files are right.
+fn remedy(report: &EngineReport, error: &str) -> String {
+    let restart = match report.engine {
+        Engine::Podman => {
+            "resolve that error, and check this user's own HTTPS_PROXY and NO_PROXY".to_owned()
+        }
+        Engine::Docker | Engine::Containerd | Engine::Crio => {
+            format!(
+                "run `systemctl daemon-reload` and restart {}, so that it loads its settings",
+                report.name
+            )
+        }
+    };
+    match (error.contains("x509"), report.engine) {
+        (true, Engine::Podman) => "run `sudo dfnode ca install`".to_owned(),
+        (true, _) => format!("run `sudo dfnode ca install`, then restart {}", report.name),
+        (false, _) => restart,
+    }
+}
+
+fn unavailable(error: &io::Error) -> String {
+    if rustix::process::geteuid().is_root() {
+        format!("the engine does not respond ({error})")
+    } else {
+        format!("this user cannot use the engine ({error}); try `sudo dfnode doctor`")
+    }
+}
+
+fn untested(report: &EngineReport, why: &str) -> Check {
+    Check::note(
+        &report.name,
+        format!("its files lead to the node, but no pull was tested: {why}"),
+    )
+}

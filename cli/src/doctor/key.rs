@@ -1,0 +1,78 @@
+//! Checks the cluster key: who has another one, and who can read this one.
+
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+use dfnode_node::checkup::{Checkup, Relation};
+use dfnode_node::cluster_key::{KEY_FILE, SYSTEM_KEY_FILE};
+
+use super::cluster::hosts;
+use super::node::Subject;
+use super::page::Check;
+use crate::key::{Membership, membership};
+
+const TOPIC: &str = "key";
+const OPEN: &str = "there is none (--open): any host on a private network can join, read files and send wrong ones";
+
+pub(super) fn check(subject: &Subject) -> Vec<Check> {
+    let mut checks: Vec<Check> = subject.checkup().and_then(other_keys).into_iter().collect();
+    let values = subject.settings.as_ref().map(|settings| &settings.values);
+    let mut files = vec![subject.data.join(KEY_FILE), PathBuf::from(SYSTEM_KEY_FILE)];
+    let named = values.and_then(|values| values.cluster_key.clone());
+    files.extend(named.filter(|file| !files.contains(file)));
+    checks.extend(files.iter().filter_map(|file| exposed(file)));
+    if !checks.iter().any(Check::is_failure) {
+        checks.extend(own_key(subject));
+    }
+    checks
+}
+
+fn own_key(subject: &Subject) -> Option<Check> {
+    Some(match &subject.running {
+        Some((status, _)) if status.open => Check::note(TOPIC, OPEN),
+        Some((_, checkup)) => Check::ok(
+            TOPIC,
+            format!("its fingerprint is {}", checkup.key_fingerprint),
+        ),
+        // An unusable key is among the faults of the configuration.
+        None => match membership(subject.settings.as_ref()?).ok()? {
+            Membership::Keyed(..) => Check::ok(TOPIC, "this host has a valid cluster key"),
+            Membership::Open => Check::note(TOPIC, OPEN),
+            Membership::Alone => {
+                Check::note(TOPIC, "none found; a node without one starts a new cluster")
+            }
+        },
+    })
+}
+
+/// Two clusters may share a network, so another key is a fault only if this node is alone or was told to join there.
+fn other_keys(checkup: &Checkup) -> Option<Check> {
+    let others = hosts(checkup, |host| host.visit.same_key == Some(false))?;
+    let is_wanted = checkup.hosts.iter().any(|host| {
+        host.visit.same_key == Some(false)
+            && matches!(host.relation, Relation::Join | Relation::Member)
+    });
+    let check = Check::fail(
+        TOPIC,
+        format!(
+            "another cluster key than this node's ({}) is used by {others}",
+            checkup.key_fingerprint
+        ),
+        format!(
+            "run `dfnode key show` on a host of the cluster, put that key into the others' {KEY_FILE}, and restart their nodes"
+        ),
+    );
+    Some(check.noted_if(checkup.members > 0 && !is_wanted))
+}
+
+fn exposed(file: &Path) -> Option<Check> {
+    let others_may = |path: &Path, bit| path.metadata().is_ok_and(|found| found.mode() & bit != 0);
+    let file = file.canonicalize().ok()?;
+    let is_exposed = others_may(&file, 0o004)
+        && file
+            .ancestors()
+            .skip(1)
+            .all(|folder| others_may(folder, 0o001));
+    let what = format!("every user of this host can read {}", file.display());
+    is_exposed.then(|| Check::fail(TOPIC, what, "take that permission away with `chmod o-rwx`"))
+}

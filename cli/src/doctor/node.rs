@@ -1,0 +1,204 @@
+//! Finds the node and asks it for a checkup, or finds out why none runs.
+
+use std::ffi::OsString;
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::anyhow;
+use dfnode_node::Warning;
+use dfnode_node::checkup::Checkup;
+use dfnode_node::control::{Client, ClientError};
+use dfnode_node::get::{Role, Status};
+use dfnode_proxy::PROXY_PORT;
+use indicatif::HumanDuration;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use super::page::{Check, list};
+use crate::args::DoctorArgs;
+use crate::config::{SYSTEM_DATA, Settings};
+use crate::data_dir::{DataDir, find};
+use crate::exit::Failure;
+use crate::setup::inspect::reachable;
+use crate::value_parsers::StatusAddr;
+
+const TOPIC: &str = "node";
+const START: &str = "start it: `systemctl start dfnode`, or `dfnode run`";
+pub(super) const RESTART: &str = "restart the node: `systemctl restart dfnode`";
+/// How long the node may take to send its status, and its proxy to accept a connection.
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The node under examination.
+pub(super) struct Subject {
+    /// Its data folder.
+    pub(super) data: PathBuf,
+    /// The settings of a plain `dfnode run`. A running node may have others.
+    pub(super) settings: Option<Settings>,
+    /// Its responses, if it runs and has given them.
+    pub(super) running: Option<(Status, Checkup)>,
+    /// The problems that it has noticed by itself.
+    pub(super) warnings: Vec<Warning>,
+}
+
+impl Subject {
+    /// Returns the node with the checks of its process, configuration and proxy.
+    pub(super) async fn find(args: &DoctorArgs) -> (Self, Vec<Check>) {
+        let (settings, mut faults) = match settings(args) {
+            Ok(settings) => (Some(settings), Vec::new()),
+            Err(fault) => (None, vec![fault]),
+        };
+        let typed = args.data_dir.data.as_deref();
+        let data = typed.or_else(|| Some(&settings.as_ref()?.data));
+        let mut subject = Self {
+            data: data.map_or_else(|| SYSTEM_DATA.into(), PathBuf::from),
+            settings,
+            running: None,
+            warnings: Vec::new(),
+        };
+        let process = match find(typed, args.config.as_deref()).await {
+            Ok((data_dir, client)) => {
+                subject.data = data_dir.folder().to_owned();
+                subject.ask(client).await.unwrap_or_else(unanswered)
+            }
+            Err(missed) => {
+                faults.extend(
+                    subject
+                        .settings
+                        .iter()
+                        .flat_map(crate::config_command::faults),
+                );
+                absent(missed)
+            }
+        };
+        let mut checks = vec![process];
+        checks.extend(faults.iter().map(configuration));
+        checks.extend(subject.check_proxy().await);
+        (subject, checks)
+    }
+
+    pub(super) fn checkup(&self) -> Option<&Checkup> {
+        self.running.as_ref().map(|(_, checkup)| checkup)
+    }
+
+    /// The address at which this host's engines reach the proxy, or `None` if it is off.
+    pub(super) fn proxy(&self) -> Option<SocketAddr> {
+        let configured = self
+            .settings
+            .as_ref()
+            .and_then(|settings| settings.values.proxy);
+        let addr = match (self.checkup(), configured) {
+            (Some(checkup), _) => checkup.proxy.as_ref()?.addr,
+            (None, Some(StatusAddr::Off)) => return None,
+            (None, Some(StatusAddr::At(addr))) => addr,
+            (None, None) => DEFAULT_PROXY,
+        };
+        Some(reachable(addr))
+    }
+
+    async fn ask(&mut self, mut client: Client) -> Result<Check, ClientError> {
+        let status = timeout(TIMEOUT, client.status()).await;
+        let status = status.unwrap_or(Err(ClientError::Silent))?;
+        if status.role == Role::Embedded {
+            let what = "no daemon runs, only the temporary node of a `dfnode get`";
+            return Ok(Check::fail(TOPIC, what, START));
+        }
+        let Some(checkup) = client.checkup().await? else {
+            let what = "the node is stopping or cannot open a socket; its log says which";
+            return Ok(Check::fail(TOPIC, what, RESTART));
+        };
+        let what = format!(
+            "dfnode {} has run for {} in {}, as {:.10} at {}",
+            status.version,
+            HumanDuration(status.uptime),
+            self.data.display(),
+            status.peer,
+            list(&status.advertised).as_deref().unwrap_or("no address"),
+        );
+        self.warnings = client.warnings().await?;
+        self.running = Some((status, checkup));
+        Ok(Check::ok(TOPIC, what))
+    }
+
+    async fn check_proxy(&self) -> Option<Check> {
+        self.checkup()?;
+        let Some(addr) = self.proxy() else {
+            return Some(Check::note(
+                "proxy",
+                "it is off, so no engine can pull through this node",
+            ));
+        };
+        let connected = timeout(TIMEOUT, TcpStream::connect(addr)).await;
+        Some(match connected.unwrap_or_else(|late| Err(late.into())) {
+            Ok(_) => Check::ok("proxy", format!("it listens on {addr}")),
+            Err(error) => Check::fail(
+                "proxy",
+                format!("cannot connect to {addr}: {error}"),
+                "allow that in this host's firewall; run a node in a container with the host's network",
+            ),
+        })
+    }
+}
+
+/// The proxy's address unless it is configured.
+pub(super) const DEFAULT_PROXY: SocketAddr =
+    SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), PROXY_PORT);
+
+fn unanswered(error: ClientError) -> Check {
+    if matches!(error, ClientError::Refused(_)) {
+        let what = "the running node is of an older release, which cannot test its cluster or serve the test image";
+        return Check::fail(TOPIC, what, RESTART);
+    }
+    Check::fail(TOPIC, format!("{:#}", anyhow!(error)), RESTART)
+}
+
+fn absent(missed: Vec<(DataDir, ClientError)>) -> Check {
+    let folders = list(
+        missed
+            .iter()
+            .map(|(data_dir, _)| data_dir.folder().display()),
+    );
+    let mut missed = missed.into_iter();
+    match missed.rfind(|(_, error)| !matches!(error, ClientError::Absent)) {
+        Some((data_dir, error)) => Check::fail(
+            TOPIC,
+            format!("{}: {:#}", data_dir.socket().display(), anyhow!(error)),
+            "run `sudo dfnode doctor`, or name the node's folder with --data",
+        ),
+        None => Check::fail(
+            TOPIC,
+            format!("no node runs in {}", folders.unwrap_or_default()),
+            format!("{START}; if it runs in another folder, name that with --data"),
+        ),
+    }
+}
+
+fn configuration(fault: &Failure) -> Check {
+    let what = format!("{:#}", fault.error);
+    let mut causes = fault
+        .error
+        .chain()
+        .filter_map(|cause| cause.downcast_ref::<io::Error>());
+    if causes.any(|cause| {
+        cause.kind() == io::ErrorKind::PermissionDenied && cause.raw_os_error().is_some()
+    }) {
+        return Check::note(
+            "config",
+            format!("not tested: {what}; try `sudo dfnode doctor`"),
+        );
+    }
+    Check::fail(
+        "config",
+        what,
+        "correct this, or the node cannot start; `dfnode config check` tests it",
+    )
+}
+
+fn settings(args: &DoctorArgs) -> Result<Settings, Failure> {
+    let mut words: Vec<OsString> = Vec::new();
+    for (flag, value) in [("--data", &args.data_dir.data), ("--config", &args.config)] {
+        words.extend(value.iter().flat_map(|value| [flag.into(), value.into()]));
+    }
+    Settings::of_run(words)
+}

@@ -1,0 +1,99 @@
+//! The result of a checkup, as the control socket carries it.
+
+use std::io;
+use std::net::SocketAddr;
+use std::path::Path;
+
+use serde::{Deserialize, Serialize};
+
+use crate::store::disk_bytes;
+use crate::transport::Visit;
+
+/// The measurements from which `dfnode doctor` draws its conclusions.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Checkup {
+    /// A short hash of the cluster key, for comparing hosts.
+    pub key_fingerprint: String,
+    /// The node's clock, in milliseconds since 1970.
+    pub unix_ms: u64,
+    /// The disk that holds the cache.
+    pub disk: Disk,
+    /// The proxy, if one runs.
+    pub proxy: Option<ProxyState>,
+    /// The number of other members. `hosts` has only a sample of a large cluster.
+    pub members: usize,
+    /// The hosts that were probed.
+    pub hosts: Vec<Host>,
+    /// The names to join that have no address.
+    pub unresolved: Vec<String>,
+}
+
+/// A host that was probed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Host {
+    /// The address that operators know it by: the first one that it advertises.
+    pub name: SocketAddr,
+    /// Why it was probed.
+    pub relation: Relation,
+    /// The result.
+    pub visit: Visit,
+}
+
+/// How the node knows a host.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Relation {
+    /// It is a member.
+    Member,
+    /// The node is configured to join through it, but it is not a member.
+    Join,
+    /// It was a member.
+    Former,
+    /// It tried to connect with another cluster key.
+    Stranger,
+}
+
+/// The state of the node's proxy.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProxyState {
+    /// Its listen address.
+    pub addr: SocketAddr,
+    /// The certificate of the authority that it signs with, in PEM.
+    pub authority: Option<String>,
+    /// Registries whose connections it tunnels because interception failed.
+    pub tunnelled: Vec<String>,
+}
+
+/// The state of a disk.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Disk {
+    /// The free space.
+    pub free_bytes: u64,
+    /// The free space that the cache leaves alone.
+    pub floor_bytes: u64,
+    /// Why the disk cannot be used.
+    pub error: Option<String>,
+}
+
+impl Disk {
+    /// Measures the disk that holds `folder`. Blocking.
+    pub fn of(folder: &Path, floor_bytes: u64) -> Self {
+        match disk_bytes(folder) {
+            Ok((_, free_bytes)) => Self {
+                free_bytes,
+                floor_bytes,
+                error: None,
+            },
+            Err(error) => Self::failed(&error),
+        }
+    }
+
+    /// A disk that is unusable because of `error`.
+    pub fn failed(error: &io::Error) -> Self {
+        Self {
+            error: Some(error.to_string()),
+            ..Self::default()
+        }
+    }
+}
