@@ -208,7 +208,7 @@ impl Transport {
             links: Arc::downgrade(&links),
             arrivals: arrivals.clone(),
         });
-        let socket = socket::bind_udp(listen).map_err(listen_error)?;
+        let (socket, listener) = socket::bind_both(listen).map_err(listen_error)?;
         let packets = socket.try_clone().map_err(listen_error)?;
         let socket = TokioRuntime.wrap_udp_socket(socket).map_err(listen_error)?;
         let local = socket.local_addr().map_err(listen_error)?;
@@ -240,7 +240,7 @@ impl Transport {
             );
         }
         tokio::spawn(Arc::clone(&shared).serve());
-        lane::listen(&shared);
+        lane::listen(&shared, listener);
         Ok((Self(shared), incoming))
     }
 

@@ -10,6 +10,22 @@ use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, listen, socket_w
 const SOCKET_BUFFER_BYTES: usize = 4 * 1024 * 1024;
 /// The limit on TCP connections that wait to be accepted.
 const TCP_BACKLOG: i32 = 1024;
+/// How many further ports are tried in search of one that is free for UDP and TCP.
+const PORT_RETRIES: u32 = 64;
+
+/// Binds UDP and TCP to one port. Only UDP is essential.
+///
+/// For port 0 the kernel picks a free UDP port, whose number a TCP socket may hold. Then another port is tried.
+pub(super) fn bind_both(listen: SocketAddr) -> io::Result<(UdpSocket, io::Result<TcpListener>)> {
+    let mut retries = if listen.port() == 0 { PORT_RETRIES } else { 0 };
+    loop {
+        let udp = bind_udp(listen)?;
+        match bind_tcp(udp.local_addr()?) {
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse && retries > 0 => retries -= 1,
+            tcp => return Ok((udp, tcp)),
+        }
+    }
+}
 
 /// Binds `listen`; an unspecified IPv6 address takes IPv4 as well, and falls back to IPv4 where the kernel has
 /// no IPv6.
@@ -28,7 +44,7 @@ pub(crate) fn bind_udp(listen: SocketAddr) -> io::Result<UdpSocket> {
 }
 
 /// Listens by TCP where the UDP socket is bound.
-pub(super) fn bind_tcp(udp: SocketAddr) -> io::Result<TcpListener> {
+fn bind_tcp(udp: SocketAddr) -> io::Result<TcpListener> {
     let socket = new_socket(udp, SocketType::STREAM)?;
     // Connections in `TIME_WAIT` must not keep a restarted node from binding its port.
     sockopt::set_socket_reuseaddr(&socket, true)?;
@@ -127,6 +143,20 @@ mod tests {
         assert!(!is_lost(Some(here.ip()), here));
         // This address is reserved for documentation, so no host has it.
         assert!(is_lost(Some("192.0.2.1".parse().unwrap()), here));
+    }
+
+    #[test]
+    fn a_chosen_port_is_free_for_tcp_too() {
+        // With 100 of some 28,000 ports taken, about ten of the first choices collide.
+        let any: SocketAddr = "127.0.0.77:0".parse().unwrap();
+        let _taken: Vec<_> = (0..100).map(|_| TcpListener::bind(any).unwrap()).collect();
+        for _ in 0..3000 {
+            let (udp, tcp) = bind_both(any).unwrap();
+            assert_eq!(
+                udp.local_addr().unwrap(),
+                tcp.unwrap().local_addr().unwrap()
+            );
+        }
     }
 
     #[test]

@@ -27,7 +27,7 @@ struct Node {
     transport: Transport,
     incoming: Incoming,
     /// Occupies the node's TCP port.
-    taken_port: Option<TcpSocket>,
+    _taken_port: Option<TcpSocket>,
 }
 
 impl Node {
@@ -51,24 +51,37 @@ impl Node {
         Self {
             transport,
             incoming,
-            taken_port: None,
+            _taken_port: None,
         }
     }
 
     /// Starts a node whose TCP port is already in use.
     async fn without_tcp(keys: &ClusterKeys) -> Self {
-        let taken = TcpSocket::new_v4().unwrap();
-        taken.bind(([127, 0, 0, 1], 0).into()).unwrap();
-        let config = TransportConfig {
-            listen: taken.local_addr().unwrap(),
-            identity: Identity::generate(),
-            keys: keys.clone(),
-            allow: None,
-            advertise: Vec::new(),
-        };
-        let mut node = Self::with(config).await;
-        node.taken_port = Some(taken);
-        node
+        loop {
+            let taken = TcpSocket::new_v4().unwrap();
+            taken.bind(([127, 0, 0, 1], 0).into()).unwrap();
+            let config = TransportConfig {
+                listen: taken.local_addr().unwrap(),
+                identity: Identity::generate(),
+                keys: keys.clone(),
+                allow: None,
+                advertise: Vec::new(),
+            };
+            let (transport, incoming) = match Transport::bind(config).await {
+                // Another test has this port for UDP.
+                Err(BindError::Listen { source, .. })
+                    if source.kind() == io::ErrorKind::AddrInUse =>
+                {
+                    continue;
+                }
+                bound => bound.unwrap(),
+            };
+            return Self {
+                transport,
+                incoming,
+                _taken_port: Some(taken),
+            };
+        }
     }
 
     fn me(&self) -> PeerId {

@@ -7,17 +7,17 @@ use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
 
+use crate::transport::Shared;
 use crate::transport::admission::ADMISSION_TIMEOUT;
 use crate::transport::handshakes::{Decision, HandshakeLimiter};
-use crate::transport::{Shared, socket};
 
 /// The delay after a failed accept, for example when the process is out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Accepts lanes on the same port number as QUIC until the transport stops.
-pub(in crate::transport) fn listen(shared: &Arc<Shared>) {
+pub(in crate::transport) fn listen(shared: &Arc<Shared>, bound: io::Result<std::net::TcpListener>) {
     let addr = shared.local;
-    match socket::bind_tcp(addr).and_then(TcpListener::from_std) {
+    match bound.and_then(TcpListener::from_std) {
         Ok(listener) => {
             tokio::spawn(serve(Arc::clone(shared), listener));
         }
