@@ -24,6 +24,9 @@ const LAZY_HAVE_DELAY: Duration = Duration::from_millis(100);
 const URGENT_FANOUT: usize = 6;
 /// The batching delay for a neighbour that is not downloading. It uses `Have` only to prioritize its uploads.
 const SEEDER_HAVE_DELAY: Duration = Duration::from_millis(500);
+/// This many blocks are advertised without further delay. On a fast link a holder would otherwise suggest blocks that
+/// have long arrived, and the file would be sent in random order.
+const MAX_UNADVERTISED: u32 = 64;
 /// A neighbour that can already request this many blocks from us needs no urgent `Have`.
 const ENOUGH: usize = 6;
 
@@ -135,7 +138,7 @@ impl Session {
                 .iter()
                 .copied()
                 .collect();
-            if !ends {
+            if !ends && unadvertised.len() < MAX_UNADVERTISED {
                 if unadvertised.is_empty() {
                     continue;
                 }

@@ -24,6 +24,8 @@ const FULL_BACKOFF: Duration = Duration::from_millis(250);
 const NOTHING_BACKOFF: Duration = Duration::from_millis(500);
 /// The number of blocks suggested per offer.
 const SUGGESTED: usize = 4;
+/// The number of blocks from which they are chosen.
+const MAX_CANDIDATES: usize = 256;
 
 impl Session {
     /// Offers uploads while there are free slots and somebody to offer to.
@@ -153,7 +155,7 @@ impl Session {
         let Some(known) = self.peers.get(peer) else {
             return Vec::new();
         };
-        let mut rare: Vec<(u32, u16, BlockIndex)> = self
+        let candidates = self
             .have
             .iter_matching([self.ledger.known()], [&known.have, self.counts.common()])
             .filter(|block| !known.is_being_sent(*block))
@@ -163,14 +165,20 @@ impl Session {
                     self.counts.of(block),
                     block,
                 )
-            })
-            .take(256)
-            .collect();
-        rare.sort_unstable();
-        rare.into_iter()
-            .take(SUGGESTED)
-            .map(|(_, _, block)| block)
-            .collect()
+            });
+        let mut best = Vec::with_capacity(SUGGESTED + 1);
+        for candidate in candidates.take(MAX_CANDIDATES) {
+            best.insert(
+                best.partition_point(|better| *better < candidate),
+                candidate,
+            );
+            best.truncate(SUGGESTED);
+            // Nothing beats blocks that were never sent and that no neighbour holds.
+            if matches!(best.get(SUGGESTED - 1), Some((0, 0, _))) {
+                break;
+            }
+        }
+        best.into_iter().map(|(_, _, block)| block).collect()
     }
 
     pub(crate) fn handle_want(&mut self, cx: &mut Context<'_>, from: PeerId, want: &Want) {
