@@ -48,6 +48,7 @@ use tokio::task::spawn_blocking;
 
 pub use self::about::About;
 pub use self::config::{StoreConfig, disk_bytes};
+pub use self::entry::MAX_FRESH_TIME;
 pub use self::error::{OpenError, PutError, ReadError, ReserveError};
 pub(crate) use self::lend::{LoanOffer, NewLoan};
 pub use self::progress::{Progress, WriteFailure};

@@ -8,7 +8,7 @@ use dfnode_tracker::Rng;
 
 use super::{Left, SEED};
 use crate::lab::{Lab, Process, Shape, share_turn};
-use crate::linked::lender::{LENGTH, Lender, PROGRAMS, ROOT, links};
+use crate::linked::lender::{Lender, PROGRAMS, ROOT};
 use crate::linked::wait_until;
 use crate::sizes::full;
 
@@ -51,7 +51,7 @@ fn linked_outputs_end_whole_or_visibly_short() {
     assert!(left.contains(&Left::Whole) && left.contains(&Left::TooShort));
 }
 
-/// Part of the cache file reaches the disk early, so the output must be a copy.
+/// Part of the cache file reaches the disk early.
 fn write_back_during_download(lender: &Lender<'_>) {
     lender.reset();
     let (node, out) = (lender.node(), lender.path("out"));
@@ -61,7 +61,5 @@ fn write_back_during_download(lender: &Lender<'_>) {
     let done = || node.json("tasks").unwrap()[0]["done"].as_u64();
     wait_until("the first block", || done() > Some(0));
     lender.disk.write_back();
-    let was_early = done() < Some(LENGTH as u64);
     assert!(get.wait().success(), "{}", get.log());
-    assert!(!was_early || links(&out) == 1);
 }

@@ -3,9 +3,13 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io;
+use std::ops::Range;
 use std::os::unix::fs::{MetadataExt as _, fchown};
 use std::path::Path;
 
+use dfnode_gossip::Now;
+use dfnode_node::ambient::Clock;
+use dfnode_node::store::MAX_FRESH_TIME;
 use fiemap::{Fiemap, FiemapExtentFlags};
 use rustix::fs::{
     AtFlags, FsWord, Mode, OFlags, StatxFlags, fgetxattr, flistxattr, fstatfs, ioctl_getflags,
@@ -14,8 +18,10 @@ use rustix::fs::{
 
 use super::hidden;
 
-/// ext4 and XFS. They delay allocation, and update a file's times before the first write through a mapping.
-const FILE_SYSTEMS: [FsWord; 2] = [0xEF53, 0x5846_5342];
+const EXT4: FsWord = 0xEF53;
+const XFS: FsWord = 0x5846_5342;
+/// These delay allocation, and update a file's times before the first write through a mapping.
+const FILE_SYSTEMS: [FsWord; 2] = [EXT4, XFS];
 /// `gunzip`, `unxz` and `bunzip2` refuse a file that has a second link.
 const UNPACKED_IN_PLACE: [&str; 9] = ["gz", "tgz", "z", "xz", "txz", "lzma", "bz2", "tbz", "tbz2"];
 /// The kernel's limit on an extended attribute, and on the list of their names.
@@ -23,7 +29,10 @@ const MAX_ATTRIBUTE_BYTES: usize = 64 * 1024;
 
 /// A cache file that can take the place of a draft.
 #[derive(Debug)]
-pub(super) struct Linkable(File);
+pub(super) struct Linkable {
+    file: File,
+    since: Now,
+}
 
 impl Linkable {
     /// Returns `None` if `cached` must be copied to `draft`, the empty file that is to become `path`.
@@ -40,30 +49,63 @@ impl Linkable {
             && FILE_SYSTEMS.contains(&fstatfs(draft).ok()?.f_type)
             && ioctl_getflags(cached).ok()? == ioctl_getflags(draft).ok()?
             && attributes(cached)? == attributes(draft)?;
-        is_alike.then(|| on_mount_of(draft, cached))?.map(Self)
+        is_alike
+            .then(|| on_mount_of(draft, cached))?
+            .map(|file| Self {
+                file,
+                since: Clock::now(),
+            })
     }
 
     /// Whether a power cut would leave no more than a beginning of the file at `path`, and would destroy no older one.
     ///
-    /// Blocks arrive out of order, so this holds only while none is on the disk: the kernel then writes front to end.
+    /// Blocks arrive out of order, and the kernel writes front to end from where it last stopped. So this holds while
+    /// the disk has nothing of the file, or only a beginning without gaps.
     pub(super) fn is_safe(&self, path: &Path) -> bool {
-        let delayed = FiemapExtentFlags::DELALLOC;
+        let extents = Fiemap::new(&self.file).map(|one| {
+            let one = one.ok()?;
+            let is_delayed = one.fe_flags.contains(FiemapExtentFlags::DELALLOC);
+            Some((one.fe_logical..one.fe_logical + one.fe_length, is_delayed))
+        });
+        let on_disk = extents
+            .collect::<Option<Vec<_>>>()
+            .and_then(|all| beginning_on_disk(&all));
         fs::symlink_metadata(path).is_err()
-            && Fiemap::new(&self.0).all(|one| one.is_ok_and(|one| one.fe_flags.contains(delayed)))
+            && on_disk.is_some_and(|bytes| bytes == 0 || self.may_be_begun())
+    }
+
+    /// XFS allocates ahead of what it writes, so its extents prove nothing. A file that is no longer fresh is not lent,
+    /// so its copy must not wait for the end.
+    fn may_be_begun(&self) -> bool {
+        fstatfs(&self.file).is_ok_and(|found| found.f_type == EXT4)
+            && Clock::now() - self.since < MAX_FRESH_TIME
     }
 
     /// Gives the borrowed file the group and mode of `draft`, and the name `path`.
     pub(super) fn link(self, draft: &File, path: &Path, length: u64) -> io::Result<()> {
-        let (found, wanted) = (self.0.metadata()?, draft.metadata()?);
+        let (found, wanted) = (self.file.metadata()?, draft.metadata()?);
         if (found.uid(), found.len(), found.nlink()) != (wanted.uid(), length, 1) {
             return Err(io::Error::other("its owner, length or link count is wrong"));
         }
         if found.gid() != wanted.gid() {
-            fchown(&self.0, None, Some(wanted.gid()))?;
+            fchown(&self.file, None, Some(wanted.gid()))?;
         }
-        self.0.set_permissions(wanted.permissions())?;
-        hidden::link(&self.0, path)
+        self.file.set_permissions(wanted.permissions())?;
+        hidden::link(&self.file, path)
     }
+}
+
+/// How many bytes are on the disk, if they are a beginning without gaps that is followed by delayed extents only.
+fn beginning_on_disk(extents: &[(Range<u64>, bool)]) -> Option<u64> {
+    let mut end = 0;
+    for (range, _) in extents.iter().filter(|(_, is_delayed)| !is_delayed) {
+        end = (range.start == end).then_some(range.end)?;
+    }
+    // Without a delayed end, the full length may be on the disk while a former gap is still on its way there.
+    extents
+        .last()
+        .is_none_or(|(_, is_delayed)| *is_delayed)
+        .then_some(end)
 }
 
 /// Opens `cached` on the mount of `draft`. Links cannot cross mounts, and the node may have its own mount namespace.
@@ -97,4 +139,29 @@ fn attributes(file: &File) -> Option<BTreeMap<Vec<u8>, Vec<u8>>> {
         Some((name.to_vec(), value))
     };
     names.filter(|name| !name.is_empty()).map(read).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_gapless_beginning_may_be_on_disk() {
+        // One letter for each byte: on the (d)isk, in (m)emory, or missing.
+        for (file, on_disk) in [
+            ("", Some(0)),
+            ("m m", Some(0)),
+            ("ddm m", Some(2)),
+            ("d dm", None),
+            ("dmdm", None),
+            ("mdm", None),
+            ("ddd", None),
+        ] {
+            let present = (0..).zip(file.chars()).filter(|(_, place)| *place != ' ');
+            let extents: Vec<_> = present
+                .map(|(at, place)| (at..at + 1, place == 'm'))
+                .collect();
+            assert_eq!(beginning_on_disk(&extents), on_disk, "{file}");
+        }
+    }
 }

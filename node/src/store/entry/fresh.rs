@@ -17,6 +17,8 @@ const MIN_BYTES: u64 = 64 * 1024 * 1024;
 const START_TIME: Duration = Duration::from_secs(3);
 /// The further time that it earns in proportion to its progress. The kernel itself writes pages back after 30 s.
 const EARNED_TIME: Duration = Duration::from_secs(17);
+/// No file is lent whose download took longer.
+pub const MAX_FRESH_TIME: Duration = START_TIME.saturating_add(EARNED_TIME);
 
 pub(super) struct Fresh {
     since: Now,

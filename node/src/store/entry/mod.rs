@@ -32,6 +32,7 @@ pub(super) use self::verification::{Digests, Stamp, Verification};
 
 use self::account::Account;
 use self::fresh::Fresh;
+pub use self::fresh::MAX_FRESH_TIME;
 use self::loan::Loan;
 use crate::store::about::About;
 use crate::store::error::{PutError, ReserveError};
