@@ -8,6 +8,7 @@ cases! {
     eight_nodes_take_one_copy => "eight",
     eight_nodes_take_a_small_file => "eight-5mb",
     eight_nodes_come_near_the_bound => "eight-100mb",
+    compressed_blocks_beat_the_plain_bound => "eight-compressed",
     thirty_nodes_with_gossip_take_one_copy => "thirty-with-gossip",
     starts_within_a_second_take_one_copy => "spread-1s",
     starts_within_ten_seconds_take_one_copy => "spread-10s",

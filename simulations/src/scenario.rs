@@ -152,6 +152,8 @@ pub struct Scenario {
     pub nodes: usize,
     /// Bytes of the file.
     pub file_bytes: u64,
+    /// The size of a block between hosts, in percent of its plain size. The source and the bound use plain bytes.
+    pub compressed_percent: u64,
     /// Bits per second of each host, each way.
     pub host_bits_per_sec: u64,
     /// Bits per second of the source.
@@ -191,6 +193,7 @@ impl Default for Scenario {
         Self {
             nodes: 8,
             file_bytes: 100_000_000,
+            compressed_percent: 100,
             host_bits_per_sec: 100_000_000,
             source_bits_per_sec: 100_000_000,
             machine_bits_per_sec: None,

@@ -18,6 +18,9 @@ pub(super) struct Setting {
     /// Size of the file, such as 200MB or 1GiB.
     #[arg(long, default_value = "200MB", value_parser = size::parse)]
     file: u64,
+    /// The size of a compressed block between hosts, in percent of its plain size. The lower bound ignores it.
+    #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u64).range(1..=100))]
+    compressed_percent: u64,
     /// Link of each host, Mbit/s each way.
     #[arg(long, default_value_t = 200)]
     host_mbit: u64,
@@ -76,6 +79,7 @@ impl Setting {
             zones,
             nodes,
             file_bytes: self.file,
+            compressed_percent: self.compressed_percent,
             host_bits_per_sec: self.host_mbit * 1_000_000,
             source_bits_per_sec: self.source_mbit * 1_000_000,
             machine_bits_per_sec: self.machine_mbit.map(|mbit| mbit * 1_000_000),

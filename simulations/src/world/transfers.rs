@@ -91,7 +91,9 @@ impl World {
                 version,
                 bytes,
             };
-            let flow = self.start_flow(from, receiver, self.block_bytes(block), payload);
+            let on_wire =
+                (self.block_bytes(block) * self.scenario.compressed_percent).div_ceil(100);
+            let flow = self.start_flow(from, receiver, on_wire, payload);
             self.nodes[from].sending.insert((to, block), flow);
             let sender = self.nodes[from].member.peer;
             self.nodes[receiver].receiving.insert(flow, (sender, block));
