@@ -70,6 +70,7 @@ pub(crate) fn node_config(
             Zone::try_new(zone).map_err(|error| Failure::new(Exit::Usage, error))?;
     }
     set(&mut config.labels.leech, values.leech);
+    config.compression = values.no_compression != Some(true);
     set(
         &mut config.tracker.source_readers,
         values

@@ -66,6 +66,7 @@ pub fn tasks(tasks: &[TaskView]) -> impl Serialize {
 #[derive(Serialize)]
 struct TaskRow<'a> {
     complete: bool,
+    compression_saved: u64,
     done: u64,
     last_used_unix_ms: u64,
     length: Option<u64>,
@@ -83,6 +84,7 @@ impl<'a> From<&'a TaskView> for TaskRow<'a> {
     fn from(task: &'a TaskView) -> Self {
         Self {
             complete: task.complete,
+            compression_saved: task.compression_saved,
             done: task.done,
             last_used_unix_ms: task.last_used_unix_ms,
             length: task.length,

@@ -1,8 +1,10 @@
 //! The node: runs the gossip and tracker state machines with sockets, disk, clock and keys.
 
 pub mod ambient;
+mod buffers;
 pub mod checkup;
 pub mod cluster_key;
+mod compression;
 pub mod config;
 pub mod control;
 pub mod discovery;

@@ -16,6 +16,7 @@ use tracing::{info, warn};
 
 use crate::ambient::{self, Clock};
 use crate::checkup::Checker;
+use crate::compression::Compression;
 use crate::config::Config;
 use crate::control::{self, ControlListener, Guests, ListenError, SOCKET_NAME};
 use crate::discovery::{Discovery, DiscoveryConfig, MdnsConfig};
@@ -338,6 +339,7 @@ impl Resources {
             data: config.data.clone(),
             transport: self.transport.clone(),
             store: self.store.clone(),
+            compression: Arc::new(Compression::new(config.compression)),
             source: self.source.clone(),
             limits: Limits {
                 download: Limiter::of(config.limits.total),

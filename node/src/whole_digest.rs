@@ -15,6 +15,7 @@ use ring::digest::{Context, SHA256};
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinHandle, spawn_blocking};
 
+use crate::buffers::Buffer;
 use crate::store::{Progress, ReadError, Store, WriteFailure};
 
 /// Bytes hashed between progress checks.
@@ -120,7 +121,7 @@ impl Hasher {
 
     /// Hashes bytes `from..to` of `file`. Blocking.
     fn update_from(&mut self, file: &File, mut from: u64, to: u64) -> io::Result<()> {
-        let mut buffer = vec![0; BUFFER_BYTES];
+        let mut buffer = Buffer::new(BUFFER_BYTES);
         while from < to {
             let count = usize::try_from(to - from)
                 .unwrap_or(usize::MAX)

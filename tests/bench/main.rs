@@ -17,6 +17,7 @@ mod cache;
 mod figures;
 mod flash_crowd;
 mod idle;
+mod memory;
 mod pair;
 mod proxy;
 mod pull;
@@ -92,7 +93,7 @@ enum Benchmark {
     FlashCrowd(flash_crowd::Plan),
     /// A file of one block that a neighbour holds, compared with curl from nginx.
     Small(small::Plan),
-    /// One big file between two nodes over an unshaped link, compared with nginx and curl over TLS.
+    /// One big file between two nodes over an unshaped link, compared with nginx and curl.
     Pair(pair::Plan),
     /// All hosts pull an image with docker at once: through the nodes, and directly.
     Pull(pull::Plan),

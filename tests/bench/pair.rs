@@ -1,139 +1,164 @@
-//! Measures throughput and CPU cost between two nodes.
+//! Measures the time and CPU cost of one file between two hosts.
 
-use std::fs::File;
-use std::io::Write as _;
+use std::path::Path;
+use std::process::Command;
 use std::time::Duration;
 
 use dfnode_node::limits::ByteSize;
 
 use crate::cluster::Cluster;
-use crate::figures::{Report, float, length, median};
+use crate::figures::{Report, length, median};
 use crate::files::{noise, sha256, sha256_of};
 use crate::lab::{Job, Lab, Shape};
+use crate::memory::prepare_transfer;
 use crate::origin::Origin;
 
 /// The options of this benchmark.
 #[derive(clap::Args)]
 pub(crate) struct Plan {
     /// The file's size.
-    #[arg(long, default_value = "1GiB")]
+    #[arg(long, default_value = "1GB")]
     file: ByteSize,
     /// The number of runs; the medians are shown.
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
     runs: u32,
+    /// Give each node one processor of its own.
+    #[arg(long)]
+    pin: bool,
 }
 
 const TIMEOUT: Duration = Duration::from_mins(5);
-/// The most copies of the file that a transfer holds in memory: cache, output, and data in flight.
-const COPIES_IN_MEMORY: u64 = 3;
 
-/// The throughput, and the CPU seconds per GiB of sender and receiver.
+/// The time, and the CPU times of both ends, in seconds.
 struct Transfer {
-    mib_per_sec: f64,
-    sender_cpu: f64,
-    receiver_cpu: f64,
+    seconds: f64,
+    sender: f64,
+    receiver: f64,
 }
 
 impl Transfer {
-    fn new(bytes: ByteSize, took: Duration, sender: Duration, receiver: Duration) -> Self {
-        let gib = float(bytes.0) / float(1 << 30);
+    const fn new(took: Duration, sender: Duration, receiver: Duration) -> Self {
         Self {
-            mib_per_sec: gib * 1024.0 / took.as_secs_f64(),
-            sender_cpu: sender.as_secs_f64() / gib,
-            receiver_cpu: receiver.as_secs_f64() / gib,
+            seconds: took.as_secs_f64(),
+            sender: sender.as_secs_f64(),
+            receiver: receiver.as_secs_f64(),
         }
+    }
+
+    fn cpu(&self) -> f64 {
+        self.sender + self.receiver
     }
 }
 
-/// Both transfers cross the same two unshaped links, end in a file, and are encrypted.
+const CONTENDERS: [&str; 3] = ["nginx + curl", "nginx + curl, TLS", "dfnode"];
+
+/// A column's title, and its value for a transfer and plain curl's transfer of the same run.
+type Column = (&'static str, fn(&Transfer, &Transfer) -> f64);
+
+const COLUMNS: [Column; 5] = [
+    ("s", |own, _| own.seconds),
+    ("sender CPU s", |own, _| own.sender),
+    ("receiver CPU s", |own, _| own.receiver),
+    ("time x curl", |own, curl| own.seconds / curl.seconds),
+    ("CPU x curl", |own, curl| own.cpu() / curl.cpu()),
+];
+
+/// All transfers cross two unshaped links and end in a new file.
 pub(crate) fn measure(plan: &Plan) -> Report {
-    let (mut ours, mut theirs) = (Vec::new(), Vec::new());
-    for run in 0..plan.runs {
-        let lab = Lab::new(2, Shape::Unshaped, Shape::Unshaped);
-        let origin = Origin::start(lab.source());
-        let content = noise(u64::from(run), length(plan.file));
-        origin.publish("file", &content);
-        let digest = sha256(&content);
-        drop(content);
-        theirs.push(over_tls(plan.file, &lab, &origin, &digest));
-        ours.push(between_nodes(plan.file, &lab, &origin, &digest));
-    }
+    let runs: Vec<_> = (1..=plan.runs).map(|number| run(plan, number)).collect();
     let title = format!(
         "{} from one to one, unshaped, median of {}",
         plan.file, plan.runs
     );
-    let mut report = Report::new(title, &["MiB/s", "sender CPU s/GiB", "receiver CPU s/GiB"]);
-    for (name, list) in [("dfnode", ours), ("nginx + curl, TLS", theirs)] {
-        let middle = |pick: fn(&Transfer) -> f64| Some(median(list.iter().map(pick).collect()));
-        report.row(
-            name,
-            vec![
-                middle(|t| t.mib_per_sec),
-                middle(|t| t.sender_cpu),
-                middle(|t| t.receiver_cpu),
-            ],
-        );
+    let mut report = Report::new(title, &COLUMNS.map(|(name, _)| name));
+    for (place, name) in CONTENDERS.into_iter().enumerate() {
+        let cells = COLUMNS.map(|(_, pick)| {
+            Some(median(
+                runs.iter().map(|run| pick(&run[place], &run[0])).collect(),
+            ))
+        });
+        report.row(name, cells.to_vec());
     }
     report
 }
 
-fn over_tls(bytes: ByteSize, lab: &Lab, origin: &Origin, digest: &str) -> Transfer {
+/// One transfer for each of [`CONTENDERS`].
+fn run(plan: &Plan, number: u32) -> [Transfer; 3] {
+    let lab = Lab::new(2, Shape::Unshaped, Shape::Unshaped);
+    let origin = Origin::start(lab.source());
+    let content = noise(u64::from(number), length(plan.file));
+    origin.publish("file", &content);
+    let digest = sha256(&content);
+    drop(content);
+    let transfers = [
+        with_curl(plan, &origin.url("file"), &lab, &origin, &digest),
+        with_curl(plan, &origin.https_url("file"), &lab, &origin, &digest),
+        between_nodes(plan, &lab, &origin, &digest),
+    ];
+    for (name, transfer) in CONTENDERS.iter().zip(&transfers) {
+        eprintln!(
+            "run {number}: {name} {:.2} s, {:.2} CPU s",
+            transfer.seconds,
+            transfer.cpu()
+        );
+    }
+    transfers
+}
+
+fn with_curl(plan: &Plan, url: &str, lab: &Lab, origin: &Origin, digest: &str) -> Transfer {
     let output = lab.hosts()[1].dir().join("curled");
-    warm_up(bytes, lab);
     let mut curl = lab.hosts()[1].command("curl");
-    curl.args(["-sS", "--fail", "--cacert"])
+    curl.args(["-sS", "--fail", url, "--cacert"])
         .arg(origin.ca())
         .arg("-o")
-        .arg(&output)
-        .arg(origin.https_url("file"));
+        .arg(&output);
+    prepare_transfer(&origin.file("file"), 2 * plan.file.0);
     let before = origin.usage().cpu;
     let done = Job::new(curl).within(TIMEOUT).run();
     let sender = origin.usage().cpu.saturating_sub(before);
-    assert_eq!(sha256_of(&output).as_deref(), Some(digest));
-    std::fs::remove_file(output).unwrap();
-    Transfer::new(
-        bytes,
-        done.expect_success("curl").took(),
-        sender,
-        done.usage.cpu,
-    )
+    done.expect_success("curl");
+    check_and_remove(&output, digest);
+    Transfer::new(done.took(), sender, done.usage.cpu)
 }
 
-fn between_nodes(bytes: ByteSize, lab: &Lab, origin: &Origin, digest: &str) -> Transfer {
+fn between_nodes(plan: &Plan, lab: &Lab, origin: &Origin, digest: &str) -> Transfer {
     let cluster = Cluster::start(lab);
+    if plan.pin {
+        for (place, node) in cluster.nodes().iter().enumerate() {
+            let pid = node.status().unwrap()["pid"].to_string();
+            let pinned = Command::new("taskset")
+                .args(["-acp", &place.to_string(), &pid])
+                .output();
+            assert!(
+                pinned.unwrap().status.success(),
+                "--pin needs two processors"
+            );
+        }
+    }
     let [sender, receiver] = cluster.nodes() else {
         unreachable!("two hosts")
     };
     let url = origin.url("file");
-    let first = sender.host().dir().join("got");
+    let [first, output] = [sender, receiver].map(|node| node.host().dir().join("got"));
     sender
         .get(&url, &first)
         .within(TIMEOUT)
         .run()
         .expect_success("the first node");
-    let output = receiver.host().dir().join("got");
-    warm_up(bytes, lab);
+    prepare_transfer(&first, 2 * plan.file.0);
     let before = [sender, receiver].map(|node| node.usage().cpu);
     let done = receiver.get(&url, &output).within(TIMEOUT).run();
     let [sent, got] = [sender, receiver].map(|node| node.usage().cpu);
     done.expect_success("the second node");
-    assert_eq!(sha256_of(&output).as_deref(), Some(digest));
+    check_and_remove(&output, digest);
     Transfer::new(
-        bytes,
         done.took(),
         sent.saturating_sub(before[0]),
         got.saturating_sub(before[1]) + done.usage.cpu,
     )
 }
 
-/// Faults in the memory that the transfer will fill. A virtual machine returns free memory to its hypervisor within
-/// seconds, and touching it again costs ten times as much as a write.
-fn warm_up(bytes: ByteSize, lab: &Lab) {
-    let path = lab.hosts()[1].dir().join("scratch");
-    let chunk = vec![1; 1 << 20];
-    let mut scratch = File::create(&path).unwrap();
-    for _ in 0..COPIES_IN_MEMORY * bytes.0 / (1 << 20) {
-        scratch.write_all(&chunk).unwrap();
-    }
-    std::fs::remove_file(path).unwrap();
+fn check_and_remove(output: &Path, digest: &str) {
+    assert_eq!(sha256_of(output).as_deref(), Some(digest));
+    std::fs::remove_file(output).unwrap();
 }

@@ -18,6 +18,14 @@ pub(crate) fn noise(seed: u64, length: usize) -> Vec<u8> {
     bytes
 }
 
+/// Like [`noise`], in sixteen letters, so that compression halves it.
+pub(crate) fn half_noise(seed: u64, length: usize) -> Vec<u8> {
+    noise(seed, length)
+        .into_iter()
+        .map(|byte| b'a' + byte % 16)
+        .collect()
+}
+
 /// The SHA-256 of `bytes`, in hex.
 pub(crate) fn sha256(bytes: &[u8]) -> String {
     hex::encode(digest(&SHA256, bytes))

@@ -17,6 +17,7 @@ mod chaos;
 mod chart;
 mod chosen_by_client;
 mod cluster;
+mod compression;
 mod configuration;
 mod crowd;
 mod deaths;

@@ -93,6 +93,11 @@ pub(crate) struct NodeArgs {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) leech: Option<bool>,
 
+    /// Send only plain blocks to peers, even on slow links
+    #[arg(long, env = "DFNODE_NO_COMPRESSION", bool_flag())]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) no_compression: Option<bool>,
+
     /// Limit the node to RATE bytes per second in each direction
     #[arg(long, value_name = "RATE", env = "DFNODE_TOTAL_LIMIT")]
     #[serde(skip_serializing_if = "Option::is_none")]

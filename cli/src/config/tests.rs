@@ -114,6 +114,7 @@ fn flags_and_keys_match() {
         status = 'off'
         zone = 'z'
         leech = true
+        no-compression = true
         total-limit = '40M'
         local-limit = '10M'
         cache-size = '50G'

@@ -153,6 +153,13 @@ pub(super) fn tasks_text(tasks: &[TaskView]) -> String {
             if let Some(reason) = task.waiting_for {
                 let _ = write!(state, ", waiting for {reason}");
             }
+            if task.compression_saved > 0 {
+                let _ = write!(
+                    state,
+                    ", compression saved {}",
+                    size(task.compression_saved)
+                );
+            }
             [
                 task.task.short(),
                 length,

@@ -94,6 +94,7 @@ impl Service for FakeNode {
 
 fn task_of(owners: Option<Vec<u32>>) -> TaskView {
     TaskView {
+        compression_saved: 0,
         waiting_for: None,
         task: TaskId::from_bytes([1; 32]),
         url: "http://source/file".to_owned(),

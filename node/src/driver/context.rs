@@ -13,6 +13,7 @@ use tokio_util::task::TaskTracker;
 use tracing::{Instrument as _, Span};
 
 use super::{Activity, Faults, Report, Stats};
+use crate::compression::Compression;
 use crate::identity::Identity;
 use crate::limits::{ByteRate, Limiter};
 use crate::source::Source;
@@ -27,6 +28,7 @@ pub(crate) struct DriverContext {
     pub(crate) data: PathBuf,
     pub(crate) transport: Transport,
     pub(crate) store: Store,
+    pub(crate) compression: Arc<Compression>,
     pub(crate) source: Source,
     pub(crate) limits: Limits,
     /// Keys the hashes of callers' credentials; equal in the whole cluster.

@@ -1,9 +1,12 @@
 //! Splits the source's response bodies into blocks.
 
+use std::mem::take;
 use std::ops::Range;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use dfnode_tracker::{BlockIndex, Layout};
+
+use crate::buffers::Buffer;
 
 /// Buffers bytes until a block is complete, across any number of responses.
 pub(super) struct Cutter {
@@ -12,7 +15,8 @@ pub(super) struct Cutter {
     next: u32,
     /// Bytes to discard from the start of the current response.
     skip: u64,
-    buffer: BytesMut,
+    buffer: Buffer,
+    filled: usize,
 }
 
 impl Cutter {
@@ -23,17 +27,18 @@ impl Cutter {
             next: run.start,
             run,
             skip: 0,
-            buffer: BytesMut::new(),
+            buffer: Buffer::default(),
+            filled: 0,
         };
         if begun.len() < cutter.block_bytes() {
-            cutter.buffer.extend_from_slice(begun);
+            cutter.append(begun);
         }
         cutter
     }
 
     /// The offset in the resource of the next byte that is needed.
     pub(super) fn position(&self) -> u64 {
-        self.layout.range_of(BlockIndex(self.next)).start + self.buffer.len() as u64
+        self.layout.range_of(BlockIndex(self.next)).start + self.filled as u64
     }
 
     /// Starts a response whose first byte is at `offset`. Returns `false` if that would leave a gap.
@@ -51,8 +56,8 @@ impl Cutter {
 
     /// The buffered prefix of an incomplete block, if any.
     pub(super) fn begun(&self) -> Option<(BlockIndex, &[u8])> {
-        let is_begun = !self.is_done() && !self.buffer.is_empty();
-        is_begun.then(|| (BlockIndex(self.next), &self.buffer[..]))
+        let is_begun = !self.is_done() && self.filled > 0;
+        is_begun.then(|| (BlockIndex(self.next), &self.buffer[..self.filled]))
     }
 
     /// Takes as much of `bytes` as the current block lacks; returns the block once it is whole.
@@ -68,17 +73,14 @@ impl Cutter {
             return None;
         }
         let wanted = self.block_bytes();
-        if self.buffer.is_empty() {
-            self.buffer.reserve(wanted);
-        }
-        let taken = bytes.len().min(wanted.saturating_sub(self.buffer.len()));
-        self.buffer.extend_from_slice(&bytes.split_to(taken));
-        (self.buffer.len() >= wanted).then(|| self.cut())
+        let taken = bytes.len().min(wanted.saturating_sub(self.filled));
+        self.append(&bytes.split_to(taken));
+        (self.filled >= wanted).then(|| self.cut())
     }
 
     /// The last, shorter block of a stream that has ended here.
     pub(super) fn finish(&mut self) -> Option<(BlockIndex, Bytes)> {
-        let is_last_of_stream = self.layout.length().is_none() && !self.buffer.is_empty();
+        let is_last_of_stream = self.layout.length().is_none() && self.filled > 0;
         is_last_of_stream.then(|| self.cut())
     }
 
@@ -92,10 +94,18 @@ impl Cutter {
         usize::try_from(range.end - range.start).unwrap_or(usize::MAX)
     }
 
+    fn append(&mut self, bytes: &[u8]) {
+        if self.buffer.is_empty() {
+            self.buffer = Buffer::new(self.block_bytes());
+        }
+        self.buffer[self.filled..][..bytes.len()].copy_from_slice(bytes);
+        self.filled += bytes.len();
+    }
+
     fn cut(&mut self) -> (BlockIndex, Bytes) {
         let block = BlockIndex(self.next);
         self.next += 1;
-        (block, self.buffer.split().freeze())
+        (block, take(&mut self.buffer).freeze(take(&mut self.filled)))
     }
 }
 

@@ -289,6 +289,8 @@ impl Driver {
             self.remember_members();
             self.check_shared_address(now);
             self.end_isolations(now);
+            self.context.compression.release_idle();
+            crate::buffers::release_spare();
             let store = self.context.store.clone();
             self.context.spawn(async move {
                 // Large files take long to remove.

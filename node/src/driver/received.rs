@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dfnode_gossip::{Now, PeerId};
-use dfnode_tracker::{BlockDigest, PieceReport, Tracker as _};
+use dfnode_tracker::{BlockDigest, PieceReport, Tracker as _, Verdict};
 use futures::FutureExt as _;
 use tokio::time::timeout;
 use tracing::debug;
@@ -14,6 +14,17 @@ use crate::transport::{Arrival, BlockHeader, Room};
 
 /// Interval at which a throttled block is reported to the tracker as still in transit.
 const HEARTBEAT_PERIOD: Duration = Duration::from_millis(100);
+
+/// A peer's block, hashed but not yet verified.
+pub(crate) struct Received {
+    from: PeerId,
+    header: BlockHeader,
+    body: Bytes,
+    digest: BlockDigest,
+    /// The bytes that compression kept off the wire.
+    saved: u64,
+    _room: Room,
+}
 
 impl Driver {
     /// Dispatches an arrival from the transport.
@@ -36,34 +47,67 @@ impl Driver {
                 body,
                 digest,
                 room,
-            } => self.handle_block(now, from, header, body, digest, room),
+            } => {
+                let received = Received {
+                    from,
+                    header,
+                    body,
+                    digest,
+                    saved: 0,
+                    _room: room,
+                };
+                self.handle_block(now, received);
+            }
+            Arrival::Compressed {
+                from,
+                header,
+                frame,
+                room,
+            } => self.decode_block(from, header, frame, room),
             Arrival::Sync { from, open, reply } => self.handle_sync_open(now, from, &open, reply),
         }
     }
 
+    /// Decodes a compressed block in the background. An invalid frame becomes an empty block, which fails verification
+    /// as any other wrong block does.
+    fn decode_block(&self, from: PeerId, header: BlockHeader, frame: Bytes, room: Room) {
+        let context = self.context.clone();
+        self.context.spawn(async move {
+            let on_wire = frame.len();
+            let decoded = context
+                .compression
+                .decode(header.task, frame, header.length as usize)
+                .await;
+            let (body, digest) = decoded.unwrap_or_else(|| (Bytes::new(), BlockDigest::of(&[])));
+            let saved = body.len().saturating_sub(on_wire) as u64;
+            let received = Received {
+                from,
+                header,
+                body,
+                digest,
+                saved,
+                _room: room,
+            };
+            context.report(Report::Decoded(received)).await;
+        });
+    }
+
     /// Handles a received block. A rate limit or a slow disk delays it here, which also delays the tracker's next
     /// request.
-    fn handle_block(
-        &mut self,
-        now: Now,
-        from: PeerId,
-        header: BlockHeader,
-        body: Bytes,
-        digest: BlockDigest,
-        room: Room,
-    ) {
+    pub(super) fn handle_block(&mut self, now: Now, received: Received) {
+        let Received { from, header, .. } = received;
         self.links.touch(now, &from);
         if !self.is_of_use(&header) {
             // Limits apply only to useful blocks. The tracker decides what to do with this one.
-            self.admit_block(now, from, header, body, digest);
+            self.admit_block(now, received);
             return;
         }
-        let bytes = body.len() as u64;
+        let bytes = received.body.len() as u64;
         let of_node = self.context.limits.download.begin(bytes);
         let of_task = self.tasks.limiter(&header.task).begin(bytes);
         let has_room = self.context.store.room().now_or_never().is_some();
         if of_node.is_over() && of_task.is_over() && has_room {
-            self.admit_block(now, from, header, body, digest);
+            self.admit_block(now, received);
             return;
         }
         let context = self.context.clone();
@@ -76,15 +120,7 @@ impl Driver {
             while timeout(HEARTBEAT_PERIOD, &mut free).await.is_err() {
                 context.report(Report::StillFlowing { from, header }).await;
             }
-            context
-                .report(Report::Admitted {
-                    from,
-                    header,
-                    body,
-                    digest,
-                    room,
-                })
-                .await;
+            context.report(Report::Admitted(received)).await;
         });
     }
 
@@ -115,14 +151,15 @@ impl Driver {
     }
 
     /// Has the tracker verify a block's digest, and stores the block if it is good.
-    pub(super) fn admit_block(
-        &mut self,
-        now: Now,
-        from: PeerId,
-        header: BlockHeader,
-        body: Bytes,
-        digest: BlockDigest,
-    ) {
+    pub(super) fn admit_block(&mut self, now: Now, received: Received) {
+        let Received {
+            from,
+            header,
+            body,
+            digest,
+            saved,
+            ..
+        } = received;
         let BlockHeader {
             task,
             version,
@@ -145,6 +182,10 @@ impl Driver {
             digest,
         };
         let verdict = self.tracker.report_piece(now, report);
+        if matches!(verdict, Verdict::Good(_)) {
+            self.context.stats.saved_receiving.add(saved);
+            self.tasks.count_saved(&task, saved);
+        }
         self.apply_verdict(now, verdict, (task, block), Some(from), body);
     }
 }

@@ -3,8 +3,7 @@
 use bytes::Bytes;
 use dfnode_gossip::PeerId;
 use dfnode_tracker::{
-    BlockDigest, BlockIndex, Digest, Freshness, Meta, ReadPlan, SourceFailure, SourceHead, TaskId,
-    VersionId,
+    BlockIndex, Digest, Freshness, Meta, ReadPlan, SourceFailure, SourceHead, TaskId, VersionId,
 };
 use tokio::sync::oneshot;
 
@@ -13,11 +12,12 @@ use super::access::{Answer, Credential};
 use super::downloads::{DownloadJob, SpaceRetries};
 use super::files::ReservedFile;
 use super::pump::Left;
+use super::received::Received;
 use super::sends::{SendKey, Sent};
 use super::source_reads::{CutBlock, ReadEnd, ReadKey};
 use crate::discovery::Candidate;
 use crate::store::{ReserveError, Returns};
-use crate::transport::{BlockHeader, ConnectError, Link, Room};
+use crate::transport::{BlockHeader, ConnectError, Link};
 
 /// An event or result from a background task.
 pub(crate) enum Report {
@@ -73,13 +73,9 @@ pub(crate) enum Report {
     /// An upload ended.
     Sent { key: SendKey, turn: u64, sent: Sent },
     /// A throttled block may be processed.
-    Admitted {
-        from: PeerId,
-        header: BlockHeader,
-        body: Bytes,
-        digest: BlockDigest,
-        room: Room,
-    },
+    Admitted(Received),
+    /// A compressed block was decoded.
+    Decoded(Received),
     /// A block is still throttled; the tracker must not time it out.
     StillFlowing { from: PeerId, header: BlockHeader },
     /// A reservation in the store ended.
@@ -163,13 +159,8 @@ impl Driver {
             Report::SourceResumes { task, failure } => self.publish_source_failure(&task, &failure),
             Report::SourceEnd { key, end } => self.handle_source_end(now, key, end),
             Report::Sent { key, turn, sent } => self.handle_sent(now, key, turn, sent),
-            Report::Admitted {
-                from,
-                header,
-                body,
-                digest,
-                room: _room,
-            } => self.admit_block(now, from, header, body, digest),
+            Report::Admitted(received) => self.admit_block(now, received),
+            Report::Decoded(received) => self.handle_block(now, received),
             Report::StillFlowing { from, header } => {
                 self.tracker
                     .handle_flow(now, &from, &header.task, header.block);

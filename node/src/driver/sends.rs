@@ -2,14 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
 use dfnode_gossip::{Now, PeerId};
-use dfnode_tracker::{BlockIndex, TaskId, VersionId};
+use dfnode_tracker::{BlockDigest, BlockIndex, TaskId, VersionId};
 use tokio::task::AbortHandle;
 use tracing::{debug, trace};
 
 use super::{Driver, DriverContext, Report};
 use crate::store::ReadError;
-use crate::transport::{BlockHeader, Link};
+use crate::transport::{BlockHeader, Link, SendBlockError};
 
 /// One block on its way to one peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -56,11 +57,12 @@ impl Driver {
         let context = self.context.clone();
         // Protect the task from eviction during the upload.
         let in_use = self.context.store.hold(key.task);
+        let digest = self.tracker.digest(&key.task, key.block);
         let turn = self.sends.next;
         self.sends.next += 1;
         let abort = self.context.spawn(async move {
             let _in_use = in_use;
-            let sent = upload(&context, &link, key, version).await;
+            let sent = upload(&context, &link, key, version, digest).await;
             context.report(Report::Sent { key, turn, sent }).await;
         });
         let running = Running { turn, abort };
@@ -87,13 +89,15 @@ impl Driver {
         if self.tasks.touch(&key.task) {
             self.context.store.touch(key.task);
         }
-        if let Sent::All(bytes) = sent {
+        if let Sent::All { bytes, saved } = sent {
+            self.context.stats.saved_sending.add(saved);
+            self.tasks.count_saved(&key.task, saved);
             self.context.stats.to_peers.add(bytes);
             self.peers.sent(key.to, bytes);
         }
         let SendKey { to, task, block } = key;
         match sent {
-            Sent::All(_) => self.tracker.handle_block_sent(now, to, &task, block, true),
+            Sent::All { .. } => self.tracker.handle_block_sent(now, to, &task, block, true),
             Sent::BrokenOff => self.tracker.handle_send_broken_off(now, to, &task, block),
             Sent::Unreadable => self.tracker.handle_block_sent(now, to, &task, block, false),
         }
@@ -103,8 +107,8 @@ impl Driver {
 /// How an upload ended.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Sent {
-    /// The whole block, of this length, was acknowledged.
-    All(u64),
+    /// The whole block was acknowledged. Compression `saved` so many of its `bytes`.
+    All { bytes: u64, saved: u64 },
     /// The receiver did not want it any more, or the link is gone.
     BrokenOff,
     /// This node cannot send it.
@@ -112,7 +116,13 @@ pub(crate) enum Sent {
 }
 
 /// Sends a block.
-async fn upload(context: &DriverContext, link: &Link, key: SendKey, version: VersionId) -> Sent {
+async fn upload(
+    context: &DriverContext,
+    link: &Link,
+    key: SendKey,
+    version: VersionId,
+    digest: Option<BlockDigest>,
+) -> Sent {
     let SendKey { task, block, .. } = key;
     let body = match context.store.read(task, version, block).await {
         Ok(bytes) => bytes,
@@ -130,22 +140,45 @@ async fn upload(context: &DriverContext, link: &Link, key: SendKey, version: Ver
     let Ok(length) = u32::try_from(bytes) else {
         return Sent::Unreadable;
     };
-    match link
-        .send_block(
-            BlockHeader {
-                task,
-                version,
-                block,
-                length,
-            },
-            body,
-        )
-        .await
-    {
-        Ok(()) => Sent::All(bytes),
+    let frame = match digest.filter(|_| link.carries_compressed()) {
+        Some(digest) => context.compression.frame_for(task, digest, &body).await,
+        None => None,
+    };
+    let frame = frame.map(|frame| context.faults.on_upload(frame));
+    let header = BlockHeader {
+        task,
+        version,
+        block,
+        length,
+    };
+    let timer = context.compression.time_upload();
+    match transmit(link, header, body, frame).await {
+        Ok(on_wire) => {
+            timer.delivered(on_wire);
+            Sent::All {
+                bytes,
+                saved: bytes - on_wire as u64,
+            }
+        }
         Err(error) => {
             trace!(task = %task.short(), %block, %error, "upload ended early");
             Sent::BrokenOff
         }
     }
+}
+
+/// Sends the block's `frame` if possible, and else its `body`. Returns the length of what was sent.
+async fn transmit(
+    link: &Link,
+    header: BlockHeader,
+    body: Bytes,
+    frame: Option<Bytes>,
+) -> Result<usize, SendBlockError> {
+    if let Some(frame) = frame
+        && let Some(outcome) = link.send_compressed(header, &frame).await
+    {
+        return outcome.map(|()| frame.len());
+    }
+    link.send_block(header, body).await?;
+    Ok(header.length as usize)
 }

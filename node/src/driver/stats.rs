@@ -7,6 +7,8 @@ crate::counters! {
         from_source: "received_source_bytes" => "Payload read from sources",
         from_cache: "served_cache_bytes" => "Payload served to local callers from the cache",
         to_peers: "sent_peer_bytes" => "Payload sent to peers",
+        saved_sending: "compression_saved_sent_bytes" => "Payload for peers that compression kept off the wire",
+        saved_receiving: "compression_saved_received_bytes" => "Payload from peers that compression kept off the wire",
         gossip_sent: "gossip_sent_bytes" => "Gossip packets sent, before encryption",
         gossip_received: "gossip_received_bytes" => "Gossip packets received, after decryption",
         messages_sent: "messages_sent" => "Messages of the tracker sent",

@@ -52,6 +52,8 @@ pub(super) struct Entry {
     pub(super) disputed: Option<Vec<Digest>>,
     pub(super) limiter: Limiter,
     pub(super) suppliers: BTreeMap<dfnode_gossip::PeerId, u64>,
+    /// Bytes that compression kept off the wire, in both directions.
+    pub(super) compression_saved: u64,
     pub(super) last_used_unix_ms: u64,
     /// When the store was last told of a use.
     use_noted_unix_ms: u64,
@@ -102,6 +104,7 @@ impl Entry {
             disputed: None,
             limiter: Limiter::adjustable(limit),
             suppliers: BTreeMap::new(),
+            compression_saved: 0,
             last_used_unix_ms: unix_millis(),
             use_noted_unix_ms: 0,
             authorizations: Authorizations::default(),
@@ -262,6 +265,13 @@ impl Tasks {
             limit = limit.max(Some(own));
         }
         entry.limiter.set(limit.or(default));
+    }
+
+    /// Adds to the bytes that compression saved for the task.
+    pub(super) fn count_saved(&mut self, task: &TaskId, bytes: u64) {
+        if let Some(entry) = self.entries.get_mut(task) {
+            entry.compression_saved += bytes;
+        }
     }
 
     /// Records a use of the task. Returns whether it is time to report a use to the store.

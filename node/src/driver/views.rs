@@ -150,6 +150,7 @@ impl Driver {
             length: entry.meta.as_ref().and_then(|meta| meta.layout.length()),
             done: self.context.store.readable_bytes(task),
             complete: entry.complete,
+            compression_saved: entry.compression_saved,
             waiting_for: self.wait_reason(&task, entry),
             readers: count(entry.callers.len()),
             peers: count(self.tracker.neighbours(&task)),

@@ -9,6 +9,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::task::spawn_blocking;
 
+use crate::buffers::Buffer;
+
 /// Bytes read from the file at a time.
 pub(super) const CHUNK_BYTES: u64 = 512 * 1024;
 
@@ -52,9 +54,10 @@ impl Delivered {
 }
 
 pub(super) fn read(file: &File, at: u64, length: u64) -> io::Result<Bytes> {
-    let mut bytes = vec![0; usize::try_from(length).unwrap_or(usize::MAX)];
-    file.read_exact_at(&mut bytes, at)?;
-    Ok(bytes.into())
+    let length = usize::try_from(length).map_err(io::Error::other)?;
+    let mut buffer = Buffer::new(length);
+    file.read_exact_at(&mut buffer, at)?;
+    Ok(buffer.freeze(length))
 }
 
 fn hash_of(file: &File, runs: &[Range<u64>]) -> io::Result<blake3::Hash> {

@@ -125,6 +125,9 @@ pub struct TaskView {
     pub last_used_unix_ms: u64,
     /// For a private task, the users whose credentials the source accepted. Only they and root see the task.
     pub owners: Option<Vec<u32>>,
+    /// Bytes, sent and received since the node started, that compression kept off the wire.
+    #[serde(default)]
+    pub compression_saved: u64,
     /// What its callers wait for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waiting_for: Option<WaitReason>,

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use dfnode_tracker::{BlockIndex, BlockSet};
 use rustix::fs::{Mode, OFlags};
 
-use super::entry::{Stamp, Verification, read_range};
+use super::entry::{Stamp, Verification, read_range, read_resident};
 use crate::ambient::{self, Clock};
 
 /// An upper bound on the tick of the clock that stamps files.
@@ -86,6 +86,16 @@ impl LentFile {
     /// Reads bytes that the caller must hash. Blocking.
     pub(super) fn read_unverified(&self, range: &Range<u64>) -> Option<Bytes> {
         read_range(&*self.open().ok()?, range, true).ok()?
+    }
+
+    /// Reads a block if that needs neither the disk nor hashing.
+    pub(super) fn read_at_once(&self, block: BlockIndex, range: &Range<u64>) -> Option<Bytes> {
+        let ((file, _), trust) = (self.kept_open.as_ref()?, self.trust.get()?);
+        let stamp = trust.stamp(file)?;
+        if !trust.at(stamp, |known| known.is_verified(block)) {
+            return None;
+        }
+        read_resident(file, range).filter(|_| trust.stamp(file) == Some(stamp))
     }
 
     /// Reads a block, and returns it if the stamp shows that it is unchanged or `is_right` accepts it. Blocking.

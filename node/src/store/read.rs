@@ -58,6 +58,12 @@ impl Store {
             BlockLocation::Memory(bytes) => Ok(bytes),
             BlockLocation::Nowhere => Err(ReadError::Absent),
             BlockLocation::File { .. } => {
+                // Handing a read to another thread, and its bytes back, costs more than reading from the page cache.
+                if digest.is_none()
+                    && let Some(bytes) = entry.read_at_once(block, Clock::now())
+                {
+                    return Ok(bytes);
+                }
                 let (inner, reader) = (Arc::clone(self.inner()), Arc::clone(&entry));
                 let read = spawn_blocking(move || inner.read(&reader, block, digest));
                 let read = read.await.map_err(io::Error::other)?;

@@ -89,12 +89,24 @@ impl WriteQueue {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Queues jobs of one file.
     pub(super) fn push(&self, jobs: impl IntoIterator<Item = Job>) {
         let mut state = self.lock();
+        let mut needs_writer = false;
         for job in jobs {
             let ticket = state.next;
             state.next += 1;
+            // A file's writer takes its further jobs without being woken.
+            let file = job.entry.generation;
+            let follows = state
+                .jobs
+                .back()
+                .is_some_and(|(_, last)| last.entry.generation == file);
+            needs_writer |= !follows && !state.busy.contains(&file);
             state.jobs.push_back((ticket, job));
+        }
+        drop(state);
+        if needs_writer {
             self.wake.notify_one();
         }
     }

@@ -70,6 +70,17 @@ pub enum Arrival {
         /// The block's memory reservation, released on drop.
         room: Room,
     },
+    /// A complete block arrived compressed. It has not been decoded.
+    Compressed {
+        /// The sender.
+        from: PeerId,
+        /// The block's header, with its plain length.
+        header: BlockHeader,
+        /// The zstd frame, which is shorter than the block.
+        frame: Bytes,
+        /// The block's memory reservation, released on drop.
+        room: Room,
+    },
     /// A peer opens a push/pull.
     Sync {
         /// The sender.
@@ -189,7 +200,8 @@ impl Arrival {
             | Self::LinkUp(_)
             | Self::LinkDown { .. }
             | Self::Flow { .. }
-            | Self::Block { .. } => 0,
+            | Self::Block { .. }
+            | Self::Compressed { .. } => 0,
         }
     }
 }

@@ -2,6 +2,8 @@
 
 use dfnode_tracker::{BlockIndex, MAX_BLOCK_BYTES, TaskId, VersionId};
 
+use super::close::Close;
+
 /// Bytes of an encoded header: kind 1 ‖ task 32 ‖ version 32 ‖ block 4 ‖ length 4, little endian.
 pub(crate) const HEADER_BYTES: usize = 1 + 32 + 32 + 4 + 4;
 
@@ -40,6 +42,15 @@ impl BlockHeader {
         bytes[65..69].copy_from_slice(&self.block.0.to_le_bytes());
         bytes[69..].copy_from_slice(&self.length.to_le_bytes());
         bytes
+    }
+
+    /// Like [`Self::decode`], but returns `None` for a kind that this node does not know.
+    pub(super) fn decode_known(bytes: &[u8; HEADER_BYTES]) -> Result<Option<Self>, Close> {
+        match Self::decode(bytes) {
+            Ok(header) => Ok(Some(header)),
+            Err(HeaderError::UnknownKind(_)) => Ok(None),
+            Err(HeaderError::Length(_)) => Err(Close::Violation),
+        }
     }
 
     pub(crate) fn decode(bytes: &[u8; HEADER_BYTES]) -> Result<Self, HeaderError> {

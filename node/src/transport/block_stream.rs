@@ -8,11 +8,11 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::task::JoinSet;
 
 use super::arrival::Arrivals;
-use super::block_header::{BlockHeader, HEADER_BYTES, HeaderError};
+use super::block_header::{BlockHeader, HEADER_BYTES};
 use super::close::Close;
 use super::endpoint::{CONNECTION_WINDOW_BYTES, MAX_BLOCK_STREAMS};
 use super::link::Link;
-use super::receiving::{Body, BodyError, ChunkSource, STREAM_TIMEOUT, receive};
+use super::receiving::{Announced, Body, BodyError, ChunkSource, STREAM_TIMEOUT, receive};
 
 /// Chunks read from QUIC at a time.
 const READ_BATCH: usize = 32;
@@ -155,7 +155,7 @@ async fn take(link: Link, mut stream: RecvStream, arrivals: Arrivals) -> Result<
     let Some(header) = read_header(&mut stream).await? else {
         return Ok(());
     };
-    if receive(&mut stream, &link, &header, &arrivals).await? {
+    if receive(&mut stream, &link, Announced::plain(header), &arrivals).await? {
         return expect_end(&mut stream).await;
     }
     // This fails only if the stream has already ended.
@@ -184,14 +184,11 @@ async fn read_header(stream: &mut RecvStream) -> Result<Option<BlockHeader>, Clo
         let _ = stream.stop(CODE_GIVEN_UP);
         return Ok(None);
     }
-    match BlockHeader::decode(&bytes) {
-        Ok(header) => Ok(Some(header)),
-        Err(HeaderError::UnknownKind(_)) => {
-            let _ = stream.stop(CODE_UNKNOWN_KIND);
-            Ok(None)
-        }
-        Err(HeaderError::Length(_)) => Err(Close::Violation),
+    let header = BlockHeader::decode_known(&bytes)?;
+    if header.is_none() {
+        let _ = stream.stop(CODE_UNKNOWN_KIND);
     }
+    Ok(header)
 }
 
 /// Reads the end of the stream. Dropping the stream earlier would look like a refusal to the sender.

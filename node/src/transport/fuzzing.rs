@@ -138,7 +138,7 @@ pub fn block(bytes: &[u8]) {
     assert!((1..=MAX_BLOCK_BYTES).contains(&header.length));
     assert_eq!(header.encode(), head);
     let length = header.length as usize;
-    let mut body = Body::new(length);
+    let mut body = Body::new(length, true);
     let mut sent = Vec::new();
     while !input.0.is_empty() && !body.is_complete() {
         let chunk = input.chunk();
@@ -153,7 +153,7 @@ pub fn block(bytes: &[u8]) {
     if body.is_complete() {
         let (whole, digest) = body.finish();
         assert_eq!(whole, sent);
-        assert_eq!(digest, BlockDigest::of(&sent));
+        assert_eq!(digest, Some(BlockDigest::of(&sent)));
     }
 }
 

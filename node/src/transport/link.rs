@@ -22,7 +22,7 @@ use super::control::{self, KEEPALIVE_MESSAGE, Queue, SendMessageError};
 use super::demux::canonical;
 use super::lane::{self, Lane, Lanes, Opener};
 use super::links::Links;
-use super::receiving::Receiving;
+use super::receiving::{Announced, Receiving};
 use super::sync_stream::{self, SyncAnswer, SyncError};
 
 /// How often to check for link activity while a block is sent over a lane. Twice this plus a round trip must be below
@@ -150,10 +150,27 @@ impl Link {
         if body.len() != header.length as usize {
             return Err(SendBlockError::WrongLength);
         }
-        match self.with_keepalives(self.0.lanes.send(header, &body)).await {
+        let over_lane = self.0.lanes.send(Announced::plain(header), &body);
+        match self.with_keepalives(over_lane).await {
             Some(outcome) => outcome,
             None => block_stream::send(&self.0.connection, &self.0.outbox, header, body).await,
         }
+    }
+
+    /// Whether [`Self::send_compressed`] is likely to work.
+    pub(crate) fn carries_compressed(&self) -> bool {
+        self.0.lanes.carries_compressed()
+    }
+
+    /// Like [`Self::send_block`], for a block's zstd frame. Returns `None` if the plain block must be sent instead.
+    pub(crate) async fn send_compressed(
+        &self,
+        header: BlockHeader,
+        frame: &Bytes,
+    ) -> Option<Result<(), SendBlockError>> {
+        let compressed = Some(u32::try_from(frame.len()).ok()?);
+        self.with_keepalives(self.0.lanes.send(Announced { header, compressed }, frame))
+            .await
     }
 
     /// Awaits a lane transfer and sends keep-alives while the link is quiet. Lane traffic causes no QUIC

@@ -185,6 +185,13 @@ impl Transport {
         reason = "it needs a runtime, which asynchronous code is sure to have"
     )]
     pub async fn bind(config: TransportConfig) -> Result<(Self, Incoming), BindError> {
+        Self::speaking(&tls::SUPPORTED, config)
+    }
+
+    fn speaking(
+        protocols: &tls::Protocols,
+        config: TransportConfig,
+    ) -> Result<(Self, Incoming), BindError> {
         let TransportConfig {
             listen,
             identity,
@@ -214,7 +221,7 @@ impl Transport {
         let local = socket.local_addr().map_err(listen_error)?;
         let demux = Demux::new(socket, packets, Arc::clone(&packet_receiver) as _, is_open);
         let demux = Arc::new(demux.map_err(listen_error)?);
-        let tls = TlsConfigs::new(&identity, allow.map(Arc::new))?;
+        let tls = TlsConfigs::speaking(protocols, &identity, allow.map(Arc::new))?;
         let lanes = lane::Opener::new(tls.lanes.clone());
         let endpoint = endpoint::start(Arc::clone(&demux), tls, &identity).map_err(listen_error)?;
         let shared = Arc::new(Shared {

@@ -3,7 +3,7 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use dfnode_gossip::Now;
 use dfnode_tracker::{BlockDigest, BlockIndex, TaskId};
 use tokio::time::{Instant, sleep};
@@ -14,6 +14,7 @@ use super::block_header::BlockHeader;
 use super::close::Close;
 use super::link::Link;
 use crate::ambient::Clock;
+use crate::buffers::Buffer;
 
 /// The minimum interval between progress events.
 const FLOW_INTERVAL: Duration = Duration::from_millis(100);
@@ -22,6 +23,27 @@ pub(super) const STREAM_TIMEOUT: Duration = Duration::from_secs(30);
 /// Bytes hashed at a time, while the next ones are on their way: enough for BLAKE3 to use the processor's
 /// vector units, and at most some 30 µs on the executor.
 const HASH_STRIDE: usize = 64 * 1024;
+
+/// What a sender says before a block's payload.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Announced {
+    pub(super) header: BlockHeader,
+    /// The payload's length, if the block is compressed.
+    pub(super) compressed: Option<u32>,
+}
+
+impl Announced {
+    pub(super) const fn plain(header: BlockHeader) -> Self {
+        Self {
+            header,
+            compressed: None,
+        }
+    }
+
+    pub(super) fn payload_bytes(&self) -> usize {
+        self.compressed.unwrap_or(self.header.length) as usize
+    }
+}
 
 /// Where a block's bytes come from.
 pub(super) trait ChunkSource {
@@ -36,12 +58,12 @@ pub(super) trait ChunkSource {
 pub(super) async fn receive(
     chunks: &mut (impl ChunkSource + Send),
     link: &Link,
-    header: &BlockHeader,
+    block: Announced,
     arrivals: &Arrivals,
 ) -> Result<bool, Close> {
-    let entry = link.receiving().enter(header);
+    let entry = link.receiving().enter(&block.header);
     let outcome = tokio::select! {
-        outcome = read_body(chunks, link, header, arrivals) => outcome,
+        outcome = read_body(chunks, link, block, arrivals) => outcome,
         () = entry.stopped() => return Ok(false),
     };
     match outcome {
@@ -68,16 +90,16 @@ impl From<Close> for BodyError {
 async fn read_body(
     chunks: &mut impl ChunkSource,
     link: &Link,
-    header: &BlockHeader,
+    block: Announced,
     arrivals: &Arrivals,
 ) -> Result<(), BodyError> {
-    let (from, header) = (link.peer(), *header);
+    let (from, header) = (link.peer(), block.header);
     arrivals.send(Arrival::Flow { from, header }).await?;
     let mut last_reported = Clock::now();
     let room = arrivals
         .room_for(&link.receiving().share, header.length)
         .await?;
-    let mut body = Body::new(header.length as usize);
+    let mut body = Body::new(block.payload_bytes(), block.compressed.is_none());
     let mut deadline = pin!(sleep(STREAM_TIMEOUT));
     while !body.is_complete() {
         tokio::select! {
@@ -90,15 +112,22 @@ async fn read_body(
             arrivals.send(Arrival::Flow { from, header }).await?;
         }
     }
-    let (body, digest) = body.finish();
-    let block = Arrival::Block {
-        from,
-        header,
-        body,
-        digest,
-        room,
+    let arrival = match body.finish() {
+        (body, Some(digest)) => Arrival::Block {
+            from,
+            header,
+            body,
+            digest,
+            room,
+        },
+        (frame, None) => Arrival::Compressed {
+            from,
+            header,
+            frame,
+            room,
+        },
     };
-    Ok(arrivals.send(block).await?)
+    Ok(arrivals.send(arrival).await?)
 }
 
 fn flow_is_due(last_reported: &mut Now) -> bool {
@@ -110,48 +139,62 @@ fn flow_is_due(last_reported: &mut Now) -> bool {
     due
 }
 
-/// An incoming block, hashed incrementally.
+/// An incoming payload. A plain one is hashed as it arrives, while its bytes are in the processor's cache.
 pub(super) struct Body {
-    bytes: BytesMut,
-    length: usize,
-    hasher: blake3::Hasher,
+    buffer: Buffer,
+    filled: usize,
+    hasher: Option<blake3::Hasher>,
     hashed: usize,
 }
 
 impl Body {
-    pub(super) fn new(length: usize) -> Self {
+    pub(super) fn new(length: usize, is_plain: bool) -> Self {
         Self {
-            bytes: BytesMut::with_capacity(length),
-            length,
-            hasher: blake3::Hasher::new(),
+            buffer: Buffer::new(length),
+            filled: 0,
+            hasher: is_plain.then(blake3::Hasher::new),
             hashed: 0,
         }
     }
 
     pub(super) fn is_complete(&self) -> bool {
-        self.bytes.len() == self.length
+        self.filled == self.buffer.len()
     }
 
     /// Appends a chunk. Exceeding the announced length is a protocol violation.
     pub(super) fn push(&mut self, chunk: &[u8]) -> Result<(), Close> {
-        if self.bytes.len() + chunk.len() > self.length {
-            return Err(Close::Violation);
-        }
-        self.bytes.extend_from_slice(chunk);
-        // BLAKE3 is fastest on input that begins and ends at a multiple of a large power of two.
-        self.hash_to(self.bytes.len() / HASH_STRIDE * HASH_STRIDE);
+        let target = self.unfilled().get_mut(..chunk.len());
+        target.ok_or(Close::Violation)?.copy_from_slice(chunk);
+        self.advance(chunk.len());
         Ok(())
     }
 
+    /// The space for the missing bytes.
+    pub(super) fn unfilled(&mut self) -> &mut [u8] {
+        &mut self.buffer[self.filled..]
+    }
+
+    /// Appends the first `count` bytes of [`Self::unfilled`].
+    pub(super) fn advance(&mut self, count: usize) {
+        self.filled += count;
+        // BLAKE3 is fastest on input that begins and ends at a multiple of a large power of two.
+        self.hash_to(self.filled / HASH_STRIDE * HASH_STRIDE);
+    }
+
     fn hash_to(&mut self, end: usize) {
-        self.hasher.update(&self.bytes[self.hashed..end]);
+        if let Some(hasher) = &mut self.hasher {
+            hasher.update(&self.buffer[self.hashed..end]);
+        }
         self.hashed = end;
     }
 
-    pub(super) fn finish(mut self) -> (Bytes, BlockDigest) {
-        self.hash_to(self.bytes.len());
-        let digest = BlockDigest(*self.hasher.finalize().as_bytes());
-        (self.bytes.freeze(), digest)
+    /// Returns the payload and, if it is plain, its digest.
+    pub(super) fn finish(mut self) -> (Bytes, Option<BlockDigest>) {
+        self.hash_to(self.filled);
+        let digest = self
+            .hasher
+            .map(|hasher| BlockDigest(*hasher.finalize().as_bytes()));
+        (self.buffer.freeze(self.filled), digest)
     }
 }
 
@@ -218,7 +261,7 @@ mod tests {
     fn the_digest_is_independent_of_chunking() {
         let bytes: Vec<u8> = (0..300_000_u32).map(|i| (i % 251) as u8).collect();
         for piece in [1, 1350, 65_536, 300_000] {
-            let mut body = Body::new(bytes.len());
+            let mut body = Body::new(bytes.len(), true);
             for chunk in bytes.chunks(piece) {
                 assert!(!body.is_complete());
                 body.push(chunk).unwrap();
@@ -227,7 +270,7 @@ mod tests {
             assert_eq!(body.push(b"x"), Err(Close::Violation));
             let (whole, digest) = body.finish();
             assert_eq!(whole, bytes);
-            assert_eq!(digest, BlockDigest::of(&bytes));
+            assert_eq!(digest, Some(BlockDigest::of(&bytes)));
         }
     }
 }

@@ -37,13 +37,20 @@ impl Node {
 
     async fn of(identity: Identity, keys: &ClusterKeys) -> Self {
         Self::with(TransportConfig {
-            listen: ([127, 0, 0, 1], 0).into(),
             identity,
-            keys: keys.clone(),
-            allow: None,
-            advertise: Vec::new(),
+            ..config(keys)
         })
         .await
+    }
+
+    /// Starts a node with the protocols of the first release.
+    fn released(keys: &ClusterKeys) -> Self {
+        let (transport, incoming) = Transport::speaking(&tls::RELEASED, config(keys)).unwrap();
+        Self {
+            transport,
+            incoming,
+            _taken_port: None,
+        }
     }
 
     async fn with(config: TransportConfig) -> Self {
@@ -62,10 +69,7 @@ impl Node {
             taken.bind(([127, 0, 0, 1], 0).into()).unwrap();
             let config = TransportConfig {
                 listen: taken.local_addr().unwrap(),
-                identity: Identity::generate(),
-                keys: keys.clone(),
-                allow: None,
-                advertise: Vec::new(),
+                ..config(keys)
             };
             let (transport, incoming) = match Transport::bind(config).await {
                 // Another test has this port for UDP.
@@ -130,6 +134,16 @@ impl Node {
     }
 }
 
+fn config(keys: &ClusterKeys) -> TransportConfig {
+    TransportConfig {
+        listen: ([127, 0, 0, 1], 0).into(),
+        identity: Identity::generate(),
+        keys: keys.clone(),
+        allow: None,
+        advertise: Vec::new(),
+    }
+}
+
 fn keys() -> ClusterKeys {
     ClusterKeys::new(Token::generate())
 }
@@ -146,6 +160,12 @@ struct Pair {
 async fn pair() -> Pair {
     let keys = keys();
     linked(Node::start(&keys).await, Node::start(&keys).await).await
+}
+
+/// A pair whose lanes speak version 1.
+async fn pair_with_released() -> Pair {
+    let keys = keys();
+    linked(Node::released(&keys), Node::start(&keys).await).await
 }
 
 async fn pair_without_tcp() -> Pair {

@@ -22,16 +22,25 @@ use crate::identity::Identity;
 /// dialler also offers, and fails if there is none.
 ///
 /// The protocols of version 1 stay in the lists as long as released nodes speak nothing else.
-const SUPPORTED: Protocols = Protocols {
+pub(super) const SUPPORTED: Protocols = Protocols {
+    links: &["dfnode/1"],
+    lanes: &[LANE_V2, "dfnode-lane/1"],
+};
+
+/// The protocols of the first release.
+#[cfg(test)]
+pub(super) const RELEASED: Protocols = Protocols {
     links: &["dfnode/1"],
     lanes: &["dfnode-lane/1"],
 };
 
 /// The protocol of [probes](super::probe). Every node accepts it, and only a prober offers it.
 pub(super) const PROBE_PROTOCOL: &str = "dfnode-probe/1";
+/// The lane protocol with records of its own.
+pub(super) const LANE_V2: &str = "dfnode-lane/2";
 
 /// Names of protocols, best first.
-struct Protocols {
+pub(super) struct Protocols {
     /// By QUIC.
     links: &'static [&'static str],
     /// By TCP.
@@ -83,7 +92,7 @@ impl TlsConfigs {
         Self::speaking(&protocols, identity, None)
     }
 
-    fn speaking(
+    pub(super) fn speaking(
         protocols: &Protocols,
         identity: &Identity,
         allow: Option<Arc<BTreeSet<PeerId>>>,
@@ -118,6 +127,7 @@ impl TlsConfigs {
             .with_client_cert_verifier(verifier)
             .with_cert_resolver(resolver);
         server.alpn_protocols = alpn(&[&[PROBE_PROTOCOL], protocols.links].concat());
+        // Nothing may follow the handshake, because a lane leaves TLS after it.
         server.send_tls13_tickets = 0;
 
         let (mut lane_client, mut lane_server) = (client.clone(), server.clone());
@@ -296,7 +306,6 @@ mod tests {
 
     use super::*;
 
-    const RELEASED: Protocols = SUPPORTED;
     const NEWER: Protocols = Protocols {
         links: &["dfnode/2", "dfnode/1"],
         lanes: &["dfnode-lane/2", "dfnode-lane/1"],

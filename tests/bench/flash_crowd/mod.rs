@@ -18,7 +18,6 @@
 
 mod bound;
 mod loss;
-mod memory;
 mod plan;
 
 use std::path::PathBuf;
@@ -26,14 +25,17 @@ use std::process::{self, Command};
 use std::time::{Duration, Instant};
 
 use self::bound::Capacities;
-use self::memory::Memory;
 pub(crate) use self::plan::Plan;
-use crate::cluster::{Cluster, Node};
+use crate::cluster::{Cluster, Node, Options};
 use crate::figures::{Report, float, length, median};
-use crate::files::{noise, sha256, sha256_of};
+use crate::files::{half_noise, noise, sha256, sha256_of};
 use crate::lab::{Counters, Finished, Host, Job, Lab, Usage, run_all};
+use crate::memory::{Memory, prepare_transfer};
 use crate::origin::Origin;
 use crate::torrent;
+
+/// The memory that a host needs apart from its files; libtorrent needs the most.
+const HOST_BYTES: u64 = 128 * 1024 * 1024;
 
 /// The setup of one run.
 pub(crate) struct Crowd<'run> {
@@ -126,8 +128,8 @@ fn use_batch_scheduling() {
 /// Runs the contenders in alternation, so that drift in the machine's speed affects all equally.
 pub(crate) fn measure(plan: &Plan) -> Report {
     use_batch_scheduling();
-    let _memory =
-        Memory::warm(plan).inspect_err(|error| eprintln!("no memory is taken beforehand: {error}"));
+    // Each host writes a cache and an output.
+    let _memory = Memory::warm(plan.hosts as u64 * (2 * plan.file.0 + HOST_BYTES));
     let python = torrent::python();
     if python.is_none() {
         eprintln!("SKIPPED libtorrent: no python3 here can import it");
@@ -150,21 +152,20 @@ pub(crate) fn measure(plan: &Plan) -> Report {
         );
         all_bounds.push(bounds);
         rates.push(rate);
-        for name in ["dfnode", "curl", "libtorrent"] {
-            if !plan.only.iter().any(|only| only == name) {
-                continue;
-            }
+        for name in plan.only.iter().map(String::as_str) {
             let figures = match (name, python) {
-                ("dfnode", _) => crowd.dfnode(),
+                ("dfnode", _) => crowd.dfnode(&[]),
+                ("uncompressed", _) => crowd.dfnode(&["--no-compression"]),
                 ("curl", _) => crowd.curl(),
                 (_, Some(python)) => torrent::measure(&crowd, python),
                 (_, None) => continue,
             };
             eprintln!(
-                "run {}: {name} {:.2} s, {:.3} x bound",
+                "run {}: {name} {:.2} s, {:.3} x bound, {:.3} copies",
                 run + 1,
                 figures.seconds,
-                figures.seconds / bounds.fast
+                figures.seconds / bounds.fast,
+                figures.copies_logged.unwrap_or(figures.copies_on_link)
             );
             match found.iter_mut().find(|(known, _)| *known == name) {
                 Some((_, list)) => list.push((figures, bounds)),
@@ -223,7 +224,8 @@ fn bounds(plan: &Plan, lab: &Lab, rate: f64) -> Bounds {
 
 impl<'run> Crowd<'run> {
     fn gather(lab: &'run Lab, plan: &'run Plan, seed: u64) -> Self {
-        let content = noise(seed, length(plan.file));
+        let make = if plan.compressible { half_noise } else { noise };
+        let content = make(seed, length(plan.file));
         let origin = Origin::start(lab.source());
         origin.publish("file", &content);
         Self {
@@ -253,6 +255,10 @@ impl<'run> Crowd<'run> {
 
     /// Notes the counters before a contender begins.
     pub(crate) fn begin(&self) -> Before {
+        prepare_transfer(
+            &self.origin.file("file"),
+            self.plan.hosts as u64 * self.bytes,
+        );
         self.origin.forget();
         Before {
             link: self.lab.source().counters(),
@@ -321,7 +327,9 @@ impl<'run> Crowd<'run> {
         if lossy {
             loss::begin(self.lab, self.plan.loss);
         }
-        done.expect_success("curl").stdout.parse().unwrap()
+        done.expect_success("curl");
+        std::fs::remove_file(self.lab.hosts()[0].dir().join("curled")).unwrap();
+        done.stdout.parse().unwrap()
     }
 
     /// The hosts' times, in seconds, as [`Crowd::figures`] wants them; panics when one failed.
@@ -350,8 +358,34 @@ impl<'run> Crowd<'run> {
         self.figures(&self.times(&all), &usages, &outputs, &before, true)
     }
 
-    fn dfnode(&self) -> Figures {
-        let cluster = Cluster::start(self.lab);
+    /// Starts nodes with empty caches and these `flags`.
+    fn start_nodes(&self, flags: &[&str]) -> Cluster<'run> {
+        let run = flags.iter().map(|flag| (*flag).to_owned()).collect();
+        let mut cluster = Cluster::prepare(
+            self.lab,
+            &Options {
+                run,
+                ..Options::default()
+            },
+        );
+        for place in 0..self.plan.hosts {
+            let node = cluster.node_mut(place);
+            let _absent_at_first = std::fs::remove_dir_all(node.data());
+            if let Some(program) = self
+                .plan
+                .other_program
+                .as_ref()
+                .filter(|_| place < self.plan.other_hosts)
+            {
+                node.set_program(program);
+            }
+        }
+        cluster.start_all();
+        cluster
+    }
+
+    fn dfnode(&self, flags: &[&str]) -> Figures {
+        let cluster = self.start_nodes(flags);
         let before = self.begin();
         let used: Vec<_> = cluster.nodes().iter().map(Node::usage).collect();
         let output = |host: &Host| host.dir().join("got");

@@ -1,6 +1,7 @@
 //! The options of `flash-crowd` and their validation.
 
 use std::fmt::Write as _;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use dfnode_node::limits::ByteSize;
@@ -30,15 +31,29 @@ pub(crate) struct Plan {
     /// The file's size.
     #[arg(long, default_value = "100MB")]
     pub(super) file: ByteSize,
+    /// Use content that zstd halves, instead of noise. The bound stays that of the plain bytes.
+    #[arg(long)]
+    pub(super) compressible: bool,
+    /// Another build of dfnode, such as an older release.
+    #[arg(long, value_name = "PATH", requires = "other_hosts")]
+    pub(super) other_program: Option<PathBuf>,
+    /// How many hosts, the first ones, run --other-program.
+    #[arg(
+        long,
+        value_name = "HOSTS",
+        default_value_t = 0,
+        requires = "other_program"
+    )]
+    pub(super) other_hosts: usize,
     /// The number of runs; the medians are shown.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     pub(super) runs: u32,
-    /// The contenders to run.
+    /// The contenders to run; `uncompressed` is dfnode with --no-compression.
     #[arg(
         long,
         value_delimiter = ',',
         default_value = "dfnode,curl,libtorrent",
-        value_parser = ["dfnode", "curl", "libtorrent"]
+        value_parser = ["dfnode", "uncompressed", "curl", "libtorrent"]
     )]
     pub(super) only: Vec<String>,
     /// Spread the hosts' starts evenly over this time, in a shuffled order that is always the same; a host's time is

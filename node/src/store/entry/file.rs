@@ -1,16 +1,17 @@
 //! Creates, reads and writes a task's file.
 
 use std::fs::{self, File, OpenOptions};
-use std::io;
+use std::io::{self, IoSliceMut};
 use std::ops::Range;
 use std::os::unix::fs::OpenOptionsExt;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use dfnode_tracker::BlockIndex;
-use rustix::buffer::spare_capacity;
+use rustix::io::{ReadWriteFlags, preadv2};
 
 use super::{Entry, Opening, Stage, Stamp, Written};
+use crate::buffers::Buffer;
 use crate::store::error::ReadError;
 
 /// Reads a range. Returns `None` if the file ends before it or, with `exact`, within it. Blocking.
@@ -20,18 +21,26 @@ pub(in crate::store) fn read_range(
     exact: bool,
 ) -> Result<Option<Bytes>, ReadError> {
     let length = usize::try_from(range.end - range.start).unwrap_or(usize::MAX);
-    let mut bytes = Vec::with_capacity(length);
-    while bytes.len() < length {
-        let offset = range.start + bytes.len() as u64;
-        match rustix::io::pread(file, spare_capacity(&mut bytes), offset) {
+    let (mut buffer, mut filled) = (Buffer::new(length), 0);
+    while filled < length {
+        match rustix::io::pread(file, &mut buffer[filled..], range.start + filled as u64) {
             Ok(0) => break,
-            Ok(_) | Err(rustix::io::Errno::INTR) => {}
+            Ok(count) => filled += count,
+            Err(rustix::io::Errno::INTR) => {}
             Err(errno) => return Err(ReadError::Io(errno.into())),
         }
     }
-    bytes.truncate(length);
-    let whole = bytes.len() == length || (!exact && !bytes.is_empty());
-    Ok(whole.then(|| Bytes::from(bytes)))
+    let whole = filled == length || (!exact && filled > 0);
+    Ok(whole.then(|| buffer.freeze(filled)))
+}
+
+/// Reads a range if all of it is in the page cache. Never waits for the disk.
+pub(in crate::store) fn read_resident(file: &File, range: &Range<u64>) -> Option<Bytes> {
+    let length = usize::try_from(range.end - range.start).ok()?;
+    let mut buffer = Buffer::new(length);
+    let target = &mut [IoSliceMut::new(&mut buffer)];
+    let read = preadv2(file, target, range.start, ReadWriteFlags::NOWAIT);
+    (read == Ok(length)).then(|| buffer.freeze(length))
 }
 
 impl Entry {

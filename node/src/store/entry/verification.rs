@@ -13,11 +13,12 @@ use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use dfnode_gossip::Now;
 use dfnode_tracker::{BlockDigest, BlockIndex, BlockSet, SignedBatch};
 use tracing::warn;
 
-use super::{BlockLocation, Entry};
+use super::{BlockLocation, Entry, read_resident};
 
 /// How long the verification of an unmodified file stays valid.
 const MAX_VERIFICATION_AGE: Duration = Duration::from_hours(1);
@@ -156,11 +157,38 @@ impl Entry {
             self.close_file();
             stamp = Stamp::of(&*self.file()?)?;
         }
+        self.note_stamp(stamp, writes, now);
+        Ok(())
+    }
+
+    /// Reads a block if that needs neither the disk nor hashing.
+    pub(in crate::store) fn read_at_once(&self, block: BlockIndex, now: Now) -> Option<Bytes> {
+        if let Some((file, range)) = self.lent(block) {
+            return file.read_at_once(block, &range);
+        }
+        let _not_lent_meanwhile = self.lending.try_read().ok()?;
+        let round = self.round();
+        let BlockLocation::File {
+            range,
+            verified: true,
+            ..
+        } = self.locate(block)
+        else {
+            return None;
+        };
+        let file = self.lock().file.clone()?;
+        let bytes = read_resident(&file, &range)?;
+        let writes = self.lock().verification.writes();
+        self.note_stamp(Stamp::of(&file).ok()?, writes, now);
+        (self.round() == round).then_some(bytes)
+    }
+
+    /// Checks a stamp that was read after `writes` writes, unless a further write may have changed it.
+    fn note_stamp(&self, stamp: Stamp, writes: u64, now: Now) {
         let mut state = self.lock();
         if state.writing.is_empty() && state.verification.writes() == writes {
             state.verification.check(stamp, now);
         }
-        Ok(())
     }
 
     /// Returns the unverified blocks that overlap `range`, and the current round.

@@ -5,14 +5,14 @@
 //! blocks that it sends. The certificate must name a linked peer, so a lane needs no admission of its own. A lane ends
 //! with its link.
 //!
-//! ```text
-//! sender   → header as on QUIC ‖ parts, each 1 ‖ up to PART_BYTES of the block; 0 instead of a part cancels the block
-//! receiver → one byte per header: 1 received completely, 2 unwanted or incomplete
-//! ```
+//! The TLS handshake selects the protocol: [`v2`], or [`v1`] with older nodes.
 
 mod listen;
 mod receive;
+mod records;
 mod send;
+mod v1;
+mod v2;
 
 use std::io;
 use std::net::SocketAddr;
@@ -26,11 +26,12 @@ use tokio::io::BufReader;
 use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 
-use super::block_header::BlockHeader;
 use super::block_stream::SendBlockError;
+use super::receiving::Announced;
 use super::tls::{self, LaneTls};
 pub(super) use listen::listen;
 pub(super) use receive::accept;
+use records::{RecordReader, RecordWriter};
 pub(super) use send::open;
 use send::{Job, Jobs};
 
@@ -48,11 +49,7 @@ const KEEPALIVE: Duration = Duration::from_secs(10);
 /// generous value.
 const USER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A part and its marker byte fill exactly four TLS records.
-const PART_BYTES: usize = 64 * 1024 - 1;
-const PART_FOLLOWS: u8 = 1;
-const CANCELLED: u8 = 0;
-
+/// The receiver's answers: the block arrived completely, or it is unwanted or incomplete.
 const TAKEN: u8 = 1;
 const NOT_TAKEN: u8 = 2;
 
@@ -64,10 +61,30 @@ pub(crate) struct Opener {
 }
 
 /// An authenticated TCP connection.
-#[derive(Debug)]
 pub(crate) struct Lane {
-    stream: Stream,
-    room: OwnedSemaphorePermit,
+    wire: Box<Wire>,
+    _room: OwnedSemaphorePermit,
+}
+
+/// A lane's connection, by protocol.
+enum Wire {
+    V1(Stream),
+    V2(RecordReader, RecordWriter),
+}
+
+impl Lane {
+    async fn start(stream: Stream, room: OwnedSemaphorePermit) -> io::Result<Self> {
+        let wire = if stream.get_ref().1.alpn_protocol() == Some(tls::LANE_V2.as_bytes()) {
+            let (read, write) = Box::pin(v2::start(stream)).await?;
+            Wire::V2(read, write)
+        } else {
+            Wire::V1(stream)
+        };
+        Ok(Self {
+            wire: Box::new(wire),
+            _room: room,
+        })
+    }
 }
 
 impl Opener {
@@ -90,7 +107,7 @@ impl Opener {
         if tls::peer_behind(stream.get_ref().1) != Some(peer) {
             return Err(io::Error::other("another peer is there"));
         }
-        Ok(Lane { stream, room })
+        Lane::start(stream, room).await
     }
 
     /// Completes the handshake of an incoming lane and identifies the peer.
@@ -102,7 +119,7 @@ impl Opener {
         let peer = peer.ok_or_else(|| io::Error::other("it shows no peer's certificate"))?;
         // Take the permit last, so that unfinished handshakes cannot exhaust the lanes.
         let room = self.room()?;
-        Ok((peer, Lane { stream, room }))
+        Ok((peer, Lane::start(stream, room).await?))
     }
 
     fn room(&self) -> io::Result<OwnedSemaphorePermit> {
@@ -141,19 +158,27 @@ impl Lanes {
         (lanes, lanes_of_peer)
     }
 
-    /// Sends a block over the outgoing lane. Returns `None` if there is no lane or it broke. The caller must then use
-    /// the link, because the receiver expects every requested block while the link is up.
+    /// Sends a block over the outgoing lane. Returns `None` if no lane can carry it or the lane broke. The caller must
+    /// then use the link, because the receiver expects every requested block while the link is up.
     pub(super) async fn send(
         &self,
-        header: BlockHeader,
-        body: &Bytes,
+        block: Announced,
+        payload: &Bytes,
     ) -> Option<Result<(), SendBlockError>> {
         let jobs = self.jobs().await?;
-        let (job, outcome) = Job::new(header, body.clone());
-        jobs.send(job).await.ok()?;
+        if block.compressed.is_some() && !jobs.carries_compressed {
+            return None;
+        }
+        let (job, outcome) = Job::new(block, payload.clone());
+        jobs.queue.send(job).await.ok()?;
         // A job queued on a broken lane is dropped only with the last sender, and `outcome` waits for that.
         drop(jobs);
         outcome.await
+    }
+
+    /// Whether the outgoing lane is open and carries compressed blocks.
+    pub(super) fn carries_compressed(&self) -> bool {
+        matches!(&*self.outgoing.borrow(), Outgoing::Open(jobs) if jobs.carries_compressed)
     }
 
     /// Queues an incoming lane, or drops it if one is already queued.

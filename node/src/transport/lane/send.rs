@@ -1,24 +1,20 @@
 //! Sends blocks over the outgoing lane.
 
 use std::io;
-use std::pin::pin;
 use std::time::Duration;
 
-use bytes::{Buf as _, Bytes};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf};
+use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::{
-    CANCELLED, Lane, NOT_TAKEN, Opener, Outgoing, PART_BYTES, PART_FOLLOWS, Stream, TAKEN,
-};
+use super::{NOT_TAKEN, Opener, Outgoing, TAKEN, Wire};
 use crate::transport::admission::ADMISSION_TIMEOUT;
-use crate::transport::block_header::BlockHeader;
 use crate::transport::block_stream::SendBlockError;
 use crate::transport::close::Close;
 use crate::transport::endpoint::MAX_BLOCK_STREAMS;
 use crate::transport::link::Link;
+use crate::transport::receiving::Announced;
 
 /// How long blocks wait for a lane before they use the link. Waiting pays off, because in a flash crowd the first
 /// blocks make up a twentieth of a 100 MB file.
@@ -28,14 +24,39 @@ const RETRY_DELAY: Duration = Duration::from_mins(1);
 /// The lane is closed if a cancelled block gets no response for this long.
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub(super) type Jobs = mpsc::Sender<Job>;
+/// The sending end of a lane protocol.
+pub(super) trait BlockWriter {
+    const CARRIES_COMPRESSED: bool;
+
+    /// Writes a block, or its beginning if it becomes unwanted.
+    async fn write_block(&mut self, parcel: &Parcel) -> io::Result<()>;
+}
+
+/// Reads the receiver's answers in a lane protocol.
+pub(super) trait AnswerReader {
+    async fn read_answer(&mut self) -> io::Result<u8>;
+}
+
+/// The queue of an open lane.
+#[derive(Clone, Debug)]
+pub(super) struct Jobs {
+    pub(super) queue: mpsc::Sender<Job>,
+    pub(super) carries_compressed: bool,
+}
 
 /// A block that is to be sent.
 #[derive(Debug)]
 pub(super) struct Job {
-    header: BlockHeader,
-    body: Bytes,
+    parcel: Parcel,
     answer: Answer,
+}
+
+/// What a [`BlockWriter`] needs of a job.
+#[derive(Debug)]
+pub(super) struct Parcel {
+    pub(super) block: Announced,
+    pub(super) payload: Bytes,
+    pub(super) unwanted: CancellationToken,
 }
 
 /// Where the receiver's answer to a block goes.
@@ -50,8 +71,8 @@ impl Job {
     /// Returns a job and a future for its outcome, which is `None` if the lane breaks first. Dropping the future
     /// cancels the block.
     pub(super) fn new(
-        header: BlockHeader,
-        body: Bytes,
+        block: Announced,
+        payload: Bytes,
     ) -> (
         Self,
         impl Future<Output = Option<Result<(), SendBlockError>>>,
@@ -59,11 +80,13 @@ impl Job {
         let (outcome, told) = oneshot::channel();
         let unwanted = CancellationToken::new();
         let taken_back: DropGuard = unwanted.clone().drop_guard();
-        let answer = Answer { outcome, unwanted };
         let job = Self {
-            header,
-            body,
-            answer,
+            parcel: Parcel {
+                block,
+                payload,
+                unwanted: unwanted.clone(),
+            },
+            answer: Answer { outcome, unwanted },
         };
         let outcome = async move {
             let _taken_back = taken_back;
@@ -101,23 +124,35 @@ pub(in crate::transport) async fn open(link: Link, opener: Opener) -> Result<(),
 /// Opens one lane and sends blocks until it fails.
 async fn serve(link: &Link, opener: &Opener) -> io::Result<()> {
     let outgoing = &link.lanes().outgoing;
-    let mut connecting = pin!(opener.connect(link.remote(), link.peer()));
+    let mut connecting = Box::pin(opener.connect(link.remote(), link.peer()));
     let lane = if let Ok(connected) = timeout(OPEN_TIMEOUT, &mut connecting).await {
         connected?
     } else {
         outgoing.send_replace(Outgoing::Closed);
         timeout(ADMISSION_TIMEOUT, connecting).await??
     };
-    let Lane {
-        stream,
-        room: _room,
-    } = lane;
-    let (read, write) = tokio::io::split(stream);
+    match *lane.wire {
+        Wire::V1(stream) => {
+            let (mut read, mut write) = tokio::io::split(stream);
+            send_blocks(link, &mut read, &mut write).await
+        }
+        Wire::V2(mut read, mut write) => send_blocks(link, &mut read, &mut write).await,
+    }
+}
+
+async fn send_blocks<W: BlockWriter>(
+    link: &Link,
+    read: &mut impl AnswerReader,
+    write: &mut W,
+) -> io::Result<()> {
     let (asked, awaited) = mpsc::channel(MAX_BLOCK_STREAMS as usize);
-    let (jobs, queue) = mpsc::channel(MAX_BLOCK_STREAMS as usize);
-    outgoing.send_replace(Outgoing::Open(jobs));
+    let (queue, jobs) = mpsc::channel(MAX_BLOCK_STREAMS as usize);
+    link.lanes().outgoing.send_replace(Outgoing::Open(Jobs {
+        queue,
+        carries_compressed: W::CARRIES_COMPRESSED,
+    }));
     tokio::try_join!(
-        write_blocks(write, queue, asked),
+        write_blocks(write, jobs, asked),
         read_answers(read, awaited)
     )?;
     Ok(())
@@ -125,42 +160,25 @@ async fn serve(link: &Link, opener: &Opener) -> io::Result<()> {
 
 /// Writes blocks in sequence. Interleaved blocks would all complete only at the end.
 async fn write_blocks(
-    mut stream: WriteHalf<Stream>,
+    writer: &mut impl BlockWriter,
     mut jobs: mpsc::Receiver<Job>,
     asked: mpsc::Sender<Answer>,
 ) -> io::Result<()> {
-    while let Some(job) = jobs.recv().await {
-        let Job {
-            header,
-            body,
-            answer,
-        } = job;
-        let unwanted = answer.unwanted.clone();
-        if unwanted.is_cancelled() {
+    while let Some(Job { parcel, answer }) = jobs.recv().await {
+        if parcel.unwanted.is_cancelled() {
             continue;
         }
         if asked.send(answer).await.is_err() {
             break;
         }
-        let mut start = Bytes::copy_from_slice(&header.encode());
-        for part in body.chunks(PART_BYTES) {
-            if unwanted.is_cancelled() {
-                let mut bytes = start.chain(&[CANCELLED][..]);
-                stream.write_all_buf(&mut bytes).await?;
-                break;
-            }
-            let mut bytes = start.chain(&[PART_FOLLOWS][..]).chain(part);
-            stream.write_all_buf(&mut bytes).await?;
-            start = Bytes::new();
-        }
-        stream.flush().await?;
+        writer.write_block(&parcel).await?;
     }
     Ok(())
 }
 
 /// Reads the responses: one per block, in order.
 async fn read_answers(
-    mut stream: ReadHalf<Stream>,
+    reader: &mut impl AnswerReader,
     mut awaited: mpsc::Receiver<Answer>,
 ) -> io::Result<()> {
     while let Some(Answer { outcome, unwanted }) = awaited.recv().await {
@@ -172,7 +190,7 @@ async fn read_answers(
         };
         let answer = tokio::select! {
             biased;
-            answer = stream.read_u8() => answer?,
+            answer = reader.read_answer() => answer?,
             () = stuck => return Err(io::ErrorKind::TimedOut.into()),
         };
         let told = match answer {

@@ -6,6 +6,18 @@ use tokio::net::TcpStream;
 
 use super::blocks::block;
 use super::*;
+use crate::transport::receiving::Announced;
+
+impl Node {
+    async fn next_but_flow(&mut self) -> Arrival {
+        loop {
+            match self.next().await {
+                Arrival::Flow { .. } => {}
+                other => return other,
+            }
+        }
+    }
+}
 
 impl Pair {
     /// The next block that reaches Bob.
@@ -50,8 +62,12 @@ impl Pair {
 
 #[tokio::test]
 async fn blocks_of_all_sizes_arrive_whole() {
-    let mut pair = pair().await;
-    for (number, length) in [1, 65_535, 65_536, 256 * 1024, 4 * 1024 * 1024]
+    send_all_sizes(pair().await).await;
+    send_all_sizes(pair_with_released().await).await;
+}
+
+async fn send_all_sizes(mut pair: Pair) {
+    for (number, length) in [1, 65_535, 65_536, 131_073, 256 * 1024, 4 * 1024 * 1024]
         .into_iter()
         .enumerate()
     {
@@ -67,13 +83,20 @@ async fn blocks_of_all_sizes_arrive_whole() {
 
 #[tokio::test]
 async fn a_lane_survives_cancelled_blocks() {
-    let mut pair = pair().await;
+    cancel_blocks(pair().await).await;
+    cancel_blocks(pair_with_released().await).await;
+}
+
+async fn cancel_blocks(mut pair: Pair) {
     for number in 0..8 {
         let (header, body) = block(number, 4 * 1024 * 1024);
         let (bob, alice) = (pair.bob.transport.clone(), pair.alice.me());
         let link = pair.link.clone();
         let sending = body.clone();
-        let mut sent = tokio::spawn(async move { link.lanes().send(header, &sending).await });
+        let mut sent =
+            tokio::spawn(
+                async move { link.lanes().send(Announced::plain(header), &sending).await },
+            );
         pair.hears_of(header, false).await;
         if number % 2 == 0 {
             bob.stop_receive(&alice, &header.task, header.block);
@@ -90,7 +113,7 @@ async fn a_lane_survives_cancelled_blocks() {
     let (header, body) = block(9, 1000);
     let link = pair.link.clone();
     let (sent, ()) = tokio::join!(
-        link.lanes().send(header, &body),
+        link.lanes().send(Announced::plain(header), &body),
         pair.hears_of(header, true)
     );
     assert_eq!(sent, Some(Ok(())));
@@ -98,7 +121,7 @@ async fn a_lane_survives_cancelled_blocks() {
 
 #[tokio::test]
 async fn a_lane_ends_with_its_link() {
-    let mut pair = pair().await;
+    let mut pair = pair_with_released().await;
     let mut lane = pair.raw_lane().await;
     let (header, _) = block(1, 1000);
     lane.write_all(&header.encode()).await.unwrap();
@@ -132,7 +155,7 @@ async fn lane_protocol_violations_close_the_link() {
     let mut wrong_part = header.encode().to_vec();
     wrong_part.push(77);
     for bytes in [&empty[..], &wrong_part] {
-        let mut pair = pair().await;
+        let mut pair = pair_with_released().await;
         let mut lane = pair.raw_lane().await;
         lane.write_all(bytes).await.unwrap();
         lane.flush().await.unwrap();
@@ -148,7 +171,7 @@ async fn lane_protocol_violations_close_the_link() {
 
 #[tokio::test]
 async fn unknown_block_kinds_close_only_the_lane() {
-    let mut pair = pair().await;
+    let mut pair = pair_with_released().await;
     let mut lane = pair.raw_lane().await;
     lane.write_all(&[77; 200]).await.unwrap();
     lane.flush().await.unwrap();
@@ -160,7 +183,7 @@ async fn unknown_block_kinds_close_only_the_lane() {
 #[tokio::test]
 async fn a_lane_requires_a_link() {
     let mut pair = pair().await;
-    let stranger = Node::start(&keys()).await;
+    let stranger = Node::released(&keys());
     let stream = TcpStream::connect(pair.bob.addr()).await.unwrap();
     let connector = &stranger.transport.0.lanes.tls.connector;
     let mut lane = connector.connect(tls::server_name(), stream).await.unwrap();
@@ -169,4 +192,43 @@ async fn a_lane_requires_a_link() {
     lane.write_all(&sent).await.unwrap();
     assert!(lane.read_u8().await.is_err());
     pair.bob.quiet(Duration::from_millis(100)).await;
+}
+
+#[tokio::test]
+async fn only_new_lanes_carry_compressed_blocks() {
+    let (header, body) = block(1, 300_000);
+    let shorter = body.slice(..200_000);
+    let old = pair_with_released().await;
+    assert_eq!(old.back.send_compressed(header, &shorter).await, None);
+    let mut new = pair().await;
+    assert_eq!(
+        new.link.send_compressed(header, &shorter).await,
+        Some(Ok(()))
+    );
+    assert!(
+        matches!(new.bob.next_but_flow().await, Arrival::Compressed { frame, .. } if frame == shorter)
+    );
+}
+
+#[tokio::test]
+async fn a_frame_must_be_shorter_than_its_block() {
+    let mut pair = pair().await;
+    let (header, body) = block(1, 1000);
+    assert_eq!(pair.link.send_compressed(header, &body).await, None);
+    pair.bob.link_down().await;
+}
+
+#[tokio::test]
+async fn forged_records_close_only_the_lane() {
+    let mut pair = pair().await;
+    let lane::Stream::Client(lane) = pair.raw_lane().await else {
+        unreachable!("Alice dialled")
+    };
+    let (mut socket, _) = lane.into_inner();
+    socket.read_u8().await.unwrap();
+    socket.write_all(&[0; 200]).await.unwrap();
+    let end = async { while socket.read_u8().await.is_ok() {} };
+    tokio::time::timeout(TIMEOUT, end).await.unwrap();
+    pair.link.try_send(Bytes::from_static(b"alive")).unwrap();
+    assert_eq!(pair.bob.message().await, "alive");
 }

@@ -6,26 +6,27 @@
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
+use std::path::Path;
 
 use rustix::fs::{FallocateFlags, MemfdFlags, fallocate, memfd_create};
 use rustix::system::sysinfo;
 
-use super::Plan;
-
 /// Only contiguous free ranges of at least this size are returned to the hypervisor.
 const PIECE: usize = 2 * 1024 * 1024;
 const PAGE: u64 = 4096;
-/// The memory that a host needs apart from its files; libtorrent needs the most.
-const HOST_BYTES: u64 = 128 * 1024 * 1024;
 
 /// Holds one page of every [`PIECE`], so that the rest is not returned to the hypervisor.
-pub(super) struct Memory(#[expect(dead_code, reason = "held")] File);
+pub(crate) struct Memory(#[expect(dead_code, reason = "held")] File);
 
 impl Memory {
-    /// Touches as much memory as `plan` needs, at most half of the free memory, then frees nearly all of it.
-    pub(super) fn warm(plan: &Plan) -> io::Result<Self> {
-        // Each host writes a cache and an output.
-        let needed = plan.hosts as u64 * (2 * plan.file.0 + HOST_BYTES);
+    /// Touches `needed` bytes, at most half of the free memory, then frees nearly all of it.
+    pub(crate) fn warm(needed: u64) -> Option<Self> {
+        Self::touch(needed)
+            .inspect_err(|error| eprintln!("no memory is taken beforehand: {error}"))
+            .ok()
+    }
+
+    fn touch(needed: u64) -> io::Result<Self> {
         let memory = sysinfo();
         let free = memory.freeram * u64::from(memory.mem_unit);
         let bytes = needed.min(free / 2);
@@ -40,4 +41,16 @@ impl Memory {
         }
         Ok(Self(pages))
     }
+}
+
+/// Prepares for a transfer that starts at once: syncs the disks, brings `input` into the page cache, and touches `bytes`
+/// of memory in large pieces, as large writes use them. Such pieces return to the hypervisor within seconds.
+pub(crate) fn prepare_transfer(input: &Path, bytes: u64) {
+    rustix::fs::sync();
+    let scratch = tempfile::tempfile().unwrap();
+    let used = vec![1; PIECE];
+    for at in (0..bytes * 5 / 4).step_by(PIECE) {
+        scratch.write_all_at(&used, at).unwrap();
+    }
+    io::copy(&mut File::open(input).unwrap(), &mut io::sink()).unwrap();
 }

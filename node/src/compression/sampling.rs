@@ -1,0 +1,47 @@
+//! Stops compressing a file that does not shrink, except for samples.
+
+use std::collections::BTreeMap;
+
+use dfnode_tracker::TaskId;
+
+/// After this many blocks in a row that did not shrink, a file is only sampled.
+const MAX_MISSES: u32 = 6;
+/// One block in this many is a sample.
+const SAMPLE_EVERY: u32 = 24;
+/// The limit on remembered files. Forgetting one costs a few samples.
+const MAX_FILES: usize = 256;
+
+/// The files whose last block did not shrink.
+#[derive(Default)]
+pub(super) struct Sampling(BTreeMap<TaskId, Streak>);
+
+#[derive(Default)]
+struct Streak {
+    misses: u32,
+    skipped: u32,
+}
+
+impl Sampling {
+    /// Whether to try the file's next block.
+    pub(super) fn is_due(&mut self, task: TaskId) -> bool {
+        let streak = self.0.get_mut(&task);
+        streak
+            .filter(|streak| streak.misses >= MAX_MISSES)
+            .is_none_or(|streak| {
+                streak.skipped = (streak.skipped + 1) % SAMPLE_EVERY;
+                streak.skipped == 0
+            })
+    }
+
+    pub(super) fn note(&mut self, task: TaskId, has_shrunk: bool) {
+        if has_shrunk {
+            self.0.remove(&task);
+            return;
+        }
+        if self.0.len() >= MAX_FILES {
+            self.0.clear();
+        }
+        let streak = self.0.entry(task).or_default();
+        streak.misses = streak.misses.saturating_add(1);
+    }
+}
