@@ -122,7 +122,7 @@ fn docker_gets_the_layers_that_it_had_queued() {
         node.host().counters().received_bytes > 300_000
     });
     node.process().signal(Signal::TERM);
-    lab.reshape(0, Shape::Mbit(40));
+    lab.reshape(0, Shape::Mbit(10));
     assert_eq!(exit_code(&mut pull), Some(0), "{}", pull.log());
     assert_eq!(engines.docker().id(name).unwrap(), image.id());
     assert_eq!(exit_code(node.process()), Some(0));
