@@ -28,7 +28,7 @@ containerd:
   configDir: /etc/containerd
   # The host's folder that containerd's `config_path` names.
   hostsDir: /etc/containerd/certs.d
-  # Whether to read the host's /etc/docker/certs.d, as containerd 2.2 does. Turn it off where /etc is read-only.
+  # Whether to read the host's /etc/docker/certs.d, for registries' certificates. Turn it off where /etc is read-only.
   dockerCerts: true
   # The resources of the container `mirror`.
   resources:
