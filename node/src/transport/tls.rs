@@ -24,7 +24,7 @@ use crate::identity::Identity;
 /// The protocols of version 1 stay in the lists as long as released nodes speak nothing else.
 pub(super) const SUPPORTED: Protocols = Protocols {
     links: &["dfnode/1"],
-    lanes: &[LANE_V2, "dfnode-lane/1"],
+    lanes: &[LANE_V3, "dfnode-lane/1"],
 };
 
 /// The protocols of the first release.
@@ -37,7 +37,7 @@ pub(super) const RELEASED: Protocols = Protocols {
 /// The protocol of [probes](super::probe). Every node accepts it, and only a prober offers it.
 pub(super) const PROBE_PROTOCOL: &str = "dfnode-probe/1";
 /// The lane protocol with records of its own.
-pub(super) const LANE_V2: &str = "dfnode-lane/2";
+pub(super) const LANE_V3: &str = "dfnode-lane/3";
 
 /// Names of protocols, best first.
 pub(super) struct Protocols {

@@ -5,14 +5,14 @@
 //! blocks that it sends. The certificate must name a linked peer, so a lane needs no admission of its own. A lane ends
 //! with its link.
 //!
-//! The TLS handshake selects the protocol: [`v2`], or [`v1`] with older nodes.
+//! The TLS handshake selects the protocol: [`v3`], or [`v1`] with older nodes.
 
 mod listen;
 mod receive;
 mod records;
 mod send;
 mod v1;
-mod v2;
+mod v3;
 
 use std::io;
 use std::net::SocketAddr;
@@ -69,14 +69,14 @@ pub(crate) struct Lane {
 /// A lane's connection, by protocol.
 enum Wire {
     V1(Stream),
-    V2(RecordReader, RecordWriter),
+    V3(RecordReader, RecordWriter),
 }
 
 impl Lane {
     async fn start(stream: Stream, room: OwnedSemaphorePermit) -> io::Result<Self> {
-        let wire = if stream.get_ref().1.alpn_protocol() == Some(tls::LANE_V2.as_bytes()) {
-            let (read, write) = Box::pin(v2::start(stream)).await?;
-            Wire::V2(read, write)
+        let wire = if stream.get_ref().1.alpn_protocol() == Some(tls::LANE_V3.as_bytes()) {
+            let (read, write) = Box::pin(v3::start(stream)).await?;
+            Wire::V3(read, write)
         } else {
             Wire::V1(stream)
         };

@@ -3,10 +3,10 @@
 use std::io;
 
 use tokio::sync::mpsc;
-use tokio::task::JoinSet;
+use tokio::task::{JoinSet, yield_now};
 use tokio::time::timeout;
 
-use super::{Lane, NOT_TAKEN, TAKEN, Wire, v1, v2};
+use super::{Lane, NOT_TAKEN, TAKEN, Wire, v1, v3};
 use crate::transport::arrival::Arrivals;
 use crate::transport::close::Close;
 use crate::transport::link::Link;
@@ -59,8 +59,8 @@ pub(super) trait BlockReader: ChunkSource + Send {
 async fn serve(lane: Lane, link: Link, arrivals: Arrivals) -> Result<(), Close> {
     match *lane.wire {
         Wire::V1(stream) => read_blocks(&mut v1::Reader::new(stream), &link, &arrivals).await,
-        Wire::V2(read, write) => {
-            read_blocks(&mut v2::Reader::new(read, write), &link, &arrivals).await
+        Wire::V3(read, write) => {
+            read_blocks(&mut v3::Reader::new(read, write), &link, &arrivals).await
         }
     }
 }
@@ -76,6 +76,9 @@ async fn read_blocks(
         if reader.answer(answer).await.is_err() || !skip(reader).await? {
             break;
         }
+        // The event loop may share this thread. It must request more blocks before the socket runs empty, or sender and
+        // receiver would work in turns.
+        yield_now().await;
     }
     Ok(())
 }

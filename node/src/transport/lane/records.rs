@@ -7,12 +7,13 @@
 //! record → length (u32, little endian) ‖ tag (16) ‖ ciphertext
 //! ```
 //!
-//! The cipher is AES-128-GCM. Each direction has its own secret, exported from the TLS session (RFC 8446 §7.5). The
-//! nonce is the record's number, so a record that is altered, repeated, dropped or moved fails to open.
+//! The cipher is AEGIS-128X2 (RFC 10032), which is several times as fast as AES-GCM. Each direction has its own key,
+//! exported from the TLS session (RFC 8446 §7.5). The nonce is the record's number, so a record that is altered,
+//! repeated, dropped or moved fails to open.
 
 use std::io::{self, IoSliceMut};
 
-use ring::aead::{AES_128_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use aegis::aegis128x2::{Aegis128X2, Key};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, Interest};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 
@@ -23,56 +24,36 @@ pub(super) const MAX_RECORD_BYTES: usize = 128 * 1024;
 const LENGTH_BYTES: usize = 4;
 const TAG_BYTES: usize = 16;
 const PREFIX_BYTES: usize = LENGTH_BYTES + TAG_BYTES;
-/// One key encrypts at most 8 GiB, far below the limit of AES-GCM (RFC 8446 §5.5).
-const RECORDS_PER_KEY: u64 = 1 << 16;
 
-/// The secret of one direction.
-pub(super) type Secret = [u8; 32];
-
-/// The keys and nonces of one direction.
-struct KeySchedule {
-    secret: Secret,
-    key: LessSafeKey,
-    record: u64,
+/// The ciphers for the records of one direction.
+struct Ciphers {
+    key: Key,
+    record: u128,
 }
 
-impl KeySchedule {
-    fn new(secret: Secret) -> Self {
-        Self {
-            secret,
-            key: derive_key(&secret, 0),
-            record: 0,
-        }
+impl Ciphers {
+    const fn new(key: Key) -> Self {
+        Self { key, record: 0 }
     }
 
-    /// Returns the key and the nonce of the next record.
-    fn advance(&mut self) -> (&LessSafeKey, Nonce) {
-        if self.record.is_multiple_of(RECORDS_PER_KEY) {
-            self.key = derive_key(&self.secret, self.record / RECORDS_PER_KEY);
-        }
-        let mut nonce = [0; NONCE_LEN];
-        nonce[..8].copy_from_slice(&self.record.to_le_bytes());
+    /// Returns the cipher for the next record.
+    fn advance(&mut self) -> Aegis128X2<TAG_BYTES> {
+        let nonce = self.record.to_le_bytes();
         self.record += 1;
-        (&self.key, Nonce::assume_unique_for_key(nonce))
+        Aegis128X2::new(&self.key, &nonce)
     }
-}
-
-fn derive_key(secret: &Secret, epoch: u64) -> LessSafeKey {
-    let hash = blake3::keyed_hash(secret, &epoch.to_le_bytes());
-    let key = UnboundKey::new(&AES_128_GCM, &hash.as_bytes()[..AES_128_GCM.key_len()]);
-    LessSafeKey::new(key.expect("the length is the cipher's"))
 }
 
 pub(in crate::transport) struct RecordWriter {
     socket: OwnedWriteHalf,
-    keys: KeySchedule,
+    ciphers: Ciphers,
 }
 
 impl RecordWriter {
-    pub(super) fn new(socket: OwnedWriteHalf, secret: Secret) -> Self {
+    pub(super) const fn new(socket: OwnedWriteHalf, key: Key) -> Self {
         Self {
             socket,
-            keys: KeySchedule::new(secret),
+            ciphers: Ciphers::new(key),
         }
     }
 
@@ -98,19 +79,17 @@ impl RecordWriter {
     fn seal(&mut self, content: &[u8], record: &mut [u8]) -> io::Result<()> {
         let length = u32::try_from(content.len()).map_err(io::Error::other)?;
         let (prefix, text) = record.split_at_mut(PREFIX_BYTES);
-        text.copy_from_slice(content);
-        let (key, nonce) = self.keys.advance();
-        let tag = key.seal_in_place_separate_tag(nonce, Aad::empty(), text);
-        let tag = tag.map_err(|_| io::Error::other("cannot encrypt a record"))?;
+        let mut encryptor = self.ciphers.advance().encryptor(&[]);
+        encryptor.update(content, text);
         prefix[..LENGTH_BYTES].copy_from_slice(&length.to_le_bytes());
-        prefix[LENGTH_BYTES..].copy_from_slice(tag.as_ref());
+        prefix[LENGTH_BYTES..].copy_from_slice(&encryptor.finalize());
         Ok(())
     }
 }
 
 pub(in crate::transport) struct RecordReader {
     socket: OwnedReadHalf,
-    keys: KeySchedule,
+    ciphers: Ciphers,
     /// The next record's prefix, which is read together with the end of the current record.
     prefix: [u8; PREFIX_BYTES],
     prefix_read: usize,
@@ -126,10 +105,10 @@ struct Record {
 }
 
 impl RecordReader {
-    pub(super) fn new(socket: OwnedReadHalf, secret: Secret) -> Self {
+    pub(super) const fn new(socket: OwnedReadHalf, key: Key) -> Self {
         Self {
             socket,
-            keys: KeySchedule::new(secret),
+            ciphers: Ciphers::new(key),
             prefix: [0; PREFIX_BYTES],
             prefix_read: 0,
             current: None,
@@ -153,8 +132,9 @@ impl RecordReader {
         if !self.fill(record, text).await? {
             return Ok(None);
         }
-        let (key, nonce) = self.keys.advance();
-        key.open_in_place_separate_tag(nonce, Aad::empty(), record.tag.into(), text, 0..)
+        self.ciphers
+            .advance()
+            .decrypt_in_place(text, &record.tag, &[])
             .map_err(|_| io::Error::other("a record was altered on its way"))?;
         Ok(Some(record.length))
     }
@@ -165,7 +145,7 @@ impl RecordReader {
         if !self.fill(record, &mut Buffer::new(record.length)).await? {
             return Ok(None);
         }
-        self.keys.advance();
+        self.ciphers.advance();
         Ok(Some(record.length))
     }
 
@@ -225,7 +205,7 @@ mod tests {
 
     use super::*;
 
-    const SECRET: Secret = [7; 32];
+    const KEY: Key = [7; 16];
 
     async fn connection() -> (OwnedWriteHalf, OwnedReadHalf) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -238,10 +218,10 @@ mod tests {
     }
 
     /// The bytes on the wire for `contents`, starting with record number `first`.
-    async fn sealed(first: u64, contents: &[&[u8]]) -> Vec<u8> {
+    async fn sealed(first: u128, contents: &[&[u8]]) -> Vec<u8> {
         let (near, mut far) = connection().await;
-        let mut writer = RecordWriter::new(near, SECRET);
-        writer.keys.record = first;
+        let mut writer = RecordWriter::new(near, KEY);
+        writer.ciphers.record = first;
         writer.write(contents).await.unwrap();
         drop(writer);
         let mut wire = Vec::new();
@@ -259,7 +239,7 @@ mod tests {
                 tokio::task::yield_now().await;
             }
         });
-        let (mut reader, mut contents) = (RecordReader::new(far, SECRET), Vec::new());
+        let (mut reader, mut contents) = (RecordReader::new(far, KEY), Vec::new());
         while let Ok(content) = reader.read(&mut [0; 64]).await {
             contents.push(content.to_vec());
         }
@@ -287,13 +267,13 @@ mod tests {
         assert_eq!(opened(sealed(1, &[b"second"]).await, 100).await.len(), 0);
     }
 
-    /// The expected bytes come from OpenSSL and the rules in docs/protocol.md.
+    /// The expected bytes come from a second implementation of the cipher and the rules in docs/protocol.md.
     #[tokio::test]
-    async fn the_format_holds_across_a_key_change() {
-        let wire = sealed(RECORDS_PER_KEY - 1, &[b"old", b"new"]).await;
+    async fn records_have_the_documented_format() {
+        let wire = sealed(255, &[b"one", b"two"]).await;
         assert_eq!(
             hex::encode(wire),
-            "03000000db9151967c1f1ae76eb162891fe7866eab815f030000005a0e7420e8a0e0ae94290395c76e35965715d4"
+            "03000000ba5a355bf0125f88810274ddacaf876f1baaa003000000123b26dcafbae8c03b7b9859c86754959ccc03"
         );
     }
 }

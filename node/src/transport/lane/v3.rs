@@ -1,4 +1,4 @@
-//! The lane protocol `dfnode-lane/2`: blocks in [records](super::records), optionally compressed.
+//! The lane protocol `dfnode-lane/3`: blocks in [records](super::records), optionally compressed.
 //!
 //! ```text
 //! sender   → a record with the header ‖ records with the payload; an empty record cancels the block
@@ -9,15 +9,17 @@
 
 use std::io;
 
+use aegis::aegis128x2::Key;
+
 use super::Stream;
 use super::receive::BlockReader;
-use super::records::{MAX_RECORD_BYTES, RecordReader, RecordWriter, Secret};
+use super::records::{MAX_RECORD_BYTES, RecordReader, RecordWriter};
 use super::send::{AnswerReader, BlockWriter, Parcel};
 use crate::transport::block_header::{BlockHeader, HEADER_BYTES};
 use crate::transport::close::Close;
 use crate::transport::receiving::{Announced, Body, BodyError, ChunkSource};
 
-const EXPORTER_LABEL: &[u8] = b"EXPORTER-dfnode-lane/2";
+const EXPORTER_LABEL: &[u8] = b"EXPORTER-dfnode-lane/3";
 
 /// Leaves TLS after its handshake, and continues with records.
 pub(super) async fn start(stream: Stream) -> io::Result<(RecordReader, RecordWriter)> {
@@ -32,7 +34,7 @@ pub(super) async fn start(stream: Stream) -> io::Result<(RecordReader, RecordWri
         }
     };
     let export = |context: &[u8]| {
-        tls.export_keying_material(Secret::default(), EXPORTER_LABEL, Some(context))
+        tls.export_keying_material(Key::default(), EXPORTER_LABEL, Some(context))
             .map_err(io::Error::other)
     };
     let (blocks, answers) = (export(b"blocks")?, export(b"answers")?);
