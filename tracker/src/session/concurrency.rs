@@ -12,7 +12,7 @@ const ANSWER_STEP: Duration = Duration::from_millis(1);
 /// A node is behind if its rate is below this fraction of the fastest rate.
 const BEHIND: f64 = 0.9;
 /// A node that is behind and has at least this many partners uses all of its host's slots.
-const MANY_PARTNERS: usize = 8;
+pub(super) const MANY_PARTNERS: usize = 8;
 /// The transfer limit of a node that is waiting for the source. Fewer transfers deliver each new block sooner.
 const SOURCE_BOUND_TRANSFERS: usize = 8;
 /// With this many partners, [`SOURCE_BOUND_TRANSFERS`] does not apply: in a large swarm, other nodes always compete for

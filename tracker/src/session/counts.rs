@@ -1,4 +1,4 @@
-//! How many neighbours hold each block.
+//! Counts per block, such as the number of neighbours that hold it.
 
 use crate::blocks::BlockSet;
 use crate::ids::BlockIndex;
@@ -6,17 +6,42 @@ use crate::ids::BlockIndex;
 /// A block that at most this many neighbours hold is rare.
 pub(super) const RARE: u16 = 2;
 
+/// A saturating counter for each block.
+#[derive(Debug, Default)]
+pub(super) struct Tally(Vec<u16>);
+
+impl Tally {
+    pub(super) fn of(&self, block: BlockIndex) -> u16 {
+        self.0.get(block.0 as usize).copied().unwrap_or(0)
+    }
+
+    /// Adds `change` to the count of a block, and returns the result.
+    pub(super) fn add(&mut self, block: BlockIndex, change: i16) -> u16 {
+        let (index, count) = (
+            block.0 as usize,
+            self.of(block).saturating_add_signed(change),
+        );
+        if count > 0 && self.0.len() <= index {
+            self.0.resize(index + 1, 0);
+        }
+        if let Some(stored) = self.0.get_mut(index) {
+            *stored = count;
+        }
+        count
+    }
+}
+
 /// How many neighbours hold each block, and so which blocks are rare.
 #[derive(Debug, Default)]
 pub(super) struct Counts {
-    of_block: Vec<u16>,
+    holders: Tally,
     /// Blocks that are not rare.
     common: BlockSet,
 }
 
 impl Counts {
     pub(super) fn of(&self, block: BlockIndex) -> u16 {
-        self.of_block.get(block.0 as usize).copied().unwrap_or(0)
+        self.holders.of(block)
     }
 
     pub(super) const fn common(&self) -> &BlockSet {
@@ -25,13 +50,7 @@ impl Counts {
 
     /// Increments the count of a block.
     pub(super) fn up(&mut self, block: BlockIndex) {
-        let index = block.0 as usize;
-        if self.of_block.len() <= index {
-            self.of_block.resize(index + 1, 0);
-        }
-        let count = &mut self.of_block[index];
-        *count = count.saturating_add(1);
-        if *count > RARE {
+        if self.holders.add(block, 1) > RARE {
             self.common.insert(block);
         }
     }
@@ -39,11 +58,8 @@ impl Counts {
     /// Decrements the counts of these blocks.
     pub(super) fn down(&mut self, have: &BlockSet) {
         for block in have.iter() {
-            if let Some(count) = self.of_block.get_mut(block.0 as usize) {
-                *count = count.saturating_sub(1);
-                if *count <= RARE {
-                    self.common.remove(block);
-                }
+            if self.holders.add(block, -1) <= RARE {
+                self.common.remove(block);
             }
         }
     }

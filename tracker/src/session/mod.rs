@@ -14,6 +14,7 @@ mod handshake;
 mod nearby;
 mod neighbour;
 mod offer_requests;
+mod picking;
 mod upload;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,10 +23,10 @@ use std::time::Duration;
 use dfnode_gossip::{Now, PeerId};
 
 use self::concurrency::Concurrency;
-use self::counts::Counts;
+use self::counts::{Counts, Tally};
 use self::cross_zone::ZoneGateway;
-use self::download::front_due;
 use self::neighbour::{HandshakeState, Neighbour};
+use self::picking::front_due;
 use crate::blocks::BlockSet;
 use crate::context::Context;
 use crate::ids::{BlockIndex, TaskId};
@@ -84,7 +85,7 @@ pub(crate) struct Session {
     tick_at: Option<Now>,
     next_offer_id: u32,
     /// How often this node sent each block: rare blocks are suggested in turn.
-    sent: BTreeMap<BlockIndex, u32>,
+    sent: Tally,
     transfer_time: Duration,
     /// Whether this node has signed digests of this version.
     signs: bool,
@@ -120,7 +121,7 @@ impl Session {
             flush_at: None,
             tick_at: None,
             next_offer_id: 0,
-            sent: BTreeMap::new(),
+            sent: Tally::default(),
             transfer_time: Duration::from_millis(100),
             signs: false,
             lost_neighbours: false,
@@ -132,7 +133,6 @@ impl Session {
     pub(crate) fn free_unused(&mut self) {
         free_unused(&mut self.peers);
         free_unused(&mut self.wanted);
-        free_unused(&mut self.sent);
     }
 
     pub(crate) fn blocks(&self) -> Option<u32> {
@@ -307,7 +307,7 @@ impl Session {
         self.counts = Counts::default();
         self.asked = digests::Asked::default();
         self.have_queue.clear();
-        self.sent.clear();
+        self.sent = Tally::default();
         self.forget_across();
         self.last_gain = cx.now;
         for peer in self.peers.values_mut() {

@@ -60,7 +60,7 @@ impl Session {
                 },
             );
             // Suggest a different block to each neighbour, or they would all fetch the same one.
-            self.count_sent(suggested, true);
+            self.count_sent(suggested, 1);
             cx.slots.uploads.take(self.task);
             cx.send(
                 peer,
@@ -159,15 +159,15 @@ impl Session {
             .have
             .iter_matching([self.ledger.known()], [&known.have, self.counts.common()])
             .filter(|block| !known.is_being_sent(*block))
-            .map(|block| {
-                (
-                    self.sent.get(&block).copied().unwrap_or(0),
-                    self.counts.of(block),
-                    block,
-                )
-            });
+            .map(|block| (self.sent.of(block), self.counts.of(block), block));
         let mut best = Vec::with_capacity(SUGGESTED + 1);
         for candidate in candidates.take(MAX_CANDIDATES) {
+            if best
+                .get(SUGGESTED - 1)
+                .is_some_and(|worst| *worst < candidate)
+            {
+                continue;
+            }
             best.insert(
                 best.partition_point(|better| *better < candidate),
                 candidate,
@@ -223,9 +223,9 @@ impl Session {
         let before = known.and_then(|known| known.uploads.insert(want.grant, sending));
         if let Some(Upload::Offered { suggested, since }) = before {
             self.concurrency.note_answer(cx.now.saturating_since(since));
-            self.count_sent(suggested, false);
+            self.count_sent(suggested, -1);
         }
-        self.count_sent(Some(want.block), true);
+        self.count_sent(Some(want.block), 1);
         cx.out.push_back(Output::SendBlock {
             to: from,
             task: self.task,
@@ -255,18 +255,14 @@ impl Session {
             DeclineReason::Full => FULL_BACKOFF,
         };
         known.declined = Some((reason, cx.now + timeout));
-        self.count_sent(suggested, false);
+        self.count_sent(suggested, -1);
         self.offer(cx);
     }
 
-    fn count_sent(&mut self, block: Option<BlockIndex>, up: bool) {
-        let Some(block) = block else { return };
-        let sent = self.sent.entry(block).or_default();
-        *sent = if up {
-            sent.saturating_add(1)
-        } else {
-            sent.saturating_sub(1)
-        };
+    fn count_sent(&mut self, block: Option<BlockIndex>, change: i16) {
+        if let Some(block) = block {
+            self.sent.add(block, change);
+        }
     }
 
     pub(crate) fn handle_room(&mut self, cx: &mut Context<'_>, from: PeerId) {

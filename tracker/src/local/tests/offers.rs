@@ -1,5 +1,6 @@
-//! The timing of `Offer`, `Have` and `Room` messages.
+//! The timing of `Offer`, `Have` and `Room` messages, and the answers to offers.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use super::cluster::{Cluster, bytes, task};
@@ -18,36 +19,43 @@ struct Offered {
 
 impl Offered {
     fn of(held: [u32; 2]) -> Self {
-        let (mut cluster, reader, taker) = pair();
+        let (cluster, reader, taker) = pair();
         let other = (0..5).find(|node| ![reader, taker].contains(node));
         let other = other.expect("five nodes");
-        // The test sends this node's messages. The node itself does not know the task.
-        cluster.dead.insert(other);
         let mut offered = Self {
             cluster,
             taker,
             other,
         };
-        let view = offered.cluster.nodes[reader].task(&task());
+        offered.greet(held);
+        offered.offer(Vec::new());
+        offered
+    }
+
+    fn greet(&mut self, held: impl IntoIterator<Item = u32>) {
+        // The test sends this node's messages. The node itself does not know the task.
+        self.cluster.dead.insert(self.other);
+        let view = self.cluster.nodes[self.taker].task(&task());
         let meta = view.and_then(|view| view.meta).expect("a version");
         let holds: BlockSet = held.into_iter().map(BlockIndex).collect();
-        let version = meta.version;
         let holds = Holds::pack(&holds, meta.layout.blocks());
-        offered.tell(Message::Hello(Hello {
+        self.tell(Message::Hello(Hello {
             task: task(),
             meta: Some(meta),
             holds,
             wants: true,
             age_ms: 0,
         }));
-        offered.cluster.sent.clear();
-        offered.tell(Message::Offer(UploadOffer {
+    }
+
+    fn offer(&mut self, suggest: Vec<BlockIndex>) {
+        self.cluster.sent.clear();
+        self.tell(Message::Offer(UploadOffer {
             task: task(),
-            version,
+            version: self.cluster.version(self.taker),
             grant: 77,
-            suggest: Vec::new(),
+            suggest,
         }));
-        offered
     }
 
     fn tell(&mut self, message: Message) {
@@ -134,4 +142,46 @@ fn only_some_neighbours_get_have_immediately() {
     assert!((1..=6).contains(&at_once), "{at_once} at once");
     cluster.pass(Duration::from_millis(300));
     assert!(told(&cluster) > 6, "{} in all", told(&cluster));
+}
+
+/// The block that a reader of the first `own` blocks requests from a holder of `theirs`, which suggests its last one.
+fn requested(own: u32, theirs: Range<u32>) -> Option<u32> {
+    let mut cluster = Cluster::new(5);
+    cluster.file_bytes = 100_000_000;
+    let (taker, other) = (cluster.by_rank()[3], cluster.by_rank()[4]);
+    cluster.want(taker);
+    cluster.pass(Duration::from_millis(600));
+    cluster.head(taker);
+    for block in 0..own {
+        cluster.read_block(taker, BlockIndex(block));
+    }
+    let mut offered = Offered {
+        cluster,
+        taker,
+        other,
+    };
+    offered.greet(theirs.clone());
+    for block in theirs.clone() {
+        offered
+            .cluster
+            .claim((other, taker), BlockIndex(block), bytes(block));
+    }
+    offered.offer(vec![BlockIndex(theirs.end - 1)]);
+    offered.cluster.sent.iter().find_map(|(.., message)| {
+        let Message::Want(want) = message else {
+            return None;
+        };
+        Some(want.block.0)
+    })
+}
+
+#[test]
+fn a_mutual_backlog_is_traded_in_order() {
+    assert_eq!(requested(100, 200..300), Some(200));
+    assert_eq!(requested(100, 200..210), Some(209), "it has little to give");
+    assert_eq!(
+        requested(100, 0..300),
+        Some(299),
+        "it may be the only seeder"
+    );
 }

@@ -1,0 +1,141 @@
+//! Chooses the block to request from a neighbour.
+
+use std::time::Duration;
+
+use dfnode_gossip::{Now, PeerId};
+
+use super::Session;
+use super::concurrency::MANY_PARTNERS;
+use super::counts::RARE;
+use crate::blocks::BlockSet;
+use crate::context::Context;
+use crate::ids::BlockIndex;
+
+/// A block in flight for this multiple of the average transfer time is also requested from a second neighbour.
+const HEDGE_FACTOR: u32 = 4;
+/// Minimum delay before such a hedged request.
+const MIN_HEDGE: Duration = Duration::from_millis(300);
+
+/// After this long, the first missing block takes priority over rarer ones, because streaming callers wait for it. With
+/// few holders every block is rare, so blocks would otherwise arrive in random order.
+///
+/// Each node adds up to 100% jitter derived from its id. Otherwise nodes that started together would all request the
+/// same block from its only holder.
+const FRONT_TIMEOUT_MS: u64 = 2000;
+
+/// Two nodes have a backlog if each holds more than this many blocks that the other lacks.
+const BACKLOG_BLOCKS: usize = 64;
+
+/// The deadline for a block that has just become the first missing one.
+pub(super) fn front_due(cx: &Context<'_>) -> Now {
+    let [low, high, ..] = *cx.view.me().as_bytes();
+    let share = (FRONT_TIMEOUT_MS * u64::from(u16::from_le_bytes([low, high]))) >> 16;
+    cx.now + Duration::from_millis(FRONT_TIMEOUT_MS + share)
+}
+
+impl Session {
+    /// Chooses the block to request from `from`.
+    ///
+    /// The first missing block comes first if it is overdue. Rare blocks come next, so that they survive the loss of
+    /// their holders, unless both nodes [trade in order](Self::trades_in_order). Then comes the lowest block, so that
+    /// callers can stream. If no other block is left, a slow request to another neighbour is hedged.
+    pub(super) fn pick(
+        &self,
+        cx: &mut Context<'_>,
+        from: &PeerId,
+        suggested: &[BlockIndex],
+    ) -> Option<BlockIndex> {
+        let theirs = &self.peers.get(from)?.have;
+        if self.is_far(from) {
+            return self.pick_across(cx, theirs);
+        }
+        let busy = [&self.have, &self.out, &self.reading, &self.outside];
+        let is_free = |block: &BlockIndex| {
+            busy.iter().all(|set| !set.contains(*block)) && self.ledger.knows(*block)
+        };
+        let (front, due) = self.front;
+        let is_late = cx.now >= due && theirs.contains(front);
+        if is_late && (is_free(&front) || self.is_overdue(cx.now, front, from)) {
+            return Some(front);
+        }
+        let known = self.ledger.known();
+        let lowest = || theirs.iter_matching([known], busy).next();
+        if self.trades_in_order(theirs)
+            && let Some(block) = lowest()
+        {
+            return Some(block);
+        }
+        if let Some(block) = suggested.iter().find(|block| {
+            theirs.contains(**block) && is_free(block) && self.counts.of(**block) <= RARE
+        }) {
+            return Some(*block);
+        }
+        let rarest = theirs
+            .iter_matching(
+                [known],
+                [busy[0], busy[1], busy[2], busy[3], self.counts.common()],
+            )
+            .map(|block| (self.counts.of(block), cx.rng.draw(), block))
+            .min();
+        rarest
+            .map(|(_, _, block)| block)
+            .or_else(lowest)
+            .or_else(|| self.pick_hedge(cx.now, theirs, from))
+    }
+
+    /// Whether this node and a neighbour that holds `theirs` are in a small swarm and have a backlog.
+    ///
+    /// The source is then faster than the swarm, and rare blocks never run out. Preferring them would leave gaps at the
+    /// beginning of the file for most of the download, while the backlog keeps both links busy in any order.
+    fn trades_in_order(&self, theirs: &BlockSet) -> bool {
+        let is_ahead = |one: &BlockSet, other| one.minus(other).nth(BACKLOG_BLOCKS).is_some();
+        self.concurrency.partners < MANY_PARTNERS
+            && is_ahead(theirs, &self.have)
+            && is_ahead(&self.have, theirs)
+    }
+
+    /// Updates the first missing wanted block and its deadline.
+    pub(super) fn note_front(&mut self, cx: &Context<'_>) {
+        let (known, _) = self.front;
+        let front = self.first_missing(known);
+        if front != known {
+            self.front = (front, front_due(cx));
+        }
+    }
+
+    /// The first wanted block at or above `from` that is missing.
+    pub(super) fn first_missing(&self, from: BlockIndex) -> BlockIndex {
+        let mut front = from;
+        loop {
+            front = self.have.first_absent(front.0);
+            let inside = self.outside.first_absent(front.0);
+            if inside == front {
+                return front;
+            }
+            front = inside;
+        }
+    }
+
+    /// Whether `block` is overdue from exactly one neighbour other than `from`.
+    fn is_overdue(&self, now: Now, block: BlockIndex, from: &PeerId) -> bool {
+        let hedge = (self.transfer_time * HEDGE_FACTOR).max(MIN_HEDGE);
+        match self.wanted.get(&block).map(Vec::as_slice) {
+            Some([one]) => one.from != *from && now.saturating_since(one.since) >= hedge,
+            _ => false,
+        }
+    }
+
+    /// Picks the oldest overdue block for a hedged request to `from`.
+    pub(super) fn pick_hedge(
+        &self,
+        now: Now,
+        theirs: &BlockSet,
+        from: &PeerId,
+    ) -> Option<BlockIndex> {
+        self.wanted
+            .iter()
+            .filter(|(block, _)| theirs.contains(**block) && self.is_overdue(now, **block, from))
+            .min_by_key(|(_, asked)| asked.first().map(|one| one.since))
+            .map(|(block, _)| *block)
+    }
+}
