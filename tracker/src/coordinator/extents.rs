@@ -89,6 +89,10 @@ impl Table {
             let waiting = readers.iter().filter(|peer| !self.leases.has_share(peer));
             return unread.div_ceil(count(waiting.count()));
         }
+        if self.leases.reads().any(|(_, out)| out.is_probe) {
+            // Hosts that started together are still registering, so a share among the first few would be too large.
+            return 1;
+        }
         (unread / (SHARE_DIVISOR * count(readers.len()))).max(1)
     }
 }
@@ -308,6 +312,23 @@ mod tests {
         assert!(shares[0].abs_diff(shares[1]) <= 1, "{shares:?}");
         let of_file = first_leases(bytes, 2, false);
         assert_eq!(of_file[0], pieces / 8, "a file is read in order");
+    }
+
+    #[test]
+    fn leases_are_short_until_the_probe_ends() {
+        let (mut table, meta, hosts) = of_layer(100_000_000, 2, false);
+        let piece = meta.layout.blocks_per_piece();
+        let probe = Lease {
+            id: 1,
+            extent: Extent::Probe,
+        };
+        table.leases.insert_lease(NOW, hosts[0], probe, 0);
+        table.leases.out.get_mut(&1).expect("the probe").run = 0..piece;
+        table.leases.unread.remove_run(0..piece);
+        let next = |table: &Table| table.next_run(NOW, LIMITS, &meta, &hosts[1]);
+        assert_eq!(next(&table), Some(piece..2 * piece));
+        table.leases.end(NOW, 1);
+        assert_eq!(next(&table), Some(piece..3 * piece));
     }
 
     #[test]
