@@ -15,11 +15,11 @@ use bytes::Bytes;
 use dfnode_tracker::{BlockDigest, BlockIndex, BlockSet, TaskId};
 use tokio::sync::{oneshot, watch};
 use tokio::task::spawn_blocking;
-use tracing::debug;
+use tracing::{debug, warn};
 
 use super::entry::Entry;
 use super::inner::Inner;
-use super::lent_file::{LentFile, backdate, lent_path};
+use super::lent_file::{LentFile, backdate, lent_path, writeback_may_skip};
 use super::writer::{Job, Part};
 use super::{Progress, ReadError, Store};
 use crate::ambient::Clock;
@@ -143,9 +143,17 @@ impl Inner {
         let stays_open = Arc::strong_count(&self.open_loans) <= MAX_OPEN_LOANS;
         let kept_open = stays_open.then(|| (Arc::clone(&file), Arc::clone(&self.open_loans)));
         let lent = Arc::new(LentFile::new(lent_path(&entry.path), kept_open));
+        let in_order_from = entry.in_order_from();
         let blocks = entry.lend(Arc::clone(&lent))?;
         let modified = backdate(&file)?;
         fchown(&file, Some(borrower.uid), None)?;
+        if writeback_may_skip(&file, in_order_from) {
+            drop(spawn_blocking(move || {
+                if let Err(error) = file.sync_data() {
+                    warn!(%error, "cannot write an output to the disk");
+                }
+            }));
+        }
         Ok(NewLoan {
             file: Arc::downgrade(&lent),
             blocks,

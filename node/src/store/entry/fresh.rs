@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use dfnode_gossip::Now;
-use dfnode_tracker::{BlockSet, Meta, SignedBatch};
+use dfnode_tracker::{BlockIndex, BlockSet, Meta, SignedBatch};
 
 use super::{Entry, count};
 use crate::ambient::Clock;
@@ -26,6 +26,9 @@ pub(super) struct Fresh {
     /// The only caller that may have a descriptor of the file.
     caller: Option<u64>,
     signed: BlockSet,
+    highest_written: Option<BlockIndex>,
+    /// The highest block that was written after a higher one.
+    highest_late: Option<BlockIndex>,
 }
 
 impl Fresh {
@@ -38,6 +41,8 @@ impl Fresh {
                 blocks,
                 caller: None,
                 signed: BlockSet::new(),
+                highest_written: None,
+                highest_late: None,
             })
         })
     }
@@ -45,6 +50,14 @@ impl Fresh {
     pub(super) fn note_signed(&mut self, batch: &SignedBatch) {
         let end = batch.first.0.saturating_add(count(&batch.digests));
         self.signed.insert_run(batch.first.0..end.min(self.blocks));
+    }
+
+    pub(super) fn note_written(&mut self, block: BlockIndex) {
+        if Some(block) < self.highest_written {
+            self.highest_late = self.highest_late.max(Some(block));
+        } else {
+            self.highest_written = Some(block);
+        }
     }
 
     pub(super) const fn is_all_signed(&self) -> bool {
@@ -66,6 +79,13 @@ impl Fresh {
 impl Entry {
     pub(in crate::store) fn is_fresh(&self) -> bool {
         self.lock().fresh.is_some()
+    }
+
+    /// The offset from which a fresh file was written in order.
+    pub(in crate::store) fn in_order_from(&self) -> u64 {
+        let state = self.lock();
+        let late = state.fresh.as_ref().and_then(|fresh| fresh.highest_late);
+        late.map_or(0, |block| state.meta.layout.range_of(block).end)
     }
 
     /// See [`Store::note_caller`](crate::store::Store::note_caller).

@@ -6,6 +6,7 @@ mod blocks;
 mod catalog;
 mod crash;
 mod failing;
+mod lend;
 mod model;
 mod newer;
 mod released;
