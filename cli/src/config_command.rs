@@ -59,7 +59,7 @@ fn defaults(settings: &Settings) -> Result<NodeArgs, Failure> {
         prefetch: Some(proxy.prefetch),
         mirror_upstream: Some(proxy.mirror_upstream),
         leech: Some(config.labels.leech),
-        no_compression: Some(!config.compression),
+        no_compression: Some(false),
         cache_size: Some(ByteSize(config.store.cache_bytes)),
         source_concurrency: u8::try_from(config.tracker.source_readers)
             .ok()

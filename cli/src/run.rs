@@ -19,7 +19,7 @@ use crate::data_dir::DataDir;
 use crate::exit::{Exit, Failure};
 use crate::key::{self, Membership};
 use crate::signals;
-use crate::start::{is_folder_in_use, make_folder, node_config, proxy_config};
+use crate::start::{is_folder_in_use, make_folder, node_config, proxy_config, set_switches};
 
 /// The retry interval while another node is releasing the data folder.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
@@ -156,7 +156,7 @@ async fn start(config: Config, settings: &Settings) -> Result<Node, Failure> {
     for _ in 0..MAX_ATTEMPTS {
         match Node::start_with_routes(config.clone(), Arc::clone(&routes)).await {
             Ok(node) => {
-                node.set_lends(settings.values.no_hard_links != Some(true));
+                set_switches(&node, settings);
                 return Ok(node);
             }
             Err(error) if !is_folder_in_use(&error) => return Err(not_started(error, settings)),

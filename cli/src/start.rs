@@ -12,7 +12,7 @@ use dfnode_node::folder;
 use dfnode_node::get::Role;
 use dfnode_node::identity::IdentityError;
 use dfnode_node::store::{OpenError, StoreConfig};
-use dfnode_node::{Config, StartError};
+use dfnode_node::{Config, Node, StartError};
 use dfnode_proxy::Config as ProxyConfig;
 use rustix::io::Errno;
 
@@ -30,6 +30,12 @@ pub(crate) fn make_folder(data: &Path) -> Result<(), Failure> {
         )
     })?;
     Ok(())
+}
+
+/// Applies the settings that are not in [`Config`], whose fields are fixed because programs may list them all.
+pub(crate) fn set_switches(node: &Node, settings: &Settings) {
+    node.set_lends(settings.values.no_hard_links != Some(true));
+    node.set_compresses(settings.values.no_compression != Some(true));
 }
 
 /// The configuration of a node that `settings` describe.
@@ -70,7 +76,6 @@ pub(crate) fn node_config(
             Zone::try_new(zone).map_err(|error| Failure::new(Exit::Usage, error))?;
     }
     set(&mut config.labels.leech, values.leech);
-    config.compression = values.no_compression != Some(true);
     set(
         &mut config.tracker.source_readers,
         values

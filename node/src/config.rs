@@ -60,8 +60,6 @@ pub struct Config {
     pub store: StoreConfig,
     /// Reading sources.
     pub source: SourceConfig,
-    /// Whether to compress blocks for peers where the link is the limit. Default: yes.
-    pub compression: bool,
     /// Rate limits.
     pub limits: LimitsConfig,
     /// How long a validation by the source stays fresh, unless the caller overrides it. Default: 60 s.
@@ -93,7 +91,6 @@ impl Config {
             tracker: dfnode_tracker::Config::default(),
             store: StoreConfig::default(),
             source: SourceConfig::default(),
-            compression: true,
             limits: LimitsConfig::default(),
             max_age: Duration::from_mins(1),
             status: Some(SocketAddr::from((Ipv4Addr::LOCALHOST, STATUS_PORT))),

@@ -4,6 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dfnode_gossip::{Gossip, Member, Now, PeerId};
@@ -90,6 +91,7 @@ pub struct Node {
     handle: Handle,
     store: Store,
     transport: Transport,
+    compresses: Arc<AtomicBool>,
     looping: JoinHandle<()>,
     tasks: TaskTracker,
     stop: CancellationToken,
@@ -156,7 +158,8 @@ impl Node {
         };
         let (commands, commanded) = mpsc::channel(COMMANDS_AHEAD);
         let (reports, reported) = mpsc::channel(REPORTS_AHEAD);
-        let context = resources.context(&config, about, reports);
+        let compresses = Arc::new(AtomicBool::new(true));
+        let context = resources.context(&config, about, reports, Arc::clone(&compresses));
         let handle = Handle {
             stopping: CancellationToken::new(),
             commands,
@@ -203,6 +206,7 @@ impl Node {
             handle,
             store,
             transport,
+            compresses,
             looping,
             tasks,
             stop,
@@ -219,6 +223,11 @@ impl Node {
     /// Sets whether callers may [borrow](crate::get::Download::borrow_file) cache files. Default: no.
     pub fn set_lends(&self, lends: bool) {
         self.store.set_lends(lends);
+    }
+
+    /// Sets whether blocks for peers are compressed where the link is the limit. Default: yes.
+    pub fn set_compresses(&self, compresses: bool) {
+        self.compresses.store(compresses, Ordering::Relaxed);
     }
 
     /// The address on which the node listens for peers.
@@ -332,6 +341,7 @@ impl Resources {
         config: &Config,
         about: NodeInfo,
         reports: mpsc::Sender<Report>,
+        compresses: Arc<AtomicBool>,
     ) -> DriverContext {
         DriverContext {
             me: self.identity.peer(),
@@ -339,7 +349,7 @@ impl Resources {
             data: config.data.clone(),
             transport: self.transport.clone(),
             store: self.store.clone(),
-            compression: Arc::new(Compression::new(config.compression)),
+            compression: Arc::new(Compression::new(compresses)),
             source: self.source.clone(),
             limits: Limits {
                 download: Limiter::of(config.limits.total),

@@ -17,7 +17,7 @@ use crate::config::{Origin, Settings, fallback_folders, routes};
 use crate::exit::{Exit, Failure};
 use crate::key::{self, Membership};
 use crate::signals;
-use crate::start::{is_folder_in_use, is_folder_unusable, make_folder, node_config};
+use crate::start::{is_folder_in_use, is_folder_unusable, make_folder, node_config, set_switches};
 use crate::threads::Threads;
 
 /// How long a node with peers must be idle before it exits, by default.
@@ -152,7 +152,7 @@ impl Embedded {
             .map_err(Failure::from)?;
         match started {
             Ok(node) => {
-                node.set_lends(settings.values.no_hard_links != Some(true));
+                set_switches(&node, &settings);
                 let handle = node.handle();
                 let stopped = threads.spawn(node.stopped());
                 Ok(Self {

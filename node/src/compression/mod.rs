@@ -9,6 +9,7 @@ mod sampling;
 #[cfg(test)]
 mod tests;
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::available_parallelism;
 
@@ -30,7 +31,7 @@ const MIN_SAVING: usize = 10;
 
 /// A node's state for compression, shared by its uploads.
 pub(crate) struct Compression {
-    is_enabled: bool,
+    is_enabled: Arc<AtomicBool>,
     processors: Arc<Semaphore>,
     state: Mutex<State>,
 }
@@ -44,7 +45,7 @@ struct State {
 
 impl Compression {
     /// Unless `is_enabled`, the node sends only plain blocks. It still accepts compressed ones.
-    pub(crate) fn new(is_enabled: bool) -> Self {
+    pub(crate) fn new(is_enabled: Arc<AtomicBool>) -> Self {
         let processors = available_parallelism().map_or(1, usize::from);
         Self {
             is_enabled,
@@ -71,7 +72,7 @@ impl Compression {
     }
 
     fn slot_for(&self, task: TaskId, digest: BlockDigest, length: usize) -> Option<Slot> {
-        if !self.is_enabled || length < MIN_BLOCK_BYTES as usize {
+        if !self.is_enabled.load(Ordering::Relaxed) || length < MIN_BLOCK_BYTES as usize {
             return None;
         }
         let mut state = self.lock();
@@ -93,7 +94,7 @@ impl Compression {
         let (block, digest) = self
             .in_background(move || decompress(&input, length))
             .await?;
-        if self.is_enabled {
+        if self.is_enabled.load(Ordering::Relaxed) {
             let mut state = self.lock();
             state.sampling.note(task, true);
             // The key is the digest of what the frame really holds, so a wrong block is never passed on.
