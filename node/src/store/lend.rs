@@ -15,11 +15,12 @@ use bytes::Bytes;
 use dfnode_tracker::{BlockDigest, BlockIndex, BlockSet, TaskId};
 use tokio::sync::{oneshot, watch};
 use tokio::task::spawn_blocking;
-use tracing::{debug, warn};
+use tracing::debug;
 
 use super::entry::Entry;
 use super::inner::Inner;
-use super::lent_file::{LentFile, backdate, lent_path, writeback_may_skip};
+use super::lent_file::{LentFile, backdate, lent_path};
+use super::writeback::{start_sync, writeback_may_skip};
 use super::writer::{Job, Part};
 use super::{Progress, ReadError, Store};
 use crate::ambient::Clock;
@@ -148,11 +149,7 @@ impl Inner {
         let modified = backdate(&file)?;
         fchown(&file, Some(borrower.uid), None)?;
         if writeback_may_skip(&file, in_order_from) {
-            drop(spawn_blocking(move || {
-                if let Err(error) = file.sync_data() {
-                    warn!(%error, "cannot write an output to the disk");
-                }
-            }));
+            start_sync(file)?;
         }
         Ok(NewLoan {
             file: Arc::downgrade(&lent),

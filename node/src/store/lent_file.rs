@@ -10,7 +10,6 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use dfnode_tracker::{BlockIndex, BlockSet};
-use fiemap::{Fiemap, FiemapExtentFlags};
 use rustix::fs::{Mode, OFlags};
 
 use super::entry::{Stamp, Verification, read_range, read_resident};
@@ -46,17 +45,6 @@ pub(super) fn backdate(file: &File) -> io::Result<SystemTime> {
     // A file system with coarse times drops the nanosecond, so its stamps are never trusted.
     let modified = SystemTime::UNIX_EPOCH + past + Duration::from_nanos(1);
     file.set_modified(modified).map(|()| modified)
-}
-
-/// Whether the kernel has begun to write the file to the disk, but has not reached the offset `in_order_from`.
-///
-/// The cause may be another program's `sync`, which takes only the pages that were dirty when it began. It would skip
-/// the blocks that have filled gaps since then, and leave a file of full length with holes. A further sync adds them.
-pub(super) fn writeback_may_skip(file: &File, in_order_from: u64) -> bool {
-    Fiemap::new(file)
-        .map_while(Result::ok)
-        .find(|extent| extent.fe_flags.contains(FiemapExtentFlags::DELALLOC))
-        .is_some_and(|delayed| (1..in_order_from).contains(&delayed.fe_logical))
 }
 
 impl LentFile {

@@ -34,6 +34,7 @@ mod room_watch;
 #[cfg(test)]
 mod tests;
 mod view;
+mod writeback;
 mod writer;
 
 use std::io;

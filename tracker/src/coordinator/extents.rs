@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId};
 
-use super::lease_assignment::SourceLimits;
+use super::lease_assignment::{PROBE_HEAD_START, SourceLimits};
 use super::leases::{Leases, OpenLease};
 use super::registrants::Registrant;
 use super::table::Table;
@@ -59,7 +59,7 @@ impl Table {
             let is_free = self.leases.held_by(to) == 0;
             return shared.or_else(|| self.leases.slow_run(now, &outside).filter(|_| is_free));
         };
-        let pieces = self.share(limits, meta, to, known);
+        let pieces = self.share(now, limits, meta, to, known);
         let piece = meta.layout.piece_of(first).0;
         let last = PieceIndex(piece.saturating_add(pieces - 1));
         let limit = meta.layout.blocks_of(last).end;
@@ -69,7 +69,14 @@ impl Table {
     }
 
     /// The maximum number of pieces in a registrant's next lease.
-    fn share(&self, limits: SourceLimits, meta: &Meta, to: &PeerId, known: &Registrant) -> u32 {
+    fn share(
+        &self,
+        now: Now,
+        limits: SourceLimits,
+        meta: &Meta,
+        to: &PeerId,
+        known: &Registrant,
+    ) -> u32 {
         let reads = |(peer, other): &(&PeerId, &Registrant)| {
             *peer == to || other.may_read() && other.wants_all() && self.is_reader(peer)
         };
@@ -89,7 +96,12 @@ impl Table {
             let waiting = readers.iter().filter(|peer| !self.leases.has_share(peer));
             return unread.div_ceil(count(waiting.count()));
         }
-        if self.leases.reads().any(|(_, out)| out.is_probe) {
+        let is_young = |out: &OpenLease| now.saturating_since(out.granted) < PROBE_HEAD_START;
+        if self
+            .leases
+            .reads()
+            .any(|(_, out)| out.is_probe && is_young(out))
+        {
             // Hosts that started together are still registering, so a share among the first few would be too large.
             return 1;
         }
@@ -315,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn leases_are_short_until_the_probe_ends() {
+    fn leases_are_short_while_a_crowd_registers() {
         let (mut table, meta, hosts) = of_layer(100_000_000, 2, false);
         let piece = meta.layout.blocks_per_piece();
         let probe = Lease {
@@ -327,6 +339,8 @@ mod tests {
         table.leases.unread.remove_run(0..piece);
         let next = |table: &Table| table.next_run(NOW, LIMITS, &meta, &hosts[1]);
         assert_eq!(next(&table), Some(piece..2 * piece));
+        let later = table.next_run(NOW + PROBE_HEAD_START, LIMITS, &meta, &hosts[1]);
+        assert_eq!(later, Some(piece..3 * piece));
         table.leases.end(NOW, 1);
         assert_eq!(next(&table), Some(piece..3 * piece));
     }

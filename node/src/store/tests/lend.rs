@@ -1,22 +1,17 @@
 //! Lending a file that the kernel has begun to write to the disk.
 
-use std::fs::File;
 use std::time::Duration;
 
-use fiemap::{Fiemap, FiemapExtentFlags};
 use tokio::time::{sleep, timeout};
 
 use super::*;
 use crate::get::Caller;
+use crate::skip::{skip, skip_unless_ci};
+use crate::store::writeback::{first_delayed, writeback_may_skip};
 
 const LENGTH: u64 = 64 * 1024 * 1024;
 /// Shorter than the 30 s after which the kernel writes a file by itself.
 const TIMEOUT: Duration = Duration::from_secs(25);
-
-fn is_partly_in_memory(file: &File) -> bool {
-    let mut extents = Fiemap::new(file).map_while(Result::ok);
-    extents.any(|extent| extent.fe_flags.contains(FiemapExtentFlags::DELALLOC))
-}
 
 #[tokio::test]
 async fn late_blocks_follow_a_begun_writeback() {
@@ -38,24 +33,29 @@ async fn late_blocks_follow_a_begun_writeback() {
     let put = |block| {
         store
             .put(task, meta.version, BlockIndex(block), bytes.clone())
-            .unwrap()
+            .unwrap();
     };
     put(0);
     progress.wait_for(|now| now.watermark() > 0).await.unwrap();
+    if first_delayed(&file).is_err() {
+        return skip_unless_ci("TMPDIR must be on a disk, such as ext4");
+    }
+    assert!(!writeback_may_skip(&file, LENGTH), "it has not begun");
     file.sync_data().unwrap();
     (1..blocks).rev().for_each(put);
     progress.wait_for(Progress::is_whole).await.unwrap();
-    if Fiemap::new(&file).next().is_none_or(|first| first.is_err()) {
-        return crate::skip::skip_unless_ci("TMPDIR must be on a disk, such as ext4");
-    }
+    assert!(
+        !writeback_may_skip(&file, bytes.len() as u64),
+        "it has passed that offset"
+    );
 
-    // After a stall of several seconds the file is not lent, but synced like any other.
     let uid = rustix::process::geteuid().as_raw();
-    if let Some(offer) = store.offer(task, &progress, Caller { uid }) {
-        offer.accept().await;
+    let loan = async { store.offer(task, &progress, Caller { uid })?.accept().await };
+    if loan.await.is_none() {
+        return skip("the machine stalled for so long that the file is not lent");
     }
     let written = async {
-        while is_partly_in_memory(&file) {
+        while first_delayed(&file).unwrap().is_some() {
             sleep(Duration::from_millis(20)).await;
         }
     };

@@ -63,7 +63,7 @@ impl RecordWriter {
             .iter()
             .map(|content| PREFIX_BYTES + content.len())
             .sum();
-        // The last content is the large one, so its copy is aligned.
+        // The last content is the large one, so its ciphertext is aligned.
         let before_last = total - contents.last().map_or(0, |last| last.len());
         let unused = before_last.wrapping_neg() % ALIGNMENT;
         let mut buffer = Buffer::new(unused + total);
