@@ -18,6 +18,9 @@ const SOURCE_BOUND_TRANSFERS: usize = 8;
 /// With this many partners, [`SOURCE_BOUND_TRANSFERS`] does not apply: in a large swarm, other nodes always compete for
 /// the links.
 const LARGE_SWARM: usize = 16;
+/// From this rate on, in bytes per second, a few blocks pass faster than a thread's time slice. Both ends stay busy
+/// only with all slots.
+const FAST_LINK_RATE: f64 = 250e6;
 /// The lower bound on the fastest rate, in blocks per second.
 const LEAST_RATE: f64 = 1.0;
 /// A link is weak if the node both gains and holds less than this fraction of a partner's blocks.
@@ -40,6 +43,8 @@ pub(super) struct Concurrency {
     rate: f64,
     /// Whether block rates show this host's link to be much slower than others'.
     pub(super) weak: bool,
+    /// The size of the task's blocks, or 0 while it is unknown.
+    pub(super) block_bytes: u32,
     /// The moving average of the time from an offer to its response.
     pub(super) answer: Duration,
 }
@@ -51,6 +56,7 @@ impl Concurrency {
             fastest: LEAST_RATE,
             rate: LEAST_RATE,
             weak: false,
+            block_bytes: 0,
             answer: FIRST_ANSWER,
         }
     }
@@ -89,6 +95,9 @@ impl Concurrency {
         } else {
             usize::MAX
         };
+        if self.fastest * f64::from(self.block_bytes) >= FAST_LINK_RATE {
+            return most;
+        }
         let waiting = self.answer.as_micros() / ANSWER_STEP.as_micros();
         let few = FEW_TRANSFERS.saturating_add(usize::try_from(waiting).unwrap_or(usize::MAX));
         few.max(self.partners * 2 / 3).min(most)
@@ -162,6 +171,16 @@ mod tests {
             8,
             "a small crowd waits for each block"
         );
+    }
+
+    #[test]
+    fn fast_links_use_all_slots() {
+        let limits = [200.0, 2000.0].map(|rate| {
+            let mut pair = among(1, rate, rate);
+            pair.block_bytes = 512 * 1024;
+            pair.max_transfers(true, false)
+        });
+        assert_eq!(limits, [8, usize::MAX]);
     }
 
     #[test]

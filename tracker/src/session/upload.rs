@@ -140,6 +140,8 @@ impl Session {
         let rates = wanting.map(|peer| rate(peer.began, peer.have.len()));
         let all = rates.chain(self.wants.then_some(own));
         self.concurrency.compare(own, all);
+        let meta = self.meta.as_ref();
+        self.concurrency.block_bytes = meta.map_or(0, |meta| meta.layout.block_bytes());
         let ours = self.have.len();
         let shows_weakness = |peer: &Neighbour| {
             let start = peer.start.filter(|_| peer.wants && peer.is_partner());
