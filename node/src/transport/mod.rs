@@ -185,7 +185,12 @@ impl Transport {
         reason = "it needs a runtime, which asynchronous code is sure to have"
     )]
     pub async fn bind(config: TransportConfig) -> Result<(Self, Incoming), BindError> {
-        Self::speaking(&tls::SUPPORTED, config)
+        let protocols = if lane::has_fast_aegis() {
+            tls::SUPPORTED
+        } else {
+            tls::WITHOUT_AEGIS
+        };
+        Self::speaking(&protocols, config)
     }
 
     fn speaking(

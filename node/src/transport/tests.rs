@@ -45,7 +45,11 @@ impl Node {
 
     /// Starts a node with the protocols of the first release.
     fn released(keys: &ClusterKeys) -> Self {
-        let (transport, incoming) = Transport::speaking(&tls::RELEASED, config(keys)).unwrap();
+        Self::speaking(&tls::RELEASED, keys)
+    }
+
+    fn speaking(protocols: &tls::Protocols, keys: &ClusterKeys) -> Self {
+        let (transport, incoming) = Transport::speaking(protocols, config(keys)).unwrap();
         Self {
             transport,
             incoming,

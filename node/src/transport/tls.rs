@@ -24,7 +24,13 @@ use crate::identity::Identity;
 /// The protocols of version 1 stay in the lists as long as released nodes speak nothing else.
 pub(super) const SUPPORTED: Protocols = Protocols {
     links: &["dfnode/1"],
-    lanes: &[LANE_V3, "dfnode-lane/1"],
+    lanes: &[LANE_AEGIS, LANE_GCM, "dfnode-lane/1"],
+};
+
+/// The protocols for a processor on which AEGIS is slow.
+pub(super) const WITHOUT_AEGIS: Protocols = Protocols {
+    lanes: &[LANE_GCM, "dfnode-lane/1"],
+    ..SUPPORTED
 };
 
 /// The protocols of the first release.
@@ -36,8 +42,9 @@ pub(super) const RELEASED: Protocols = Protocols {
 
 /// The protocol of [probes](super::probe). Every node accepts it, and only a prober offers it.
 pub(super) const PROBE_PROTOCOL: &str = "dfnode-probe/1";
-/// The lane protocol with records of its own.
-pub(super) const LANE_V3: &str = "dfnode-lane/3";
+/// The lane protocol with records of its own, by cipher.
+pub(super) const LANE_AEGIS: &str = "dfnode-lane/3-aegis";
+pub(super) const LANE_GCM: &str = "dfnode-lane/3-gcm";
 
 /// Names of protocols, best first.
 pub(super) struct Protocols {

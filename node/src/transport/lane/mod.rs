@@ -7,6 +7,7 @@
 //!
 //! The TLS handshake selects the protocol: [`v3`], or [`v1`] with older nodes.
 
+mod cipher;
 mod listen;
 mod receive;
 mod records;
@@ -29,6 +30,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use super::block_stream::SendBlockError;
 use super::receiving::Announced;
 use super::tls::{self, LaneTls};
+use cipher::Algorithm;
+pub(super) use cipher::has_fast_aegis;
 pub(super) use listen::listen;
 pub(super) use receive::accept;
 use records::{RecordReader, RecordWriter};
@@ -74,8 +77,13 @@ enum Wire {
 
 impl Lane {
     async fn start(stream: Stream, room: OwnedSemaphorePermit) -> io::Result<Self> {
-        let wire = if stream.get_ref().1.alpn_protocol() == Some(tls::LANE_V3.as_bytes()) {
-            let (read, write) = Box::pin(v3::start(stream)).await?;
+        let algorithm = match stream.get_ref().1.alpn_protocol().map(str::from_utf8) {
+            Some(Ok(tls::LANE_AEGIS)) => Some(Algorithm::Aegis),
+            Some(Ok(tls::LANE_GCM)) => Some(Algorithm::Gcm),
+            _ => None,
+        };
+        let wire = if let Some(algorithm) = algorithm {
+            let (read, write) = Box::pin(v3::start(stream, algorithm)).await?;
             Wire::V3(read, write)
         } else {
             Wire::V1(stream)

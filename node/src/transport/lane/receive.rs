@@ -14,6 +14,9 @@ use crate::transport::receiving::{Announced, BodyError, ChunkSource, STREAM_TIME
 
 /// The limit on lanes from one peer: the newest, and one whose failure is not yet detected.
 const MAX_LANES: usize = 2;
+/// A lane yields its thread after this many bytes. The event loop may share the thread, and must request more blocks
+/// before the socket runs empty. Yielding after every block would send each request in a packet of its own.
+const YIELD_BYTES: usize = 2 * 1024 * 1024;
 
 /// Receives blocks from the peer's lanes until the link ends.
 pub(in crate::transport) async fn accept(
@@ -70,15 +73,18 @@ async fn read_blocks(
     link: &Link,
     arrivals: &Arrivals,
 ) -> Result<(), Close> {
+    let mut since_yield = 0;
     while let Some(block) = reader.header().await? {
         let is_here = receive(reader, link, block, arrivals).await?;
         let answer = if is_here { TAKEN } else { NOT_TAKEN };
         if reader.answer(answer).await.is_err() || !skip(reader).await? {
             break;
         }
-        // The event loop may share this thread. It must request more blocks before the socket runs empty, or sender and
-        // receiver would work in turns.
-        yield_now().await;
+        since_yield += block.payload_bytes();
+        if since_yield >= YIELD_BYTES {
+            since_yield = 0;
+            yield_now().await;
+        }
     }
     Ok(())
 }

@@ -6,55 +6,29 @@
 //! ```text
 //! record → length (u32, little endian) ‖ tag (16) ‖ ciphertext
 //! ```
-//!
-//! The cipher is AEGIS-128X2 (RFC 10032), which is several times as fast as AES-GCM. Each direction has its own key,
-//! exported from the TLS session (RFC 8446 §7.5). The nonce is the record's number, so a record that is altered,
-//! repeated, dropped or moved fails to open.
 
 use std::io::{self, IoSliceMut};
 
-use aegis::aegis128x2::{Aegis128X2, Key};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, Interest};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 
+use super::cipher::{Cipher, TAG_BYTES, Tag};
 use crate::buffers::{ALIGNMENT, Buffer};
 
-/// The longest content of a record. It fits the processor's second-level cache, where it is decrypted and hashed.
-pub(super) const MAX_RECORD_BYTES: usize = 128 * 1024;
+/// The longest content of a record. Shorter ones cost more system calls and packets; longer ones would leave the
+/// processor's cache before they are decrypted and hashed.
+pub(super) const MAX_RECORD_BYTES: usize = 512 * 1024;
 const LENGTH_BYTES: usize = 4;
-const TAG_BYTES: usize = 16;
 const PREFIX_BYTES: usize = LENGTH_BYTES + TAG_BYTES;
-
-/// The ciphers for the records of one direction.
-struct Ciphers {
-    key: Key,
-    record: u128,
-}
-
-impl Ciphers {
-    const fn new(key: Key) -> Self {
-        Self { key, record: 0 }
-    }
-
-    /// Returns the cipher for the next record.
-    fn advance(&mut self) -> Aegis128X2<TAG_BYTES> {
-        let nonce = self.record.to_le_bytes();
-        self.record += 1;
-        Aegis128X2::new(&self.key, &nonce)
-    }
-}
 
 pub(in crate::transport) struct RecordWriter {
     socket: OwnedWriteHalf,
-    ciphers: Ciphers,
+    cipher: Cipher,
 }
 
 impl RecordWriter {
-    pub(super) const fn new(socket: OwnedWriteHalf, key: Key) -> Self {
-        Self {
-            socket,
-            ciphers: Ciphers::new(key),
-        }
+    pub(super) const fn new(socket: OwnedWriteHalf, cipher: Cipher) -> Self {
+        Self { socket, cipher }
     }
 
     /// Sends one record for each of `contents`, all in one write.
@@ -79,17 +53,15 @@ impl RecordWriter {
     fn seal(&mut self, content: &[u8], record: &mut [u8]) -> io::Result<()> {
         let length = u32::try_from(content.len()).map_err(io::Error::other)?;
         let (prefix, text) = record.split_at_mut(PREFIX_BYTES);
-        let mut encryptor = self.ciphers.advance().encryptor(&[]);
-        encryptor.update(content, text);
         prefix[..LENGTH_BYTES].copy_from_slice(&length.to_le_bytes());
-        prefix[LENGTH_BYTES..].copy_from_slice(&encryptor.finalize());
+        prefix[LENGTH_BYTES..].copy_from_slice(&self.cipher.seal(content, text)?);
         Ok(())
     }
 }
 
 pub(in crate::transport) struct RecordReader {
     socket: OwnedReadHalf,
-    ciphers: Ciphers,
+    cipher: Cipher,
     /// The next record's prefix, which is read together with the end of the current record.
     prefix: [u8; PREFIX_BYTES],
     prefix_read: usize,
@@ -100,15 +72,15 @@ pub(in crate::transport) struct RecordReader {
 #[derive(Clone, Copy)]
 struct Record {
     length: usize,
-    tag: [u8; TAG_BYTES],
+    tag: Tag,
     read: usize,
 }
 
 impl RecordReader {
-    pub(super) const fn new(socket: OwnedReadHalf, key: Key) -> Self {
+    pub(super) const fn new(socket: OwnedReadHalf, cipher: Cipher) -> Self {
         Self {
             socket,
-            ciphers: Ciphers::new(key),
+            cipher,
             prefix: [0; PREFIX_BYTES],
             prefix_read: 0,
             current: None,
@@ -132,10 +104,7 @@ impl RecordReader {
         if !self.fill(record, text).await? {
             return Ok(None);
         }
-        self.ciphers
-            .advance()
-            .decrypt_in_place(text, &record.tag, &[])
-            .map_err(|_| io::Error::other("a record was altered on its way"))?;
+        self.cipher.open(text, record.tag)?;
         Ok(Some(record.length))
     }
 
@@ -145,7 +114,7 @@ impl RecordReader {
         if !self.fill(record, &mut Buffer::new(record.length)).await? {
             return Ok(None);
         }
-        self.ciphers.advance();
+        self.cipher.skip();
         Ok(Some(record.length))
     }
 
@@ -204,8 +173,10 @@ mod tests {
     use tokio::net::{TcpListener, TcpStream};
 
     use super::*;
+    use crate::transport::lane::cipher::{Algorithm, Secret};
 
-    const KEY: Key = [7; 16];
+    const SECRET: Secret = [7; 32];
+    const ALGORITHMS: [Algorithm; 2] = [Algorithm::Aegis, Algorithm::Gcm];
 
     async fn connection() -> (OwnedWriteHalf, OwnedReadHalf) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -218,10 +189,10 @@ mod tests {
     }
 
     /// The bytes on the wire for `contents`, starting with record number `first`.
-    async fn sealed(first: u128, contents: &[&[u8]]) -> Vec<u8> {
+    async fn sealed(algorithm: Algorithm, first: u64, contents: &[&[u8]]) -> Vec<u8> {
         let (near, mut far) = connection().await;
-        let mut writer = RecordWriter::new(near, KEY);
-        writer.ciphers.record = first;
+        let mut writer = RecordWriter::new(near, Cipher::new(algorithm, SECRET));
+        (0..first).for_each(|_| writer.cipher.skip());
         writer.write(contents).await.unwrap();
         drop(writer);
         let mut wire = Vec::new();
@@ -230,7 +201,7 @@ mod tests {
     }
 
     /// The contents that open before the first error, when `wire` arrives `step` bytes at a time.
-    async fn opened(wire: Vec<u8>, step: usize) -> Vec<Vec<u8>> {
+    async fn opened(algorithm: Algorithm, wire: Vec<u8>, step: usize) -> Vec<Vec<u8>> {
         let (mut near, far) = connection().await;
         tokio::spawn(async move {
             for chunk in wire.chunks(step) {
@@ -239,7 +210,10 @@ mod tests {
                 tokio::task::yield_now().await;
             }
         });
-        let (mut reader, mut contents) = (RecordReader::new(far, KEY), Vec::new());
+        let (mut reader, mut contents) = (
+            RecordReader::new(far, Cipher::new(algorithm, SECRET)),
+            Vec::new(),
+        );
         while let Ok(content) = reader.read(&mut [0; 64]).await {
             contents.push(content.to_vec());
         }
@@ -249,31 +223,39 @@ mod tests {
     #[tokio::test]
     async fn records_open_however_they_are_cut() {
         let contents: [&[u8]; 3] = [b"first", b"", b"the third"];
-        let wire = sealed(0, &contents).await;
-        for step in 1..=wire.len() {
-            assert_eq!(opened(wire.clone(), step).await, contents);
+        for algorithm in ALGORITHMS {
+            let wire = sealed(algorithm, 0, &contents).await;
+            for step in 1..=wire.len() {
+                assert_eq!(opened(algorithm, wire.clone(), step).await, contents);
+            }
         }
     }
 
     #[tokio::test]
     async fn altered_repeated_and_moved_records_fail() {
-        let wire = sealed(0, &[b"first"]).await;
-        for at in 0..wire.len() {
-            let mut altered = wire.clone();
-            altered[at] ^= 1;
-            assert_eq!(opened(altered, 100).await.len(), 0, "byte {at}");
+        for algorithm in ALGORITHMS {
+            let count = async |wire| opened(algorithm, wire, 100).await.len();
+            let wire = sealed(algorithm, 0, &[b"first"]).await;
+            for at in 0..wire.len() {
+                let mut altered = wire.clone();
+                altered[at] ^= 1;
+                assert_eq!(count(altered).await, 0, "byte {at}");
+            }
+            assert_eq!(count(wire.repeat(2)).await, 1);
+            assert_eq!(count(sealed(algorithm, 1, &[b"second"]).await).await, 0);
         }
-        assert_eq!(opened(wire.repeat(2), 100).await.len(), 1);
-        assert_eq!(opened(sealed(1, &[b"second"]).await, 100).await.len(), 0);
     }
 
-    /// The expected bytes come from a second implementation of the cipher and the rules in docs/protocol.md.
+    /// The hashes were computed in Python from the rules in docs/protocol.md, with `pyaegis` and `cryptography`.
     #[tokio::test]
     async fn records_have_the_documented_format() {
-        let wire = sealed(255, &[b"one", b"two"]).await;
-        assert_eq!(
-            hex::encode(wire),
-            "03000000ba5a355bf0125f88810274ddacaf876f1baaa003000000123b26dcafbae8c03b7b9859c86754959ccc03"
-        );
+        let hashes = [
+            "0040dc9054d2ac3f1dc9751f6b4b9e45ce8772f9eb00355888b3bda8465696db",
+            "17a22437c2404583b31791c208bdd4209c47c73de9a797cce2557c4dd8c06265",
+        ];
+        for (algorithm, hash) in ALGORITHMS.into_iter().zip(hashes) {
+            let wire = sealed(algorithm, 255, &[b"one", &[2; 1000]]).await;
+            assert_eq!(blake3::hash(&wire).to_string(), hash, "{algorithm:?}");
+        }
     }
 }

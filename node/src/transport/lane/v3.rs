@@ -9,9 +9,8 @@
 
 use std::io;
 
-use aegis::aegis128x2::Key;
-
 use super::Stream;
+use super::cipher::{Algorithm, Cipher, Secret};
 use super::receive::BlockReader;
 use super::records::{MAX_RECORD_BYTES, RecordReader, RecordWriter};
 use super::send::{AnswerReader, BlockWriter, Parcel};
@@ -22,7 +21,10 @@ use crate::transport::receiving::{Announced, Body, BodyError, ChunkSource};
 const EXPORTER_LABEL: &[u8] = b"EXPORTER-dfnode-lane/3";
 
 /// Leaves TLS after its handshake, and continues with records.
-pub(super) async fn start(stream: Stream) -> io::Result<(RecordReader, RecordWriter)> {
+pub(super) async fn start(
+    stream: Stream,
+    algorithm: Algorithm,
+) -> io::Result<(RecordReader, RecordWriter)> {
     let (socket, tls): (_, rustls::Connection) = match stream {
         Stream::Client(stream) => {
             let (socket, tls) = stream.into_inner();
@@ -34,7 +36,8 @@ pub(super) async fn start(stream: Stream) -> io::Result<(RecordReader, RecordWri
         }
     };
     let export = |context: &[u8]| {
-        tls.export_keying_material(Key::default(), EXPORTER_LABEL, Some(context))
+        tls.export_keying_material(Secret::default(), EXPORTER_LABEL, Some(context))
+            .map(|secret| Cipher::new(algorithm, secret))
             .map_err(io::Error::other)
     };
     let (blocks, answers) = (export(b"blocks")?, export(b"answers")?);

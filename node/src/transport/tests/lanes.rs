@@ -67,7 +67,7 @@ async fn blocks_of_all_sizes_arrive_whole() {
 }
 
 async fn send_all_sizes(mut pair: Pair) {
-    for (number, length) in [1, 65_535, 65_536, 131_073, 256 * 1024, 4 * 1024 * 1024]
+    for (number, length) in [1, 65_535, 65_536, 524_289, 256 * 1024, 4 * 1024 * 1024]
         .into_iter()
         .enumerate()
     {
@@ -208,6 +208,18 @@ async fn only_new_lanes_carry_compressed_blocks() {
     assert!(
         matches!(new.bob.next_but_flow().await, Arrival::Compressed { frame, .. } if frame == shorter)
     );
+}
+
+#[tokio::test]
+async fn nodes_without_aegis_keep_records_and_compression() {
+    let keys = keys();
+    let slow = Node::speaking(&tls::WITHOUT_AEGIS, &keys);
+    let pair = linked(slow, Node::start(&keys).await).await;
+    let (header, body) = block(1, 300_000);
+    for link in [&pair.link, &pair.back] {
+        let sent = link.send_compressed(header, &body.slice(..200_000)).await;
+        assert_eq!(sent, Some(Ok(())));
+    }
 }
 
 #[tokio::test]
