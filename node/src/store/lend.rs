@@ -144,13 +144,12 @@ impl Inner {
         let stays_open = Arc::strong_count(&self.open_loans) <= MAX_OPEN_LOANS;
         let kept_open = stays_open.then(|| (Arc::clone(&file), Arc::clone(&self.open_loans)));
         let lent = Arc::new(LentFile::new(lent_path(&entry.path), kept_open));
-        let in_order_from = entry.in_order_from();
+        if writeback_may_skip(&file, entry.in_order_from()) {
+            start_sync(Arc::clone(&file))?;
+        }
         let blocks = entry.lend(Arc::clone(&lent))?;
         let modified = backdate(&file)?;
         fchown(&file, Some(borrower.uid), None)?;
-        if writeback_may_skip(&file, in_order_from) {
-            start_sync(file)?;
-        }
         Ok(NewLoan {
             file: Arc::downgrade(&lent),
             blocks,

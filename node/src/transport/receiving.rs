@@ -20,8 +20,7 @@ use crate::buffers::Buffer;
 const FLOW_INTERVAL: Duration = Duration::from_millis(100);
 /// A stream that delivers nothing for this long is abandoned. The session times out much earlier.
 pub(super) const STREAM_TIMEOUT: Duration = Duration::from_secs(30);
-/// Bytes hashed at a time, while the next ones are on their way: enough for BLAKE3 to use the processor's
-/// vector units, and at most some 30 µs on the executor.
+/// Hashing advances in multiples of this, which is enough for BLAKE3 to use the processor's vector units.
 const HASH_STRIDE: usize = 64 * 1024;
 
 /// What a sender says before a block's payload.

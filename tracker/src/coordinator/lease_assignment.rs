@@ -16,7 +16,8 @@ use crate::message::{Extent, Lease, LeaseEnd, LeaseReport, Outcome};
 /// latency. With more, the other readers keep the source busy.
 const FEW_READERS: usize = 8;
 /// The probe's reader gets its next lease after this long even if the first piece is incomplete, so that the request
-/// starts while its credentials are still valid. Hosts that started together have registered by then.
+/// starts while its credentials are still valid. Hosts that started together have registered by then, so leases
+/// may also become longer than a piece.
 pub(super) const PROBE_HEAD_START: Duration = Duration::from_secs(1);
 
 /// Backoff after a search found no eligible reader, when only parts of the file are wanted. New registrations are still

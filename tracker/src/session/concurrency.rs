@@ -80,7 +80,9 @@ impl Concurrency {
     /// A small swarm that waits for the source uses few transfers, because a block that shares a link with a dozen
     /// others is delayed at every hop.
     ///
-    /// A host with a weak link also uses few. A dozen parallel blocks would each take seconds, and the blocks that only
+    /// Otherwise a fast swarm has no limit. A resumed download may look fast, which is harmless for so large a file.
+    ///
+    /// A host with a weak link uses few. A dozen parallel blocks would each take seconds, and the blocks that only
     /// this host has would not spread.
     pub(super) fn max_transfers(&self, wants: bool, caught_up: bool) -> usize {
         if wants && self.weak {

@@ -50,10 +50,10 @@ async fn late_blocks_follow_a_begun_writeback() {
     );
 
     let uid = rustix::process::geteuid().as_raw();
-    let loan = async { store.offer(task, &progress, Caller { uid })?.accept().await };
-    if loan.await.is_none() {
+    let Some(offer) = store.offer(task, &progress, Caller { uid }) else {
         return skip("the machine stalled for so long that the file is not lent");
-    }
+    };
+    offer.accept().await.expect("a loan");
     let written = async {
         while first_delayed(&file).unwrap().is_some() {
             sleep(Duration::from_millis(20)).await;

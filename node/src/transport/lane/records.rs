@@ -8,27 +8,47 @@
 //! ```
 
 use std::io::{self, IoSliceMut};
+use std::time::Duration;
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, Interest};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::time::Instant;
 
 use super::cipher::{Cipher, TAG_BYTES, Tag};
 use crate::buffers::{ALIGNMENT, Buffer};
 
 /// The longest content of a record. Shorter ones cost more system calls and packets; longer ones would leave the
 /// processor's cache before they are decrypted and hashed.
-pub(super) const MAX_RECORD_BYTES: usize = 512 * 1024;
+const MAX_RECORD_BYTES: usize = 512 * 1024;
+/// The content of a record on a slow link, because a block can be cancelled only between records.
+const SHORT_RECORD_BYTES: usize = 128 * 1024;
+/// After a write that takes this long, the link counts as slow for [`SLOW_FOR`].
+const SLOW_WRITE: Duration = Duration::from_millis(100);
+const SLOW_FOR: Duration = Duration::from_secs(30);
 const LENGTH_BYTES: usize = 4;
 const PREFIX_BYTES: usize = LENGTH_BYTES + TAG_BYTES;
 
 pub(in crate::transport) struct RecordWriter {
     socket: OwnedWriteHalf,
     cipher: Cipher,
+    last_slow_write: Option<Instant>,
 }
 
 impl RecordWriter {
     pub(super) const fn new(socket: OwnedWriteHalf, cipher: Cipher) -> Self {
-        Self { socket, cipher }
+        Self {
+            socket,
+            cipher,
+            last_slow_write: None,
+        }
+    }
+
+    /// The length of content that suits the link.
+    pub(super) fn record_bytes(&self) -> usize {
+        match self.last_slow_write {
+            Some(at) if at.elapsed() < SLOW_FOR => SHORT_RECORD_BYTES,
+            Some(_) | None => MAX_RECORD_BYTES,
+        }
     }
 
     /// Sends one record for each of `contents`, all in one write.
@@ -47,7 +67,12 @@ impl RecordWriter {
             self.seal(content, record)?;
             free = rest;
         }
-        self.socket.write_all(&buffer[unused..]).await
+        let began = Instant::now();
+        self.socket.write_all(&buffer[unused..]).await?;
+        if began.elapsed() >= SLOW_WRITE {
+            self.last_slow_write = Some(Instant::now());
+        }
+        Ok(())
     }
 
     fn seal(&mut self, content: &[u8], record: &mut [u8]) -> io::Result<()> {
@@ -244,6 +269,25 @@ mod tests {
             assert_eq!(count(wire.repeat(2)).await, 1);
             assert_eq!(count(sealed(algorithm, 1, &[b"second"]).await).await, 0);
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn records_are_short_after_a_slow_write() {
+        let (near, mut far) = connection().await;
+        rustix::net::sockopt::set_socket_send_buffer_size(near.as_ref(), 65_536).unwrap();
+        rustix::net::sockopt::set_socket_recv_buffer_size(far.as_ref(), 65_536).unwrap();
+        let mut writer = RecordWriter::new(near, Cipher::new(Algorithm::Gcm, SECRET));
+        writer.write(&[b"quick"]).await.unwrap();
+        assert_eq!(writer.record_bytes(), MAX_RECORD_BYTES);
+        tokio::spawn(async move {
+            tokio::time::sleep(SLOW_WRITE).await;
+            far.read_to_end(&mut Vec::new()).await
+        });
+        let content = vec![0; MAX_RECORD_BYTES];
+        writer.write(&[&content, &content]).await.unwrap();
+        assert_eq!(writer.record_bytes(), SHORT_RECORD_BYTES);
+        tokio::time::sleep(SLOW_FOR).await;
+        assert_eq!(writer.record_bytes(), MAX_RECORD_BYTES);
     }
 
     /// The hashes were computed in Python from the rules in docs/protocol.md, with `pyaegis` and `cryptography`.

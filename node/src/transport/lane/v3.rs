@@ -1,4 +1,4 @@
-//! The lane protocol `dfnode-lane/3`: blocks in [records](super::records), optionally compressed.
+//! Version 3 of the lane protocol: blocks in [records](super::records), optionally compressed.
 //!
 //! ```text
 //! sender   → a record with the header ‖ records with the payload; an empty record cancels the block
@@ -12,7 +12,7 @@ use std::io;
 use super::Stream;
 use super::cipher::{Algorithm, Cipher, Secret};
 use super::receive::BlockReader;
-use super::records::{MAX_RECORD_BYTES, RecordReader, RecordWriter};
+use super::records::{RecordReader, RecordWriter};
 use super::send::{AnswerReader, BlockWriter, Parcel};
 use crate::transport::block_header::{BlockHeader, HEADER_BYTES};
 use crate::transport::close::Close;
@@ -66,7 +66,7 @@ impl BlockWriter for RecordWriter {
                 .into_iter()
                 .flat_map(u32::to_le_bytes),
         );
-        let mut parts = parcel.payload.chunks(MAX_RECORD_BYTES);
+        let mut parts = parcel.payload.chunks(self.record_bytes());
         self.write(&[&header, parts.next().unwrap_or_default()])
             .await?;
         for part in parts {
