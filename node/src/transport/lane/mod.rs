@@ -65,14 +65,14 @@ pub(crate) struct Opener {
 
 /// An authenticated TCP connection.
 pub(crate) struct Lane {
-    wire: Box<Wire>,
+    wire: Wire,
     _room: OwnedSemaphorePermit,
 }
 
 /// A lane's connection, by protocol.
 enum Wire {
-    V1(Stream),
-    V3(RecordReader, RecordWriter),
+    V1(Box<Stream>),
+    V3(Box<RecordReader>, Box<RecordWriter>),
 }
 
 impl Lane {
@@ -84,14 +84,11 @@ impl Lane {
         };
         let wire = if let Some(algorithm) = algorithm {
             let (read, write) = Box::pin(v3::start(stream, algorithm)).await?;
-            Wire::V3(read, write)
+            Wire::V3(Box::new(read), Box::new(write))
         } else {
-            Wire::V1(stream)
+            Wire::V1(Box::new(stream))
         };
-        Ok(Self {
-            wire: Box::new(wire),
-            _room: room,
-        })
+        Ok(Self { wire, _room: room })
     }
 }
 

@@ -60,10 +60,10 @@ pub(super) trait BlockReader: ChunkSource + Send {
 
 /// Receives a lane's blocks. An error closes the link.
 async fn serve(lane: Lane, link: Link, arrivals: Arrivals) -> Result<(), Close> {
-    match *lane.wire {
-        Wire::V1(stream) => read_blocks(&mut v1::Reader::new(stream), &link, &arrivals).await,
+    match lane.wire {
+        Wire::V1(stream) => read_blocks(&mut v1::Reader::new(*stream), &link, &arrivals).await,
         Wire::V3(read, write) => {
-            read_blocks(&mut v3::Reader::new(read, write), &link, &arrivals).await
+            read_blocks(&mut v3::Reader::new(*read, *write), &link, &arrivals).await
         }
     }
 }

@@ -131,12 +131,12 @@ async fn serve(link: &Link, opener: &Opener) -> io::Result<()> {
         outgoing.send_replace(Outgoing::Closed);
         timeout(ADMISSION_TIMEOUT, connecting).await??
     };
-    match *lane.wire {
+    match lane.wire {
         Wire::V1(stream) => {
-            let (mut read, mut write) = tokio::io::split(stream);
+            let (mut read, mut write) = tokio::io::split(*stream);
             send_blocks(link, &mut read, &mut write).await
         }
-        Wire::V3(mut read, mut write) => send_blocks(link, &mut read, &mut write).await,
+        Wire::V3(mut read, mut write) => send_blocks(link, &mut *read, &mut *write).await,
     }
 }
 
