@@ -315,7 +315,7 @@ mod tests {
 
     const NEWER: Protocols = Protocols {
         links: &["dfnode/2", "dfnode/1"],
-        lanes: &["dfnode-lane/2", "dfnode-lane/1"],
+        ..SUPPORTED
     };
 
     fn tls(protocols: &Protocols) -> TlsConfigs {
@@ -349,7 +349,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nodes_negotiate_the_best_common_protocol() {
+    async fn links_negotiate_the_best_common_protocol() {
         for (dialler, acceptor, best) in [
             (&RELEASED, &NEWER, 1),
             (&NEWER, &RELEASED, 1),
@@ -357,8 +357,18 @@ mod tests {
         ] {
             let link = link_protocol(dialler, acceptor).await;
             assert_eq!(link, format!("dfnode/{best}"));
-            let lane = lane_protocol(dialler, acceptor).await;
-            assert_eq!(lane, format!("dfnode-lane/{best}"));
+        }
+    }
+
+    #[tokio::test]
+    async fn lanes_use_the_best_common_cipher() {
+        for (other, best) in [
+            (&SUPPORTED, "dfnode-lane/3-aegis"),
+            (&WITHOUT_AEGIS, "dfnode-lane/3-gcm"),
+            (&RELEASED, "dfnode-lane/1"),
+        ] {
+            assert_eq!(lane_protocol(&SUPPORTED, other).await, best);
+            assert_eq!(lane_protocol(other, &SUPPORTED).await, best);
         }
     }
 }

@@ -2,10 +2,13 @@
 //!
 //! The result depends on the record's number, so a record that is altered, repeated, dropped or moved fails to open.
 
+use std::array::from_fn;
 use std::io;
 
 use aegis::aegis128x2::Aegis128X2;
-use ring::aead::{AES_128_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use ring::aead::{AES_128_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
+
+use crate::transport::tls::{LANE_AEGIS, LANE_GCM};
 
 pub(super) const TAG_BYTES: usize = 16;
 pub(super) type Tag = [u8; TAG_BYTES];
@@ -20,6 +23,17 @@ pub(super) enum Algorithm {
     Gcm,
 }
 
+impl Algorithm {
+    /// The cipher of a lane protocol, if that protocol has records.
+    pub(super) fn of_protocol(name: &[u8]) -> Option<Self> {
+        match str::from_utf8(name) {
+            Ok(LANE_AEGIS) => Some(Self::Aegis),
+            Ok(LANE_GCM) => Some(Self::Gcm),
+            _ => None,
+        }
+    }
+}
+
 /// Whether the processor has the instructions for AEGIS. Without them it is much slower than AES-GCM.
 pub(in crate::transport) fn has_fast_aegis() -> bool {
     #[cfg(target_arch = "x86_64")]
@@ -30,7 +44,7 @@ pub(in crate::transport) fn has_fast_aegis() -> bool {
     return false;
 }
 
-/// Every record has a key of its own. So the nonce is always zero, and no key nears a cipher's limit on data.
+/// Every record has a key and a nonce of its own, so no key nears a cipher's limit on data.
 pub(super) struct Cipher {
     algorithm: Algorithm,
     secret: Secret,
@@ -51,13 +65,13 @@ impl Cipher {
         let key = self.next_key();
         match self.algorithm {
             Algorithm::Aegis => {
-                let mut encryptor = aegis(&key).encryptor(&[]);
+                let mut encryptor = key.aegis().encryptor(&[]);
                 encryptor.update(content, text);
                 Ok(encryptor.finalize())
             }
             Algorithm::Gcm => {
                 text.copy_from_slice(content);
-                let (key, nonce) = gcm(&key);
+                let (key, nonce) = key.gcm();
                 let tag = key.seal_in_place_separate_tag(nonce, Aad::empty(), text);
                 let tag = tag.map_err(|_| io::Error::other("cannot encrypt a record"))?;
                 tag.as_ref().try_into().map_err(io::Error::other)
@@ -69,9 +83,9 @@ impl Cipher {
     pub(super) fn open(&mut self, text: &mut [u8], tag: Tag) -> io::Result<()> {
         let key = self.next_key();
         let opened = match self.algorithm {
-            Algorithm::Aegis => aegis(&key).decrypt_in_place(text, &tag, &[]).ok(),
+            Algorithm::Aegis => key.aegis().decrypt_in_place(text, &tag, &[]).ok(),
             Algorithm::Gcm => {
-                let (key, nonce) = gcm(&key);
+                let (key, nonce) = key.gcm();
                 let opened =
                     key.open_in_place_separate_tag(nonce, Aad::empty(), tag.into(), text, 0..);
                 opened.ok().map(drop)
@@ -85,21 +99,30 @@ impl Cipher {
         self.record += 1;
     }
 
-    fn next_key(&mut self) -> [u8; 16] {
+    fn next_key(&mut self) -> RecordKey {
         let hash = blake3::keyed_hash(&self.secret, &self.record.to_le_bytes());
         self.skip();
-        std::array::from_fn(|at| hash.as_bytes()[at])
+        RecordKey {
+            key: from_fn(|at| hash.as_bytes()[at]),
+            nonce: from_fn(|at| hash.as_bytes()[16 + at]),
+        }
     }
 }
 
-fn aegis(key: &[u8; 16]) -> Aegis128X2<TAG_BYTES> {
-    Aegis128X2::new(key, &[0; 16])
+struct RecordKey {
+    key: [u8; 16],
+    /// With a constant nonce, one guess of a key could be tried against all records at once.
+    nonce: [u8; 16],
 }
 
-fn gcm(key: &[u8; 16]) -> (LessSafeKey, Nonce) {
-    let key = UnboundKey::new(&AES_128_GCM, key).expect("the length is the cipher's");
-    (
-        LessSafeKey::new(key),
-        Nonce::assume_unique_for_key([0; NONCE_LEN]),
-    )
+impl RecordKey {
+    fn aegis(&self) -> Aegis128X2<TAG_BYTES> {
+        Aegis128X2::new(&self.key, &self.nonce)
+    }
+
+    fn gcm(&self) -> (LessSafeKey, Nonce) {
+        let key = UnboundKey::new(&AES_128_GCM, &self.key).expect("the length is the cipher's");
+        let nonce = Nonce::assume_unique_for_key(from_fn(|at| self.nonce[at]));
+        (LessSafeKey::new(key), nonce)
+    }
 }

@@ -77,12 +77,8 @@ enum Wire {
 
 impl Lane {
     async fn start(stream: Stream, room: OwnedSemaphorePermit) -> io::Result<Self> {
-        let algorithm = match stream.get_ref().1.alpn_protocol().map(str::from_utf8) {
-            Some(Ok(tls::LANE_AEGIS)) => Some(Algorithm::Aegis),
-            Some(Ok(tls::LANE_GCM)) => Some(Algorithm::Gcm),
-            _ => None,
-        };
-        let wire = if let Some(algorithm) = algorithm {
+        let protocol = stream.get_ref().1.alpn_protocol();
+        let wire = if let Some(algorithm) = protocol.and_then(Algorithm::of_protocol) {
             let (read, write) = Box::pin(v3::start(stream, algorithm)).await?;
             Wire::V3(Box::new(read), Box::new(write))
         } else {

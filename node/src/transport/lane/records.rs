@@ -43,12 +43,15 @@ impl RecordWriter {
         }
     }
 
-    /// The length of content that suits the link.
-    pub(super) fn record_bytes(&self) -> usize {
-        match self.last_slow_write {
+    /// Takes one record's content from the start of `rest`, in a length that suits the link.
+    pub(super) fn next_content<'a>(&self, rest: &mut &'a [u8]) -> &'a [u8] {
+        let limit = match self.last_slow_write {
             Some(at) if at.elapsed() < SLOW_FOR => SHORT_RECORD_BYTES,
             Some(_) | None => MAX_RECORD_BYTES,
-        }
+        };
+        let content;
+        (content, *rest) = rest.split_at(limit.min(rest.len()));
+        content
     }
 
     /// Sends one record for each of `contents`, all in one write.
@@ -277,27 +280,30 @@ mod tests {
         rustix::net::sockopt::set_socket_send_buffer_size(near.as_ref(), 65_536).unwrap();
         rustix::net::sockopt::set_socket_recv_buffer_size(far.as_ref(), 65_536).unwrap();
         let mut writer = RecordWriter::new(near, Cipher::new(Algorithm::Gcm, SECRET));
+        let content = vec![0; MAX_RECORD_BYTES + 1];
+        let next_length = |writer: &RecordWriter| writer.next_content(&mut &content[..]).len();
         writer.write(&[b"quick"]).await.unwrap();
-        assert_eq!(writer.record_bytes(), MAX_RECORD_BYTES);
+        assert_eq!(next_length(&writer), MAX_RECORD_BYTES);
         tokio::spawn(async move {
             tokio::time::sleep(SLOW_WRITE).await;
             far.read_to_end(&mut Vec::new()).await
         });
-        let content = vec![0; MAX_RECORD_BYTES];
         writer.write(&[&content, &content]).await.unwrap();
-        assert_eq!(writer.record_bytes(), SHORT_RECORD_BYTES);
+        assert_eq!(next_length(&writer), SHORT_RECORD_BYTES);
         tokio::time::sleep(SLOW_FOR).await;
-        assert_eq!(writer.record_bytes(), MAX_RECORD_BYTES);
+        assert_eq!(next_length(&writer), MAX_RECORD_BYTES);
     }
 
     /// The hashes were computed in Python from the rules in docs/protocol.md, with `pyaegis` and `cryptography`.
     #[tokio::test]
     async fn records_have_the_documented_format() {
+        let protocols = ["dfnode-lane/3-aegis", "dfnode-lane/3-gcm"];
         let hashes = [
-            "0040dc9054d2ac3f1dc9751f6b4b9e45ce8772f9eb00355888b3bda8465696db",
-            "17a22437c2404583b31791c208bdd4209c47c73de9a797cce2557c4dd8c06265",
+            "1ebd6201da14acf7386533256732a595d997d85a17b9707d9765c8f601e241f3",
+            "741d7d249800902438ce4969ff22fe05acd5c75a17a96f1cf96555e23d0715f0",
         ];
-        for (algorithm, hash) in ALGORITHMS.into_iter().zip(hashes) {
+        for (protocol, hash) in protocols.into_iter().zip(hashes) {
+            let algorithm = Algorithm::of_protocol(protocol.as_bytes()).unwrap();
             let wire = sealed(algorithm, 255, &[b"one", &[2; 1000]]).await;
             assert_eq!(blake3::hash(&wire).to_string(), hash, "{algorithm:?}");
         }

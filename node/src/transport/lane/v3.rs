@@ -66,14 +66,15 @@ impl BlockWriter for RecordWriter {
                 .into_iter()
                 .flat_map(u32::to_le_bytes),
         );
-        let mut parts = parcel.payload.chunks(self.record_bytes());
-        self.write(&[&header, parts.next().unwrap_or_default()])
-            .await?;
-        for part in parts {
+        let mut rest = &parcel.payload[..];
+        let first = self.next_content(&mut rest);
+        self.write(&[&header, first]).await?;
+        while !rest.is_empty() {
             if parcel.unwanted.is_cancelled() {
                 return self.write(&[&[]]).await;
             }
-            self.write(&[part]).await?;
+            let content = self.next_content(&mut rest);
+            self.write(&[content]).await?;
         }
         Ok(())
     }
