@@ -80,7 +80,7 @@ impl Concurrency {
     /// A small swarm that waits for the source uses few transfers, because a block that shares a link with a dozen
     /// others is delayed at every hop.
     ///
-    /// Otherwise a fast swarm has no limit. A resumed download may look fast, which is harmless for so large a file.
+    /// Otherwise there is no limit once this node or a neighbour reaches [`FAST_LINK_RATE`].
     ///
     /// A host with a weak link uses few. A dozen parallel blocks would each take seconds, and the blocks that only
     /// this host has would not spread.

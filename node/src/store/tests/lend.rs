@@ -41,9 +41,12 @@ async fn late_blocks_follow_a_begun_writeback() {
         return skip_unless_ci("TMPDIR must be on a disk, such as ext4");
     }
     assert!(!writeback_may_skip(&file, LENGTH), "it has not begun");
+    let entry = store.inner().entry(task).unwrap();
+    assert_eq!(entry.in_order_from(), 0);
     file.sync_data().unwrap();
     (1..blocks).rev().for_each(put);
     progress.wait_for(Progress::is_whole).await.unwrap();
+    assert_eq!(entry.in_order_from(), LENGTH - bytes.len() as u64);
     assert!(
         !writeback_may_skip(&file, bytes.len() as u64),
         "it has passed that offset"
