@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use dfnode_node::limits::ByteSize;
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Options};
 use crate::figures::{Report, length, median};
 use crate::files::{noise, sha256, sha256_of};
 use crate::lab::{Job, Lab, Shape};
@@ -25,6 +25,9 @@ pub(crate) struct Plan {
     /// Give each node one processor of its own.
     #[arg(long)]
     pin: bool,
+    /// Copy the output from the cache, as callers of the packaged service do.
+    #[arg(long)]
+    copy: bool,
 }
 
 const TIMEOUT: Duration = Duration::from_mins(5);
@@ -122,7 +125,12 @@ fn with_curl(plan: &Plan, url: &str, lab: &Lab, origin: &Origin, digest: &str) -
 }
 
 fn between_nodes(plan: &Plan, lab: &Lab, origin: &Origin, digest: &str) -> Transfer {
-    let cluster = Cluster::start(lab);
+    let run = Vec::from_iter(plan.copy.then(|| "--no-hard-links".to_owned()));
+    let options = Options {
+        run,
+        ..Options::default()
+    };
+    let cluster = Cluster::start_with(lab, &options);
     if plan.pin {
         for (place, node) in cluster.nodes().iter().enumerate() {
             let pid = node.status().unwrap()["pid"].to_string();
