@@ -198,10 +198,15 @@ fn too_long() -> io::Error {
 
 #[cfg(test)]
 mod tests {
+    use dfnode_tracker::{BlockIndex, TaskId, VersionId};
     use tokio::net::{TcpListener, TcpStream};
+    use tokio_util::sync::CancellationToken;
 
     use super::*;
+    use crate::transport::block_header::{BlockHeader, HEADER_BYTES};
     use crate::transport::lane::cipher::{Algorithm, Secret};
+    use crate::transport::lane::send::{BlockWriter as _, Parcel};
+    use crate::transport::receiving::Announced;
 
     const SECRET: Secret = [7; 32];
     const ALGORITHMS: [Algorithm; 2] = [Algorithm::Aegis, Algorithm::Gcm];
@@ -276,22 +281,38 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn records_are_short_after_a_slow_write() {
-        let (near, mut far) = connection().await;
+        let (near, far) = connection().await;
         rustix::net::sockopt::set_socket_send_buffer_size(near.as_ref(), 65_536).unwrap();
         rustix::net::sockopt::set_socket_recv_buffer_size(far.as_ref(), 65_536).unwrap();
         let mut writer = RecordWriter::new(near, Cipher::new(Algorithm::Gcm, SECRET));
-        let content = vec![0; MAX_RECORD_BYTES + 1];
-        let next_length = |writer: &RecordWriter| writer.next_content(&mut &content[..]).len();
-        writer.write(&[b"quick"]).await.unwrap();
-        assert_eq!(next_length(&writer), MAX_RECORD_BYTES);
-        tokio::spawn(async move {
+        let header = BlockHeader {
+            task: TaskId::from_bytes([1; 32]),
+            version: VersionId::from_bytes([2; 32]),
+            block: BlockIndex(0),
+            length: u32::try_from(2 * MAX_RECORD_BYTES).unwrap(),
+        };
+        let parcel = Parcel {
+            block: Announced::plain(header),
+            payload: vec![0; 2 * MAX_RECORD_BYTES].into(),
+            unwanted: CancellationToken::new(),
+        };
+        let lengths = tokio::spawn(async move {
             tokio::time::sleep(SLOW_WRITE).await;
-            far.read_to_end(&mut Vec::new()).await
+            let mut reader = RecordReader::new(far, Cipher::new(Algorithm::Gcm, SECRET));
+            let (mut buffer, mut lengths) = (vec![0; MAX_RECORD_BYTES], Vec::new());
+            while let Ok(content) = reader.read(&mut buffer).await {
+                lengths.push(content.len());
+            }
+            lengths
         });
-        writer.write(&[&content, &content]).await.unwrap();
-        assert_eq!(next_length(&writer), SHORT_RECORD_BYTES);
+        writer.write_block(&parcel).await.unwrap();
         tokio::time::sleep(SLOW_FOR).await;
-        assert_eq!(next_length(&writer), MAX_RECORD_BYTES);
+        writer.write_block(&parcel).await.unwrap();
+        drop(writer);
+        let (long, short) = (MAX_RECORD_BYTES, SHORT_RECORD_BYTES);
+        let slow = [HEADER_BYTES, long, short, short, short, short];
+        let fast = [HEADER_BYTES, long, long];
+        assert_eq!(lengths.await.unwrap(), [&slow[..], &fast].concat());
     }
 
     /// The hashes were computed in Python from the rules in docs/protocol.md, with `pyaegis` and `cryptography`.
