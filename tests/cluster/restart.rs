@@ -4,7 +4,9 @@ use std::fs;
 use std::os::unix::fs::FileExt as _;
 use std::time::Duration;
 
+use bytes::Bytes;
 use dfnode_node::get::{GetEvent, GetRequest};
+use dfnode_node::store::{Opened, Store};
 
 use crate::cluster::{Cluster, ME, eventually, get};
 use crate::origin::{Origin, Resource, noise};
@@ -49,6 +51,50 @@ async fn a_download_that_a_crash_ended_resumes() {
     let got = cluster.get(0, url).await.unwrap();
     assert_eq!(got.bytes, file);
     assert!(got.summary.from_cache > 0, "{:?}", got.summary);
+}
+
+/// Rewrites the only file in a stopped node's cache without one batch of digests, as if the node had stopped between
+/// storing those blocks and signing them. Returns how many bytes they have.
+async fn lose_a_signature(cluster: &Cluster, index: usize, file: &[u8]) -> u64 {
+    let config = cluster.config(index);
+    let opened = Store::open(&config.data.join("cache"), config.store);
+    let Opened { store, tasks, .. } = opened.unwrap();
+    let [mut stored] = tasks.try_into().unwrap();
+    let (task, meta) = (stored.task, &stored.meta);
+    let lost = stored.batches.remove(stored.batches.len() / 2);
+    store.remove(task);
+    store.reserve(task, meta, stored.about).await.unwrap();
+    for block in stored.have.iter() {
+        let range = meta.layout.range_of(block);
+        let [start, end] = [range.start, range.end].map(|at| usize::try_from(at).unwrap());
+        let bytes = Bytes::copy_from_slice(&file[start..end]);
+        store.put(task, meta.version, block, bytes).unwrap();
+    }
+    for batch in stored.batches {
+        store.put_batch(task, batch).unwrap();
+    }
+    store.close().await;
+    let range = meta.layout.range_of_run(&lost.run());
+    range.end - range.start
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn blocks_stored_but_never_signed_are_read_again() {
+    let file = noise(3_000_000, 35);
+    let origin = Origin::start(&[("/file", Resource::file(&file))]).await;
+    let mut cluster = Cluster::start(2).await;
+    let url = origin.url("/file");
+    cluster.get(1, url.clone()).await.unwrap();
+    cluster.stop(1).await;
+    let unsigned_bytes = lose_a_signature(&cluster, 1, &file).await;
+    cluster.restart(1).await;
+    cluster.meet().await;
+    let mut from_source = 0;
+    for got in cluster.get_all(&url).await {
+        assert!(got.bytes == file);
+        from_source += got.summary.from_source;
+    }
+    assert!(from_source >= unsigned_bytes, "{from_source}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -136,11 +136,21 @@ impl Driver {
             task,
             meta,
             about,
-            have,
+            mut have,
             batches,
             complete,
             used_at_ms,
         } = stored;
+        // The node may have stopped between storing a block and signing it. It could neither verify nor offer that
+        // block, and the coordinator would lease it to nobody while this node claims to hold it.
+        let mut unsigned = have.clone();
+        for batch in batches.iter().filter(|one| one.version == meta.version) {
+            unsigned.remove_run(batch.run());
+        }
+        for block in unsigned.iter() {
+            self.context.store.discard(task, block);
+        }
+        have.subtract(&unsigned);
         let url = about.url.as_deref().and_then(|url| Url::parse(url).ok());
         let mut entry = Entry::new(url, self.context.limits.task);
         entry.meta = Some(meta.clone());
