@@ -13,7 +13,8 @@ use crate::wire::decode;
 use crate::{
     BlockDigest, BlockIndex, BlockSet, Config, DownloadRequest, Extent, Lease, LinkState,
     LocalTracker, MAX_BLOCKS, MemberChange, Message, Meta, Outcome, Output, PieceReport, ReadPlan,
-    SignedBatch, SourceFailure, SourceHead, TaskId, Tracker as _, Validators, Verdict, VersionId,
+    SignedBatch, SourceFailure, SourceHead, TaskEvent, TaskId, Tracker as _, Validators, Verdict,
+    VersionId,
 };
 
 /// Maximum number of outputs per call. A table copy or a member's death fans out to all peers listed in earlier
@@ -42,6 +43,8 @@ struct Bench {
     /// The reads that the tracker requested, with their plans and positions.
     reads: BTreeMap<u64, (TaskId, Option<ReadPlan>, u32)>,
     unsigned: Vec<u64>,
+    /// The metadata that a driver would know of each task.
+    known: BTreeMap<TaskId, Meta>,
 }
 
 /// One of a few peers; number 0 is the machine's own node.
@@ -89,6 +92,7 @@ impl Bench {
             now,
             reads: BTreeMap::new(),
             unsigned: Vec::new(),
+            known: BTreeMap::new(),
         }
     }
 
@@ -340,6 +344,7 @@ impl Bench {
             .collect();
         self.tracker.forget(self.now, &id);
         self.drain();
+        self.known.insert(id, meta.clone());
         self.tracker.restore(self.now, id, meta, have, Vec::new());
     }
 
@@ -391,6 +396,12 @@ impl Bench {
                 Output::Publish { body, .. } => {
                     assert!(body.len() <= dfnode_gossip::MAX_BODY_BYTES);
                 }
+                Output::Task {
+                    task,
+                    event: TaskEvent::Meta(meta),
+                } => {
+                    self.known.insert(task, meta);
+                }
                 Output::Task { .. } | Output::Withdraw { .. } => {}
                 Output::Blame { peer: blamed, .. } => assert_ne!(blamed, peer(0)),
             }
@@ -404,6 +415,7 @@ impl Bench {
         for view in self.tracker.tasks() {
             if let Some(meta) = &view.meta {
                 assert!(meta.is_sound());
+                assert_eq!(self.known.get(&view.task), Some(meta), "not emitted");
                 let blocks = meta.layout.blocks().unwrap_or(MAX_BLOCKS);
                 assert!(view.blocks_held <= blocks);
                 assert!(!view.complete || view.blocks_held == blocks);

@@ -122,6 +122,8 @@ impl LocalTracker {
                 if !session.handle_hello(&mut cx, from, &hello) {
                     cx.send(from, Message::Bye(id));
                 }
+                // Like a `Have`, it may bring the length of a stream whose blocks are all held.
+                task.finish_if_done(&mut cx);
             }
             Message::Batches(batches) => {
                 session
@@ -137,7 +139,7 @@ impl LocalTracker {
                 if !session.handle_have(&mut cx, from, &have) {
                     return Err(Violation::NoSuchBlock);
                 }
-                task.length_may_be_known(&mut cx);
+                task.finish_if_done(&mut cx);
             }
             Message::Offer(offer) => session.handle_offer(&mut cx, from, &offer),
             Message::Want(want) => session.handle_want(&mut cx, from, &want),

@@ -33,6 +33,7 @@ use crate::ids::{BlockIndex, TaskId};
 use crate::ledger::Ledger;
 use crate::message::SignedBatch;
 use crate::meta::Meta;
+use crate::output::{Output, TaskEvent};
 use crate::scope::{Part, Scope};
 use crate::task::free_unused;
 
@@ -228,12 +229,21 @@ impl Session {
             return;
         }
         self.meta = Some(meta);
-        self.apply_scope();
+        self.meta_changed(cx);
         for peer in self.peers.values_mut() {
             peer.same_version = false;
         }
         self.resend_hello(cx);
         self.arm_tick(cx.now);
+    }
+
+    /// Emits the new version or length. Callers wait for this event, whichever message brought the change.
+    fn meta_changed(&mut self, cx: &mut Context<'_>) {
+        self.apply_scope();
+        cx.out.extend(self.meta.clone().map(|meta| Output::Task {
+            task: self.task,
+            event: TaskEvent::Meta(meta),
+        }));
     }
 
     /// Resends `Hello` to all greeted neighbours, which replaces their record of this node's blocks.
@@ -289,7 +299,7 @@ impl Session {
             return false;
         }
         meta.layout = ended;
-        self.apply_scope();
+        self.meta_changed(cx);
         self.broadcast_have(cx, Some(length));
         true
     }

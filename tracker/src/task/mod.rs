@@ -88,7 +88,6 @@ pub(crate) struct Task {
     announces: bool,
     /// The version announced as complete by gossip.
     announced: Option<VersionId>,
-    length_emitted: Option<VersionId>,
     pub(crate) complete_emitted: bool,
     alone_emitted: bool,
     dispute: Dispute,
@@ -116,7 +115,6 @@ impl Task {
             restarts: 0,
             announces: false,
             announced: None,
-            length_emitted: None,
             complete_emitted: false,
             alone_emitted: false,
             dispute: Dispute::default(),
@@ -361,7 +359,8 @@ impl Task {
         verdict
     }
 
-    fn finish_if_done(&mut self, cx: &mut Context<'_>) {
+    /// Emits `Complete` if callers wait and nothing is left to do.
+    pub(crate) fn finish_if_done(&mut self, cx: &mut Context<'_>) {
         if self.wish.is_some()
             && self.session.is_complete()
             && self

@@ -322,8 +322,12 @@ impl Task {
                     self.adopt_meta(cx, meta);
                     (self.validated, self.fresh_for) = confirmed;
                 }
-                if length.is_some() && self.session.learn_length(cx, length) {
-                    self.stream_ended(cx, lease, length);
+                if self.session.learn_length(cx, length)
+                    && let Some(read) = self.reads.get_mut(&lease)
+                {
+                    // The last report takes the length to the coordinator.
+                    read.meta.clone_from(&self.session.meta);
+                    read.meta_reported = false;
                 }
                 self.authorized_version = version.or(self.authorized_version);
                 if purpose != Purpose::Arbitration {

@@ -74,8 +74,7 @@ impl Task {
     }
 
     pub(super) fn adopt_meta(&mut self, cx: &mut Context<'_>, meta: Meta) {
-        let old = self.session.meta.clone();
-        if old.as_ref().is_some_and(|old| old.version != meta.version) {
+        if self.version().is_some_and(|old| old != meta.version) {
             let begun = !self.session.have.is_empty() || self.complete_emitted;
             self.restarts += u32::from(begun && self.wish.is_some());
             if self.restarts > MAX_RESTARTS {
@@ -111,13 +110,7 @@ impl Task {
                 self.session.wants = true;
             }
         }
-        let news = old
-            .as_ref()
-            .is_none_or(|old| old.version != meta.version || old.layout != meta.layout);
         self.session.set_meta(cx, meta);
-        if news && let Some(meta) = self.session.meta.clone() {
-            self.emit(cx, TaskEvent::Meta(meta));
-        }
         self.request_authorization(cx);
     }
 
@@ -137,31 +130,5 @@ impl Task {
         self.session.meta = Some(meta);
         self.session.have = have;
         self.registration.register_now(cx.now);
-    }
-
-    pub(super) fn stream_ended(&mut self, cx: &mut Context<'_>, lease: u64, length: Option<u64>) {
-        if let (Some(read), Some(length)) = (self.reads.get_mut(&lease), length)
-            && let Some(meta) = &mut read.meta
-        {
-            meta.layout = meta.layout.ended_at(length);
-            read.meta_reported = false;
-        }
-        if let Some(meta) = self.session.meta.clone() {
-            self.emit(cx, TaskEvent::Meta(meta));
-        }
-    }
-
-    /// Propagates a stream length that a neighbour may have reported.
-    pub(crate) fn length_may_be_known(&mut self, cx: &mut Context<'_>) {
-        let Some(meta) = self.session.meta.clone() else {
-            return;
-        };
-        if meta.layout.length().is_some() && self.length_emitted != Some(meta.version) {
-            self.length_emitted = Some(meta.version);
-            if meta.single {
-                self.emit(cx, TaskEvent::Meta(meta));
-            }
-        }
-        self.finish_if_done(cx);
     }
 }

@@ -30,6 +30,8 @@ pub(super) struct Cluster {
     pub(super) done: Vec<(Now, usize, Output)>,
     /// The file length that the source reports.
     pub(super) file_bytes: u64,
+    /// Whether the source reports no length.
+    pub(super) is_stream: bool,
     /// The freshness that the source reports.
     pub(super) freshness: Freshness,
     keys: Vec<SigningKey>,
@@ -112,6 +114,7 @@ impl Cluster {
             older: BTreeSet::new(),
             done: Vec::new(),
             file_bytes: 3_000_000,
+            is_stream: false,
             freshness: Freshness::default(),
             keys,
             members,
@@ -317,6 +320,7 @@ impl Cluster {
     fn answer(&mut self, node: usize, name: Option<(Digest, &str)>, public: bool) {
         let (digest, authority) = name.unzip();
         let head = SourceHead {
+            length: (!self.is_stream).then_some(self.file_bytes),
             digest,
             authority: authority.map(str::to_owned),
             public,

@@ -14,5 +14,6 @@ mod losses;
 mod offers;
 mod parts;
 mod sessions;
+mod streams;
 mod succession;
 mod zones;
