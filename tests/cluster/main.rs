@@ -15,6 +15,7 @@ mod forgers;
 mod liars;
 mod origin;
 mod restart;
+mod single_responses;
 mod sizes;
 mod status;
 mod wait_reasons;

@@ -11,6 +11,10 @@ use crate::layout::Layout;
 /// The longest validator kept; a longer one counts as none.
 pub const MAX_VALIDATOR_BYTES: usize = 256;
 
+/// For this long after a [single](Meta::single) response ended, a new caller may join downloads of it that are still
+/// running. Replacing it would restart them.
+pub(crate) const JOIN_WINDOW: Duration = Duration::from_secs(2);
+
 /// The HTTP validators that distinguish versions of a resource.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Validators {

@@ -202,7 +202,9 @@ impl Driver {
             .map(|progress| progress.borrow().byte_runs())
             .unwrap_or_default();
         let cached = clip(&had, &wanted(request.range, None));
-        let has_part = request.range.is_some() && request.content.is_none() && !cached.is_empty();
+        let is_single = entry.meta.as_ref().is_some_and(|meta| meta.single);
+        let may_be_stale = is_single || request.range.is_some() && request.content.is_none();
+        let has_part = may_be_stale && !cached.is_empty();
         // The source has just authorized this caller for that version.
         if let Some((version, _)) = just_seen(&request) {
             entry

@@ -40,7 +40,7 @@ pub(super) struct Pump {
     pub(super) request: Arc<GetRequest>,
     pub(super) source: Source,
     /// Whether bytes are withheld until the version is found current. Set if the task was complete, or part of the
-    /// requested range was cached, when the caller arrived.
+    /// requested range or of a single response was cached, when the caller arrived.
     pub(super) wait_for_validation: bool,
     pub(super) stop: CancellationToken,
     pub(super) reported: LastReported,
@@ -236,9 +236,9 @@ impl Pump {
         let Some(ready) = &state.ready else {
             return Ok(Step::Wait);
         };
-        // A range request does not complete the task.
-        let is_current =
-            is_complete || self.request.range.is_some() && state.currents > self.reported.currents;
+        // A range request does not complete the task, and a single response may still be arriving.
+        let takes_part = self.request.range.is_some() || ready.meta.single;
+        let is_current = is_complete || takes_part && state.currents > self.reported.currents;
         if access != AccessDecision::Granted
             || self.wait_for_validation && !is_current && ready_is_old(&state, &self.reported)
         {

@@ -77,6 +77,28 @@ pub(super) const ROWS: &[Row] = &[
         },
     ),
     Row::new(
+        "no-cache-no-validator",
+        "writes a new page now and then, with `Cache-Control: no-cache` and neither `ETag` nor a length, as a script does",
+        "the version that is there when somebody asks",
+        "RFC 9111, 5.2.2.4",
+        Downloads {
+            bytes: 50_000,
+            rounds: 3,
+            pause: Duration::from_secs(3),
+            // Each host asks whether the page depends on its `User-Agent`, and gets all of so small a page.
+            copies: [1.3, 6.3, 4.3],
+            ..Downloads::of(|it| {
+                let headers = [
+                    ("Cache-Control", "no-cache"),
+                    ("Transfer-Encoding", "chunked"),
+                ];
+                it.head("200 OK", &headers)?;
+                it.chunk(&it.content())?;
+                it.write(b"0\r\n\r\n")
+            })
+        },
+    ),
+    Row::new(
         "max-age",
         "publishes a new version every three seconds and says `Cache-Control: max-age=2`",
         "the version that is there when somebody asks: no copy is older than two seconds",

@@ -39,10 +39,11 @@ impl Table {
         limits: SourceLimits,
         to: PeerId,
     ) -> Option<Lease> {
-        let known = self.registrants.get(&to)?;
-        if self.role != Role::Active || !known.may_read() {
+        if self.role != Role::Active || !self.registrants.get(&to)?.may_read() {
             return None;
         }
+        self.expire_single_response(cx.now, &to);
+        let known = self.registrants.get(&to)?;
         let leases = &self.leases;
         if leases.not_before.is_some_and(|at| cx.now < at) || leases.readers() >= limits.readers {
             return None;
@@ -140,15 +141,6 @@ impl Table {
                 .any(|(peer, known)| better(peer, known))
     }
 
-    /// Whether the version must be validated before it is served to this registrant.
-    fn must_validate(&self, now: Now, known: &Registrant) -> bool {
-        self.leases.wants_validation(now)
-            && !self.leases.has_unread_for(known)
-            && self.leases.meta.as_ref().is_some_and(|meta| !meta.single)
-            && !known.knows_current
-            && !self.leases.is_fresh(now, known.max_age)
-    }
-
     /// Grants leases to randomly chosen registrants while there is something to read.
     pub(super) fn grant_others(&mut self, cx: &mut Context<'_>, limits: SourceLimits) {
         let now = cx.now;
@@ -230,7 +222,7 @@ impl Table {
         let first_meta = self.adopt_probe_meta(cx, &report);
         self.note_failing(&from, &report);
         // An interrupted single-response version cannot be resumed, so its bytes do not count as progress.
-        let is_kept = self.leases.meta.as_ref().is_none_or(|meta| !meta.single);
+        let is_kept = !self.leases.is_single();
         if let Some(out) = self.leases.out.get_mut(&report.lease) {
             out.reported = cx.now;
             out.inherited = false;
@@ -386,11 +378,16 @@ impl Table {
             .and_then(|out| out.is_validation().then_some(out.holder));
         let is_new = self.leases.end(cx.now, id);
         if is_new {
-            if validation.is_some() {
+            // A single response ages from its end, or a long one would expire before the hosts have it.
+            let is_dated = self.leases.is_single() && self.leases.validated.is_some();
+            if validation.is_some() || is_dated {
                 self.leases.validated = Some(cx.now);
             }
             self.leases.failing = FailureStreak::default();
             self.leases.failed = None;
+            if self.leases.readers() == 0 && !self.leases.has_work() {
+                self.leases.versions = 0;
+            }
         }
         if let Some(holder) = validation {
             self.end_validations(cx);

@@ -206,6 +206,11 @@ impl Leases {
         is_fresh(now, self.validated, self.fresh_for, max_age)
     }
 
+    /// Whether the version comes from a single response.
+    pub(super) fn is_single(&self) -> bool {
+        self.meta.as_ref().is_some_and(|meta| meta.single)
+    }
+
     pub(super) fn touch_all(&mut self, now: Now) {
         for out in self.out.values_mut() {
             out.reported = now;

@@ -29,6 +29,8 @@ pub(super) struct Registrant {
     pub(super) reported_at: Now,
     pub(super) addr: Option<SocketAddr>,
     pub(super) wants: bool,
+    /// When `wants` last became true.
+    pub(super) wants_since: Now,
     pub(super) can_read: bool,
     /// The blocks of the table's version that it held when it last registered.
     holds: BlockSet,
@@ -62,6 +64,7 @@ impl Registrant {
             reported_at: now,
             addr: None,
             wants: false,
+            wants_since: now,
             can_read: false,
             holds: BlockSet::new(),
             nearby: BlockSet::new(),

@@ -12,7 +12,10 @@ use super::zones::Zones;
 use crate::context::Context;
 use crate::holds::Holds;
 use crate::ids::TaskId;
-use crate::message::{MAX_PEERS_NAMED, Message, Outcome, PeerRef, Register, Registered};
+use crate::message::{
+    Extent, Lease, MAX_PEERS_NAMED, Message, Outcome, PeerRef, Register, Registered,
+};
+use crate::meta::Meta;
 use crate::scope::Scope;
 
 /// Maximum number of registrants per table. Further ones are served but left out of peer lists.
@@ -183,20 +186,30 @@ impl Table {
         self.grant_others(cx, limits);
     }
 
+    /// The version in a registration, if the table has none and no probe is about to report a newer one.
+    fn version_to_adopt<'a>(&self, register: &'a Register) -> Option<&'a Meta> {
+        let meta = register.meta.as_ref()?;
+        let awaits_source = |lease: &Lease| match lease.extent {
+            Extent::Probe => true,
+            // The holder has turned this table's probe into a validation.
+            Extent::Validate { .. } => self.leases.out.contains_key(&lease.id),
+            Extent::Blocks { .. } => false,
+        };
+        if self.leases.meta.is_some() || register.leases.iter().any(awaits_source) {
+            return None;
+        }
+        // An active reader will report the current version, whereas a holder's may be stale. A stream without a reader
+        // can never be completed.
+        let can_be_whole = !meta.single || meta.layout.length().is_some();
+        let is_witness =
+            register.holds != Holds::Nothing && self.leases.readers() == 0 && can_be_whole;
+        (is_witness || !register.leases.is_empty()).then_some(meta)
+    }
+
     /// Records the state reported in a registration.
     fn enter(&mut self, cx: &mut Context<'_>, from: PeerId, register: Register) {
         let version = register.meta.as_ref().map(|meta| meta.version);
-        // An active reader will report the current version, whereas a holder's may be stale. A stream without a reader
-        // can never be completed.
-        let meta = register.meta.as_ref();
-        let can_be_whole = meta.is_some_and(|meta| !meta.single || meta.layout.length().is_some());
-        let is_witness =
-            register.holds != Holds::Nothing && self.leases.readers() == 0 && can_be_whole;
-        if let (None, Some(meta), true) = (
-            &self.leases.meta,
-            &register.meta,
-            is_witness || !register.leases.is_empty(),
-        ) {
+        if let Some(meta) = self.version_to_adopt(&register) {
             self.leases
                 .adopt_meta(cx.now, meta.clone(), register.validated_ms);
         }
@@ -229,6 +242,9 @@ impl Table {
         known.reported_at = cx.now;
         known.asked = None;
         known.addr = register.addr.or(known.addr);
+        if !known.wants {
+            known.wants_since = cx.now;
+        }
         known.wants = register.wants;
         if !register.can_read {
             // The next `can_read` will be for a new caller, which may have other credentials.
@@ -247,7 +263,7 @@ impl Table {
         cx: &mut Context<'_>,
         to: PeerId,
         request: u64,
-        lease: Option<crate::message::Lease>,
+        lease: Option<Lease>,
         holders: &[PeerId],
     ) {
         let peers = self.sample(cx, to, holders);
@@ -264,7 +280,7 @@ impl Table {
         cx: &mut Context<'_>,
         to: PeerId,
         request: u64,
-        lease: Option<crate::message::Lease>,
+        lease: Option<Lease>,
         peers: Vec<PeerRef>,
     ) {
         let known = self.registrants.get(&to);

@@ -153,12 +153,13 @@ impl Session {
         let changed = std::mem::replace(&mut known.version, theirs) != theirs;
         let old = std::mem::take(&mut known.have);
         let version = self.meta.as_ref().map(|meta| meta.version);
-        if changed && greeted && theirs == version {
-            // The neighbour discarded the batches sent before it had this version, so send them again.
+        let starts_over = !old.is_empty() && hello.holds == Holds::Nothing;
+        if (changed || starts_over) && greeted && theirs == version {
+            // The neighbour discarded the batches that it got earlier, so send them again.
             known.batches.clear();
         }
         self.counts.down(&old);
-        if !greeted || (changed && theirs == version && theirs.is_some()) {
+        if !greeted || ((changed || starts_over) && theirs == version && theirs.is_some()) {
             self.send_hello(cx, from);
         }
         let same = version.is_some() && theirs == version;

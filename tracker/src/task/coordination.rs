@@ -222,7 +222,7 @@ impl Task {
                 self.decline_lease(cx, from, lease.id);
             } else if let (Extent::Probe, true) = (
                 &lease.extent,
-                self.session.is_complete() && self.version() != self.outdated,
+                self.session.is_complete() && !self.is_single() && self.version() != self.outdated,
             ) {
                 // The coordinator lost its table, but the file is cached here. Validate it instead of reading it again.
                 let meta = self.session.meta.clone();

@@ -83,6 +83,8 @@ pub(crate) struct Task {
     current: bool,
     /// The version that the source is known not to have any more.
     outdated: Option<VersionId>,
+    /// When callers first got this version whole.
+    completed_at: Option<Now>,
     restarts: u32,
     /// Whether the coordinator wants this node to announce the task.
     announces: bool,
@@ -112,6 +114,7 @@ impl Task {
             needs_confirmation: false,
             current: false,
             outdated: None,
+            completed_at: None,
             restarts: 0,
             announces: false,
             announced: None,
@@ -248,13 +251,7 @@ impl Task {
             self.finish(cx);
             return;
         }
-        if self.session.is_complete() && self.session.meta.as_ref().is_some_and(|meta| meta.single)
-        {
-            // A version without a validator is not reused for later callers.
-            self.session.restart(cx);
-            self.dispute = Dispute::default();
-            self.emit(cx, TaskEvent::Restarted);
-        }
+        self.discard_if_expired(cx, wish.max_age);
         self.session.want(cx);
         self.registration.renew(cx.now);
         self.ask_if_due(cx, 0);
@@ -311,6 +308,10 @@ impl Task {
     /// The coordinator or the source must first confirm that a cached version is current. A late signature or a
     /// response to an older request must not complete a new caller's request.
     fn finish(&mut self, cx: &mut Context<'_>) {
+        if self.session.blocks() == Some(0) {
+            // An empty file has no first block that would request it.
+            self.request_confirmation(cx);
+        }
         if !self.session.is_complete()
             || !self.current
             || !self.is_authorized()
@@ -323,9 +324,14 @@ impl Task {
         }
         if !self.complete_emitted {
             self.complete_emitted = true;
+            self.completed_at.get_or_insert(cx.now);
             self.session.wants = false;
             self.emit(cx, TaskEvent::Complete);
             self.registration.register_now(cx.now);
+            if self.is_single() {
+                // The coordinator must hear of this end before the next caller, or it counts that caller as concurrent.
+                self.ask_if_due(cx, 0);
+            }
             self.announce(cx);
         }
     }
@@ -342,13 +348,7 @@ impl Task {
         match verdict {
             Verdict::Good(_) => {
                 self.reset_cut_off();
-                if std::mem::take(&mut self.needs_confirmation)
-                    && !self.heard
-                    && !self.current
-                    && !self.registration.is_asking()
-                {
-                    self.registration.register_now(cx.now);
-                }
+                self.request_confirmation(cx);
                 self.finish_if_done(cx);
             }
             Verdict::Useless => {}

@@ -1,12 +1,14 @@
 //! Tracks a task's version and whether its callers are authorized for it.
 
+use std::time::Duration;
+
 use super::Task;
 use super::arbitration::Dispute;
 use crate::blocks::BlockSet;
 use crate::context::Context;
 use crate::ids::VersionId;
 use crate::message::{Extent, Lease, SignedBatch};
-use crate::meta::Meta;
+use crate::meta::{JOIN_WINDOW, Meta};
 use crate::output::{Output, TaskEvent, TaskFailure};
 use crate::reads::Purpose;
 
@@ -16,6 +18,11 @@ pub(super) const MAX_RESTARTS: u32 = 3;
 impl Task {
     pub(super) fn version(&self) -> Option<VersionId> {
         self.session.meta.as_ref().map(|meta| meta.version)
+    }
+
+    /// Whether the version comes from a single response.
+    pub(super) fn is_single(&self) -> bool {
+        self.session.meta.as_ref().is_some_and(|meta| meta.single)
     }
 
     /// Whether the source may be read for the present callers.
@@ -43,6 +50,17 @@ impl Task {
     pub(super) fn mark_current(&mut self, cx: &mut Context<'_>) {
         if !std::mem::replace(&mut self.current, true) && self.wish.is_some() {
             self.emit(cx, TaskEvent::Current);
+        }
+    }
+
+    /// Asks the coordinator whether a version that came unsolicited is current.
+    pub(super) fn request_confirmation(&mut self, cx: &Context<'_>) {
+        if std::mem::take(&mut self.needs_confirmation)
+            && !self.heard
+            && !self.current
+            && !self.registration.is_asking()
+        {
+            self.registration.register_now(cx.now);
         }
     }
 
@@ -98,20 +116,39 @@ impl Task {
                     lease,
                 });
             }
-            self.reset_cut_off();
-            self.session.restart(cx);
-            self.dispute = Dispute::default();
-            self.current = false;
-            (self.validated, self.fresh_for) = (None, None);
-            self.complete_emitted = false;
-            self.withdraw_announcement(cx);
-            self.emit(cx, TaskEvent::Restarted);
+            self.discard_version(cx);
             if self.wish.is_some() {
                 self.session.wants = true;
             }
         }
         self.session.set_meta(cx, meta);
         self.request_authorization(cx);
+    }
+
+    /// Discards a complete single response that is certainly too old for a new caller. Otherwise the coordinator
+    /// decides; one of the first release would confirm the response for as long as any node holds it.
+    pub(super) fn discard_if_expired(&mut self, cx: &mut Context<'_>, max_age: Duration) {
+        let lifetime = max_age.min(self.fresh_for.unwrap_or(Duration::MAX));
+        let is_expired = |at| cx.now.saturating_since(at) > lifetime.max(JOIN_WINDOW);
+        if self.is_single()
+            && self.session.is_complete()
+            && self.completed_at.is_none_or(is_expired)
+        {
+            self.discard_version(cx);
+            // If the same version comes back, the neighbours must know that its digests are gone.
+            self.session.resend_hello(cx);
+        }
+    }
+
+    fn discard_version(&mut self, cx: &mut Context<'_>) {
+        self.reset_cut_off();
+        self.session.restart(cx);
+        self.dispute = Dispute::default();
+        self.current = false;
+        (self.validated, self.fresh_for, self.completed_at) = (None, None, None);
+        self.complete_emitted = false;
+        self.withdraw_announcement(cx);
+        self.emit(cx, TaskEvent::Restarted);
     }
 
     /// Restores a task from the store at startup.

@@ -10,7 +10,7 @@ use ed25519_dalek::{Signer, SigningKey};
 use crate::ids::{BlockDigest, BlockIndex, Digest, TaskId, VersionId};
 use crate::local::{Config, LinkState, LocalTracker, MemberChange};
 use crate::message::{Batches, Extent, Lease, Message, Outcome, SignedBatch};
-use crate::meta::{Freshness, SourceFailure, SourceHead};
+use crate::meta::{Freshness, SourceFailure, SourceHead, Validators};
 use crate::output::{Output, TaskEvent, TaskFailure, Verdict};
 use crate::task::DownloadRequest;
 use crate::tracker::{PieceReport, Tracker};
@@ -32,6 +32,8 @@ pub(super) struct Cluster {
     pub(super) file_bytes: u64,
     /// Whether the source reports no length.
     pub(super) is_stream: bool,
+    /// The `ETag` that the source reports, if any.
+    pub(super) etag: Option<String>,
     /// The freshness that the source reports.
     pub(super) freshness: Freshness,
     keys: Vec<SigningKey>,
@@ -115,6 +117,7 @@ impl Cluster {
             done: Vec::new(),
             file_bytes: 3_000_000,
             is_stream: false,
+            etag: Some("\"1\"".to_owned()),
             freshness: Freshness::default(),
             keys,
             members,
@@ -321,6 +324,10 @@ impl Cluster {
         let (digest, authority) = name.unzip();
         let head = SourceHead {
             length: (!self.is_stream).then_some(self.file_bytes),
+            validators: Validators {
+                etag: self.etag.clone(),
+                last_modified: None,
+            },
             digest,
             authority: authority.map(str::to_owned),
             public,

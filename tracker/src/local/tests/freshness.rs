@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use super::cluster::Cluster;
+use super::cluster::{Cluster, task};
 use crate::message::Extent;
-use crate::meta::Freshness;
+use crate::meta::{Freshness, SourceFailure};
+use crate::tracker::Tracker;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -18,14 +19,19 @@ fn with_file(nodes: u8, lifetime: Option<Duration>) -> (Cluster, Vec<usize>) {
     let ranks = cluster.by_rank();
     let last = ranks[ranks.len() - 1];
     cluster.want(last);
-    cluster.head(last);
-    for block in 0..cluster.blocks(last) {
-        cluster.read_block(last, crate::ids::BlockIndex(block));
-    }
-    cluster.end_read(last);
+    read_file(&mut cluster, last);
     cluster.pass(SECOND);
     assert_eq!(cluster.completions(last), 1);
     (cluster, ranks)
+}
+
+/// Answers a node's probe with the whole file.
+fn read_file(cluster: &mut Cluster, node: usize) {
+    cluster.head(node);
+    for block in 0..cluster.blocks(node) {
+        cluster.read_block(node, crate::ids::BlockIndex(block));
+    }
+    cluster.end_read(node);
 }
 
 /// How often the source was asked whether the version is current.
@@ -85,4 +91,55 @@ fn one_validation_serves_all_waiting_nodes() {
     let asked = cluster.reads().pop().expect("a validation").1;
     cluster.confirm(asked);
     assert_eq!(validations(&cluster), 1);
+}
+
+#[test]
+fn a_second_caller_does_not_revive_the_old_version() {
+    let (mut cluster, ranks) = with_file(3, Some(Duration::ZERO));
+    let holder = ranks[2];
+    let old = cluster.version(holder);
+    cluster.want(holder);
+    cluster.fail_read(holder, SourceFailure::Changed);
+    // The holder probes, and still has the old version when it registers for the second caller.
+    cluster.want(holder);
+    assert_eq!(cluster.completions(holder), 1);
+    cluster.etag = Some("\"2\"".to_owned());
+    cluster.head(holder);
+    cluster.want(ranks[1]);
+    assert_ne!(cluster.version(ranks[1]), old);
+}
+
+#[test]
+fn a_file_may_be_republished_any_number_of_times() {
+    let (mut cluster, ranks) = with_file(3, Some(Duration::ZERO));
+    let holder = ranks[2];
+    for version in 2..10 {
+        cluster.want(holder);
+        cluster.fail_read(holder, SourceFailure::Changed);
+        assert_eq!(cluster.failure(holder), None, "version {version}");
+        cluster.etag = Some(format!("\"{version}\""));
+        read_file(&mut cluster, holder);
+        assert_eq!(cluster.completions(holder), version);
+        cluster.nodes[holder].service_down(cluster.now, &task());
+        cluster.pass(SECOND);
+    }
+}
+
+#[test]
+fn an_empty_file_is_confirmed_without_delay() {
+    let mut cluster = Cluster::unready(3);
+    cluster.file_bytes = 0;
+    let ranks = cluster.by_rank();
+    // Rank 2 cannot respond yet, so the coordinator answers both with `NotYet` and sends the version unsolicited.
+    for node in [ranks[0], ranks[2]] {
+        cluster.nodes[node].set_ready(cluster.now);
+        cluster.want(node);
+    }
+    while cluster.reads().is_empty() {
+        cluster.pass(SECOND / 200);
+    }
+    let reader = cluster.reads()[0].1;
+    read_file(&mut cluster, reader);
+    cluster.pass(SECOND / 50);
+    assert_eq!([0, 2].map(|rank| cluster.completions(ranks[rank])), [1, 1]);
 }

@@ -14,6 +14,7 @@ mod losses;
 mod offers;
 mod parts;
 mod sessions;
+mod single_responses;
 mod streams;
 mod succession;
 mod zones;

@@ -1,0 +1,92 @@
+//! Responses without a validator, which can be shared but never confirmed.
+
+use std::time::Duration;
+
+use super::cluster::{Cluster, task};
+use super::coordinators::read_whole;
+use crate::holds::Holds;
+use crate::message::{Extent, Hello, Message};
+use crate::meta::JOIN_WINDOW;
+use crate::tracker::Tracker;
+
+const MOMENT: Duration = Duration::from_millis(20);
+
+/// Five nodes, of which the last by rank has just read a small response with the given lifetime.
+fn with_response(lifetime: Option<Duration>, also_waiting: &[usize]) -> (Cluster, Vec<usize>) {
+    let mut cluster = Cluster::new(5);
+    (cluster.etag, cluster.file_bytes) = (None, 1000);
+    cluster.freshness.lifetime = lifetime;
+    let ranks = cluster.by_rank();
+    cluster.want(ranks[4]);
+    for rank in also_waiting {
+        cluster.want(ranks[*rank]);
+    }
+    read_whole(&mut cluster, ranks[4]);
+    cluster.nodes[ranks[4]].service_down(cluster.now, &task());
+    cluster.pass(MOMENT);
+    (cluster, ranks)
+}
+
+/// Registers a caller, and returns whether the source is read for it.
+fn is_read_for(cluster: &mut Cluster, node: usize) -> bool {
+    let before = cluster.reads().len();
+    cluster.want(node);
+    let reads = cluster.reads().split_off(before);
+    assert!(reads.iter().all(|read| read.2.extent == Extent::Probe));
+    !reads.is_empty()
+}
+
+#[test]
+fn a_response_is_shared_until_it_expires() {
+    for rank in [0, 3, 4] {
+        for (seconds, is_read) in [(50, false), (70, true)] {
+            let (mut cluster, ranks) = with_response(None, &[]);
+            cluster.pass(Duration::from_secs(seconds));
+            let got = is_read_for(&mut cluster, ranks[rank]);
+            assert_eq!(got, is_read, "rank {rank} after {seconds} s");
+        }
+    }
+}
+
+#[test]
+fn an_uncacheable_response_is_read_for_each_caller() {
+    for rank in [0, 3, 4] {
+        let (mut cluster, ranks) = with_response(Some(Duration::ZERO), &[]);
+        assert!(is_read_for(&mut cluster, ranks[rank]), "rank {rank}");
+    }
+}
+
+#[test]
+fn callers_join_running_downloads_only_briefly() {
+    for rank in [2, 3] {
+        let (mut cluster, ranks) = with_response(Some(Duration::ZERO), &[3]);
+        assert!(!is_read_for(&mut cluster, ranks[rank]), "rank {rank}");
+        cluster.pass(JOIN_WINDOW);
+        assert!(is_read_for(&mut cluster, ranks[1]), "after rank {rank}");
+    }
+}
+
+#[test]
+fn a_neighbour_that_starts_over_gets_digests_again() {
+    let (mut cluster, ranks) = with_response(None, &[3]);
+    let (reader, taker) = (ranks[4], ranks[3]);
+    assert!(cluster.carry_a_block(reader, taker));
+    cluster.pass(MOMENT);
+    // This is all that a node of the first release sends after it discarded the response and got it assigned again.
+    let hello = Hello {
+        task: task(),
+        meta: cluster.nodes[taker].task(&task()).expect("a task").meta,
+        holds: Holds::Nothing,
+        wants: true,
+        age_ms: 0,
+    };
+    let from = cluster.peer(taker);
+    cluster.sent.clear();
+    cluster.nodes[reader]
+        .handle_message(cluster.now, from, Message::Hello(hello))
+        .expect("a sound message");
+    cluster.settle();
+    assert!(cluster.sent.iter().any(|(_, _, to, message)| {
+        *to == taker && matches!(message, Message::Batches(sent) if !sent.batches.is_empty())
+    }));
+}
