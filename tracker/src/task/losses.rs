@@ -25,6 +25,8 @@ const ALL_ISOLATED_AFTER: Duration = Duration::from_secs(1);
 const CUT_OFF_AFTER: Duration = Duration::from_secs(5);
 /// The same delay for holders in other zones. The coordinator replaces gateways sooner.
 const CUT_OFF_FAR_AFTER: Duration = Duration::from_secs(15);
+/// The same delay if all listed peers are reachable, but none advertises a missing block.
+const UNOFFERED_AFTER: Duration = Duration::from_secs(30);
 /// The upper limit on the source's `Retry-After`.
 const MAX_BACKOFF: Duration = Duration::from_mins(1);
 /// Maximum jitter added to the cut-off delays, so that one of several cut-off nodes reads for all of them.
@@ -40,12 +42,21 @@ pub(super) struct Losses {
     holes: BlockSet,
     /// Whether the coordinator is to be told that blocks are missing.
     pub(super) should_report: bool,
-    /// When to start reading without a lease. Set while no reachable peer has a missing block.
-    cut_off: Option<Now>,
+    /// Set while no reachable peer has a missing block.
+    cut_off: Option<CutOff>,
     /// When the source may be asked again without a lease.
     not_before: Option<Now>,
     /// The number of pieces in the last unleased read.
     alone: u32,
+}
+
+/// A period in which no reachable peer has a missing block.
+#[derive(Debug, Clone, Copy)]
+struct CutOff {
+    /// Whether all listed peers are reachable.
+    reaches_all: bool,
+    /// When to start reading without a lease.
+    until: Now,
 }
 
 impl Task {
@@ -94,11 +105,11 @@ impl Task {
         }
     }
 
-    /// Reads without a lease if all holders listed by the coordinator are isolated or unreachable.
+    /// Reads without a lease if all holders listed by the coordinator are isolated, unreachable or offer nothing.
     ///
     /// The coordinator trusts the holders' reports and grants no lease. Without this fallback, a lying sole holder
     /// could block the nodes that caught it, and a node that all holders isolate, or that cannot reach them, would wait
-    /// forever.
+    /// forever. So would all nodes for a block that its only holder reports but never signed.
     pub(super) fn read_without_lease(&mut self, cx: &mut Context<'_>, peers: &[PeerRef]) {
         let is_idle = cx.now.saturating_since(self.session.last_gain) >= ALL_ISOLATED_AFTER
             && self.losses.not_before.is_none_or(|at| cx.now >= at)
@@ -122,7 +133,7 @@ impl Task {
         self.watch_reach(cx, peers, &needless);
         let is_isolated = |named: &PeerRef| cx.is_isolated(&named.peer);
         let all_isolated = peers.iter().all(is_isolated);
-        if !all_isolated && self.losses.cut_off.is_none_or(|until| cx.now < until) {
+        if !all_isolated && self.losses.cut_off.is_none_or(|cut| cx.now < cut.until) {
             return;
         }
         self.losses.alone = (self.losses.alone * 2).clamp(1, MAX_UNLEASED_PIECES);
@@ -150,22 +161,24 @@ impl Task {
             |named: &PeerRef| cx.is_isolated(&named.peer) || session.is_unreachable(&named.peer);
         // While a read is running or pending, it may still deliver the missing blocks.
         let is_cut_off = session.readers == 0
-            && peers.iter().any(&out_of_reach)
             && peers
                 .iter()
                 .all(|named| out_of_reach(named) || session.knows(&named.peer))
             && !session.nearby(cx.now).has_beyond(needless);
+        let reaches_all = !peers.iter().any(out_of_reach);
+        let timeout = if reaches_all {
+            UNOFFERED_AFTER
+        } else if peers.iter().any(|named| cx.view.is_far(&named.peer)) {
+            CUT_OFF_FAR_AFTER
+        } else {
+            CUT_OFF_AFTER
+        };
+        let has_changed = |cut: CutOff| cut.reaches_all != reaches_all;
         if !is_cut_off {
             self.losses.cut_off = None;
-        } else if self.losses.cut_off.is_none() {
-            let are_far = peers.iter().any(|named| cx.view.is_far(&named.peer));
-            let timeout = if are_far {
-                CUT_OFF_FAR_AFTER
-            } else {
-                CUT_OFF_AFTER
-            };
-            let longer = Duration::from_millis(cx.rng.below(CUT_OFF_JITTER_MS));
-            self.losses.cut_off = Some(cx.now + timeout + longer);
+        } else if self.losses.cut_off.is_none_or(has_changed) {
+            let until = cx.now + timeout + Duration::from_millis(cx.rng.below(CUT_OFF_JITTER_MS));
+            self.losses.cut_off = Some(CutOff { reaches_all, until });
         }
     }
 }

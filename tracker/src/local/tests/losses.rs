@@ -5,10 +5,11 @@ use std::time::Duration;
 use super::cluster::{Cluster, task};
 use super::coordinators::read_whole;
 use super::sessions::pair;
+use crate::blocks::BlockSet;
 use crate::holds::Holds;
 use crate::ids::BlockIndex;
 use crate::message::{Extent, Hello, Lease, Message};
-use crate::meta::SourceFailure;
+use crate::meta::{Meta, SourceFailure, SourceHead};
 use crate::output::BlameReason;
 use crate::tracker::Tracker as _;
 
@@ -197,4 +198,25 @@ fn failed_unleased_reads_back_off() {
     assert_eq!(cluster.reads().len(), before);
     cluster.pass(Duration::from_secs(6));
     assert_eq!(cluster.reads().len(), before + 1);
+}
+
+#[test]
+fn blocks_reported_but_never_offered_are_read() {
+    let mut cluster = Cluster::new(5);
+    let ranks = cluster.by_rank();
+    let (holder, taker) = (ranks[3], ranks[4]);
+    // The first release restores blocks whose digests it had not signed when it stopped.
+    let meta = Meta::of(&SourceHead::of_file(1000), [0; 32]).expect("a sane length");
+    cluster.nodes[holder].restore(cluster.now, task(), meta, BlockSet::all(1), Vec::new());
+    cluster.pass(Duration::from_secs(4));
+    cluster.want(taker);
+    cluster.pass(Duration::from_secs(1));
+    cluster.confirm(taker);
+    let before = cluster.reads().len();
+    cluster.pass(Duration::from_secs(25));
+    assert_eq!(cluster.reads().len(), before, "the block may yet come");
+    cluster.pass(Duration::from_secs(10));
+    let (_, reader, lease) = cluster.reads().split_off(before).pop().expect("a read");
+    cluster.give(reader, &lease);
+    assert_eq!(cluster.completions(taker), 1);
 }
