@@ -236,9 +236,9 @@ impl Driver {
         }
     }
 
-    /// The source has a newer version.
+    /// The source has a newer version, or a response that cannot be validated has expired.
     pub(super) fn handle_restarted(&mut self, task: TaskId) {
-        info!(task = %task.short(), "the content changed at the source; starting over");
+        info!(task = %task.short(), "the cached version is out of date; starting over");
         if let Some(entry) = self.tasks.entries.get_mut(&task) {
             entry.restart();
         }

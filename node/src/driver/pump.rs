@@ -250,7 +250,7 @@ impl Pump {
 
     /// Reports a failure to the caller, unless a fallback applies.
     fn fail(&mut self, error: GetError, state: &TaskState) -> Result<Step, Gone> {
-        if state.is_contradicted && self.can_ask_plainly() {
+        if state.is_contradicted && self.can_ask_plainly(&error) {
             info!(id = self.id, task = %self.task.short(), %error, "the source contradicts itself; asking it once more, for this caller alone");
             self.part()?;
             return Ok(Step::Through { reached: None });
@@ -259,11 +259,13 @@ impl Pump {
     }
 
     /// Whether the caller may fall back to a plain GET of its own.
-    fn can_ask_plainly(&self) -> bool {
+    fn can_ask_plainly(&self, error: &GetError) -> bool {
+        // A plain GET of the whole file checks the caller's digest too, but would only repeat a mismatch.
+        let can_check = *error == GetError::Changed && self.request.range.is_none();
         let request = for_source(&self.request, Extent::Probe, Vec::new());
         self.request.source == SourcePolicy::Auto
             && self.request.content.is_none()
-            && self.request.digest.is_none()
+            && (self.request.digest.is_none() || can_check)
             && !self.source.is_exhausted(&request)
     }
 

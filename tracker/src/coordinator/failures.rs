@@ -30,7 +30,7 @@ const MAX_DOUBLINGS: u32 = 3;
 const FAILURES_TTL: Duration = Duration::from_mins(2);
 /// The task fails if the source's `Retry-After` exceeds this.
 const MAX_RETRY_AFTER: Duration = Duration::from_mins(1);
-/// A table gives up after this many version changes without a complete read.
+/// A table gives up after this many version changes in which the wanted blocks were never all read.
 const MAX_VERSIONS: u32 = 4;
 /// After a failed validation, the cached version is served for this long without another attempt.
 const STALE_IF_DOWN: Duration = Duration::from_secs(10);

@@ -385,7 +385,11 @@ impl Table {
             }
             self.leases.failing = FailureStreak::default();
             self.leases.failed = None;
-            if self.leases.readers() == 0 && !self.leases.has_work() {
+            let lacks = |known: &Registrant| known.wants && self.leases.has_unread_for(known);
+            if self.leases.versions > 0
+                && self.leases.readers() == 0
+                && !self.registrants.values().any(lacks)
+            {
                 self.leases.versions = 0;
             }
         }

@@ -138,7 +138,8 @@ impl Table {
         };
     }
 
-    fn ask_holders(&mut self, cx: &mut Context<'_>, holders: &[PeerId]) {
+    /// Asks a few holders to register, if the table has no version.
+    pub(super) fn ask_holders(&mut self, cx: &mut Context<'_>, holders: &[PeerId]) {
         self.reporting.clear();
         if self.leases.meta.is_some() {
             return;

@@ -181,6 +181,9 @@ impl Table {
                 .is_some_and(|known| !known.can_read && self.leases.has_unread_for(known));
             if holders.is_empty() && lacks {
                 self.fail_if_no_reader(cx);
+            } else if lacks && self.leases.readers() == 0 {
+                // The version may have been dropped for a read that then failed.
+                self.ask_holders(cx, holders);
             }
         }
         self.grant_others(cx, limits);
@@ -239,13 +242,16 @@ impl Table {
         }
         let known = self.registrants.enter(cx.now, from);
         known.heard = cx.now;
-        known.reported_at = cx.now;
         known.asked = None;
         known.addr = register.addr.or(known.addr);
-        if !known.wants {
+        // The `Leave` that ended an earlier download may have been lost.
+        let is_back = register.holds == Holds::Nothing
+            && cx.now.saturating_since(known.reported_at) >= ABANDONED_AFTER;
+        if !known.wants || is_back {
             known.wants_since = cx.now;
         }
         known.wants = register.wants;
+        known.reported_at = cx.now;
         if !register.can_read {
             // The next `can_read` will be for a new caller, which may have other credentials.
             self.leases.refused.remove(&from);

@@ -25,8 +25,9 @@ const ALL_ISOLATED_AFTER: Duration = Duration::from_secs(1);
 const CUT_OFF_AFTER: Duration = Duration::from_secs(5);
 /// The same delay for holders in other zones. The coordinator replaces gateways sooner.
 const CUT_OFF_FAR_AFTER: Duration = Duration::from_secs(15);
-/// The same delay if all listed peers are reachable, but none advertises a missing block.
-const UNOFFERED_AFTER: Duration = Duration::from_secs(30);
+/// A node reads without a lease after one to two times this long in which no lease is open and no neighbour has a
+/// missing block. Every host of a swarm may be waiting, so the jitter is large.
+const UNOFFERED_AFTER_MS: u64 = 20_000;
 /// The upper limit on the source's `Retry-After`.
 const MAX_BACKOFF: Duration = Duration::from_mins(1);
 /// Maximum jitter added to the cut-off delays, so that one of several cut-off nodes reads for all of them.
@@ -42,21 +43,14 @@ pub(super) struct Losses {
     holes: BlockSet,
     /// Whether the coordinator is to be told that blocks are missing.
     pub(super) should_report: bool,
-    /// Set while no reachable peer has a missing block.
-    cut_off: Option<CutOff>,
+    /// When to start reading without a lease. Set while no reachable peer has a missing block.
+    cut_off: Option<Now>,
+    /// A later such time, which holds whether or not the listed peers are reachable.
+    unoffered: Option<Now>,
     /// When the source may be asked again without a lease.
     not_before: Option<Now>,
     /// The number of pieces in the last unleased read.
     alone: u32,
-}
-
-/// A period in which no reachable peer has a missing block.
-#[derive(Debug, Clone, Copy)]
-struct CutOff {
-    /// Whether all listed peers are reachable.
-    reaches_all: bool,
-    /// When to start reading without a lease.
-    until: Now,
 }
 
 impl Task {
@@ -80,9 +74,10 @@ impl Task {
         }
     }
 
-    /// Resets the cut-off timer and the unleased read size, for example after receiving a block or a lease.
+    /// Resets the cut-off timers and the unleased read size, for example after receiving a block or a lease.
     pub(super) const fn reset_cut_off(&mut self) {
         self.losses.cut_off = None;
+        self.losses.unoffered = None;
         self.losses.alone = 0;
     }
 
@@ -133,7 +128,8 @@ impl Task {
         self.watch_reach(cx, peers, &needless);
         let is_isolated = |named: &PeerRef| cx.is_isolated(&named.peer);
         let all_isolated = peers.iter().all(is_isolated);
-        if !all_isolated && self.losses.cut_off.is_none_or(|cut| cx.now < cut.until) {
+        let timers = [self.losses.cut_off, self.losses.unoffered];
+        if !all_isolated && timers.into_iter().flatten().all(|until| cx.now < until) {
             return;
         }
         self.losses.alone = (self.losses.alone * 2).clamp(1, MAX_UNLEASED_PIECES);
@@ -153,32 +149,36 @@ impl Task {
         self.begin_read(cx, &lease, Purpose::Unleased);
     }
 
-    /// Starts or clears the cut-off timer. It runs while the coordinator knows holders but no reachable peer has a
+    /// Starts or clears the cut-off timers. They run while the coordinator knows holders but no reachable peer has a
     /// missing block.
     fn watch_reach(&mut self, cx: &mut Context<'_>, peers: &[PeerRef], needless: &BlockSet) {
         let session = &self.session;
+        // While a read is running or pending, it may still deliver the missing blocks.
+        let is_starved = session.readers == 0 && !session.nearby(cx.now).has_beyond(needless);
+        if !is_starved {
+            self.losses.unoffered = None;
+        } else if self.losses.unoffered.is_none() {
+            let timeout = UNOFFERED_AFTER_MS + cx.rng.below(UNOFFERED_AFTER_MS);
+            self.losses.unoffered = Some(cx.now + Duration::from_millis(timeout));
+        }
         let out_of_reach =
             |named: &PeerRef| cx.is_isolated(&named.peer) || session.is_unreachable(&named.peer);
-        // While a read is running or pending, it may still deliver the missing blocks.
-        let is_cut_off = session.readers == 0
+        let is_cut_off = is_starved
+            && peers.iter().any(&out_of_reach)
             && peers
                 .iter()
-                .all(|named| out_of_reach(named) || session.knows(&named.peer))
-            && !session.nearby(cx.now).has_beyond(needless);
-        let reaches_all = !peers.iter().any(out_of_reach);
-        let timeout = if reaches_all {
-            UNOFFERED_AFTER
-        } else if peers.iter().any(|named| cx.view.is_far(&named.peer)) {
-            CUT_OFF_FAR_AFTER
-        } else {
-            CUT_OFF_AFTER
-        };
-        let has_changed = |cut: CutOff| cut.reaches_all != reaches_all;
+                .all(|named| out_of_reach(named) || session.knows(&named.peer));
         if !is_cut_off {
             self.losses.cut_off = None;
-        } else if self.losses.cut_off.is_none_or(has_changed) {
-            let until = cx.now + timeout + Duration::from_millis(cx.rng.below(CUT_OFF_JITTER_MS));
-            self.losses.cut_off = Some(CutOff { reaches_all, until });
+        } else if self.losses.cut_off.is_none() {
+            let are_far = peers.iter().any(|named| cx.view.is_far(&named.peer));
+            let timeout = if are_far {
+                CUT_OFF_FAR_AFTER
+            } else {
+                CUT_OFF_AFTER
+            };
+            let longer = Duration::from_millis(cx.rng.below(CUT_OFF_JITTER_MS));
+            self.losses.cut_off = Some(cx.now + timeout + longer);
         }
     }
 }

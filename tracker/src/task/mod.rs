@@ -237,9 +237,12 @@ impl Task {
         if is_seen {
             self.validated = Some(cx.now);
         }
+        // Only the coordinator knows whether the rest of a single response is still to be had.
+        let is_broken_off =
+            self.is_single() && !self.session.is_complete() && self.reads.is_empty();
         let fresh = is_seen
             || wish.named.is_some()
-            || is_fresh(cx.now, self.validated, self.fresh_for, wish.max_age);
+            || !is_broken_off && is_fresh(cx.now, self.validated, self.fresh_for, wish.max_age);
         self.heard = false;
         self.needs_confirmation = false;
         self.current = false;
@@ -309,7 +312,7 @@ impl Task {
     /// response to an older request must not complete a new caller's request.
     fn finish(&mut self, cx: &mut Context<'_>) {
         if self.session.blocks() == Some(0) {
-            // An empty file has no first block that would request it.
+            // An empty file has no first block to trigger the confirmation.
             self.request_confirmation(cx);
         }
         if !self.session.is_complete()

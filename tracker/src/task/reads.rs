@@ -331,7 +331,8 @@ impl Task {
                 }
                 self.authorized_version = version.or(self.authorized_version);
                 if purpose != Purpose::Arbitration {
-                    if !is_confirmed {
+                    // The driver may authorize callers for a single response, but the source cannot confirm one.
+                    if !(is_confirmed || is_validation && self.is_single()) {
                         self.confirm(cx, lease, Freshness::default());
                     }
                     self.mark_current(cx);

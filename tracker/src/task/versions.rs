@@ -93,7 +93,8 @@ impl Task {
 
     pub(super) fn adopt_meta(&mut self, cx: &mut Context<'_>, meta: Meta) {
         if self.version().is_some_and(|old| old != meta.version) {
-            let begun = !self.session.have.is_empty() || self.complete_emitted;
+            // A slow host may lose each version before its first block arrives.
+            let begun = self.current || !self.session.have.is_empty();
             self.restarts += u32::from(begun && self.wish.is_some());
             if self.restarts > MAX_RESTARTS {
                 self.fail(cx, TaskFailure::KeepsChanging);
@@ -125,8 +126,9 @@ impl Task {
         self.request_authorization(cx);
     }
 
-    /// Discards a complete single response that is certainly too old for a new caller. Otherwise the coordinator
-    /// decides; one of the first release would confirm the response for as long as any node holds it.
+    /// Discards a complete single response that is too old for a new caller, or of unknown age after a restart.
+    ///
+    /// The coordinator expires responses too, but a coordinator of 1520573 confirms them as long as any node holds them.
     pub(super) fn discard_if_expired(&mut self, cx: &mut Context<'_>, max_age: Duration) {
         let lifetime = max_age.min(self.fresh_for.unwrap_or(Duration::MAX));
         let is_expired = |at| cx.now.saturating_since(at) > lifetime.max(JOIN_WINDOW);

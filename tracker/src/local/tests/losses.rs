@@ -202,21 +202,29 @@ fn failed_unleased_reads_back_off() {
 
 #[test]
 fn blocks_reported_but_never_offered_are_read() {
-    let mut cluster = Cluster::new(5);
-    let ranks = cluster.by_rank();
-    let (holder, taker) = (ranks[3], ranks[4]);
-    // The first release restores blocks whose digests it had not signed when it stopped.
-    let meta = Meta::of(&SourceHead::of_file(1000), [0; 32]).expect("a sane length");
-    cluster.nodes[holder].restore(cluster.now, task(), meta, BlockSet::all(1), Vec::new());
-    cluster.pass(Duration::from_secs(4));
-    cluster.want(taker);
-    cluster.pass(Duration::from_secs(1));
-    cluster.confirm(taker);
-    let before = cluster.reads().len();
-    cluster.pass(Duration::from_secs(25));
-    assert_eq!(cluster.reads().len(), before, "the block may yet come");
-    cluster.pass(Duration::from_secs(10));
-    let (_, reader, lease) = cluster.reads().split_off(before).pop().expect("a read");
-    cluster.give(reader, &lease);
-    assert_eq!(cluster.completions(taker), 1);
+    // The larger swarm has more members than a node has neighbours.
+    for nodes in [5, 40] {
+        let mut cluster = Cluster::new(nodes);
+        let ranks = cluster.by_rank();
+        let (holder, takers) = (ranks[3], &ranks[4..]);
+        // A node of 1520573 restores blocks whose digests it had not signed when it stopped.
+        let meta = Meta::of(&SourceHead::of_file(1000), [0; 32]).expect("a sane length");
+        cluster.nodes[holder].restore(cluster.now, task(), meta, BlockSet::all(1), Vec::new());
+        cluster.pass(Duration::from_secs(4));
+        cluster.want(takers[0]);
+        cluster.pass(Duration::from_secs(1));
+        cluster.confirm(takers[0]);
+        for taker in &takers[1..] {
+            cluster.want(*taker);
+        }
+        let before = cluster.reads().len();
+        cluster.pass(Duration::from_secs(18));
+        assert_eq!(cluster.reads().len(), before, "the block may yet come");
+        cluster.pass(Duration::from_secs(24));
+        let reads = cluster.reads().split_off(before);
+        assert_eq!(reads.len(), takers.len(), "of {nodes} nodes");
+        let (_, reader, lease) = &reads[0];
+        cluster.give(*reader, lease);
+        assert_eq!(cluster.completions(*reader), 1);
+    }
 }
