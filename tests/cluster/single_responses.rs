@@ -135,6 +135,7 @@ async fn a_response_outlives_a_failed_renewal() {
     tokio::time::sleep(Duration::from_secs(3)).await;
     origin.put("/page", Resource::stream(&page).only_for("Bearer one"));
     assert!(get(&cluster.node(1), uncached(&origin)).await.is_err());
+    tokio::time::sleep(REPORT_TIME).await;
     let mut request = uncached(&origin);
     (request.max_age, request.source) = (None, SourcePolicy::Never);
     assert!(get(&cluster.node(2), request).await.unwrap().bytes == page);

@@ -202,9 +202,8 @@ impl Driver {
             .map(|progress| progress.borrow().byte_runs())
             .unwrap_or_default();
         let cached = clip(&had, &wanted(request.range, None));
-        let is_single = entry.meta.as_ref().is_some_and(|meta| meta.single);
-        let may_be_stale = is_single || request.range.is_some() && request.content.is_none();
-        let has_part = may_be_stale && !cached.is_empty();
+        let wait_for_validation =
+            entry.complete || !cached.is_empty() && withholds_part(entry, &request);
         // The source has just authorized this caller for that version.
         if let Some((version, _)) = just_seen(&request) {
             entry
@@ -222,7 +221,7 @@ impl Driver {
             access: access.subscribe(),
             request: Arc::clone(&request),
             source: self.context.source.clone(),
-            wait_for_validation: entry.complete || has_part,
+            wait_for_validation,
             stop: self.context.stop.clone(),
             audit: Audit::new(self.context.clone(), task, &cached),
             reported: LastReported::at(now, &entry.state.borrow(), had),
@@ -373,6 +372,12 @@ impl Driver {
             self.tracker.service_down(now, &task);
         }
     }
+}
+
+/// Whether the cached part of an incomplete file is withheld from a caller until the version is found current.
+fn withholds_part(entry: &Entry, request: &GetRequest) -> bool {
+    let is_single = entry.meta.as_ref().is_some_and(|meta| meta.single);
+    is_single || request.range.is_some() && request.content.is_none()
 }
 
 /// The range to fetch for a request. Checking a digest requires the whole file.

@@ -133,6 +133,10 @@ impl Store {
         self.copy_back(&entry, &range).await?;
         let (inner, audited) = (Arc::clone(self.inner()), Arc::clone(&entry));
         let audited = spawn_blocking(move || inner.audit(&audited, &range, touches)).await;
+        if entry.progress.borrow().gone {
+            // The task was removed or replaced meanwhile, so neither damage nor an error concerns the cache.
+            return Err(ReadError::Absent);
+        }
         self.inner().note_read(task);
         audited.map_err(io::Error::other)?
     }

@@ -262,3 +262,16 @@ async fn slow_readers_cause_no_second_verification() {
     corrupt(folder.path(), 0);
     assert_eq!(again().await.unwrap().len(), 16);
 }
+
+#[tokio::test]
+async fn a_removal_during_an_audit_is_no_error() {
+    let folder = tempfile::tempdir().unwrap();
+    let (store, _) = stored(folder.path()).await;
+    let entry = store.inner().entry(task(1)).unwrap();
+    let earlier_audit = entry.auditing.lock().await;
+    let mut audit = std::pin::pin!(store.audit(task(1), 0..u64::MAX));
+    assert!(futures::poll!(&mut audit).is_pending());
+    store.remove(task(1));
+    drop(earlier_audit);
+    assert!(matches!(audit.await, Err(ReadError::Absent)));
+}
