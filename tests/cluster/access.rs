@@ -309,6 +309,7 @@ async fn an_authorization_ends_with_its_version() {
         }
     };
     assert!(matches!(error, GetError::SourceRefused { .. }), "{error}");
+    while !matches!(entitled.next().await.unwrap().unwrap(), GetEvent::Restarted) {}
     assert!(collect(entitled).await.unwrap().bytes == new);
 }
 

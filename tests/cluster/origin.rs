@@ -41,6 +41,8 @@ pub(crate) struct Resource {
     pub(crate) has_unstable_etag: bool,
     /// The delay between 64 KiB chunks.
     pub(crate) pause: Duration,
+    /// The response halts with this many bytes left, until the token is cancelled.
+    pub(crate) halt: Option<(usize, CancellationToken)>,
 }
 
 impl Resource {
@@ -56,6 +58,7 @@ impl Resource {
             choice: None,
             has_unstable_etag: false,
             pause: Duration::ZERO,
+            halt: None,
         }
     }
 
@@ -306,20 +309,24 @@ fn answer(request: &Request<Incoming>, shared: &Arc<Shared>) -> Response<Body> {
     if !body.is_empty() {
         shared.bodies.fetch_add(1, Ordering::Relaxed);
     }
-    let body = slow_body(body, resource.pause, Arc::clone(shared));
+    let body = slow_body(body, &resource, Arc::clone(shared));
     varied(response.body(body).unwrap())
 }
 
-fn slow_body(body: Bytes, pause: Duration, shared: Arc<Shared>) -> Body {
-    let chunks = stream::unfold(body, move |mut rest| async move {
+fn slow_body(body: Bytes, resource: &Resource, shared: Arc<Shared>) -> Body {
+    let (pause, halt) = (resource.pause, resource.halt.clone());
+    let chunks = stream::unfold((body, halt), move |(mut rest, halt)| async move {
         if rest.is_empty() {
             return None;
         }
         if !pause.is_zero() {
             tokio::time::sleep(pause).await;
         }
+        if let Some((_, resume)) = halt.as_ref().filter(|(left, _)| rest.len() <= *left) {
+            resume.cancelled().await;
+        }
         let chunk = rest.split_to(rest.len().min(CHUNK_BYTES));
-        Some((chunk, rest))
+        Some((chunk, (rest, halt)))
     });
     let frames = chunks.map(move |chunk| {
         shared

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dfnode_node::get::{GetEvent, GetRequest};
 use dfnode_node::store::{Opened, Store};
+use tokio_util::sync::CancellationToken;
 
 use crate::cluster::{Cluster, ME, eventually, get};
 use crate::origin::{Origin, Resource, noise};
@@ -220,8 +221,15 @@ async fn data_corrupted_while_running_is_never_served() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn data_corrupted_during_a_download_is_refetched() {
-    let file = noise(6_000_000, 34);
-    let origin = Origin::start(&[("/file", Resource::file(&file).slowly(4_000_000))]).await;
+    const HALF: usize = 2 << 20;
+    let file = noise(2 * HALF, 34);
+    // The source halts halfway, because the store cannot notice damage that coincides with a write of its own.
+    let resume = CancellationToken::new();
+    let resource = Resource {
+        halt: Some((HALF, resume.clone())),
+        ..Resource::file(&file)
+    };
+    let origin = Origin::start(&[("/file", resource)]).await;
     let cluster = Cluster::start(1).await;
     let url = origin.url("/file");
     let mut running = cluster
@@ -229,20 +237,23 @@ async fn data_corrupted_during_a_download_is_refetched() {
         .get(ME, GetRequest::new(url.clone()))
         .await
         .unwrap();
-    let (mut last, mut is_damaged) = (None, false);
+    let mut last = None;
     loop {
         match running.next().await.unwrap().unwrap() {
             GetEvent::Started(started) => last = Some(started.file.0),
-            GetEvent::Progress(progress) if progress.done_bytes > 2_000_000 && !is_damaged => {
+            GetEvent::Progress(progress)
+                if progress.done_bytes == HALF as u64 && !resume.is_cancelled() =>
+            {
+                wait_for_timestamp_tick().await;
                 damage(&cluster, 0, 1_000_000);
-                is_damaged = true;
+                resume.cancel();
             }
             GetEvent::Progress(_) | GetEvent::Restarted => {}
             GetEvent::Done(_) => break,
         }
     }
     // A caller that copies the file at the end gets verified data.
-    let mut bytes = vec![0; 6_000_000];
+    let mut bytes = vec![0; file.len()];
     last.unwrap().read_exact_at(&mut bytes, 0).unwrap();
-    assert!(is_damaged && bytes == file);
+    assert!(bytes == file);
 }
