@@ -357,6 +357,7 @@ impl Registration {
         }
     }
 
+    /// Handles `Welcome`, which may also be unsolicited, such as the acknowledgement of a lease report.
     pub(crate) fn welcomed(&mut self, now: Now, wants: bool) {
         self.was_redirected = false;
         // Once a real coordinator responds, allow another retry of the ranks.
@@ -367,6 +368,10 @@ impl Registration {
         self.unanswered_since = None;
         self.redirects = 0;
         self.unanswered.clear();
+        // A registration that is due but unsent carries news that this message cannot have answered.
+        if self.request == 0 && self.next <= now {
+            return;
+        }
         self.next = now
             + if wants {
                 STALL_TIMEOUT

@@ -58,17 +58,25 @@ impl Table {
         }
     }
 
-    /// Drops the registrants that did not respond, and marks blocks that no node holds as unread.
+    /// Drops the registrants that were silent, and marks blocks that no node holds as unread.
+    ///
+    /// A reader that only reported on its lease is kept. The question or its answer may be lost or delayed.
     pub(super) fn end_census(&mut self, cx: &mut Context<'_>, limits: SourceLimits) {
         self.census_until = None;
         self.census_ended = Some(cx.now);
-        let gone: Vec<PeerId> = self
+        let unanswered: Vec<PeerId> = self
             .registrants
             .iter()
             .filter(|(_, known)| known.asked.is_some())
             .map(|(peer, _)| *peer)
             .collect();
-        for peer in &gone {
+        for peer in &unanswered {
+            if let Some(known) = self.registrants.get_mut(peer)
+                && known.asked.is_some_and(|at| known.heard > at)
+            {
+                known.asked = None;
+                continue;
+            }
             self.registrants.remove(peer);
             self.leave_zone(cx, peer);
             self.leases.revoke_of(peer);

@@ -24,6 +24,7 @@ const MAX_ANNOUNCERS: usize = 2;
     reason = "the flags are independent, not states of one machine"
 )]
 pub(super) struct Registrant {
+    /// When it last registered or reported on a lease.
     pub(super) heard: Now,
     /// When it last reported its blocks.
     pub(super) reported_at: Now,

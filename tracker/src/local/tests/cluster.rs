@@ -26,6 +26,8 @@ pub(super) struct Cluster {
     pub(super) dead: BTreeSet<usize>,
     /// Nodes that emulate an older release by ignoring inventories.
     pub(super) older: BTreeSet<usize>,
+    /// Selects the messages that the network loses.
+    pub(super) loses: fn(&Message) -> bool,
     /// The outputs that the cluster does not perform itself.
     pub(super) done: Vec<(Now, usize, Output)>,
     /// The file length that the source reports.
@@ -114,6 +116,7 @@ impl Cluster {
             sent: Vec::new(),
             dead: BTreeSet::new(),
             older: BTreeSet::new(),
+            loses: |_| false,
             done: Vec::new(),
             file_bytes: 3_000_000,
             is_stream: false,
@@ -252,7 +255,8 @@ impl Cluster {
             if self.dead.contains(&from) || self.dead.contains(&to) || self.isolates(to, from) {
                 continue;
             }
-            if self.older.contains(&to) && matches!(message, Message::Inventory(_)) {
+            let is_ignored = self.older.contains(&to) && matches!(message, Message::Inventory(_));
+            if is_ignored || (self.loses)(&message) {
                 continue;
             }
             let peer = self.members[from].peer;
