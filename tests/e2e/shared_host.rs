@@ -103,6 +103,15 @@ impl SharedHost {
         process
     }
 
+    /// The command lines of this host's processes, as `user` reads them. `/proc` also lists those of other tests.
+    fn command_lines(&self, user: &str) -> String {
+        let list = "for process in /proc/[0-9]*; do
+            if [ $process/ns/net -ef /proc/self/ns/net ]; then printf '%s ' $process/cmdline; fi
+        done";
+        let files = self.ask("root", list);
+        self.ask(user, &format!("cat {files} | tr '\\0' ' '"))
+    }
+
     /// How many bytes the daemon has of its only task.
     fn done_bytes(&self) -> u64 {
         let tasks: Value = serde_json::from_str(&self.ask("root", "dfnode tasks --json")).unwrap();
@@ -355,7 +364,7 @@ fn secrets_in_files_are_on_no_command_line() {
         let url = host.source.url(&format!("members?size=1000&try={number}"));
         let get = format!("dfnode get '{url}' -o {number} --linger 1m {credentials}");
         let _get = host.start("alice", &get, &number.to_string());
-        let processes = host.ask("bob", "cat /proc/[0-9]*/cmdline | tr '\\0' ' '");
+        let processes = host.command_lines("bob");
         assert!(
             processes.contains(&url) && !processes.contains("secret"),
             "{processes}"
