@@ -56,6 +56,7 @@ pub(crate) struct Registration {
     coordinator: Option<PeerId>,
     /// Ranks that did not answer, in this round.
     unanswered: Vec<PeerId>,
+    /// The id of the last request, or 0 if a new one is to be sent at `next`.
     request: u64,
     asked: Option<u32>,
     next: Now,
@@ -363,13 +364,14 @@ impl Registration {
         // Once a real coordinator responds, allow another retry of the ranks.
         self.retried_ranks &= self.acting;
         self.answered = now;
-        self.reported_idle = !wants && !self.sent_wants;
+        let is_due = self.request == 0 && self.next <= now;
+        self.reported_idle = !wants && !self.sent_wants && !is_due;
         self.asked = None;
         self.unanswered_since = None;
         self.redirects = 0;
         self.unanswered.clear();
-        // A registration that is due but unsent carries news that this message cannot have answered.
-        if self.request == 0 && self.next <= now {
+        // The coordinator still needs a registration that has not been sent yet.
+        if is_due {
             return;
         }
         self.next = now

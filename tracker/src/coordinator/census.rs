@@ -59,8 +59,6 @@ impl Table {
     }
 
     /// Drops the registrants that were silent, and marks blocks that no node holds as unread.
-    ///
-    /// A reader that only reported on its lease is kept. The question or its answer may be lost or delayed.
     pub(super) fn end_census(&mut self, cx: &mut Context<'_>, limits: SourceLimits) {
         self.census_until = None;
         self.census_ended = Some(cx.now);
@@ -72,7 +70,7 @@ impl Table {
             .collect();
         for peer in &unanswered {
             if let Some(known) = self.registrants.get_mut(peer)
-                && known.asked.is_some_and(|at| known.heard > at)
+                && !known.is_silent()
             {
                 known.asked = None;
                 continue;

@@ -93,6 +93,12 @@ impl Registrant {
         matches!(self.scope, Scope::Whole)
     }
 
+    /// Whether no message has arrived since the pending liveness check. A lease report counts, because the check or its
+    /// response may be lost or delayed.
+    pub(super) fn is_silent(&self) -> bool {
+        self.asked.is_some_and(|at| self.heard <= at)
+    }
+
     /// Whether it recently reported a stall.
     pub(super) fn stalls(&self, now: Now) -> bool {
         self.stalled

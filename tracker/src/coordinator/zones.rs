@@ -333,7 +333,7 @@ impl Table {
                 continue;
             };
             match known.asked {
-                Some(at) if cx.now.saturating_since(at) >= REPORT_TIMEOUT => {
+                Some(at) if known.is_silent() && cx.now.saturating_since(at) >= REPORT_TIMEOUT => {
                     self.drop_registrant(cx, limits, &gateway);
                 }
                 None if cx.now.saturating_since(known.reported_at) > RECENT_REPORT => {

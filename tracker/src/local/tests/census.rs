@@ -1,13 +1,13 @@
-//! A census must not cost a working reader its lease.
+//! Liveness checks must not cost a working reader its lease.
 
 use std::time::Duration;
 
-use super::cluster::task;
+use super::cluster::{Cluster, task};
 use super::sessions::pair;
 use crate::ids::BlockIndex;
 use crate::message::{Message, Outcome, Registered};
 
-fn is_question(message: &Message) -> bool {
+fn is_report_request(message: &Message) -> bool {
     matches!(message, Message::Registered(registered) if registered.outcome == Outcome::Report)
 }
 
@@ -41,20 +41,38 @@ fn an_acknowledgement_does_not_cancel_the_answer() {
     assert_eq!(answers.count(), 1);
 }
 
-#[test]
-fn a_reporting_reader_survives_a_lost_question() {
-    let (mut cluster, reader, _) = pair();
-    cluster.loses = is_question;
-    // No block reaches the other node, so it keeps reporting a stall.
-    for block in 1..30 {
+/// Loses every `Report` while one node reads and the others stall, because no block reaches them. Returns the reader.
+fn reading_among_stalled(zones: &[&str]) -> (Cluster, usize) {
+    let mut cluster = Cluster::in_zones(zones);
+    cluster.loses = is_report_request;
+    let reader = cluster.by_rank()[3];
+    cluster.want(reader);
+    cluster.pass(Duration::from_millis(600));
+    cluster.head(reader);
+    for node in (0..zones.len()).filter(|node| *node != reader) {
+        cluster.want(node);
+    }
+    for block in 0..30 {
         cluster.read_block(reader, BlockIndex(block));
         cluster.pass(Duration::from_millis(100));
     }
     let mut sent = cluster.sent.iter();
-    assert!(sent.any(|(_, _, to, message)| *to == reader && is_question(message)));
-    let reads = cluster.reads();
-    let [(_, _, probe)] = reads.as_slice() else {
-        panic!("read again: {reads:?}")
-    };
-    assert!(!cluster.is_stopped(reader, probe.id));
+    assert!(sent.any(|(_, _, to, message)| *to == reader && is_report_request(message)));
+    (cluster, reader)
+}
+
+#[test]
+fn a_reader_keeps_its_lease_as_long_as_it_reports() {
+    // With several zones the reader is a gateway, which is checked separately.
+    for zones in [["a"; 6], ["a", "a", "a", "b", "b", "b"]] {
+        let (mut cluster, reader) = reading_among_stalled(&zones);
+        let reads = cluster.reads();
+        let [(_, _, probe)] = reads.as_slice() else {
+            panic!("read again in {zones:?}: {reads:?}")
+        };
+        assert!(!cluster.is_stopped(reader, probe.id), "{zones:?}");
+        cluster.dead.insert(reader);
+        cluster.pass(Duration::from_millis(1500));
+        assert_eq!(cluster.reads().len(), 2, "{zones:?}");
+    }
 }
