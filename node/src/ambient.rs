@@ -18,7 +18,17 @@ impl Clock {
     ///
     /// This is tokio's clock, so pausing tokio's time in a test pauses it too.
     pub fn now() -> Now {
-        let passed = Instant::now().saturating_duration_since(origin());
+        let origin = origin();
+        Self::since(origin, Instant::now())
+    }
+
+    /// The moment of tokio's `instant`.
+    pub(crate) fn at(instant: Instant) -> Now {
+        Self::since(origin(), instant)
+    }
+
+    fn since(origin: Instant, instant: Instant) -> Now {
+        let passed = instant.saturating_duration_since(origin);
         Now::from_micros(u64::try_from(passed.as_micros()).unwrap_or(u64::MAX))
     }
 

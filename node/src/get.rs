@@ -60,6 +60,13 @@ pub enum SourcePolicy {
     Only,
 }
 
+/// The version that a caller has [seen](GetRequest::seen) in a response without a validator. If other callers are
+/// receiving such a response, the caller shares it within the node's default `max_age`.
+pub const NO_VALIDATOR: VersionId = VersionId::from_bytes([0; 32]);
+
+/// The [note](GetSummary::note) of a download whose version the source did not confirm.
+pub(crate) const UNCONFIRMED_NOTE: &str = "this version is unconfirmed: the source is down or may not be asked, so this is the newest version that the cluster has";
+
 /// The parameters of a download.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GetRequest {
@@ -77,7 +84,7 @@ pub struct GetRequest {
     pub filter: Vec<String>,
     /// Separates equal URLs with different content.
     pub tag: String,
-    /// Maximum age of a cached version's last validation. `None` uses the node's default.
+    /// How long before the download began the source may last have been asked for the version. `None` uses the node's default.
     pub max_age: Option<Duration>,
     /// Download rate limit, in bytes per second.
     pub local_limit: Option<u64>,
@@ -97,8 +104,8 @@ pub struct GetRequest {
     /// socket.
     #[serde(skip)]
     pub content: Option<ContentName>,
-    /// The version that the source named in a response to this caller, and when. If that is recent, a node that has the
-    /// version does not ask the source again. It cannot be set over the control socket.
+    /// The version that the source named in a response to this caller, and when the caller asked. If that is recent, a
+    /// node that has the version does not ask the source again. It cannot be set over the control socket.
     #[serde(skip)]
     pub seen: Option<(VersionId, Instant)>,
 }
@@ -216,6 +223,13 @@ pub struct GetSummary {
     /// A warning for the user.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,
+}
+
+impl GetSummary {
+    /// Whether the source could not be asked, so that it may have another version by now.
+    pub fn is_unconfirmed(&self) -> bool {
+        self.note.as_deref() == Some(UNCONFIRMED_NOTE)
+    }
 }
 
 /// Identifies a task in a request.

@@ -76,7 +76,18 @@ impl HostLocal {
         }
     }
 
-    fn tag(&self, tag: &str) -> String {
+    /// Whether any of `urls` is host-local.
+    pub(crate) async fn is_any_here(&self, urls: &[Url]) -> bool {
+        for url in urls {
+            if self.is_here(url).await {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Adds this host's marker to a tag.
+    pub(crate) fn tag(&self, tag: &str) -> String {
         format!("{}/{tag}", self.mark)
     }
 

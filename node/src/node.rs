@@ -172,7 +172,7 @@ impl Node {
             checker: Arc::new(Checker::new(&config)),
             metrics: Arc::default(),
             routes: Arc::clone(routes),
-            here: Arc::new(HostLocal::new(context.source.clone())),
+            here: Arc::clone(&context.here),
         };
         let (gossip, tracker) = resources.machines(&config, now);
         let joining = Joining::new(now, &config);
@@ -351,6 +351,7 @@ impl Resources {
             store: self.store.clone(),
             compression: Arc::new(Compression::new(compresses)),
             source: self.source.clone(),
+            here: Arc::new(HostLocal::new(self.source.clone())),
             limits: Limits {
                 download: Limiter::of(config.limits.total),
                 upload: Limiter::of(config.limits.total),

@@ -18,4 +18,5 @@ mod restart;
 mod single_responses;
 mod sizes;
 mod status;
+mod versions;
 mod wait_reasons;

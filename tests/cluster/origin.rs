@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
-use http_body_util::{BodyExt as _, StreamBody, combinators::UnsyncBoxBody};
+use http_body_util::{BodyExt as _, Full, StreamBody, combinators::UnsyncBoxBody};
 use hyper::body::{Frame, Incoming};
 use hyper::header::{
     ACCEPT_RANGES, AUTHORIZATION, CONTENT_LENGTH, CONTENT_RANGE, ETAG, IF_MATCH, IF_NONE_MATCH,
@@ -43,6 +43,8 @@ pub(crate) struct Resource {
     pub(crate) pause: Duration,
     /// The response halts with this many bytes left, until the token is cancelled.
     pub(crate) halt: Option<(usize, CancellationToken)>,
+    /// Further response headers. With `location`, the response is a redirect.
+    pub(crate) headers: Vec<(&'static str, String)>,
 }
 
 impl Resource {
@@ -59,6 +61,15 @@ impl Resource {
             has_unstable_etag: false,
             pause: Duration::ZERO,
             halt: None,
+            headers: Vec::new(),
+        }
+    }
+
+    /// A redirect to `path` with one more header.
+    pub(crate) fn redirect(path: &str, (name, value): (&'static str, &str)) -> Self {
+        Self {
+            headers: vec![("location", path.to_owned()), (name, value.to_owned())],
+            ..Self::file(b"")
         }
     }
 
@@ -175,12 +186,12 @@ impl Origin {
         format!("http://{}{path}", self.addr).parse().unwrap()
     }
 
-    /// The number of responses with a body.
+    /// The number of responses with a body, other than the one byte of a validation.
     pub(crate) fn bodies(&self) -> u64 {
         self.shared.bodies.load(Ordering::Relaxed)
     }
 
-    /// Bytes of bodies that were sent.
+    /// Bytes of those bodies that were sent.
     pub(crate) fn body_bytes(&self) -> u64 {
         self.shared.body_bytes.load(Ordering::Relaxed)
     }
@@ -249,6 +260,10 @@ fn answer(request: &Request<Incoming>, shared: &Arc<Shared>) -> Response<Body> {
             .get(name)
             .and_then(|value| value.to_str().ok())
     };
+    // Like MinIO until May 2024, this source checks the condition before the rights.
+    if header(IF_NONE_MATCH).is_some_and(|known| resource.etag.as_deref() == Some(known)) {
+        return empty(StatusCode::NOT_MODIFIED);
+    }
     let shown = header(AUTHORIZATION).unwrap_or_default();
     if !resource.readers.is_empty() && !resource.readers.iter().any(|reader| reader == shown) {
         shared.refusals.fetch_add(1, Ordering::Relaxed);
@@ -271,15 +286,18 @@ fn answer(request: &Request<Incoming>, shared: &Arc<Shared>) -> Response<Body> {
         if let Some(name) = &vary {
             response.headers_mut().insert(VARY, name.parse().unwrap());
         }
+        for (name, value) in &resource.headers {
+            response.headers_mut().insert(*name, value.parse().unwrap());
+        }
         response
     };
-    if let Some(etag) = &resource.etag {
-        if header(IF_MATCH).is_some_and(|wanted| wanted != etag) {
-            return empty(StatusCode::PRECONDITION_FAILED);
-        }
-        if header(IF_NONE_MATCH).is_some_and(|known| known == etag) {
-            return varied(empty(StatusCode::NOT_MODIFIED));
-        }
+    if resource.headers.iter().any(|(name, _)| *name == "location") {
+        return varied(empty(StatusCode::FOUND));
+    }
+    if let (Some(etag), Some(wanted)) = (&resource.etag, header(IF_MATCH))
+        && wanted != etag
+    {
+        return empty(StatusCode::PRECONDITION_FAILED);
     }
     let length = resource.body.len();
     let range_holds =
@@ -306,6 +324,9 @@ fn answer(request: &Request<Incoming>, shared: &Arc<Shared>) -> Response<Body> {
     } else {
         resource.body.slice(start..end)
     };
+    if range == Some((0, 1)) && length > 1 {
+        return varied(response.body(Full::new(body).boxed_unsync()).unwrap());
+    }
     if !body.is_empty() {
         shared.bodies.fetch_add(1, Ordering::Relaxed);
     }

@@ -4,12 +4,11 @@ use std::time::Duration;
 
 use dfnode_node::get::{GetEvent, GetRequest, SourcePolicy};
 use dfnode_tracker::Digest;
-use futures::future::join_all;
 
 use crate::cluster::{Cluster, ME, eventually, get};
 use crate::origin::{Origin, Resource, noise};
 
-/// The time for a node's last registration to reach the coordinator. Until then the next caller counts as concurrent.
+/// The time for a node's last registration to reach the coordinator.
 const REPORT_TIME: Duration = Duration::from_millis(300);
 
 /// Each kind of response that cannot be validated.
@@ -52,27 +51,20 @@ async fn no_host_gets_an_expired_response() {
             origin.put("/page", kind(&page));
             let got = get(&cluster.node(node), uncached(&origin)).await.unwrap();
             assert!(got.bytes == page, "version {version} on node {node}");
-            tokio::time::sleep(REPORT_TIME).await;
         }
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn simultaneous_hosts_share_one_response() {
-    let origin = Origin::start(&[]).await;
+    let page = noise(1_000_000, 1);
+    let origin = Origin::start(&[("/page", Resource::stream(&page).slowly(1_000_000))]).await;
     let cluster = Cluster::start(3).await;
-    let nodes: Vec<_> = (0..3).map(|node| cluster.node(node)).collect();
-    for version in 0..3 {
-        let page = noise(1_000_000, version);
-        origin.put("/page", Resource::stream(&page).slowly(1_000_000));
-        let gets = nodes.iter().map(|node| get(node, uncached(&origin)));
-        for got in join_all(gets).await {
-            assert!(got.unwrap().bytes == page, "version {version}");
-        }
-        tokio::time::sleep(REPORT_TIME).await;
+    for got in cluster.get_all(&origin.url("/page")).await {
+        assert!(got.bytes == page);
     }
     // One lease may time out on a busy machine.
-    assert!(origin.requests() <= 4, "{} requests", origin.requests());
+    assert!(origin.requests() <= 2, "{} requests", origin.requests());
 }
 
 #[tokio::test(flavor = "multi_thread")]

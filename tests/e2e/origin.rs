@@ -2,8 +2,9 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyPair};
 use serde::Deserialize;
@@ -97,10 +98,14 @@ impl Origin {
         let _ = fs::remove_file(self.dir.join("nginx.pid"));
     }
 
-    /// Publishes `content` at /`name` atomically.
+    /// Publishes `content` at /`name` atomically. The file is dated back, so that its validator is strong at once.
     pub(crate) fn publish(&self, name: &str, content: &[u8]) {
+        static PUBLISHED: AtomicU64 = AtomicU64::new(0);
         let hidden = self.dir.join("temp").join(name);
         fs::write(&hidden, content).unwrap();
+        let date = Duration::from_secs(1_700_000_000 + PUBLISHED.fetch_add(1, Ordering::Relaxed));
+        let file = fs::File::open(&hidden).unwrap();
+        file.set_modified(UNIX_EPOCH + date).unwrap();
         fs::rename(hidden, self.dir.join("www").join(name)).unwrap();
     }
 

@@ -6,6 +6,7 @@
 
 mod announced;
 mod blocks;
+mod confirmation;
 mod context;
 mod coordinator;
 mod events;
@@ -29,11 +30,13 @@ mod signed_url;
 mod slots;
 mod task;
 mod tracker;
+mod version_rule;
 mod view;
 mod wait_reason;
 pub mod wire;
 
 pub use blocks::BlockSet;
+pub use confirmation::Confirmation;
 pub use events::Progress;
 pub use holds::Holds;
 pub use ids::{
@@ -58,5 +61,6 @@ pub use scope::Part;
 pub use signed_url::Signature;
 pub use task::DownloadRequest;
 pub use tracker::{PieceReport, Tracker};
+pub use version_rule::{Need, Ruling};
 pub use view::best_coordinators;
 pub use wait_reason::WaitReason;

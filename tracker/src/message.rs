@@ -247,7 +247,8 @@ pub struct ReadDetail {
     /// Every block of the extent below this one has been read. [`LeaseReport::read_to`] also waits until a neighbour
     /// has them.
     pub done_to: u32,
-    /// The remaining freshness lifetime in milliseconds, if the source has just specified one. Zero for `no-cache`.
+    /// The remaining freshness lifetime in milliseconds, if the source has just named the version. Zero for `no-cache`,
+    /// and `u64::MAX` if the source specified none.
     pub fresh_for_ms: Option<u64>,
 }
 

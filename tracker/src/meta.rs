@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use dfnode_gossip::Now;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{Digest, VersionId};
@@ -11,16 +10,12 @@ use crate::layout::Layout;
 /// The longest validator kept; a longer one counts as none.
 pub const MAX_VALIDATOR_BYTES: usize = 256;
 
-/// For this long after a [single](Meta::single) response ended, a new caller may join downloads of it that are still
-/// running. Replacing it would restart them.
-pub(crate) const JOIN_WINDOW: Duration = Duration::from_secs(2);
-
 /// The HTTP validators that distinguish versions of a resource.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Validators {
     /// The strong `ETag`, quotes included. A weak one is never kept here.
     pub etag: Option<String>,
-    /// `Last-Modified` as sent, if it is more than 60 s before `Date`.
+    /// `Last-Modified` as sent, if the file had not just changed.
     pub last_modified: Option<String>,
 }
 
@@ -48,20 +43,6 @@ impl Freshness {
     }
 }
 
-/// Whether a version confirmed at `validated` is within both the caller's `max_age` and the source's lifetime
-/// `fresh_for`, if any.
-pub(crate) fn is_fresh(
-    now: Now,
-    validated: Option<Now>,
-    fresh_for: Option<Duration>,
-    max_age: Duration,
-) -> bool {
-    validated.is_some_and(|at| {
-        let age = now.saturating_since(at);
-        age <= max_age && fresh_for.is_none_or(|rest| age < rest)
-    })
-}
-
 /// The relevant fields of a source's response head.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SourceHead {
@@ -78,7 +59,8 @@ pub struct SourceHead {
     pub checksum: Option<Digest>,
     /// How long the response may be used.
     pub freshness: Freshness,
-    /// The serving authority (`scheme://host:port`), if the content was requested by `digest`.
+    /// The serving authority (`scheme://host:port`), if the content was requested by `digest`. Without a digest, the URL
+    /// that the validators belong to, if a redirect led there.
     pub authority: Option<String>,
     /// Whether the request had no credentials and the response allows sharing.
     pub public: bool,
@@ -108,9 +90,16 @@ impl SourceHead {
         });
         let by_etag = || {
             let etag = self.validators.etag.as_ref()?;
-            Some(VersionId::derive("etag", etag.as_bytes()))
+            Some(self.at_its_url(VersionId::derive("etag", etag.as_bytes())))
         };
         by_digest.or_else(by_etag)
+    }
+
+    /// Binds an id that comes from a validator to the URL that gave it, because another URL may give the same.
+    fn at_its_url(&self, version: VersionId) -> VersionId {
+        self.authority.as_ref().map_or(version, |url| {
+            VersionId::derive("url", &[version.as_bytes(), url.as_bytes()].concat())
+        })
     }
 }
 
@@ -147,10 +136,11 @@ impl Meta {
         let modified = &head.validators.last_modified;
         let (version, single) = match (head.named(), modified, head.length) {
             (Some(version), _, Some(_)) => (version, false),
-            (_, Some(modified), Some(length)) => (
-                VersionId::derive("modified", format!("{modified}|{length}").as_bytes()),
-                false,
-            ),
+            (_, Some(modified), Some(length)) => {
+                let dated = format!("{modified}|{length}");
+                let version = VersionId::derive("modified", dated.as_bytes());
+                (head.at_its_url(version), false)
+            }
             _ => (VersionId::derive("read", &nonce), true),
         };
         Some(Self {
@@ -162,6 +152,18 @@ impl Meta {
             ranges: head.ranges,
             single: single || !head.ranges && head.length.is_none(),
         })
+    }
+
+    /// Whether this version's validators belong to the URL that gave `head`. A version with a digest belongs to none.
+    pub fn is_from_url_of(&self, head: &SourceHead) -> bool {
+        let there = SourceHead {
+            length: self.layout.length(),
+            validators: self.validators.clone(),
+            authority: head.authority.clone(),
+            ..SourceHead::default()
+        };
+        let is_it = |there: Self| there.single || there.version == self.version;
+        self.digest.is_some() || Self::of(&there, [0; 32]).is_none_or(is_it)
     }
 
     /// Whether metadata received from a peer is valid.

@@ -131,11 +131,12 @@ pub enum Verdict {
 /// A change in a task's state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TaskEvent {
-    /// The version is known, or its length became known: reserve its file.
+    /// The version is known, or its length became known: reserve its file. Repeated when the
+    /// [ruling](crate::LocalTracker::ruling) may have changed for some callers, but not for the newest.
     Meta(Meta),
     /// The source has a newer version. All blocks of the old one are invalid.
     Restarted,
-    /// The version is fresh enough for the newest caller. Blocks may still be missing.
+    /// No caller waits for a [ruling](crate::LocalTracker::ruling) any more. Blocks may still be missing.
     Current,
     /// Every block is here and verified.
     Complete,

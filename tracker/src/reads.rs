@@ -28,6 +28,8 @@ pub(crate) enum Purpose {
     Leased,
     /// The source must authorize the caller for this version.
     Authorization,
+    /// The coordinator has no evidence that the version is fresh enough for the callers.
+    Validation,
     /// The file digest did not match, so blocks are compared with the source.
     Arbitration,
     /// All holders of the missing blocks are isolated or unreachable, so this node reads without a lease.
@@ -45,6 +47,10 @@ pub(crate) struct Read {
     pub(crate) bytes: u64,
     pub(crate) report_at: Now,
     pub(crate) answered: Now,
+    /// The request to the source was made at this time or later.
+    pub(crate) asked: Now,
+    /// Whether that was before the lease arrived, so that the reply proves nothing to the coordinator.
+    pub(crate) predates_lease: bool,
     /// Whether the source has confirmed the version during this read.
     pub(crate) is_confirmed: bool,
     /// Whether the metadata has been reported to the coordinator.
@@ -77,6 +83,8 @@ impl Read {
             bytes: 0,
             report_at: now + REPORT_PERIOD,
             answered: now,
+            asked: now,
+            predates_lease: false,
             is_confirmed: false,
             meta_reported: false,
             unsigned: Vec::new(),
@@ -84,6 +92,15 @@ impl Read {
             sign_at: None,
             lease,
         }
+    }
+
+    pub(crate) const fn is_validation(&self) -> bool {
+        matches!(self.lease.extent, Extent::Validate { .. })
+    }
+
+    /// Whether the read is still to learn which version the source has.
+    pub(crate) const fn asks_for_version(&self) -> bool {
+        self.is_validation() || self.meta.is_none()
     }
 
     /// The number of blocks per piece, or 1 if the layout is unknown.

@@ -73,6 +73,11 @@ impl View {
         self.members.len()
     }
 
+    /// The other members, in the order of their ids.
+    pub(crate) fn members(&self) -> impl Iterator<Item = PeerId> + '_ {
+        self.members.keys().copied()
+    }
+
     pub(crate) fn contains(&self, peer: &PeerId) -> bool {
         *peer == self.me || self.members.contains_key(peer)
     }

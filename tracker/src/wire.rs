@@ -6,6 +6,7 @@
 use dfnode_gossip::PeerId;
 use serde::{Serialize, de::DeserializeOwned};
 
+use crate::confirmation::Confirmation;
 use crate::holds::Holds;
 use crate::inventory::MAX_LISTED;
 use crate::message::{
@@ -21,6 +22,8 @@ pub const PROTOCOL_VERSION: u8 = 1;
 pub const MAX_MESSAGE_BYTES: usize = 4 * 1024 * 1024;
 /// version ‖ kind ‖ length (little endian).
 const HEADER_BYTES: usize = 1 + 1 + 4;
+/// The kind of a [`Confirmation`].
+const CONFIRMATION: u8 = 12;
 /// Maximum number of batches per message.
 pub(crate) const MAX_BATCHES: usize = 64;
 /// Maximum number of runs per digest request.
@@ -67,6 +70,45 @@ pub fn decode_body<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, WireError> {
     }
 }
 
+fn with_header(kind: u8, body: &[u8]) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(HEADER_BYTES + body.len());
+    bytes.extend_from_slice(&[PROTOCOL_VERSION, kind]);
+    bytes.extend_from_slice(&u32::try_from(body.len()).unwrap_or(u32::MAX).to_le_bytes());
+    bytes.extend_from_slice(body);
+    bytes
+}
+
+/// Returns the kind and the body of a message that fills `bytes`.
+fn split_header(bytes: &[u8]) -> Result<(u8, &[u8]), WireError> {
+    let Some((header, body)) = bytes.split_first_chunk::<HEADER_BYTES>() else {
+        return Err(WireError::Length);
+    };
+    let [version, kind, length @ ..] = *header;
+    if version != PROTOCOL_VERSION {
+        return Err(WireError::Version(version));
+    }
+    if u32::from_le_bytes(length) as usize != body.len() || bytes.len() > MAX_MESSAGE_BYTES {
+        return Err(WireError::Length);
+    }
+    Ok((kind, body))
+}
+
+/// Encodes a confirmation with its header. To [`decode`], that is a message of an unknown kind.
+pub fn encode_confirmation(confirmation: &Confirmation) -> Vec<u8> {
+    with_header(CONFIRMATION, &encode_body(confirmation))
+}
+
+/// Decodes a confirmation that fills `bytes`. `Ok(None)` for a message of another kind.
+///
+/// # Errors
+/// [`WireError`]: the sender broke the protocol.
+pub fn decode_confirmation(bytes: &[u8]) -> Result<Option<Confirmation>, WireError> {
+    let (kind, body) = split_header(bytes)?;
+    (kind == CONFIRMATION)
+        .then(|| decode_body(body))
+        .transpose()
+}
+
 macro_rules! kinds {
     ($($number:literal => $kind:ident),* $(,)?) => {
         /// Encodes a message with its header.
@@ -74,11 +116,7 @@ macro_rules! kinds {
             let (kind, body) = match message {
                 $(Message::$kind(body) => ($number, encode_body(body)),)*
             };
-            let mut bytes = Vec::with_capacity(HEADER_BYTES + body.len());
-            bytes.extend_from_slice(&[PROTOCOL_VERSION, kind]);
-            bytes.extend_from_slice(&u32::try_from(body.len()).unwrap_or(u32::MAX).to_le_bytes());
-            bytes.extend_from_slice(&body);
-            bytes
+            with_header(kind, &body)
         }
 
         /// Decodes one message that fills `bytes`. `Ok(None)` for a kind that this node does not know.
@@ -86,16 +124,7 @@ macro_rules! kinds {
         /// # Errors
         /// [`WireError`]: the sender broke the protocol.
         pub fn decode(bytes: &[u8]) -> Result<Option<Message>, WireError> {
-            let Some((header, body)) = bytes.split_first_chunk::<HEADER_BYTES>() else {
-                return Err(WireError::Length);
-            };
-            let [version, kind, length @ ..] = *header;
-            if version != PROTOCOL_VERSION {
-                return Err(WireError::Version(version));
-            }
-            if u32::from_le_bytes(length) as usize != body.len() || bytes.len() > MAX_MESSAGE_BYTES {
-                return Err(WireError::Length);
-            }
+            let (kind, body) = split_header(bytes)?;
             let message = match kind {
                 $($number => Message::$kind(decode_body(body)?),)*
                 _ => return Ok(None),

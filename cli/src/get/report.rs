@@ -25,6 +25,7 @@ pub(super) struct Report {
     error: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     note: Option<String>,
+    unconfirmed: bool,
 }
 
 impl Report {
@@ -43,6 +44,7 @@ impl Report {
             exit: Exit::Other.code(),
             error: None,
             note: None,
+            unconfirmed: false,
         }
     }
 
@@ -64,6 +66,7 @@ impl Report {
         self.peers = summary.peers;
         self.digest = summary.digest.as_ref().map(ToString::to_string);
         self.note.clone_from(&summary.note);
+        self.unconfirmed = summary.is_unconfirmed();
     }
 
     /// Returns the node's notice about a successful download, if any.
@@ -110,7 +113,7 @@ impl Report {
             format!(": {}", parts.join(", "))
         };
         let rate = HumanBytes(rate(self.bytes, self.seconds));
-        let checked = if self.digest.is_some() && self.note.is_none() {
+        let checked = if self.digest.is_some() && (self.note.is_none() || self.unconfirmed) {
             "; digest verified"
         } else {
             ""

@@ -14,6 +14,7 @@ use tracing::{Instrument as _, Span};
 
 use super::{Activity, Faults, Report, Stats};
 use crate::compression::Compression;
+use crate::here::HostLocal;
 use crate::identity::Identity;
 use crate::limits::{ByteRate, Limiter};
 use crate::source::Source;
@@ -30,6 +31,7 @@ pub(crate) struct DriverContext {
     pub(crate) store: Store,
     pub(crate) compression: Arc<Compression>,
     pub(crate) source: Source,
+    pub(crate) here: Arc<HostLocal>,
     pub(crate) limits: Limits,
     /// Keys the hashes of callers' credentials; equal in the whole cluster.
     pub(crate) credential_key: [u8; 32],

@@ -14,9 +14,12 @@ use super::audit::Audit;
 use super::direct;
 use super::pump::{LastReported, Left, Pump, wanted};
 use super::runs::clip;
-use super::tasks::{Entry, FileState, Waiting};
+use super::tasks::{Destination, Entry, FileState, Waiting};
 use super::{Driver, Report};
-use crate::get::{Caller, ContentName, DownloadSender, GetError, GetRequest, SourcePolicy};
+use crate::ambient::Clock;
+use crate::get::{
+    Caller, ContentName, DownloadSender, GetError, GetRequest, NO_VALIDATOR, SourcePolicy,
+};
 use crate::source::check_scheme;
 use crate::store::Returns;
 
@@ -26,6 +29,8 @@ const MAX_CALLERS: usize = 4096;
 /// pays because a direct download costs the source another full copy.
 const SPACE_WAIT_BYTES_PER_SEC: u64 = 100_000_000;
 const MAX_SPACE_WAIT: Duration = Duration::from_secs(5);
+/// Maximum number of tasks that are known to redirect to a host-local URL.
+const MAX_REDIRECTED_HERE: usize = 4096;
 /// Maximum age at which [`GetRequest::seen`] counts as current.
 const MAX_SEEN_AGE: Duration = Duration::from_secs(2);
 
@@ -70,7 +75,11 @@ impl Driver {
     }
 
     /// Starts the download for a valid request.
-    pub(super) fn begin(&mut self, now: Now, job: DownloadJob) {
+    pub(super) fn begin(&mut self, now: Now, mut job: DownloadJob) {
+        let known = &self.redirected_here;
+        if !known.is_empty() && known.contains(&task_of(&job.request, None)) {
+            Arc::make_mut(&mut job.request).tag = self.context.here.tag(&job.request.tag);
+        }
         let credential = Credential::of(&job.request, &self.context.credential_key);
         let owner = self.owner_of(&job.request, credential);
         let task = task_of(&job.request, owner);
@@ -79,6 +88,14 @@ impl Driver {
         } else {
             self.join(now, task, owner, credential, job, SpaceRetries::default());
         }
+    }
+
+    /// Sends later requests like this one to the task with this host's marker.
+    pub(super) fn note_host_local(&mut self, request: &GetRequest) {
+        if self.redirected_here.len() >= MAX_REDIRECTED_HERE {
+            self.redirected_here.pop_first();
+        }
+        self.redirected_here.insert(task_of(request, None));
     }
 
     /// Starts a direct download, on request or because the cache cannot serve the caller. With `space_retries`, the download
@@ -202,8 +219,6 @@ impl Driver {
             .map(|progress| progress.borrow().byte_runs())
             .unwrap_or_default();
         let cached = clip(&had, &wanted(request.range, None));
-        let wait_for_validation =
-            entry.complete || !cached.is_empty() && withholds_part(entry, &request);
         // The source has just authorized this caller for that version.
         if let Some((version, _)) = just_seen(&request) {
             entry
@@ -211,6 +226,7 @@ impl Driver {
                 .grant(now, version, (credential, caller.uid));
         }
         let access = watch::Sender::new(AccessDecision::Pending);
+        let admission = watch::Sender::new(None);
         let wait_reason = sender.wait_reason();
         let pump = Pump {
             id: id.clone(),
@@ -221,7 +237,7 @@ impl Driver {
             access: access.subscribe(),
             request: Arc::clone(&request),
             source: self.context.source.clone(),
-            wait_for_validation,
+            admission: admission.subscribe(),
             stop: self.context.stop.clone(),
             audit: Audit::new(self.context.clone(), task, &cached),
             reported: LastReported::at(now, &entry.state.borrow(), had),
@@ -231,8 +247,12 @@ impl Driver {
             has_waited: space_retries.has_waited,
         };
         info!(id, task = %task.short(), host = request.url.host_str().unwrap_or_default(), "download begins");
-        let wish = self.tracker_request(&request, credential, part_of(&request));
+        let part = part_of(&request);
+        let came = just_seen(&request).map_or(now, |(_, asked)| Clock::at(asked).min(now));
         let waiting = Waiting {
+            came,
+            admission,
+            destination: Destination::Private,
             request,
             credential,
             uid: caller.uid,
@@ -265,9 +285,11 @@ impl Driver {
         self.context.activity.busy();
         self.ask_for_room(task);
         self.ensure_file(now, task);
-        self.tracker.register(now, task, wish);
+        self.recall_previous(now, task);
+        self.register(now, task, number, part);
         // Start the tracker's reads first: one of them may authorize this caller without a separate request.
         self.drain(now);
+        self.admit_callers(now, task);
         self.decide_access(now, task);
     }
 
@@ -281,21 +303,53 @@ impl Driver {
         }
     }
 
-    /// Translates a caller's request for the tracker.
-    pub(super) fn tracker_request(
-        &self,
-        request: &GetRequest,
-        credential: Credential,
-        part: Option<Part>,
-    ) -> DownloadRequest {
-        DownloadRequest {
-            can_read: request.source != SourcePolicy::Never,
-            credentialed: credential.is_secret(),
-            named: request.content.as_ref().map(ContentName::version),
+    /// Registers a caller with the tracker, for `part` of the file.
+    pub(super) fn register(&mut self, now: Now, task: TaskId, caller: u64, part: Option<Part>) {
+        let entry = self.tasks.entries.get(&task);
+        let Some((entry, waiting)) = entry.zip(entry.and_then(|entry| entry.callers.get(&caller)))
+        else {
+            return;
+        };
+        let request = &waiting.request;
+        // A previous version is what it is, like content that is named by its digest.
+        let previous = entry.meta.as_ref().filter(|_| entry.is_previous);
+        let named = request.content.as_ref().map(ContentName::version);
+        let wish = DownloadRequest {
+            can_read: request.source != SourcePolicy::Never && !entry.is_previous,
+            credentialed: waiting.credential.is_secret(),
+            named: named.or_else(|| previous.map(|meta| meta.version)),
             seen: just_seen(request).map(|(version, _)| version),
             max_age: request.max_age.unwrap_or(self.context.max_age),
             part,
-        }
+        };
+        self.tracker.register_since(now, task, wish, waiting.came);
+    }
+
+    /// Lets a caller that was moved out of `task` join the task that it belongs to.
+    fn rejoin(
+        &mut self,
+        now: Now,
+        task: TaskId,
+        (credential, destination): (Credential, Destination),
+        job: DownloadJob,
+    ) {
+        let (task, owner) = match destination {
+            Destination::ThisHost => return self.begin(now, job),
+            Destination::Private => {
+                let owner = self.owner_of(&job.request, credential);
+                let owner = owner.unwrap_or_else(|| credential.as_owner());
+                (task_of(&job.request, Some(owner)), Some(owner))
+            }
+            Destination::Previous => {
+                let previous = self.previous_of(task);
+                let Some(entry) = self.tasks.entries.get_mut(&previous) else {
+                    return job.sender.fail(GetError::NoSource);
+                };
+                entry.is_previous = true;
+                (previous, None)
+            }
+        };
+        self.join(now, task, owner, credential, job, SpaceRetries::default());
     }
 
     /// Handles a caller that finished, failed, disconnected or must be served another way.
@@ -309,22 +363,12 @@ impl Driver {
         match left {
             Left::Done => {}
             Left::Moved(sender) => {
-                let owner = self.owner_of(&request, waiting.credential);
-                let owner = owner.unwrap_or_else(|| waiting.credential.as_owner());
-                let own = task_of(&request, Some(owner));
                 let job = DownloadJob {
                     caller,
                     request,
                     sender,
                 };
-                self.join(
-                    now,
-                    own,
-                    Some(owner),
-                    waiting.credential,
-                    job,
-                    SpaceRetries::default(),
-                );
+                self.rejoin(now, task, (waiting.credential, waiting.destination), job);
             }
             Left::NoSpace { sender, bytes } => {
                 let job = DownloadJob {
@@ -374,12 +418,6 @@ impl Driver {
     }
 }
 
-/// Whether the cached part of an incomplete file is withheld from a caller until the version is found current.
-fn withholds_part(entry: &Entry, request: &GetRequest) -> bool {
-    let is_single = entry.meta.as_ref().is_some_and(|meta| meta.single);
-    is_single || request.range.is_some() && request.content.is_none()
-}
-
 /// The range to fetch for a request. Checking a digest requires the whole file.
 pub(super) fn part_of(request: &GetRequest) -> Option<Part> {
     request.range.filter(|_| request.digest.is_none())
@@ -389,7 +427,7 @@ pub(super) fn part_of(request: &GetRequest) -> Option<Part> {
 fn just_seen(request: &GetRequest) -> Option<(VersionId, Instant)> {
     request
         .seen
-        .filter(|(_, heard)| heard.elapsed() < MAX_SEEN_AGE)
+        .filter(|(version, asked)| *version != NO_VALIDATOR && asked.elapsed() < MAX_SEEN_AGE)
 }
 
 fn has_host(request: &GetRequest) -> bool {

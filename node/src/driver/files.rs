@@ -19,7 +19,6 @@ use super::pump::{same_kind, wanted};
 use super::task_state::Ready;
 use super::tasks::{Entry, FileState};
 use super::{Driver, DriverContext, Report, whole_check};
-use crate::ambient::unix_millis;
 use crate::get::{GetError, authority};
 use crate::store::{About, Progress, ReserveError};
 
@@ -44,7 +43,8 @@ impl Driver {
         let is_longer_known = match &entry.meta {
             Some(known) if known.version == meta.version => {
                 if *known == meta {
-                    return;
+                    self.admit_callers(now, task);
+                    return self.complete_for_admitted(now, task);
                 }
                 true
             }
@@ -67,11 +67,13 @@ impl Driver {
             entry.file = FileState::Absent;
         }
         self.ensure_file(now, task);
+        self.admit_callers(now, task);
         self.decide_access(now, task);
     }
 
     /// Reserves space for a task whose version is known, unless that is done or in progress.
-    pub(super) fn ensure_file(&mut self, _now: Now, task: TaskId) {
+    pub(super) fn ensure_file(&mut self, now: Now, task: TaskId) {
+        let validated_at_ms = self.confirmed_unix_ms(now, task);
         let Some(entry) = self.tasks.entries.get_mut(&task) else {
             return;
         };
@@ -91,7 +93,7 @@ impl Driver {
             } else {
                 entry.url.as_ref().map(authority).into_iter().collect()
             },
-            validated_at_ms: unix_millis(),
+            validated_at_ms,
         };
         // The store accepts blocks from this call on. Only callers, which need the descriptor, wait for the file.
         let part = self.missing_part(task, &meta);
@@ -168,7 +170,7 @@ impl Driver {
                 };
                 entry.state.send_modify(|state| state.ready = Some(ready));
                 if std::mem::take(&mut entry.is_unchecked) {
-                    self.check_whole(task);
+                    self.check_whole(now, task);
                 }
             }
             Err(failure) => {
@@ -237,21 +239,15 @@ impl Driver {
     }
 
     /// The source has a newer version, or a response that cannot be validated has expired.
-    pub(super) fn handle_restarted(&mut self, task: TaskId) {
+    pub(super) fn handle_restarted(&mut self, now: Now, task: TaskId) {
+        self.keep_as_previous(now, task);
         info!(task = %task.short(), "the cached version is out of date; starting over");
         if let Some(entry) = self.tasks.entries.get_mut(&task) {
             entry.restart();
         }
     }
 
-    /// Notifies callers that the cached version is current.
-    pub(super) fn handle_current(&self, task: TaskId) {
-        if let Some(entry) = self.tasks.entries.get(&task) {
-            entry.state.send_modify(|state| state.currents += 1);
-        }
-    }
-
-    pub(super) fn handle_complete(&mut self, task: TaskId) {
+    pub(super) fn handle_complete(&mut self, now: Now, task: TaskId) {
         // The store may have rejected the last block since the event was queued.
         if !self.tracker.task(&task).is_some_and(|view| view.complete) {
             return;
@@ -262,12 +258,12 @@ impl Driver {
         entry.complete = true;
         entry.is_unchecked = !matches!(entry.file, FileState::Ready);
         if !entry.is_unchecked {
-            self.check_whole(task);
+            self.check_whole(now, task);
         }
     }
 
     /// Checks the expected whole-file digests in the background. Completes immediately if there are none to compute.
-    fn check_whole(&mut self, task: TaskId) {
+    fn check_whole(&mut self, now: Now, task: TaskId) {
         let Some(entry) = self.tasks.entries.get_mut(&task) else {
             return;
         };
@@ -281,7 +277,7 @@ impl Driver {
             .filter(|wanted| !known.iter().any(|known| same_kind(known, wanted)))
             .collect();
         if wanted.is_empty() {
-            self.found_whole(task);
+            self.found_whole(now, task);
             return;
         }
         let context = self.context.clone();
@@ -326,13 +322,13 @@ impl Driver {
                     return;
                 }
                 entry.state.send_modify(|state| state.digests.extend(found));
-                self.found_whole(task);
+                self.found_whole(now, task);
             }
             Err(what) => self.fail_task(now, task, GetError::Internal { what }),
         }
     }
 
-    fn found_whole(&mut self, task: TaskId) {
+    fn found_whole(&mut self, now: Now, task: TaskId) {
         let Some(entry) = self.tasks.entries.get_mut(&task) else {
             return;
         };
@@ -342,6 +338,7 @@ impl Driver {
             state.completed = Some(state.attempt);
         });
         self.context.store.complete(task);
+        self.drop_previous(now, task);
     }
 
     /// Handles a block that the store dropped as damaged.
@@ -370,6 +367,7 @@ impl Driver {
     /// Handles a task that the tracker reports as failed.
     pub(super) fn handle_failed(&mut self, now: Now, task: TaskId, failure: TaskFailure) {
         info!(task = %task.short(), %failure, "task failed");
+        self.fall_back_to_previous(now, task, &failure);
         let Some(entry) = self.tasks.entries.get_mut(&task) else {
             return;
         };
@@ -380,12 +378,12 @@ impl Driver {
             // Only the callers that named a different digest fail.
             entry.complete = true;
             entry.state.send_modify(|state| state.digests.extend(found));
-            self.found_whole(task);
+            self.found_whole(now, task);
             return;
         }
         let is_corrupt = matches!(failure, TaskFailure::WrongDigest) && entry.is_content();
         let is_contradicted = super::errors::is_contradiction(&failure) && !entry.is_content();
-        let error = super::errors::of_task(failure, entry);
+        let error = super::errors::of_task(failure.clone(), entry);
         entry.state.send_modify(|state| {
             state.failures += 1;
             state.failure = Some(error);
@@ -397,6 +395,7 @@ impl Driver {
             self.context.store.remove(task);
             self.forget(now, task);
         }
+        self.withdraw_if_denied(now, task, &failure);
     }
 
     /// Fails a task that cannot be written. Written blocks are kept, and the tracker forgets the others.

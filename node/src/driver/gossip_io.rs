@@ -69,7 +69,7 @@ impl Driver {
                     debug!(peer = %from.short(), %violation, "a packet was dropped");
                 }
             }
-            Ok(None) => trace!(peer = %from.short(), "a message of an unknown kind"),
+            Ok(None) => self.handle_other_kind(now, from, bytes),
             Err(error) => debug!(peer = %from.short(), %error, "a packet was dropped"),
         }
     }
@@ -86,11 +86,23 @@ impl Driver {
                     self.context.transport.close(&from, Close::Violation);
                 }
             }
-            Ok(None) => trace!(peer = %from.short(), "a message of an unknown kind"),
+            Ok(None) => self.handle_other_kind(now, from, bytes),
             Err(error) => {
                 self.note_violation(from, &error);
                 self.context.transport.close(&from, Close::Violation);
             }
+        }
+    }
+
+    /// Handles a confirmation, and skips a message of any other kind.
+    fn handle_other_kind(&mut self, now: Now, from: PeerId, bytes: &[u8]) {
+        match wire::decode_confirmation(bytes) {
+            Ok(Some(confirmation)) => {
+                trace!(peer = %from.short(), ?confirmation, "message");
+                self.tracker.handle_confirmation(now, &confirmation);
+            }
+            Ok(None) => trace!(peer = %from.short(), "a message of an unknown kind"),
+            Err(error) => debug!(peer = %from.short(), %error, "a message was dropped"),
         }
     }
 

@@ -25,20 +25,19 @@ impl Driver {
             job.request = Arc::new(older);
             return self.begin(now, job);
         }
-        let (version, is_public) = (meta.version, meta.public);
+        let version = meta.version;
         let question = for_source(&older, Extent::Validate { meta }, Vec::new());
         let context = self.context.clone();
         self.context.spawn(async move {
+            let asked = Instant::now();
             let answer = ask(&context, question).await;
-            // `seen` authorizes the caller, which a source that is down has not done.
-            let is_authorized = is_public || matches!(answer, Answer::Same);
+            let seen = matches!(answer, Answer::Same).then_some((version, asked));
             let is_it = match answer {
                 Answer::Same => true,
                 Answer::Other | Answer::Chosen => false,
                 Answer::Failed(failure) => !is_denial(&failure),
             };
             if is_it {
-                let seen = is_authorized.then(|| (version, Instant::now()));
                 job.request = Arc::new(GetRequest { seen, ..older });
             }
             context.report(Report::Asked(Box::new(job))).await;

@@ -139,9 +139,20 @@ impl Links {
 impl Driver {
     /// Sends a tracker message over a link or in a packet.
     pub(super) fn send_message(&mut self, now: Now, to: PeerId, message: &Message) {
-        let bytes = Bytes::from(wire::encode(message));
+        if let Some(confirmation) = self.tracker.confirmation(now, &to, message) {
+            self.send_encoded(
+                now,
+                to,
+                wire::encode_confirmation(&confirmation).into(),
+                false,
+            );
+        }
+        self.send_encoded(now, to, wire::encode(message).into(), message.needs_link());
+    }
+
+    fn send_encoded(&mut self, now: Now, to: PeerId, bytes: Bytes, needs_link: bool) {
         self.context.stats.messages_sent.add(1);
-        let fits = bytes.len() <= MAX_PACKET_MESSAGE_BYTES && !message.needs_link();
+        let fits = bytes.len() <= MAX_PACKET_MESSAGE_BYTES && !needs_link;
         self.close_unroutable_links(now, &to);
         if let Some(link) = self.links.open(&to)
             // A peer that was heard at another address gets a packet at both.
@@ -152,7 +163,7 @@ impl Driver {
             self.links.touch(now, &to);
             return;
         }
-        if message.needs_link() {
+        if needs_link {
             return;
         }
         if fits {

@@ -6,6 +6,7 @@
 mod access;
 mod activity;
 mod address_check;
+mod admission;
 mod audit;
 mod context;
 mod cutter;
@@ -139,6 +140,8 @@ pub(crate) struct Driver {
     own_address: OwnAddress,
     address_checks: AddressChecks,
     private_tasks: BTreeSet<(TaskId, Credential)>,
+    /// The tasks whose URL redirects to a host-local one.
+    redirected_here: BTreeSet<TaskId>,
     /// Number of callers that download directly or wait for free space.
     directs: usize,
     next_housekeeping: Now,
@@ -178,6 +181,7 @@ impl Driver {
             syncs: Syncs::default(),
             address_checks: AddressChecks::default(),
             private_tasks: BTreeSet::new(),
+            redirected_here: BTreeSet::new(),
             directs: 0,
             next_housekeeping: now + HOUSEKEEPING,
             wait_reasons_published: now,

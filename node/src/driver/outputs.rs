@@ -97,9 +97,9 @@ impl Driver {
             Output::Withdraw { subject, kind } => self.gossip.withdraw(now, subject, kind),
             Output::Task { task, event } => match event {
                 TaskEvent::Meta(meta) => self.handle_meta(now, task, meta),
-                TaskEvent::Restarted => self.handle_restarted(task),
-                TaskEvent::Current => self.handle_current(task),
-                TaskEvent::Complete => self.handle_complete(task),
+                TaskEvent::Restarted => self.handle_restarted(now, task),
+                TaskEvent::Current => self.admit_callers(now, task),
+                TaskEvent::Complete => self.handle_complete(now, task),
                 TaskEvent::Failed(failure) => self.handle_failed(now, task, failure),
                 TaskEvent::Alone => {
                     info!(task = %task.short(), "no coordinator answers; reading the source without a lease");

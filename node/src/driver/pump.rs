@@ -13,6 +13,7 @@ use tracing::info;
 
 use super::Stats;
 use super::access::AccessDecision;
+use super::admission::Admission;
 use super::audit::{Audit, Audited};
 use super::runs::{beyond, bytes_in, clip};
 use super::source_reads::for_source;
@@ -20,7 +21,7 @@ use super::task_state::{Ready, TaskState};
 use crate::ambient::Clock;
 use crate::get::{
     CacheFile, Caller, DownloadSender, GetError, GetEvent, GetProgress, GetRequest, GetSummary,
-    Gone, SourcePolicy, Started,
+    Gone, SourcePolicy, Started, UNCONFIRMED_NOTE,
 };
 use crate::source::Source;
 use crate::store::{Progress, Store};
@@ -39,9 +40,8 @@ pub(super) struct Pump {
     pub(super) access: watch::Receiver<AccessDecision>,
     pub(super) request: Arc<GetRequest>,
     pub(super) source: Source,
-    /// Whether bytes are withheld until the version is found current. Set if the task was complete, or part of the
-    /// requested range or of a single response was cached, when the caller arrived.
-    pub(super) wait_for_validation: bool,
+    /// The caller gets no byte of any other version.
+    pub(super) admission: watch::Receiver<Option<Admission>>,
     pub(super) stop: CancellationToken,
     pub(super) reported: LastReported,
     pub(super) stats: Arc<Stats>,
@@ -77,7 +77,6 @@ pub(super) struct LastReported {
     began: Now,
     attempt: u64,
     completions: u64,
-    currents: u64,
     failures: u64,
     from_peers: u64,
     from_source: u64,
@@ -122,7 +121,6 @@ impl LastReported {
             began: now,
             attempt: state.attempt,
             completions: state.completions,
-            currents: state.currents,
             failures: state.failures,
             from_peers: state.from_peers,
             from_source: state.from_source,
@@ -185,6 +183,7 @@ impl Pump {
                 }
                 changed = self.state.changed() => changed.is_err(),
                 changed = self.access.changed() => changed.is_err(),
+                changed = self.admission.changed() => changed.is_err(),
                 () = changed(&mut written) => false,
                 audited = self.audit.next(&self.sender) => {
                     match audited {
@@ -208,6 +207,10 @@ impl Pump {
     fn step(&mut self) -> Result<Step, Gone> {
         let state = self.state.borrow_and_update().clone();
         let access = self.access.borrow_and_update().clone();
+        let admitted = self
+            .admission
+            .borrow_and_update()
+            .map(|admission| admission.version);
         match &access {
             AccessDecision::Failed(error) => {
                 self.sender.fail(error.clone());
@@ -236,12 +239,7 @@ impl Pump {
         let Some(ready) = &state.ready else {
             return Ok(Step::Wait);
         };
-        // A range request does not complete the task, and a single response may still be arriving.
-        let takes_part = self.request.range.is_some() || ready.meta.single;
-        let is_current = is_complete || takes_part && state.currents > self.reported.currents;
-        if access != AccessDecision::Granted
-            || self.wait_for_validation && !is_current && ready_is_old(&state, &self.reported)
-        {
+        if access != AccessDecision::Granted || admitted != Some(ready.meta.version) {
             return Ok(Step::Wait);
         }
         self.start(ready)?;
@@ -302,7 +300,6 @@ impl Pump {
 
     fn restart(&mut self, state: &TaskState) -> Result<(), Gone> {
         self.part()?;
-        self.wait_for_validation = false;
         self.audit.restart();
         let completions = self.reported.completions;
         self.reported = LastReported {
@@ -464,6 +461,11 @@ impl Pump {
         }
         self.stats.from_cache.add(cached);
         let (from_peers, from_source) = self.split(state, bytes.saturating_sub(cached));
+        let is_confirmed = self
+            .admission
+            .borrow()
+            .is_some_and(|admission| admission.is_confirmed);
+        self.stats.unconfirmed.add(u64::from(!is_confirmed));
         let summary = GetSummary {
             bytes,
             seconds: (Clock::now() - self.reported.began).as_secs_f64(),
@@ -473,9 +475,9 @@ impl Pump {
             peers: state.peers,
             digest_checked: found.is_some(),
             digest: found.cloned(),
-            note: None,
+            note: (!is_confirmed).then(|| UNCONFIRMED_NOTE.to_owned()),
         };
-        info!(id = self.id, task = %self.task.short(), bytes, from_peers, from_source, from_cache = cached, "download done");
+        info!(id = self.id, task = %self.task.short(), bytes, from_peers, from_source, from_cache = cached, is_confirmed, "download done");
         self.sender.send(GetEvent::Done(summary))
     }
 
@@ -504,10 +506,6 @@ pub(super) fn wanted(range: Option<(u64, Option<u64>)>, length: Option<u64>) -> 
     let (first, last) = range.unwrap_or((0, None));
     let stop = last.map_or(end, |last| last.saturating_add(1).min(end));
     first.min(stop)..stop
-}
-
-fn ready_is_old(state: &TaskState, reported: &LastReported) -> bool {
-    state.attempt == reported.attempt
 }
 
 /// Whether two digests are made by the same algorithm.

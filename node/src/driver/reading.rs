@@ -3,12 +3,14 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use dfnode_gossip::Now;
 use dfnode_tracker::{
     BlockDigest, BlockIndex, Extent, Freshness, Meta, ReadPlan, SourceFailure, SourceHead,
 };
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{Duration, Instant, sleep};
 use tracing::debug;
+use url::Url;
 
 use super::access::SharedCheck;
 use super::cutter::Cutter;
@@ -35,6 +37,8 @@ const HEARTBEAT_PERIOD: Duration = Duration::from_millis(100);
 pub(super) struct Reading<'a> {
     context: &'a DriverContext,
     key: ReadKey,
+    /// Whether other hosts take the response for that of the same URL.
+    is_for_other_hosts: bool,
     room: Arc<Semaphore>,
     heartbeat: Heartbeat,
     cutting: Option<Cutting>,
@@ -61,8 +65,9 @@ enum Ended {
 }
 
 impl<'a> Reading<'a> {
-    pub(super) fn new(context: &'a DriverContext, key: ReadKey) -> Self {
+    pub(super) fn new(context: &'a DriverContext, key: ReadKey, is_for_other_hosts: bool) -> Self {
         Self {
+            is_for_other_hosts,
             context,
             key,
             room: Arc::new(Semaphore::new(BLOCKS_AHEAD)),
@@ -82,9 +87,9 @@ impl<'a> Reading<'a> {
         check: Option<SharedCheck>,
     ) -> ReadEnd {
         if let Some(check) = check
-            && let Some(outcome) = check.outcome().await
+            && let (asked, Some(outcome)) = (check.started(), check.outcome().await)
         {
-            self.confirm(outcome?).await;
+            self.confirm(outcome?, Some(asked)).await;
             return Ok(None);
         }
         if let Extent::Blocks { meta, run } = &request.extent
@@ -152,6 +157,9 @@ impl<'a> Reading<'a> {
         let is_question = matches!(request.extent, Extent::Validate { .. });
         let mut answer = self.context.source.read(request);
         while let Some(event) = answer.next().await {
+            if matches!(event, SourceEvent::Head(_) | SourceEvent::Unchanged(_)) {
+                self.check_redirects(answer.redirects()).await;
+            }
             match event {
                 SourceEvent::Head(HeadAt {
                     head,
@@ -191,7 +199,7 @@ impl<'a> Reading<'a> {
                     if is_chosen {
                         self.report_choice().await;
                     }
-                    self.confirm(freshness).await;
+                    self.confirm(freshness, None).await;
                     return Ended::Read(Ok(None));
                 }
                 SourceEvent::End(end) => return Ended::Answer(end),
@@ -215,11 +223,24 @@ impl<'a> Reading<'a> {
         }
     }
 
+    /// Returns unless a redirect makes the response this host's own. The loop then cancels the read.
+    async fn check_redirects(&self, urls: Vec<Url>) {
+        if self.is_for_other_hosts && self.context.here.is_any_here(&urls).await {
+            let key = self.key;
+            self.context.report(Report::SourceIsLocal { key }).await;
+            std::future::pending::<()>().await;
+        }
+    }
+
     /// Reports that the source confirmed the version.
-    async fn confirm(&self, freshness: Freshness) {
+    async fn confirm(&self, freshness: Freshness, asked: Option<Now>) {
         let key = self.key;
         self.context
-            .report(Report::SourceUnchanged { key, freshness })
+            .report(Report::SourceUnchanged {
+                key,
+                freshness,
+                asked,
+            })
             .await;
     }
 

@@ -1,10 +1,8 @@
 //! Removes tasks, and restores them after a restart.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use dfnode_gossip::{EventKind, Now, Subject};
-use dfnode_tracker::{TaskId, Tracker as _};
+use dfnode_tracker::TaskId;
 use tokio::sync::oneshot;
 use tracing::{info, warn};
 use url::Url;
@@ -53,7 +51,8 @@ impl Driver {
         cluster: bool,
     ) -> Result<RemoveOutcome, RemoveError> {
         let entry = self.tasks.entries.get(&task);
-        let was_here = entry.is_some();
+        let has_previous = self.tasks.entries.contains_key(&self.previous_of(task));
+        let was_here = entry.is_some() || has_previous;
         if !was_here && !cluster {
             return Err(RemoveError::NotFound);
         }
@@ -70,6 +69,7 @@ impl Driver {
                 })?;
         }
         let freed_bytes = self.context.store.remove(task);
+        let freed_bytes = freed_bytes + self.drop_previous(now, task).unwrap_or(0);
         self.forget(now, task);
         Ok(RemoveOutcome {
             task,
@@ -82,6 +82,7 @@ impl Driver {
     /// Handles a cluster-wide removal.
     pub(super) fn handle_file_remove(&mut self, now: Now, subject: Subject) {
         let task = TaskId::from_bytes(*subject.as_bytes());
+        self.drop_previous(now, task);
         match self.tasks.entries.get(&task) {
             Some(entry) if !entry.callers.is_empty() => {}
             Some(_) => {
@@ -121,12 +122,11 @@ impl Driver {
             .get_or_insert_with(|| self.context.store.pin(task));
         let callers: Vec<_> = entry
             .callers
-            .values()
-            .map(|waiting| (Arc::clone(&waiting.request), waiting.credential))
+            .iter()
+            .map(|(caller, waiting)| (*caller, part_of(&waiting.request)))
             .collect();
-        for (request, credential) in callers {
-            let wish = self.tracker_request(&request, credential, part_of(&request));
-            self.tracker.register(now, task, wish);
+        for (caller, part) in callers {
+            self.register(now, task, caller, part);
         }
     }
 
@@ -165,6 +165,8 @@ impl Driver {
             entry.authorizations.add_authority(authority);
         }
         self.tasks.entries.insert(task, entry);
+        let version = meta.version;
         self.tracker.restore(now, task, meta, have, batches);
+        self.restore_confirmation(now, task, version, about.validated_at_ms);
     }
 }

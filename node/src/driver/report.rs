@@ -55,7 +55,14 @@ pub(crate) enum Report {
     /// Bytes came from the source.
     SourceBytes { key: ReadKey, bytes: u64 },
     /// The source confirmed the version that a read asked about.
-    SourceUnchanged { key: ReadKey, freshness: Freshness },
+    SourceUnchanged {
+        key: ReadKey,
+        freshness: Freshness,
+        /// When the request was made, if that was before the read began.
+        asked: Option<dfnode_gossip::Now>,
+    },
+    /// The source redirects a read that other hosts would share to a host-local URL.
+    SourceIsLocal { key: ReadKey },
     /// The response varies on the headers of the caller whose request the read uses.
     SourceChosen {
         key: ReadKey,
@@ -151,9 +158,14 @@ impl Driver {
                 self.handle_source_head(now, key, &head, plan);
             }
             Report::SourceBytes { key, bytes } => self.handle_source_bytes(now, key, bytes),
-            Report::SourceUnchanged { key, freshness } => {
-                self.handle_source_unchanged(now, key, freshness);
+            Report::SourceUnchanged {
+                key,
+                freshness,
+                asked,
+            } => {
+                self.handle_source_unchanged(now, key, freshness, asked);
             }
+            Report::SourceIsLocal { key } => self.handle_source_is_local(now, key),
             Report::SourceChosen { key, goes_on } => self.handle_source_chosen(now, key, goes_on),
             Report::SourceBlock { key, cut } => self.handle_source_block(now, key, cut),
             Report::SourceResumes { task, failure } => self.publish_source_failure(&task, &failure),

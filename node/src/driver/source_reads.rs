@@ -14,6 +14,7 @@ use tracing::{debug, info};
 use super::reading::Reading;
 use super::{Driver, Report};
 use crate::get::GetRequest;
+use crate::here;
 use crate::limits::Limiter;
 use crate::source::SourceRequest;
 
@@ -83,6 +84,8 @@ impl Driver {
         ];
         let extent = lease.extent.clone();
         let check = self.take_shared_check(now, task, caller, &extent);
+        let is_for_other_hosts =
+            request.content.is_none() && here::strip_host_marker(&request.tag).is_none();
         let request = for_source(&request, lease.extent, limits);
         let context = self.context.clone();
         let stop = CancellationToken::new();
@@ -94,7 +97,7 @@ impl Driver {
         // This cancels an earlier read with the same key.
         self.reads.running.insert(key, running);
         self.context.spawn(async move {
-            let mut reading = Reading::new(&context, key);
+            let mut reading = Reading::new(&context, key, is_for_other_hosts);
             let end = stop.run_until_cancelled(reading.run(request, check)).await;
             reading.keep_begun().await;
             if let Some(end) = end {
@@ -180,6 +183,14 @@ impl Driver {
         self.read_again(now, task, lease);
     }
 
+    /// Handles a redirect to a host-local URL: the caller moves, and the read restarts on behalf of another, if any.
+    pub(super) fn handle_source_is_local(&mut self, now: Now, key: ReadKey) {
+        if let Some(running) = self.reads.running.get(&key) {
+            self.move_to_this_host(key.task, running.caller);
+            self.read_again(now, key.task, key.lease);
+        }
+    }
+
     /// Restarts a read on behalf of another caller.
     fn read_again(&mut self, now: Now, task: TaskId, lease: u64) {
         if let Some(running) = self.reads.running.remove(&ReadKey { task, lease }) {
@@ -198,10 +209,17 @@ impl Driver {
     }
 
     /// The source confirmed the version that a read asked about.
-    pub(super) fn handle_source_unchanged(&mut self, now: Now, key: ReadKey, freshness: Freshness) {
+    pub(super) fn handle_source_unchanged(
+        &mut self,
+        now: Now,
+        key: ReadKey,
+        freshness: Freshness,
+        asked: Option<Now>,
+    ) {
         if self.reads.running.contains_key(&key) {
+            let asked = asked.unwrap_or(now);
             self.tracker
-                .handle_source_unchanged(now, &key.task, key.lease, freshness);
+                .handle_earlier_reply(now, &key.task, key.lease, freshness, asked);
         }
     }
 

@@ -17,5 +17,7 @@ crate::counters! {
         blocks_dropped: "blocks_dropped" => "Blocks that were dropped unverified or useless",
         source_reads: "source_reads" => "Source reads started",
         downloads: "downloads" => "Downloads that local callers asked for",
+        unconfirmed: "unconfirmed_downloads" => "Downloads that got a version without the source's confirmation",
+        unshared: "unshared_downloads" => "Downloads that could not share the response of other hosts",
     }
 }

@@ -16,8 +16,6 @@ pub(super) struct TaskState {
     pub(super) attempt: u64,
     /// The version and its file, once both are available.
     pub(super) ready: Option<Ready>,
-    /// Counts how often the cached version was found current.
-    pub(super) currents: u64,
     /// Counts how often the task was found complete and current.
     pub(super) completions: u64,
     /// The attempt that last completed, unless it has been damaged since.

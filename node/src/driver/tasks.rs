@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use url::Url;
 
 use super::access::{AccessDecision, Authorizations, Credential, SharedCheck, is_denial};
+use super::admission::Admission;
 use super::downloads::SpaceRetries;
 use super::pump::same_kind;
 use super::task_state::TaskState;
@@ -34,6 +35,8 @@ pub(super) struct Tasks {
 
 /// One task.
 pub(super) struct Entry {
+    /// Whether callers were moved here because this is the previous version of their task.
+    pub(super) is_previous: bool,
     pub(super) url: Option<Url>,
     /// The digest that names the task. It overrides a digest in a peer's metadata.
     pub(super) named: Option<Digest>,
@@ -71,12 +74,28 @@ pub(super) enum FileState {
     Ready,
 }
 
+/// The task that a moved caller belongs to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Destination {
+    /// The private task of its credential.
+    Private,
+    /// The task with this host's marker.
+    ThisHost,
+    /// The previous version of its task.
+    Previous,
+}
+
 /// A local caller that waits for a task.
 pub(super) struct Waiting {
     pub(super) request: Arc<GetRequest>,
     pub(super) credential: Credential,
     pub(super) uid: u32,
+    /// When the caller came, for the rule for versions.
+    pub(super) came: Now,
+    pub(super) admission: watch::Sender<Option<Admission>>,
     pub(super) access: watch::Sender<AccessDecision>,
+    /// Where the caller goes if it is moved.
+    pub(super) destination: Destination,
     pub(super) wait_reason: WaitReasonCell,
     pub(super) space_retries: SpaceRetries,
     /// Whether the source was asked about this caller already.
@@ -91,6 +110,7 @@ impl Entry {
     /// Creates an entry without a version or callers.
     pub(super) fn new(url: Option<Url>, limit: Option<ByteRate>) -> Self {
         Self {
+            is_previous: false,
             url,
             named: None,
             owner: None,

@@ -72,9 +72,8 @@ const NEUTRAL: &[&str] = &[
     "x-trace-id",
 ];
 
-/// Neutral headers that a source may still vary on, which it declares in `Vary`.
-const VARYING: &[&str] = &["dnt", "sec-gpc", "upgrade-insecure-requests", "user-agent"];
-const VARYING_PREFIX: &str = "sec-fetch-";
+/// Neutral headers that the node sets itself or drops, so that the caller's value never reaches the source.
+const REPLACED: &[&str] = &["accept-encoding", "connection", "host", "range", "te"];
 
 /// Prefixes of further neutral headers.
 const NEUTRAL_PREFIXES: &[&str] = &[
@@ -107,10 +106,10 @@ impl HeaderRole {
         }
     }
 
-    /// Whether a source may vary on the neutral header `name`. Most do not.
+    /// Whether `name` is neutral unless the source lists it in `Vary`. Most sources list none.
     pub(crate) fn may_choose(name: &str) -> bool {
         let name = name.trim().to_ascii_lowercase();
-        VARYING.contains(&name.as_str()) || name.starts_with(VARYING_PREFIX)
+        Self::of(&name) == Self::Neutral && !REPLACED.contains(&name.as_str())
     }
 }
 

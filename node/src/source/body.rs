@@ -85,6 +85,7 @@ impl From<SourceFailure> for ReadError {
 /// The destination of a body, with its rate limits and timeouts.
 pub(super) struct Sink {
     pub(super) events: mpsc::Sender<SourceEvent>,
+    pub(super) redirects: super::Redirects,
     pub(super) limits: Vec<Limiter>,
     pub(super) patience: Patience,
 }

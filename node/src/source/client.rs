@@ -8,7 +8,7 @@ use std::time::Duration;
 use dfnode_tracker::SourceFailure;
 use http_body_util::BodyExt as _;
 use hyper::header::{ACCEPT, AUTHORIZATION, HeaderMap, HeaderValue, USER_AGENT};
-use hyper::{Request, StatusCode, Uri};
+use hyper::{Method, Request, StatusCode, Uri};
 use url::Url;
 
 use super::SourceConfig;
@@ -105,14 +105,15 @@ impl Client {
         })
     }
 
-    /// Sends a GET and returns when the response head arrives.
-    pub(super) async fn get(
+    /// Sends a request without a body and returns when the response head arrives.
+    pub(super) async fn send(
         &self,
+        method: Method,
         url: &Url,
         headers: &HeaderMap,
     ) -> Result<Response, SourceFailure> {
         let host = host_of(url);
-        let request = self.request(url, headers);
+        let request = self.request(method, url, headers);
         let request = request
             .ok_or_else(|| final_(format!("cannot build a request to {host} from this URL")));
         match self.http.send(request?).await {
@@ -124,13 +125,19 @@ impl Client {
         }
     }
 
-    fn request(&self, url: &Url, headers: &HeaderMap) -> Option<Request<outbound::Body>> {
+    fn request(
+        &self,
+        method: Method,
+        url: &Url,
+        headers: &HeaderMap,
+    ) -> Option<Request<outbound::Body>> {
         // The user info is sent in the `Authorization` header.
         let mut place = url.clone();
         place.set_username("").ok()?;
         place.set_password(None).ok()?;
         let uri: Uri = place.as_str().parse().ok()?;
         let mut request = outbound::copy(&Request::new(()));
+        *request.method_mut() = method;
         *request.uri_mut() = uri;
         *request.headers_mut() = headers.clone();
         let mut usual = |name, value: Option<HeaderValue>| {

@@ -2,16 +2,12 @@
 
 use std::time::Duration;
 
-use dfnode_tracker::{Freshness, MAX_VALIDATOR_BYTES, Meta, SourceHead, Validators, VersionId};
+use dfnode_tracker::{Freshness, Meta, SourceHead, VersionId};
 use hyper::header::{self, AsHeaderName, HeaderMap};
 
-use super::checksums;
 use super::held::Held;
+use super::{checksums, validators};
 use crate::get::HeaderRole;
-
-/// `Last-Modified` is a strong validator only if it is older than this, because a file can change twice within a second
-/// and clocks differ.
-const MIN_AGE_SECS: u64 = 60;
 
 /// A `Content-Range` of bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -62,7 +58,7 @@ pub(super) fn read(held: Held, headers: &HeaderMap, credentialed: bool) -> Sourc
     let digest = checksums::version_digest(headers);
     SourceHead {
         length: held.total(),
-        validators: validators(headers),
+        validators: validators::strong(headers),
         ranges: matches!(held, Held::Part { .. } | Held::Empty),
         checksum: digest
             .is_none()
@@ -70,9 +66,24 @@ pub(super) fn read(held: Held, headers: &HeaderMap, credentialed: bool) -> Sourc
             .flatten(),
         digest,
         authority: None,
-        public: !credentialed && may_be_shared(headers),
+        public: !credentialed
+            && !is_private(headers)
+            && !lists(headers, header::CACHE_CONTROL, &["no-store"]),
         freshness: freshness(headers),
     }
+}
+
+/// Applies the headers of a redirect that led to `head`. The strictest hop counts.
+pub(super) fn restrict(head: &mut SourceHead, redirect: &HeaderMap) {
+    let rest = |told: Freshness| {
+        let lifetime = told.lifetime.unwrap_or(Duration::MAX);
+        lifetime.saturating_sub(told.age)
+    };
+    let told = freshness(redirect);
+    if told.lifetime.is_some() && rest(told) < rest(head.freshness) {
+        head.freshness = told;
+    }
+    head.public &= !is_private(redirect);
 }
 
 /// Computes how long a response may be used without revalidation (RFC 9111, §4.2 and §5.2.2).
@@ -144,40 +155,21 @@ pub fn validated_version(headers: &HeaderMap, length: u64) -> Option<VersionId> 
     (!meta.single && meta.digest.is_none()).then_some(meta.version)
 }
 
-fn validators(headers: &HeaderMap) -> Validators {
-    let etag = text(headers, header::ETAG).map(str::trim);
-    let etag = etag.filter(|etag| etag.len() >= 2 && etag.starts_with('"') && etag.ends_with('"'));
-    let modified = text(headers, header::LAST_MODIFIED).map(str::trim);
-    let date = |text: &str| httpdate::parse_http_date(text).ok();
-    let last_modified = modified.filter(|modified| {
-        let sent = text(headers, header::DATE).and_then(|sent| date(sent.trim()));
-        let age = sent
-            .zip(date(modified))
-            .and_then(|(sent, modified)| sent.duration_since(modified).ok());
-        age.is_some_and(|age| age.as_secs() > MIN_AGE_SECS)
-    });
-    let kept = |text: Option<&str>| {
-        text.filter(|text| text.len() <= MAX_VALIDATOR_BYTES)
-            .map(str::to_owned)
-    };
-    Validators {
-        etag: kept(etag),
-        last_modified: kept(last_modified),
-    }
+/// Whether the response says that it is for one user.
+fn is_private(headers: &HeaderMap) -> bool {
+    lists(headers, header::CACHE_CONTROL, &["private"])
+        || lists(headers, header::VARY, &["authorization", "cookie", "*"])
 }
 
-fn may_be_shared(headers: &HeaderMap) -> bool {
-    let names = |name: header::HeaderName, forbidden: &[&str]| {
-        let values = headers.get_all(name).into_iter();
-        values
-            .flat_map(|value| value.to_str().unwrap_or_default().split(','))
-            .any(|part| {
-                let part = part.split('=').next().unwrap_or_default().trim();
-                forbidden.iter().any(|word| part.eq_ignore_ascii_case(word))
-            })
-    };
-    !names(header::CACHE_CONTROL, &["private", "no-store"])
-        && !names(header::VARY, &["authorization", "cookie", "*"])
+/// Whether the list in the header `name` has one of `words`.
+fn lists(headers: &HeaderMap, name: header::HeaderName, words: &[&str]) -> bool {
+    let values = headers.get_all(name).into_iter();
+    values
+        .flat_map(|value| value.to_str().unwrap_or_default().split(','))
+        .any(|part| {
+            let part = part.split('=').next().unwrap_or_default().trim();
+            words.iter().any(|word| part.eq_ignore_ascii_case(word))
+        })
 }
 
 /// Whether the response varies on a header that the caller supplied, other than standard credentials and headers that
@@ -250,28 +242,21 @@ mod tests {
     }
 
     #[test]
-    fn only_strong_validators_count() {
-        let date = ("date", "Sun, 06 Nov 1994 08:49:37 GMT");
-        let of = |list: &[(&'static str, &str)]| validators(&headers(list));
-        assert_eq!(of(&[("etag", "\"a\"")]).etag.as_deref(), Some("\"a\""));
-        assert_eq!(of(&[("etag", "W/\"a\"")]).etag, None);
-        assert_eq!(
-            of(&[("etag", &format!("\"{}\"", "a".repeat(255)))]).etag,
-            None
-        );
-        assert_eq!(
-            of(&[date, ("last-modified", "Sun, 06 Nov 1994 08:48:37 GMT")]).last_modified,
-            None
-        );
-        assert!(
-            of(&[date, ("last-modified", "Sun, 06 Nov 1994 08:48:36 GMT")])
-                .last_modified
-                .is_some()
-        );
-        assert_eq!(
-            of(&[("last-modified", "Sun, 06 Nov 1994 08:48:36 GMT")]).last_modified,
-            None
-        );
+    fn the_strictest_hop_counts() {
+        let file = headers(&[("cache-control", "max-age=100"), ("age", "70")]);
+        let after = |redirect: &[(&'static str, &str)]| {
+            let mut head = read(Held::Unclear, &file, false);
+            restrict(&mut head, &headers(redirect));
+            (
+                head.freshness.lifetime.map(|lifetime| lifetime.as_secs()),
+                head.public,
+            )
+        };
+        assert_eq!(after(&[]), (Some(100), true));
+        assert_eq!(after(&[("cache-control", "max-age=40")]), (Some(100), true));
+        assert_eq!(after(&[("cache-control", "max-age=20")]), (Some(20), true));
+        assert_eq!(after(&[("cache-control", "no-store")]), (Some(0), true));
+        assert_eq!(after(&[("vary", "Cookie")]), (Some(100), false));
     }
 
     #[test]
@@ -293,17 +278,16 @@ mod tests {
         let own = ["User-Agent", "X-Device", "Authorization", "X-Request-Id"]
             .map(|name| (name.to_owned(), "x".to_owned()));
         let of = |vary: &str| is_chosen(&headers(&[("vary", vary)]), &own);
-        for vary in ["User-Agent", "accept-encoding, user-agent", "x-device"] {
+        for vary in [
+            "User-Agent",
+            "accept-encoding, user-agent",
+            "x-device",
+            "X-Request-Id",
+        ] {
             assert!(of(vary), "{vary}");
             assert!(!is_chosen(&headers(&[("vary", vary)]), &[]), "{vary}");
         }
-        for vary in [
-            "Accept-Encoding",
-            "Authorization",
-            "Origin",
-            "X-Request-Id",
-            "*",
-        ] {
+        for vary in ["Accept-Encoding", "Authorization", "Origin", "*"] {
             assert!(!of(vary), "{vary}");
         }
     }

@@ -9,21 +9,21 @@ mod validate;
 
 use std::net::IpAddr;
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use dfnode_tracker::{Extent, Meta, SourceFailure, SourceHead, Validators};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use hyper::StatusCode;
 use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
+use hyper::{Method, StatusCode};
 use url::Url;
 
 use super::body::{ReadError, Sink};
 use super::client::{Client, Clients};
 use super::failure::of_status;
-use super::head::{ContentRange, is_chosen, read as read_head};
+use super::head::{ContentRange, is_chosen, read as read_head, restrict};
 use super::headers::{is_credentialed, of_caller};
 use super::held::{Held, held};
 use super::hints::{Hints, Key, Strategy};
@@ -32,7 +32,10 @@ use super::schemes::Reader;
 use super::send::{FinalResponse, Target, send};
 use super::timeouts::Patience;
 use super::version_match::{Fit, fit};
-use super::{HeadAt, SourceConfig, SourceEvent, SourceRequest, SourceSetupError, sample};
+use super::{
+    HeadAt, Redirects, SourceConfig, SourceEvent, SourceRequest, SourceSetupError, sample,
+    validators,
+};
 use crate::outbound::Routes;
 
 /// The schemes that this reader handles.
@@ -65,7 +68,7 @@ impl Reader for Http {
         sink: &'a Sink,
     ) -> BoxFuture<'a, Result<u64, ReadError>> {
         async move {
-            let context = self.ask(request)?;
+            let context = self.ask(request, Arc::clone(&sink.redirects))?;
             Read { context, sink }.run().await
         }
         .boxed()
@@ -76,7 +79,7 @@ impl Reader for Http {
         request: &'a SourceRequest,
         range: Range<u64>,
     ) -> BoxFuture<'a, Result<Bytes, SourceFailure>> {
-        async move { sample::run(&self.ask(request)?, range).await }.boxed()
+        async move { sample::run(&self.ask(request, Redirects::default())?, range).await }.boxed()
     }
 
     fn addresses<'a>(
@@ -93,8 +96,13 @@ impl Reader for Http {
 }
 
 impl Http {
-    fn ask<'a>(&'a self, request: &'a SourceRequest) -> Result<RequestContext<'a>, SourceFailure> {
+    fn ask<'a>(
+        &'a self,
+        request: &'a SourceRequest,
+        redirects: Redirects,
+    ) -> Result<RequestContext<'a>, SourceFailure> {
         Ok(RequestContext {
+            redirects,
             http: self,
             request,
             client: self.clients.get(request.cacert.as_deref())?,
@@ -114,11 +122,14 @@ pub(super) struct RequestContext<'a> {
     client: Client,
     start: Target,
     key: Key,
+    redirects: Redirects,
 }
 
 /// A response with its parsed head.
 pub(super) struct ParsedResponse {
     head: SourceHead,
+    /// The validators, including those that cannot name a version yet.
+    sent: Validators,
     pub(super) response: Response,
     pub(super) host: String,
     pub(super) held: Held,
@@ -129,8 +140,16 @@ pub(super) struct ParsedResponse {
 
 impl ParsedResponse {
     fn fit(&self, meta: &Meta, range: &Range<u64>, is_conditional: bool) -> Fit {
-        let said = (self.response.status(), self.held, &self.head);
+        let said = (self.response.status(), self.held, &self.as_sent());
         fit(meta, range, said, is_conditional)
+    }
+
+    /// The head to compare with a known version. A weak validator still shows that the file has changed.
+    fn as_sent(&self) -> SourceHead {
+        SourceHead {
+            validators: self.sent.clone(),
+            ..self.head.clone()
+        }
     }
 
     /// Returns the failure that the status indicates.
@@ -150,12 +169,22 @@ impl RequestContext<'_> {
         start: Option<&Target>,
         extra: &HeaderMap,
     ) -> Result<ParsedResponse, SourceFailure> {
+        self.send(Method::GET, start, extra).await
+    }
+
+    async fn send(
+        &self,
+        method: Method,
+        start: Option<&Target>,
+        extra: &HeaderMap,
+    ) -> Result<ParsedResponse, SourceFailure> {
         let start = start.unwrap_or(&self.start);
-        let sent = send(&self.client, self.http.patience, start, extra).await;
+        let sent = send(&self.client, self.http.patience, method, start, extra).await;
         let FinalResponse {
             response,
             host,
             redirect,
+            hops,
         } = sent.inspect_err(|failure| {
             // A plain GET would fail the same way.
             if matches!(failure, SourceFailure::Final { .. }) {
@@ -163,10 +192,32 @@ impl RequestContext<'_> {
             }
         })?;
         let held = held(response.status(), response.headers());
+        let mut head = self.head(held, response.headers());
+        let mut sent = Validators::default();
+        let mut is_chosen_by_hop = false;
+        if self.request.content.is_none() {
+            sent = validators::sent(response.headers());
+            if head.digest.is_none() {
+                let end = &redirect.as_ref().unwrap_or(start).url;
+                head.authority = validators::owner(&sent, &self.start.url, end);
+            }
+            for hop in &hops {
+                restrict(&mut head, &hop.headers);
+            }
+            let mut all = hops
+                .iter()
+                .map(|hop| &hop.headers)
+                .chain([response.headers()]);
+            is_chosen_by_hop = all.any(|headers| is_chosen(headers, &self.request.headers));
+        }
+        *self
+            .redirects
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = hops.into_iter().map(|hop| hop.to).collect();
         let mut answer = ParsedResponse {
-            head: self.head(held, response.headers()),
-            is_chosen: self.request.content.is_none()
-                && is_chosen(response.headers(), &self.request.headers),
+            head,
+            sent,
+            is_chosen: is_chosen_by_hop,
             response,
             host,
             held,
@@ -246,13 +297,6 @@ impl Read<'_> {
 pub(super) fn range_header(range: &Range<u64>) -> HeaderMap {
     let last = range.end.saturating_sub(1);
     headers([(header::RANGE, Some(format!("bytes={}-{last}", range.start)))])
-}
-
-fn conditions(validators: &Validators, by_etag: HeaderName, by_date: HeaderName) -> HeaderMap {
-    match &validators.etag {
-        Some(etag) => headers([(by_etag, Some(etag.clone()))]),
-        None => headers([(by_date, validators.last_modified.clone())]),
-    }
 }
 
 /// Builds a header map, skipping absent and invalid values.

@@ -28,11 +28,12 @@ mod send;
 #[cfg(test)]
 mod tests;
 mod timeouts;
+mod validators;
 mod version_match;
 
 use std::net::IpAddr;
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -49,6 +50,7 @@ pub use self::redact::Redacted;
 pub use self::schemes::{UnknownScheme, check_scheme};
 pub use self::send::in_ascii;
 pub use self::timeouts::Patience;
+pub use self::validators::settles_in;
 
 use self::body::{ReadError, Sink};
 use self::schemes::Readers;
@@ -191,8 +193,11 @@ impl Source {
     pub fn read(&self, request: SourceRequest) -> SourceRead {
         let (sender, events) = mpsc::channel(MAX_WAITING_EVENTS);
         let shared = Arc::clone(&self.shared);
-        let task = tokio::spawn(async move { shared.read(&request, sender).await });
+        let redirects = Redirects::default();
+        let noted = Arc::clone(&redirects);
+        let task = tokio::spawn(async move { shared.read(&request, sender, noted).await });
         SourceRead {
+            redirects,
             events,
             task: task.abort_handle(),
         }
@@ -226,8 +231,14 @@ impl Source {
 
 impl Shared {
     /// Performs the read and sends all of its events to `events`.
-    async fn read(&self, request: &SourceRequest, events: mpsc::Sender<SourceEvent>) {
+    async fn read(
+        &self,
+        request: &SourceRequest,
+        events: mpsc::Sender<SourceEvent>,
+        redirects: Redirects,
+    ) {
         let sink = Sink {
+            redirects,
             events,
             limits: request.limits.clone(),
             patience: self.patience,
@@ -246,10 +257,14 @@ impl Shared {
     }
 }
 
+/// The URLs that the last request of a read was redirected to.
+type Redirects = Arc<Mutex<Vec<Url>>>;
+
 /// A read in progress. Dropping it cancels the read and closes its connection if necessary.
 #[derive(Debug)]
 pub struct SourceRead {
     events: mpsc::Receiver<SourceEvent>,
+    redirects: Redirects,
     task: AbortHandle,
 }
 
@@ -260,6 +275,12 @@ impl SourceRead {
     /// No event is lost.
     pub async fn next(&mut self) -> Option<SourceEvent> {
         self.events.recv().await
+    }
+
+    /// The URLs that the request for the last head or confirmation was redirected to.
+    pub(crate) fn redirects(&self) -> Vec<Url> {
+        let redirects = self.redirects.lock();
+        redirects.unwrap_or_else(PoisonError::into_inner).clone()
     }
 }
 

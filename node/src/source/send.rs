@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use dfnode_tracker::SourceFailure;
 use http_body_util::BodyExt as _;
-use hyper::StatusCode;
 use hyper::body::Body as _;
 use hyper::header::{self, HeaderMap, HeaderValue};
+use hyper::{Method, StatusCode};
 use tokio::time::timeout;
 use url::Url;
 
@@ -38,12 +38,21 @@ pub(super) struct FinalResponse {
     pub(super) host: String,
     /// The final redirect target, if there was a redirect.
     pub(super) redirect: Option<Target>,
+    pub(super) hops: Vec<Hop>,
 }
 
-/// Sends a GET with `extra` headers, following redirects.
+/// A redirect that was followed.
+pub(super) struct Hop {
+    /// The headers of the redirect itself.
+    pub(super) headers: HeaderMap,
+    pub(super) to: Url,
+}
+
+/// Sends a request with `extra` headers, following redirects.
 pub(super) async fn send(
     client: &Client,
     patience: Patience,
+    method: Method,
     start: &Target,
     extra: &HeaderMap,
 ) -> Result<FinalResponse, SourceFailure> {
@@ -54,7 +63,8 @@ pub(super) async fn send(
     let is_own = is_for_one_origin(&url, &headers);
     let mut cookies = Cookies::default();
     let mut seen = Vec::new();
-    for hops in 0..=MAX_REDIRECTS {
+    let mut hops = Vec::new();
+    for _ in 0..=MAX_REDIRECTS {
         check_scheme(&url)?;
         let host = host_of(&url);
         let mut shown = headers.clone();
@@ -69,7 +79,7 @@ pub(super) async fn send(
         seen.push(asked);
         let mut sent = shown.clone();
         sent.extend(extra.clone());
-        let sent = client.get(&url, &sent);
+        let sent = client.send(method.clone(), &url, &sent);
         let Ok(answered) = timeout(patience.answer, sent).await else {
             let seconds = patience.answer.as_secs_f32();
             return Err(transient(format!(
@@ -82,11 +92,16 @@ pub(super) async fn send(
             return Ok(FinalResponse {
                 response,
                 host,
-                redirect: (hops > 0).then_some(Target { url, headers }),
+                redirect: (!hops.is_empty()).then_some(Target { url, headers }),
+                hops,
             });
         };
         let next = next.map_err(|()| final_(format!("{host} redirects to an invalid URL")))?;
         cookies.take(&url, response.headers());
+        hops.push(Hop {
+            headers: response.headers().clone(),
+            to: next.clone(),
+        });
         drain(response).await;
         if is_own && url.scheme() == "https" && next.scheme() == "http" {
             return Err(final_(format!(

@@ -71,7 +71,7 @@ fn is_same(meta: &Meta, head: &SourceHead) -> bool {
         let mut told = told.into_iter().flatten();
         !told.any(|told| differs(known, told))
     });
-    lengths && digests && validators_agree(meta, head).unwrap_or(true)
+    lengths && digests && meta.is_from_url_of(head) && validators_agree(meta, head).unwrap_or(true)
 }
 
 /// Whether a response's own headers prove that it has the version. Used when the condition failed or was ignored.
@@ -110,6 +110,7 @@ impl Mismatches {
             let told = &head.validators;
             // The same date and length with a different ETag indicates another server's copy.
             let is_copy = known.last_modified.is_some()
+                && known.etag != told.etag
                 && known.last_modified == told.last_modified
                 && head.length == meta.layout.length();
             is_copy || known.are_strong() && !told.are_strong()
@@ -117,7 +118,8 @@ impl Mismatches {
         let first = self.0.first();
         let is_like_first = |head: &SourceHead| {
             first.is_some_and(|first| {
-                (&first.validators, first.length) == (&head.validators, head.length)
+                (&first.validators, first.length, &first.authority)
+                    == (&head.validators, head.length, &head.authority)
             })
         };
         self.0

@@ -279,7 +279,7 @@ impl Inner {
     }
 
     /// Deletes the file and records of a task that has left the catalog.
-    fn delete(&self, entry: &Entry, why: ReserveError) {
+    pub(super) fn delete(&self, entry: &Entry, why: ReserveError) {
         self.queue.count_waiting(0, entry.remove(why));
         unlink(&entry.path);
         unlink_lent(entry);

@@ -31,6 +31,7 @@ mod reopen;
 mod reserve;
 mod room;
 mod room_watch;
+mod set_aside;
 #[cfg(test)]
 mod tests;
 mod view;

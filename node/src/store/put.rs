@@ -111,6 +111,15 @@ impl Store {
         }
     }
 
+    /// Records when the source last confirmed `version`, if that is the stored one.
+    pub(crate) fn note_confirmed(&self, task: TaskId, version: Option<VersionId>, unix_ms: u64) {
+        if version.is_some_and(|version| self.inner().version(task, version).is_some()) {
+            self.update_about(task, |about| {
+                about.validated_at_ms = about.validated_at_ms.max(unix_ms);
+            });
+        }
+    }
+
     /// Records that the whole file was verified.
     pub fn complete(&self, task: TaskId) {
         if let Some(entry) = self.inner().entry(task) {

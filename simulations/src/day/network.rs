@@ -25,19 +25,25 @@ impl Cluster {
         {
             *last_active = now;
         }
-        let bytes = Bytes::from(wire::encode(message));
-        self.later(
-            LATENCY,
-            Event::Message {
-                from,
-                to: to_host,
-                bytes,
-            },
-        );
+        let clock = self.clock();
+        let confirmation = self
+            .alive(from)
+            .and_then(|process| process.tracker.confirmation(clock, &to, message));
+        let first = confirmation.as_ref().map(wire::encode_confirmation);
+        for bytes in first.into_iter().chain([wire::encode(message)]) {
+            let (to, bytes) = (to_host, Bytes::from(bytes));
+            self.later(LATENCY, Event::Message { from, to, bytes });
+        }
     }
 
     pub(super) fn message(&mut self, from: usize, to: usize, bytes: &Bytes) {
         let (now, clock, peer) = (self.now, self.clock(), self.hosts[from].peer);
+        if let Ok(Some(confirmation)) = wire::decode_confirmation(bytes) {
+            if let Some(process) = self.alive(to) {
+                process.tracker.handle_confirmation(clock, &confirmation);
+            }
+            return;
+        }
         let Ok(Some(message)) = wire::decode(bytes) else {
             return self.violation(&format!("host {from} sends an undecodable message"));
         };

@@ -14,6 +14,14 @@ impl World {
     pub(super) fn message(&mut self, from: usize, to: usize, envelope: Envelope) {
         let (now, peer) = (self.clock(), self.nodes[from].member.peer);
         let message = match envelope {
+            Envelope::Confirmation(confirmation) => {
+                if self.reaches(from, to)
+                    && let Some(node) = self.alive(to)
+                {
+                    node.tracker.handle_confirmation(now, &confirmation);
+                }
+                return;
+            }
             Envelope::Unencoded(message) => *message,
             Envelope::Bytes(bytes) => {
                 let Ok(Some(message)) = wire::decode(&bytes) else {
@@ -123,9 +131,16 @@ impl World {
     }
 
     pub(super) fn send(&mut self, index: usize, to: PeerId, message: Message) {
+        let tracker = &self.nodes[index].tracker;
+        let confirmation = tracker.confirmation(self.clock(), &to, &message);
         let Some(to) = self.index.get(&to).copied() else {
             return;
         };
+        if let Some(confirmation) = confirmation {
+            let length = wire::encode_confirmation(&confirmation).len();
+            let envelope = Envelope::Confirmation(Box::new(confirmation));
+            self.post((index, to), "confirmation", envelope, length);
+        }
         let name = message.name();
         let (envelope, length) = if self.scenario.codec {
             let bytes = Packet::from(wire::encode(&message));
@@ -135,6 +150,16 @@ impl World {
             let length = wire::encoded_len(&message);
             (Envelope::Unencoded(Box::new(message)), length)
         };
+        self.post((index, to), name, envelope, length);
+    }
+
+    fn post(
+        &mut self,
+        (index, to): (usize, usize),
+        name: &'static str,
+        envelope: Envelope,
+        length: usize,
+    ) {
         let size = length as u64 + CONTROL_OVERHEAD;
         self.nodes[index].control_bytes += size;
         let traffic = self.traffic.entry(name).or_default();

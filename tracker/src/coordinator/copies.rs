@@ -4,10 +4,11 @@ use std::ops::Range;
 
 use dfnode_gossip::{Now, PeerId};
 
-use super::leases::{Leases, MAX_INHERITED, OpenLease, before};
+use super::leases::{Leases, MAX_INHERITED, OpenLease};
 use crate::blocks::BlockSet;
 use crate::holds::Holds;
 use crate::message::{Extent, Lease, TableCopy};
+use crate::version_rule::{Knowledge, validated_at};
 
 impl Leases {
     pub(super) fn copy(&self, now: Now) -> TableCopy {
@@ -19,11 +20,7 @@ impl Leases {
                 .iter()
                 .map(|(id, out)| (out.holder, self.own_lease(*id, out), out.read_to))
                 .collect(),
-            // The copy has no field for the freshness lifetime. If the source set one, force a revalidation.
-            validated_ms: match self.fresh_for {
-                Some(_) => u64::MAX,
-                None => self.validated_ms(now),
-            },
+            validated_ms: self.knowledge.validated_ms(now, self.version()),
         }
     }
 
@@ -36,12 +33,6 @@ impl Leases {
         lease
     }
 
-    fn validated_ms(&self, now: Now) -> u64 {
-        self.validated.map_or(u64::MAX, |at| {
-            u64::try_from(now.saturating_since(at).as_millis()).unwrap_or(u64::MAX)
-        })
-    }
-
     /// Whether `copy` is newer than the local state. Ranks keep stale copies, and adopting one would cause blocks to be
     /// read twice.
     pub(super) fn is_behind(&self, now: Now, copy: &TableCopy) -> bool {
@@ -49,7 +40,8 @@ impl Leases {
             return self.meta.is_none();
         };
         if ours.version != theirs.version {
-            return copy.validated_ms < self.validated_ms(now);
+            let known = self.knowledge.newest().map(|known| known.earliest);
+            return Some(validated_at(now, copy.validated_ms)) > known;
         }
         let open = |run: &Range<u32>, read_to: u32| {
             let read_to = read_to.max(run.start);
@@ -78,8 +70,10 @@ impl Leases {
             }
             return;
         };
-        self.validated = before(now, copy.validated_ms);
-        self.fresh_for = None;
+        // The copy may have been on its way for long, so its age proves nothing.
+        if self.version() != Some(meta.version) {
+            self.knowledge = Knowledge::default();
+        }
         self.unread = copy.unread.unpack(None).unwrap_or_default();
         self.meta = Some(meta);
         self.out.clear();
@@ -167,7 +161,7 @@ mod tests {
 
     fn leases(unread: Range<u32>, read: Option<Range<u32>>) -> Leases {
         let mut leases = Leases::new();
-        leases.adopt_meta(NOW, meta(), 0);
+        leases.adopt_meta(meta());
         leases.unread = set(unread);
         if let Some(run) = read {
             let extent = Extent::Blocks {

@@ -288,7 +288,7 @@ mod tests {
         };
         let meta = Meta::of(&head, [1; 32]).expect("a sane length");
         let mut table = Table::new(task, NOW);
-        table.leases.adopt_meta(NOW, meta.clone(), 0);
+        table.leases.adopt_meta(meta.clone());
         let hosts: Vec<PeerId> = (0..hosts)
             .map(|host| PeerId::from_bytes([host; 32]))
             .collect();

@@ -32,8 +32,6 @@ const FAILURES_TTL: Duration = Duration::from_mins(2);
 const MAX_RETRY_AFTER: Duration = Duration::from_mins(1);
 /// A table gives up after this many version changes in which the wanted blocks were never all read.
 const MAX_VERSIONS: u32 = 4;
-/// After a failed validation, the cached version is served for this long without another attempt.
-const STALE_IF_DOWN: Duration = Duration::from_secs(10);
 
 /// Consecutive failures since the last complete block.
 #[derive(Debug, Clone, Copy, Default)]
@@ -106,39 +104,23 @@ impl Table {
             SourceFailure::Final { .. } => {
                 // The cause may be specific to this host: its trust store, its proxy or its caller's signature.
                 self.leases.failing.finals += 1;
-                let is_last = validating && !self.leases.is_validating();
-                if is_last || self.leases.failing.finals >= MAX_FAILURES {
+                if validating || self.leases.failing.finals >= MAX_FAILURES {
                     self.give_up(cx, failure);
                 } else {
                     self.exclude_reader(cx, from, failure);
                 }
             }
-            SourceFailure::NotFound => {
-                self.end_validations(cx);
-                self.give_up(cx, failure);
-            }
+            SourceFailure::NotFound => self.give_up(cx, failure),
             SourceFailure::Changed => {
                 self.leases.versions += 1;
-                let gone: Vec<(u64, PeerId)> = self
-                    .leases
-                    .out
-                    .iter()
-                    .map(|(id, out)| (*id, out.holder))
-                    .collect();
-                for (lease, holder) in gone {
-                    self.send_outcome(cx, holder, 0, Outcome::LeaseGone { lease });
-                }
-                self.leases.out.clear();
-                self.leases.forget_version();
-                self.registrants.hold_nothing();
+                self.drop_version(cx);
                 if self.leases.versions >= MAX_VERSIONS {
                     self.leases.versions = 0;
                     self.give_up(cx, &SourceFailure::Changed);
                 }
             }
             SourceFailure::Busy { .. } | SourceFailure::Transient { .. } if validating => {
-                // The source is down, so serve the last known version.
-                self.source_is_down(cx, Some(&from));
+                self.begin_survey(cx);
             }
             SourceFailure::Busy { retry_after_ms, .. } => {
                 let wait = Duration::from_millis(*retry_after_ms);
@@ -171,13 +153,6 @@ impl Table {
             self.leases.failed = Some((failure.clone(), None));
         }
         self.fail_if_no_reader(cx);
-    }
-
-    /// Abandons validation for now and gives the cached version to the waiting registrants.
-    fn source_is_down(&mut self, cx: &mut Context<'_>, except: Option<&PeerId>) {
-        self.end_validations(cx);
-        self.leases.not_before = Some(cx.now + STALE_IF_DOWN);
-        self.release_validated(cx, except);
     }
 
     fn backoff(
@@ -246,7 +221,7 @@ impl Table {
                 },
             );
             if let Some(known) = self.registrants.get_mut(&peer) {
-                known.wants = false;
+                (known.wants, known.need) = (false, None);
             }
         }
     }
@@ -293,9 +268,6 @@ impl Table {
     /// Revokes the leases of unresponsive readers, and resumes granting when the backoff ends.
     pub(super) fn expire_leases(&mut self, cx: &mut Context<'_>, limits: SourceLimits) {
         self.leases.end_spreading(cx.now);
-        if self.leases.validation_ends().is_some_and(|at| cx.now >= at) {
-            self.source_is_down(cx, None);
-        }
         let silent: Vec<(u64, PeerId)> = self
             .leases
             .out

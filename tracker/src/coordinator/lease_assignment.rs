@@ -39,11 +39,20 @@ impl Table {
         limits: SourceLimits,
         to: PeerId,
     ) -> Option<Lease> {
-        if self.role != Role::Active || !self.registrants.get(&to)?.may_read() {
+        if self.role != Role::Active {
             return None;
         }
-        self.expire_single_response(cx.now, &to);
-        let known = self.registrants.get(&to)?;
+        if self.awaits_validation(&to) {
+            if let Some(extent) = self.validate_for(cx, &to) {
+                return Some(self.grant(cx, to, extent));
+            }
+            if self.leases.meta.is_some() {
+                return None;
+            }
+        }
+        if !self.registrants.get(&to)?.may_read() {
+            return None;
+        }
         let leases = &self.leases;
         if leases.not_before.is_some_and(|at| cx.now < at) || leases.readers() >= limits.readers {
             return None;
@@ -53,9 +62,6 @@ impl Table {
         }
         let is_idle = leases.held_by(&to) == 0;
         let extent = match &leases.meta {
-            Some(meta) if is_idle && self.must_validate(cx.now, known) => {
-                Extent::Validate { meta: meta.clone() }
-            }
             _ if !self.is_reader(&to) => return None,
             None if leases.readers() == 0 || is_idle && leases.probe_is_silent(cx.now) => {
                 Extent::Probe
@@ -74,14 +80,21 @@ impl Table {
                 }
             }
         };
+        Some(self.grant(cx, to, extent))
+    }
+
+    fn grant(&mut self, cx: &mut Context<'_>, to: PeerId, extent: Extent) -> Lease {
         let lease = Lease {
             id: cx.rng.draw() | 1,
             extent,
         };
         self.leases
             .insert_lease(cx.now, to, lease.clone(), lease_start(&lease));
+        if let Some(out) = self.leases.out.get_mut(&lease.id) {
+            out.is_granted_here = true;
+        }
         self.changed(cx.now);
-        Some(lease)
+        lease
     }
 
     /// Whether `peer` holds no lease, or is one of few readers and about to finish its only lease.
@@ -219,6 +232,8 @@ impl Table {
             }
             return;
         }
+        let out = self.leases.out.get(&report.lease);
+        let ends_validation = report.end.is_some() && out.is_some_and(OpenLease::is_validation);
         let first_meta = self.adopt_probe_meta(cx, &report);
         self.note_failing(&from, &report);
         // An interrupted single-response version cannot be resumed, so its bytes do not count as progress.
@@ -289,6 +304,8 @@ impl Table {
         if first_meta {
             self.end_other_probes(cx, report.lease);
             self.welcome_waiting(cx, limits, from);
+        } else if ends_validation {
+            self.serve_withheld(cx, limits);
         }
         self.grant_others(cx, limits);
     }
@@ -337,9 +354,9 @@ impl Table {
             }
             Some(_) | None => BlockSet::new(),
         };
-        self.leases.validated = Some(cx.now);
         self.leases.failed = None;
         self.leases.meta = Some(meta.clone());
+        self.leases.note_reply(cx.now, report.lease);
         true
     }
 
@@ -371,18 +388,12 @@ impl Table {
 
     /// Handles a completed lease. Returns `false` for a repeated report.
     fn lease_done(&mut self, cx: &mut Context<'_>, id: u64) -> bool {
-        let validation = self
-            .leases
-            .out
-            .get(&id)
-            .and_then(|out| out.is_validation().then_some(out.holder));
+        let validates = |out: &OpenLease| matches!(&out.lease.extent, Extent::Validate { meta } if Some(meta.version) == self.leases.version());
+        if self.leases.out.get(&id).is_some_and(validates) {
+            self.validation_done(cx, id);
+        }
         let is_new = self.leases.end(cx.now, id);
         if is_new {
-            // A single response ages from its end, or a long one would expire before the hosts have it.
-            let is_dated = self.leases.is_single() && self.leases.validated.is_some();
-            if validation.is_some() || is_dated {
-                self.leases.validated = Some(cx.now);
-            }
             self.leases.failing = FailureStreak::default();
             self.leases.failed = None;
             let lacks = |known: &Registrant| known.wants && self.leases.has_unread_for(known);
@@ -393,27 +404,7 @@ impl Table {
                 self.leases.versions = 0;
             }
         }
-        if let Some(holder) = validation {
-            self.end_validations(cx);
-            self.release_validated(cx, Some(&holder));
-        }
         is_new
-    }
-
-    /// Cancels all outstanding validations.
-    pub(super) fn end_validations(&mut self, cx: &mut Context<'_>) {
-        for (lease, holder) in self.leases.end_validations() {
-            self.send_outcome(cx, holder, 0, Outcome::LeaseGone { lease });
-        }
-    }
-
-    /// Sends the version to the registrants that were waiting for its validation.
-    pub(super) fn release_validated(&mut self, cx: &mut Context<'_>, except: Option<&PeerId>) {
-        let mut waiting = self.registrants.wanting();
-        waiting.retain(|peer| Some(peer) != except);
-        for peer in waiting {
-            self.welcome(cx, peer, 0, None, &[]);
-        }
     }
 }
 

@@ -10,7 +10,8 @@ use super::failures::FailureStreak;
 use super::registrants::Registrant;
 use crate::blocks::BlockSet;
 use crate::message::{Extent, Lease, ReadDetail};
-use crate::meta::{Meta, SourceFailure, is_fresh};
+use crate::meta::{Meta, SourceFailure};
+use crate::version_rule::Knowledge;
 
 /// A lease is revoked after this long without a report. Readers report every 250 ms.
 pub(super) const LEASE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -26,10 +27,14 @@ pub(super) const MAX_INHERITED: usize = 64;
 const PROGRESS_WINDOW: Duration = Duration::from_secs(2);
 /// After this long without data from the source, the same blocks are also leased to another host.
 const SILENT_SOURCE: Duration = Duration::from_secs(10);
-/// For this long, a failure is also returned to new registrants, whose requests count as concurrent.
+/// For this long, new registrants are told that the source is busy, instead of adding to its load.
 const FAILURE_TTL: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Clone)]
+#[expect(
+    clippy::struct_excessive_bools,
+    reason = "the flags are independent, not states of one machine"
+)]
 pub(super) struct OpenLease {
     pub(super) holder: PeerId,
     pub(super) lease: Lease,
@@ -58,6 +63,10 @@ pub(super) struct OpenLease {
     pub(super) ended: Option<Now>,
     /// Whether another coordinator granted the lease and its holder has not confirmed it here. It may have ended.
     pub(super) inherited: bool,
+    /// Whether `granted` is the time of the grant, and not when this table learnt of the lease.
+    pub(super) is_granted_here: bool,
+    /// The freshness lifetime of the response, once the reader has reported it.
+    pub(super) lifetime: Option<Duration>,
 }
 
 impl OpenLease {
@@ -83,10 +92,8 @@ pub(super) struct Leases {
     pub(super) unread: BlockSet,
     pub(super) out: BTreeMap<u64, OpenLease>,
     pub(super) refused: BTreeSet<PeerId>,
-    /// When the source last confirmed the version.
-    pub(super) validated: Option<Now>,
-    /// The freshness lifetime from `validated`, if the source specified one.
-    pub(super) fresh_for: Option<Duration>,
+    /// What is known of the version's last confirmation.
+    pub(super) knowledge: Knowledge,
     pub(super) not_before: Option<Now>,
     pub(super) failing: FailureStreak,
     /// The last terminal failure, and when it was broadcast to the registrants, if it was.
@@ -107,8 +114,7 @@ impl Leases {
             unread: BlockSet::new(),
             out: BTreeMap::new(),
             refused: BTreeSet::new(),
-            validated: None,
-            fresh_for: None,
+            knowledge: Knowledge::default(),
             not_before: None,
             failing: FailureStreak::default(),
             failed: None,
@@ -149,19 +155,19 @@ impl Leases {
                 reported: now,
                 ended: None,
                 inherited: false,
+                is_granted_here: false,
+                lifetime: None,
             },
         );
     }
 
     /// Adopts a holder's version when the table has none.
-    pub(super) fn adopt_meta(&mut self, now: Now, meta: Meta, validated_ms: u64) {
+    pub(super) fn adopt_meta(&mut self, meta: Meta) {
         self.unread = if meta.single {
             BlockSet::new()
         } else {
             BlockSet::all(meta.layout.blocks().unwrap_or(0))
         };
-        self.validated = before(now, validated_ms);
-        self.fresh_for = None;
         self.meta = Some(meta);
     }
 
@@ -189,21 +195,16 @@ impl Leases {
     }
 
     /// Applies a reader's [`ReadDetail`].
-    pub(super) fn note_detail(&mut self, now: Now, from: &PeerId, detail: &ReadDetail) {
+    pub(super) fn note_detail(&mut self, from: &PeerId, detail: &ReadDetail) {
         let out = self.out.get_mut(&detail.lease);
         let Some(out) = out.filter(|out| out.holder == *from) else {
             return;
         };
         out.done_to = out.done_to.max(detail.done_to);
-        if let Some(millis) = detail.fresh_for_ms {
-            self.validated = Some(now);
-            self.fresh_for = Some(Duration::from_millis(millis));
-        }
-    }
-
-    /// Whether the last validation is within both `max_age` and the source's freshness lifetime.
-    pub(super) fn is_fresh(&self, now: Now, max_age: Duration) -> bool {
-        is_fresh(now, self.validated, self.fresh_for, max_age)
+        out.lifetime = detail
+            .fresh_for_ms
+            .map(Duration::from_millis)
+            .or(out.lifetime);
     }
 
     /// Whether the version comes from a single response.
@@ -215,11 +216,6 @@ impl Leases {
         for out in self.out.values_mut() {
             out.reported = now;
         }
-    }
-
-    /// The version to send to registrants, or `None` while it is being validated.
-    pub(super) fn current_meta(&self) -> Option<Meta> {
-        self.meta.clone().filter(|_| !self.is_validating())
     }
 
     /// Revokes every lease of `peer`. Returns whether it had any.
@@ -254,8 +250,7 @@ impl Leases {
     pub(super) fn forget_version(&mut self) {
         self.meta = None;
         self.unread = BlockSet::new();
-        self.validated = None;
-        self.fresh_for = None;
+        self.knowledge = Knowledge::default();
         self.last_block_at = None;
         self.fastest = None;
         self.out.retain(|_, out| out.ended.is_none());
@@ -292,6 +287,7 @@ impl Leases {
     pub(super) fn fails_now(&self, now: Now) -> bool {
         self.failed
             .as_ref()
+            .filter(|(failure, _)| matches!(failure, SourceFailure::Busy { .. }))
             .and_then(|(_, told)| *told)
             .is_some_and(|at| now.saturating_since(at) < FAILURE_TTL)
     }
@@ -311,10 +307,7 @@ impl Leases {
             })
             .min();
         let paused = self.not_before.filter(|_| self.has_work());
-        [silent, paused, self.validation_ends()]
-            .into_iter()
-            .flatten()
-            .min()
+        [silent, paused].into_iter().flatten().min()
     }
 
     pub(super) fn has_work(&self) -> bool {
@@ -375,13 +368,6 @@ impl Leases {
         out.filter(|out| out.holder == *peer && out.ended.is_none())
             .count()
     }
-}
-
-/// The instant `age_ms` before `now`.
-pub(super) fn before(now: Now, age_ms: u64) -> Option<Now> {
-    now.as_micros()
-        .checked_sub(age_ms.checked_mul(1000)?)
-        .map(Now::from_micros)
 }
 
 pub(super) fn lease_start(lease: &Lease) -> u32 {

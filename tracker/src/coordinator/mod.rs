@@ -27,9 +27,10 @@ pub(crate) use self::lease_assignment::SourceLimits;
 use self::succession::is_better;
 use self::table::{Role, Table};
 use self::tables::Tables;
+use crate::confirmation::Confirmation;
 use crate::context::Context;
 use crate::holds::Holds;
-use crate::ids::TaskId;
+use crate::ids::{TaskId, VersionId};
 use crate::message::{
     CoordinatorProbe, CoordinatorState, LeaseReport, Message, Outcome, ReadDetail, Register,
     Registered,
@@ -156,9 +157,20 @@ impl Coordinators {
         }
     }
 
-    pub(crate) fn handle_read_detail(&mut self, now: Now, from: PeerId, detail: &ReadDetail) {
+    /// The evidence to send before a `Welcome` that names `version`, unless `to` has no use for it.
+    pub(crate) fn confirmation(
+        &self,
+        now: Now,
+        task: &TaskId,
+        to: &PeerId,
+        version: VersionId,
+    ) -> Option<Confirmation> {
+        self.tables.get(task)?.confirmation(now, to, version)
+    }
+
+    pub(crate) fn handle_read_detail(&mut self, from: PeerId, detail: &ReadDetail) {
         self.tables.change(&detail.task, |table| {
-            table.leases.note_detail(now, &from, detail);
+            table.leases.note_detail(&from, detail);
         });
     }
 

@@ -111,7 +111,7 @@ mod tests {
     fn two(first: (Range<u32>, u32), second: (Range<u32>, u32)) -> Leases {
         let meta = Meta::of(&SourceHead::of_file(100_000_000), [1; 32]).expect("a small file");
         let mut leases = Leases::new();
-        leases.adopt_meta(NOW, meta.clone(), 0);
+        leases.adopt_meta(meta.clone());
         for (id, (run, reached)) in [(1, first), (2, second)] {
             let extent = Extent::Blocks {
                 meta: meta.clone(),

@@ -7,10 +7,13 @@ use std::time::Duration;
 use dfnode_gossip::{Now, PeerId};
 
 use crate::blocks::BlockSet;
+use crate::confirmation::Anchor;
+use crate::ids::VersionId;
 use crate::message::NEVER_SPREADS;
 use crate::meta::Meta;
 use crate::rng::Rng;
 use crate::scope::Scope;
+use crate::version_rule::Need;
 
 /// A registrant counts as stalled for this long after it reports a stall.
 pub(super) const STALL_TTL: Duration = Duration::from_secs(2);
@@ -30,8 +33,6 @@ pub(super) struct Registrant {
     pub(super) reported_at: Now,
     pub(super) addr: Option<SocketAddr>,
     pub(super) wants: bool,
-    /// When `wants` last became true.
-    pub(super) wants_since: Now,
     pub(super) can_read: bool,
     /// The blocks of the table's version that it held when it last registered.
     holds: BlockSet,
@@ -52,10 +53,14 @@ pub(super) struct Registrant {
     pub(super) stalled: Option<(Now, Now)>,
     /// When the pending liveness check was sent.
     pub(super) asked: Option<Now>,
-    /// The oldest validation that it accepts.
-    pub(super) max_age: Duration,
-    /// Whether its callers know that the version is current.
-    pub(super) knows_current: bool,
+    /// The version that it had when it last registered.
+    pub(super) version: Option<VersionId>,
+    /// The need of its callers, unless they know that the version is current.
+    pub(super) need: Option<Need>,
+    /// The registration that stated the need.
+    pub(super) anchor: Anchor,
+    /// Whether the last `Welcome` left out the version.
+    pub(super) is_withheld: bool,
 }
 
 impl Registrant {
@@ -65,7 +70,6 @@ impl Registrant {
             reported_at: now,
             addr: None,
             wants: false,
-            wants_since: now,
             can_read: false,
             holds: BlockSet::new(),
             nearby: BlockSet::new(),
@@ -77,8 +81,13 @@ impl Registrant {
             is_slow: false,
             stalled: None,
             asked: None,
-            max_age: Duration::ZERO,
-            knows_current: false,
+            version: None,
+            need: None,
+            anchor: Anchor {
+                request: 0,
+                at: now,
+            },
+            is_withheld: true,
         }
     }
 }

@@ -8,6 +8,7 @@ use dfnode_gossip::{Now, PeerId};
 use super::lease_assignment::SourceLimits;
 use super::leases::Leases;
 use super::registrants::{Registrants, sample_of};
+use super::validations::Validations;
 use super::zones::Zones;
 use crate::context::Context;
 use crate::holds::Holds;
@@ -65,6 +66,7 @@ pub(super) struct Table {
     pub(super) registrants: Registrants,
     pub(super) zones: Zones,
     pub(super) leases: Leases,
+    pub(super) validations: Validations,
     pub(super) last_used: Now,
     /// The deadline of the running census, if any.
     pub(super) census_until: Option<Now>,
@@ -87,6 +89,7 @@ impl Table {
             registrants: Registrants::default(),
             zones: Zones::default(),
             leases: Leases::new(),
+            validations: Validations::default(),
             last_used: now,
             census_until: None,
             census_ended: None,
@@ -155,8 +158,11 @@ impl Table {
         }
         let stalled = register.stalled;
         let request = register.request;
+        self.note_answer(&register);
         self.enter(cx, from, register);
+        self.note_holders(&from, holders);
         self.holder_answered(cx, limits, &from);
+        self.survey_answered(cx, limits, &from);
         if self.role != Role::Active {
             self.send_outcome(cx, from, request, Outcome::NotYet);
             return;
@@ -213,8 +219,18 @@ impl Table {
     fn enter(&mut self, cx: &mut Context<'_>, from: PeerId, register: Register) {
         let version = register.meta.as_ref().map(|meta| meta.version);
         if let Some(meta) = self.version_to_adopt(&register) {
-            self.leases
-                .adopt_meta(cx.now, meta.clone(), register.validated_ms);
+            self.leases.adopt_meta(meta.clone());
+            // The report of a probe may have been lost.
+            for lease in &register.leases {
+                if self
+                    .leases
+                    .out
+                    .get(&lease.id)
+                    .is_some_and(|out| out.is_probe)
+                {
+                    self.leases.note_reply(cx.now, lease.id);
+                }
+            }
         }
         let ours = self.leases.meta.as_ref();
         let unknown = ours.is_none();
@@ -244,12 +260,6 @@ impl Table {
         known.heard = cx.now;
         known.asked = None;
         known.addr = register.addr.or(known.addr);
-        // The `Leave` that ended an earlier download may have been lost.
-        let is_back = register.holds == Holds::Nothing
-            && cx.now.saturating_since(known.reported_at) >= ABANDONED_AFTER;
-        if !known.wants || is_back {
-            known.wants_since = cx.now;
-        }
         known.wants = register.wants;
         known.reported_at = cx.now;
         if !register.can_read {
@@ -257,11 +267,12 @@ impl Table {
             self.leases.refused.remove(&from);
         }
         known.can_read = register.can_read && !self.leases.refused.contains(&from);
-        known.max_age = Duration::from_millis(register.max_age_ms);
-        known.knows_current = register.max_age_ms == u64::MAX;
+        known.version = version;
         let scope = Scope::of(register.parts);
         self.registrants.note(&from, [holds, nearby], scope);
         self.enter_zone(cx, from);
+        let max_age_ms = Some(register.max_age_ms).filter(|age| register.wants && *age != u64::MAX);
+        self.note_need(cx.now, &from, register.request, max_age_ms);
     }
 
     pub(super) fn welcome(
@@ -277,18 +288,23 @@ impl Table {
     }
 
     /// Acknowledges a report, so that the reader knows that its coordinator is alive.
-    pub(super) fn acknowledge(&self, cx: &mut Context<'_>, to: PeerId) {
+    pub(super) fn acknowledge(&mut self, cx: &mut Context<'_>, to: PeerId) {
         self.answer(cx, to, 0, None, Vec::new());
     }
 
     fn answer(
-        &self,
+        &mut self,
         cx: &mut Context<'_>,
         to: PeerId,
         request: u64,
         lease: Option<Lease>,
         peers: Vec<PeerRef>,
     ) {
+        let meta = self.leases.meta.clone();
+        let meta = meta.filter(|_| !self.awaits_validation(&to));
+        if let Some(known) = self.registrants.get_mut(&to) {
+            known.is_withheld = meta.is_none();
+        }
         let known = self.registrants.get(&to);
         let announce = known.is_some_and(|known| known.announces);
         // Unread blocks count as one reader: they will be read, possibly after a backoff.
@@ -296,7 +312,7 @@ impl Table {
         let readers = self.leases.readers().max(usize::from(will_be_read));
         let outcome = Outcome::Welcome {
             peers,
-            meta: self.leases.current_meta(),
+            meta,
             lease,
             announce,
             readers: u32::try_from(readers).unwrap_or(u32::MAX),
@@ -382,6 +398,7 @@ impl Table {
     ) {
         let known = self.registrants.remove(peer);
         self.holder_answered(cx, limits, peer);
+        self.survey_answered(cx, limits, peer);
         self.leave_zone(cx, peer);
         let reading = self.leases.revoke_of(peer);
         if reading {
@@ -415,14 +432,20 @@ impl Table {
                 .min(),
             Role::Idle | Role::Backup | Role::HandedOver { .. } => None,
         };
-        [role, self.census_until, self.copy_at]
-            .into_iter()
-            .flatten()
-            .min()
+        [
+            role,
+            self.census_until,
+            self.copy_at,
+            self.validation_timeout(),
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 
     pub(super) fn handle_timeout(&mut self, cx: &mut Context<'_>, limits: SourceLimits) {
         self.handle_role_timeout(cx, limits);
+        self.handle_validation_timeout(cx, limits);
         if self.census_until.is_some_and(|at| cx.now >= at) {
             self.end_census(cx, limits);
         }

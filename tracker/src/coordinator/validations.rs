@@ -1,86 +1,346 @@
-//! Keeps stale versions from registrants: has the source validate a cached version for all of them, or drops a
-//! version that cannot be validated.
+//! Has one registrant validate the version for all that wait, and withholds the version from them meanwhile.
+//!
+//! This only saves requests. Each node applies the [rule for versions](crate::version_rule) itself, and asks the source
+//! if it gets the version without sufficient evidence.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId};
 
+use super::census::REPORT_TIMEOUT;
+use super::lease_assignment::SourceLimits;
 use super::leases::{Leases, OpenLease};
 use super::registrants::Registrant;
-use super::table::Table;
-use crate::meta::JOIN_WINDOW;
+use super::table::{Role, Table};
+use crate::confirmation::{Anchor, Confirmation};
+use crate::context::Context;
+use crate::holds::Holds;
+use crate::ids::VersionId;
+use crate::message::{Extent, Outcome, Register};
+use crate::meta::Meta;
+use crate::version_rule::{Evidence, Moment, Need, Reply, Ruling, validated_at};
 
 /// After this long without a response, another host validates too, in case only the first cannot reach the source.
 const VALIDATION_TIMEOUT: Duration = Duration::from_secs(2);
-/// After this long without a response, the source counts as down and callers get the cached version.
-const VALIDATION_LIMIT: Duration = Duration::from_secs(30);
-/// Maximum number of concurrent validations.
+/// Maximum number of concurrent validation leases. If all are overdue, the waiting hosts ask the source themselves.
 const MAX_VALIDATIONS: usize = 3;
+/// Maximum number of nodes that one survey asks.
+const MAX_SURVEYED: usize = 32;
+
+/// A table's validation state.
+#[derive(Debug, Default)]
+pub(super) struct Validations {
+    /// Registrants that came by this moment get the version without waiting for a validation.
+    released: Option<Moment>,
+    survey: Option<Box<Survey>>,
+    /// The known holders, as of the last registrant that had to wait.
+    holders: Vec<PeerId>,
+}
+
+/// A search for the newest version that reachable nodes have, because the source cannot be asked.
+#[derive(Debug)]
+struct Survey {
+    began: Now,
+    unanswered: BTreeSet<PeerId>,
+    /// The latest confirmation of the table's version that a node reported.
+    ours: Option<Moment>,
+    /// The other version with the latest confirmation.
+    other: Option<(Meta, Moment)>,
+}
 
 impl Table {
-    /// Whether the version must be validated before it is served to this registrant.
-    pub(super) fn must_validate(&self, now: Now, known: &Registrant) -> bool {
-        self.leases.wants_validation(now)
-            && !self.leases.has_unread_for(known)
-            && !self.leases.is_single()
-            && !known.knows_current
-            && !self.leases.is_fresh(now, known.max_age)
-    }
-
-    /// Drops a single response that is too old for `peer`, so that the source is read again.
-    pub(super) fn expire_single_response(&mut self, now: Now, peer: &PeerId) {
-        let is_over = self.leases.is_single() && self.leases.readers() == 0;
-        if is_over && !self.accepts_single_response(now, peer) {
-            self.leases.forget_version();
-            self.registrants.hold_nothing();
-            self.changed(now);
+    /// Records the need of a registrant's callers. `max_age_ms` is `None` if they know that the version is current.
+    pub(super) fn note_need(
+        &mut self,
+        now: Now,
+        from: &PeerId,
+        request: u64,
+        max_age_ms: Option<u64>,
+    ) {
+        let Some(known) = self.registrants.get(from) else {
+            return;
+        };
+        // The first of a registrant's repeated requests stays the reference, so that one validation satisfies it.
+        let is_repeated =
+            self.withholds_from(known) || known.need.is_some() && self.leases.is_validated_by(from);
+        if max_age_ms.is_some() && is_repeated {
+            return;
+        }
+        // The rest of a file that nobody is reading may be gone at the source, which a stream would not survive.
+        let resumes = known.wants_all()
+            && self.leases.readers() == 0
+            && self.leases.not_before.is_none()
+            && self.leases.meta.is_some()
+            && self.leases.has_unread_for(known);
+        let max_age = max_age_ms.map(|millis| if resumes { 0 } else { millis });
+        if let Some(known) = self.registrants.get_mut(from) {
+            known.need = max_age.map(|millis| Need::new(now, Duration::from_millis(millis)));
+            known.anchor = Anchor { request, at: now };
         }
     }
 
-    /// Whether `peer` may have a single response that has ended.
-    fn accepts_single_response(&self, now: Now, peer: &PeerId) -> bool {
-        let Some(known) = self.registrants.get(peer) else {
-            return true;
+    /// Keeps the holders for a survey, if `peer` may cause one.
+    pub(super) fn note_holders(&mut self, peer: &PeerId, holders: &[PeerId]) {
+        if self.awaits_validation(peer) {
+            self.validations.holders = holders.iter().copied().take(MAX_SURVEYED).collect();
+        }
+    }
+
+    /// Whether the version is kept from `known`, because the source has not confirmed it recently enough.
+    pub(super) fn withholds_from(&self, known: &Registrant) -> bool {
+        known.need.is_some_and(|need| {
+            let ruling = self.leases.knowledge.rule(self.leases.version(), need);
+            ruling != Ruling::Confirmed && !need.came_by(self.validations.released)
+        })
+    }
+
+    /// Whether `peer` waits for a validation of a known version.
+    pub(super) fn awaits_validation(&self, peer: &PeerId) -> bool {
+        let known = self.registrants.get(peer).filter(|known| known.wants);
+        self.leases.meta.is_some() && known.is_some_and(|known| self.withholds_from(known))
+    }
+
+    /// Takes the next step for `peer`, which [waits](Self::awaits_validation). Returns the validation to lease to it.
+    pub(super) fn validate_for(&mut self, cx: &mut Context<'_>, peer: &PeerId) -> Option<Extent> {
+        let known = self.registrants.get(peer)?;
+        let meta = self.leases.meta.clone()?;
+        let is_pending = self.leases.validation_due().is_some_and(|due| cx.now < due);
+        if is_pending || self.validations.survey.is_some() {
+            return None;
+        }
+        let is_full = self.leases.validations().count() >= MAX_VALIDATIONS;
+        if is_full || !known.can_read || self.leases.is_validated_by(peer) {
+            self.begin_survey(cx);
+        } else if !meta.single {
+            return Some(Extent::Validate { meta });
+        } else if self.is_downloading() {
+            // A new response would restart these downloads.
+            self.validations.released = Some(cx.now.into());
+        } else {
+            self.leases.forget_version();
+            self.registrants.hold_nothing();
+            self.changed(cx.now);
+        }
+        None
+    }
+
+    /// Whether a host reads the version, or has got it and still wants blocks.
+    fn is_downloading(&self) -> bool {
+        let downloads = |known: &Registrant| {
+            known.wants
+                && known.asked.is_none()
+                && !known.is_withheld
+                && !self.withholds_from(known)
         };
-        // This includes an earlier caller on the same host.
-        let is_downloading = |other: &Registrant| other.wants && other.wants_since < now;
-        let is_concurrent = |ended: Now| {
-            known.wants_since < ended
-                || known.wants_since < ended + JOIN_WINDOW
-                    && self.registrants.values().any(is_downloading)
+        self.leases.readers() > 0 || self.registrants.values().any(downloads)
+    }
+
+    /// Answers the registrants from which the version was withheld, and leases the next validation if some still wait.
+    pub(super) fn serve_withheld(&mut self, cx: &mut Context<'_>, limits: SourceLimits) {
+        let registrants = self.registrants.iter();
+        let withheld = registrants.filter(|(_, known)| known.wants && known.is_withheld);
+        let mut withheld: Vec<(bool, PeerId)> = withheld
+            .map(|(peer, known)| {
+                (
+                    !known.may_read() || self.leases.is_validated_by(peer),
+                    *peer,
+                )
+            })
+            .collect();
+        // Those who can validate come first, because any other would start a survey.
+        withheld.sort_unstable();
+        for (_, peer) in withheld {
+            let lease = self.next_lease(cx, limits, peer);
+            if lease.is_some() || !self.awaits_validation(&peer) {
+                self.welcome(cx, peer, 0, lease, &[]);
+            }
+        }
+    }
+
+    /// Records the reply to the validation `id`, and cancels the others.
+    pub(super) fn validation_done(&mut self, cx: &mut Context<'_>, id: u64) {
+        self.leases.note_reply(cx.now, id);
+        let out = &mut self.leases.out;
+        let others = out.extract_if(.., |other, out| *other != id && out.is_validation());
+        for (lease, out) in others.collect::<Vec<_>>() {
+            self.send_outcome(cx, out.holder, 0, Outcome::LeaseGone { lease });
+            self.welcome(cx, out.holder, 0, None, &[]);
+        }
+    }
+
+    /// Asks the nodes that may have the file which version that is, before an unconfirmed version is given out.
+    pub(super) fn begin_survey(&mut self, cx: &mut Context<'_>) {
+        if self.validations.survey.is_some() {
+            return;
+        }
+        let holders = std::mem::take(&mut self.validations.holders);
+        let registrants = self.registrants.some(cx.rng, MAX_SURVEYED / 2);
+        let members = cx.view.members().chain([cx.view.me()]);
+        let mut unanswered = BTreeSet::new();
+        for peer in registrants.into_iter().chain(holders).chain(members) {
+            if unanswered.len() >= MAX_SURVEYED {
+                break;
+            }
+            if !cx.is_isolated(&peer) && unanswered.insert(peer) {
+                self.send_outcome(cx, peer, 0, Outcome::Report);
+            }
+        }
+        self.validations.survey = Some(Box::new(Survey {
+            began: cx.now,
+            unanswered,
+            ours: None,
+            other: None,
+        }));
+    }
+
+    /// Takes a registration as an answer to the running survey.
+    pub(super) fn note_answer(&mut self, register: &Register) {
+        let (Some(survey), Some(ours)) = (&mut self.validations.survey, &self.leases.meta) else {
+            return;
         };
-        known.knows_current
-            || self.leases.is_fresh(known.wants_since, known.max_age)
-            || self.leases.validated.is_some_and(is_concurrent)
+        let Some(theirs) = &register.meta else { return };
+        let confirmed = validated_at(survey.began, register.validated_ms);
+        let is_usable = (theirs.public || !ours.public)
+            && register.holds != Holds::Nothing
+            && (!theirs.single || register.holds == Holds::All);
+        if theirs.version == ours.version {
+            survey.ours = survey.ours.max(Some(confirmed));
+        } else if is_usable && survey.other.as_ref().is_none_or(|(_, at)| *at < confirmed) {
+            survey.other = Some((theirs.clone(), confirmed));
+        }
+    }
+
+    /// Ends the survey if `peer` was the last node that had not answered or left.
+    pub(super) fn survey_answered(
+        &mut self,
+        cx: &mut Context<'_>,
+        limits: SourceLimits,
+        peer: &PeerId,
+    ) {
+        if let Some(survey) = &mut self.validations.survey
+            && survey.unanswered.remove(peer)
+            && survey.unanswered.is_empty()
+        {
+            self.end_survey(cx, limits);
+        }
+    }
+
+    fn end_survey(&mut self, cx: &mut Context<'_>, limits: SourceLimits) {
+        let Some(survey) = self.validations.survey.take() else {
+            return;
+        };
+        let known = self.leases.knowledge.newest();
+        let mut confirmed = survey.ours.max(known.map(|known| known.earliest));
+        if let Some((meta, at)) = survey.other.filter(|(_, at)| Some(*at) > confirmed) {
+            self.drop_version(cx);
+            self.leases.adopt_meta(meta);
+            confirmed = Some(at);
+            // The holders' blocks were not recorded under the other version. Nobody may lease them meanwhile.
+            self.leases.not_before = Some(cx.now + REPORT_TIMEOUT);
+            let holders = self.registrants.iter().map(|(peer, _)| *peer);
+            for peer in holders.take(MAX_SURVEYED).collect::<Vec<_>>() {
+                self.send_outcome(cx, peer, 0, Outcome::Report);
+            }
+            self.changed(cx.now);
+        }
+        if let (Some(version), Some(at)) = (self.leases.version(), confirmed) {
+            self.leases.knowledge.accept(Evidence::dated(version, at));
+        }
+        self.validations.released = Some(cx.now.into());
+        if self.role == Role::Active {
+            self.serve_withheld(cx, limits);
+        }
+    }
+
+    /// Revokes all leases and forgets the version.
+    pub(super) fn drop_version(&mut self, cx: &mut Context<'_>) {
+        for (lease, out) in std::mem::take(&mut self.leases.out) {
+            self.send_outcome(cx, out.holder, 0, Outcome::LeaseGone { lease });
+        }
+        self.leases.forget_version();
+        self.registrants.hold_nothing();
+    }
+
+    /// When the survey ends, or else when the running validation is overdue.
+    pub(super) fn validation_timeout(&self) -> Option<Now> {
+        if let Some(survey) = &self.validations.survey {
+            return Some(survey.began + REPORT_TIMEOUT);
+        }
+        let overdue = self.leases.validation_due();
+        let overdue = overdue.filter(|_| self.role == Role::Active)?;
+        (self.validations.released < Some(overdue.into())).then_some(overdue)
+    }
+
+    pub(super) fn handle_validation_timeout(&mut self, cx: &mut Context<'_>, limits: SourceLimits) {
+        let now = cx.now;
+        let is_due = |table: &Self| table.validation_timeout().is_some_and(|at| now >= at);
+        if !is_due(self) {
+            return;
+        }
+        if self.validations.survey.is_some() {
+            return self.end_survey(cx, limits);
+        }
+        self.serve_withheld(cx, limits);
+        if is_due(self) {
+            self.begin_survey(cx);
+        }
+    }
+
+    /// The evidence to send before a `Welcome` that names `version`, unless `to` has no use for it.
+    pub(super) fn confirmation(
+        &self,
+        now: Now,
+        to: &PeerId,
+        version: VersionId,
+    ) -> Option<Confirmation> {
+        let known = self.registrants.get(to)?;
+        let has_other = known.version.is_some_and(|theirs| theirs != version);
+        let evidence = self.leases.knowledge.of(version).copied();
+        let evidence = evidence.unwrap_or_else(|| Evidence::dated(version, Moment::UNKNOWN));
+        (known.need.is_some() || has_other)
+            .then(|| Confirmation::new(now, self.task, &evidence, known.anchor))
     }
 }
 
 impl Leases {
-    pub(super) fn is_validating(&self) -> bool {
-        self.out.values().any(OpenLease::is_validation)
+    pub(super) fn version(&self) -> Option<VersionId> {
+        self.meta.as_ref().map(|meta| meta.version)
     }
 
-    /// Whether a validation may start: only overdue validations are running, and fewer than the limit.
-    pub(super) fn wants_validation(&self, now: Now) -> bool {
-        let mut reads = self.out.values().filter(|out| out.ended.is_none());
-        let hangs = |out: &OpenLease| {
-            out.is_validation() && now.saturating_since(out.granted) >= VALIDATION_TIMEOUT
+    fn validations(&self) -> impl Iterator<Item = &OpenLease> {
+        self.out.values().filter(|out| out.is_validation())
+    }
+
+    fn is_validated_by(&self, peer: &PeerId) -> bool {
+        self.validations().any(|out| out.holder == *peer)
+    }
+
+    /// When all running validations are overdue, if there are any.
+    fn validation_due(&self) -> Option<Now> {
+        let granted = self.validations().map(|out| out.granted);
+        granted.max().map(|at| at + VALIDATION_TIMEOUT)
+    }
+
+    /// Records that the probe or validation `id` got the table's version.
+    ///
+    /// The request was made after the grant. Of another coordinator's lease, that time is not known.
+    pub(super) fn note_reply(&mut self, now: Now, id: u64) {
+        let out = self.out.get(&id).filter(|out| out.is_granted_here);
+        let (Some(out), Some(meta)) = (out, &self.meta) else {
+            return;
         };
-        // A running read validates the version, because every request carries the validator.
-        reads.all(hangs) && self.readers() < MAX_VALIDATIONS
-    }
-
-    /// When the oldest outstanding validation times out.
-    pub(super) fn validation_ends(&self) -> Option<Now> {
-        let asked = self.out.values().filter(|out| out.is_validation());
-        asked.map(|out| out.granted + VALIDATION_LIMIT).min()
-    }
-
-    /// Removes all validation leases and returns their ids and holders.
-    pub(super) fn end_validations(&mut self) -> Vec<(u64, PeerId)> {
-        let asked = self.out.iter().filter(|(_, out)| out.is_validation());
-        let asked: Vec<_> = asked.map(|(id, out)| (*id, out.holder)).collect();
-        self.out.retain(|_, out| !out.is_validation());
-        asked
+        // The lifetime may have been lost on the way, which costs a validation. A single response would cost a copy.
+        let assumed = if meta.single {
+            Duration::MAX
+        } else {
+            Duration::ZERO
+        };
+        let reply = Reply {
+            asked: out.granted.into(),
+            lifetime: out.lifetime.unwrap_or(assumed),
+        };
+        self.knowledge
+            .accept(Evidence::of_reply(meta.version, reply, now));
     }
 }

@@ -45,7 +45,7 @@ impl LocalTracker {
                 let mut cx = context!(self, now);
                 self.coordinators.handle_report(&mut cx, from, report);
             }
-            Message::ReadDetail(detail) => self.coordinators.handle_read_detail(now, from, &detail),
+            Message::ReadDetail(detail) => self.coordinators.handle_read_detail(from, &detail),
             Message::Leave(task) => {
                 self.index.forget(&from, task.prefix());
                 let mut cx = context!(self, now);

@@ -38,7 +38,7 @@ impl LocalTracker {
     ) {
         let mut cx = context!(self, now);
         if let Some(task) = self.tasks.get_mut(id) {
-            task.confirm(&mut cx, lease, freshness);
+            task.handle_source_unchanged(&mut cx, lease, freshness, None);
         }
         self.settle(now);
     }

@@ -1,6 +1,7 @@
 //! The tracker that each node runs. It connects tasks, coordinators, neighbours and gossip.
 
 mod config;
+mod confirmations;
 mod dispatch;
 mod footprint;
 mod holders;
@@ -267,6 +268,22 @@ impl LocalTracker {
         self.settle(now);
     }
 
+    /// Like [`Tracker::register`], for a caller that came at `came`. If the caller has [seen](DownloadRequest::seen) a
+    /// version, it asked the source no earlier than that.
+    pub fn register_since(&mut self, now: Now, id: TaskId, wish: DownloadRequest, came: Now) {
+        if self.tasks.len() >= MAX_TASKS
+            && !self.tasks.contains(&id)
+            && let Some(idle) = self.tasks.idle()
+        {
+            self.tasks.remove(&idle);
+            self.slots.forget(&idle);
+        }
+        let task = self.tasks.get_or_create(now, id);
+        let mut cx = context!(self, now);
+        task.register(&mut cx, wish, came);
+        self.settle(now);
+    }
+
     /// Restores a task from the store at startup.
     pub fn restore(
         &mut self,
@@ -422,6 +439,9 @@ impl LocalTracker {
     fn settle(&mut self, now: Now) {
         loop {
             if let Some(message) = self.to_self.pop_front() {
+                if let Some(confirmation) = self.confirmation(now, &self.view.me(), &message) {
+                    self.handle_confirmation(now, &confirmation);
+                }
                 // This node's own messages cannot be violations.
                 let _ = self.dispatch(now, self.view.me(), message);
             } else if let Some((peer, reason)) = self.blamed.pop() {
@@ -436,17 +456,7 @@ impl LocalTracker {
 
 impl Tracker for LocalTracker {
     fn register(&mut self, now: Now, id: TaskId, wish: DownloadRequest) {
-        if self.tasks.len() >= MAX_TASKS
-            && !self.tasks.contains(&id)
-            && let Some(idle) = self.tasks.idle()
-        {
-            self.tasks.remove(&idle);
-            self.slots.forget(&idle);
-        }
-        let task = self.tasks.get_or_create(now, id);
-        let mut cx = context!(self, now);
-        task.register(&mut cx, wish);
-        self.settle(now);
+        self.register_since(now, id, wish, now);
     }
 
     fn report_piece(&mut self, now: Now, report: PieceReport) -> Verdict {

@@ -5,10 +5,11 @@ use std::time::Duration;
 use dfnode_gossip::PeerId;
 
 use super::Task;
+use super::confirmations::is_outage;
 use crate::context::Context;
 use crate::holds::Holds;
 use crate::message::{
-    Border, Extent, Lease, LeaseEnd, LeaseReport, Message, Outcome, Register, Registered, millis,
+    Border, Extent, Lease, LeaseEnd, LeaseReport, Message, Outcome, Register, Registered,
 };
 use crate::meta::{Meta, SourceFailure};
 use crate::output::{Output, TaskFailure};
@@ -20,13 +21,16 @@ const MAX_READS: usize = 8;
 
 impl Task {
     pub(super) fn ask_if_due(&mut self, cx: &mut Context<'_>, interested: usize) -> Option<Step> {
-        let waiting = self.waits().then_some(self.session.last_gain);
+        // Arriving blocks do not help a caller that waits for a ruling.
+        let gained = Some(self.session.last_gain).filter(|_| self.current);
+        let waiting = self.waits().then(|| gained.unwrap_or_default());
         let peers = interested.max(self.session.neighbour_count());
         match self.registration.handle_timeout(cx, waiting, peers) {
             Some(Step::Ask {
                 coordinator,
                 request,
             }) => {
+                self.note_registration(cx.now, request);
                 self.register_at(cx, coordinator, request);
                 None
             }
@@ -42,9 +46,6 @@ impl Task {
 
     fn register_message(&self, cx: &Context<'_>, request: u64) -> Register {
         let meta = self.session.meta.clone();
-        // `Register` cannot carry the source's lifetime, and the coordinator would assume the default.
-        let validated = self.validated.filter(|_| self.fresh_for.is_none());
-        let limit = self.fresh_for.unwrap_or(Duration::MAX);
         let wants = self.waits();
         Register {
             task: self.id,
@@ -55,12 +56,8 @@ impl Task {
             wants,
             can_read: wants && cx.ready && self.may_read(),
             leases: self.leases(),
-            // Once the version is known to be current, these callers need no further validation.
-            max_age_ms: self
-                .wish
-                .filter(|_| !self.current)
-                .map_or(u64::MAX, |wish| millis(wish.max_age.min(limit))),
-            validated_ms: validated.map_or(u64::MAX, |at| millis(cx.now.saturating_since(at))),
+            max_age_ms: self.max_age_ms(cx.now),
+            validated_ms: self.knowledge.validated_ms(cx.now, self.version()),
             stalled: wants
                 && (self.losses.should_report
                     || cx.now.saturating_since(self.session.last_gain)
@@ -142,8 +139,6 @@ impl Task {
                 self.registration.welcomed(cx.now, waits);
                 self.reset_coordinator_timeout(cx);
                 self.announces |= announce;
-                self.heard |= registered.request != 0;
-                self.needs_confirmation |= !self.heard && meta.is_some();
                 if self.wish.is_some() || !self.session.have.is_empty() {
                     self.welcomed(cx, from, meta, lease, &peers);
                     self.announce(cx);
@@ -172,6 +167,11 @@ impl Task {
             Outcome::Failed {
                 failure: SourceFailure::Transient { .. } | SourceFailure::Busy { .. },
             } if self.registration.retry_ranks(cx.now) => {}
+            // The source has another version, but failed before any node learnt which.
+            Outcome::Failed { failure } if is_outage(&failure) && self.has_public_copy() => {
+                self.registration.failed(cx.now);
+                self.serve_unconfirmed(cx, cx.now.into());
+            }
             Outcome::Failed { failure } => {
                 self.registration.failed(cx.now);
                 let local = self.wish.is_some_and(|wish| !wish.can_read);
@@ -184,6 +184,11 @@ impl Task {
             }
             Outcome::LeaseGone { .. } => {}
         }
+    }
+
+    fn has_public_copy(&self) -> bool {
+        let meta = self.session.meta.as_ref();
+        self.session.is_complete() && meta.is_some_and(|meta| meta.public)
     }
 
     /// Applies the coordinator's gateway assignment.
@@ -209,36 +214,20 @@ impl Task {
         peers: &[crate::message::PeerRef],
     ) {
         let (idle, is_known) = (lease.is_none(), meta.is_some());
+        // A leased validation starts first, so that this node needs none of its own.
+        let (validation, lease) = match lease {
+            Some(lease) if matches!(lease.extent, Extent::Validate { .. }) => (Some(lease), None),
+            other => (None, other),
+        };
+        if let Some(lease) = validation {
+            self.take_lease(cx, from, &lease);
+        }
         if let Some(meta) = meta {
-            // The coordinator sends a version to a downloading node only if it considers the version current.
-            self.adopt_meta(cx, meta);
-            if self.heard && self.wish.is_some() {
-                self.mark_current(cx);
-            }
+            self.consider(cx, meta);
         }
         if let Some(lease) = lease {
-            let wanted = self.may_read();
-            if !wanted || self.reads.len() >= MAX_READS {
-                self.decline_lease(cx, from, lease.id);
-            } else if let (Extent::Probe, true) = (
-                &lease.extent,
-                self.session.is_complete() && !self.is_single() && self.version() != self.outdated,
-            ) {
-                // The coordinator lost its table, but the file is cached here. Validate it instead of reading it again.
-                let meta = self.session.meta.clone();
-                let extent = meta.map_or(Extent::Probe, |meta| Extent::Validate { meta });
-                self.begin_read(
-                    cx,
-                    &Lease {
-                        id: lease.id,
-                        extent,
-                    },
-                    Purpose::Leased,
-                );
-            } else {
-                self.begin_read(cx, &lease, Purpose::Leased);
-            }
-        } else if idle {
+            self.take_lease(cx, from, &lease);
+        } else if idle && self.wish.is_some() {
             self.finish(cx);
         }
         if self.wish.is_some() {
@@ -247,6 +236,28 @@ impl Task {
                 self.read_without_lease(cx, peers);
             }
         }
+    }
+
+    fn take_lease(&mut self, cx: &mut Context<'_>, from: PeerId, lease: &Lease) {
+        let is_of_other_version = match &lease.extent {
+            Extent::Blocks { meta, .. } => Some(meta.version) != self.version(),
+            Extent::Probe | Extent::Validate { .. } => false,
+        };
+        if !self.may_read() || is_of_other_version || self.reads.len() >= MAX_READS {
+            return self.decline_lease(cx, from, lease.id);
+        }
+        // If the coordinator lost its table but the file is cached here, validate it instead of reading it again.
+        let is_cached =
+            self.session.is_complete() && !self.is_single() && self.version() != self.outdated;
+        let extent = match self.session.meta.clone() {
+            Some(meta) if is_cached && lease.extent == Extent::Probe => Extent::Validate { meta },
+            Some(_) | None => lease.extent.clone(),
+        };
+        let lease = Lease {
+            id: lease.id,
+            extent,
+        };
+        self.begin_read(cx, &lease, Purpose::Leased);
     }
 
     fn decline_lease(&self, cx: &mut Context<'_>, coordinator: PeerId, lease: u64) {

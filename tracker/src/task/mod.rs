@@ -2,6 +2,7 @@
 
 mod announce;
 mod arbitration;
+mod confirmations;
 mod coordination;
 mod losses;
 mod reads;
@@ -15,18 +16,19 @@ use std::time::Duration;
 use dfnode_gossip::{Now, PeerId};
 
 use self::arbitration::Dispute;
+use self::confirmations::Inquiry;
 use self::losses::Losses;
 use self::spreading::Spreading;
 use crate::context::Context;
 use crate::ids::{BlockDigest, BlockIndex, TaskId, VersionId};
 use crate::inventory::TOLD_COORDINATORS;
 use crate::message::{LeaseEnd, Message};
-use crate::meta::is_fresh;
 use crate::output::{BlameReason, Output, TaskEvent, TaskFailure, Verdict};
 use crate::reads::{Purpose, Read, Unsigned};
 use crate::registration::{Registration, Step};
 use crate::scope::Part;
 use crate::session::Session;
+use crate::version_rule::Knowledge;
 use crate::wait_reason::WaitReason;
 
 /// The combined requirements of a task's local callers.
@@ -44,7 +46,7 @@ pub struct DownloadRequest {
     pub named: Option<VersionId>,
     /// The version that the source has just reported to the newest caller. It needs no validation.
     pub seen: Option<VersionId>,
-    /// How old the last validation of a cached version may be.
+    /// How long before the caller came the source may last have been asked.
     pub max_age: Duration,
     /// The wanted part, or `None` for the whole file. Only blocks that overlap some caller's part are fetched.
     pub part: Option<Part>,
@@ -67,24 +69,14 @@ pub(crate) struct Task {
     to_sign: Vec<Unsigned>,
     /// The version that the source itself gave to this node's callers.
     authorized_version: Option<VersionId>,
-    /// When the source last confirmed the version to this node itself.
-    validated: Option<Now>,
-    /// The freshness lifetime from `validated`, if the source specified one.
-    fresh_for: Option<Duration>,
+    knowledge: Knowledge,
+    inquiry: Option<Box<Inquiry>>,
     /// Whether the source now refuses callers that it authorized for this version earlier.
     is_refused: bool,
-    /// Whether the coordinator has responded to a request since the newest caller arrived. Earlier messages do not
-    /// prove freshness for that caller.
-    heard: bool,
-    /// Whether the version came in an unsolicited update. If so, the next block triggers a registration to confirm that
-    /// it is current.
-    needs_confirmation: bool,
-    /// Whether the version is known to be fresh enough for the newest caller.
+    /// Whether the rule for versions lets every caller go on.
     current: bool,
     /// The version that the source is known not to have any more.
     outdated: Option<VersionId>,
-    /// When callers first got this version whole.
-    completed_at: Option<Now>,
     restarts: u32,
     /// Whether the coordinator wants this node to announce the task.
     announces: bool,
@@ -107,14 +99,11 @@ impl Task {
             spreading: BTreeMap::new(),
             to_sign: Vec::new(),
             authorized_version: None,
-            validated: None,
-            fresh_for: None,
+            knowledge: Knowledge::default(),
+            inquiry: None,
             is_refused: false,
-            heard: false,
-            needs_confirmation: false,
             current: false,
             outdated: None,
-            completed_at: None,
             restarts: 0,
             announces: false,
             announced: None,
@@ -172,9 +161,8 @@ impl Task {
             return None;
         }
         let session = &self.session;
-        let authorizes = |read: &Read| read.purpose == Purpose::Authorization;
         let has_all = session.is_complete() || session.has_its_part();
-        Some(if has_all || self.reads.values().any(authorizes) {
+        Some(if has_all || self.reads.values().any(Read::is_validation) {
             WaitReason::Validation
         } else if !self.reads.is_empty() {
             WaitReason::Source
@@ -209,7 +197,8 @@ impl Task {
         }
     }
 
-    pub(crate) fn register(&mut self, cx: &mut Context<'_>, wish: DownloadRequest) {
+    /// Adds a caller that came at `came`.
+    pub(crate) fn register(&mut self, cx: &mut Context<'_>, wish: DownloadRequest, came: Now) {
         let waited = self.waits();
         self.session.want_part(wish.part, self.wish.is_none());
         if !waited {
@@ -234,27 +223,23 @@ impl Task {
         if is_seen || self.version().is_none() {
             self.authorized_version = wish.seen.or(self.authorized_version);
         }
-        if is_seen {
-            self.validated = Some(cx.now);
+        // Only the coordinator knows whether the rest of an abandoned download is still to be had.
+        let takes_all = wish.part.is_none() || self.is_single();
+        if !waited && takes_all && !self.session.is_complete() {
+            self.knowledge.doubt();
         }
-        // Only the coordinator knows whether the rest of a single response is still to be had.
-        let is_broken_off =
-            self.is_single() && !self.session.is_complete() && self.reads.is_empty();
-        let fresh = is_seen
-            || wish.named.is_some()
-            || !is_broken_off && is_fresh(cx.now, self.validated, self.fresh_for, wish.max_age);
-        self.heard = false;
-        self.needs_confirmation = false;
+        // A new response would restart the callers that are receiving this one.
+        if waited && self.current && self.is_single() {
+            self.knowledge.note_unshared(cx.now.into());
+        }
+        self.add_need(cx.now, came, &wish);
         self.current = false;
-        if fresh {
-            self.mark_current(cx);
-        }
+        self.apply_rule(cx);
         self.complete_emitted = false;
-        if self.session.is_complete() && fresh && self.is_authorized() {
+        if self.session.is_complete() && self.current && self.is_authorized() {
             self.finish(cx);
             return;
         }
-        self.discard_if_expired(cx, wish.max_age);
         self.session.want(cx);
         self.registration.renew(cx.now);
         self.ask_if_due(cx, 0);
@@ -263,6 +248,7 @@ impl Task {
     /// Stops the download after the last local caller left.
     pub(crate) fn service_down(&mut self, cx: &mut Context<'_>) {
         self.wish = None;
+        self.inquiry = None;
         self.session.unwant(cx);
         let disputes = |read: &Read| read.purpose == Purpose::Arbitration;
         if self.reads.values().any(disputes) {
@@ -306,15 +292,8 @@ impl Task {
         self.registration.register_now(cx.now);
     }
 
-    /// Emits `Complete` once, when every block is held.
-    ///
-    /// The coordinator or the source must first confirm that a cached version is current. A late signature or a
-    /// response to an older request must not complete a new caller's request.
+    /// Emits `Complete` once, when every block is held and no caller waits for a ruling.
     fn finish(&mut self, cx: &mut Context<'_>) {
-        if self.session.blocks() == Some(0) {
-            // An empty file has no first block to trigger the confirmation.
-            self.request_confirmation(cx);
-        }
         if !self.session.is_complete()
             || !self.current
             || !self.is_authorized()
@@ -327,12 +306,11 @@ impl Task {
         }
         if !self.complete_emitted {
             self.complete_emitted = true;
-            self.completed_at.get_or_insert(cx.now);
             self.session.wants = false;
             self.emit(cx, TaskEvent::Complete);
             self.registration.register_now(cx.now);
             if self.is_single() {
-                // The coordinator must hear of this end before the next caller, or it counts that caller as concurrent.
+                // The coordinator must hear of this end before the next caller, or it spares a download that is over.
                 self.ask_if_due(cx, 0);
             }
             self.announce(cx);
@@ -351,7 +329,6 @@ impl Task {
         match verdict {
             Verdict::Good(_) => {
                 self.reset_cut_off();
-                self.request_confirmation(cx);
                 self.finish_if_done(cx);
             }
             Verdict::Useless => {}
@@ -450,6 +427,7 @@ impl Task {
             .filter_map(|read| read.due_unsigned(cx.now));
         let unsigned = self.to_sign.drain(..).chain(due).collect();
         self.tick_reads(cx);
+        self.end_overdue_validations(cx);
         self.look_for_losses(cx);
         let alone = self.registers() && self.ask_if_due(cx, interested) == Some(Step::ActAlone);
         (unsigned, alone)

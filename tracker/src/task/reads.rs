@@ -3,6 +3,7 @@
 use dfnode_gossip::Now;
 
 use super::Task;
+use super::confirmations::is_outage;
 use super::versions::MAX_RESTARTS;
 use crate::blocks::BlockSet;
 use crate::context::Context;
@@ -113,11 +114,13 @@ impl Task {
                 read.meta = Some(meta.clone());
                 read.run = 0..end;
             }
-            self.authorized_version = Some(meta.version);
-            self.adopt_meta(cx, meta);
-            self.mark_current(cx);
+            if !self.note_reply(cx, lease, head.freshness) {
+                // The coordinator must not adopt this version.
+                self.forget_read(lease);
+                self.registration.register_now(cx.now);
+                return None;
+            }
             self.sync_reading();
-            self.confirm(cx, lease, head.freshness);
             self.report(cx, lease, None);
             if self.is_needless(lease) {
                 // The probe has delivered the metadata, and no caller wants its blocks.
@@ -125,9 +128,6 @@ impl Task {
                 self.registration.register_now(cx.now);
                 return None;
             }
-        }
-        if !is_probe {
-            self.confirm(cx, lease, head.freshness);
         }
         let read = self.reads.get(&lease)?;
         let meta = read.meta.clone()?;
@@ -138,19 +138,35 @@ impl Task {
         })
     }
 
-    /// Records that the source confirmed a read's version, with the given freshness.
-    pub(crate) fn confirm(&mut self, cx: &mut Context<'_>, lease: u64, freshness: Freshness) {
-        let Some(read) = self.reads.get_mut(&lease) else {
+    /// Handles the source's confirmation of the version that a validation asked about.
+    ///
+    /// `asked` is when the request was made, if that was before the read began.
+    pub(crate) fn handle_source_unchanged(
+        &mut self,
+        cx: &mut Context<'_>,
+        lease: u64,
+        freshness: Freshness,
+        asked: Option<Now>,
+    ) {
+        let read = self.reads.get_mut(&lease);
+        let Some(read) = read.filter(|read| read.is_validation()) else {
             return;
         };
-        read.is_confirmed = true;
-        if read.purpose == Purpose::Arbitration {
-            return;
+        if let Some(asked) = asked.filter(|asked| *asked < read.asked) {
+            (read.asked, read.predates_lease) = (asked, true);
         }
-        self.validated = Some(cx.now);
-        self.fresh_for = freshness.rest();
-        if self.fresh_for.is_some() {
-            self.send_read_detail(cx, lease, self.fresh_for);
+        self.note_reply(cx, lease, freshness);
+    }
+
+    /// Gives up on validations that the source does not answer.
+    pub(super) fn end_overdue_validations(&mut self, cx: &mut Context<'_>) {
+        for lease in self.overdue_validations(cx.now) {
+            cx.out.push_back(Output::StopSource {
+                task: self.id,
+                lease,
+            });
+            let what = "the source does not answer".to_owned();
+            self.handle_source_end(cx, lease, Err(SourceFailure::Transient { what }));
         }
     }
 
@@ -296,7 +312,8 @@ impl Task {
             return unsigned;
         };
         let (purpose, is_confirmed) = (read.purpose, read.is_confirmed);
-        let is_validation = matches!(read.lease.extent, Extent::Validate { .. });
+        let (is_validation, asked) = (read.is_validation(), read.asked);
+        let predates_lease = read.predates_lease;
         let meta = read.meta.clone();
         let version = meta.as_ref().map(|meta| meta.version);
         let ends_early = |bytes| version == self.version() && self.session.goes_beyond(bytes);
@@ -316,11 +333,9 @@ impl Task {
                 }
             }
             Ok(length) => {
-                if let Some(meta) = meta.filter(|_| version != self.version()) {
-                    // The source confirmed the cluster's version, which differs from the local one.
-                    let confirmed = (self.validated, self.fresh_for);
-                    self.adopt_meta(cx, meta);
-                    (self.validated, self.fresh_for) = confirmed;
+                // The driver may authorize callers for a single response, but the source cannot confirm one.
+                if is_validation && !is_confirmed && !self.is_single_at(lease) {
+                    self.note_reply(cx, lease, Freshness::default());
                 }
                 if self.session.learn_length(cx, length)
                     && let Some(read) = self.reads.get_mut(&lease)
@@ -330,30 +345,42 @@ impl Task {
                     read.meta_reported = false;
                 }
                 self.authorized_version = version.or(self.authorized_version);
-                if purpose != Purpose::Arbitration {
-                    // The driver may authorize callers for a single response, but the source cannot confirm one.
-                    if !(is_confirmed || is_validation && self.is_single()) {
-                        self.confirm(cx, lease, Freshness::default());
-                    }
-                    self.mark_current(cx);
+                if predates_lease {
+                    self.end_read(cx, lease, Some(LeaseEnd::Returned));
+                    self.registration.register_now(cx.now);
+                } else {
+                    self.end_read(cx, lease, Some(LeaseEnd::Done));
                 }
-                self.end_read(cx, lease, Some(LeaseEnd::Done));
                 self.after_read(cx, purpose);
             }
             Err(failure) => {
                 let failure = failure.sanitized();
+                if failure == SourceFailure::Changed {
+                    self.note_change(cx, purpose, version);
+                } else if is_validation && is_outage(&failure) {
+                    self.note_outage(cx.now, asked, failure.clone());
+                }
                 self.end_read(cx, lease, Some(LeaseEnd::Failed(failure.clone())));
                 self.read_failed(cx, purpose, is_validation, failure);
             }
         }
+        // After a leased validation, the coordinator answers first.
+        if let Some(meta) = meta.filter(|_| is_validation && purpose != Purpose::Leased) {
+            self.inquire(cx, meta, None);
+        }
         unsigned
+    }
+
+    fn is_single_at(&self, lease: u64) -> bool {
+        let meta = self.reads.get(&lease).and_then(|read| read.meta.as_ref());
+        meta.is_some_and(|meta| meta.single)
     }
 
     fn after_read(&mut self, cx: &mut Context<'_>, purpose: Purpose) {
         match purpose {
             Purpose::Arbitration => self.compare_next(cx),
-            Purpose::Authorization => {
-                if self.is_authorized() && !self.session.is_complete() {
+            Purpose::Authorization | Purpose::Validation => {
+                if self.wish.is_some() && self.is_authorized() && !self.session.is_complete() {
                     self.session.want(cx);
                     self.registration.register_now(cx.now);
                 }
@@ -372,9 +399,6 @@ impl Task {
         is_validation: bool,
         failure: SourceFailure,
     ) {
-        if failure == SourceFailure::Changed {
-            self.outdated = self.version();
-        }
         if purpose == Purpose::Arbitration {
             self.comparison_failed(cx, failure);
             return;
@@ -398,7 +422,7 @@ impl Task {
             // Without a lease, no other node will retry the read.
             SourceFailure::NotFound | SourceFailure::Final { .. } => purpose != Purpose::Leased,
             SourceFailure::Busy { .. } | SourceFailure::Transient { .. } => {
-                !matches!(purpose, Purpose::Leased | Purpose::Unleased)
+                purpose == Purpose::Authorization
             }
         };
         if fatal {

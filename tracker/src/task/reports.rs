@@ -49,7 +49,9 @@ impl Task {
         read.report_at = cx.now + REPORT_PERIOD;
         let is_long = read.run.end.saturating_sub(read.run.start) > read.blocks_per_piece();
         let is_further = is_long && end.is_none() && read.done_to > read_to;
-        let meta = if read.meta_reported {
+        // The coordinator takes the metadata in a report as the source's reply.
+        let is_unanswered = read.is_validation() && end != Some(LeaseEnd::Done);
+        let meta = if read.meta_reported || is_unanswered {
             None
         } else {
             read.meta.clone()

@@ -1,14 +1,12 @@
 //! Tracks a task's version and whether its callers are authorized for it.
 
-use std::time::Duration;
-
 use super::Task;
 use super::arbitration::Dispute;
 use crate::blocks::BlockSet;
 use crate::context::Context;
 use crate::ids::VersionId;
 use crate::message::{Extent, Lease, SignedBatch};
-use crate::meta::{JOIN_WINDOW, Meta};
+use crate::meta::Meta;
 use crate::output::{Output, TaskEvent, TaskFailure};
 use crate::reads::Purpose;
 
@@ -16,7 +14,7 @@ use crate::reads::Purpose;
 pub(super) const MAX_RESTARTS: u32 = 3;
 
 impl Task {
-    pub(super) fn version(&self) -> Option<VersionId> {
+    pub(crate) fn version(&self) -> Option<VersionId> {
         self.session.meta.as_ref().map(|meta| meta.version)
     }
 
@@ -44,24 +42,6 @@ impl Task {
         wish.named.is_some()
             || self.authorized_version == Some(meta.version)
             || (meta.public && !wish.credentialed)
-    }
-
-    /// Marks the version as confirmed by the coordinator or the source, and emits `Current` once.
-    pub(super) fn mark_current(&mut self, cx: &mut Context<'_>) {
-        if !std::mem::replace(&mut self.current, true) && self.wish.is_some() {
-            self.emit(cx, TaskEvent::Current);
-        }
-    }
-
-    /// Asks the coordinator whether a version that came unsolicited is current.
-    pub(super) fn request_confirmation(&mut self, cx: &Context<'_>) {
-        if std::mem::take(&mut self.needs_confirmation)
-            && !self.heard
-            && !self.current
-            && !self.registration.is_asking()
-        {
-            self.registration.register_now(cx.now);
-        }
     }
 
     /// Asks the source to authorize the callers for this version, unless they are authorized or a running read will
@@ -126,28 +106,11 @@ impl Task {
         self.request_authorization(cx);
     }
 
-    /// Discards a complete single response that is too old for a new caller, or of unknown age after a restart.
-    ///
-    /// The coordinator expires responses too, but a coordinator of 1520573 confirms them as long as any node holds them.
-    pub(super) fn discard_if_expired(&mut self, cx: &mut Context<'_>, max_age: Duration) {
-        let lifetime = max_age.min(self.fresh_for.unwrap_or(Duration::MAX));
-        let is_expired = |at| cx.now.saturating_since(at) > lifetime.max(JOIN_WINDOW);
-        if self.is_single()
-            && self.session.is_complete()
-            && self.completed_at.is_none_or(is_expired)
-        {
-            self.discard_version(cx);
-            // If the same version comes back, the neighbours must know that its digests are gone.
-            self.session.resend_hello(cx);
-        }
-    }
-
     fn discard_version(&mut self, cx: &mut Context<'_>) {
         self.reset_cut_off();
         self.session.restart(cx);
         self.dispute = Dispute::default();
         self.current = false;
-        (self.validated, self.fresh_for, self.completed_at) = (None, None, None);
         self.complete_emitted = false;
         self.withdraw_announcement(cx);
         self.emit(cx, TaskEvent::Restarted);

@@ -212,7 +212,7 @@ mod tests {
             "http://h/f?a=1",
             &[("Accept", "x/y"), ("X-Request-Id", "1")],
         );
-        assert_eq!(Credential::of(&plain, KEY), Credential::NONE);
+        assert!(!Credential::of(&plain, KEY).is_secret());
         for headers in [
             [("Authorization", "Bearer x")],
             [("Cookie", "a=b")],

@@ -22,11 +22,10 @@ mod authorizations;
 mod content_proof;
 mod credentials;
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_gossip::Now;
-use dfnode_tracker::{Extent, Freshness, Meta, SourceFailure, TaskId, Tracker as _, VersionId};
+use dfnode_tracker::{Extent, Freshness, Meta, SourceFailure, TaskId, VersionId};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 use tracing::{debug, info};
@@ -86,6 +85,11 @@ pub(super) struct SharedCheck {
 type Validation = Result<Freshness, SourceFailure>;
 
 impl SharedCheck {
+    /// When the request was made.
+    pub(super) const fn started(&self) -> Now {
+        self.started
+    }
+
     /// Waits for the response. Returns `None` if the source sent other content, which the lease must examine itself.
     pub(super) async fn outcome(self) -> Option<Validation> {
         self.outcome.await.ok()
@@ -185,10 +189,8 @@ impl Driver {
         };
         waiting.asked = true;
         // A sample may fall anywhere in the file, so a range request fetches all of it.
-        let (asked, credential) = (Arc::clone(&waiting.request), waiting.credential);
-        if asked.range.is_some() {
-            let wish = self.tracker_request(&asked, credential, None);
-            self.tracker.register(now, task, wish);
+        if waiting.request.range.is_some() {
+            self.register(now, task, caller, None);
         }
         let Some(waiting) = self.tasks.waiting_mut(&task, caller) else {
             return;

@@ -1,8 +1,11 @@
 //! The first read of a resource, and whole-file reads.
 
+use std::time::Duration;
+
 use dfnode_tracker::{Meta, SourceFailure, SourceHead, Validators};
 use hyper::StatusCode;
 use hyper::header::{self, HeaderMap, HeaderName};
+use tokio::time::sleep;
 
 use super::{ParsedResponse, Read, range_header};
 use crate::source::body::{ReadError, Tail, Window};
@@ -11,9 +14,13 @@ use crate::source::held::{Held, held};
 use crate::source::hints::Strategy;
 use crate::source::response::Response;
 use crate::source::send::drain;
+use crate::source::validators::settles_in;
 
 /// Size of the probe's range. This is one piece for most files, so the first lease has the usual size.
 const PROBE_BYTES: u64 = 4 * 1024 * 1024;
+/// From this length on, a file that has just changed is requested again once its validator is strong. That wastes less
+/// than 2 %, and lets several hosts read it and resume it.
+const WORTH_SETTLING_BYTES: u64 = 64 * PROBE_BYTES;
 /// Overlap compared between two responses that have no strong validator.
 const OVERLAP_BYTES: u64 = 64 * 1024;
 /// Headers that must match between two such responses.
@@ -34,7 +41,7 @@ impl Read<'_> {
             strategy @ (Strategy::Whole | Strategy::Once) => return self.plain(strategy).await,
         }
         let asked = range_header(&(0..PROBE_BYTES));
-        let answer = match self.context.get(None, &asked).await {
+        let mut answer = match self.context.get(None, &asked).await {
             Ok(answer) => answer,
             // Some servers close the connection on a range request.
             Err(SourceFailure::Transient { .. }) if hints.record_range_failure(key) => {
@@ -42,6 +49,11 @@ impl Read<'_> {
             }
             Err(failure) => return Err(failure.into()),
         };
+        if let Some(delay) = worth_settling(&answer) {
+            drop(answer);
+            sleep(delay).await;
+            answer = self.context.get(None, &asked).await?;
+        }
         match answer.held {
             Held::Part {
                 first: 0,
@@ -188,7 +200,10 @@ impl Read<'_> {
             total: Some(total),
         };
         let (one, two) = (first.response.headers(), rest.response.headers());
-        if rest.held != wanted || !headers_match(one, two) {
+        if rest.held != wanted
+            || rest.head.authority != first.head.authority
+            || !headers_match(one, two)
+        {
             drop((first, rest));
             return self.plain(Strategy::Once).await;
         }
@@ -223,6 +238,20 @@ impl Read<'_> {
         }
         Ok(given + more?)
     }
+}
+
+/// How long to wait for a strong validator, if a single response would serve this file badly: it is large, or callers
+/// that come a moment later could not share it.
+fn worth_settling(answer: &ParsedResponse) -> Option<Duration> {
+    let head = &answer.head;
+    let delay =
+        settles_in(answer.response.headers()).filter(|_| head.ranges && !names_version(head))?;
+    let expires_soon = head
+        .freshness
+        .lifetime
+        .is_some_and(|lifetime| lifetime < delay);
+    let length = head.length?;
+    (length >= WORTH_SETTLING_BYTES || expires_soon && length > PROBE_BYTES).then_some(delay)
 }
 
 /// Whether only the status marks a response as partial.

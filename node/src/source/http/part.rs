@@ -6,7 +6,7 @@ use dfnode_tracker::{Meta, SourceFailure, Validators};
 use hyper::header::{self, HeaderMap};
 use tracing::debug;
 
-use super::{ParsedResponse, Read, conditions, range_header};
+use super::{ParsedResponse, Read, headers, range_header};
 use crate::source::body::{ReadError, Window};
 use crate::source::failure::final_;
 use crate::source::held::Held;
@@ -68,7 +68,7 @@ impl Read<'_> {
                 Fit::Other => {
                     count += 1;
                     if answer.response.status().is_success() {
-                        others.add(answer.head);
+                        others.add(answer.as_sent());
                     }
                 }
                 Fit::Useless if is_conditional || by_range => {
@@ -130,5 +130,11 @@ impl Read<'_> {
 
 /// Builds the precondition that the version is unchanged.
 fn unchanged_headers(validators: &Validators) -> HeaderMap {
-    conditions(validators, header::IF_MATCH, header::IF_UNMODIFIED_SINCE)
+    match &validators.etag {
+        Some(etag) => headers([(header::IF_MATCH, Some(etag.clone()))]),
+        None => headers([(
+            header::IF_UNMODIFIED_SINCE,
+            validators.last_modified.clone(),
+        )]),
+    }
 }

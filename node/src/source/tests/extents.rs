@@ -249,7 +249,7 @@ async fn a_version_is_confirmed_without_a_body() {
 }
 
 #[tokio::test]
-async fn credentialed_validation_compares_date_and_length() {
+async fn validation_compares_date_and_length() {
     const DATES: [&str; 2] = [
         "Last-Modified: Wed, 21 Oct 2015 07:28:00 GMT",
         "Date: Thu, 22 Oct 2015 07:28:00 GMT",
@@ -268,11 +268,8 @@ async fn credentialed_validation_compares_date_and_length() {
         answer(206, &[DATES[0], DATES[1], &range], b"x")
     })
     .await;
-    let mut dated = meta(10, "", true);
-    dated.validators = dfnode_tracker::Validators {
-        etag: None,
-        last_modified: Some(DATES[0]["Last-Modified: ".len()..].to_owned()),
-    };
+    let first = probe(server.url("/")).await;
+    let dated = Meta::of(first.head(), [0; 32]).unwrap();
     let validate = async |cookie: Option<&str>| {
         let meta = dated.clone();
         let mut asked = request(server.url("/"), Extent::Validate { meta });
@@ -284,14 +281,27 @@ async fn credentialed_validation_compares_date_and_length() {
     };
     assert!(validate(Some("alice")).await.unchanged);
     assert!(!validate(Some("bob")).await.unchanged);
-    let has_condition = || {
-        let asked = server.asked();
-        asked
-            .last()
-            .is_some_and(|head| head.contains("if-modified-since"))
-    };
-    assert!(!has_condition());
-    assert!(validate(None).await.unchanged && has_condition());
+    assert!(validate(None).await.unchanged);
+}
+
+#[tokio::test]
+async fn a_source_without_ranges_is_validated_by_head() {
+    let server = Server::start(|request| {
+        if request.starts_with("head ") || request.starts_with("HEAD ") {
+            return vec![Step::Send(head(
+                200,
+                &["ETag: \"v1\"", "Content-Length: 9"],
+            ))];
+        }
+        answer(200, &["ETag: \"v1\""], b"123456789")
+    })
+    .await;
+    for (etag, is_same, requests) in [("\"v1\"", true, 1), ("\"v0\"", false, 3)] {
+        let meta = meta(9, etag, false);
+        let read = source().read(request(server.url("/"), Extent::Validate { meta }));
+        assert_eq!(collect(read).await.unchanged, is_same);
+        assert_eq!(server.asked().len(), requests);
+    }
 }
 
 #[tokio::test]

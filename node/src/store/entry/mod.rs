@@ -9,6 +9,7 @@ mod begun;
 mod file;
 mod fresh;
 mod loan;
+mod moved;
 mod snapshot;
 mod verification;
 

@@ -11,6 +11,7 @@ mod model;
 mod newer;
 mod released;
 mod room;
+mod set_aside;
 
 use std::path::Path;
 

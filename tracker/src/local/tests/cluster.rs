@@ -7,6 +7,7 @@ use std::time::Duration;
 use dfnode_gossip::{Labels, Member, Now, PeerId, Zone};
 use ed25519_dalek::{Signer, SigningKey};
 
+use crate::confirmation::Confirmation;
 use crate::ids::{BlockDigest, BlockIndex, Digest, TaskId, VersionId};
 use crate::local::{Config, LinkState, LocalTracker, MemberChange};
 use crate::message::{Batches, Extent, Lease, Message, Outcome, SignedBatch};
@@ -24,7 +25,7 @@ pub(super) struct Cluster {
     /// Every message sent, with its time, sender and receiver.
     pub(super) sent: Vec<(Now, usize, usize, Message)>,
     pub(super) dead: BTreeSet<usize>,
-    /// Nodes that emulate an older release by ignoring inventories.
+    /// Nodes that emulate an older release by ignoring inventories and sending no confirmations.
     pub(super) older: BTreeSet<usize>,
     /// Selects the messages that the network loses.
     pub(super) loses: fn(&Message) -> bool,
@@ -40,7 +41,7 @@ pub(super) struct Cluster {
     pub(super) freshness: Freshness,
     keys: Vec<SigningKey>,
     members: Vec<Member>,
-    waiting: VecDeque<(usize, usize, Message)>,
+    waiting: VecDeque<(usize, usize, Option<Confirmation>, Message)>,
 }
 
 pub(super) fn task() -> TaskId {
@@ -215,9 +216,11 @@ impl Cluster {
         while let Some(output) = self.nodes[node].poll_output() {
             match output {
                 Output::Send { to, message } => {
+                    let confirmation = self.nodes[node].confirmation(self.now, &to, &message);
+                    let confirmation = confirmation.filter(|_| !self.older.contains(&node));
                     let to = self.number(&to);
                     self.sent.push((self.now, node, to, message.clone()));
-                    self.waiting.push_back((node, to, message));
+                    self.waiting.push_back((node, to, confirmation, message));
                 }
                 Output::Connect { peer } => {
                     let other = self.number(&peer.peer);
@@ -251,13 +254,16 @@ impl Cluster {
         for node in 0..self.nodes.len() {
             self.drain(node);
         }
-        while let Some((from, to, message)) = self.waiting.pop_front() {
+        while let Some((from, to, confirmation, message)) = self.waiting.pop_front() {
             if self.dead.contains(&from) || self.dead.contains(&to) || self.isolates(to, from) {
                 continue;
             }
             let is_ignored = self.older.contains(&to) && matches!(message, Message::Inventory(_));
             if is_ignored || (self.loses)(&message) {
                 continue;
+            }
+            if let Some(confirmation) = confirmation {
+                self.nodes[to].handle_confirmation(self.now, &confirmation);
             }
             let peer = self.members[from].peer;
             self.nodes[to]
@@ -389,10 +395,12 @@ impl Cluster {
 
     /// Delivers all blocks of a lease and ends the read.
     pub(super) fn give(&mut self, node: usize, lease: &Lease) {
-        let Extent::Blocks { run, .. } = &lease.extent else {
-            return;
+        let run = match &lease.extent {
+            Extent::Probe => return,
+            Extent::Validate { .. } => 0..0,
+            Extent::Blocks { run, .. } => run.clone(),
         };
-        for block in run.clone() {
+        for block in run {
             let (now, digest) = (self.now, bytes(block));
             let block = BlockIndex(block);
             self.nodes[node].handle_source_block(now, &task(), lease.id, block, digest);

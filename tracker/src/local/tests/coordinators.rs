@@ -409,14 +409,11 @@ fn validation_retries_are_limited_during_an_outage() {
     cluster.pass(Duration::from_secs(4));
     let what = "connection refused".to_owned();
     cluster.fail_read(other, SourceFailure::Transient { what });
-    for node in [deaf, other] {
-        assert_eq!(
-            cluster.completions(node),
-            2,
-            "what was current is the best there is"
-        );
-    }
-    cluster.pass(Duration::from_secs(5));
+    cluster.pass(Duration::from_secs(1));
+    assert_eq!(cluster.completions(other), 2, "the best there is");
+    assert_eq!(cluster.completions(deaf), 1, "it may still get a response");
+    cluster.pass(Duration::from_secs(30));
+    assert_eq!(cluster.completions(deaf), 2);
     assert_eq!(cluster.reads().len(), before + 2);
 }
 

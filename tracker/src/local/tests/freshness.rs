@@ -2,10 +2,13 @@
 
 use std::time::Duration;
 
+use dfnode_gossip::Now;
+
 use super::cluster::{Cluster, task};
 use crate::message::Extent;
 use crate::meta::{Freshness, SourceFailure};
 use crate::tracker::Tracker;
+use crate::version_rule::{Need, Ruling};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -61,6 +64,7 @@ fn frequent_callers_do_not_postpone_revalidation() {
 fn uncacheable_versions_are_validated_for_each_caller() {
     let (mut cluster, ranks) = with_file(1, Some(Duration::ZERO));
     for asked in 1..4 {
+        cluster.pass(SECOND);
         cluster.want(ranks[0]);
         assert_eq!(validations(&cluster), asked);
         assert_eq!(cluster.completions(ranks[0]), asked);
@@ -142,4 +146,85 @@ fn an_empty_file_is_confirmed_without_delay() {
     read_file(&mut cluster, reader);
     cluster.pass(SECOND / 50);
     assert_eq!([0, 2].map(|rank| cluster.completions(ranks[rank])), [1, 1]);
+}
+
+fn ruling(cluster: &Cluster, node: usize, came: Now) -> Ruling {
+    let need = Need::new(came, Duration::from_mins(1));
+    cluster.nodes[node].ruling(&task(), need).0
+}
+
+fn outage() -> SourceFailure {
+    let what = "down".to_owned();
+    SourceFailure::Transient { what }
+}
+
+#[test]
+fn a_validation_serves_only_callers_before_it() {
+    let (mut cluster, ranks) = with_file(4, Some(Duration::ZERO));
+    let early = cluster.now;
+    cluster.want(ranks[1]);
+    cluster.pass(SECOND / 10);
+    let late = cluster.now;
+    cluster.want(ranks[2]);
+    cluster.want(ranks[0]);
+    cluster.confirm(ranks[1]);
+    assert_eq!(ruling(&cluster, ranks[1], early), Ruling::Confirmed);
+    assert_eq!(ruling(&cluster, ranks[2], late), Ruling::Wait);
+    let asked = cluster.reads().pop().expect("a validation").1;
+    cluster.confirm(asked);
+    for rank in [0, 2] {
+        assert_eq!(ruling(&cluster, ranks[rank], late), Ruling::Confirmed);
+    }
+    assert_eq!(validations(&cluster), 2);
+}
+
+#[test]
+fn an_older_coordinators_word_confirms_nothing() {
+    let (mut cluster, ranks) = with_file(3, None);
+    cluster.older.insert(ranks[0]);
+    let came = cluster.now;
+    cluster.want(ranks[1]);
+    assert_eq!(ruling(&cluster, ranks[1], came), Ruling::Wait);
+    cluster.confirm(ranks[1]);
+    assert_eq!(ruling(&cluster, ranks[1], came), Ruling::Confirmed);
+}
+
+#[test]
+fn one_hosts_outage_is_not_anothers() {
+    let (mut cluster, ranks) = with_file(3, Some(Duration::ZERO));
+    let came = cluster.now;
+    cluster.want(ranks[2]);
+    cluster.want(ranks[1]);
+    cluster.fail_read(ranks[2], outage());
+    cluster.pass(SECOND / 10);
+    assert_eq!(ruling(&cluster, ranks[2], came), Ruling::Unconfirmed);
+    assert_eq!(ruling(&cluster, ranks[1], came), Ruling::Wait);
+    cluster.confirm(ranks[1]);
+    assert_eq!(ruling(&cluster, ranks[1], came), Ruling::Confirmed);
+}
+
+#[test]
+fn a_returning_coordinator_brings_no_old_version_back() {
+    let (mut cluster, ranks) = with_file(4, Some(Duration::ZERO));
+    let (holder, newcomer) = (ranks[3], ranks[2]);
+    cluster.nodes[holder].service_down(cluster.now, &task());
+    cluster.dead.insert(ranks[0]);
+    cluster.want(holder);
+    cluster.pass(SECOND * 3);
+    cluster.fail_read(holder, SourceFailure::Changed);
+    cluster.etag = Some("\"2\"".to_owned());
+    read_file(&mut cluster, holder);
+    let new = cluster.version(holder);
+    cluster.nodes[holder].service_down(cluster.now, &task());
+    cluster.dead.clear();
+    cluster.pass(SECOND * 3);
+    for node in [newcomer, holder] {
+        let came = cluster.now;
+        cluster.want(node);
+        cluster.fail_read(node, outage());
+        cluster.pass(SECOND / 10);
+        assert_eq!(ruling(&cluster, node, came), Ruling::Unconfirmed);
+        assert_eq!(cluster.version(node), new);
+        cluster.pass(SECOND);
+    }
 }

@@ -6,8 +6,8 @@ use super::cluster::{Cluster, task};
 use super::coordinators::read_whole;
 use crate::holds::Holds;
 use crate::message::{Extent, Hello, Message};
-use crate::meta::JOIN_WINDOW;
 use crate::tracker::Tracker;
+use crate::version_rule::{Need, Ruling};
 
 const MOMENT: Duration = Duration::from_millis(20);
 
@@ -57,12 +57,13 @@ fn an_uncacheable_response_is_read_for_each_caller() {
 }
 
 #[test]
-fn callers_join_running_downloads_only_briefly() {
+fn late_callers_neither_join_nor_restart_running_downloads() {
     for rank in [2, 3] {
         let (mut cluster, ranks) = with_response(Some(Duration::ZERO), &[3]);
         assert!(!is_read_for(&mut cluster, ranks[rank]), "rank {rank}");
-        cluster.pass(JOIN_WINDOW);
-        assert!(is_read_for(&mut cluster, ranks[1]), "after rank {rank}");
+        let need = Need::new(cluster.now, Duration::from_mins(1));
+        let (ruling, _) = cluster.nodes[ranks[rank]].ruling(&task(), need);
+        assert_eq!(ruling, Ruling::Unshared, "rank {rank}");
     }
 }
 

@@ -15,3 +15,20 @@ fn each_kind_keeps_its_released_bytes() {
         assert_eq!(back, Ok(Some(message)));
     }
 }
+
+#[test]
+fn a_confirmation_keeps_its_released_bytes() {
+    let confirmation = Confirmation {
+        task: crate::TaskId::from_bytes([0x11; 32]),
+        version: crate::VersionId::from_bytes([0x22; 32]),
+        request: 7,
+        earliest_us: -3,
+        latest_us: -1,
+        reply: Some((2, 9)),
+    };
+    let ids = ["11", "22"].map(|byte| byte.repeat(32)).concat();
+    let bytes = hex::decode(format!("010c46000000{ids}070501010409")).expect("hexadecimal digits");
+    assert_eq!(encode_confirmation(&confirmation), bytes);
+    assert_eq!(decode_confirmation(&bytes), Ok(Some(confirmation)));
+    assert_eq!(decode(&bytes), Ok(None));
+}

@@ -1,0 +1,218 @@
+//! Decides which validators of a response can name a version, and which URL they belong to.
+
+use std::time::{Duration, SystemTime};
+
+use dfnode_tracker::{MAX_VALIDATOR_BYTES, Signature, Validators};
+use hyper::header::{self, HeaderMap, HeaderName};
+use url::Url;
+
+use super::head::text;
+
+/// A validator that is made from the time is weak until that time lies more than this many seconds before `Date`. A
+/// file can change twice within a second, and is often written a moment before it is published.
+const UNSETTLED_SECS: u64 = 2;
+/// An `ETag` with this many hexadecimal digits in a row is taken for a hash of the content or a unique number.
+const UNIQUE_DIGITS: usize = 15;
+/// Parts of the names of query parameters that grant access and do not select content.
+const TOKEN_MARKS: &[&str] = &[
+    "auth",
+    "credential",
+    "deadline",
+    "expir",
+    "hmac",
+    "jwt",
+    "md5",
+    "nonce",
+    "policy",
+    "secret",
+    "session",
+    "sig",
+    "ticket",
+    "token",
+    "ttl",
+    "until",
+    "valid",
+];
+
+/// The validators as they were sent, for comparison with those of a known version. `W/` tags are left out.
+pub(super) fn sent(headers: &HeaderMap) -> Validators {
+    let kept = |name| {
+        let value = text(headers, name).map(str::trim);
+        value.filter(|value| value.len() <= MAX_VALIDATOR_BYTES)
+    };
+    let is_quoted = |etag: &&str| etag.len() >= 2 && etag.starts_with('"') && etag.ends_with('"');
+    Validators {
+        etag: kept(header::ETAG).filter(is_quoted).map(str::to_owned),
+        last_modified: kept(header::LAST_MODIFIED).map(str::to_owned),
+    }
+}
+
+/// The validators that no other content of this URL can have.
+pub(super) fn strong(headers: &HeaderMap) -> Validators {
+    let Validators {
+        etag,
+        last_modified,
+    } = sent(headers);
+    let is_settled = modified_ago(headers).is_some_and(|age| age > UNSETTLED_SECS);
+    Validators {
+        etag: etag.filter(|etag| tagged_ago(headers, etag).is_none()),
+        last_modified: last_modified.filter(|_| is_settled),
+    }
+}
+
+/// How long it takes until the source names this file by a strong validator, if it has none only because the file has
+/// just changed.
+pub fn settles_in(headers: &HeaderMap) -> Option<Duration> {
+    if strong(headers).are_strong() {
+        return None;
+    }
+    let tagged = sent(headers)
+        .etag
+        .and_then(|etag| tagged_ago(headers, &etag));
+    let age = tagged.or_else(|| modified_ago(headers))?;
+    Some(Duration::from_secs(UNSETTLED_SECS + 1 - age))
+}
+
+fn seconds(headers: &HeaderMap, name: HeaderName) -> Option<u64> {
+    let time = httpdate::parse_http_date(text(headers, name)?.trim()).ok()?;
+    Some(time.duration_since(SystemTime::UNIX_EPOCH).ok()?.as_secs())
+}
+
+/// The seconds from `Last-Modified` to `Date`.
+fn modified_ago(headers: &HeaderMap) -> Option<u64> {
+    seconds(headers, header::DATE)?.checked_sub(seconds(headers, header::LAST_MODIFIED)?)
+}
+
+/// The age in seconds of the time that `etag` contains, if it contains one that is close to `Date`. nginx writes the
+/// time in hexadecimal, Caddy in base 36, and many frameworks in decimal.
+fn tagged_ago(headers: &HeaderMap, etag: &str) -> Option<u64> {
+    let date = seconds(headers, header::DATE)?;
+    let etag = etag.to_ascii_lowercase();
+    // A shorter number occurs in any tag by chance.
+    let contains = |number: String| number.len() >= 6 && etag.contains(&number);
+    // The file system's clock may be a little ahead of the server's.
+    let mut near = date.saturating_sub(UNSETTLED_SECS)..=date + UNSETTLED_SECS;
+    let time = near.find(|time| {
+        [10, 16, 36]
+            .map(|base| digits(*time, base))
+            .into_iter()
+            .any(contains)
+    })?;
+    Some(date.saturating_sub(time))
+}
+
+fn digits(number: u64, base: u32) -> String {
+    let rest = |number: &u64| Some(number / u64::from(base)).filter(|rest| *rest > 0);
+    let digit = |number: u64| char::from_digit(u32::try_from(number % u64::from(base)).ok()?, base);
+    let reversed: String = std::iter::successors(Some(number), rest)
+        .filter_map(digit)
+        .collect();
+    reversed.chars().rev().collect()
+}
+
+/// The URL that `validators` belong to, if a request for `start` was answered by another URL, `end`.
+///
+/// A date or a tag made from date and length is the same for many files. A unique tag belongs to no URL, so that stores
+/// and mirrors which give it can stand in for each other.
+pub(super) fn owner(validators: &Validators, start: &Url, end: &Url) -> Option<String> {
+    let is_unique = |etag: &String| {
+        let mut runs = etag.split(|letter: char| !letter.is_ascii_hexdigit());
+        runs.any(|run| run.len() >= UNIQUE_DIGITS && run.contains(char::is_alphabetic))
+    };
+    if validators.etag.as_ref().is_some_and(is_unique) {
+        return None;
+    }
+    Some(resource(end)).filter(|end| *end != resource(start))
+}
+
+/// A URL without its scheme and the parameters that differ between requests for one resource.
+fn resource(url: &Url) -> String {
+    let signature = Signature::of(url);
+    let grants_access = |name: &str| {
+        let lower = name.to_ascii_lowercase();
+        signature.has(name) || TOKEN_MARKS.iter().any(|mark| lower.contains(mark))
+    };
+    let mut query: Vec<_> = url.query_pairs().collect();
+    query.retain(|(name, _)| !grants_access(name));
+    query.sort_unstable();
+    let query = url::form_urlencoded::Serializer::new(String::new())
+        .extend_pairs(query)
+        .finish();
+    let (host, port) = (url.host_str().unwrap_or_default(), url.port().unwrap_or(0));
+    format!("{host}:{port}{}?{query}", url.path())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The time of every `Date` here.
+    const DATE: u64 = 1_790_000_000;
+
+    fn headers(etag: Option<&str>, modified_ago: Option<u64>) -> HeaderMap {
+        let date =
+            |time| httpdate::fmt_http_date(SystemTime::UNIX_EPOCH + Duration::from_secs(time));
+        let fields = [
+            (header::DATE, Some(date(DATE))),
+            (header::ETAG, etag.map(str::to_owned)),
+            (
+                header::LAST_MODIFIED,
+                modified_ago.map(|age| date(DATE - age)),
+            ),
+        ];
+        let field = |(name, value): (_, Option<String>)| Some((name, value?.parse().unwrap()));
+        fields.into_iter().filter_map(field).collect()
+    }
+
+    #[test]
+    fn only_strong_validators_count() {
+        let etag = |etag: &str| strong(&headers(Some(etag), None)).etag;
+        assert_eq!(etag("\"a\"").as_deref(), Some("\"a\""));
+        assert_eq!(etag("W/\"a\""), None);
+        assert_eq!(etag(&format!("\"{}\"", "a".repeat(255))), None);
+        assert_eq!(strong(&headers(None, Some(2))).last_modified, None);
+        assert!(strong(&headers(None, Some(3))).last_modified.is_some());
+        let mut undated = headers(None, Some(3600));
+        undated.remove(header::DATE);
+        assert_eq!(strong(&undated).last_modified, None);
+    }
+
+    #[test]
+    fn a_tag_made_from_the_time_settles() {
+        for (age, settles) in [(0, Some(3)), (2, Some(1)), (3, None)] {
+            let time = DATE - age;
+            for etag in [
+                format!("\"{time:x}-c00000\""),
+                format!("\"{time}.25-12582912-77\""),
+                format!("\"{}7hpj4\"", digits(time, 36)),
+            ] {
+                let headers = headers(Some(&etag), Some(age));
+                assert_eq!(strong(&headers).are_strong(), settles.is_none(), "{etag}");
+                assert_eq!(settles_in(&headers), settles.map(Duration::from_secs));
+                assert_eq!(sent(&headers).etag, Some(etag));
+            }
+        }
+        let hashed = headers(Some("\"9e107d9d372bb6826bd81d3542a419d6\""), Some(0));
+        assert!(strong(&hashed).etag.is_some());
+        assert_eq!(settles_in(&headers(None, None)), None);
+    }
+
+    #[test]
+    fn a_validator_belongs_to_its_url() {
+        let of = |etag: &str, end: &str| {
+            let validators = sent(&headers(Some(etag), None));
+            let start = "http://h/latest".parse().unwrap();
+            owner(&validators, &start, &end.parse().unwrap())
+        };
+        let nginx = "\"6ab13b80-1000\"";
+        assert_eq!(of(nginx, "https://h/latest"), None);
+        let one = of(nginx, "http://h/get?v=1&token=a&expires=1");
+        assert!(one.is_some());
+        assert_eq!(one, of(nginx, "http://h/get?token=b&v=1&expires=2"));
+        for other in ["http://h/get?v=2", "http://h/got?v=1", "http://g/get?v=1"] {
+            assert_ne!(one, of(nginx, other), "{other}");
+        }
+        let s3 = "\"9e107d9d372bb6826bd81d3542a419d6-3\"";
+        assert_eq!(of(s3, "http://store/object"), None);
+    }
+}
