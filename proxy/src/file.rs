@@ -3,17 +3,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dfnode_node::get::GetRequest;
-use dfnode_node::source::{is_chosen, is_credentialed, named_version, validated_version};
+use dfnode_node::get::{GetRequest, NO_VALIDATOR, RemoveRequest, SourcePolicy, TaskName};
+use dfnode_node::source::{
+    is_chosen, is_credentialed, named_version, settles_in, validated_version,
+};
 use dfnode_tracker::{Signature, VersionId};
 use hyper::header::{
     ACCEPT_ENCODING, CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_ENCODING, CONTENT_LANGUAGE,
     CONTENT_TYPE, ETAG, EXPIRES, HOST, HeaderMap, HeaderName, HeaderValue, LAST_MODIFIED, RANGE,
-    VARY,
+    VARY, WARNING,
 };
 use hyper::{Request, Response, StatusCode};
-use tokio::time::Instant;
-use tracing::debug;
+use tokio::time::{Instant, sleep};
+use tracing::{debug, warn};
 
 use crate::authorize;
 use crate::body::Body;
@@ -26,6 +28,9 @@ use crate::range::RequestedRange;
 use crate::relay;
 use crate::shared::Shared;
 use crate::upstream::{UpstreamError, copy, head};
+
+/// From this length on, a file that has just changed is requested once its validator is strong, so that hosts share it.
+const WORTH_SETTLING_BYTES: u64 = 1024 * 1024;
 
 /// Content headers copied from the upstream's response.
 const CONTENT_HEADERS: &[HeaderName] = &[
@@ -62,18 +67,28 @@ pub(crate) async fn serve(
     let Some(url) = url_of(origin, &request) else {
         return relay::relay(shared, origin, request).await;
     };
-    // Request one byte with the client's headers, to authorize the client and get the metadata.
-    let mut question = copy(&request);
-    question.headers_mut().remove(HOST);
-    question
-        .headers_mut()
-        .insert(RANGE, HeaderValue::from_static("bytes=0-0"));
-    question
-        .headers_mut()
-        .insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
-    shared.stats.authorisations.add(1);
-    let (about, told) = match relay::ask(shared, origin, question).await {
-        Ok(answer) if can_be_shared(&answer, wanted) => {
+    let mut get = GetRequest::new(url);
+    get.headers = for_source(request.headers());
+    let is_private = is_credentialed(&get.url, &get.headers) || Signature::of(&get.url).is_there();
+    let (asked, answer) = ask(shared, origin, &head(&request)).await;
+    if !is_private
+        && let Some(response) = without_source(
+            shared,
+            origin,
+            head(&request),
+            &get,
+            wanted,
+            answer.as_ref().map(Response::status),
+        )
+        .await
+    {
+        return response;
+    }
+    let (about, told) = match answer {
+        Ok(answer)
+            if can_be_shared(&answer, wanted)
+                && !varies_on_dropped(answer.headers(), request.headers(), &get) =>
+        {
             (answer.headers().clone(), authorize::length_of(&answer))
         }
         // A slow upstream may still answer the original request. The client would wait without a proxy too.
@@ -85,17 +100,18 @@ pub(crate) async fn serve(
             return error_response::unreachable(&error.to_string());
         }
     };
-    let mut get = GetRequest::new(url);
-    get.headers = for_source(request.headers());
     get.max_age = Some(Duration::ZERO);
-    let is_private = is_credentialed(&get.url, &get.headers) || Signature::of(&get.url).is_there();
     // The source just confirmed this version to this client. A node that has it need not revalidate or wait for the
     // coordinator.
     let seen = named_version(&about);
+    let dated = || validated_version(&about, told?);
+    let has_validator = about.contains_key(ETAG) || about.contains_key(LAST_MODIFIED);
     get.seen = seen
-        .or_else(|| validated_version(&about, told?).filter(|_| !is_private))
+        .or_else(|| dated().filter(|_| !is_private))
+        .or_else(|| (!has_validator).then_some(NO_VALIDATOR))
         .filter(|_| !is_chosen(&about, &get.headers))
-        .map(|version| (version, Instant::now()));
+        .map(|version| (version, asked));
+    let named = seen.or_else(dated);
     let started = match open(shared, get.clone(), wanted).await {
         Ok(started) => started,
         Err(error) => {
@@ -109,7 +125,7 @@ pub(crate) async fn serve(
     let known = match (started.length, told) {
         (Some(length), told) => {
             let is_it = told.is_none_or(|told| told == length)
-                && is_version(&about, length, found, is_private);
+                && is_version(&about, length, (named, found), is_private);
             is_it.then_some((length, found))
         }
         // A node that is not ready can take over later only if the version is already identified.
@@ -138,6 +154,90 @@ pub(crate) async fn serve(
     }
 }
 
+/// Requests one byte with the client's headers, to authorize the client and get the metadata. Also returns when it asked.
+async fn ask(
+    shared: &Shared,
+    origin: &Origin,
+    request: &Request<()>,
+) -> (Instant, Result<Response<Body>, UpstreamError>) {
+    let once = async || {
+        let mut question = copy(request);
+        let headers = question.headers_mut();
+        headers.remove(HOST);
+        headers.insert(RANGE, HeaderValue::from_static("bytes=0-0"));
+        headers.insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
+        shared.stats.authorisations.add(1);
+        (Instant::now(), relay::ask(shared, origin, question).await)
+    };
+    let (asked, answer) = once().await;
+    let is_worth = |answer: &&Response<Body>| {
+        answer.status() == StatusCode::PARTIAL_CONTENT
+            && authorize::length_of(answer) >= Some(WORTH_SETTLING_BYTES)
+    };
+    let first = answer.as_ref().ok().filter(is_worth);
+    match first.and_then(|first| settles_in(first.headers())) {
+        Some(delay) => {
+            sleep(delay).await;
+            once().await
+        }
+        None => (asked, answer),
+    }
+}
+
+/// Serves the newest public version in the cluster if the source is down, and forgets the file if the source refuses it.
+/// Returns `None` if the source's answer stands.
+async fn without_source(
+    shared: &Arc<Shared>,
+    origin: &Origin,
+    request: Request<()>,
+    get: &GetRequest,
+    wanted: RequestedRange,
+    answer: Result<StatusCode, &UpstreamError>,
+) -> Option<Response<Body>> {
+    match answer.as_ref().map(StatusCode::as_u16) {
+        Ok(401 | 404 | 410) => {
+            let what = TaskName::Url {
+                url: get.url.clone(),
+                filter: Vec::new(),
+                tag: String::new(),
+            };
+            let request = RemoveRequest {
+                what,
+                cluster: false,
+            };
+            // Most such files were never cached.
+            let _ = shared.node.remove(shared.caller, request).await;
+            return None;
+        }
+        Ok(429 | 500..) => {}
+        Err(error) if !error.is_tls() => {}
+        Ok(_) | Err(_) => return None,
+    }
+    let mut get = get.clone();
+    (get.source, get.max_age) = (SourcePolicy::Never, Some(Duration::ZERO));
+    let started = open(shared, get.clone(), wanted).await.ok()?;
+    warn!(host = %origin.authority, "the source is down; serving an unconfirmed version of a file from the cluster");
+    let stale = HeaderValue::from_static("111 dfnode \"unconfirmed: the source is down\"");
+    let whole = Whole {
+        length: started.length?,
+        validator: Validator::Unknown,
+        version: started.stream.version(),
+        about: HeaderMap::from_iter([(WARNING, stale)]),
+    };
+    part(shared, origin, request, get, started, wanted, whole).await
+}
+
+/// Whether the response depends on a header of the client that the node does not send.
+fn varies_on_dropped(answer: &HeaderMap, own: &HeaderMap, get: &GetRequest) -> bool {
+    let values = answer.get_all(VARY).into_iter();
+    let names = values.flat_map(|value| value.to_str().unwrap_or_default().split(','));
+    let mut names = names.filter_map(|name| name.trim().parse::<HeaderName>().ok());
+    names.any(|name| {
+        let is_sent = get.headers.iter().any(|(sent, _)| name == sent.as_str());
+        own.contains_key(&name) && !is_sent && ![ACCEPT_ENCODING, HOST, RANGE].contains(&name)
+    })
+}
+
 /// Whether the node can serve the content that a response describes.
 ///
 /// A file without a validator can only be read whole, and only concurrent requests share it.
@@ -158,23 +258,19 @@ fn strong_etag(headers: &HeaderMap) -> Option<&str> {
     etag.starts_with('"').then_some(etag)
 }
 
-/// Whether the node's version matches the upstream's headers, as far as they identify one.
+/// Whether the version that the node `found` is the one that the upstream's headers `named`, if they name one.
 ///
-/// A date distinguishes neither two versions within one second nor per-user content. A client with credentials
-/// therefore only gets a version identified by the date in its own response.
+/// A response without a strong validator does not tell per-user contents apart, so a client with credentials gets none.
 fn is_version(
     about: &HeaderMap,
     length: u64,
-    version: Option<VersionId>,
+    (named, found): (Option<VersionId>, Option<VersionId>),
     is_private: bool,
 ) -> bool {
-    if about.contains_key("repr-digest") {
-        return true;
+    match named {
+        Some(_) => named == found,
+        None => !is_private || matches_date(about, length, found),
     }
-    if let Some(etag) = strong_etag(about) {
-        return version == Some(VersionId::derive("etag", etag.as_bytes()));
-    }
-    !is_private || matches_date(about, length, version)
 }
 
 /// Whether the node's version id derives from the upstream's `Last-Modified`, rather than from a single read.
@@ -188,7 +284,8 @@ fn matches_date(about: &HeaderMap, length: u64, version: Option<VersionId>) -> b
 
 /// Chooses the validator for failover.
 fn validator(about: &HeaderMap, length: u64, version: Option<VersionId>) -> Validator {
-    let etag = about.get(ETAG).filter(|_| strong_etag(about).is_some());
+    let is_strong = strong_etag(about).is_some() && named_version(about).is_some();
+    let etag = about.get(ETAG).filter(|_| is_strong);
     let date = about
         .get(LAST_MODIFIED)
         .filter(|_| matches_date(about, length, version));
@@ -212,20 +309,11 @@ mod tests {
             let name = format!("{DATE}|{length}");
             Some(VersionId::derive("modified", name.as_bytes()))
         };
-        assert!(is_version(&about, 10, dated(10), true));
-        assert!(!is_version(&about, 10, dated(11), true));
-        assert!(!is_version(
-            &about,
-            10,
-            Some(VersionId::derive("read", b"1")),
-            true
-        ));
-        assert!(!is_version(&about, 10, None, true));
-        assert!(is_version(
-            &about,
-            10,
-            Some(VersionId::derive("read", b"1")),
-            false
-        ));
+        let single = Some(VersionId::derive("read", b"1"));
+        assert!(is_version(&about, 10, (None, dated(10)), true));
+        assert!(!is_version(&about, 10, (None, dated(11)), true));
+        assert!(!is_version(&about, 10, (None, single), true));
+        assert!(is_version(&about, 10, (None, single), false));
+        assert!(!is_version(&about, 10, (dated(10), single), false));
     }
 }

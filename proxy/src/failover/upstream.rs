@@ -151,6 +151,10 @@ impl Source {
             Validator::Unknown => return Err(HasChanged),
         };
         match redirect::send(&self.shared, &self.origin, request).await {
+            // The validator came without a redirect, and says nothing about another URL.
+            Ok(last) if last.was_redirected && self.validator != Validator::Digest => {
+                Err(HasChanged)
+            }
             Ok(last) => interpret(last.answer, at, self.length, &self.validator),
             Err(_) => Ok(None),
         }
