@@ -60,6 +60,7 @@ fn defaults(settings: &Settings) -> Result<NodeArgs, Failure> {
         mirror_upstream: Some(proxy.mirror_upstream),
         leech: Some(config.labels.leech),
         no_compression: Some(false),
+        standard_tls: Some(false),
         cache_size: Some(ByteSize(config.store.cache_bytes)),
         source_concurrency: u8::try_from(config.tracker.source_readers)
             .ok()

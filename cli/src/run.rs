@@ -1,7 +1,6 @@
 //! `dfnode run`: the daemon.
 
 use std::io;
-use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::anyhow;
@@ -14,12 +13,14 @@ use dfnode_proxy::Proxy;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
-use crate::config::{Settings, absolute, routes};
+use crate::config::{Settings, absolute};
 use crate::data_dir::DataDir;
 use crate::exit::{Exit, Failure};
 use crate::key::{self, Membership};
 use crate::signals;
-use crate::start::{is_folder_in_use, make_folder, node_config, proxy_config, set_switches};
+use crate::start::{
+    is_folder_in_use, make_folder, node_config, proxy_config, set_switches, start_options,
+};
 
 /// The retry interval while another node is releasing the data folder.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
@@ -151,10 +152,10 @@ fn announce(membership: &Membership, settings: &Settings) {
 /// Starts the node, taking the folder over from an embedded node if necessary.
 async fn start(config: Config, settings: &Settings) -> Result<Node, Failure> {
     let data_dir = DataDir::new(settings.data.clone());
-    let routes = routes(settings, Role::Daemon)?;
+    let options = start_options(settings, Role::Daemon)?;
     let mut last = None;
     for _ in 0..MAX_ATTEMPTS {
-        match Node::start_with_routes(config.clone(), Arc::clone(&routes)).await {
+        match Node::start_with(config.clone(), options.clone()).await {
             Ok(node) => {
                 set_switches(&node, settings);
                 return Ok(node);

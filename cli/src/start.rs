@@ -12,11 +12,11 @@ use dfnode_node::folder;
 use dfnode_node::get::Role;
 use dfnode_node::identity::IdentityError;
 use dfnode_node::store::{OpenError, StoreConfig};
-use dfnode_node::{Config, Node, StartError};
+use dfnode_node::{Config, Node, StartError, StartOptions};
 use dfnode_proxy::Config as ProxyConfig;
 use rustix::io::Errno;
 
-use crate::config::{FOLDER_MODE, Settings, absolute, certificates};
+use crate::config::{FOLDER_MODE, Settings, absolute, certificates, routes};
 use crate::exit::{Exit, Failure};
 use crate::key::Membership;
 use crate::value_parsers::StatusAddr;
@@ -30,6 +30,13 @@ pub(crate) fn make_folder(data: &Path) -> Result<(), Failure> {
         )
     })?;
     Ok(())
+}
+
+/// The settings that a node needs at its start, besides [`node_config`].
+pub(crate) fn start_options(settings: &Settings, role: Role) -> Result<StartOptions, Failure> {
+    let mut options = StartOptions::new(routes(settings, role)?);
+    options.standard_tls = settings.values.standard_tls == Some(true);
+    Ok(options)
 }
 
 /// Applies the settings that are not in [`Config`], whose fields are fixed because programs may list them all.

@@ -8,12 +8,12 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use dfnode_tracker::MIN_BLOCK_BYTES;
 
-/// The limit on the memory of unused buffers.
-const MAX_SPARE_BYTES: usize = 32 * 1024 * 1024;
+/// The limit on the memory of unused buffers. Fuzzing reuses none, so that a sanitizer knows where each one ends.
+const MAX_SPARE_BYTES: usize = if cfg!(fuzzing) { 0 } else { 32 * 1024 * 1024 };
 
 /// Buffers start at a multiple of this. AMD's Zen 3 copies ten times slower if the target lies 1 to 31 bytes further into
 /// its page than the source, and a large allocation starts 16 bytes into a page.
-pub(crate) const ALIGNMENT: usize = 64;
+pub(crate) const ALIGNMENT: usize = if cfg!(fuzzing) { 1 } else { 64 };
 
 static POOL: Mutex<Pool> = Mutex::new(Pool::new());
 
@@ -27,8 +27,9 @@ pub(crate) struct Buffer {
 
 impl Buffer {
     pub(crate) fn new(length: usize) -> Self {
-        let spare = pool().take(length + ALIGNMENT);
-        let memory = spare.unwrap_or_else(|| vec![0; length + ALIGNMENT]);
+        let padded = length + ALIGNMENT - 1;
+        let spare = pool().take(padded);
+        let memory = spare.unwrap_or_else(|| vec![0; padded]);
         let start = memory.as_ptr().addr().wrapping_neg() % ALIGNMENT;
         Self {
             memory,

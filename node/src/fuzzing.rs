@@ -7,7 +7,7 @@ use crate::limits::{ByteRate, ByteSize};
 pub use crate::control::fuzzing::control;
 pub use crate::source::fuzzing::{body, head};
 pub use crate::store::fuzzing::record;
-pub use crate::transport::fuzzing::{admission, block, demux, replay, seal};
+pub use crate::transport::fuzzing::{admission, block, demux, lane, replay, seal};
 
 #[path = "../../fuzz/input.rs"]
 pub mod input;
@@ -49,6 +49,7 @@ mod tests {
             ("node_replay", replay),
             ("node_demux", demux),
             ("node_block", block),
+            ("node_lane", lane),
             ("node_admission", admission),
             ("node_control", control),
             ("node_record", record),

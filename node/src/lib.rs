@@ -41,5 +41,5 @@ pub use config::Config;
 pub use driver::Fault;
 pub use further_metrics::{Counter, MetricRow};
 pub use handle::Handle;
-pub use node::{Node, StartError};
+pub use node::{Node, StartError, StartOptions};
 pub use warning::{Warning, WarningKind};

@@ -85,6 +85,27 @@ pub enum StartError {
     },
 }
 
+/// Settings that must hold from a node's first connection and are not in [`Config`].
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct StartOptions {
+    /// The upstream proxy rules, which replace the proxy settings of [`Config::source`].
+    pub routes: Arc<Routes>,
+    /// Whether blocks travel only inside TLS, instead of in dfnode's own records. That needs more CPU time and rules
+    /// out compression. Default: no.
+    pub standard_tls: bool,
+}
+
+impl StartOptions {
+    /// The defaults, with `routes`.
+    pub const fn new(routes: Arc<Routes>) -> Self {
+        Self {
+            routes,
+            standard_tls: false,
+        }
+    }
+}
+
 /// A running node. Dropping it stops it immediately, without notifying its peers.
 #[derive(Debug)]
 pub struct Node {
@@ -119,9 +140,17 @@ impl Node {
         config: Config,
         routes: Arc<Routes>,
     ) -> Result<Self, StartError> {
+        Self::start_with(config, StartOptions::new(routes)).await
+    }
+
+    /// Like [`Node::start`], with `options`.
+    ///
+    /// # Errors
+    /// See [`StartError`]; nothing is left running.
+    pub async fn start_with(config: Config, options: StartOptions) -> Result<Self, StartError> {
         let cache = config.data.join(CACHE_FOLDER);
         for _ in 0..full_disk::MAX_REMOVED_FILES {
-            match Box::pin(Self::begin(config.clone(), &routes)).await {
+            match Box::pin(Self::begin(config.clone(), &options)).await {
                 // Some file systems need free space even to open a file, so evict from the cache and retry.
                 Err(error)
                     if full_disk::can_cache_make_room(&error, &cache)
@@ -129,7 +158,7 @@ impl Node {
                 outcome => return outcome,
             }
         }
-        Box::pin(Self::begin(config, &routes)).await
+        Box::pin(Self::begin(config, &options)).await
     }
 
     /// Empties the cache in the data folder of a node that will not run again.
@@ -141,9 +170,9 @@ impl Node {
         clear(&data.join(CACHE_FOLDER))
     }
 
-    async fn begin(config: Config, routes: &Arc<Routes>) -> Result<Self, StartError> {
+    async fn begin(config: Config, options: &StartOptions) -> Result<Self, StartError> {
         let now = Clock::now();
-        let resources = Resources::open(&config, routes).await?;
+        let resources = Resources::open(&config, options)?;
         let page = status_page(&config).await?;
         let control = bind_control_socket(&config)?;
         let listen = resources.transport.local_addr();
@@ -171,7 +200,7 @@ impl Node {
             leave: context.leave.clone(),
             checker: Arc::new(Checker::new(&config)),
             metrics: Arc::default(),
-            routes: Arc::clone(routes),
+            routes: Arc::clone(&options.routes),
             here: Arc::clone(&context.here),
         };
         let (gossip, tracker) = resources.machines(&config, now);
@@ -288,7 +317,7 @@ struct Resources {
 }
 
 impl Resources {
-    async fn open(config: &Config, routes: &Arc<Routes>) -> Result<Self, StartError> {
+    fn open(config: &Config, options: &StartOptions) -> Result<Self, StartError> {
         let unusable = |path: PathBuf| move |source| StartError::Folder { path, source };
         folder::make_trusted(&config.data, FOLDER_MODE).map_err(unusable(config.data.clone()))?;
         // The store's lock comes first: two nodes must not share a folder, a key or a generation.
@@ -301,8 +330,8 @@ impl Resources {
         let identity = Identity::load_or_create(&config.data)?;
         let path = config.data.join(GENERATION_FILE);
         let generation = next_generation(&path).map_err(unusable(path))?;
-        let source = Source::with_routes(&config.source, routes)?;
-        let (transport, incoming) = bind(config, &identity).await?;
+        let source = Source::with_routes(&config.source, &options.routes)?;
+        let (transport, incoming) = bind(config, &identity, options.standard_tls)?;
         Ok(Self {
             store,
             stored,
@@ -394,7 +423,11 @@ fn bind_control_socket(config: &Config) -> Result<Option<ControlListener>, Liste
 }
 
 /// Opens the port for peers; an embedded node takes any if the usual one is busy.
-async fn bind(config: &Config, identity: &Identity) -> Result<(Transport, Incoming), BindError> {
+fn bind(
+    config: &Config,
+    identity: &Identity,
+    standard_tls: bool,
+) -> Result<(Transport, Incoming), BindError> {
     let transport = |listen| TransportConfig {
         listen,
         identity: identity.clone(),
@@ -402,11 +435,11 @@ async fn bind(config: &Config, identity: &Identity) -> Result<(Transport, Incomi
         allow: config.allow.clone(),
         advertise: config.advertise.clone(),
     };
-    match Transport::bind(transport(config.listen)).await {
+    match Transport::bind_with(transport(config.listen), standard_tls) {
         Err(error) if config.role == Role::Embedded && config.listen.port() != 0 => {
             info!(%error, "the usual port is busy; taking another");
             let any = SocketAddr::new(config.listen.ip(), 0);
-            Transport::bind(transport(any)).await
+            Transport::bind_with(transport(any), standard_tls)
         }
         bound => bound,
     }

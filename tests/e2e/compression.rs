@@ -1,4 +1,4 @@
-//! Compression between nodes on slow links.
+//! Compression between nodes on slow links, and the lanes that have none.
 
 use crate::cluster::{Cluster, Node, Options};
 use crate::crowd::{expect_right, output};
@@ -6,6 +6,7 @@ use crate::files::{half_noise, noise, sha256};
 use crate::lab::{Lab, Shape, share_turn};
 use crate::origin::Origin;
 use crate::released_program::Released;
+use crate::wait::wait_until;
 
 const LENGTH: usize = 8_000_000;
 
@@ -69,6 +70,35 @@ fn compression_can_be_turned_off() {
     );
     let received = received_by_each(&cluster, &origin, &half_noise(3, LENGTH));
     assert!(received[1] >= 100, "{received:?}");
+}
+
+#[test]
+fn one_end_keeps_its_lanes_on_standard_tls() {
+    let Some(_turn) = share_turn(&["nginx"]) else {
+        return;
+    };
+    let lab = Lab::new(2, Shape::Unshaped, Shape::Unshaped);
+    let origin = Origin::start(lab.source());
+    let mut cluster = Cluster::prepare(&lab, &Options::default());
+    cluster.node_mut(0).set_env("DFNODE_STANDARD_TLS", "true");
+    cluster.node_mut(1).set_env("DFNODE_LOG_LEVEL", "debug");
+    cluster.start_all();
+    let nodes = cluster.nodes();
+    for (name, order) in [("there", [0, 1]), ("back", [1, 0])] {
+        let content = noise(5, 1_000_000);
+        origin.publish(name, &content);
+        for node in order.map(|place| &nodes[place]) {
+            let done = node.get(&origin.url(name), &output(node)).run();
+            expect_right(node, &done, &sha256(&content));
+        }
+    }
+    let lanes = || nodes[1].log().matches("a lane is open").count();
+    wait_until("a lane in each direction", || lanes() >= 2);
+    let log = nodes[1].log();
+    assert!(
+        log.contains("dfnode-lane/1") && !log.contains("dfnode-lane/4"),
+        "{log}"
+    );
 }
 
 #[test]

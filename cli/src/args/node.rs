@@ -98,6 +98,11 @@ pub(crate) struct NodeArgs {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) no_compression: Option<bool>,
 
+    /// Exchange blocks with peers only inside standard TLS; this needs more CPU time and rules out compression
+    #[arg(long, env = "DFNODE_STANDARD_TLS", bool_flag())]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) standard_tls: Option<bool>,
+
     /// Limit the node to RATE bytes per second in each direction
     #[arg(long, value_name = "RATE", env = "DFNODE_TOTAL_LIMIT")]
     #[serde(skip_serializing_if = "Option::is_none")]

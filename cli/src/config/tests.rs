@@ -115,6 +115,7 @@ fn flags_and_keys_match() {
         zone = 'z'
         leech = true
         no-compression = true
+        standard-tls = true
         total-limit = '40M'
         local-limit = '10M'
         cache-size = '50G'

@@ -13,11 +13,13 @@ use tokio::time::{sleep, timeout};
 
 use super::progress::Progress;
 use crate::args::EmbeddedArgs;
-use crate::config::{Origin, Settings, fallback_folders, routes};
+use crate::config::{Origin, Settings, fallback_folders};
 use crate::exit::{Exit, Failure};
 use crate::key::{self, Membership};
 use crate::signals;
-use crate::start::{is_folder_in_use, is_folder_unusable, make_folder, node_config, set_switches};
+use crate::start::{
+    is_folder_in_use, is_folder_unusable, make_folder, node_config, set_switches, start_options,
+};
 use crate::threads::Threads;
 
 /// How long a node with peers must be idle before it exits, by default.
@@ -143,11 +145,11 @@ impl Embedded {
             }
         })?;
         let config = node_config(&settings, plan.membership.clone(), Role::Embedded)?;
-        let routes = routes(&settings, Role::Embedded)?;
+        let options = start_options(&settings, Role::Embedded)?;
         let threads = Threads::of_node().map_err(Failure::from)?;
         refuse_folder_of_service(&settings)?;
         let started = threads
-            .spawn(Node::start_with_routes(config, routes))
+            .spawn(Node::start_with(config, options))
             .await
             .map_err(Failure::from)?;
         match started {

@@ -160,7 +160,7 @@ impl Drop for UploadTimer<'_> {
     }
 }
 
-fn compress(block: &[u8], digest: BlockDigest) -> Option<Bytes> {
+pub(crate) fn compress(block: &[u8], digest: BlockDigest) -> Option<Bytes> {
     let mut frame = Buffer::new(block.len() - block.len() / MIN_SAVING);
     let length = zstd::bulk::compress_to_buffer(block, &mut frame[..], LEVEL).ok()?;
     // The frame is kept under this digest, and the block may have been replaced since the digest was looked up.
@@ -168,7 +168,7 @@ fn compress(block: &[u8], digest: BlockDigest) -> Option<Bytes> {
 }
 
 /// Decodes in one pass, so the output buffer is the only window, whatever size the frame asks for.
-fn decompress(frame: &[u8], length: usize) -> Option<(Bytes, BlockDigest)> {
+pub(crate) fn decompress(frame: &[u8], length: usize) -> Option<(Bytes, BlockDigest)> {
     let mut block = Buffer::new(length);
     let decoded = zstd::bulk::decompress_to_buffer(frame, &mut block[..]).ok()?;
     let digest = (decoded == length).then(|| BlockDigest::of(&block))?;

@@ -1,4 +1,4 @@
-//! Fuzz targets for UDP packets and link streams.
+//! Fuzz targets for UDP packets, link streams and lanes.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -10,6 +10,7 @@ use dfnode_tracker::{BlockDigest, MAX_BLOCK_BYTES};
 use super::admission::{ANSWER_BYTES, HELLO_BYTES, Me, check_answer, check_hello, hello};
 use super::block_header::{BlockHeader, HEADER_BYTES};
 use super::demux::{QUIC_FIXED_BIT, sort_segments};
+pub use super::lane::fuzzing::lane;
 use super::receiving::Body;
 use super::replay::{ALIVE, Seen, Sender, WINDOW};
 use super::seal::{MAX_PACKET_BODY_BYTES, PacketKind, SEAL_BYTES, Seal};

@@ -185,7 +185,17 @@ impl Transport {
         reason = "it needs a runtime, which asynchronous code is sure to have"
     )]
     pub async fn bind(config: TransportConfig) -> Result<(Self, Incoming), BindError> {
-        let protocols = if lane::has_fast_aegis() {
+        Self::bind_with(config, false)
+    }
+
+    /// Like [`Self::bind`]. With `standard_tls`, lanes stay inside TLS whatever a peer offers.
+    pub(crate) fn bind_with(
+        config: TransportConfig,
+        standard_tls: bool,
+    ) -> Result<(Self, Incoming), BindError> {
+        let protocols = if standard_tls {
+            tls::STANDARD_TLS
+        } else if lane::has_fast_aegis() {
             tls::SUPPORTED
         } else {
             tls::WITHOUT_AEGIS

@@ -48,6 +48,9 @@ impl Announced {
 pub(super) trait ChunkSource {
     /// Appends the next bytes to `body`. Cancel safe.
     fn next(&mut self, body: &mut Body) -> impl Future<Output = Result<(), BodyError>> + Send;
+
+    /// Takes a body that stays incomplete. Its unfilled part may hold bytes that the source still has to verify.
+    fn abandon(&mut self, _body: Body) {}
 }
 
 /// Receives and reports one block. Returns whether it arrived completely. An error closes the link.
@@ -61,10 +64,14 @@ pub(super) async fn receive(
     arrivals: &Arrivals,
 ) -> Result<bool, Close> {
     let entry = link.receiving().enter(&block.header);
+    let mut incomplete = None;
     let outcome = tokio::select! {
-        outcome = read_body(chunks, link, block, arrivals) => outcome,
-        () = entry.stopped() => return Ok(false),
+        outcome = read_body(chunks, link, block, arrivals, &mut incomplete) => outcome,
+        () = entry.stopped() => Err(BodyError::Lost),
     };
+    if let Some(body) = incomplete {
+        chunks.abandon(body);
+    }
     match outcome {
         Ok(()) => Ok(true),
         Err(BodyError::Lost) => Ok(false),
@@ -85,12 +92,13 @@ impl From<Close> for BodyError {
     }
 }
 
-/// Reads and hashes the block, and reports it as soon as the last byte arrives.
+/// Reads and hashes the block, and reports it as soon as the last byte arrives. Until then the body is in `incomplete`.
 async fn read_body(
     chunks: &mut impl ChunkSource,
     link: &Link,
     block: Announced,
     arrivals: &Arrivals,
+    incomplete: &mut Option<Body>,
 ) -> Result<(), BodyError> {
     let (from, header) = (link.peer(), block.header);
     arrivals.send(Arrival::Flow { from, header }).await?;
@@ -98,12 +106,12 @@ async fn read_body(
     let room = arrivals
         .room_for(&link.receiving().share, header.length)
         .await?;
-    let mut body = Body::new(block.payload_bytes(), block.compressed.is_none());
+    let body = incomplete.insert(Body::new(block.payload_bytes(), block.compressed.is_none()));
     let mut deadline = pin!(sleep(STREAM_TIMEOUT));
     while !body.is_complete() {
         tokio::select! {
             biased;
-            next = chunks.next(&mut body) => next?,
+            next = chunks.next(body) => next?,
             () = &mut deadline => return Err(BodyError::Lost),
         }
         if !body.is_complete() && flow_is_due(&mut last_reported) {
@@ -111,6 +119,7 @@ async fn read_body(
             arrivals.send(Arrival::Flow { from, header }).await?;
         }
     }
+    let body = incomplete.take().expect("it was inserted above");
     let arrival = match body.finish() {
         (body, Some(digest)) => Arrival::Block {
             from,

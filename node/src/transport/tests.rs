@@ -172,6 +172,16 @@ async fn pair_with_released() -> Pair {
     linked(Node::released(&keys), Node::start(&keys).await).await
 }
 
+/// A pair whose lanes speak version 3.
+async fn pair_with_second_release() -> Pair {
+    let keys = keys();
+    linked(
+        Node::speaking(&tls::SECOND_RELEASE, &keys),
+        Node::start(&keys).await,
+    )
+    .await
+}
+
 async fn pair_without_tcp() -> Pair {
     let keys = keys();
     linked(

@@ -21,15 +21,21 @@ use crate::identity::Identity;
 /// The ALPN protocols that this node supports, best first. The handshake picks the acceptor's first protocol that the
 /// dialler also offers, and fails if there is none.
 ///
-/// The protocols of version 1 stay in the lists as long as released nodes speak nothing else.
+/// Older protocols stay in the lists as long as released nodes speak nothing newer.
 pub(super) const SUPPORTED: Protocols = Protocols {
     links: &["dfnode/1"],
-    lanes: &[LANE_AEGIS, LANE_GCM, "dfnode-lane/1"],
+    lanes: &[LANE_4_AEGIS, LANE_4_GCM, LANE_3_AEGIS, LANE_3_GCM, LANE_1],
 };
 
 /// The protocols for a processor on which AEGIS is slow.
 pub(super) const WITHOUT_AEGIS: Protocols = Protocols {
-    lanes: &[LANE_GCM, "dfnode-lane/1"],
+    lanes: &[LANE_4_GCM, LANE_3_GCM, LANE_1],
+    ..SUPPORTED
+};
+
+/// The protocols that never leave TLS.
+pub(super) const STANDARD_TLS: Protocols = Protocols {
+    lanes: &[LANE_1],
     ..SUPPORTED
 };
 
@@ -40,11 +46,22 @@ pub(super) const RELEASED: Protocols = Protocols {
     lanes: &["dfnode-lane/1"],
 };
 
+/// The protocols of the second release.
+#[cfg(test)]
+pub(super) const SECOND_RELEASE: Protocols = Protocols {
+    links: &["dfnode/1"],
+    lanes: &["dfnode-lane/3-aegis", "dfnode-lane/3-gcm", "dfnode-lane/1"],
+};
+
 /// The protocol of [probes](super::probe). Every node accepts it, and only a prober offers it.
 pub(super) const PROBE_PROTOCOL: &str = "dfnode-probe/1";
-/// The lane protocol with records of its own, by cipher.
-pub(super) const LANE_AEGIS: &str = "dfnode-lane/3-aegis";
-pub(super) const LANE_GCM: &str = "dfnode-lane/3-gcm";
+/// The lane protocols with records of their own, by version and cipher.
+pub(super) const LANE_4_AEGIS: &str = "dfnode-lane/4-aegis";
+pub(super) const LANE_4_GCM: &str = "dfnode-lane/4-gcm";
+pub(super) const LANE_3_AEGIS: &str = "dfnode-lane/3-aegis";
+pub(super) const LANE_3_GCM: &str = "dfnode-lane/3-gcm";
+/// The lane protocol inside TLS.
+const LANE_1: &str = "dfnode-lane/1";
 
 /// Names of protocols, best first.
 pub(super) struct Protocols {
@@ -363,8 +380,10 @@ mod tests {
     #[tokio::test]
     async fn lanes_use_the_best_common_cipher() {
         for (other, best) in [
-            (&SUPPORTED, "dfnode-lane/3-aegis"),
-            (&WITHOUT_AEGIS, "dfnode-lane/3-gcm"),
+            (&SUPPORTED, "dfnode-lane/4-aegis"),
+            (&WITHOUT_AEGIS, "dfnode-lane/4-gcm"),
+            (&SECOND_RELEASE, "dfnode-lane/3-aegis"),
+            (&STANDARD_TLS, "dfnode-lane/1"),
             (&RELEASED, "dfnode-lane/1"),
         ] {
             assert_eq!(lane_protocol(&SUPPORTED, other).await, best);

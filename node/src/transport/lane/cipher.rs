@@ -1,6 +1,7 @@
 //! Encrypts and decrypts the [records](super::records) of one direction.
 //!
 //! The result depends on the record's number, so a record that is altered, repeated, dropped or moved fails to open.
+//! It also depends on the record's [`Kind`], so no record passes for one of another kind.
 
 use std::array::from_fn;
 use std::io;
@@ -8,29 +9,62 @@ use std::io;
 use aegis::aegis128x2::Aegis128X2;
 use ring::aead::{AES_128_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 
-use crate::transport::tls::{LANE_AEGIS, LANE_GCM};
+use crate::transport::tls::{LANE_3_AEGIS, LANE_3_GCM, LANE_4_AEGIS, LANE_4_GCM};
 
 pub(super) const TAG_BYTES: usize = 16;
 pub(super) type Tag = [u8; TAG_BYTES];
 /// The secret of one direction, exported from the TLS session (RFC 8446 §7.5).
 pub(super) type Secret = [u8; 32];
 
+/// What a record holds. The kind is not sent: the receiver knows which one is due.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    /// The receiver has left TLS.
+    Ready,
+    /// A block's header.
+    Header,
+    /// A part of a block's payload. An empty one cancels the block.
+    Payload,
+    /// The receiver's answer to a block.
+    Answer,
+}
+
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Algorithm {
+enum Algorithm {
     /// AEGIS-128X2 (RFC 10032).
     Aegis,
     /// AES-128-GCM, for lanes where one end [lacks fast AEGIS](has_fast_aegis).
     Gcm,
 }
 
-impl Algorithm {
-    /// The cipher of a lane protocol, if that protocol has records.
-    pub(super) fn of_protocol(name: &[u8]) -> Option<Self> {
-        match str::from_utf8(name) {
-            Ok(LANE_AEGIS) => Some(Self::Aegis),
-            Ok(LANE_GCM) => Some(Self::Gcm),
-            _ => None,
+/// How a lane protocol seals its records.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Suite {
+    algorithm: Algorithm,
+    /// Whether the tag covers the record's [`Kind`].
+    pub(super) binds_kind: bool,
+}
+
+impl Suite {
+    /// The suites of all protocols that have records.
+    pub(super) const ALL: [(&str, Self); 4] = [
+        (LANE_4_AEGIS, Self::new(Algorithm::Aegis, true)),
+        (LANE_4_GCM, Self::new(Algorithm::Gcm, true)),
+        (LANE_3_AEGIS, Self::new(Algorithm::Aegis, false)),
+        (LANE_3_GCM, Self::new(Algorithm::Gcm, false)),
+    ];
+
+    const fn new(algorithm: Algorithm, binds_kind: bool) -> Self {
+        Self {
+            algorithm,
+            binds_kind,
         }
+    }
+
+    /// The suite of a lane protocol, if that protocol has records.
+    pub(super) fn of_protocol(name: &str) -> Option<Self> {
+        let mut all = Self::ALL.into_iter();
+        all.find_map(|(known, suite)| (known == name).then_some(suite))
     }
 }
 
@@ -46,62 +80,68 @@ pub(in crate::transport) fn has_fast_aegis() -> bool {
 
 /// Every record has a key and a nonce of its own, so no key nears a cipher's limit on data.
 pub(super) struct Cipher {
-    algorithm: Algorithm,
+    suite: Suite,
     secret: Secret,
     record: u64,
 }
 
 impl Cipher {
-    pub(super) const fn new(algorithm: Algorithm, secret: Secret) -> Self {
+    pub(super) const fn new(suite: Suite, secret: Secret) -> Self {
         Self {
-            algorithm,
+            suite,
             secret,
             record: 0,
         }
     }
 
     /// Encrypts the next record's `content` into `text`, which has the same length.
-    pub(super) fn seal(&mut self, content: &[u8], text: &mut [u8]) -> io::Result<Tag> {
-        let key = self.next_key();
-        match self.algorithm {
+    pub(super) fn seal(&mut self, kind: Kind, content: &[u8], text: &mut [u8]) -> io::Result<Tag> {
+        let (key, bound) = (self.next_key(), self.associated_data(kind));
+        match self.suite.algorithm {
             Algorithm::Aegis => {
-                let mut encryptor = key.aegis().encryptor(&[]);
+                let mut encryptor = key.aegis().encryptor(bound);
                 encryptor.update(content, text);
                 Ok(encryptor.finalize())
             }
             Algorithm::Gcm => {
                 text.copy_from_slice(content);
                 let (key, nonce) = key.gcm();
-                let tag = key.seal_in_place_separate_tag(nonce, Aad::empty(), text);
+                let tag = key.seal_in_place_separate_tag(nonce, Aad::from(bound), text);
                 let tag = tag.map_err(|_| io::Error::other("cannot encrypt a record"))?;
                 tag.as_ref().try_into().map_err(io::Error::other)
             }
         }
     }
 
-    /// Decrypts the next record in place.
-    pub(super) fn open(&mut self, text: &mut [u8], tag: Tag) -> io::Result<()> {
-        let key = self.next_key();
-        let opened = match self.algorithm {
-            Algorithm::Aegis => key.aegis().decrypt_in_place(text, &tag, &[]).ok(),
+    /// Decrypts the next record in place. Fails unless it was sealed as a `kind`.
+    pub(super) fn open(&mut self, kind: Kind, text: &mut [u8], tag: Tag) -> io::Result<()> {
+        let (key, bound) = (self.next_key(), self.associated_data(kind));
+        let opened = match self.suite.algorithm {
+            Algorithm::Aegis => key.aegis().decrypt_in_place(text, &tag, bound).ok(),
             Algorithm::Gcm => {
                 let (key, nonce) = key.gcm();
                 let opened =
-                    key.open_in_place_separate_tag(nonce, Aad::empty(), tag.into(), text, 0..);
+                    key.open_in_place_separate_tag(nonce, Aad::from(bound), tag.into(), text, 0..);
                 opened.ok().map(drop)
             }
         };
         opened.ok_or_else(|| io::Error::other("a record was altered on its way"))
     }
 
-    /// Passes over the next record.
-    pub(super) const fn skip(&mut self) {
-        self.record += 1;
+    /// The length is not included, because both ciphers authenticate it by themselves.
+    const fn associated_data(&self, kind: Kind) -> &'static [u8] {
+        match kind {
+            _ if !self.suite.binds_kind => &[],
+            Kind::Ready => b"ready",
+            Kind::Header => b"header",
+            Kind::Payload => b"payload",
+            Kind::Answer => b"answer",
+        }
     }
 
     fn next_key(&mut self) -> RecordKey {
         let hash = blake3::keyed_hash(&self.secret, &self.record.to_le_bytes());
-        self.skip();
+        self.record += 1;
         RecordKey {
             key: from_fn(|at| hash.as_bytes()[at]),
             nonce: from_fn(|at| hash.as_bytes()[16 + at]),

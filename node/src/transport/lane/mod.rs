@@ -5,15 +5,17 @@
 //! blocks that it sends. The certificate must name a linked peer, so a lane needs no admission of its own. A lane ends
 //! with its link.
 //!
-//! The TLS handshake selects the protocol: [`v3`], or [`v1`] with older nodes.
+//! The TLS handshake selects the protocol: [`framed`], or [`v1`] with the first release and for standard TLS.
 
 mod cipher;
+mod framed;
+#[cfg(any(fuzzing, test))]
+pub(crate) mod fuzzing;
 mod listen;
 mod receive;
 mod records;
 mod send;
 mod v1;
-mod v3;
 
 use std::io;
 use std::net::SocketAddr;
@@ -30,7 +32,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use super::block_stream::SendBlockError;
 use super::receiving::Announced;
 use super::tls::{self, LaneTls};
-use cipher::Algorithm;
+use cipher::Suite;
 pub(super) use cipher::has_fast_aegis;
 pub(super) use listen::listen;
 pub(super) use receive::accept;
@@ -72,15 +74,17 @@ pub(crate) struct Lane {
 /// A lane's connection, by protocol.
 enum Wire {
     V1(Box<Stream>),
-    V3(Box<RecordReader>, Box<RecordWriter>),
+    Framed(Box<RecordReader>, Box<RecordWriter>),
 }
 
 impl Lane {
     async fn start(stream: Stream, room: OwnedSemaphorePermit) -> io::Result<Self> {
         let protocol = stream.get_ref().1.alpn_protocol();
-        let wire = if let Some(algorithm) = protocol.and_then(Algorithm::of_protocol) {
-            let (read, write) = Box::pin(v3::start(stream, algorithm)).await?;
-            Wire::V3(Box::new(read), Box::new(write))
+        let protocol = protocol.and_then(|name| str::from_utf8(name).ok());
+        tracing::debug!(protocol, "a lane is open");
+        let wire = if let Some(suite) = protocol.and_then(Suite::of_protocol) {
+            let (read, write) = Box::pin(framed::start(stream, suite)).await?;
+            Wire::Framed(Box::new(read), Box::new(write))
         } else {
             Wire::V1(Box::new(stream))
         };

@@ -6,7 +6,7 @@ use tokio::sync::mpsc;
 use tokio::task::{JoinSet, yield_now};
 use tokio::time::timeout;
 
-use super::{Lane, NOT_TAKEN, TAKEN, Wire, v1, v3};
+use super::{Lane, NOT_TAKEN, TAKEN, Wire, framed, v1};
 use crate::transport::arrival::Arrivals;
 use crate::transport::close::Close;
 use crate::transport::link::Link;
@@ -62,8 +62,8 @@ pub(super) trait BlockReader: ChunkSource + Send {
 async fn serve(lane: Lane, link: Link, arrivals: Arrivals) -> Result<(), Close> {
     match lane.wire {
         Wire::V1(stream) => read_blocks(&mut v1::Reader::new(*stream), &link, &arrivals).await,
-        Wire::V3(read, write) => {
-            read_blocks(&mut v3::Reader::new(*read, *write), &link, &arrivals).await
+        Wire::Framed(read, write) => {
+            read_blocks(&mut framed::Reader::new(*read, *write), &link, &arrivals).await
         }
     }
 }
@@ -90,7 +90,7 @@ async fn read_blocks(
 }
 
 /// Skips the rest of an unwanted block. Returns whether the lane is still usable.
-async fn skip(reader: &mut impl BlockReader) -> Result<bool, Close> {
+pub(super) async fn skip(reader: &mut impl BlockReader) -> Result<bool, Close> {
     while reader.remaining() > 0 {
         match timeout(STREAM_TIMEOUT, reader.skip_some()).await {
             Ok(Ok(())) => {}

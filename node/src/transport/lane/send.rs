@@ -136,7 +136,7 @@ async fn serve(link: &Link, opener: &Opener) -> io::Result<()> {
             let (mut read, mut write) = tokio::io::split(*stream);
             send_blocks(link, &mut read, &mut write).await
         }
-        Wire::V3(mut read, mut write) => send_blocks(link, &mut *read, &mut *write).await,
+        Wire::Framed(mut read, mut write) => send_blocks(link, &mut *read, &mut *write).await,
     }
 }
 

@@ -1,4 +1,5 @@
-//! The lane protocol `dfnode-lane/1`: blocks inside TLS. It is spoken with nodes of the first release.
+//! The lane protocol `dfnode-lane/1`: blocks inside TLS. It is spoken with nodes of the first release, and where
+//! either end is set to standard TLS.
 //!
 //! ```text
 //! sender   → header as on QUIC ‖ parts, each 1 ‖ up to PART_BYTES of the block; 0 instead of a part cancels the block

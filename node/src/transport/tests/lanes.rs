@@ -63,6 +63,7 @@ impl Pair {
 #[tokio::test]
 async fn blocks_of_all_sizes_arrive_whole() {
     send_all_sizes(pair().await).await;
+    send_all_sizes(pair_with_second_release().await).await;
     send_all_sizes(pair_with_released().await).await;
 }
 
@@ -84,6 +85,7 @@ async fn send_all_sizes(mut pair: Pair) {
 #[tokio::test]
 async fn a_lane_survives_cancelled_blocks() {
     cancel_blocks(pair().await).await;
+    cancel_blocks(pair_with_second_release().await).await;
     cancel_blocks(pair_with_released().await).await;
 }
 

@@ -1,4 +1,4 @@
-//! Version 3 of the lane protocol: blocks in [records](super::records), optionally compressed.
+//! Versions 3 and 4 of the lane protocol: blocks in [records](super::records), optionally compressed.
 //!
 //! ```text
 //! sender   → a record with the header ‖ records with the payload; an empty record cancels the block
@@ -6,11 +6,12 @@
 //! ```
 //!
 //! The header of a compressed block is followed, in the same record, by the payload's length (u32, little endian).
+//! The versions differ only in whether a record's tag covers its [`Kind`].
 
 use std::io;
 
 use super::Stream;
-use super::cipher::{Algorithm, Cipher, Secret};
+use super::cipher::{Cipher, Kind, Secret, Suite};
 use super::receive::BlockReader;
 use super::records::{RecordReader, RecordWriter};
 use super::send::{AnswerReader, BlockWriter, Parcel};
@@ -23,7 +24,7 @@ const EXPORTER_LABEL: &[u8] = b"EXPORTER-dfnode-lane/3";
 /// Leaves TLS after its handshake, and continues with records.
 pub(super) async fn start(
     stream: Stream,
-    algorithm: Algorithm,
+    suite: Suite,
 ) -> io::Result<(RecordReader, RecordWriter)> {
     let (socket, tls): (_, rustls::Connection) = match stream {
         Stream::Client(stream) => {
@@ -37,7 +38,7 @@ pub(super) async fn start(
     };
     let export = |context: &[u8]| {
         tls.export_keying_material(Secret::default(), EXPORTER_LABEL, Some(context))
-            .map(|secret| Cipher::new(algorithm, secret))
+            .map(|secret| Cipher::new(suite, secret))
             .map_err(io::Error::other)
     };
     let (blocks, answers) = (export(b"blocks")?, export(b"answers")?);
@@ -45,11 +46,11 @@ pub(super) async fn start(
     // The sender waits for the receiver's first record. Otherwise the receiver's TLS could read past the handshake.
     if matches!(tls, rustls::Connection::Client(_)) {
         let mut reader = RecordReader::new(read, answers);
-        reader.read(&mut []).await?;
+        reader.read(Kind::Ready, &mut []).await?;
         Ok((reader, RecordWriter::new(write, blocks)))
     } else {
         let mut writer = RecordWriter::new(write, answers);
-        writer.write(&[&[]]).await?;
+        writer.write(&[(Kind::Ready, &[])]).await?;
         Ok((RecordReader::new(read, blocks), writer))
     }
 }
@@ -58,23 +59,17 @@ impl BlockWriter for RecordWriter {
     const CARRIES_COMPRESSED: bool = true;
 
     async fn write_block(&mut self, parcel: &Parcel) -> io::Result<()> {
-        let mut header = parcel.block.header.encode().to_vec();
-        header.extend(
-            parcel
-                .block
-                .compressed
-                .into_iter()
-                .flat_map(u32::to_le_bytes),
-        );
+        let header = encode_header(parcel.block);
         let mut rest = &parcel.payload[..];
         let first = self.next_content(&mut rest);
-        self.write(&[&header, first]).await?;
+        self.write(&[(Kind::Header, &header), (Kind::Payload, first)])
+            .await?;
         while !rest.is_empty() {
             if parcel.unwanted.is_cancelled() {
-                return self.write(&[&[]]).await;
+                return self.write(&[(Kind::Payload, &[])]).await;
             }
             let content = self.next_content(&mut rest);
-            self.write(&[content]).await?;
+            self.write(&[(Kind::Payload, content)]).await?;
         }
         Ok(())
     }
@@ -83,7 +78,7 @@ impl BlockWriter for RecordWriter {
 impl AnswerReader for RecordReader {
     async fn read_answer(&mut self) -> io::Result<u8> {
         let mut answer = [0];
-        self.read(&mut answer).await?;
+        self.read(Kind::Answer, &mut answer).await?;
         Ok(answer[0])
     }
 }
@@ -126,7 +121,7 @@ impl Reader {
 impl BlockReader for Reader {
     async fn header(&mut self) -> Result<Option<Announced>, Close> {
         let mut buffer = [0; HEADER_BYTES + size_of::<u32>()];
-        let Ok(record) = self.blocks.read(&mut buffer).await else {
+        let Ok(record) = self.blocks.read(Kind::Header, &mut buffer).await else {
             return Ok(None);
         };
         let block = decode_header(record)?;
@@ -139,7 +134,7 @@ impl BlockReader for Reader {
             // Without an answer the sender repeats the block over the link.
             return Err(io::ErrorKind::InvalidData.into());
         }
-        self.answers.write(&[&[answer]]).await
+        self.answers.write(&[(Kind::Answer, &[answer])]).await
     }
 
     fn remaining(&self) -> usize {
@@ -147,20 +142,30 @@ impl BlockReader for Reader {
     }
 
     async fn skip_some(&mut self) -> Result<(), BodyError> {
-        let read = self.blocks.skip_some().await;
+        let read = self.blocks.skip_some(Kind::Payload).await;
         self.count(&read).map(drop)
     }
 }
 
 impl ChunkSource for Reader {
     async fn next(&mut self, body: &mut Body) -> Result<(), BodyError> {
-        let read = self.blocks.read_some(body.unfilled()).await;
+        let read = self.blocks.read_some(Kind::Payload, body.unfilled()).await;
         body.advance(self.count(&read)?);
         Ok(())
     }
+
+    fn abandon(&mut self, mut body: Body) {
+        self.blocks.abandon(body.unfilled());
+    }
 }
 
-fn decode_header(record: &[u8]) -> Result<Option<Announced>, Close> {
+pub(super) fn encode_header(block: Announced) -> Vec<u8> {
+    let mut header = block.header.encode().to_vec();
+    header.extend(block.compressed.into_iter().flat_map(u32::to_le_bytes));
+    header
+}
+
+pub(super) fn decode_header(record: &[u8]) -> Result<Option<Announced>, Close> {
     let (header, rest) = record.split_first_chunk().ok_or(Close::Violation)?;
     let Some(header) = BlockHeader::decode_known(header)? else {
         return Ok(None);
