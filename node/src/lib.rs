@@ -1,6 +1,7 @@
 //! The node: runs the gossip and tracker state machines with sockets, disk, clock and keys.
 
 pub mod ambient;
+mod budget;
 mod buffers;
 pub mod checkup;
 pub mod cluster_key;

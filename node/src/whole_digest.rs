@@ -15,12 +15,13 @@ use ring::digest::{Context, SHA256};
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinHandle, spawn_blocking};
 
+use crate::budget::{Share, chunk_bytes};
 use crate::buffers::Buffer;
 use crate::store::{Progress, ReadError, Store, WriteFailure};
 
 /// Bytes hashed between progress checks.
 const SLICE_BYTES: u64 = 32 * 1024 * 1024;
-/// The read size, small enough to stay in the CPU cache across all algorithms.
+/// The largest read, small enough to stay in the CPU cache across all algorithms.
 const BUFFER_BYTES: usize = 256 * 1024;
 
 /// A whole-file hash algorithm.
@@ -121,11 +122,12 @@ impl Hasher {
 
     /// Hashes bytes `from..to` of `file`. Blocking.
     fn update_from(&mut self, file: &File, mut from: u64, to: u64) -> io::Result<()> {
-        let mut buffer = Buffer::new(BUFFER_BYTES);
+        let _share = Share::take();
+        let mut buffer = Buffer::new(BUFFER_BYTES.min(chunk_bytes(1)));
         while from < to {
             let count = usize::try_from(to - from)
                 .unwrap_or(usize::MAX)
-                .min(BUFFER_BYTES);
+                .min(buffer.len());
             file.read_exact_at(&mut buffer[..count], from)?;
             self.update(&buffer[..count]);
             from += count as u64;

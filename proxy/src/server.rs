@@ -21,6 +21,8 @@ use crate::shared::Shared;
 const MAX_HEAD_BYTES: usize = 64 * 1024;
 /// Maximum number of concurrent HTTP/2 streams per connection.
 const MAX_STREAMS: u32 = 128;
+/// An HTTP/2 response is asked for more only while less than this waits for the client.
+const MAX_UNSENT_BYTES: usize = 64 * 1024;
 
 /// Serves a connection until it closes, or until its first request is overdue. hyper has no timeout for the initial
 /// bytes that determine the HTTP version. A drain closes the connection after the responses under way.
@@ -72,6 +74,7 @@ pub(crate) fn builder(timeouts: Timeouts) -> auto::Builder<TokioExecutor> {
         .keep_alive_interval(timeouts.ping)
         .keep_alive_timeout(timeouts.ping)
         .max_concurrent_streams(MAX_STREAMS)
+        .max_send_buf_size(MAX_UNSENT_BYTES)
         .max_header_list_size(u32::try_from(MAX_HEAD_BYTES).unwrap_or(u32::MAX))
         .adaptive_window(true);
     server

@@ -17,6 +17,7 @@ mod cache;
 mod figures;
 mod flash_crowd;
 mod idle;
+mod many;
 mod memory;
 mod pair;
 mod proxy;
@@ -105,6 +106,8 @@ enum Benchmark {
     Bystanders(bystanders::Plan),
     /// Measures the cost of one more small file on a node with many cached files.
     Cache(cache::Plan),
+    /// Measures the memory and time of one node with many downloads at once.
+    Many(many::Plan),
 }
 
 fn main() {
@@ -136,7 +139,8 @@ fn main() {
         | Benchmark::Pair(_)
         | Benchmark::Idle(_)
         | Benchmark::Bystanders(_)
-        | Benchmark::Cache(_) => {
+        | Benchmark::Cache(_)
+        | Benchmark::Many(_) => {
             vec!["nginx", "curl"]
         }
     };
@@ -152,6 +156,7 @@ fn main() {
         Benchmark::Idle(plan) => idle::measure(&plan),
         Benchmark::Bystanders(plan) => bystanders::measure(&plan),
         Benchmark::Cache(plan) => cache::measure(&plan),
+        Benchmark::Many(plan) => many::measure(&plan),
     };
     if arguments.json {
         println!("{}", report.to_json());

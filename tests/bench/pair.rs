@@ -28,6 +28,9 @@ pub(crate) struct Plan {
     /// Copy the output from the cache, as callers of the packaged service do.
     #[arg(long)]
     copy: bool,
+    /// Also measure nodes with --standard-tls, in turn with the others.
+    #[arg(long)]
+    standard_tls: bool,
 }
 
 const TIMEOUT: Duration = Duration::from_mins(5);
@@ -53,7 +56,12 @@ impl Transfer {
     }
 }
 
-const CONTENDERS: [&str; 3] = ["nginx + curl", "nginx + curl, TLS", "dfnode"];
+const CONTENDERS: [&str; 4] = [
+    "nginx + curl",
+    "nginx + curl, TLS",
+    "dfnode",
+    "dfnode --standard-tls",
+];
 
 /// A column's title, and its value for a transfer and plain curl's transfer of the same run.
 type Column = (&'static str, fn(&Transfer, &Transfer) -> f64);
@@ -74,7 +82,7 @@ pub(crate) fn measure(plan: &Plan) -> Report {
         plan.file, plan.runs
     );
     let mut report = Report::new(title, &COLUMNS.map(|(name, _)| name));
-    for (place, name) in CONTENDERS.into_iter().enumerate() {
+    for (place, name) in CONTENDERS.into_iter().enumerate().take(runs[0].len()) {
         let cells = COLUMNS.map(|(_, pick)| {
             Some(median(
                 runs.iter().map(|run| pick(&run[place], &run[0])).collect(),
@@ -85,19 +93,28 @@ pub(crate) fn measure(plan: &Plan) -> Report {
     report
 }
 
-/// One transfer for each of [`CONTENDERS`].
-fn run(plan: &Plan, number: u32) -> [Transfer; 3] {
+/// One transfer for each of [`CONTENDERS`] that `plan` includes.
+fn run(plan: &Plan, number: u32) -> Vec<Transfer> {
     let lab = Lab::new(2, Shape::Unshaped, Shape::Unshaped);
     let origin = Origin::start(lab.source());
     let content = noise(u64::from(number), length(plan.file));
     origin.publish("file", &content);
     let digest = sha256(&content);
     drop(content);
-    let transfers = [
+    let mut transfers = vec![
         with_curl(plan, &origin.url("file"), &lab, &origin, &digest),
         with_curl(plan, &origin.https_url("file"), &lab, &origin, &digest),
-        between_nodes(plan, &lab, &origin, &digest),
+        between_nodes(plan, &[], &lab, &origin, &digest),
     ];
+    if plan.standard_tls {
+        transfers.push(between_nodes(
+            plan,
+            &["--standard-tls"],
+            &lab,
+            &origin,
+            &digest,
+        ));
+    }
     for (name, transfer) in CONTENDERS.iter().zip(&transfers) {
         eprintln!(
             "run {number}: {name} {:.2} s, {:.2} CPU s",
@@ -124,10 +141,17 @@ fn with_curl(plan: &Plan, url: &str, lab: &Lab, origin: &Origin, digest: &str) -
     Transfer::new(done.took(), sender, done.usage.cpu)
 }
 
-fn between_nodes(plan: &Plan, lab: &Lab, origin: &Origin, digest: &str) -> Transfer {
+fn between_nodes(
+    plan: &Plan,
+    flags: &[&str],
+    lab: &Lab,
+    origin: &Origin,
+    digest: &str,
+) -> Transfer {
     let run = Vec::from_iter(plan.copy.then(|| "--no-hard-links".to_owned()));
+    let flags = flags.iter().map(|&flag| flag.to_owned());
     let options = Options {
-        run,
+        run: run.into_iter().chain(flags).collect(),
         ..Options::default()
     };
     let cluster = Cluster::start_with(lab, &options);
@@ -159,6 +183,13 @@ fn between_nodes(plan: &Plan, lab: &Lab, origin: &Origin, digest: &str) -> Trans
     let [sent, got] = [sender, receiver].map(|node| node.usage().cpu);
     done.expect_success("the second node");
     check_and_remove(&output, digest);
+    // The next contender starts with empty caches.
+    for node in cluster.into_nodes() {
+        let data = node.data().to_owned();
+        drop(node);
+        std::fs::remove_dir_all(data).unwrap();
+    }
+    std::fs::remove_file(first).unwrap();
     Transfer::new(
         done.took(),
         sent.saturating_sub(before[0]),

@@ -7,12 +7,14 @@ use std::os::unix::fs::FileExt as _;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tokio::task::spawn_blocking;
+use tokio::task::{spawn_blocking, yield_now};
 
+use crate::budget::chunk_bytes;
 use crate::buffers::Buffer;
+use crate::disk::read_resident;
 
-/// Bytes read from the file at a time.
-pub(super) const CHUNK_BYTES: u64 = 512 * 1024;
+/// The chunks of a stream: one that its reader is sending, and the next.
+const CHUNKS_PER_STREAM: usize = 2;
 
 /// The ranges that a stream has delivered, and their hash.
 #[derive(Debug, Default)]
@@ -53,10 +55,28 @@ impl Delivered {
     }
 }
 
-pub(super) fn read(file: &File, at: u64, length: u64) -> io::Result<Bytes> {
-    let length = usize::try_from(length).map_err(io::Error::other)?;
+/// Reads the first chunk of `range`. Cancel safe.
+pub(super) async fn read_chunk(file: Arc<File>, range: Range<u64>) -> io::Result<Bytes> {
+    // A fast reader must not keep the event loop from its thread.
+    yield_now().await;
+    let chunk = first_chunk(range);
+    match read_resident(&file, &chunk) {
+        Some(bytes) => Ok(bytes),
+        None => spawn_blocking(move || read(&file, chunk)).await?,
+    }
+}
+
+fn first_chunk(range: Range<u64>) -> Range<u64> {
+    range.start
+        ..range
+            .end
+            .min(range.start + chunk_bytes(CHUNKS_PER_STREAM) as u64)
+}
+
+fn read(file: &File, range: Range<u64>) -> io::Result<Bytes> {
+    let length = usize::try_from(range.end - range.start).map_err(io::Error::other)?;
     let mut buffer = Buffer::new(length);
-    file.read_exact_at(&mut buffer, at)?;
+    file.read_exact_at(&mut buffer, range.start)?;
     Ok(buffer.freeze(length))
 }
 
@@ -65,7 +85,7 @@ fn hash_of(file: &File, runs: &[Range<u64>]) -> io::Result<blake3::Hash> {
     for run in runs {
         let mut at = run.start;
         while at < run.end {
-            let bytes = read(file, at, (run.end - at).min(CHUNK_BYTES))?;
+            let bytes = read(file, first_chunk(at..run.end))?;
             hash.update(&bytes);
             at += bytes.len() as u64;
         }

@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dfnode_tracker::{TaskId, VersionId};
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout_at};
 
 use super::background;
-use super::delivered::{CHUNK_BYTES, Delivered, read};
+use super::delivered::{Delivered, read_chunk};
 use super::download::merge_runs;
 use super::{Download, GetError, GetEvent, GetProgress, Started};
+use crate::budget::Share;
 
 /// Why a stream ended early. Except after [`Self::Untrue`], the delivered bytes were correct when delivered.
 #[derive(Debug, thiserror::Error)]
@@ -65,6 +65,7 @@ pub struct ByteStream {
     stall_timeout: Duration,
     lingers: bool,
     is_done: bool,
+    _share: Share,
 }
 
 impl ByteStream {
@@ -95,6 +96,7 @@ impl ByteStream {
             stall_timeout,
             lingers: false,
             is_done: false,
+            _share: Share::take(),
         }
     }
 
@@ -192,11 +194,8 @@ impl ByteStream {
                 }
                 let readable = end.map_or(self.readable, |end| self.readable.min(end));
                 if let Some(file) = self.file.as_ref().filter(|_| readable > self.at) {
-                    let file = Arc::clone(file);
-                    let (at, wanted) = (self.at, (readable - self.at).min(CHUNK_BYTES));
-                    let bytes = spawn_blocking(move || read(&file, at, wanted)).await;
-                    let bytes = bytes.map_err(io::Error::other)??;
-                    self.delivered.add(at, &bytes);
+                    let bytes = read_chunk(Arc::clone(file), self.at..readable).await?;
+                    self.delivered.add(self.at, &bytes);
                     self.at += bytes.len() as u64;
                     return Ok(Some(bytes));
                 }
@@ -355,6 +354,15 @@ mod tests {
         sender.send(progress(10)).unwrap();
         assert_eq!(stream.next().await.unwrap().unwrap(), "456789");
         assert_eq!(stream.next().await.unwrap(), None);
+    }
+
+    #[tokio::test]
+    async fn stalled_transfers_only_shorten_a_streams_chunks() {
+        let _stalled = crate::budget::crowd();
+        let (sender, mut stream) = stream(None);
+        sender.send(started(&vec![0; 100_000], 1)).unwrap();
+        sender.send(progress(100_000)).unwrap();
+        assert_eq!(stream.next().await.unwrap().unwrap().len(), 32 * 1024);
     }
 
     #[tokio::test]

@@ -14,6 +14,7 @@ use hyper::{Request, Response, Uri};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 
+use super::budgeted::Budgeted;
 use super::client_certificate::CertificateRequest;
 use super::dial::{DialError, Dialer, Forwarding};
 use super::old_tls;
@@ -22,6 +23,7 @@ use super::pool::Pool;
 use super::socket::{AckDeadline, Socket};
 use super::tls::{TlsError, TlsErrorKind, TlsTrust, tls_error};
 use super::via::Via;
+use crate::budget::Share;
 
 /// Maximum size of a response head, and of a single read.
 const MAX_HEAD_BYTES: usize = 256 * 1024;
@@ -234,7 +236,7 @@ async fn start(
         // Old servers send both, and browsers accept them.
         .allow_spaces_after_header_name_in_responses(true)
         .allow_obsolete_multiline_headers_in_responses(true)
-        .handshake(TokioIo::new(stream))
+        .handshake(TokioIo::new(Budgeted(stream)))
         .await;
     let (requests, connection) = started.map_err(|error| broken(origin, &error))?;
     // Connection errors are reported through the pending request.
@@ -281,6 +283,7 @@ impl Connection {
 
     /// Waits until the last response is fully read. Returns whether the connection is still open.
     pub(super) async fn is_done(&mut self) -> bool {
+        let _of_the_response = Share::take();
         self.requests.ready().await.is_ok()
     }
 

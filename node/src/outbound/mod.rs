@@ -3,9 +3,11 @@
 //! - [`HttpClient`] sends requests over pooled connections, and retries on a new connection if a pooled one is dead.
 //! - [`Dialer`] resolves a name (`lookup`) and connects, through an upstream proxy if [`Routes`] says so.
 //! - `socket` detects requests that TCP never acknowledges.
+//! - `budgeted` limits each read to the response's share of memory.
 //! - `trust` verifies server certificates; `engine_certificates` adds those that container engines trust per registry.
 //! - `old_tls` diagnoses servers that reject all safe TLS 1.2 and 1.3 parameters.
 
+mod budgeted;
 mod client;
 mod client_certificate;
 mod dial;

@@ -58,8 +58,8 @@ use crate::get::ContentName;
 use crate::limits::Limiter;
 use crate::outbound::{HttpProxy, Routes};
 
-/// Capacity of a read's channel: about 10 MB at the largest socket read size.
-const MAX_WAITING_EVENTS: usize = 32;
+/// Capacity of a read's channel, which the [budget](crate::budget) counts on. The kernel does the reading ahead.
+const MAX_WAITING_EVENTS: usize = 1;
 
 /// How sources are read.
 #[derive(Debug, Clone)]

@@ -12,8 +12,9 @@ use bytes::Bytes;
 use dfnode_tracker::{BlockIndex, BlockSet};
 use rustix::fs::{Mode, OFlags};
 
-use super::entry::{Stamp, Verification, read_range, read_resident};
+use super::entry::{Stamp, Verification, read_range};
 use crate::ambient::{self, Clock};
+use crate::disk::read_resident;
 
 /// An upper bound on the tick of the clock that stamps files.
 const MAX_TICK_MS: u64 = 20;

@@ -153,3 +153,36 @@ async fn upstream_proxies_get_absolute_urls() {
     );
     assert_eq!(head.matches("host: ").count(), 1, "{head}");
 }
+
+#[tokio::test]
+async fn stalled_transfers_only_shorten_a_responses_chunks() {
+    const LENGTH: usize = 1_000_000;
+    let _stalled = crate::budget::crowd();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut request = copy(&Request::new(()));
+    *request.uri_mut() = format!("http://{}/", listener.local_addr().unwrap())
+        .parse()
+        .unwrap();
+    tokio::spawn(async move {
+        let mut stream = BufReader::new(listener.accept().await.unwrap().0);
+        let mut head = String::new();
+        while !head.ends_with("\r\n\r\n") {
+            stream.read_line(&mut head).await.unwrap();
+        }
+        let response = format!(
+            "HTTP/1.1 200 OK\r\nContent-Length: {LENGTH}\r\n\r\n{}",
+            "x".repeat(LENGTH)
+        );
+        stream.write_all(response.as_bytes()).await.unwrap();
+    });
+    let mut body = client().send(request).await.unwrap().into_body();
+    let mut lengths = Vec::new();
+    while let Some(frame) = body.frame().await {
+        lengths.push(frame.unwrap().into_data().unwrap().len());
+    }
+    assert_eq!(lengths.iter().sum::<usize>(), LENGTH);
+    assert!(
+        lengths.iter().all(|length| *length <= 16 * 1024),
+        "{lengths:?}"
+    );
+}

@@ -1,14 +1,13 @@
 //! Creates, reads and writes a task's file.
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, IoSliceMut};
+use std::io;
 use std::ops::Range;
 use std::os::unix::fs::OpenOptionsExt;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use dfnode_tracker::BlockIndex;
-use rustix::io::{ReadWriteFlags, preadv2};
 
 use super::{Entry, Opening, Stage, Stamp, Written};
 use crate::buffers::Buffer;
@@ -32,15 +31,6 @@ pub(in crate::store) fn read_range(
     }
     let whole = filled == length || (!exact && filled > 0);
     Ok(whole.then(|| buffer.freeze(filled)))
-}
-
-/// Reads a range if all of it is in the page cache. Never waits for the disk.
-pub(in crate::store) fn read_resident(file: &File, range: &Range<u64>) -> Option<Bytes> {
-    let length = usize::try_from(range.end - range.start).ok()?;
-    let mut buffer = Buffer::new(length);
-    let target = &mut [IoSliceMut::new(&mut buffer)];
-    let read = preadv2(file, target, range.start, ReadWriteFlags::NOWAIT);
-    (read == Ok(length)).then(|| buffer.freeze(length))
 }
 
 impl Entry {

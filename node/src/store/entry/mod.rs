@@ -27,7 +27,7 @@ use tokio::sync::watch;
 pub(super) use self::account::Unwritten;
 #[cfg(test)]
 pub(super) use self::begun::MAX_BEGUN;
-pub(super) use self::file::{read_range, read_resident};
+pub(super) use self::file::read_range;
 pub(super) use self::snapshot::Snapshot;
 pub(super) use self::verification::{Digests, Stamp, Verification};
 

@@ -18,7 +18,8 @@ use dfnode_gossip::Now;
 use dfnode_tracker::{BlockDigest, BlockIndex, BlockSet, SignedBatch};
 use tracing::warn;
 
-use super::{BlockLocation, Entry, read_resident};
+use super::{BlockLocation, Entry};
+use crate::disk::read_resident;
 
 /// How long the verification of an unmodified file stays valid.
 const MAX_VERIFICATION_AGE: Duration = Duration::from_hours(1);

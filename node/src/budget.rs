@@ -1,0 +1,67 @@
+//! The memory budget for bytes on their way from a source, or to a caller.
+//!
+//! Every transfer has an equal share of the budget, and sizes its chunks to fit. A transfer never waits for memory, so
+//! a stalled one cannot block the others; it only counts as one of them. Bytes that a transfer is not ready for stay in
+//! the kernel: in a socket's receive buffer, or in the cache file.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+/// What all transfers of this process hold together, until their shares reach [`MIN_SHARE_BYTES`].
+///
+/// A stalled transfer keeps the chunks of a larger share until it continues. The sum of those grows only with the
+/// logarithm of their number.
+const BUDGET_BYTES: usize = 64 * 1024 * 1024;
+/// Smaller chunks would cost too many system calls.
+const MIN_SHARE_BYTES: usize = 64 * 1024;
+/// Larger chunks would leave the processor's cache before they are used.
+const MAX_SHARE_BYTES: usize = 1024 * 1024;
+
+static TRANSFERS: AtomicUsize = AtomicUsize::new(0);
+
+/// Counts one transfer until it is dropped.
+#[derive(Debug)]
+pub(crate) struct Share(());
+
+impl Share {
+    pub(crate) fn take() -> Self {
+        TRANSFERS.fetch_add(1, Ordering::Relaxed);
+        Self(())
+    }
+}
+
+impl Drop for Share {
+    fn drop(&mut self) {
+        TRANSFERS.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// The length of the next chunk of a transfer that holds up to `chunks` of them at once.
+pub(crate) fn chunk_bytes(chunks: usize) -> usize {
+    share_bytes(TRANSFERS.load(Ordering::Relaxed)) / chunks
+}
+
+/// A power of two, so that buffers can be reused and hashing stays aligned.
+fn share_bytes(transfers: usize) -> usize {
+    (BUDGET_BYTES / transfers.max(1).next_power_of_two()).clamp(MIN_SHARE_BYTES, MAX_SHARE_BYTES)
+}
+
+/// Takes so many shares that all are of the smallest size.
+#[cfg(test)]
+pub(crate) fn crowd() -> Vec<Share> {
+    let count = BUDGET_BYTES / MIN_SHARE_BYTES;
+    std::iter::repeat_with(Share::take).take(count).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn shares_fit_the_budget_and_never_vanish() {
+        assert_eq!(share_bytes(1), MAX_SHARE_BYTES);
+        for transfers in 1..=BUDGET_BYTES / MIN_SHARE_BYTES {
+            assert!(transfers * share_bytes(transfers) <= BUDGET_BYTES);
+        }
+        assert_eq!(share_bytes(1_000_000), MIN_SHARE_BYTES);
+    }
+}
