@@ -34,6 +34,7 @@ mod hosts;
 mod keyed_lock;
 mod leaf;
 mod mirror;
+mod mirror_links;
 mod path;
 mod probe;
 mod proxy;

@@ -5,10 +5,12 @@ use std::sync::Arc;
 
 use hyper::header::{HOST, HeaderMap, HeaderValue, ORIGIN};
 use hyper::{Request, Response, StatusCode, Uri};
+use url::form_urlencoded;
 
 use crate::body::Body;
 use crate::error_response;
 use crate::exchange;
+use crate::mirror_links::Links;
 use crate::origin::{Authority, Origin, Scheme};
 use crate::shared::Shared;
 
@@ -18,7 +20,10 @@ const HUB: &str = "registry-1.docker.io";
 
 /// Serves a request addressed to the proxy itself.
 pub(crate) async fn serve(shared: &Arc<Shared>, mut request: Request<Body>) -> Response<Body> {
-    if !names_this_host(shared, request.headers().get(HOST)) {
+    let host = request.headers().get(HOST);
+    let mirror = host.and_then(|host| Authority::parse(host.to_str().ok()?, Some(80)));
+    // This protects a loopback listener from DNS rebinding.
+    if shared.listen.ip().is_loopback() && !mirror.as_ref().is_some_and(is_loopback) {
         return error_response::error(
             StatusCode::MISDIRECTED_REQUEST,
             "this is the proxy of this host alone",
@@ -40,9 +45,9 @@ pub(crate) async fn serve(shared: &Arc<Shared>, mut request: Request<Body>) -> R
     let (namespace, query) = split(uri.query().unwrap_or_default());
     // Only containerd names the registry.
     let fallback = namespace.is_some().then_some(exchange::HasFallback);
-    let origin = match namespace {
+    let origin = match &namespace {
         None => Some(shared.mirror.clone()),
-        Some(namespace) => upstream_of(&namespace),
+        Some(namespace) => upstream_of(namespace),
     };
     let Some(origin) = origin else {
         return error_response::error(StatusCode::NOT_FOUND, "ns names no registry");
@@ -52,7 +57,7 @@ pub(crate) async fn serve(shared: &Arc<Shared>, mut request: Request<Body>) -> R
     } else {
         format!("{}?{query}", uri.path())
     };
-    let Ok(path) = path.parse::<Uri>() else {
+    let (Some(asked), Ok(path)) = (origin.url(&path), path.parse::<Uri>()) else {
         return error_response::error(StatusCode::BAD_REQUEST, "the path is invalid");
     };
     *request.uri_mut() = path;
@@ -60,7 +65,20 @@ pub(crate) async fn serve(shared: &Arc<Shared>, mut request: Request<Body>) -> R
     if let Some(fallback) = fallback {
         request.extensions_mut().insert(fallback);
     }
-    let answer = exchange::serve(shared, &origin, request).await;
+    let mut answer = exchange::serve(shared, &origin, request).await;
+    let links = Links {
+        asked,
+        namespace,
+        mirror,
+    };
+    if links.translate(answer.headers_mut()).is_none() {
+        shared.stats.failures.add(1);
+        let what = format!(
+            "{} refers to an invalid URL, or to this mirror",
+            origin.authority
+        );
+        answer = error_response::unreachable(&what);
+    }
     if answer.status() == StatusCode::BAD_GATEWAY {
         // Clients fall back to the registry sooner on a 503.
         let (mut head, body) = answer.into_parts();
@@ -75,9 +93,11 @@ pub(crate) fn split(query: &str) -> (Option<String>, String) {
     let mut namespace = None;
     let mut rest = Vec::new();
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
-        match pair.strip_prefix("ns=") {
-            Some(value) => namespace = Some(value.replace("%3A", ":").replace("%3a", ":")),
-            None => rest.push(pair),
+        if pair.starts_with("ns=") {
+            let decoded = form_urlencoded::parse(pair.as_bytes()).next();
+            namespace = decoded.map(|(_, value)| value.into_owned());
+        } else {
+            rest.push(pair);
         }
     }
     (namespace, rest.join("&"))
@@ -90,13 +110,8 @@ pub(crate) fn upstream_of(namespace: &str) -> Option<Origin> {
         namespace
     };
     let authority = Authority::parse(namespace, Some(443))?;
-    let is_local = authority.host() == "localhost"
-        || authority
-            .host()
-            .parse::<IpAddr>()
-            .is_ok_and(|ip| ip.is_loopback());
     // Like container engines, assume plain HTTP for registries on loopback.
-    let scheme = if is_local {
+    let scheme = if is_loopback(&authority) {
         Scheme::Http
     } else {
         Scheme::Https
@@ -104,17 +119,8 @@ pub(crate) fn upstream_of(namespace: &str) -> Option<Origin> {
     Some(Origin { scheme, authority })
 }
 
-/// Whether `Host` names this host. This protects a loopback listener from DNS rebinding.
-fn names_this_host(shared: &Shared, host: Option<&HeaderValue>) -> bool {
-    if !shared.listen.ip().is_loopback() {
-        return true;
-    }
-    let Some(authority) = host
-        .and_then(|host| host.to_str().ok())
-        .and_then(|host| Authority::parse(host, Some(80)))
-    else {
-        return false;
-    };
+/// Whether `authority` is a loopback name or address.
+pub(crate) fn is_loopback(authority: &Authority) -> bool {
     authority.host() == "localhost"
         || authority
             .host()
