@@ -5,14 +5,13 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dfnode_node::outbound::{HttpError, Via};
+use dfnode_node::outbound::{HttpError, Stream, Via};
 use hyper::body::Incoming;
 use hyper::rt::{Read, Write};
 use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper::{HeaderMap, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use rustls::AlertDescription;
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
@@ -39,7 +38,7 @@ enum Route {
     /// Intercept it with a certificate from this cache.
     Intercept(Arc<LeafCache>),
     /// Tunnel it to this stream.
-    Tunnel(TcpStream),
+    Tunnel(Stream),
 }
 
 /// Answers a CONNECT.
@@ -105,7 +104,7 @@ async fn choose(
         return Ok(Route::Intercept(leaves));
     }
     Ok(Route::Tunnel(
-        shared.upstream.dialer().dial(target, headers).await?,
+        shared.upstream.tunnel(target, headers).await?,
     ))
 }
 

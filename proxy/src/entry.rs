@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use dfnode_node::outbound::Via;
+use dfnode_node::outbound::{ConnectionLogins, Via};
 use hyper::body::{Body as _, Incoming};
 use hyper::header::{HOST, HeaderValue};
 use hyper::{Method, Request, Response, StatusCode};
@@ -62,12 +62,19 @@ async fn answer(shared: &Arc<Shared>, request: Request<Incoming>) -> Response<Bo
     }
     let is_from_node = Via::has_any_node(headers);
     shared.node.routes().via().add_to(headers);
-    if is_from_node {
+    let mut answer = if is_from_node {
         // That node may be reading the source for the cluster, so a shared download would wait for itself.
         shared.stats.requests.add(1);
-        return Box::pin(relay::relay(shared, &origin, request)).await;
+        Box::pin(relay::relay(shared, &origin, request)).await
+    } else {
+        Box::pin(exchange::serve(shared, &origin, request)).await
+    };
+    if ConnectionLogins::are_offered(answer.headers()) {
+        // Browsers and Windows clients log in only through a proxy that sends this (RFC 4559, section 6).
+        let support = HeaderValue::from_static("Session-Based-Authentication");
+        answer.headers_mut().insert("proxy-support", support);
     }
-    Box::pin(exchange::serve(shared, &origin, request)).await
+    answer
 }
 
 /// Records a loop if this node sent the request, and returns whether to respond with 508.

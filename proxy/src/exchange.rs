@@ -2,8 +2,10 @@
 
 use std::sync::Arc;
 
+use dfnode_node::outbound::ConnectionLogins;
 use hyper::header::HOST;
 use hyper::{Method, Request, Response};
+use tracing::debug;
 
 use crate::body::{self, Body};
 use crate::origin::Origin;
@@ -35,10 +37,24 @@ pub(crate) async fn serve(
     answer.map(|content| body::holding(content, pull))
 }
 
-async fn route(shared: &Arc<Shared>, origin: &Origin, request: Request<Body>) -> Response<Body> {
+async fn route(
+    shared: &Arc<Shared>,
+    origin: &Origin,
+    mut request: Request<Body>,
+) -> Response<Body> {
     shared.stats.requests.add(1);
     if let Some(response) = test_image::serve(shared, origin, &request) {
         return response;
+    }
+    // The headers of such a request do not say who asks, so its response is for this client alone. The other handlers
+    // share responses, and never get the client's connections.
+    if let Some(logins) = request.extensions_mut().remove::<ConnectionLogins>()
+        && logins.apply_to(origin, request.headers())
+    {
+        debug!(host = %origin.authority, "the client's login counts for its connection; relaying the request");
+        shared.stats.connection_logins.add(1);
+        request.extensions_mut().insert(logins);
+        return relay::relay(shared, origin, request).await;
     }
     let is_get = request.method() == Method::GET;
     let is_theirs = is_for(origin, &request);

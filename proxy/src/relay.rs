@@ -1,5 +1,6 @@
 //! Relays requests and responses unchanged, streaming both ways without caching.
 
+use dfnode_node::outbound::ConnectionLogins;
 use hyper::header::{
     CONNECTION, CONTENT_LENGTH, HeaderMap, HeaderName, HeaderValue, PROXY_AUTHORIZATION, TE,
     TRANSFER_ENCODING, UPGRADE,
@@ -70,7 +71,11 @@ pub(crate) async fn send(
             .headers
             .insert(CONNECTION, HeaderValue::from_static("upgrade"));
     }
-    parts.extensions = hyper::http::Extensions::new();
+    let logins = parts.extensions.remove::<ConnectionLogins>();
+    parts.extensions.clear();
+    if let Some(logins) = logins {
+        parts.extensions.insert(logins);
+    }
     let answer = shared
         .upstream
         .send(Request::from_parts(parts, request_body))

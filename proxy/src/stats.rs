@@ -17,5 +17,6 @@ dfnode_node::counters! {
         authorisations: "proxy_authorisations" => "Authorization checks sent to upstreams",
         refusals: "proxy_refusals" => "Authorization checks that were refused",
         tokens_shared: "proxy_tokens_shared" => "Token requests that waited for the answer to an identical one",
+        connection_logins: "proxy_connection_logins" => "Requests relayed unshared because of an NTLM or Negotiate login",
     }
 }

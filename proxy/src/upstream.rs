@@ -3,9 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dfnode_node::outbound::{DialConfig, DialError, Dialer, HttpClient, HttpError, TlsTrust};
+use dfnode_node::outbound::{
+    DialConfig, DialError, Dialer, HttpClient, HttpError, Stream, TlsTrust,
+};
 use hyper::body::Incoming;
-use hyper::{Request, Response};
+use hyper::{HeaderMap, Request, Response};
 use tokio::time::timeout;
 
 use crate::body::Body;
@@ -60,9 +62,13 @@ impl Upstream {
         }
     }
 
-    /// Returns the client's dialer.
-    pub(crate) fn dialer(&self) -> &Dialer {
-        self.client.dialer()
+    /// Opens a raw byte stream to `authority` for a CONNECT with these headers.
+    pub(crate) async fn tunnel(
+        &self,
+        authority: &Authority,
+        client: &HeaderMap,
+    ) -> Result<Stream, UpstreamError> {
+        Ok(self.client.tunnel(authority, client).await?)
     }
 
     /// Checks that `authority` serves TLS with a trusted certificate, and pools the connection.

@@ -174,6 +174,31 @@ fn get_without_a_daemon_follows_its_variables() {
 }
 
 #[test]
+fn an_https_proxy_carries_requests_and_tunnels() {
+    Scene::run(|scene| {
+        let issued = rcgen::generate_simple_self_signed(["peer-b".to_owned()]).unwrap();
+        let [certificate, key] =
+            ["squid.pem", "squid.key"].map(|name| scene.host(PROXIED).dir().join(name));
+        fs::write(&certificate, issued.cert.pem()).unwrap();
+        fs::write(&key, issued.key_pair.serialize_pem()).unwrap();
+        let (certificate, key) = (certificate.display(), key.display());
+        let port = format!("https_port 3129 tls-cert={certificate} tls-key={key}");
+        let _squid = squid::start(scene.host(PROXIED), &port);
+        let variables = "all_proxy=https://peer-b:3129";
+        let refused = scene.get(variables, &scene.origin.url("a"));
+        for words in ["upstream proxy", "does not trust"] {
+            assert!(refused.stderr.contains(words), "{refused:#?}");
+        }
+        let roots = fs::read_to_string(scene.origin.ca()).unwrap() + &issued.cert.pem();
+        fs::write(scene.origin.ca(), roots).unwrap();
+        scene.expect(HTTPS, PROXIED, |url| scene.get(variables, url));
+        let node = scene.node(DIRECT, "--upstream-proxy=https://peer-b:3129");
+        scene.expect_both(&node, HTTP, PROXIED);
+        scene.expect_both(&node, HTTPS, PROXIED);
+    });
+}
+
+#[test]
 fn a_proxy_that_leads_back_is_bypassed() {
     Scene::run(|scene| {
         let a = scene.host(DIRECT).v4();

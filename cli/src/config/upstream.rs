@@ -186,7 +186,11 @@ fn choose(
             origin: Origin::Variable(name.to_owned()),
         });
         match choice {
-            Ok(choice) if choice.is_own => own = own.or(Some(choice)),
+            Ok(mut choice) if choice.is_own => {
+                // dfnode's proxy speaks no TLS. Changing between these two schemes cannot fail.
+                let _ = choice.url.set_scheme("http");
+                own = own.or(Some(choice));
+            }
             Ok(choice) => return Some(choice),
             Err(fault) => ignored.push(fault),
         }

@@ -9,18 +9,20 @@ use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt as _, Empty};
 use hyper::body::{Body as _, Incoming};
 use hyper::client::conn::http1::{Builder, SendRequest};
-use hyper::header::{HOST, HeaderValue, PROXY_AUTHORIZATION};
+use hyper::header::{HOST, HeaderMap, HeaderValue, PROXY_AUTHORIZATION};
 use hyper::{Request, Response, Uri};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::budgeted::Budgeted;
 use super::client_certificate::CertificateRequest;
+use super::connection_login::{ConnectionLogins, logs_in, stays_logged_in};
 use super::dial::{DialError, Dialer, Forwarding};
 use super::old_tls;
 use super::origin::{Authority, Origin, Scheme};
 use super::pool::Pool;
-use super::socket::{AckDeadline, Socket};
+use super::socket::AckDeadline;
+use super::stream::Stream;
 use super::tls::{TlsError, TlsErrorKind, TlsTrust, tls_error};
 use super::via::Via;
 use crate::budget::Share;
@@ -83,6 +85,8 @@ pub(super) struct Connection {
     requests: SendRequest<Body>,
     ack_deadline: AckDeadline,
     forwarding: Option<Forwarding>,
+    /// Whether the server may treat further requests as those of a user who logged in.
+    is_logged_in: bool,
 }
 
 impl HttpClient {
@@ -117,12 +121,28 @@ impl HttpClient {
         Ok(())
     }
 
+    /// Opens a raw byte stream to `authority`, through a CONNECT tunnel if an upstream proxy applies. `client` holds
+    /// the headers of the request that asks for the stream.
+    ///
+    /// # Errors
+    /// See [`DialError`].
+    pub async fn tunnel(
+        &self,
+        authority: &Authority,
+        client: &HeaderMap,
+    ) -> Result<Stream, DialError> {
+        let Shared { dialer, trust, .. } = &*self.shared;
+        dialer.open(authority, client, Some(trust)).await
+    }
+
     /// Sends a request with an absolute URI and returns when the response head arrives.
     ///
     /// A server may close a pooled connection at any time, and a firewall may drop its state. The request is then
     /// retried once on a new connection, unless the server may have acted on it. A slow response causes no retry.
     ///
     /// If the upstream proxy leads back to this node, the request is sent again directly.
+    ///
+    /// A connection with an NTLM or Negotiate login serves only requests with the same [`ConnectionLogins`].
     ///
     /// # Errors
     /// See [`HttpError`].
@@ -131,10 +151,12 @@ impl HttpClient {
         let routes = self.dialer().routes();
         let is_forwarded = origin.scheme == Scheme::Http && routes.proxy_for(&origin).is_some();
         let again = (is_forwarded && request.body().is_end_stream()).then(|| copy(&request));
-        let answer = self.send_to(origin.clone(), request).await?;
+        let logins = request.extensions().get().cloned();
+        let logins: Option<&ConnectionLogins> = logins.as_ref();
+        let answer = self.send_to(origin.clone(), request, logins).await?;
         // The status alone proves no loop: a server could send it to make the node bypass the proxy.
         match again.filter(|_| answer.status().is_server_error() && routes.is_looping(&origin)) {
-            Some(again) => self.send_to(origin, again).await,
+            Some(again) => self.send_to(origin, again, logins).await,
             None => Ok(answer),
         }
     }
@@ -143,19 +165,25 @@ impl HttpClient {
         &self,
         origin: Origin,
         mut request: Request<Body>,
+        logins: Option<&ConnectionLogins>,
     ) -> Result<Response<Incoming>, HttpError> {
         let uri = request.uri().clone();
         let routes = self.dialer().routes();
         let is_usable =
             |pooled: &Connection| pooled.forwarding.is_none() || !routes.is_looping(&origin);
-        if let Some(mut connection) = self.shared.pool.take(&origin).filter(is_usable) {
+        let own = match logins {
+            Some(logins) => logins.take(&origin).await,
+            None => None,
+        };
+        let idle = own.or_else(|| self.shared.pool.take(&origin));
+        if let Some(mut connection) = idle.filter(is_usable) {
             let copy = is_repeatable(&request).then(|| copy(&request));
             match connection
                 .ask(request, routes.via(), POOLED_ACK_TIMEOUT)
                 .await
             {
                 Ok(answer) => {
-                    self.shared.pool.keep_when_ready(origin, connection);
+                    self.keep(origin, connection, logins);
                     return Ok(answer);
                 }
                 Err((error, unsent)) => {
@@ -172,8 +200,17 @@ impl HttpClient {
         let mut connection = self.connect(&origin, None).await?;
         let answer = connection.ask(request, routes.via(), NEW_ACK_TIMEOUT).await;
         let answer = answer.map_err(|(error, _unsent)| self.broken(&origin, &error))?;
-        self.shared.pool.keep_when_ready(origin, connection);
+        self.keep(origin, connection, logins);
         Ok(answer)
+    }
+
+    /// Keeps a connection for the requests that may use it next.
+    fn keep(&self, origin: Origin, connection: Connection, logins: Option<&ConnectionLogins>) {
+        if !connection.is_logged_in {
+            self.shared.pool.keep_when_ready(origin, connection);
+        } else if let Some(logins) = logins {
+            logins.keep(origin, connection);
+        }
     }
 
     /// If the server refused every safe cipher suite, adds what it offers instead to the error.
@@ -182,7 +219,7 @@ impl HttpClient {
     pub async fn explain(&self, mut error: HttpError) -> HttpError {
         if let HttpError::Tls(tls) = &mut error
             && tls.kind == TlsErrorKind::Incompatible
-            && let Some(what) = old_tls::explain(&self.shared.dialer, &tls.host).await
+            && let Some(what) = old_tls::explain(self, &tls.host).await
         {
             tls.what = what;
         }
@@ -204,8 +241,8 @@ impl HttpClient {
         request: Option<&Arc<CertificateRequest>>,
     ) -> Result<Connection, HttpError> {
         let Shared { dialer, trust, .. } = &*self.shared;
-        let dialed = dialer.dial_origin(origin).await?;
-        let socket = Socket::new(dialed.stream);
+        let dialed = dialer.dial_origin(origin, trust).await?;
+        let socket = dialed.stream;
         let ack_deadline = socket.ack_deadline();
         let requests = match origin.scheme {
             Scheme::Http => start(origin, socket).await?,
@@ -221,6 +258,7 @@ impl HttpClient {
             requests,
             ack_deadline,
             forwarding: dialed.forwarding,
+            is_logged_in: false,
         })
     }
 }
@@ -270,7 +308,11 @@ impl Connection {
         if request.body().is_end_stream() {
             self.ack_deadline.expect_within(acknowledged);
         }
+        self.is_logged_in |= logs_in(request.headers());
         let asked = self.requests.try_send_request(request).await;
+        self.is_logged_in |= asked
+            .as_ref()
+            .is_ok_and(|answer| stays_logged_in(answer.headers()));
         asked.map_err(|mut error| {
             let mut unsent = error.take_message();
             if let (Some(request), Some(_)) = (&mut unsent, &self.forwarding) {

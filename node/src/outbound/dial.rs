@@ -15,7 +15,9 @@ use super::http_proxy::HttpProxy;
 use super::lookup::{self, LookupError, Names};
 use super::origin::{Authority, Origin, Scheme};
 use super::routes::Routes;
-use super::socket::keep_alive;
+use super::socket::{Socket, keep_alive};
+use super::stream::Stream;
+use super::tls::{TlsError, TlsTrust};
 
 /// Maximum number of addresses tried per name.
 const MAX_ADDRESSES: usize = 8;
@@ -81,15 +83,17 @@ pub enum DialError {
 }
 
 impl DialError {
-    /// Whether the upstream proxy forbids the connection, so that a retry fails too.
-    pub(crate) const fn is_final(&self) -> bool {
-        matches!(
-            self,
-            Self::Tunnel {
-                status: Some(401 | 403 | 405 | 407),
-                ..
+    /// Whether the upstream proxy forbids the connection or is not trusted, so that a retry fails too.
+    pub(crate) fn is_final(&self) -> bool {
+        match self {
+            Self::Tunnel { status, .. } => matches!(status, Some(401 | 403 | 405 | 407)),
+            Self::Proxy(error) => error.is_final(),
+            Self::Refused(_, error) => {
+                let tls = error.get_ref().and_then(|error| error.downcast_ref());
+                tls.is_some_and(TlsError::is_final)
             }
-        )
+            Self::Unknown(..) | Self::Silent(..) | Self::Loop(_) => false,
+        }
     }
 }
 
@@ -103,7 +107,7 @@ pub struct Dialer {
 /// A connection for requests to one origin.
 #[derive(Debug)]
 pub(super) struct Dialed {
-    pub(super) stream: TcpStream,
+    pub(super) stream: Stream,
     pub(super) forwarding: Option<Forwarding>,
 }
 
@@ -132,21 +136,31 @@ impl Dialer {
         self.config.connect_limit
     }
 
-    /// Opens a raw byte stream to `authority`, through a CONNECT tunnel if an upstream proxy applies. `client` holds
-    /// the headers of the request that asks for the stream, if there is one.
+    /// Like [`HttpClient::tunnel`](super::HttpClient::tunnel), but returns the TCP connection itself.
     ///
     /// # Errors
-    /// See [`DialError`].
+    /// See [`DialError`]. It also fails if an `https://` upstream proxy applies.
     pub async fn dial(
         &self,
         authority: &Authority,
         client: &HeaderMap,
     ) -> Result<TcpStream, DialError> {
+        let stream = self.open(authority, client, None).await?;
+        stream.into_tcp().ok_or_else(|| needs_tls(authority))
+    }
+
+    /// Opens a raw byte stream to `authority`. `trust` verifies an `https://` upstream proxy.
+    pub(super) async fn open(
+        &self,
+        authority: &Authority,
+        client: &HeaderMap,
+        trust: Option<&TlsTrust>,
+    ) -> Result<Stream, DialError> {
         let origin = Origin {
             scheme: Scheme::Https,
             authority: authority.clone(),
         };
-        if let Some((proxy, stream)) = self.reach_proxy(&origin).await? {
+        if let Some((proxy, stream)) = self.reach_proxy(&origin, trust).await? {
             let via = self.routes().via().after(client);
             // The proxy resolves the name before it responds.
             let limit = self.lookup_limit() + self.config.connect_limit;
@@ -168,10 +182,18 @@ impl Dialer {
 
     /// Opens a connection for requests to `origin`. An upstream proxy forwards plain HTTP request by request, because
     /// many allow CONNECT only to port 443.
-    pub(super) async fn dial_origin(&self, origin: &Origin) -> Result<Dialed, DialError> {
+    pub(super) async fn dial_origin(
+        &self,
+        origin: &Origin,
+        trust: &TlsTrust,
+    ) -> Result<Dialed, DialError> {
         let (stream, forwarding) = if origin.scheme == Scheme::Https {
-            (self.dial(&origin.authority, &HeaderMap::new()).await?, None)
-        } else if let Some((proxy, stream)) = self.reach_proxy(origin).await? {
+            let client = HeaderMap::new();
+            (
+                self.open(&origin.authority, &client, Some(trust)).await?,
+                None,
+            )
+        } else if let Some((proxy, stream)) = self.reach_proxy(origin, Some(trust)).await? {
             let login = proxy.login.clone();
             (stream, Some(Forwarding { login }))
         } else {
@@ -202,23 +224,46 @@ impl Dialer {
     async fn reach_proxy(
         &self,
         origin: &Origin,
-    ) -> Result<Option<(&HttpProxy, TcpStream)>, DialError> {
+        trust: Option<&TlsTrust>,
+    ) -> Result<Option<(&HttpProxy, Stream)>, DialError> {
         let Some(proxy) = self.routes().proxy_for(origin) else {
             return Ok(None);
         };
-        match self.reach(&proxy.authority).await {
-            Ok(stream) => Ok(Some((proxy, stream))),
-            Err(DialError::Refused(..)) if proxy.is_optional => Ok(None),
-            Err(error) => Err(DialError::Proxy(Box::new(error))),
-        }
+        let stream = match self.reach(&proxy.authority).await {
+            // The handshake's state would enlarge the future of every request.
+            Ok(stream) if proxy.is_tls => {
+                Box::pin(self.secure(&proxy.authority, stream, trust)).await
+            }
+            Ok(stream) => Ok(Stream::plain(stream)),
+            Err(DialError::Refused(..)) if proxy.is_optional => return Ok(None),
+            Err(error) => Err(error),
+        };
+        let stream = stream.map_err(|error| DialError::Proxy(Box::new(error)))?;
+        Ok(Some((proxy, stream)))
     }
 
-    async fn reach_directly(&self, authority: &Authority) -> Result<TcpStream, DialError> {
+    /// Performs the TLS handshake with an `https://` upstream proxy.
+    async fn secure(
+        &self,
+        proxy: &Authority,
+        stream: TcpStream,
+        trust: Option<&TlsTrust>,
+    ) -> Result<Stream, DialError> {
+        let trust = trust.ok_or_else(|| needs_tls(proxy))?;
+        let limit = self.config.connect_limit;
+        let secured = trust
+            .handshake(proxy, Socket::new(stream), limit, None)
+            .await;
+        let failed = |error| DialError::Refused(proxy.to_string(), io::Error::other(error));
+        secured.map(Stream::tls).map_err(failed)
+    }
+
+    async fn reach_directly(&self, authority: &Authority) -> Result<Stream, DialError> {
         let stream = self.reach(authority).await?;
         if self.is_own(&stream) {
             return Err(DialError::Loop(authority.to_string()));
         }
-        Ok(stream)
+        Ok(Stream::plain(stream))
     }
 
     fn lookup_limit(&self) -> Duration {
@@ -284,6 +329,11 @@ impl Dialer {
     }
 }
 
+fn needs_tls(authority: &Authority) -> DialError {
+    let why = "a bare TCP connection cannot lead through an https:// proxy";
+    DialError::Refused(authority.to_string(), io::Error::other(why))
+}
+
 #[cfg(test)]
 mod tests {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -315,9 +365,12 @@ mod tests {
             routes: Arc::new(Routes::new(proxy.clone(), proxy, direct)),
             ..DialConfig::default()
         });
+        let trust = TlsTrust::new([]).unwrap();
         let origin = |text: &str| Origin::of_url(&text.parse().unwrap()).unwrap();
 
-        let plain = dialer.dial_origin(&origin("http://a.invalid/")).await;
+        let plain = dialer
+            .dial_origin(&origin("http://a.invalid/"), &trust)
+            .await;
         let plain = plain.unwrap();
         let login = plain.forwarding.unwrap().login.unwrap();
         assert_eq!(login, "Basic bWU6c2VjcmV0");
@@ -330,7 +383,9 @@ mod tests {
             stream.write_all(b"HTTP/1.1 200 OK\r\n\r\nX").await.unwrap();
             String::from_utf8(head[..count].to_vec()).unwrap()
         });
-        let secure = dialer.dial_origin(&origin("https://a.invalid/")).await;
+        let secure = dialer
+            .dial_origin(&origin("https://a.invalid/"), &trust)
+            .await;
         let mut secure = secure.unwrap();
         assert!(secure.forwarding.is_none());
         assert_eq!(secure.stream.read_u8().await.unwrap(), b'X');
@@ -341,7 +396,9 @@ mod tests {
         );
         assert!(head.contains("Proxy-Authorization: Basic "), "{head}");
 
-        let direct = dialer.dial_origin(&origin("http://127.0.0.1:1/")).await;
+        let direct = dialer
+            .dial_origin(&origin("http://127.0.0.1:1/"), &trust)
+            .await;
         assert!(matches!(direct, Err(DialError::Refused(..))));
     }
 }

@@ -4,11 +4,11 @@ use std::io;
 
 use hyper::header::HeaderValue;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
 use url::Url;
 
 use super::dial::DialError;
 use super::origin::{Authority, Origin, Scheme};
+use super::stream::Stream;
 use crate::here::is_evidently_local;
 
 /// Maximum size of a proxy's response to CONNECT.
@@ -18,9 +18,9 @@ const MAX_REPLY_BYTES: usize = 16 * 1024;
 pub(crate) const LOGIN_ADVICE: &str =
     "give a valid login in the proxy's URL: http://USER:PASSWORD@HOST:PORT";
 
-/// The proxy URL is not an http URL with a host.
+/// The proxy URL is not an http or https URL with a host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the upstream proxy must be an http:// URL with a host")]
+#[error("the upstream proxy must be an http:// or https:// URL with a host")]
 pub struct UnusableProxy;
 
 /// An upstream HTTP proxy.
@@ -31,6 +31,8 @@ pub struct HttpProxy {
     /// Whether to connect directly while nothing listens at the proxy's address. Default: no.
     pub is_optional: bool,
     pub(super) authority: Authority,
+    /// Whether the connection to the proxy itself uses TLS.
+    pub(super) is_tls: bool,
     /// The `Proxy-Authorization` value.
     pub(super) login: Option<HeaderValue>,
 }
@@ -41,8 +43,7 @@ impl HttpProxy {
     /// # Errors
     /// See [`UnusableProxy`].
     pub fn new(url: &Url) -> Result<Self, UnusableProxy> {
-        let origin = Origin::of_url(url).filter(|origin| origin.scheme == Scheme::Http);
-        let origin = origin.ok_or(UnusableProxy)?;
+        let origin = Origin::of_url(url).ok_or(UnusableProxy)?;
         let has_login = !url.username().is_empty() || url.password().is_some();
         let login = has_login.then(|| format!("Basic {}", basic(url)));
         let login = login.map(|login| HeaderValue::try_from(login).map_err(|_| UnusableProxy));
@@ -54,6 +55,7 @@ impl HttpProxy {
             skips_host_local: false,
             is_optional: false,
             authority: origin.authority,
+            is_tls: origin.scheme == Scheme::Https,
             login,
         })
     }
@@ -71,10 +73,10 @@ impl HttpProxy {
     /// Sends CONNECT for `authority` on `stream`, with this `Via` header.
     pub(super) async fn open_tunnel(
         &self,
-        mut stream: TcpStream,
+        mut stream: Stream,
         authority: &Authority,
         via: &str,
-    ) -> Result<TcpStream, DialError> {
+    ) -> Result<Stream, DialError> {
         let failed = |status, what| DialError::Tunnel {
             proxy: self.authority.to_string(),
             host: authority.to_string(),
@@ -96,7 +98,7 @@ impl HttpProxy {
     /// Sends CONNECT and returns the status line of the response.
     async fn connect(
         &self,
-        stream: &mut TcpStream,
+        stream: &mut Stream,
         authority: &Authority,
         via: &str,
     ) -> io::Result<String> {
@@ -110,6 +112,7 @@ impl HttpProxy {
         }
         request.extend_from_slice(b"\r\n");
         stream.write_all(&request).await?;
+        stream.flush().await?;
         let mut reply = Vec::new();
         // Read byte by byte, because everything after the empty line belongs to the tunnel.
         while !reply.ends_with(b"\r\n\r\n") {

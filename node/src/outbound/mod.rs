@@ -1,6 +1,7 @@
 //! Outgoing HTTP connections to sources and registries, for the node and its proxy.
 //!
 //! - [`HttpClient`] sends requests over pooled connections, and retries on a new connection if a pooled one is dead.
+//! - [`ConnectionLogins`] keeps logged-in connections out of the pool.
 //! - [`Dialer`] resolves a name (`lookup`) and connects, through an upstream proxy if [`Routes`] says so.
 //! - `socket` detects requests that TCP never acknowledges.
 //! - `budgeted` limits each read to the response's share of memory.
@@ -10,6 +11,7 @@
 mod budgeted;
 mod client;
 mod client_certificate;
+mod connection_login;
 mod dial;
 mod direct_rule;
 mod engine_certificates;
@@ -22,12 +24,14 @@ mod own_certificate;
 mod pool;
 mod routes;
 mod socket;
+mod stream;
 mod system_store;
 mod tls;
 mod trust;
 mod via;
 
 pub use self::client::{Body, BodyError, HttpClient, HttpError, copy};
+pub use self::connection_login::ConnectionLogins;
 pub use self::dial::{DialConfig, DialError, Dialer};
 pub use self::direct_rule::{DirectRule, ParseDirectError};
 pub use self::host_pattern::{HostPattern, ParseHostError};
@@ -35,6 +39,7 @@ pub(crate) use self::http_proxy::LOGIN_ADVICE;
 pub use self::http_proxy::{HttpProxy, UnusableProxy, basic};
 pub use self::routes::Routes;
 pub use self::socket::keep_alive;
+pub use self::stream::Stream;
 pub use self::tls::{TlsError, TlsTrust};
 pub use self::trust::{OWN_AUTHORITY, TrustError, trusting};
 pub use self::via::Via;

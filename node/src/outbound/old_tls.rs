@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use x509_parser::oid_registry::OID_NIST_EC_P521;
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
-use super::dial::Dialer;
+use super::client::HttpClient;
 use super::origin::Authority;
 use super::tls::NO_CERTIFICATE;
 use crate::ambient;
@@ -74,14 +74,15 @@ struct Offer {
 }
 
 /// Probes `host` and explains to the user why its TLS is unsupported. Returns `None` if the probe is inconclusive.
-pub(super) async fn explain(dialer: &Dialer, host: &Authority) -> Option<String> {
-    let answer = timeout(LIMIT, ask(dialer, host)).await.ok()??;
+pub(super) async fn explain(client: &HttpClient, host: &Authority) -> Option<String> {
+    let answer = timeout(LIMIT, ask(client, host)).await.ok()??;
     read_offer(&answer)?.explain()
 }
 
-async fn ask(dialer: &Dialer, host: &Authority) -> Option<Vec<u8>> {
-    let mut stream = dialer.dial(host, &hyper::HeaderMap::new()).await.ok()?;
+async fn ask(client: &HttpClient, host: &Authority) -> Option<Vec<u8>> {
+    let mut stream = client.tunnel(host, &hyper::HeaderMap::new()).await.ok()?;
     stream.write_all(&client_hello(host.host())).await.ok()?;
+    stream.flush().await.ok()?;
     let mut answer = Vec::new();
     // Handshake messages may be split across records at any point.
     loop {

@@ -70,6 +70,10 @@ impl Socket {
         }
     }
 
+    pub(super) fn into_tcp(self) -> TcpStream {
+        self.stream
+    }
+
     pub(super) fn ack_deadline(&self) -> AckDeadline {
         self.expected.clone()
     }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use rustls::pki_types::CertificateDer;
 use rustls::{AlertDescription, CertificateError, ClientConfig, Error};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -15,7 +16,6 @@ use tokio_rustls::client::TlsStream;
 use super::client_certificate::CertificateRequest;
 use super::engine_certificates;
 use super::origin::Authority;
-use super::socket::Socket;
 use super::system_store;
 use super::trust::{TrustError, read_all, trusting_named};
 
@@ -75,13 +75,13 @@ impl TlsTrust {
     }
 
     /// Performs the TLS handshake with `authority`.
-    pub(super) async fn handshake(
+    pub(super) async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         authority: &Authority,
-        socket: Socket,
+        socket: S,
         limit: Duration,
         request: Option<&Arc<CertificateRequest>>,
-    ) -> Result<TlsStream<Socket>, TlsError> {
+    ) -> Result<TlsStream<S>, TlsError> {
         let failed = |what, kind| TlsError {
             host: authority.clone(),
             what,

@@ -4,6 +4,7 @@
 mod access;
 mod drain;
 mod faults;
+mod logins;
 mod mirrors;
 mod passing;
 mod pulls;

@@ -57,7 +57,7 @@ impl PublicCa {
         self.certificate.pem().into_bytes()
     }
 
-    fn acceptor(&self, wants_certificate: bool) -> TlsAcceptor {
+    pub(crate) fn acceptor(&self, wants_certificate: bool) -> TlsAcceptor {
         let params =
             CertificateParams::new(vec!["127.0.0.1".to_owned(), "localhost".to_owned()]).unwrap();
         let key = KeyPair::generate().unwrap();
