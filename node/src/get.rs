@@ -28,7 +28,7 @@ pub(crate) use content::authority;
 pub use dfnode_tracker::WaitReason;
 pub use download::{Download, DownloadSender, Gone};
 pub use error::{GetError, RemoveError};
-pub use headers::HeaderRole;
+pub use headers::{HeaderRole, check_header_count};
 pub use stream::{ByteStream, StreamError};
 pub use view::{BytesView, PeerView, Role, Status, TaskView};
 pub use wait::{Retry, SourceWait, WaitReasonCell};

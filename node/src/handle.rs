@@ -16,7 +16,7 @@ use crate::driver::{Activity, Command, DownloadJob, Stats};
 use crate::further_metrics::{FurtherMetrics, MetricRow};
 use crate::get::{
     Caller, Download, GetError, GetRequest, PeerView, RemoveError, RemoveOutcome, RemoveRequest,
-    Status, TaskView,
+    Status, TaskView, check_header_count,
 };
 use crate::here::HostLocal;
 use crate::outbound::Routes;
@@ -46,8 +46,12 @@ impl Handle {
     ///
     /// Only if the node is stopping. The [`Download`] reports all other failures.
     pub async fn get(&self, caller: Caller, mut request: GetRequest) -> Result<Download, GetError> {
-        self.here.localise(&mut request).await;
         let (sender, download) = Download::channel();
+        if let Err(error) = check_header_count(&request.headers) {
+            sender.fail(error);
+            return Ok(download);
+        }
+        self.here.localise(&mut request).await;
         let job = DownloadJob {
             caller,
             request: Arc::new(request),

@@ -45,7 +45,11 @@ pub(crate) async fn open(
     let mut stream = Box::new(shared.download(get, range).await?);
     let (length, late) = match stream.started().await {
         Ok(Some(length)) => (Some(length), None),
-        Ok(None) => return Err(OpenError::NoLength),
+        Ok(None) => {
+            // The body may never end, so it is not prefetched.
+            stream.set_lingers(false);
+            return Err(OpenError::NoLength);
+        }
         Err(error) if is_recoverable(&error) => (None, Some(error)),
         Err(error) => return Err(error.into()),
     };

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dfnode_node::get::GetRequest;
+use dfnode_node::get::{GetError, GetRequest};
 
 use crate::cluster::{Cluster, get};
 use crate::origin::{Origin, Resource, noise};
@@ -128,4 +128,19 @@ async fn one_callers_limit_does_not_slow_others() {
     let got = tokio::time::timeout(Duration::from_secs(30), other).await;
     assert!(got.expect("as fast as without the other").unwrap().bytes == file);
     first.abort();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_refuses_too_many_headers() {
+    let origin = Origin::start(&[]).await;
+    let cluster = Cluster::start(1).await;
+    let mut request = GetRequest::new(origin.url("/file"));
+    request.headers = (0..40_000)
+        .map(|it| (format!("x-{it}"), "b".to_owned()))
+        .collect();
+    let refused = get(&cluster.node(0), request).await.err();
+    assert!(
+        matches!(refused, Some(GetError::Usage { .. })),
+        "{refused:?}"
+    );
 }

@@ -217,6 +217,13 @@ impl Direct<'_> {
         wanted(self.job.request.range, Some(length))
     }
 
+    /// Whether the caller's range has arrived, and more may follow. The rest of the response may never end.
+    fn is_past_range(&self) -> bool {
+        let length = self.meta.as_ref().and_then(|meta| meta.layout.length());
+        let end = wanted(self.job.request.range, length).end;
+        self.done.end >= end && length != Some(end)
+    }
+
     /// Performs one read. The outer error ends the download; the inner one is the source's and may be retried.
     async fn read(&mut self, extent: Extent) -> Result<Result<(), SourceFailure>, Stop> {
         let limits = vec![self.context.limits.download.clone(), self.limiter.clone()];
@@ -242,6 +249,9 @@ impl Direct<'_> {
                     self.context.stats.from_source.add(bytes.len() as u64);
                     self.job.sender.wait_reason().reset_source();
                     at = self.write(at, bytes).await?;
+                    if self.is_past_range() {
+                        return Ok(Ok(()));
+                    }
                     if self.can_come_back().await {
                         return Err(Stop::CacheHasRoom);
                     }

@@ -413,7 +413,9 @@ impl Pump {
             }))?;
             (self.reported.runs, self.reported.done_bytes) = (runs, done_bytes);
         }
-        let is_all = length.is_some() && done_bytes == wanted.end - wanted.start;
+        // A range with a last byte needs no length, because the content may never end.
+        let is_all =
+            (length.is_some() || done_bytes > 0) && done_bytes == wanted.end - wanted.start;
         if !is_all
             || !is_complete && (self.request.range.is_none() || self.request.digest.is_some())
         {

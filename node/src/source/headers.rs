@@ -4,6 +4,9 @@ use dfnode_tracker::SourceFailure;
 use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 use url::Url;
 
+use super::failure::final_;
+use crate::get::check_header_count;
+
 /// Headers that callers cannot set, because the URL, the connection or the read strategy determines them.
 const RESERVED_HEADERS: &[HeaderName] = &[
     header::HOST,
@@ -64,6 +67,7 @@ fn is_secret(name: &str) -> bool {
 
 /// Parses the caller's headers and drops those that callers cannot set.
 pub(super) fn of_caller(headers: &[(String, String)]) -> Result<HeaderMap, SourceFailure> {
+    check_header_count(headers).map_err(|error| final_(error.to_string()))?;
     let mut map = HeaderMap::new();
     for (name, value) in headers {
         let bad = || SourceFailure::Final {
