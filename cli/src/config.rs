@@ -7,6 +7,7 @@ mod file;
 mod folders;
 mod parse;
 mod upstream;
+pub(crate) mod warnings;
 
 use std::collections::BTreeMap;
 use std::error::Error as _;
@@ -65,6 +66,8 @@ pub(crate) struct Settings {
     pub(crate) file: Option<PathBuf>,
     /// The node's folder.
     pub(crate) data: PathBuf,
+    /// Warnings about values that probably do not mean what the user intended.
+    pub(crate) warnings: Vec<String>,
 }
 
 impl Settings {
@@ -94,7 +97,9 @@ impl Settings {
         typed.log_format = log.log_format;
         typed.log_level.clone_from(&log.log_level);
         let typed = table_of(&typed)?;
-        let (file, from_file) = match file::read(args.config.as_deref(), faults) {
+        let read = file::read(args.config.as_deref(), faults);
+        let warnings = warnings::of_node(args, read.as_ref());
+        let (file, from_file) = match read {
             Some((path, read)) => (Some(path), table_of(&read)?),
             None => (None, Table::new()),
         };
@@ -116,6 +121,7 @@ impl Settings {
             proxy_variables: ProxyVariables::read(),
             file,
             data,
+            warnings,
         })
     }
 

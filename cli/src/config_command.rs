@@ -25,9 +25,8 @@ pub(crate) fn check(args: &NodeArgs, log: &LogArgs, matches: &ArgMatches) -> Res
     let mut faults = run.get_arguments().filter_map(variable_error).collect();
     match Settings::load_valid(args, log, matches, &mut faults) {
         Ok(settings) => {
-            for ignored in Upstream::of(&settings).ignored {
-                print::note(format!("warning: {ignored}"));
-            }
+            print::warnings(&settings.warnings);
+            print::warnings(Upstream::of(&settings).ignored);
             faults.extend(check::check(&settings));
         }
         Err(fault) => faults.push(fault),
@@ -38,6 +37,7 @@ pub(crate) fn check(args: &NodeArgs, log: &LogArgs, matches: &ArgMatches) -> Res
 
 /// `dfnode config print`.
 pub(crate) fn print(settings: &Settings) -> Result<Exit, Failure> {
+    print::warnings(&settings.warnings);
     print::text(&render::render(settings, &defaults(settings)?)?)
 }
 
@@ -118,7 +118,7 @@ mod tests {
                 "--cluster-key",
                 "/nonexistent/c",
                 "--upstream-proxy",
-                "https://elsewhere",
+                "socks5://elsewhere",
             ],
         );
         let faults = check::check(&settings);

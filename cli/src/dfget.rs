@@ -20,7 +20,7 @@ use rustix::fs::{Stat, fstat, stat};
 use tempfile::NamedTempFile;
 
 use crate::args::{Cli, GetArgs};
-use crate::config::certificates;
+use crate::config::{certificates, warnings};
 use crate::exit::{Exit, Failure};
 use crate::{get, one_thread, print, run_on};
 use command_line::CommandLine;
@@ -48,6 +48,7 @@ pub(crate) fn command(words: Vec<OsString>) -> Result<Exit, Failure> {
         print::note(format!("{NAME}: {note}"));
     }
     let _bundle = trust(&line, &mut args)?;
+    print::warnings(warnings::of_get(&args));
     let runtime = one_thread(&log)?;
     if line.is_on("--recursive") {
         return run_on(runtime, folder::download(&line, args));

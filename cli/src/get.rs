@@ -11,6 +11,7 @@ mod report;
 mod request;
 mod session;
 mod sums;
+mod sums_place;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -33,6 +34,7 @@ use progress::Progress;
 use report::Report;
 use session::Session;
 pub(crate) use session::interrupted;
+use sums_place::SumsPlace;
 
 /// How long a write may take to end after Ctrl-C.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
@@ -49,7 +51,10 @@ enum ReportTarget {
 pub(crate) async fn command(args: GetArgs) -> Result<Exit, Failure> {
     let options = options(&args)?;
     let request = request::build(&args, &options)?;
-    let sums = request::sums(&args)?;
+    let sums = args.digest_from.as_deref();
+    let sums = sums
+        .map(|text| SumsPlace::of(text, &args.url))
+        .transpose()?;
     let path = output_path(&args);
     let report = Report::new(&request.url, &path);
     let (quiet, json) = (options.quiet == Some(true), options.json == Some(true));
@@ -58,7 +63,7 @@ pub(crate) async fn command(args: GetArgs) -> Result<Exit, Failure> {
     let mut session = Session {
         request,
         sums,
-        checksum: args.checksum.clone(),
+        checksum: args.checksum().cloned(),
         finder: NodeFinder::new(args.node.clone()),
         output: None,
         report,

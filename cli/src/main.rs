@@ -14,6 +14,7 @@ mod list;
 mod log;
 mod manual;
 mod print;
+mod rate;
 mod run;
 mod setup;
 mod signals;
@@ -95,9 +96,15 @@ fn dispatch(cli: Cli, matches: &ArgMatches) -> Result<Exit, Failure> {
                 values.log_level.as_deref(),
                 log::DEFAULT_LEVEL,
             )?;
+            for warning in &settings.warnings {
+                tracing::warn!("{warning}");
+            }
             run_on(threads::of_node()?, run::command(settings))
         }
-        Command::Get(args) => run_on(one_thread(&cli.log)?, get::command(*args)),
+        Command::Get(args) => {
+            print::warnings(config::warnings::of_get(&args));
+            run_on(one_thread(&cli.log)?, get::command(*args))
+        }
         Command::Status(args) => run_on(one_thread(&cli.log)?, list::status(&args)),
         Command::Peers(args) => run_on(one_thread(&cli.log)?, list::peers(&args)),
         Command::Tasks(args) => run_on(one_thread(&cli.log)?, list::tasks(&args)),

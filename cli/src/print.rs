@@ -38,6 +38,13 @@ pub(crate) fn note(what: impl Display) {
     to_stderr(&format!("{what}\n"));
 }
 
+/// Writes a line to stderr for each warning.
+pub(crate) fn warnings(warnings: impl IntoIterator<Item = impl Display>) {
+    for warning in warnings {
+        note(format!("warning: {warning}"));
+    }
+}
+
 /// Writes `text` to stderr, ignoring errors. A single write keeps it apart from the output of other processes.
 pub(crate) fn to_stderr(text: &str) {
     let _ = io::stderr().write_all(text.as_bytes());

@@ -90,8 +90,8 @@ pub(crate) fn node_config(
             .map(|readers| readers.get().into()),
     );
     config.store = store_config(settings)?;
-    config.limits.total = values.total_limit;
-    config.limits.task = values.local_limit;
+    config.limits.total = values.total_limit.as_ref().map(|rate| rate.bytes);
+    config.limits.task = values.local_limit.as_ref().map(|rate| rate.bytes);
     set(&mut config.max_age, values.max_age.map(|span| span.0));
     if let Some(path) = &values.cacert {
         let pem = certificates(path).map_err(|error| Failure::new(Exit::Usage, error))?;

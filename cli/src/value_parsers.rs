@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use dfnode_node::discovery::{JoinTarget, ParseTargetError};
 use dfnode_node::source::check_scheme;
-use dfnode_tracker::Digest;
 use serde::{Deserialize, Serialize};
 use url::Url;
 
@@ -266,11 +265,6 @@ impl From<Filter> for String {
 #[expect(clippy::unnecessary_wraps, reason = "the shape that clap calls")]
 pub(crate) fn filter(text: &str) -> Result<Filter, ValueError> {
     Ok(Filter::from(text.to_owned()))
-}
-
-/// Reads an MD5 in hexadecimal.
-pub(crate) fn md5(text: &str) -> Result<Digest, dfnode_tracker::ParseDigestError> {
-    format!("md5:{text}").parse()
 }
 
 /// The accepted lengths of a task id in hex digits, from the short form in lists to the full id.

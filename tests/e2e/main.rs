@@ -79,4 +79,5 @@ mod strangers;
 mod terminal;
 mod upstream_proxy;
 mod user_namespace;
+mod values;
 mod wait;

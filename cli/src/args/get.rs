@@ -3,14 +3,13 @@
 use std::path::PathBuf;
 
 use clap::{ArgAction, Args};
-use dfnode_node::limits::ByteRate;
-use dfnode_tracker::Digest;
 use serde::{Deserialize, Serialize};
 use url::Url;
 
 use super::bool_flag::BoolFlag as _;
 use crate::exit;
 use crate::get::Checksum;
+use crate::rate::{Rate, text_or_number};
 use crate::value_parsers::{self, Endpoint, Filter, Range, Span};
 
 /// One download.
@@ -33,21 +32,18 @@ pub(crate) struct GetArgs {
     #[arg(short = 'H', long, value_name = "@FILE|K: V")]
     pub(crate) header: Vec<String>,
 
-    /// Verify the file against this digest: sha256:HEX, blake3:HEX or md5:HEX
+    /// Verify the file against this digest: sha256:HEX or only the digits; also sha512, sha384, sha1, blake3, md5, crc32
     #[arg(long, value_name = "DIGEST")]
-    pub(crate) digest: Option<Digest>,
+    pub(crate) digest: Option<Checksum>,
 
     /// Verify the file against this MD5 digest
-    #[arg(long, value_name = "HEX", conflicts_with = "digest", value_parser = value_parsers::md5)]
-    pub(crate) md5: Option<Digest>,
+    #[arg(long, value_name = "HEX", conflicts_with = "digest", value_parser = Checksum::md5)]
+    pub(crate) md5: Option<Checksum>,
 
-    /// Read the digest from a checksum file, absolute or relative to the URL, such as `SHA256SUMS` or `FILE.sha256`
-    #[arg(long, value_name = "URL", conflicts_with_all = ["digest", "md5"])]
+    /// Read the digest from a checksum file: `SHA256SUMS` next to the URL, another URL, the local file `./SHA256SUMS`,
+    /// or `-` for stdin
+    #[arg(long, value_name = "URL|FILE", conflicts_with_all = ["digest", "md5"])]
     pub(crate) digest_from: Option<String>,
-
-    /// A digest that this process checks. Only `dfget` sets it.
-    #[arg(skip)]
-    pub(crate) checksum: Option<Checksum>,
 
     /// Download only bytes A to B (inclusive, counted from 0); `A-` reads to the end
     #[arg(long, value_name = "A-B", conflicts_with_all = ["digest", "md5", "digest_from"])]
@@ -66,6 +62,13 @@ pub(crate) struct GetArgs {
 
     #[command(flatten)]
     pub(crate) node: EmbeddedArgs,
+}
+
+impl GetArgs {
+    /// The digest that `--digest` or `--md5` gives.
+    pub(crate) fn checksum(&self) -> Option<&Checksum> {
+        self.digest.as_ref().or(self.md5.as_ref())
+    }
 }
 
 /// The netrc options, named as in curl. They keep passwords out of the process list.
@@ -90,8 +93,11 @@ pub(crate) struct NetrcArgs {
 pub(crate) struct GetOptions {
     /// Limit this download to RATE bytes per second, such as `10M`
     #[arg(long, value_name = "RATE", env = "DFNODE_LOCAL_LIMIT")]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) local_limit: Option<ByteRate>,
+    #[serde(
+        skip_serializing_if = "Option::is_none",
+        deserialize_with = "text_or_number"
+    )]
+    pub(crate) local_limit: Option<Rate>,
 
     /// Give up after this time, such as `5m` [default: never]
     #[arg(long, value_name = "TIME", env = "DFNODE_TIMEOUT")]

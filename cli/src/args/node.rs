@@ -5,7 +5,7 @@ use std::num::NonZeroU8;
 use std::path::PathBuf;
 
 use clap::Args;
-use dfnode_node::limits::{ByteRate, ByteSize};
+use dfnode_node::limits::ByteSize;
 use dfnode_node::outbound::DirectRule;
 use dfnode_proxy::{HostPattern, Rule};
 use serde::{Deserialize, Serialize};
@@ -13,6 +13,7 @@ use url::Url;
 
 use super::bool_flag::BoolFlag as _;
 use super::{GetOptions, LogFormat};
+use crate::rate::{Rate, text_or_number};
 use crate::value_parsers::{Advertised, Endpoint, Span, StatusAddr};
 
 /// All settings of a node. Each is optional; `config print` shows the defaults.
@@ -105,18 +106,27 @@ pub(crate) struct NodeArgs {
 
     /// Limit the node to RATE bytes per second in each direction
     #[arg(long, value_name = "RATE", env = "DFNODE_TOTAL_LIMIT")]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) total_limit: Option<ByteRate>,
+    #[serde(
+        skip_serializing_if = "Option::is_none",
+        deserialize_with = "text_or_number"
+    )]
+    pub(crate) total_limit: Option<Rate>,
 
     /// Limit each download to RATE bytes per second, unless it sets its own limit
     #[arg(long, value_name = "RATE", env = "DFNODE_LOCAL_LIMIT")]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) local_limit: Option<ByteRate>,
+    #[serde(
+        skip_serializing_if = "Option::is_none",
+        deserialize_with = "text_or_number"
+    )]
+    pub(crate) local_limit: Option<Rate>,
 
     /// The maximum cache size, including files in use [default: a tenth of the disk; files in use may exceed that if
     /// there is plenty of free space]
     #[arg(long, value_name = "SIZE", env = "DFNODE_CACHE_SIZE")]
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(
+        skip_serializing_if = "Option::is_none",
+        deserialize_with = "text_or_number"
+    )]
     pub(crate) cache_size: Option<ByteSize>,
 
     /// Evict files that have been unused for this long [default: only when space is needed]
@@ -197,7 +207,7 @@ pub(crate) struct NodeArgs {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) mirror_upstream: Option<Url>,
 
-    /// An HTTP proxy for reaching sources and registries [default: `http_proxy` and `https_proxy`]
+    /// An http:// or https:// proxy for reaching sources and registries [default: `http_proxy` and `https_proxy`]
     #[arg(
         long,
         value_name = "URL",

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use dfnode_node::{text, trusted_path};
 
 use super::parse::parse;
+use super::warnings;
 use crate::args::NodeArgs;
 use crate::exit::Failure;
 use crate::text_file::MAX_FILE_BYTES;
@@ -33,7 +34,11 @@ pub(super) fn read(named: Option<&Path>, faults: &mut Vec<Failure>) -> Option<(P
             None
         }
         Err(error) => {
-            faults.push(Failure::usage(format!("cannot read {name}: {error}")));
+            let hint = warnings::path(path)
+                .err()
+                .map(|hint| format!("; {hint}"))
+                .unwrap_or_default();
+            faults.push(Failure::usage(format!("cannot read {name}: {error}{hint}")));
             None
         }
     }

@@ -71,7 +71,7 @@ fn flags_that_cannot_be_honoured_are_refused() {
         ("URL --md6 MD5", "--md6 is not a known flag"),
         ("URL --digest sha512:MD5", "not a sha512 digest"),
         ("URL --digest sha3:MD5", "--digest"),
-        ("URL --digest crc32:1 --range 1-2", "whole file"),
+        ("URL --digest crc32:1 --range 1-2", "cannot be used with"),
         ("s3://bucket/a", "presigned"),
         ("URL URL", "one URL"),
         ("URL -O", "-O needs a value"),

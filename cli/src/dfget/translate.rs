@@ -8,7 +8,7 @@ use dfnode_node::limits::ByteSize;
 use super::command_line::{CommandLine, assignment};
 use crate::args::{Cli, GetArgs, LogArgs, ignore_empty_variables, leaf};
 use crate::exit::Failure;
-use crate::get::Checksum;
+use crate::rate::bits_warning;
 use crate::value_parsers::{Span, source_url};
 
 /// The flags that select a folder's files.
@@ -27,27 +27,17 @@ pub(super) fn arguments(line: &CommandLine) -> Result<(GetArgs, LogArgs), Failur
     words.extend(unchanged(line));
     words.extend(content(line));
     words.extend(transfer(line)?);
-    let digest = line.last("--digest");
-    let checksum = digest.map(Checksum::parse).transpose()?.flatten();
-    if checksum.is_some() {
-        // The node cannot tell from this digest that its cached version is outdated.
-        words.push("--max-age=0".into());
-    } else {
-        words.extend(digest.map(|digest| assignment("--digest", digest)));
-    }
+    words.extend(
+        line.last("--digest")
+            .map(|digest| assignment("--digest", digest)),
+    );
     let matches = ignore_empty_variables(Cli::command()).try_get_matches_from(words);
     let matches = matches.map_err(|error| {
         let text = error.to_string();
         let first = text.split("\n\n").next().unwrap_or_default();
         Failure::usage(first.trim_start_matches("error: "))
     })?;
-    let mut args = GetArgs::from_arg_matches(leaf(&matches))?;
-    if checksum.is_some() && args.range.is_some() {
-        return Err(Failure::usage(
-            "--digest checks a whole file, and cannot be used with a range",
-        ));
-    }
-    args.checksum = checksum;
+    let args = GetArgs::from_arg_matches(leaf(&matches))?;
     Ok((args, LogArgs::from_arg_matches(&matches)?))
 }
 
@@ -69,6 +59,11 @@ pub(super) fn notes(line: &CommandLine) -> Vec<String> {
     notes.extend(partial.map(|(flag, effect)| format!("{flag} {effect}")));
     if let Some(pattern @ ("cdn" | "seed-peer")) = line.last("--pattern") {
         notes.push(format!("ignoring --pattern {pattern}: all hosts are peers"));
+    }
+    for flag in ["--locallimit", "--totallimit"] {
+        let typed = line.last(flag).zip(rate(line, flag).ok());
+        let warning = typed.and_then(|(text, bytes)| bits_warning(text, bytes));
+        notes.extend(warning.map(|warning| format!("warning: {warning}")));
     }
     if !line.is_on("--recursive") {
         let unused = FOLDER_FLAGS.into_iter().filter(has);
@@ -160,7 +155,11 @@ fn transfer(line: &CommandLine) -> Result<Vec<OsString>, Failure> {
 /// Reads a rate in bytes per second, where 0 is no limit. Dragonfly's units are powers of 1024.
 fn rate(line: &CommandLine, flag: &'static str) -> Result<u64, Failure> {
     let text = line.last(flag).unwrap_or("0");
-    let mut binary = text.to_uppercase().trim_end_matches(['I', 'B']).to_owned();
+    let mut binary = text
+        .to_uppercase()
+        .trim_end_matches("/S")
+        .trim_end_matches(['I', 'B'])
+        .to_owned();
     if binary.ends_with(char::is_alphabetic) {
         binary.push_str("iB");
     }

@@ -69,6 +69,11 @@ impl Report {
         self.unconfirmed = summary.is_unconfirmed();
     }
 
+    /// Records a digest that this process has checked.
+    pub(super) fn verified(&mut self, digest: String) {
+        self.digest = Some(digest);
+    }
+
     /// Returns the node's notice about a successful download, if any.
     pub(super) fn note(&self) -> Option<&str> {
         self.note.as_deref()

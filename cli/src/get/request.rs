@@ -1,12 +1,12 @@
 //! Builds the request to the node from the arguments of `dfnode get`.
 
 use std::path::Path;
+use std::time::Duration;
 
-use dfnode_node::get::{GetRequest, SourcePolicy};
-use dfnode_node::limits::ByteRate;
-use dfnode_node::source::check_scheme;
+use dfnode_node::get::{GetRequest, SourcePolicy, check_header_count};
 use url::Url;
 
+use super::checksum::Checksum;
 use super::netrc::{self, Login};
 use crate::args::{GetArgs, GetOptions};
 use crate::config::certificates;
@@ -31,7 +31,7 @@ pub(super) fn build(args: &GetArgs, options: &GetOptions) -> Result<GetRequest, 
                 .push(("Authorization".to_owned(), login.basic()));
         }
     }
-    request.digest = args.digest.clone().or_else(|| args.md5.clone());
+    check_header_count(&request.headers)?;
     request.range = args.range.map(|range| (range.first, range.last));
     request.filter = options
         .filter
@@ -40,30 +40,34 @@ pub(super) fn build(args: &GetArgs, options: &GetOptions) -> Result<GetRequest, 
         .unwrap_or_default();
     request.tag = options.tag.clone().unwrap_or_default();
     request.max_age = options.max_age.map(|span| span.0);
-    request.local_limit = options.local_limit.map(ByteRate::get);
+    request.local_limit = options.local_limit.as_ref().map(|rate| rate.bytes.get());
     request.timeout = options.timeout.map(|span| span.0);
     request.source = match (args.no_source, args.source_only) {
         (true, _) => SourcePolicy::Never,
         (_, true) => SourcePolicy::Only,
         (false, false) => SourcePolicy::Auto,
     };
-    // Every kind of output can be written sequentially, so the node may use a pipe, unless the bytes are read twice.
-    request.pipe = args.checksum.is_none();
+    // Every kind of output can be written sequentially, so the node may use a pipe.
+    request.pipe = true;
+    if let Some(checksum) = args.checksum() {
+        expect(&mut request, checksum);
+    }
     let cacert = options.cacert.as_deref().map(certificates).transpose();
     request.cacert = cacert.map_err(|error| Failure::new(Exit::Usage, error))?;
     Ok(request)
 }
 
-/// Resolves the URL of `--digest-from`.
-pub(super) fn sums(args: &GetArgs) -> Result<Option<Url>, Failure> {
-    let Some(place) = &args.digest_from else {
-        return Ok(None);
-    };
-    let url = args.url.join(place);
-    let url =
-        url.map_err(|error| Failure::usage(format!("--digest-from is not a valid URL: {error}")))?;
-    check_scheme(&url).map_err(|error| Failure::new(Exit::Usage, error))?;
-    Ok(Some(url))
+/// Makes the node check `checksum`, or else prepares `request` for a check by this process.
+pub(super) fn expect(request: &mut GetRequest, checksum: &Checksum) {
+    request.digest = checksum.for_node();
+    if request.digest.is_none() {
+        // The check reads the bytes a second time.
+        request.pipe = false;
+        // The node cannot tell from this digest that its cached version is outdated.
+        if request.source != SourcePolicy::Never {
+            request.max_age = Some(Duration::ZERO);
+        }
+    }
 }
 
 fn headers(words: &[String]) -> Result<Vec<(String, String)>, Failure> {
@@ -274,17 +278,13 @@ mod tests {
     }
 
     #[test]
-    fn checksums_are_found_beside_the_file() {
-        let at = |place: &str| {
-            let words = ["dfnode", "get", "http://h/d/a?t=1", "--digest-from", place];
-            let Command::Get(args) = Cli::try_parse_from(words).unwrap().command else {
-                panic!("a get")
-            };
-            sums(&args).map(|url| url.unwrap().to_string()).ok()
-        };
-        assert_eq!(at("SHA256SUMS").as_deref(), Some("http://h/d/SHA256SUMS"));
-        assert_eq!(at("https://x/y").as_deref(), Some("https://x/y"));
-        assert_eq!(at("file:///etc/passwd"), None);
+    fn too_many_headers_are_a_usage_error() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "A: b\n".repeat(40_000)).unwrap();
+        let file = format!("@{}", file.path().display());
+        let failure = build_of(&["http://host/a", "-H", &file]).unwrap_err();
+        assert_eq!(failure.exit, Exit::Usage);
+        assert!(failure.error.to_string().contains("too many"));
     }
 
     #[test]

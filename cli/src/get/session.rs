@@ -2,6 +2,7 @@
 
 use std::io;
 use std::os::unix::fs::FileExt as _;
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::anyhow;
@@ -10,7 +11,6 @@ use dfnode_node::ambient::Clock;
 use dfnode_node::control::{ClientError, FrameError};
 use dfnode_node::disk::is_full;
 use dfnode_node::get::{CacheFile, GetError, GetEvent, GetProgress, GetRequest, GetSummary};
-use dfnode_tracker::Digest;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -22,6 +22,8 @@ use super::output::{Output, OutputError};
 use super::progress::Progress;
 use super::report::Report;
 use super::sums::{MAX_SUMS_BYTES, find};
+use super::sums_place::{self, SumsPlace};
+use super::{request, unescape};
 use crate::exit::{Exit, Failure};
 
 /// How many nodes may be lost in a row without progress.
@@ -38,7 +40,8 @@ const GRACE: Duration = Duration::from_secs(5);
 pub(super) struct Session {
     pub(super) request: GetRequest,
     /// Where the file's checksum is published.
-    pub(super) sums: Option<Url>,
+    pub(super) sums: Option<SumsPlace>,
+    /// The expected digest. This process checks it unless `request` names it.
     pub(super) checksum: Option<Checksum>,
     pub(super) finder: NodeFinder,
     pub(super) output: Option<Output>,
@@ -69,8 +72,10 @@ impl Session {
     }
 
     async fn attempts(&mut self) -> Result<Exit, Failure> {
-        if let Some(sums) = self.sums.clone() {
-            self.request.digest = Some(self.find_digest(&sums).await?);
+        if let Some(sums) = self.sums.take() {
+            let checksum = self.find_digest(sums).await?;
+            request::expect(&mut self.request, &checksum);
+            self.checksum = Some(checksum);
         }
         let mut lost = 0;
         loop {
@@ -92,8 +97,42 @@ impl Session {
         }
     }
 
-    /// Downloads the checksum file and looks up the expected digest.
-    async fn find_digest(&mut self, sums: &Url) -> Result<Digest, Failure> {
+    /// Looks up the expected digest in the checksum file.
+    async fn find_digest(&mut self, sums: SumsPlace) -> Result<Checksum, Failure> {
+        let (url, path) = match sums {
+            SumsPlace::Local(path) => return self.local_digest(&path).await,
+            SumsPlace::Remote(url) => return self.remote_digest(&url).await,
+            SumsPlace::Either(url, path) => (url, path),
+        };
+        let name = path.display();
+        match self.remote_digest(&url).await {
+            Err(failure) if !matches!(failure.exit, Exit::Interrupted | Exit::Timeout) => {
+                self.progress
+                    .note(&format!("{:#}; using the local file {name}", failure.error));
+                self.local_digest(&path).await
+            }
+            found => found.inspect(|_| {
+                self.progress.note(&format!(
+                    "using the source's {name}; for the local file, write --digest-from ./{name}"
+                ));
+            }),
+        }
+    }
+
+    async fn local_digest(&self, path: &Path) -> Result<Checksum, Failure> {
+        let owned = path.to_owned();
+        // The file may be a pipe that blocks.
+        let reading = spawn_blocking(move || sums_place::read(&owned));
+        let read = self
+            .stop
+            .run_until_cancelled(reading)
+            .await
+            .ok_or_else(interrupted)??;
+        let text = read.map_err(|error| Failure::new(Exit::Usage, error))?;
+        look_up(&text, &path.to_string_lossy(), &self.request.url)
+    }
+
+    async fn remote_digest(&mut self, sums: &Url) -> Result<Checksum, Failure> {
         let mut request = self.remaining_request()?;
         if sums.origin() != request.url.origin() {
             // The headers are meant only for the file's origin.
@@ -101,6 +140,8 @@ impl Session {
         }
         request.url = sums.clone();
         request.pipe = false;
+        // One byte more shows that the file is too long. It may never end.
+        request.range = Some((0, Some(MAX_SUMS_BYTES)));
         let mut download = self.unless_stopped_begin(&request).await?;
         let mut file = None;
         let stop = self.stop.clone();
@@ -117,21 +158,18 @@ impl Session {
                 Ok(GetEvent::Done(summary)) => break summary.bytes,
                 Err(DownloadError::Failed(error)) => {
                     let failure = Failure::from(error);
-                    let error = failure.error.context("cannot download the checksum file");
+                    let what = format!("cannot download the checksum file {}", sums.path());
+                    let error = failure.error.context(what);
                     return Err(Failure::new(failure.exit, error));
                 }
                 Err(DownloadError::Lost(error)) => return Err(Failure::new(Exit::Other, error)),
             }
         };
-        let mut text = vec![0; usize::try_from(bytes.min(MAX_SUMS_BYTES))?];
+        let mut text = vec![0; usize::try_from(bytes.min(MAX_SUMS_BYTES + 1))?];
         if let Some(file) = file {
             file.0.read_exact_at(&mut text, 0)?;
         }
-        let found = find(&text, sums, &self.request.url);
-        found.map_err(|error| {
-            let error = anyhow!(error).context("cannot use the checksum file");
-            Failure::new(Exit::Other, error)
-        })
+        look_up(&text, &unescape(sums.path()), &self.request.url)
     }
 
     /// Shows problems with the cluster early. Without a progress display, they are printed at the end.
@@ -184,7 +222,11 @@ impl Session {
                     self.verify(file, summary.bytes)
                         .await
                         .map_err(Attempt::Failed)?;
-                    return self.done(summary, download).await;
+                    self.done(summary, download).await?;
+                    if let Some(checksum) = self.own_checksum().map(ToString::to_string) {
+                        self.report.verified(checksum);
+                    }
+                    return Ok(());
                 }
                 Ok(GetEvent::Progress(progress)) => {
                     *lost = 0;
@@ -195,7 +237,7 @@ impl Session {
                     if let (Some(length), None) = (started.length, self.request.range) {
                         self.progress.show_length(length);
                     }
-                    file = self.checksum.is_some().then(|| started.file.clone());
+                    file = self.own_checksum().is_some().then(|| started.file.clone());
                     self.note_cluster().await;
                     self.check_range(started.length).map_err(Attempt::Failed)?;
                     let is_offered = download.offers_file();
@@ -223,9 +265,16 @@ impl Session {
         }
     }
 
+    /// The digest that this process checks.
+    fn own_checksum(&self) -> Option<&Checksum> {
+        self.checksum
+            .as_ref()
+            .filter(|_| self.request.digest.is_none())
+    }
+
     /// Checks the complete `file` against the checksum, if there is one.
     async fn verify(&mut self, file: Option<CacheFile>, length: u64) -> Result<(), Failure> {
-        let Some(checksum) = self.checksum.take() else {
+        let Some(checksum) = self.own_checksum().cloned() else {
             return Ok(());
         };
         let file = file.ok_or_else(|| anyhow!("the node delivered no file to verify"))?;
@@ -298,6 +347,14 @@ impl Session {
         self.output = Some(output);
         outcome.map_err(|error| Attempt::Failed(unwritable(error)))
     }
+}
+
+/// Finds the digest of the file at `url` in `text`, the checksum file named `sums`.
+fn look_up(text: &[u8], sums: &str, url: &Url) -> Result<Checksum, Failure> {
+    find(text, sums, &unescape(url.path())).map_err(|error| {
+        let error = anyhow!(error).context("cannot use the checksum file");
+        Failure::new(Exit::Other, error)
+    })
 }
 
 /// Whether retrying on another node is pointless.

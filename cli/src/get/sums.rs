@@ -1,18 +1,20 @@
 //! Parses published checksum files such as `SHA256SUMS` and `FILE.sha256`.
 
-use dfnode_tracker::Digest;
-use url::Url;
+use std::collections::BTreeSet;
 
-use super::name::unescape;
+use super::checksum::{Algorithm, Checksum};
 
-/// The largest such file that is read.
+/// The most bytes that are read of such a file.
 pub(super) const MAX_SUMS_BYTES: u64 = 16 * 1024 * 1024;
+
+/// Parts of file names that announce an unsupported algorithm whose digests look like those of a supported one.
+const UNSUPPORTED: &[&str] = &["b2", "blake2", "blake2b", "blake2s", "sha3"];
 
 /// Why a checksum file yields no digest.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(super) enum SumsError {
     /// It does not list the file, or is not a checksum file.
-    #[error("it has no SHA-256, BLAKE3 or MD5 of `{name}`")]
+    #[error("it has no SHA-256, SHA-512, SHA-384, SHA-1, BLAKE3 or MD5 of `{name}`")]
     Absent {
         /// The file's name.
         name: String,
@@ -23,119 +25,202 @@ pub(super) enum SumsError {
         /// The file's name.
         name: String,
     },
+    /// The part that was read does not list the file.
+    #[error("it is too long: over {MAX_SUMS_BYTES} bytes; give the digest with --digest")]
+    TooLong,
 }
 
-/// Finds the digest of the file at `url` in the text of the file of checksums at `sums`.
+/// Finds the digest of the file at the decoded URL path `path` in `text`, the checksum file named `sums`.
 ///
 /// # Errors
 /// If there is none, or more than one.
-pub(super) fn find(text: &[u8], sums: &Url, url: &Url) -> Result<Digest, SumsError> {
-    let text = dfnode_node::text::decode(text)
+pub(super) fn find(text: &[u8], sums: &str, path: &str) -> Result<Checksum, SumsError> {
+    let is_cut = text.len() as u64 > MAX_SUMS_BYTES;
+    let mut text = dfnode_node::text::decode(text)
         // The digests are still readable, even if some names are not.
         .unwrap_or_else(|_| String::from_utf8_lossy(text).into_owned());
-    let is_blake3 = unescape(sums.path()).to_ascii_lowercase().contains("b3");
-    let lines: Vec<Line> = text
-        .lines()
-        .filter_map(|line| Line::read(line, is_blake3))
+    if is_cut {
+        text.truncate(text.rfind('\n').unwrap_or(0));
+    }
+    let bare = Bare::of(sums);
+    let lines: Vec<Line> = unwrapped(&text)
+        .iter()
+        .filter_map(|line| Line::read(line, bare))
         .collect();
-    let path = unescape(url.path());
     let name = path.rsplit('/').next().unwrap_or_default();
     let is_at_end = |full: &str| {
-        path.strip_suffix(full)
-            .is_some_and(|before| before.ends_with('/'))
+        let before = path.strip_suffix(full).filter(|_| !full.is_empty());
+        before.is_some_and(|before| before.ends_with('/'))
     };
-    let by = |is_it: &dyn Fn(&str) -> bool| -> Vec<Digest> {
+    let by = |is_it: &dyn Fn(&str) -> bool| -> BTreeSet<&Checksum> {
         let found = lines.iter().filter(|line| is_it(&line.name));
-        let mut found: Vec<Digest> = found.map(|line| line.digest.clone()).collect();
-        // SHA-256 before BLAKE3 before MD5.
-        found.sort_by_key(|digest| match digest {
-            Digest::Sha256(_) => 0,
-            Digest::Blake3(_) => 1,
-            Digest::Md5(_) => 2,
-        });
-        found.dedup();
-        found
+        found.map(|line| &line.digest).collect()
     };
     let mut found = by(&is_at_end);
     if found.is_empty() {
-        found = by(&|full| full.rsplit('/').next() == Some(name));
+        found = by(&|full| !name.is_empty() && full.rsplit('/').next() == Some(name));
     }
-    // `FILE.sha256` may hold the digest and nothing else.
-    if let ([line], true) = (&lines[..], found.is_empty())
-        && line.name.is_empty()
-    {
-        return Ok(line.digest.clone());
+    // `FILE.sha256` may hold digests and nothing else.
+    if found.is_empty() && !is_cut && lines.iter().all(|line| line.name.is_empty()) {
+        found = by(&|_| true);
     }
     let name = name.to_owned();
-    let Some(first) = found.first() else {
-        return Err(SumsError::Absent { name });
-    };
-    let is_same_kind =
-        |other: &&Digest| std::mem::discriminant(*other) == std::mem::discriminant(first);
-    if found.iter().filter(is_same_kind).count() > 1 {
-        return Err(SumsError::Ambiguous { name });
+    let mut found = found.into_iter();
+    match (found.next(), found.next()) {
+        (None, _) if is_cut => Err(SumsError::TooLong),
+        (None, _) => Err(SumsError::Absent { name }),
+        (Some(best), Some(next)) if best.algorithm == next.algorithm => {
+            Err(SumsError::Ambiguous { name })
+        }
+        (Some(best), _) => Ok(best.clone()),
     }
-    Ok(first.clone())
 }
 
-/// A digest and its file name, without a leading `./`.
+/// Splits a text into lines, and joins the groups of digits that `gpg --print-md` wraps behind `name:`.
+fn unwrapped(text: &str) -> Vec<String> {
+    let mut lines: Vec<String> = Vec::new();
+    let mut is_open = false;
+    for line in text
+        .split(['\n', '\r'])
+        .filter(|line| !line.trim().is_empty())
+    {
+        let is_groups = |text: &str| {
+            let mut groups = text.split_whitespace();
+            groups
+                .all(|group| group.len() <= 8 && group.bytes().all(|byte| byte.is_ascii_hexdigit()))
+        };
+        if let Some(last) = lines.last_mut().filter(|_| is_open && is_groups(line)) {
+            last.push_str(line);
+        } else {
+            is_open = line
+                .rsplit_once(':')
+                .is_some_and(|(_, rest)| is_groups(rest));
+            lines.push(line.to_owned());
+        }
+    }
+    lines
+}
+
+/// What digits without an algorithm stand for, according to the checksum file's name.
+#[derive(Debug, Clone, Copy)]
+enum Bare {
+    ByLength,
+    Blake3,
+    Unsupported,
+}
+
+impl Bare {
+    fn of(sums: &str) -> Self {
+        let name = sums
+            .rsplit('/')
+            .next()
+            .unwrap_or_default()
+            .to_ascii_lowercase();
+        // The last word wins, because the checksum of `app-b3.iso` is in `app-b3.iso.sha256`.
+        let mut words = name.rsplit(|c: char| !c.is_ascii_alphanumeric());
+        let named = words.find_map(|word| {
+            let word = word.trim_end_matches("sums").trim_end_matches("sum");
+            match Algorithm::named(word) {
+                Some(Algorithm::Blake3) => Some(Self::Blake3),
+                Some(_) => Some(Self::ByLength),
+                None => UNSUPPORTED.contains(&word).then_some(Self::Unsupported),
+            }
+        });
+        named.unwrap_or(Self::ByLength)
+    }
+
+    /// Reads `HEX` or `ALGORITHM:HEX`.
+    fn read(self, word: &str) -> Option<Checksum> {
+        let word = word.trim_matches('"');
+        match (word.split_once(':'), self) {
+            (Some((name, value)), _) => Checksum::new(Algorithm::named(name)?, value),
+            (None, Self::Blake3) if word.len() == 64 => Checksum::new(Algorithm::Blake3, word),
+            (None, Self::ByLength | Self::Blake3) => Checksum::bare(word),
+            (None, Self::Unsupported) => None,
+        }
+    }
+}
+
+/// A digest and its file name, which may be empty.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Line {
-    digest: Digest,
+    digest: Checksum,
     name: String,
 }
 
 impl Line {
-    fn read(line: &str, is_blake3: bool) -> Option<Self> {
+    fn read(line: &str, bare: Bare) -> Option<Self> {
         let line = line.trim();
+        if line.starts_with('#') {
+            return None;
+        }
         // `sha256sum` marks lines with escaped names.
-        let line = line.strip_prefix('\\').unwrap_or(line);
-        Self::in_columns(line, is_blake3).or_else(|| Self::tagged(line))
-    }
-
-    /// `HEX  name`, `HEX *name`, or `HEX` alone.
-    fn in_columns(line: &str, is_blake3: bool) -> Option<Self> {
-        let (hex, name) = line.split_once([' ', '\t']).unwrap_or((line, ""));
-        let kind = match hex.len() {
-            32 => "md5",
-            64 if is_blake3 => "blake3",
-            64 => "sha256",
-            _ => return None,
+        let escaped = line.strip_prefix('\\');
+        let line = escaped.unwrap_or(line);
+        let (digest, name) = digest_first(line, bare)
+            .or_else(|| tagged(line))
+            .or_else(|| algorithm_first(line))
+            .or_else(|| name_first(line, bare))?;
+        let name = match escaped {
+            Some(_) => name.replace("\\\\", "\\"),
+            // Windows separates folders so.
+            None => name.replace('\\', "/"),
         };
-        let name = name.trim_start();
-        Some(Self {
-            digest: digest(kind, hex)?,
-            name: plain(name.strip_prefix('*').unwrap_or(name)),
-        })
-    }
-
-    /// `SHA256 (name) = HEX`, as BSD and `openssl` write it.
-    fn tagged(line: &str) -> Option<Self> {
-        let (rest, hex) = line.rsplit_once('=')?;
-        let (kind, name) = rest.trim_end().strip_suffix(')')?.split_once('(')?;
-        let kind = match kind.trim().to_ascii_lowercase().as_str() {
-            "sha256" | "sha2-256" | "sha-256" => "sha256",
-            "blake3" => "blake3",
-            "md5" => "md5",
-            _ => return None,
-        };
-        Some(Self {
-            digest: digest(kind, hex.trim())?,
-            name: plain(name),
-        })
+        let name = plain(&name).to_owned();
+        Some(Self { digest, name })
     }
 }
 
-fn digest(kind: &str, hex: &str) -> Option<Digest> {
-    format!("{kind}:{}", hex.to_ascii_lowercase()).parse().ok()
+fn first_word(line: &str) -> (&str, &str) {
+    let is_gap = |c: char| c.is_whitespace() || c == ',' || c == ';';
+    let (word, rest) = line.split_once(is_gap).unwrap_or((line, ""));
+    (word, rest.trim_start())
 }
 
-fn plain(name: &str) -> String {
-    let mut name = name;
+/// `HEX  name`, `HEX *name`, or `HEX` alone.
+fn digest_first(line: &str, bare: Bare) -> Option<(Checksum, &str)> {
+    let (word, name) = first_word(line);
+    Some((bare.read(word)?, name.strip_prefix('*').unwrap_or(name)))
+}
+
+/// `SHA256 (name) = HEX`, as BSD and `openssl` write it.
+fn tagged(line: &str) -> Option<(Checksum, &str)> {
+    let (algorithm, rest) = line.split_once('(')?;
+    let (name, value) = rest.rsplit_once(')')?;
+    let value = value.trim_start().strip_prefix('=')?;
+    Some((Checksum::new(Algorithm::named(algorithm)?, value)?, name))
+}
+
+/// `SHA256  HEX  name`, as PowerShell writes it in a table or as CSV, or `SHA256: HEX`.
+fn algorithm_first(line: &str) -> Option<(Checksum, &str)> {
+    let (algorithm, rest) = first_word(line);
+    let (value, name) = first_word(rest);
+    let algorithm = Algorithm::named(algorithm.trim_matches(['"', ':']))?;
+    Some((Checksum::new(algorithm, value.trim_matches('"'))?, name))
+}
+
+/// `name: HEX`, whose digits may be in groups, or `name  HEX`.
+fn name_first(line: &str, bare: Bare) -> Option<(Checksum, &str)> {
+    let grouped = line.rsplit_once(':').and_then(|(name, groups)| {
+        let digits: String = groups.split_whitespace().collect();
+        Some((bare.read(&digits)?, name))
+    });
+    grouped.or_else(|| {
+        let (name, word) = line.rsplit_once(char::is_whitespace)?;
+        Some((bare.read(word)?, name))
+    })
+}
+
+/// Removes quotes and a leading `./`. Tools that read stdin name no file.
+fn plain(name: &str) -> &str {
+    let mut name = name.trim().trim_matches('"');
     while let Some(rest) = name.strip_prefix("./") {
         name = rest.trim_start_matches('/');
     }
-    name.trim_start_matches('/').to_owned()
+    match name {
+        "-" | "stdin" => "",
+        _ => name.trim_start_matches('/'),
+    }
 }
 
 #[cfg(test)]
@@ -145,14 +230,8 @@ mod tests {
     const ONE: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
     const TWO: &str = "0000000000000000000000000000000000000000000000000000000000000002";
 
-    #[expect(
-        clippy::unwrap_in_result,
-        reason = "what is wrong with the test itself is no result"
-    )]
     fn found(text: &[u8]) -> Result<String, SumsError> {
-        let url: Url = "https://h/pub/my%20file.iso?x".parse().expect("a URL");
-        let sums = url.join("SHA256SUMS").expect("a URL");
-        find(text, &sums, &url).map(|digest| digest.to_string())
+        find(text, "/ab3/SHA256SUMS", "/pub/my file.iso").map(|digest| digest.to_string())
     }
 
     #[test]
@@ -166,6 +245,16 @@ mod tests {
             format!("{}\tpub/my file.iso", ONE.to_uppercase()),
             format!("SHA256 (my file.iso) = {ONE}"),
             format!("SHA2-256(my file.iso)= {ONE}"),
+            format!("sha256:{ONE}  my file.iso"),
+            format!("SHA256    {ONE}    C:\\pub\\my file.iso"),
+            format!("\"SHA256\",\"{ONE}\",\"C:\\my file.iso\""),
+            format!("my file.iso  {ONE}"),
+            format!(
+                "my file.iso: {}\n   {}",
+                grouped(&ONE[..32]),
+                grouped(&ONE[32..])
+            ),
+            format!("MD5 (my file.iso) = {}\r{ONE}  my file.iso", &TWO[..32]),
         ] {
             let text = format!("# made today\r\n{other}{line}\r\n{other}");
             assert_eq!(found(text.as_bytes()), right, "{line}");
@@ -175,7 +264,36 @@ mod tests {
             let wide: Vec<u8> = [0xff, 0xfe].into_iter().chain(wide).collect();
             assert_eq!(found(&wide), right);
         }
-        assert_eq!(found(ONE.as_bytes()), right);
+        for alone in [
+            ONE.to_owned(),
+            format!("{ONE}  -\n"),
+            format!("SHA2-256(stdin)= {ONE}\n"),
+            format!(
+                "SHA256 hash of a.iso:\r\n{ONE}\r\nCertUtil: -hashfile command completed successfully.\r\n"
+            ),
+        ] {
+            assert_eq!(found(alone.as_bytes()), right, "{alone}");
+        }
+    }
+
+    fn grouped(digits: &str) -> String {
+        [0, 8, 16, 24].map(|at| &digits[at..at + 8]).join(" ")
+    }
+
+    #[test]
+    fn length_and_file_name_tell_the_algorithm() {
+        let long = ONE.repeat(2);
+        for (sums, digits, expected) in [
+            ("SHA512SUMS", &*long, Some(Algorithm::Sha512)),
+            ("checksums.txt", &ONE[..40], Some(Algorithm::Sha1)),
+            ("B3SUMS", ONE, Some(Algorithm::Blake3)),
+            ("a.blake3", ONE, Some(Algorithm::Blake3)),
+            ("a-b3.sha256", ONE, Some(Algorithm::Sha256)),
+            ("b2sums.txt", &long, None),
+        ] {
+            let found = find(format!("{digits}  a").as_bytes(), sums, "/a");
+            assert_eq!(found.ok().map(|it| it.algorithm), expected, "{sums}");
+        }
     }
 
     #[test]

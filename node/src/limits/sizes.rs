@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 /// A number of bytes as people write it: `50G`, `64KiB`, `1.5GB`.
 ///
-/// `K`, `M`, `G` and `T` (or `KB`, …) are powers of 1000, `KiB`, `MiB`, `GiB` and `TiB` powers of 1024.
+/// `K`, `M`, `G`, `T` and `P` (or `KB`, …) are powers of 1000; `Ki`, `Mi`, … (or `KiB`, …) are powers of 1024.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct ByteSize(pub u64);
@@ -55,12 +55,13 @@ impl FromStr for ByteSize {
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let text = text.trim();
         let end = text
-            .find(|c: char| !c.is_ascii_digit() && c != '.')
+            .find(|c: char| !c.is_ascii_digit() && c != '.' && c != '_')
             .unwrap_or(text.len());
         let (number, unit) = text.split_at(end);
         let unit =
             unit_bytes(unit.trim()).ok_or_else(|| ParseBytesError::Unit(unit.trim().to_owned()))?;
-        let (whole, part) = number.split_once('.').unwrap_or((number, ""));
+        let number = number.replace('_', "");
+        let (whole, part) = number.split_once('.').unwrap_or((&number, ""));
         if whole.is_empty() || part.contains('.') || (number.contains('.') && part.is_empty()) {
             return Err(ParseBytesError::Number(text.to_owned()));
         }
@@ -96,6 +97,7 @@ fn unit_bytes(unit: &str) -> Option<u128> {
         "m" => 2,
         "g" => 3,
         "t" => 4,
+        "p" => 5,
         _ => return None,
     };
     Some(base.pow(power))
@@ -128,7 +130,10 @@ impl FromStr for ByteRate {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let text = text.trim();
-        let size: ByteSize = text.strip_suffix("/s").unwrap_or(text).parse()?;
+        // `Mbps` always means bits, and is refused.
+        let mut suffixes = ["/s", "/S", "/sec", "Bps"].into_iter();
+        let size = suffixes.find_map(|suffix| text.strip_suffix(suffix));
+        let size: ByteSize = size.unwrap_or(text).parse()?;
         NonZeroU64::new(size.0)
             .map(Self)
             .ok_or(ParseBytesError::Zero)
@@ -186,6 +191,8 @@ mod tests {
         assert_eq!(size("1.5G"), Ok(1_500_000_000));
         assert_eq!(size("64KiB"), Ok(65_536));
         assert_eq!(size(" 2 GiB "), Ok(2 << 30));
+        assert_eq!(size("50Gi"), Ok(50 << 30));
+        assert_eq!(size("1_000P"), Ok(10_u64.pow(18)));
         assert_eq!(size("0"), Ok(0));
         assert_eq!(size("0.1KiB"), Ok(102));
         assert_eq!("8M/s".parse().map(ByteRate::get), Ok(8_000_000));
