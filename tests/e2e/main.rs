@@ -38,6 +38,7 @@ mod helper_process;
 mod homes;
 mod http;
 mod joining;
+mod just_published;
 mod lab;
 mod lab_itself;
 mod liars;

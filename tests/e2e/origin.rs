@@ -11,10 +11,14 @@ use serde::Deserialize;
 
 use crate::lab::{Host, Process, SOURCE_NAME, program};
 
+/// An `ETag` in the form of an MD5 digest, as S3 sends it.
+const S3_ETAG: &str = r#""9b2cf535f27731c974343645a3985328""#;
+
 /// nginx, serving a folder over http (80), https (443) and https with an untrusted certificate (8443).
 ///
 /// The response for /chosen/`name` varies by `User-Agent`: browsers get /browser.`name`, other clients /other.`name`.
-/// Folders below /tree/ have index pages.
+/// Folders below /tree/ have index pages. /date-alone/`name` is /`name` without an `ETag`. /like-s3/`name` has one that
+/// is not made from the time; it is constant, so such a file must not change.
 pub(crate) struct Origin {
     process: Option<Process>,
     dir: PathBuf,
@@ -210,6 +214,16 @@ http {{
         ssl_certificate {dir}/trusted.pem;
         ssl_certificate_key {dir}/trusted.key;
         location /tree/ {{ autoindex on; }}
+        location /date-alone/ {{ etag off; alias {dir}/www/; }}
+        location /like-s3/ {{
+            add_header ETag '{S3_ETAG}';
+            if ($http_if_match !~ '^({S3_ETAG})?$') {{ return 412; }}
+            if ($http_if_none_match = '{S3_ETAG}') {{ return 304; }}
+            proxy_set_header If-Match "";
+            proxy_set_header If-Range "";
+            proxy_buffering off;
+            proxy_pass http://127.0.0.1/date-alone/;
+        }}
         location /chosen/ {{
             add_header Vary User-Agent;
             rewrite ^/chosen/(?<file>.*)$ /$client.$file break;
