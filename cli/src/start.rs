@@ -41,7 +41,6 @@ pub(crate) fn start_options(settings: &Settings, role: Role) -> Result<StartOpti
 
 /// Applies the settings that are not in [`Config`], whose fields are fixed because programs may list them all.
 pub(crate) fn set_switches(node: &Node, settings: &Settings) {
-    node.set_lends(settings.values.no_hard_links != Some(true));
     node.set_compresses(settings.values.no_compression != Some(true));
 }
 

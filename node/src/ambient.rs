@@ -62,12 +62,6 @@ pub fn unix_millis() -> u64 {
         })
 }
 
-/// The earliest time that the kernel can give a file's next change, in seconds and nanoseconds since 1970.
-pub(crate) fn file_time() -> (i64, i64) {
-    let now = rustix::time::clock_gettime(rustix::time::ClockId::RealtimeCoarse);
-    (now.tv_sec, now.tv_nsec)
-}
-
 /// Returns cryptographically secure random bytes.
 ///
 /// # Panics

@@ -249,10 +249,8 @@ impl Node {
         self.handle.clone()
     }
 
-    /// Sets whether callers may [borrow](crate::get::Download::borrow_file) cache files. Default: no.
-    pub fn set_lends(&self, lends: bool) {
-        self.store.set_lends(lends);
-    }
+    /// Has no effect: an output is never a link to the cache file.
+    pub const fn set_lends(&self, _lends: bool) {}
 
     /// Sets whether blocks for peers are compressed where the link is the limit. Default: yes.
     pub fn set_compresses(&self, compresses: bool) {

@@ -41,6 +41,7 @@ cp -a "%{_topdir}/root/." "%{buildroot}"
 local is_first = tonumber(arg[2]) == 1
 if posix.access("/usr/bin/systemctl", "x") then
     os.execute("systemd-sysusers dfnode.conf")
+    os.execute("/usr/libexec/dfnode/prepare --release-outputs")
     if is_first then os.execute("systemctl --quiet enable dfnode.service") end
     if posix.access("/run/systemd/system") then
         os.execute("systemctl daemon-reload")

@@ -25,9 +25,6 @@ pub(crate) struct Plan {
     /// Give each node one processor of its own.
     #[arg(long)]
     pin: bool,
-    /// Copy the output from the cache, as callers of the packaged service do.
-    #[arg(long)]
-    copy: bool,
     /// Also measure nodes with --standard-tls, in turn with the others.
     #[arg(long)]
     standard_tls: bool,
@@ -148,10 +145,8 @@ fn between_nodes(
     origin: &Origin,
     digest: &str,
 ) -> Transfer {
-    let run = Vec::from_iter(plan.copy.then(|| "--no-hard-links".to_owned()));
-    let flags = flags.iter().map(|&flag| flag.to_owned());
     let options = Options {
-        run: run.into_iter().chain(flags).collect(),
+        run: flags.iter().map(|&flag| flag.to_owned()).collect(),
         ..Options::default()
     };
     let cluster = Cluster::start_with(lab, &options);

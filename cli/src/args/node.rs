@@ -134,7 +134,7 @@ pub(crate) struct NodeArgs {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) cache_ttl: Option<Span>,
 
-    /// Always copy outputs from the cache, instead of hard-linking large files
+    /// Has no effect: outputs are never hard links to the cache
     #[arg(long, env = "DFNODE_NO_HARD_LINKS", bool_flag())]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) no_hard_links: Option<bool>,

@@ -231,30 +231,6 @@ impl ActiveDownload {
         }
     }
 
-    /// Whether the node offers its cache file as the output.
-    pub(super) fn offers_file(&self) -> bool {
-        match self {
-            Self::Daemon(download) => download.offers_file(),
-            Self::Embedded(download) => download.offers_file(),
-        }
-    }
-
-    /// Asks to own the cache file of the finished download.
-    pub(super) async fn borrow_file(&mut self) -> bool {
-        match self {
-            Self::Daemon(download) => download.borrow_file().await,
-            Self::Embedded(download) => download.borrow_file().await,
-        }
-    }
-
-    /// Tells the node that the borrowed file is linked.
-    pub(super) async fn confirm_link(&mut self) {
-        match self {
-            Self::Daemon(download) => download.confirm_link().await,
-            Self::Embedded(download) => download.confirm_link().await,
-        }
-    }
-
     /// Waits for the next event. Must not be called after an error.
     pub(super) async fn next(&mut self) -> Result<GetEvent, DownloadError> {
         match self {

@@ -1,4 +1,4 @@
-//! The output of a download. This process copies or links the node's cache file, with the user's permissions.
+//! The output of a download. This process copies the node's cache file, with the user's permissions.
 //!
 //! A regular file appears complete or not at all. Stdout and special files (pipes, `/dev/null`) are written
 //! sequentially during the download.
@@ -6,10 +6,10 @@
 mod copy;
 mod draft;
 mod hidden;
-mod link;
 mod pipe_reader;
 mod replaced;
 mod stream;
+mod symlinks;
 
 use std::fs;
 use std::io;
@@ -27,9 +27,6 @@ use crate::exit::Failure;
 
 /// The path that means stdout.
 const STDOUT: &str = "-";
-
-/// The kernel's limit on symlinks in one path.
-const MAX_LINKS: u32 = 40;
 
 /// Writes up to this size are fast enough to run on the async thread.
 const QUICK_BYTES: u64 = 1024 * 1024;
@@ -59,7 +56,6 @@ pub(super) struct Output {
     /// The requested byte range, with an exclusive end.
     part: (u64, u64),
     sink: Sink,
-    is_offered: bool,
 }
 
 #[derive(Debug)]
@@ -85,17 +81,21 @@ impl Output {
             path: path.to_owned(),
             source,
         };
+        if !is_stdout(path) {
+            symlinks::check(path).map_err(failed)?;
+        }
         let mut path = path.to_owned();
         let sink = match fs::metadata(&path) {
             _ if is_stdout(&path) => Sink::Stream(Box::new(Stream::stdout(first).map_err(failed)?)),
             Ok(found) if found.is_dir() => return Err(failed(io::ErrorKind::IsADirectory.into())),
             Ok(found) if !found.is_file() => {
-                replaced::check(&path, &found).map_err(failed)?;
+                let target = symlinks::resolve(&path).map_err(failed)?;
+                replaced::check(&target, &found).map_err(failed)?;
                 Sink::Stream(Box::new(Stream::open(&path, first).map_err(failed)?))
             }
             Ok(found) => {
                 // Replace the target of a symlink, not the link.
-                path = fs::canonicalize(&path).map_err(failed)?;
+                path = symlinks::resolve(&path).map_err(failed)?;
                 replaced::check(&path, &found).map_err(failed)?;
                 Sink::File(None)
             }
@@ -105,7 +105,7 @@ impl Output {
             Err(error) => {
                 // Resolve only dangling links, never one that the kernel refuses to follow.
                 if error.kind() == io::ErrorKind::NotFound {
-                    path = resolve_symlinks(&path).map_err(failed)?;
+                    path = symlinks::resolve(&path).map_err(failed)?;
                 }
                 Sink::File(None)
             }
@@ -115,22 +115,17 @@ impl Output {
             stop,
             part: (first, end),
             sink,
-            is_offered: false,
         };
         output.check_folder()?;
         Ok(output)
     }
 
-    /// Sets whether the node offers to lend the file of the next [`Self::start`].
-    pub(super) const fn set_offered(&mut self, is_offered: bool) {
-        self.is_offered = is_offered;
-    }
-
     /// Handles the start or restart of the download.
     pub(super) fn start(&mut self, started: &Started) -> Result<(), OutputError> {
         let outcome = match &mut self.sink {
-            Sink::File(draft) => Draft::new(&self.path, started, self.part, self.is_offered)
-                .map(|made| *draft = Some(made)),
+            Sink::File(draft) => {
+                Draft::new(&self.path, started, self.part).map(|made| *draft = Some(made))
+            }
             Sink::Stream(stream) => {
                 if !stream.start(started) {
                     return Err(OutputError::Changed);
@@ -171,19 +166,6 @@ impl Output {
             Sink::File(draft) => *draft = None,
             // A stream continues if the new data matches what it has already written.
             Sink::Stream(_) => {}
-        }
-    }
-
-    /// Whether the cache file can become the output.
-    pub(super) fn can_link(&self) -> bool {
-        matches!(&self.sink, Sink::File(Some(draft)) if draft.can_link())
-    }
-
-    /// Links the borrowed cache file. If this returns `false`, [`Self::finish`] copies it.
-    pub(super) fn link(&mut self, length: u64) -> bool {
-        match &mut self.sink {
-            Sink::File(draft) => draft.take_if(|draft| draft.link(length)).is_some(),
-            Sink::Stream(_) => false,
         }
     }
 
@@ -240,18 +222,6 @@ fn folder_of(path: &Path) -> &Path {
         Some(folder) if !folder.as_os_str().is_empty() => folder,
         _ => Path::new("."),
     }
-}
-
-/// Follows symlinks at `path` and returns the final target, which need not exist.
-fn resolve_symlinks(path: &Path) -> io::Result<PathBuf> {
-    let mut path = path.to_owned();
-    for _ in 0..MAX_LINKS {
-        let Ok(target) = fs::read_link(&path) else {
-            return Ok(path);
-        };
-        path = folder_of(&path).join(target);
-    }
-    Err(io::Error::other("too many links"))
 }
 
 /// Fails with `Interrupted` if `stop` is cancelled.

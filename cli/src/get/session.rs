@@ -222,7 +222,7 @@ impl Session {
                     self.verify(file, summary.bytes)
                         .await
                         .map_err(Attempt::Failed)?;
-                    self.done(summary, download).await?;
+                    self.done(summary).await?;
                     if let Some(checksum) = self.own_checksum().map(ToString::to_string) {
                         self.report.verified(checksum);
                     }
@@ -240,12 +240,7 @@ impl Session {
                     file = self.own_checksum().is_some().then(|| started.file.clone());
                     self.note_cluster().await;
                     self.check_range(started.length).map_err(Attempt::Failed)?;
-                    let is_offered = download.offers_file();
-                    self.write(0, move |output| {
-                        output.set_offered(is_offered);
-                        output.start(&started)
-                    })
-                    .await?;
+                    self.write(0, move |output| output.start(&started)).await?;
                 }
                 Ok(GetEvent::Restarted) => {
                     self.progress.show(&GetProgress::default());
@@ -302,18 +297,7 @@ impl Session {
             .await
     }
 
-    async fn done(
-        &mut self,
-        summary: GetSummary,
-        mut download: ActiveDownload,
-    ) -> Result<(), Attempt> {
-        if let Some(output) = &mut self.output
-            && output.can_link()
-            && download.borrow_file().await
-            && output.link(summary.bytes)
-        {
-            download.confirm_link().await;
-        }
+    async fn done(&mut self, summary: GetSummary) -> Result<(), Attempt> {
         // `u64::MAX` selects a blocking thread, because finishing may sync the file.
         self.write(u64::MAX, move |output| {
             output.finish(&summary).map(|()| summary)

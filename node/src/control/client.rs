@@ -88,7 +88,6 @@ pub struct Client {
 #[derive(Debug)]
 pub struct RemoteDownload {
     client: Client,
-    offers_file: bool,
     ended: bool,
     /// The number of events received.
     events: u64,
@@ -219,7 +218,6 @@ impl Client {
         self.send(&request).await?;
         Ok(RemoteDownload {
             client: self,
-            offers_file: false,
             ended: false,
             events: 0,
             acknowledged: None,
@@ -261,25 +259,20 @@ impl RemoteDownload {
         self.wait_reason.clone()
     }
 
-    /// See [`Download::offers_file`](crate::get::Download::offers_file).
+    /// Always `false`: an output is never a link to the cache file.
     pub const fn offers_file(&self) -> bool {
-        self.offers_file
+        false
     }
 
-    /// See [`Download::borrow_file`](crate::get::Download::borrow_file).
+    /// Always `false`; see [`Self::offers_file`].
+    #[expect(clippy::unused_async, reason = "keeps the public signature stable")]
     pub async fn borrow_file(&mut self) -> bool {
-        self.offers_file
-            && matches!(
-                self.client.ask(&Request::Borrow).await,
-                Ok(Reply::Lent(true))
-            )
+        false
     }
 
-    /// See [`Download::confirm_link`](crate::get::Download::confirm_link).
-    pub async fn confirm_link(&mut self) {
-        // The output is complete even if the node is gone.
-        let _ = self.client.ask(&Request::Linked).await;
-    }
+    /// Has no effect; see [`Self::offers_file`].
+    #[expect(clippy::unused_async, reason = "keeps the public signature stable")]
+    pub async fn confirm_link(&mut self) {}
 
     /// Acknowledges all events received so far.
     async fn acknowledge(&mut self) {
@@ -327,9 +320,7 @@ impl RemoteDownload {
                     version,
                     length,
                     wants_handled,
-                    offers_file,
                 } => {
-                    self.offers_file = offers_file;
                     if wants_handled {
                         self.acknowledged.get_or_insert(0);
                     }

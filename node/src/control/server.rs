@@ -22,7 +22,7 @@ use super::wire::{
     DownloadEvent, MAX_REPLY_BYTES, MAX_REQUEST_BYTES, Reply, Request, decode, encode,
 };
 use crate::get::{
-    Caller, Download, GetRequest, RemoveError, RemoveRequest, SourceWait, TaskView, WaitReason,
+    Caller, GetRequest, RemoveError, RemoveRequest, SourceWait, TaskView, WaitReason,
 };
 
 /// The limit on connections of all users together.
@@ -129,7 +129,6 @@ impl Server {
             channel: Channel::new(stream),
             wants_wait_reason: false,
             wants_source_wait: false,
-            ended: None,
             _permit: permit,
         })
     }
@@ -149,8 +148,6 @@ pub(super) struct Connection {
     channel: Channel,
     wants_wait_reason: bool,
     wants_source_wait: bool,
-    /// The last download, whose file the caller may borrow.
-    ended: Option<Download>,
     _permit: ConnectionPermit,
 }
 
@@ -221,17 +218,6 @@ impl Connection {
             Request::Shutdown => self.shutdown(service).await,
             // A late acknowledgement for a download that has ended.
             Request::Handled(_) => Ok(()),
-            Request::Borrow | Request::Linked => {
-                let is_lent = match &mut self.ended {
-                    Some(download) if request == Request::Borrow => download.borrow_file().await,
-                    Some(download) => {
-                        download.confirm_link().await;
-                        true
-                    }
-                    None => false,
-                };
-                self.reply(&Reply::Lent(is_lent)).await
-            }
         }
     }
 

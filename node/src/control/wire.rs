@@ -53,10 +53,6 @@ pub(super) enum Request {
     /// Acknowledges this many events of the current download, and gets no response. Callers send it only if
     /// [`DownloadEvent::Started`] asked for it, because an older node treats it as a disconnect.
     Handled(u64),
-    /// Asks to own the file of the download that has just ended, if [`DownloadEvent::Started`] offered it.
-    Borrow,
-    /// Reports that the borrowed file has its name and mode.
-    Linked,
 }
 
 /// A message from the node to a caller.
@@ -72,8 +68,6 @@ pub(super) enum Reply {
     Removed(Result<RemoveOutcome, RemoveError>),
     Checkup(Option<Box<Checkup>>),
     Stopping,
-    /// Whether [`Request::Borrow`] or [`Request::Linked`] succeeded.
-    Lent(bool),
     /// The request is malformed or not allowed for this caller.
     Refused(String),
 }
@@ -91,9 +85,6 @@ pub(super) enum DownloadEvent {
         /// Whether the caller shall send [`Request::Handled`].
         #[serde(default)]
         wants_handled: bool,
-        /// Whether the caller may send [`Request::Borrow`].
-        #[serde(default)]
-        offers_file: bool,
     },
     Progress(GetProgress),
     Restarted,

@@ -10,7 +10,6 @@ use dfnode_tracker::{BlockIndex, TaskId};
 use tokio::task::JoinHandle;
 
 use super::{DriverContext, Report};
-use crate::disk::is_full;
 use crate::get::{DownloadSender, GetError};
 use crate::store::ReadError;
 
@@ -142,10 +141,6 @@ impl Audit {
             Ok(Ok(damaged)) => damaged,
             // The task was removed. The caller learns this from the task's state.
             Ok(Err(ReadError::Absent)) => Vec::new(),
-            // Lent blocks need space to be copied back.
-            Ok(Err(ReadError::Io(error))) if is_full(error.kind()) => {
-                return Err(GetError::NoSpace);
-            }
             Ok(Err(error)) => {
                 let what = error.to_string();
                 return Err(GetError::Internal { what });

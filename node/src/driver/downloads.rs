@@ -209,9 +209,6 @@ impl Driver {
                 entry.authorizations.add_user(caller.uid);
             }
         }
-        if self.context.store.note_caller(task, number) {
-            entry.close_file();
-        }
         let had = self
             .context
             .store
@@ -231,8 +228,6 @@ impl Driver {
         let pump = Pump {
             id: id.clone(),
             task,
-            caller,
-            store: self.context.store.clone(),
             sender,
             access: access.subscribe(),
             request: Arc::clone(&request),

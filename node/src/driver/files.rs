@@ -159,9 +159,6 @@ impl Driver {
             // The task was removed and recreated in the meantime.
             Ok(file) if file.written.borrow().gone => self.ensure_file(now, task),
             Ok(file) => {
-                for caller in entry.callers.keys() {
-                    self.context.store.note_caller(task, *caller);
-                }
                 entry.file = FileState::Ready;
                 let ready = Ready {
                     meta: meta.clone(),
@@ -343,16 +340,7 @@ impl Driver {
 
     /// Handles a block that the store dropped as damaged.
     pub(super) fn handle_damaged(&mut self, now: Now, task: TaskId, block: BlockIndex) {
-        if !self.context.store.is_lent(task) {
-            warn!(task = %task.short(), %block, "a block was damaged on disk");
-        } else if self
-            .tasks
-            .entries
-            .get(&task)
-            .is_some_and(|one| one.complete)
-        {
-            info!(task = %task.short(), "a linked output has changed; its changed blocks are dropped from the cache");
-        }
+        warn!(task = %task.short(), %block, "a block was damaged on disk");
         if let Some(entry) = self.tasks.entries.get_mut(&task) {
             entry.complete = false;
             // Completeness and the whole-file digests must be established again.

@@ -20,11 +20,11 @@ use super::source_reads::for_source;
 use super::task_state::{Ready, TaskState};
 use crate::ambient::Clock;
 use crate::get::{
-    CacheFile, Caller, DownloadSender, GetError, GetEvent, GetProgress, GetRequest, GetSummary,
-    Gone, SourcePolicy, Started, UNCONFIRMED_NOTE,
+    CacheFile, DownloadSender, GetError, GetEvent, GetProgress, GetRequest, GetSummary, Gone,
+    SourcePolicy, Started, UNCONFIRMED_NOTE,
 };
 use crate::source::Source;
-use crate::store::{Progress, Store};
+use crate::store::Progress;
 
 /// Minimum interval between progress events.
 const PROGRESS_PERIOD: Duration = Duration::from_millis(100);
@@ -33,8 +33,6 @@ const PROGRESS_PERIOD: Duration = Duration::from_millis(100);
 pub(super) struct Pump {
     pub(super) id: String,
     pub(super) task: TaskId,
-    pub(super) caller: Caller,
-    pub(super) store: Store,
     pub(super) sender: DownloadSender,
     pub(super) state: watch::Receiver<TaskState>,
     pub(super) access: watch::Receiver<AccessDecision>,
@@ -350,10 +348,6 @@ impl Pump {
             file,
         };
         self.reported.started = Some(started.clone());
-        if self.request.range.is_none() {
-            self.sender
-                .offer(self.store.offer(self.task, &ready.written, self.caller));
-        }
         self.sender.send(GetEvent::Started(started))
     }
 

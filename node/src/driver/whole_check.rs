@@ -4,23 +4,11 @@ use dfnode_tracker::{Digest, Meta, TaskId};
 
 use super::pump::same_kind;
 use super::{DriverContext, Report};
-use crate::store::{ReadError, ReserveError};
+use crate::store::ReadError;
 use crate::whole_digest;
 
 /// Reports the file's digests of the `wanted` kinds, or else its damaged blocks.
 pub(super) async fn run(context: &DriverContext, task: TaskId, meta: Meta, wanted: &[Digest]) {
-    if context.store.is_lent(task) {
-        match report_damage(context, task).await {
-            Ok(false) => {}
-            Ok(true) | Err(ReadError::Absent) => return,
-            Err(error) => {
-                // The blocks cannot be copied back, so the callers must do without the cache.
-                let why = error.to_string();
-                let file = Err(ReserveError::Io { why });
-                return context.report(Report::Reserved { task, meta, file }).await;
-            }
-        }
-    }
     let found = whole_digest::of_task(&context.store, task, &meta, wanted).await;
     let differs = |got: &Digest| wanted.iter().any(|one| same_kind(got, one) && got != one);
     let is_wrong = found.as_ref().is_ok_and(|found| found.iter().any(differs));

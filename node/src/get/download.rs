@@ -10,13 +10,11 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use super::{GetError, GetEvent, GetProgress, WaitReasonCell};
-use crate::store::{LoanOffer, NewLoan};
 
 /// A download under way: dropping it leaves the download, and what was verified stays in the cache.
 #[derive(Debug)]
 pub struct Download {
     shared: Arc<Shared>,
-    loan: Option<NewLoan>,
 }
 
 /// The node's end of a [`Download`]: dropping it ends the download with [`GetError::Cancelled`],
@@ -47,8 +45,6 @@ struct Queue {
     ended: bool,
     /// Whether the caller is still processing events that were forwarded to it.
     held: bool,
-    /// Refers to the file of the last `Started`.
-    offer: Option<LoanOffer>,
 }
 
 impl Download {
@@ -60,7 +56,7 @@ impl Download {
             DownloadSender {
                 shared: Arc::clone(&shared),
             },
-            Self { shared, loan: None },
+            Self { shared },
         )
     }
 
@@ -91,27 +87,20 @@ impl Download {
         self.shared.wait_reason.clone()
     }
 
-    /// Whether the node expects that the file of the last `Started` can be borrowed.
-    pub fn offers_file(&self) -> bool {
-        self.shared.lock().offer.is_some()
+    /// Always `false`: an output is never a link to the cache file.
+    pub const fn offers_file(&self) -> bool {
+        false
     }
 
-    /// Asks after `Done` to own the file, in order to link it instead of copying it. Returns whether the node agreed.
+    /// Always `false`; see [`Self::offers_file`].
+    #[expect(clippy::unused_async, reason = "keeps the public signature stable")]
     pub async fn borrow_file(&mut self) -> bool {
-        let is_done = self.shared.lock().ended;
-        let Some(offer) = self.shared.lock().offer.take_if(|_| is_done) else {
-            return false;
-        };
-        self.loan = offer.accept().await;
-        self.loan.is_some()
+        false
     }
 
-    /// Reports that the borrowed file has its name and mode. Until then the node hashes all that it reads from it.
-    pub async fn confirm_link(&mut self) {
-        if let Some(loan) = self.loan.take() {
-            loan.confirm().await;
-        }
-    }
+    /// Has no effect; see [`Self::offers_file`].
+    #[expect(clippy::unused_async, reason = "keeps the public signature stable")]
+    pub async fn confirm_link(&mut self) {}
 
     /// Sets whether the caller that events are forwarded to is still processing earlier ones.
     pub(crate) fn hold(&self, is_busy: bool) {
@@ -140,11 +129,6 @@ impl DownloadSender {
         }
         self.shared.push(event);
         Ok(())
-    }
-
-    /// Sets the offer for the file of the next `Started`.
-    pub(crate) fn offer(&self, offer: Option<LoanOffer>) {
-        self.shared.lock().offer = offer;
     }
 
     /// The cell that the caller reads.
@@ -201,7 +185,6 @@ impl Shared {
             GetEvent::Restarted => {
                 let mut queue = self.lock();
                 queue.events.clear();
-                queue.offer = None;
                 queue.push(Ok(GetEvent::Restarted));
             }
             GetEvent::Started(started) => self.lock().push(Ok(GetEvent::Started(started))),
@@ -211,9 +194,6 @@ impl Shared {
 
     fn end(&self, event: Result<GetEvent, GetError>) {
         let mut queue = self.lock();
-        if event.is_err() && !queue.ended {
-            queue.offer = None;
-        }
         queue.push(event);
         queue.ended = true;
         drop(queue);

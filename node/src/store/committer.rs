@@ -15,7 +15,7 @@ use tracing::warn;
 use super::entry::{Entry, Snapshot};
 use super::error::ReserveError;
 use super::index::Changes;
-use super::inner::{Inner, unlink_lent};
+use super::inner::Inner;
 use super::progress::WriteFailure;
 
 /// The longest delay between a write and the start of its commit.
@@ -205,7 +205,6 @@ fn commit(inner: &Inner, work: &Work) -> Result<(), ()> {
     }
     for (entry, change) in entries.iter().zip(&changes.tasks) {
         entry.committed(change);
-        unlink_lent(entry);
         if entry.is_unsynced() {
             inner.committer.touch(entry, 0);
         }

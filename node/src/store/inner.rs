@@ -6,7 +6,7 @@ use std::fs;
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
@@ -34,9 +34,6 @@ pub(super) struct Inner {
     pub(super) index: Index,
     pub(super) written_bytes: AtomicU64,
     pub(super) evicted_tasks: AtomicU64,
-    pub(super) lends: AtomicBool,
-    /// Each lent file that stays open holds a clone.
-    pub(super) open_loans: Arc<()>,
     catalog: Mutex<Catalog>,
     /// Serializes reservations, so that two cannot claim the same free space.
     admission: Mutex<()>,
@@ -59,8 +56,6 @@ impl Inner {
             index,
             written_bytes: AtomicU64::new(0),
             evicted_tasks: AtomicU64::new(0),
-            lends: AtomicBool::new(false),
-            open_loans: Arc::default(),
             catalog,
             admission: Mutex::new(()),
             events,
@@ -282,7 +277,6 @@ impl Inner {
     pub(super) fn delete(&self, entry: &Entry, why: ReserveError) {
         self.queue.count_waiting(0, entry.remove(why));
         unlink(&entry.path);
-        unlink_lent(entry);
         self.committer.schedule_removal(entry.task);
     }
 
@@ -352,10 +346,6 @@ impl Inner {
         block: BlockIndex,
         digest: Option<BlockDigest>,
     ) -> Result<Option<Bytes>, ReadError> {
-        let _not_lent_meanwhile = entry.delay_loan();
-        if let Some(bytes) = self.read_lent(entry, block, digest)? {
-            return Ok(Some(bytes));
-        }
         entry.check(Clock::now())?;
         let round = entry.round();
         let (range, exact, verified) = match entry.locate(block) {
@@ -425,14 +415,7 @@ impl Inner {
     }
 }
 
-/// Removes the store's link to an output, if the task has no more use for it.
-pub(super) fn unlink_lent(entry: &Entry) {
-    if let Some(lent) = entry.end_loan() {
-        unlink(&lent.path);
-    }
-}
-
-fn unlink(path: &Path) {
+pub(super) fn unlink(path: &Path) {
     match fs::remove_file(path) {
         Ok(()) => {}
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}

@@ -19,8 +19,7 @@ mod error;
 pub(crate) mod fuzzing;
 mod index;
 mod inner;
-mod lend;
-mod lent_file;
+mod lent;
 mod lock;
 mod newer;
 mod progress;
@@ -35,7 +34,6 @@ mod set_aside;
 #[cfg(test)]
 mod tests;
 mod view;
-mod writeback;
 mod writer;
 
 use std::io;
@@ -52,7 +50,6 @@ pub use self::about::About;
 pub use self::config::{StoreConfig, disk_bytes};
 pub use self::entry::MAX_FRESH_TIME;
 pub use self::error::{OpenError, PutError, ReadError, ReserveError};
-pub(crate) use self::lend::{LoanOffer, NewLoan};
 pub use self::progress::{Progress, WriteFailure};
 pub(crate) use self::reopen::{clear, remove_oldest_file};
 pub use self::reserve::Pin;
@@ -89,7 +86,8 @@ impl std::fmt::Debug for Threads {
 }
 
 impl Store {
-    /// Opens the store in `folder`, creating it if necessary.
+    /// Opens the store in `folder`, creating it if necessary. Files that an older release hard-linked to outputs are
+    /// copied first, which takes as long as the disk needs.
     ///
     /// # Errors
     /// If another process has it open or the folder cannot be used. If the index is damaged, the store starts empty

@@ -130,7 +130,6 @@ impl Store {
             return Ok(Vec::new());
         }
         let _one_at_a_time = entry.auditing.lock().await;
-        self.copy_back(&entry, &range).await?;
         let (inner, audited) = (Arc::clone(self.inner()), Arc::clone(&entry));
         let audited = spawn_blocking(move || inner.audit(&audited, &range, touches)).await;
         if entry.progress.borrow().gone {

@@ -13,8 +13,8 @@ use tracing::warn;
 use super::entry::Entry;
 use super::error::OpenError;
 use super::index::{Index, Indexed};
-use super::inner::Inner;
-use super::lent_file::{LentFile, lent_path};
+use super::inner::{Inner, unlink};
+use super::lent::{self, lent_path};
 use super::lock::{FolderLock, LOCK_FILE};
 use super::newer::NewerTask;
 use super::{StoreConfig, StoreEvent, StoredTask};
@@ -56,15 +56,24 @@ pub(super) fn reopen(
     for task in loaded.remains {
         inner.committer.schedule_removal(task);
     }
-    for found in loaded.tasks {
+    for mut found in loaded.tasks {
         let path = inner.path_of(found.task, found.record.generation);
         let files = files.entry(found.task).or_default();
-        let lent = files.take(&lent_path(&path));
-        if lent.is_some() || is_long_enough(&path, &found) {
+        let is_lent = files.take(&lent_path(&path)).is_some();
+        if is_lent {
+            lent::copy_back(&inner, &path, &mut found);
+            unlink(&lent_path(&path));
+            files.insert(path.clone());
+        }
+        if is_lent && found.have.is_empty() {
+            inner.committer.schedule_removal(found.task);
+        } else if is_long_enough(&path, &found) {
             files.remove(&path);
-            let lent = lent.map(|path| LentFile::new(path, None));
-            let restored = |unwritten| Entry::restored(&found, path, unwritten).with_loan(lent);
+            let restored = |unwritten| Entry::restored(&found, path, unwritten);
             inner.catalog().restore(restored);
+            if let Some(entry) = inner.entry(found.task).filter(|_| is_lent) {
+                inner.committer.touch(&entry, 0);
+            }
             tasks.push(stored(found));
         } else {
             warn!(task = %found.task, "a task of the cache is dropped: its file is missing or too short");
@@ -87,9 +96,7 @@ pub(super) fn reopen(
         );
     }
     for orphan in files.into_values().flatten() {
-        if let Err(error) = fs::remove_file(&orphan) {
-            warn!(path = %orphan.display(), %error, "cannot remove a file of the cache");
-        }
+        unlink(&orphan);
     }
     Ok((inner, lock, tasks))
 }

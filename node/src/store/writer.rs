@@ -32,8 +32,6 @@ pub(super) enum Part {
         /// Dropped when it is done.
         _done: oneshot::Sender<()>,
     },
-    /// All of it, from the lent file.
-    Lent(oneshot::Sender<Result<(), super::ReadError>>),
 }
 
 /// The queue of write jobs. Producers bound its length by watching [`WriteQueue::waiting`].
@@ -176,7 +174,6 @@ pub(super) fn run(inner: &Inner) {
         let _ = job.entry.check(Clock::now());
         match job.part {
             Part::Whole => write(inner, &job),
-            Part::Lent(done) => drop(done.send(inner.copy_back(&job.entry, job.block))),
             Part::Beginning { ref bytes, .. } => {
                 if job.entry.write_begun(job.block, bytes) {
                     inner.committer.touch(&job.entry, bytes.len() as u64);

@@ -11,6 +11,12 @@ use crate::sizes::full;
 const INSTALL_DEB: &str = "dpkg -i /packages/dfnode_*.deb";
 /// The binary under test is not static, and rpm knows nothing of the host's libraries.
 const INSTALL_RPM: &str = "rpm -U --nodeps /packages/dfnode-[0-9]*.rpm";
+/// Links an output of root's into the cache, as ef1c14e does.
+const LEND: &str =
+    "mkdir -p /var/lib/dfnode; mkdir -pm 700 /var/lib/dfnode/cache; echo mine >/var/lib/output
+    ln /var/lib/output /var/lib/dfnode/cache/$(printf %064d 1).lent.1";
+const IS_RELEASED: &str =
+    "test $(stat -c %U:%h /var/lib/output) = root:1; grep mine /var/lib/output";
 const AS_NOBODY: &str = "setpriv --reuid 65534 --regid 65534 --clear-groups env HOME=/";
 
 #[test]
@@ -74,8 +80,10 @@ fn rpm_serves_from_an_empty_root(scene: &Scene) {
 }
 
 fn pulls_with_three_commands(scene: &Scene, host: &Systemd, install: &str) {
+    host.sh(LEND);
     let began = Instant::now();
     host.sh(install);
+    host.sh(IS_RELEASED);
     host.sh("dfnode setup podman --write");
     let id = host.sh(&format!("podman pull -q {IMAGE}"));
     let took = began.elapsed();
@@ -120,6 +128,7 @@ fn has_man_pages_and_completions(host: &Systemd) {
 
 /// A key that is copied in after the first start makes the node a member of that key's cluster.
 fn reads_files_that_root_wrote(host: &Systemd) {
+    host.sh(LEND);
     host.sh(r#"umask 077; dfnode key new >/other.key
            systemd-run -u other -p Type=notify dfnode run --cluster-key /other.key --data /other \
                --listen 0.0.0.0:7000 --proxy off --status off
@@ -129,6 +138,7 @@ fn reads_files_that_root_wrote(host: &Systemd) {
            systemctl restart dfnode
            dfnode key show | cmp /other.key
            dfnode status --json | grep rack-7"#);
+    host.sh(IS_RELEASED);
     host.wait_until(r#"dfnode status --json | grep '"members": 2'"#);
     host.sh("systemctl stop other; chmod 755 /etc/dfnode; chmod 644 /etc/dfnode/dfnode.toml");
     host.sh(&format!("{AS_NOBODY} test ! -r /etc/dfnode/cluster.key"));

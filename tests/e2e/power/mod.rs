@@ -1,9 +1,9 @@
 //! Power cuts: which data survives on disk, and which of it a node trusts.
 
 pub(crate) mod journal;
-mod linked;
 mod mount;
 mod platter;
+mod unsynced;
 
 use std::fs;
 use std::path::Path;
@@ -32,7 +32,7 @@ fn blocks_lost_in_power_cuts_are_not_trusted() {
     };
     mount::make_device();
     let (cuts, length) = if full() {
-        // The index lists the blocks of larger files before they are synced. `linked` covers those.
+        // The index lists the blocks of larger files before they are synced. `unsynced` covers those.
         (200, 60_000_000)
     } else {
         (6, 40_000_000)

@@ -13,7 +13,6 @@ use tokio_util::sync::CancellationToken;
 
 use super::copy::copy;
 use super::hidden::{self, HiddenName};
-use super::link::Linkable;
 use super::pipe_reader::{PipeReader, ended_early};
 use super::{folder_of, replaced};
 
@@ -40,8 +39,6 @@ pub(super) struct Draft {
     length: u64,
     /// Writing is deferred until the content is complete, either to reflink it or to preserve the old file until then.
     is_deferred: bool,
-    /// Nothing is written while the cache file itself can become the output.
-    linkable: Option<Linkable>,
     /// The length of the whole content, if known.
     whole: Option<u64>,
 }
@@ -60,13 +57,8 @@ impl Draft {
     ///
     /// An existing file is replaced atomically if possible. It is overwritten in place, as curl does, if the folder is
     /// not writable, the disk cannot hold both files, or the permissions cannot be preserved.
-    pub(super) fn new(
-        path: &Path,
-        started: &Started,
-        part: (u64, u64),
-        is_offered: bool,
-    ) -> io::Result<Self> {
-        Self::beside(path, started, part, is_offered).or_else(|error| {
+    pub(super) fn new(path: &Path, started: &Started, part: (u64, u64)) -> io::Result<Self> {
+        Self::beside(path, started, part).or_else(|error| {
             let over = Self::over(path, started, part);
             // Prefer reporting a full disk, which the user can fix.
             over.map_err(|instead| {
@@ -79,12 +71,7 @@ impl Draft {
         })
     }
 
-    fn beside(
-        path: &Path,
-        started: &Started,
-        part: (u64, u64),
-        is_offered: bool,
-    ) -> io::Result<Self> {
+    fn beside(path: &Path, started: &Started, part: (u64, u64)) -> io::Result<Self> {
         let (file, location) = match hidden::create_nameless(path) {
             Ok(file) => (file, DraftLocation::Nameless),
             Err(_) => {
@@ -94,11 +81,7 @@ impl Draft {
         replaced::copy_permissions(&file, path)?;
         let mut made = Self::begin(path, file, location, started, part);
         made.is_deferred = part == ALL && made.reflink(0);
-        if is_offered && part == ALL && !made.is_deferred {
-            let linkable = Linkable::of(&made.source.0, &made.file, path);
-            made.linkable = linkable.filter(|file| file.is_safe(path));
-        }
-        if !made.is_deferred && made.linkable.is_none() {
+        if !made.is_deferred {
             made.reserve()?;
         }
         Ok(made)
@@ -133,7 +116,6 @@ impl Draft {
             part,
             length: 0,
             is_deferred: false,
-            linkable: None,
             whole: started.length,
         }
     }
@@ -146,10 +128,9 @@ impl Draft {
 
     /// Copies the content up to byte `end`.
     pub(super) fn copy_to(&mut self, end: u64, stop: &CancellationToken) -> io::Result<()> {
-        if self.is_deferred || self.can_link() {
+        if self.is_deferred {
             return Ok(());
         }
-        self.give_up_link()?;
         if let Some(pipe_reader) = &mut self.pipe_reader {
             let (file, length) = (&self.file, &mut self.length);
             return pipe_reader.read_to(end, stop, |_, bytes| {
@@ -171,29 +152,9 @@ impl Draft {
         Ok(())
     }
 
-    /// Whether the cache file can still become the output.
-    pub(super) fn can_link(&self) -> bool {
-        let linkable = self.linkable.as_ref();
-        linkable.is_some_and(|file| file.is_safe(&self.path))
-    }
-
-    /// Gives the borrowed cache file the output's name. Returns whether that worked.
-    pub(super) fn link(&mut self, length: u64) -> bool {
-        self.linkable.take().is_some_and(|file| {
-            file.link(&self.file, &self.path, length)
-                .inspect_err(|error| tracing::debug!(%error, "cannot link the cache file"))
-                .is_ok()
-        })
-    }
-
-    fn give_up_link(&mut self) -> io::Result<()> {
-        self.linkable.take().map_or(Ok(()), |_| self.reserve())
-    }
-
     /// Completes the file of `length` bytes, and gives it its name.
     pub(super) fn finish(mut self, length: u64, stop: &CancellationToken) -> io::Result<()> {
         use io::ErrorKind::{PermissionDenied, ResourceBusy};
-        self.give_up_link()?;
         self.fill(length, stop)?;
         let replaces = fs::symlink_metadata(&self.path).is_ok();
         if replaces {

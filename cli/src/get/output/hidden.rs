@@ -45,18 +45,9 @@ pub(super) fn create_nameless(path: &Path) -> io::Result<File> {
 
 /// Links an `O_TMPFILE` file under a hidden name.
 pub(super) fn name(file: &File, path: &Path) -> io::Result<HiddenName> {
-    beside(path, |hidden| link(file, hidden)).map(|((), hidden)| hidden)
-}
-
-/// Gives an open file the name `path`, unless that exists.
-pub(super) fn link(file: &File, path: &Path) -> io::Result<()> {
-    let follow = AtFlags::SYMLINK_FOLLOW;
-    Ok(linkat(CWD, own_path(file), CWD, path, follow)?)
-}
-
-/// The symlink through which this process reaches an open file.
-pub(super) fn own_path(file: &File) -> String {
-    format!("{OWN_FILES}/{}", file.as_raw_fd())
+    let own = format!("{OWN_FILES}/{}", file.as_raw_fd());
+    let link = |hidden: &Path| Ok(linkat(CWD, &own, CWD, hidden, AtFlags::SYMLINK_FOLLOW)?);
+    beside(path, link).map(|((), hidden)| hidden)
 }
 
 /// Creates a hidden file in the folder of `path`.

@@ -5,7 +5,7 @@ use std::io;
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, PermissionsExt as _, fchown};
 use std::path::Path;
 
-use rustix::fs::{XattrFlags, fsetxattr, getxattr};
+use rustix::fs::{XattrFlags, fgetxattr, fremovexattr, fsetxattr, getxattr};
 use rustix::io::Errno;
 
 use super::folder_of;
@@ -19,20 +19,28 @@ const WRITE_BY_OTHERS: u32 = 0o022;
 const GROUP: u32 = 0o070;
 
 /// Fails if `found` at `path` belongs to another user in a shared sticky folder such as `/tmp`, because that user would
-/// get the download. This mirrors the kernel's `fs.protected_regular` and `fs.protected_fifos`.
+/// get the download or choose its place. This mirrors `fs.protected_regular`, `_fifos` and `_symlinks` of the kernel.
 pub(super) fn check(path: &Path, found: &Metadata) -> io::Result<()> {
     let folder = fs::metadata(folder_of(path))?;
     let is_common = folder.mode() & STICKY != 0 && folder.mode() & WRITE_BY_OTHERS != 0;
     let me = rustix::process::geteuid().as_raw();
     let is_foreign = found.uid() != me && found.uid() != folder.uid();
-    if is_common && is_foreign && (found.is_file() || found.file_type().is_fifo()) {
-        let what = format!(
-            "it belongs to user {}, who would get the download; remove it or choose another name",
-            found.uid()
-        );
-        return Err(io::Error::new(io::ErrorKind::PermissionDenied, what));
+    if !(is_common && is_foreign) {
+        return Ok(());
     }
-    Ok(())
+    let owner = found.uid();
+    let problem = if found.is_symlink() {
+        let link = path.display();
+        format!(
+            "the symlink {link} belongs to user {owner}, who would choose where the download goes"
+        )
+    } else if found.is_file() || found.file_type().is_fifo() {
+        format!("it belongs to user {owner}, who would get the download")
+    } else {
+        return Ok(());
+    };
+    let what = format!("{problem}; remove it or choose another name");
+    Err(io::Error::new(io::ErrorKind::PermissionDenied, what))
 }
 
 /// Copies the permissions and, if allowed, the owner of any file at `path` to `new`.
@@ -46,6 +54,7 @@ pub(super) fn copy_permissions(new: &File, path: &Path) -> io::Result<()> {
     };
     // There is no race after this check: in a sticky folder, other users cannot replace the file.
     check(path, &old)?;
+    remove_inherited_acl(new)?;
     let fresh = new.metadata()?;
     // A group member can set the group even if it cannot set the owner.
     let has_group = old.gid() == fresh.gid() || fchown(new, None, Some(old.gid())).is_ok();
@@ -67,6 +76,14 @@ pub(super) fn copy_permissions(new: &File, path: &Path) -> io::Result<()> {
     new.set_permissions(Permissions::from_mode(mode))
 }
 
+/// A new file gets its folder's default ACL, which may admit users who could not read the old file.
+fn remove_inherited_acl(new: &File) -> io::Result<()> {
+    if fgetxattr(new, ACL, &mut [0_u8; 0][..]).is_ok() {
+        fremovexattr(new, ACL)?;
+    }
+    Ok(())
+}
+
 /// Returns `false` if `path` has an ACL that cannot be set on `new`.
 fn copy_acl(new: &File, path: &Path) -> io::Result<bool> {
     let mut list = vec![0; MAX_ACL_BYTES];
@@ -80,8 +97,6 @@ fn copy_acl(new: &File, path: &Path) -> io::Result<bool> {
 #[cfg(test)]
 mod tests {
     use std::os::unix::fs::chown;
-
-    use rustix::fs::fgetxattr;
 
     use super::*;
 
@@ -119,6 +134,25 @@ mod tests {
         let mut found = vec![0; 1024];
         let length = fgetxattr(&new, ACL, &mut found[..]).unwrap();
         assert_eq!(found[..length], list);
+    }
+
+    #[test]
+    fn a_replaced_file_gains_no_default_acl() {
+        let folder = tempfile::tempdir().unwrap();
+        let (old, new) = (folder.path().join("old"), folder.path().join("new"));
+        fs::write(&old, "").unwrap();
+        fs::set_permissions(&old, Permissions::from_mode(0o640)).unwrap();
+        let (name, list) = ("system.posix_acl_default", list_for_one());
+        match rustix::fs::setxattr(folder.path(), name, &list, XattrFlags::empty()) {
+            Err(Errno::OPNOTSUPP) => return crate::skip::skip_unless_ci("needs ACLs"),
+            set => set.unwrap(),
+        }
+        let new = File::create(&new).unwrap();
+        let acl = || fgetxattr(&new, ACL, &mut [0_u8; 1024][..]);
+        assert_eq!(acl(), Ok(list.len()));
+        copy_permissions(&new, &old).unwrap();
+        assert_eq!(acl(), Err(Errno::NODATA));
+        assert_eq!(new.metadata().unwrap().mode() & 0o7777, 0o640);
     }
 
     /// Changing file owners requires root.

@@ -207,6 +207,34 @@ fn a_file_that_another_user_makes_meanwhile_gets_nothing() {
 }
 
 #[test]
+fn planted_symlinks_in_shared_folders_are_refused() {
+    if !rustix::process::geteuid().is_root() {
+        return skip_unless_ci("needs root (for chown)");
+    }
+    let (shared, own) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    fs::set_permissions(shared.path(), fs::Permissions::from_mode(0o1777)).unwrap();
+    fs::write(own.path().join("old"), "old").unwrap();
+    let (link, indirect) = (shared.path().join("link"), own.path().join("indirect"));
+    symlink(&link, &indirect).unwrap();
+    for (target, path) in [
+        (own.path().join("old"), link.clone()),
+        (own.path().join("new"), link.clone()),
+        (own.path().join("new"), indirect.clone()),
+        ("/dev/null".into(), link.clone()),
+        (own.path().to_owned(), link.join("new")),
+        (own.path().to_owned(), indirect.join("new")),
+    ] {
+        let open = || Output::open(&path, None, CancellationToken::new());
+        symlink(&target, &link).unwrap();
+        open().expect("the user's own link");
+        std::os::unix::fs::lchown(&link, Some(4321), None).unwrap();
+        let error = format!("{:#}", anyhow::anyhow!(open().unwrap_err()));
+        assert!(error.contains("link belongs to user 4321"), "{error}");
+        fs::remove_file(&link).unwrap();
+    }
+}
+
+#[test]
 fn a_range_is_written_at_offset_zero() {
     let folder = TempDir::new().unwrap();
     let path = folder.path().join("out");

@@ -47,10 +47,9 @@ impl Connection {
             match event {
                 None => return Ok(()),
                 Some(Err(error)) => self.report(DownloadEvent::Failed(error)).await?,
-                Some(Ok(event)) => self.send_event(event, download.offers_file()).await?,
+                Some(Ok(event)) => self.send_event(event).await?,
             }
             if is_last {
-                self.ended = Some(download);
                 return Ok(());
             }
             sent += 1;
@@ -74,7 +73,7 @@ impl Connection {
         Ok(number)
     }
 
-    async fn send_event(&mut self, event: GetEvent, offers_file: bool) -> Result<(), Disconnected> {
+    async fn send_event(&mut self, event: GetEvent) -> Result<(), Disconnected> {
         match event {
             GetEvent::Started(started) => {
                 let reply = Reply::Download(DownloadEvent::Started {
@@ -83,7 +82,6 @@ impl Connection {
                     version: started.version,
                     length: started.length,
                     wants_handled: true,
-                    offers_file,
                 });
                 let frame = encode(&reply, MAX_REPLY_BYTES).ok_or(Disconnected)?;
                 let file = started.file.0.as_fd();

@@ -146,9 +146,6 @@ impl Entry {
         state.pending.remove(&block);
         state.unsynced = true;
         state.verification.wrote(block);
-        if let Some(fresh) = &mut state.fresh {
-            fresh.note_written(block);
-        }
         self.progress.change(|progress| {
             progress.written.insert(block);
             true

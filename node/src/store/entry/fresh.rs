@@ -1,4 +1,4 @@
-//! A large file that arrives quickly for one caller is *fresh*: the store does not sync it yet, and may lend it.
+//! A large file that arrives quickly is *fresh*: the store does not sync it yet, which leaves the disk to the output.
 //!
 //! The index lists its signed blocks anyway, so a killed node keeps them. That is safe after a power cut too, because
 //! every block is compared with its digest after a restart.
@@ -6,29 +6,24 @@
 use std::time::Duration;
 
 use dfnode_gossip::Now;
-use dfnode_tracker::{BlockIndex, BlockSet, Meta, SignedBatch};
+use dfnode_tracker::{BlockSet, Meta, SignedBatch};
 
 use super::{Entry, count};
 use crate::ambient::Clock;
 
-/// Smaller files cost little to sync and copy.
+/// Smaller files cost little to sync.
 const MIN_BYTES: u64 = 64 * 1024 * 1024;
 /// How long a file stays fresh without any progress.
 const START_TIME: Duration = Duration::from_secs(3);
 /// The further time that it earns in proportion to its progress. The kernel itself writes pages back after 30 s.
 const EARNED_TIME: Duration = Duration::from_secs(17);
-/// No file is lent whose download took longer.
+/// No file stays unsynced for longer.
 pub const MAX_FRESH_TIME: Duration = START_TIME.saturating_add(EARNED_TIME);
 
 pub(super) struct Fresh {
     since: Now,
     blocks: u32,
-    /// The only caller that may have a descriptor of the file.
-    caller: Option<u64>,
     signed: BlockSet,
-    highest_written: Option<BlockIndex>,
-    /// The highest block that was written after a higher one.
-    highest_late: Option<BlockIndex>,
 }
 
 impl Fresh {
@@ -39,10 +34,7 @@ impl Fresh {
             Box::new(Self {
                 since: Clock::now(),
                 blocks,
-                caller: None,
                 signed: BlockSet::new(),
-                highest_written: None,
-                highest_late: None,
             })
         })
     }
@@ -50,18 +42,6 @@ impl Fresh {
     pub(super) fn note_signed(&mut self, batch: &SignedBatch) {
         let end = batch.first.0.saturating_add(count(&batch.digests));
         self.signed.insert_run(batch.first.0..end.min(self.blocks));
-    }
-
-    pub(super) fn note_written(&mut self, block: BlockIndex) {
-        if Some(block) < self.highest_written {
-            self.highest_late = self.highest_late.max(Some(block));
-        } else {
-            self.highest_written = Some(block);
-        }
-    }
-
-    pub(super) const fn is_all_signed(&self) -> bool {
-        self.signed.len() == self.blocks
     }
 
     /// The part of `written` that the index may list without a sync, or `None` if it is time to sync.
@@ -79,21 +59,5 @@ impl Fresh {
 impl Entry {
     pub(in crate::store) fn is_fresh(&self) -> bool {
         self.lock().fresh.is_some()
-    }
-
-    /// The offset from which a fresh file was written in order.
-    pub(in crate::store) fn in_order_from(&self) -> u64 {
-        let state = self.lock();
-        let late = state.fresh.as_ref().and_then(|fresh| fresh.highest_late);
-        late.map_or(0, |block| state.meta.layout.range_of(block).end)
-    }
-
-    /// See [`Store::note_caller`](crate::store::Store::note_caller).
-    pub(in crate::store) fn note_caller(&self, caller: u64) -> bool {
-        let mut state = self.lock();
-        state
-            .fresh
-            .take_if(|fresh| *fresh.caller.get_or_insert(caller) != caller);
-        std::mem::take(&mut state.is_newly_lent)
     }
 }

@@ -8,7 +8,6 @@ mod account;
 mod begun;
 mod file;
 mod fresh;
-mod loan;
 mod moved;
 mod snapshot;
 mod verification;
@@ -18,7 +17,7 @@ use std::fs::File;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use dfnode_tracker::{BlockIndex, Meta, SignedBatch, TaskId, VersionId};
@@ -29,12 +28,13 @@ pub(super) use self::account::Unwritten;
 pub(super) use self::begun::MAX_BEGUN;
 pub(super) use self::file::read_range;
 pub(super) use self::snapshot::Snapshot;
-pub(super) use self::verification::{Digests, Stamp, Verification};
+pub(super) use self::verification::{Digests, Stamp};
 
 use self::account::Account;
+use self::file::read_resident;
 use self::fresh::Fresh;
 pub use self::fresh::MAX_FRESH_TIME;
-use self::loan::Loan;
+use self::verification::Verification;
 use crate::store::about::About;
 use crate::store::error::{PutError, ReserveError};
 use crate::store::index::Indexed;
@@ -66,8 +66,6 @@ pub(super) struct Entry {
     /// Whether space is reserved only for the requested parts.
     is_part: AtomicBool,
     state: Mutex<State>,
-    /// Shared by reads, and exclusive while the file is being lent.
-    lending: RwLock<()>,
     /// Held during an audit, so that concurrent audits do not verify the same blocks twice.
     pub(super) auditing: tokio::sync::Mutex<()>,
 }
@@ -102,9 +100,6 @@ struct State {
     unsynced: bool,
     verification: Verification,
     fresh: Option<Box<Fresh>>,
-    loan: Option<Box<Loan>>,
-    /// Whether the file was lent and no caller has come since.
-    is_newly_lent: bool,
 }
 
 impl State {
@@ -116,7 +111,6 @@ impl State {
     /// Forgets what is known about the stored bytes of a block.
     fn took_back(&mut self, block: BlockIndex) {
         self.verification.took_back(block);
-        self.unlend(block);
         // Without a sync, a power cut could bring the old bytes back, and they may have a digest too.
         self.fresh = None;
     }
@@ -187,10 +181,7 @@ impl Entry {
                 unsynced: false,
                 verification: Verification::default(),
                 fresh: Fresh::of(meta),
-                loan: None,
-                is_newly_lent: false,
             }),
-            lending: RwLock::new(()),
             auditing: tokio::sync::Mutex::new(()),
         }
     }

@@ -115,12 +115,6 @@ impl Verification {
         self.verified.remove(block);
     }
 
-    /// Starts over for another file.
-    pub(super) fn forget_file(&mut self) {
-        (self.verified, self.stamp) = (BlockSet::new(), None);
-        self.round += 1;
-    }
-
     /// Drops the cached digests, because they are outdated or the task is idle.
     pub(super) fn drop_digests(&mut self) {
         self.digests = None;
@@ -164,10 +158,6 @@ impl Entry {
 
     /// Reads a block if that needs neither the disk nor hashing.
     pub(in crate::store) fn read_at_once(&self, block: BlockIndex, now: Now) -> Option<Bytes> {
-        if let Some((file, range)) = self.lent(block) {
-            return file.read_at_once(block, &range);
-        }
-        let _not_lent_meanwhile = self.lending.try_read().ok()?;
         let round = self.round();
         let BlockLocation::File {
             range,
@@ -255,7 +245,6 @@ impl Entry {
         let mut state = self.lock();
         if state.verification.round == round {
             state.verification.verified.insert(block);
-            state.unlend(block);
         }
     }
 

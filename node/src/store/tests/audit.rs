@@ -18,7 +18,7 @@ fn true_batch(meta: &Meta, seed: u64) -> SignedBatch {
     }
 }
 
-fn task_file(folder: &Path) -> PathBuf {
+pub(super) fn task_file(folder: &Path) -> PathBuf {
     let mut files = fs::read_dir(folder)
         .unwrap()
         .map(|file| file.unwrap().path());
@@ -36,7 +36,7 @@ fn corrupt(folder: &Path, at: u64) {
         .unwrap();
 }
 
-async fn stored(folder: &Path) -> (Store, Meta) {
+pub(super) async fn stored(folder: &Path) -> (Store, Meta) {
     let store = open(folder).store;
     let meta = meta(Some(SIXTEEN), "\"a\"");
     fill(&store, task(1), &meta, 1).await;

@@ -6,7 +6,7 @@ mod blocks;
 mod catalog;
 mod crash;
 mod failing;
-mod lend;
+mod lent;
 mod model;
 mod newer;
 mod released;

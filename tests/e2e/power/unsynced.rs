@@ -8,58 +8,58 @@ use dfnode_tracker::Rng;
 
 use super::{Left, SEED};
 use crate::lab::{Lab, Process, Shape, share_turn};
-use crate::linked::lender::{Lender, PROGRAMS, ROOT};
-use crate::linked::wait_until;
+use crate::one_disk::{OneDisk, PROGRAMS};
 use crate::sizes::full;
+use crate::wait::wait_until;
 
 /// A cut loses nothing if another program has just synced all disks.
 const SPARE_CUTS: u32 = 12;
 
 #[test]
-fn linked_outputs_end_whole_or_visibly_short() {
+fn large_outputs_end_whole_or_visibly_short() {
     let Some(_turn) = share_turn(PROGRAMS) else {
         return;
     };
     let lab = Lab::new(1, Shape::Unshaped, Shape::Unshaped);
-    let mut lender = Lender::start(&lab);
-    let (out, mut rng, mut left) = (lender.path("out"), Rng::new(SEED), Vec::new());
+    let mut scene = OneDisk::start(&lab);
+    let (out, mut rng, mut left) = (scene.path("out"), Rng::new(SEED), Vec::new());
     let cuts = if full() { 200 } else { 3 };
     for cut in 0..cuts + SPARE_CUTS {
         if cut >= cuts && left.contains(&Left::TooShort) {
             break;
         }
         if cut % 3 == 0 {
-            write_back_during_download(&lender);
+            write_back_during_download(&scene);
         } else {
-            lender.lend(ROOT);
+            scene.reset();
+            scene.get("out");
             // The index may or may not list the blocks yet.
             thread::sleep(Duration::from_millis(rng.below(2000)));
         }
         if cut % 3 == 1 {
-            lender.disk.write_back();
+            scene.disk.write_back();
         }
-        let node = lender.cluster.node_mut(0);
-        lender.disk.lose_power(|| node.kill());
+        let node = &mut scene.node;
+        scene.disk.lose_power(|| node.kill());
         node.start_and_wait();
-        left.push(Left::at(&out, &lender.content));
+        left.push(Left::at(&out, &scene.content));
         let found = fs::read(&out).unwrap_or_default();
-        assert!(lender.content.starts_with(&found), "cut {cut} left holes");
-        lender.run(ROOT, "get second");
-        lender.expect_right(&lender.path("second"));
+        assert!(scene.content.starts_with(&found), "cut {cut} left holes");
+        scene.get("second");
     }
     eprintln!("{left:?}");
     assert!(left.contains(&Left::Whole) && left.contains(&Left::TooShort));
 }
 
 /// Part of the cache file reaches the disk early.
-fn write_back_during_download(lender: &Lender<'_>) {
-    lender.reset();
-    let (node, out) = (lender.node(), lender.path("out"));
-    let mut get = node.get_command(&lender.url, &out);
+fn write_back_during_download(scene: &OneDisk<'_>) {
+    scene.reset();
+    let (node, out) = (&scene.node, scene.path("out"));
+    let mut get = node.get_command(&scene.url, &out);
     let log = node.host().dir().join("get.log");
     let mut get = Process::start(get.args(["--local-limit", "40M"]), &log);
     let done = || node.json("tasks").unwrap()[0]["done"].as_u64();
     wait_until("the first block", || done() > Some(0));
-    lender.disk.write_back();
+    scene.disk.write_back();
     assert!(get.wait().success(), "{}", get.log());
 }
