@@ -9,6 +9,7 @@ mod dfget;
 mod doctor;
 mod exit;
 mod get;
+mod identity;
 mod key;
 mod list;
 mod log;

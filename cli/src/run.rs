@@ -1,6 +1,8 @@
 //! `dfnode run`: the daemon.
 
 use std::io;
+use std::path::Path;
+use std::pin::{Pin, pin};
 use std::time::Duration;
 
 use anyhow::anyhow;
@@ -8,6 +10,7 @@ use dfnode_node::cluster_key::KeyOrigin;
 use dfnode_node::control::{Client, ClientError};
 use dfnode_node::get::Role;
 use dfnode_node::transport::BindError;
+use dfnode_node::trusted_path::writable_key;
 use dfnode_node::{Config, Handle, Node, StartError};
 use dfnode_proxy::Proxy;
 use tokio::time::{sleep, timeout};
@@ -17,10 +20,10 @@ use crate::config::{Settings, absolute};
 use crate::data_dir::DataDir;
 use crate::exit::{Exit, Failure};
 use crate::key::{self, Membership};
-use crate::signals;
 use crate::start::{
     is_folder_in_use, make_folder, node_config, proxy_config, set_switches, start_options,
 };
+use crate::{identity, signals};
 
 /// The retry interval while another node is releasing the data folder.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
@@ -44,11 +47,40 @@ pub(crate) async fn command(settings: Settings) -> Result<Exit, Failure> {
     make_folder(&settings.data)?;
     let membership = key::membership_of_daemon(&settings, membership)?;
     announce(&membership, &settings);
-    let named_key = key::NamedKey::of(&membership, &settings);
-    let proxy = proxy_config(&settings)?;
-    let node = start(node_config(&settings, membership, Role::Daemon)?, &settings).await?;
+    let limit = settings
+        .values
+        .drain_timeout
+        .map_or(DRAIN_TIMEOUT, |span| span.0);
+    // One listener serves all runs, so that no signal is lost between two of them.
+    let mut signal = pin!(signals::shutdown_requested());
+    let mut is_restart = false;
+    loop {
+        let (node, proxy) = start_serving(&settings, &membership, is_restart).await?;
+        let running = run_until_stopped(node, proxy, limit, &settings.data, signal.as_mut());
+        if let Some(exit) = running.await? {
+            return Ok(exit);
+        }
+        is_restart = true;
+    }
+}
+
+/// Starts the node and its proxy.
+async fn start_serving(
+    settings: &Settings,
+    membership: &Membership,
+    is_restart: bool,
+) -> Result<(Node, Option<Proxy>), Failure> {
+    let named_key = key::NamedKey::of(membership, settings);
+    let proxy = proxy_config(settings)?;
+    let config = node_config(settings, membership.clone(), Role::Daemon)?;
+    let node = start(config, settings, is_restart).await?;
     if let Some(key) = named_key {
         key.remember(node.handle());
+    }
+    if let Membership::Keyed(_, KeyOrigin::File(file)) = membership {
+        let file = absolute(file);
+        let warnings = move || Vec::from_iter(writable_key(&file));
+        node.handle().show_warnings(warnings);
     }
     let proxy = match proxy {
         None => None,
@@ -70,25 +102,34 @@ pub(crate) async fn command(settings: Settings) -> Result<Exit, Failure> {
         data = %settings.data.display(),
         "serving"
     );
-    let limit = settings
-        .values
-        .drain_timeout
-        .map_or(DRAIN_TIMEOUT, |span| span.0);
-    run_until_stopped(node, proxy, limit).await
+    Ok((node, proxy))
 }
 
+/// Returns `None` if the node has stopped in order to start again with a new identity.
 async fn run_until_stopped(
     node: Node,
     proxy: Option<Proxy>,
     drain_timeout: Duration,
-) -> Result<Exit, Failure> {
+    data: &Path,
+    signal: Pin<&mut impl Future<Output = ()>>,
+) -> Result<Option<Exit>, Failure> {
     let handle = node.handle();
     let mut stopped = Box::pin(node.stopped());
+    let too_slow = |_| Failure::new(Exit::Other, anyhow!("the node did not stop in time"));
     tokio::select! {
         biased;
-        () = signals::shutdown_requested() => {}
+        () = signal => {}
         // The node was stopped through the control socket.
-        () = &mut stopped => return Ok(Exit::Ok),
+        () = &mut stopped => return Ok(Some(Exit::Ok)),
+        () = identity::renewed(&handle, data) => {
+            // Only pulls are waited for, because `get` resumes by itself and can then share.
+            if let Some(proxy) = proxy {
+                let _ = timeout(drain_timeout, proxy.drain()).await;
+                proxy.stop().await;
+            }
+            handle.shutdown();
+            return timeout(STOP_TIMEOUT, stopped).await.map(|()| None).map_err(too_slow);
+        }
     }
     let stop = async {
         handle.announce_stop();
@@ -99,11 +140,8 @@ async fn run_until_stopped(
     };
     tokio::select! {
         biased;
-        () = signals::shutdown_requested() => Ok(Exit::Interrupted),
-        outcome = stop => match outcome {
-            Ok(()) => Ok(Exit::Ok),
-            Err(_) => Err(Failure::new(Exit::Other, anyhow!("the node did not stop in time"))),
-        },
+        () = signals::shutdown_requested() => Ok(Some(Exit::Interrupted)),
+        outcome = stop => outcome.map(|()| Some(Exit::Ok)).map_err(too_slow),
     }
 }
 
@@ -150,7 +188,7 @@ fn announce(membership: &Membership, settings: &Settings) {
 }
 
 /// Starts the node, taking the folder over from an embedded node if necessary.
-async fn start(config: Config, settings: &Settings) -> Result<Node, Failure> {
+async fn start(config: Config, settings: &Settings, is_restart: bool) -> Result<Node, Failure> {
     let data_dir = DataDir::new(settings.data.clone());
     let options = start_options(settings, Role::Daemon)?;
     let mut last = None;
@@ -160,6 +198,8 @@ async fn start(config: Config, settings: &Settings) -> Result<Node, Failure> {
                 set_switches(&node, settings);
                 return Ok(node);
             }
+            // The last connections of the previous node may still hold its port.
+            Err(error @ StartError::Bind(_)) if is_restart => last = Some(error),
             Err(error) if !is_folder_in_use(&error) => return Err(not_started(error, settings)),
             Err(error) => last = Some(error),
         }

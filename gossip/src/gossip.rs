@@ -16,8 +16,8 @@ use crate::slots::{Key, Slots};
 use crate::swim::Swim;
 use crate::wire::Datagram;
 use crate::{
-    Config, Event, EventKind, Member, Now, Output, PeerId, PublishError, SignRequestId, Subject,
-    Violation,
+    Config, Event, EventKind, Member, Now, Output, PeerId, PublishError, Rival, SignRequestId,
+    Subject, Violation,
 };
 
 mod clock;
@@ -104,6 +104,11 @@ impl Gossip {
     /// Looks up a live member.
     pub fn member(&self, peer: &PeerId) -> Option<&Member> {
         self.roster.get(peer)
+    }
+
+    /// Takes the newest rival of this node's record that has arrived since the last call.
+    pub fn take_rival(&mut self) -> Option<Rival> {
+        self.swim.take_rival()
     }
 
     /// The events about `subject`, our own included.

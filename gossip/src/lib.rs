@@ -32,7 +32,7 @@ pub use error::{PublishError, Violation};
 pub use event::{Event, EventKind, MAX_BODY_BYTES, Subject};
 pub use gossip::{Footprint, Gossip};
 pub use labels::{InvalidZone, Labels, MAX_ZONE_BYTES, Zone};
-pub use member::{MAX_ADDRS, Member};
+pub use member::{MAX_ADDRS, Member, Rival};
 pub use now::Now;
 pub use output::{Output, SignRequestId};
 pub use peer_id::{ParsePeerIdError, PeerId};

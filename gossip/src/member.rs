@@ -28,6 +28,17 @@ pub struct Member {
     pub labels: Labels,
 }
 
+/// A live record with this node's id that is not its current one. It comes from an earlier start, or from another
+/// running node with the same key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Rival {
+    /// The record.
+    pub member: Member,
+    /// Whether its generation was at least this node's, so that this node must move past it.
+    pub is_ahead: bool,
+}
+
 impl Member {
     /// Returns the same record with the next generation.
     #[must_use]

@@ -17,7 +17,7 @@ use rand::rngs::Xoshiro256PlusPlus;
 use rand::{Rng, SeedableRng};
 
 use crate::wire::{Header, MemberState, Record, swim_datagram};
-use crate::{Config, Member, Now, PeerId, Violation};
+use crate::{Config, Member, Now, PeerId, Rival, Violation};
 
 mod codec;
 mod filter;
@@ -114,6 +114,10 @@ impl Swim {
 
     pub(crate) fn me(&self) -> &Member {
         self.foca.identity()
+    }
+
+    pub(crate) fn take_rival(&self) -> Option<Rival> {
+        self.filter().take_rival()
     }
 
     pub(crate) fn poll_output(&mut self) -> Option<SwimOutput> {

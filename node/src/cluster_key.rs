@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use crate::text::BOM;
-use crate::{ambient, private_file};
+use crate::{ambient, private_file, trusted_path};
 
 /// The name of the key's file in the data folder.
 pub const KEY_FILE: &str = "cluster.key";
@@ -271,7 +271,10 @@ fn read(path: &Path) -> Result<Option<(ClusterKeys, KeyOrigin)>, KeyError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(file_error(error)),
     };
-    if mode & 0o007 != 0 {
+    if let Some(warning) = trusted_path::writable_key(path) {
+        tracing::warn!("{warning}");
+    }
+    if mode & 0o004 != 0 {
         // Only warn, because secrets mounted into containers are often world-readable.
         tracing::warn!(path = %path.display(), mode = format!("{mode:03o}"), "every user of this host may read the cluster key");
     }

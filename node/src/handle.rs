@@ -1,6 +1,7 @@
 //! The node's API for programs in the same process and for the control socket.
 
-use std::sync::Arc;
+use std::fmt;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use dfnode_gossip::PeerId;
@@ -8,7 +9,6 @@ use dfnode_tracker::TaskId;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
-use crate::Warning;
 use crate::ambient::Clock;
 use crate::checkup::{Checker, Checkup, ProxyState};
 use crate::control::Service;
@@ -21,6 +21,7 @@ use crate::get::{
 use crate::here::HostLocal;
 use crate::outbound::Routes;
 use crate::store::{Returns, RoomWatch, RoomWatches};
+use crate::{Warning, WarningKind, identity};
 
 /// A handle to a running node. It is cheap to clone, and dropping it does not stop the node.
 #[derive(Debug, Clone)]
@@ -31,12 +32,24 @@ pub struct Handle {
     pub(crate) stats: Arc<Stats>,
     pub(crate) places: RoomWatches,
     pub(crate) joined: CancellationToken,
+    pub(crate) has_twin: CancellationToken,
+    pub(crate) further_warnings: Arc<FurtherWarnings>,
     pub(crate) leave: CancellationToken,
     pub(crate) stopping: CancellationToken,
     pub(crate) checker: Arc<Checker>,
     pub(crate) metrics: Arc<FurtherMetrics>,
     pub(crate) routes: Arc<Routes>,
     pub(crate) here: Arc<HostLocal>,
+}
+
+/// The callback of [`Handle::show_warnings`].
+#[derive(Default)]
+pub(crate) struct FurtherWarnings(OnceLock<Box<dyn Fn() -> Vec<Warning> + Send + Sync>>);
+
+impl fmt::Debug for FurtherWarnings {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("FurtherWarnings")
+    }
 }
 
 impl Handle {
@@ -81,7 +94,35 @@ impl Handle {
 
     /// Lists the node's current problems, such as a failing join.
     pub async fn warnings(&self) -> Vec<Warning> {
-        self.ask(Command::Warnings).await.unwrap_or_default()
+        let mut warnings = self.ask(Command::Warnings).await.unwrap_or_default();
+        warnings.extend(self.has_twin.is_cancelled().then(|| Warning {
+            kind: WarningKind::Other,
+            problem: "another host has this node's identity, so they share no files".to_owned(),
+            remedy: format!(
+                "delete {} in the data folder and restart the node",
+                identity::KEY_FILE
+            ),
+        }));
+        warnings.extend(
+            self.further_warnings
+                .0
+                .get()
+                .into_iter()
+                .flat_map(|more| more()),
+        );
+        warnings
+    }
+
+    /// Adds the program's own problems to [`warnings`](Self::warnings). Only the first call has an effect.
+    pub fn show_warnings(&self, warnings: impl Fn() -> Vec<Warning> + Send + Sync + 'static) {
+        let _ = self.further_warnings.0.set(Box::new(warnings));
+    }
+
+    /// Waits until another running node turns out to have this node's identity, as hosts from one image do.
+    ///
+    /// Such nodes share no files. Call [`Identity::replace`](identity::Identity::replace) and restart the node.
+    pub async fn identity_is_shared(&self) {
+        self.has_twin.cancelled().await;
     }
 
     /// Waits until the node has had its first peer, which may be never.

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use dfnode_gossip::PeerId;
 use libp2p::identity::{Keypair, PublicKey};
 
+use crate::disk::is_full;
 use crate::{ambient, private_file};
 
 /// The name of the key's file in the data folder.
@@ -75,14 +76,37 @@ impl Identity {
         if let Some(identity) = Self::load(&path)? {
             return Ok(identity);
         }
-        let secret: [u8; 32] = ambient::random_bytes();
-        let text = format!("{KEY_PREFIX}{}\n", hex::encode(secret));
+        let (identity, text) = Self::generate_with_text();
         match private_file::create(&path, text.as_bytes()) {
-            Ok(true) => Ok(Self::from_secret(secret)),
+            Ok(true) => Ok(identity),
             // Another process created the file first, so use its key.
             Ok(false) => Self::load(&path)?.ok_or(IdentityError::Damaged { path }),
             Err(source) => Err(IdentityError::File { path, source }),
         }
+    }
+
+    /// Stores a new identity in folder `data`, for the node's next start.
+    ///
+    /// # Errors
+    ///
+    /// If the file cannot be written.
+    pub fn replace(data: &Path) -> Result<Self, IdentityError> {
+        let path = data.join(KEY_FILE);
+        let (identity, text) = Self::generate_with_text();
+        let stored = match private_file::replace(&path, text.as_bytes()) {
+            // All keys have one length, so any mix of the two is a key.
+            Err(error) if is_full(error.kind()) => private_file::overwrite(&path, text.as_bytes()),
+            stored => stored,
+        };
+        stored.map_err(|source| IdentityError::File { path, source })?;
+        Ok(identity)
+    }
+
+    /// Generates an identity and the content of its file.
+    fn generate_with_text() -> (Self, String) {
+        let secret: [u8; 32] = ambient::random_bytes();
+        let text = format!("{KEY_PREFIX}{}\n", hex::encode(secret));
+        (Self::from_secret(secret), text)
     }
 
     fn load(path: &Path) -> Result<Option<Self>, IdentityError> {

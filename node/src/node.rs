@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use dfnode_gossip::{Gossip, Member, Now, PeerId};
+use dfnode_gossip::{Gossip, Member, Now};
 use dfnode_tracker::LocalTracker;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
@@ -197,6 +197,8 @@ impl Node {
             stats: Arc::clone(&context.stats),
             places: context.store.places(),
             joined: context.joined.clone(),
+            has_twin: context.transport.twins().found.clone(),
+            further_warnings: Arc::default(),
             leave: context.leave.clone(),
             checker: Arc::new(Checker::new(&config)),
             metrics: Arc::default(),
@@ -205,7 +207,7 @@ impl Node {
         };
         let (gossip, tracker) = resources.machines(&config, now);
         let joining = Joining::new(now, &config);
-        let discovery = start_discovery(&config, &joining, handle.me, &resources.transport);
+        let discovery = start_discovery(&config, &joining, &resources.transport);
         let (store, transport) = (resources.store, resources.transport);
         let (tasks, stop) = (context.tasks.clone(), context.stop.clone());
         if let Some(listener) = control {
@@ -443,14 +445,10 @@ fn bind(
     }
 }
 
-fn start_discovery(
-    config: &Config,
-    joining: &Joining,
-    me: PeerId,
-    transport: &Transport,
-) -> Discovery {
+fn start_discovery(config: &Config, joining: &Joining, transport: &Transport) -> Discovery {
     let announced = transport.clone();
-    let mdns = libp2p_peer_of(&me)
+    // mDNS hides nodes with the same name from each other, so clones need names other than their common id.
+    let mdns = libp2p_peer_of(&Identity::generate().peer())
         .filter(|_| config.mdns)
         .map(|me| MdnsConfig {
             me,

@@ -12,6 +12,7 @@ use std::fs::{self, File};
 use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStringExt as _;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Component, Path, PathBuf};
 
 use rustix::fs::{
@@ -20,7 +21,7 @@ use rustix::fs::{
 };
 use rustix::io::Errno;
 
-use crate::ambient;
+use crate::{Warning, WarningKind, ambient};
 
 /// The kernel's limit on symlinks in one path.
 const MAX_LINKS: usize = 40;
@@ -55,6 +56,17 @@ pub fn open(path: &Path) -> io::Result<File> {
         ));
     }
     Ok(file)
+}
+
+/// Warns if users other than its owner can write the key file at `path`.
+pub fn writable_key(path: &Path) -> Option<Warning> {
+    let found = fs::metadata(path).ok().filter(fs::Metadata::is_file)?;
+    let (path, mode) = (path.display(), found.mode() & 0o777);
+    (mode & WRITE_BY_OTHERS != 0).then(|| Warning {
+        kind: WarningKind::Other,
+        problem: format!("other users can write the key {path} (mode {mode:03o})"),
+        remedy: format!("check that it is still the right key, and run `chmod 600 {path}`"),
+    })
 }
 
 /// An opened component of a path.

@@ -23,7 +23,7 @@ pub enum WarningKind {
     Join,
     /// Peers cannot reach the node at the addresses that it advertises.
     Address,
-    /// A kind from a newer release.
+    /// Any other subject, including those of a newer release.
     #[serde(other)]
     Other,
 }

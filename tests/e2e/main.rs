@@ -16,6 +16,7 @@ mod cache_reads;
 mod chaos;
 mod chart;
 mod chosen_by_client;
+mod clones;
 mod cluster;
 mod compression;
 mod configuration;

@@ -20,8 +20,8 @@ pub(super) fn check(checkup: &Checkup) -> Vec<Check> {
     lines.into_iter().flatten().collect()
 }
 
-/// Shows the node's own warnings, except those about joins that the probes cover. They can be older than the probes, so
-/// they fail only on a lone node.
+/// Shows the node's own warnings, except those about keys, and about joins that the probes cover. They can be older
+/// than the probes, so they fail only on a lone node.
 pub(super) fn warnings(warnings: &[Warning], checkup: &Checkup) -> Vec<Check> {
     let has_joins = !checkup.unresolved.is_empty()
         || checkup
@@ -30,6 +30,7 @@ pub(super) fn warnings(warnings: &[Warning], checkup: &Checkup) -> Vec<Check> {
             .any(|host| host.relation == Relation::Join);
     warnings
         .iter()
+        .filter(|warning| warning.kind != WarningKind::Other)
         .filter(|warning| warning.kind != WarningKind::Join || !has_joins)
         .map(|warning| {
             let topic = if warning.kind == WarningKind::Address {

@@ -1,14 +1,18 @@
-//! Checks the cluster key: who has another one, and who can read this one.
+//! Checks the keys: who has another cluster key, who can read this one, and who can write any key.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use dfnode_node::checkup::{Checkup, Relation};
 use dfnode_node::cluster_key::{KEY_FILE, SYSTEM_KEY_FILE};
+use dfnode_node::trusted_path::writable_key;
+use dfnode_node::{WarningKind, identity};
+use dfnode_proxy::Ca;
 
 use super::cluster::hosts;
 use super::node::Subject;
 use super::page::Check;
+use crate::config::absolute;
 use crate::key::{Membership, membership};
 
 const TOPIC: &str = "key";
@@ -21,6 +25,23 @@ pub(super) fn check(subject: &Subject) -> Vec<Check> {
     let named = values.and_then(|values| values.cluster_key.clone());
     files.extend(named.filter(|file| !files.contains(file)));
     checks.extend(files.iter().filter_map(|file| exposed(file)));
+    files.push(subject.data.join(identity::KEY_FILE));
+    files.push(Ca::key_path(&subject.data));
+    let mut warnings: Vec<_> = files
+        .iter()
+        .filter_map(|file| writable_key(&absolute(file)))
+        .collect();
+    // Only the node knows which key file it was started with, and whether another host has its key.
+    for warning in &subject.warnings {
+        if warning.kind == WarningKind::Other && !warnings.contains(warning) {
+            warnings.push(warning.clone());
+        }
+    }
+    checks.extend(
+        warnings
+            .iter()
+            .map(|one| Check::fail(TOPIC, &one.problem, &one.remedy)),
+    );
     if !checks.iter().any(Check::is_failure) {
         checks.extend(own_key(subject));
     }

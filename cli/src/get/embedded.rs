@@ -16,11 +16,11 @@ use crate::args::EmbeddedArgs;
 use crate::config::{Origin, Settings, fallback_folders};
 use crate::exit::{Exit, Failure};
 use crate::key::{self, Membership};
-use crate::signals;
 use crate::start::{
     is_folder_in_use, is_folder_unusable, make_folder, node_config, set_switches, start_options,
 };
 use crate::threads::Threads;
+use crate::{identity, signals};
 
 /// How long a node with peers must be idle before it exits, by default.
 const DEFAULT_LINGER: Duration = Duration::from_secs(5);
@@ -39,12 +39,12 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) struct Embedded {
     threads: Threads,
     handle: Handle,
-    stopped: JoinHandle<()>,
+    /// Yields whether the node has stopped in order to start again with a new identity.
+    stopped: JoinHandle<bool>,
     /// The fallback folder, if one is used. Its cache is removed on exit: it may be small or in memory, and users do
     /// not expect a cache there.
     fallback: Option<PathBuf>,
-    /// Why the node runs outside the configured cluster.
-    excluded: Option<String>,
+    plan: Box<Plan>,
 }
 
 /// Why the embedded node did not start.
@@ -66,9 +66,11 @@ impl From<Failure> for EmbeddedError {
 }
 
 /// The settings and membership of the node. They are read once, because the key may come from a pipe.
+#[derive(Debug, Clone)]
 struct Plan {
     settings: Settings,
     membership: Membership,
+    /// Why the node runs outside the configured cluster.
     excluded: Option<String>,
 }
 
@@ -105,10 +107,13 @@ impl Embedded {
     /// Starts a node for one download, configured like `dfnode run`. It runs alone if no cluster is configured, and
     /// picks another port if its own is in use.
     pub(super) async fn start(args: &EmbeddedArgs) -> Result<Self, EmbeddedError> {
-        let plan = Plan::new(args)?;
-        match Self::start_in(plan.settings.data.clone(), &plan).await {
+        Self::start_as(&Plan::new(args)?).await
+    }
+
+    async fn start_as(plan: &Plan) -> Result<Self, EmbeddedError> {
+        match Self::start_in(plan.settings.data.clone(), plan).await {
             Err(EmbeddedError::Unusable(failure)) => {
-                Ok(Self::start_in_fallback(&plan, failure).await?)
+                Ok(Self::start_in_fallback(plan, failure).await?)
             }
             outcome => outcome,
         }
@@ -156,13 +161,13 @@ impl Embedded {
             Ok(node) => {
                 set_switches(&node, &settings);
                 let handle = node.handle();
-                let stopped = threads.spawn(node.stopped());
+                let stopped = threads.spawn(run(node, settings.data));
                 Ok(Self {
                     threads,
                     handle,
                     stopped,
                     fallback: None,
-                    excluded: plan.excluded.clone(),
+                    plan: Box::new(plan.clone()),
                 })
             }
             Err(error) if is_folder_in_use(&error) => Err(EmbeddedError::Busy),
@@ -190,7 +195,7 @@ impl Embedded {
         let joins = warnings.filter(|warning| warning.kind == WarningKind::Join);
         joins
             .map(|warning| warning.to_string())
-            .chain(self.excluded.clone())
+            .chain(self.plan.excluded.clone())
             .collect()
     }
 
@@ -219,18 +224,30 @@ impl Embedded {
 
     /// Shuts down gracefully: notifies peers and flushes verified data. A cache in a fallback folder is removed.
     pub(super) async fn stop(self) {
+        self.end().await;
+    }
+
+    /// Cleans up after a node that has stopped by itself, and starts it again if it has got a new identity.
+    pub(super) async fn successor(self) -> Option<Self> {
+        let plan = self.end().await?;
+        Self::start_as(&plan).await.ok()
+    }
+
+    /// Returns the plan if the node should start again.
+    async fn end(self) -> Option<Box<Plan>> {
         self.handle.shutdown();
         // Data that is not flushed in time only has to be downloaded again.
-        tokio::select! {
-            _ = timeout(STOP_TIMEOUT, self.stopped) => {}
-            () = signals::shutdown_requested() => {}
-        }
+        let is_renewed = tokio::select! {
+            stopped = timeout(STOP_TIMEOUT, self.stopped) => matches!(stopped, Ok(Ok(true))),
+            () = signals::shutdown_requested() => false,
+        };
         drop(self.threads);
         if let Some(folder) = self.fallback
             && let Err(error) = Node::remove_cache(&folder)
         {
             tracing::warn!(folder = %folder.display(), %error, "cannot remove the temporary cache");
         }
+        is_renewed.then_some(self.plan)
     }
 
     async fn has_peers(&self) -> bool {
@@ -238,6 +255,18 @@ impl Embedded {
             .await
             .is_ok_and(|status| status.peers > 0)
     }
+}
+
+/// Runs `node` until it stops. Returns whether it did so because its folder `data` has got a new identity.
+async fn run(node: Node, data: PathBuf) -> bool {
+    let handle = node.handle();
+    let mut stopped = Box::pin(node.stopped());
+    tokio::select! {
+        () = &mut stopped => return false,
+        () = identity::renewed(&handle, &data) => handle.shutdown(),
+    }
+    stopped.await;
+    true
 }
 
 /// Names the flags that select a cluster, if any was given.

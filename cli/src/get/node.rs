@@ -173,23 +173,22 @@ impl NodeFinder {
     }
 
     async fn begin_embedded(&mut self, request: &GetRequest) -> Result<Option<Download>, Failure> {
-        let Some(embedded) = &self.embedded else {
-            return Ok(None);
-        };
         let caller = Caller {
             uid: rustix::process::getuid().as_raw(),
         };
-        match embedded.handle().get(caller, request.clone()).await {
-            Ok(download) => Ok(Some(download)),
-            // A daemon is taking over the folder and will resume from its cache.
-            Err(GetError::Cancelled) => {
-                if let Some(embedded) = self.embedded.take() {
-                    embedded.stop().await;
+        while let Some(embedded) = &self.embedded {
+            match embedded.handle().get(caller, request.clone()).await {
+                Ok(download) => return Ok(Some(download)),
+                // The node takes a new identity, or a daemon is taking over the folder and will resume from its cache.
+                Err(GetError::Cancelled) => {
+                    if let Some(embedded) = self.embedded.take() {
+                        self.embedded = Box::pin(embedded.successor()).await;
+                    }
                 }
-                Ok(None)
+                Err(error) => return Err(Failure::from(error)),
             }
-            Err(error) => Err(Failure::from(error)),
         }
+        Ok(None)
     }
 }
 

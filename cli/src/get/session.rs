@@ -143,7 +143,7 @@ impl Session {
         // One byte more shows that the file is too long. It may never end.
         request.range = Some((0, Some(MAX_SUMS_BYTES)));
         let mut download = self.unless_stopped_begin(&request).await?;
-        let mut file = None;
+        let (mut file, mut lost) = (None, 0);
         let stop = self.stop.clone();
         let bytes = loop {
             let event = tokio::select! {
@@ -161,6 +161,11 @@ impl Session {
                     let what = format!("cannot download the checksum file {}", sums.path());
                     let error = failure.error.context(what);
                     return Err(Failure::new(failure.exit, error));
+                }
+                Err(DownloadError::Lost(error)) if lost < MAX_LOST && !is_permanent(&error) => {
+                    lost += 1;
+                    sleep(RETRY_DELAY).await;
+                    download = self.unless_stopped_begin(&request).await?;
                 }
                 Err(DownloadError::Lost(error)) => return Err(Failure::new(Exit::Other, error)),
             }

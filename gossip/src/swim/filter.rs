@@ -6,7 +6,7 @@ use foca::{Incarnation, State};
 
 use super::identity::{Identity, from_record};
 use crate::wire::{MemberState, Record};
-use crate::{MAX_MEMBERS, PeerId};
+use crate::{MAX_MEMBERS, PeerId, Rival};
 
 /// Our own identity and all known peers.
 pub(super) struct RecordFilter {
@@ -23,6 +23,8 @@ pub(super) struct RecordFilter {
     suspected: bool,
     /// The highest generation seen in a record of ours other than the current one.
     other_generation: Option<u64>,
+    /// The newest live record among those.
+    rival: Option<Rival>,
 }
 
 impl RecordFilter {
@@ -36,6 +38,7 @@ impl RecordFilter {
             suspicions: Vec::new(),
             suspected: false,
             other_generation: None,
+            rival: None,
         }
     }
 
@@ -117,6 +120,10 @@ impl RecordFilter {
             .map_or(self.other_generation, |_older| None)
     }
 
+    pub(super) const fn take_rival(&mut self) -> Option<Rival> {
+        self.rival.take()
+    }
+
     /// Filters an incoming record. Drops our other generations, because foca would declare them down and confuse other
     /// members. Drops unknown peers when the cluster is full.
     pub(super) fn incoming(&mut self, record: Record) -> Option<foca::Member<Identity>> {
@@ -137,7 +144,14 @@ impl RecordFilter {
             return Some(from_record(record));
         }
         let other = record.member.generation;
+        // The same record may arrive again before we have moved past it.
+        let is_ahead = other >= self.me.generation && self.other_generation < Some(other);
         self.other_generation = self.other_generation.max(Some(other));
+        let is_newest = |known: &Rival| known.member.generation < other;
+        if record.state != MemberState::Down && self.rival.as_ref().is_none_or(is_newest) {
+            let member = record.member;
+            self.rival = Some(Rival { member, is_ahead });
+        }
         None
     }
 

@@ -35,6 +35,7 @@ mod source_reads;
 mod stats;
 mod task_state;
 mod tasks;
+mod twins;
 mod views;
 mod wait_reason;
 mod whole_check;
@@ -70,6 +71,7 @@ use self::peers::Peers;
 use self::sends::Sends;
 use self::source_reads::SourceReads;
 use self::tasks::Tasks;
+use self::twins::Rivals;
 use crate::Warning;
 use crate::ambient::Clock;
 use crate::checkup::{ClusterView, FormerMembers};
@@ -138,6 +140,7 @@ pub(crate) struct Driver {
     joining: Joining,
     syncs: Syncs,
     own_address: OwnAddress,
+    rivals: Rivals,
     address_checks: AddressChecks,
     private_tasks: BTreeSet<(TaskId, Credential)>,
     /// The tasks whose URL redirects to a host-local one.
@@ -179,6 +182,7 @@ impl Driver {
             peers: Peers::default(),
             joining,
             syncs: Syncs::default(),
+            rivals: Rivals::default(),
             address_checks: AddressChecks::default(),
             private_tasks: BTreeSet::new(),
             redirected_here: BTreeSet::new(),
@@ -194,6 +198,7 @@ impl Driver {
         for task in stored {
             self.restore(now, task);
         }
+        self.watch_for_twins();
         self.check_ready(now);
         self.drain(now);
         let (leave, stop) = (self.context.leave.clone(), self.context.stop.clone());
@@ -216,6 +221,7 @@ impl Driver {
             let now = Clock::now();
             self.joining.wait_for_names(now, &inputs.discovery);
             self.handle_time(now);
+            self.check_rival();
             inputs.discovery.set_alone(self.is_alone());
         }
         let now = Clock::now();

@@ -21,6 +21,8 @@ use crate::transport::{BlockHeader, ConnectError, Link};
 
 /// An event or result from a background task.
 pub(crate) enum Report {
+    /// Members, such as `peer`, may take a twin for this node.
+    Doubt { peer: Option<PeerId> },
     /// A dial ended.
     Dialed {
         peer: PeerId,
@@ -129,6 +131,7 @@ impl Driver {
     /// Dispatches a report.
     pub(super) fn handle_report(&mut self, now: dfnode_gossip::Now, report: Report) {
         match report {
+            Report::Doubt { peer } => self.handle_doubt(peer),
             Report::Dialed { peer, result } => self.handle_dialed(now, peer, result),
             // `Driver::handle` intercepts these, because they need the discovery.
             Report::Joined { .. } => {}

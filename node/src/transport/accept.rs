@@ -69,7 +69,10 @@ impl Shared {
             .map_err(|error| error.to_string())?;
         let peer = admission::peer_at(&connection).map_err(|error| error.to_string())?;
         let refusal = match peer {
-            _ if peer == self.me => Some(Close::Myself),
+            _ if peer == self.me => {
+                self.twins.accepted_own_id();
+                Some(Close::Myself)
+            }
             _ if self.refused.has(&peer) => Some(Close::Refused),
             _ if self.links.len() >= MAX_LINKS => Some(Close::Busy),
             _ => None,
@@ -109,10 +112,13 @@ impl Shared {
         tracing::debug!(peer = %link.peer().short(), addr = %link.remote(), "linked");
         let (links, arrivals) = (Arc::clone(&self.links), self.arrivals.clone());
         let opener = self.lanes.clone();
-        tokio::spawn(
-            link.clone()
-                .run(streams, before, first, opener, links, arrivals),
-        );
+        let running = link.clone();
+        let running = running.run(streams, before, first, opener, links, arrivals);
+        let (shared, ended) = (Arc::clone(self), link.clone());
+        tokio::spawn(async move {
+            running.await;
+            shared.twins.link_ended(&ended);
+        });
         Ok(link)
     }
 }

@@ -132,6 +132,7 @@ async fn dial(
         Err(error)
     };
     if peer == shared.me {
+        shared.twins.dialled_own_id(&connection, addr);
         return refuse(Close::Myself, ConnectError::Myself(addr));
     }
     if expect.is_some_and(|expected| expected != peer) {

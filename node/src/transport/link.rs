@@ -200,7 +200,10 @@ impl Link {
     }
 
     pub(crate) fn close(&self, why: Close) {
-        why.close(&self.0.connection);
+        // Closing again would overwrite the peer's reason.
+        if self.0.connection.close_reason().is_none() {
+            why.close(&self.0.connection);
+        }
     }
 
     pub(crate) fn connection(&self) -> &Connection {

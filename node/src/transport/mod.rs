@@ -34,6 +34,7 @@ mod sync_stream;
 #[cfg(test)]
 mod tests;
 mod tls;
+mod twins;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -139,6 +140,7 @@ struct Shared {
     handshakes: Arc<HandshakeLimiter>,
     refused: Refused,
     visitors: probe::Visitors,
+    twins: twins::Twins,
     arrivals: Arrivals,
     stop: CancellationToken,
 }
@@ -238,6 +240,7 @@ impl Transport {
         let demux = Arc::new(demux.map_err(listen_error)?);
         let tls = TlsConfigs::speaking(protocols, &identity, allow.map(Arc::new))?;
         let lanes = lane::Opener::new(tls.lanes.clone());
+        let twins = twins::Twins::new(tls.certificate.clone());
         let endpoint = endpoint::start(Arc::clone(&demux), tls, &identity).map_err(listen_error)?;
         let shared = Arc::new(Shared {
             me: identity.peer(),
@@ -253,6 +256,7 @@ impl Transport {
             handshakes: Arc::default(),
             refused: Refused::default(),
             visitors: probe::Visitors::new(),
+            twins,
             arrivals,
             stop,
         });

@@ -79,6 +79,7 @@ pub(crate) struct TlsConfigs {
     pub(crate) client: Arc<QuicClientConfig>,
     pub(crate) server: Arc<QuicServerConfig>,
     pub(crate) lanes: LaneTls,
+    pub(super) certificate: CertificateDer<'static>,
 }
 
 /// The client and server TLS configurations for lanes.
@@ -130,7 +131,7 @@ impl TlsConfigs {
             .map_err(|error| failed(&error))?;
         // Not `with_single_cert`: it would look for a certificate that webpki understands.
         let resolver = Arc::new(SingleCertAndKey::from(CertifiedKey::new(
-            vec![cert],
+            vec![cert.clone()],
             signing,
         )));
         let verifier = Arc::new(Verifier { allow });
@@ -158,6 +159,7 @@ impl TlsConfigs {
         lane_client.alpn_protocols = alpn(protocols.lanes);
         lane_server.alpn_protocols = alpn(protocols.lanes);
         Ok(Self {
+            certificate: cert,
             lanes: LaneTls {
                 connector: Arc::new(lane_client).into(),
                 acceptor: Arc::new(lane_server).into(),
@@ -191,11 +193,16 @@ fn provider() -> CryptoProvider {
 
 /// The peer at the other end, as its certificate proved it.
 pub(crate) fn peer_at(connection: &quinn::Connection) -> Option<PeerId> {
+    peer_in(&certificate_at(connection)?).ok()
+}
+
+/// The certificate of the other end.
+pub(super) fn certificate_at(connection: &quinn::Connection) -> Option<CertificateDer<'static>> {
     let chain = connection
         .peer_identity()?
         .downcast::<Vec<CertificateDer<'static>>>()
         .ok()?;
-    peer_in(chain.first()?).ok()
+    chain.into_iter().next()
 }
 
 /// Like [`peer_at`], for a lane.

@@ -90,3 +90,35 @@ fn disk_key_and_authority_faults_are_named() {
     ];
     expect(&node, &lines);
 }
+
+#[test]
+fn keys_that_others_can_write_are_named() {
+    let Some(_turn) = share_turn(&["update-ca-certificates"]) else {
+        return;
+    };
+    let lab = lab(1);
+    let host = &lab.hosts()[0];
+    let mut node = Node::new(host, Options::default());
+    let data = node.data().display().to_string();
+    shell(
+        host,
+        &format!(
+            "$1 ca install --data {data}; $1 key new >/etc/named.key; chmod 620 /etc/named.key"
+        ),
+    );
+    node.restart_with(&["--cluster-key", "/etc/named.key"]);
+    let named = "can write the key /etc/named.key (mode 620)";
+    assert!(node.log().contains(named), "{}", node.log());
+    expect(&node, &[("fail", "key", named)]);
+
+    shell(
+        host,
+        &format!("cd {data}; chmod 600 /etc/named.key; chmod 602 node.key; chmod 622 proxy-ca.key"),
+    );
+    let lines = [
+        ("fail", "key", "node.key (mode 602)"),
+        ("fail", "key", "proxy-ca.key (mode 622)"),
+        ("fail", "ca", "by others"),
+    ];
+    expect(&node, &lines);
+}

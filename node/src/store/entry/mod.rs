@@ -31,7 +31,6 @@ pub(super) use self::snapshot::Snapshot;
 pub(super) use self::verification::{Digests, Stamp};
 
 use self::account::Account;
-use self::file::read_resident;
 use self::fresh::Fresh;
 pub use self::fresh::MAX_FRESH_TIME;
 use self::verification::Verification;

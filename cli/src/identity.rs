@@ -1,0 +1,41 @@
+//! Gives the node of a cloned host an identity of its own.
+
+use std::future::pending;
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use dfnode_node::Handle;
+use dfnode_node::identity::{Identity, KEY_FILE};
+use tracing::warn;
+
+/// No image can hold a key that this process has made. The limit keeps a lying member from causing further restarts.
+static IS_RENEWED: AtomicBool = AtomicBool::new(false);
+
+/// Waits until another host turns out to have the identity of `node`, and stores a new one in the folder `data`.
+///
+/// The caller must then restart the node. Never resolves if the identity stays.
+pub(crate) async fn renewed(node: &Handle, data: &Path) {
+    node.identity_is_shared().await;
+    if IS_RENEWED.load(Ordering::Relaxed) {
+        return pending().await;
+    }
+    let problem = format!(
+        "another host has this node's identity, probably because both were cloned from an image with {}",
+        data.join(KEY_FILE).display()
+    );
+    match Identity::replace(data) {
+        Ok(new) => {
+            IS_RENEWED.store(true, Ordering::Relaxed);
+            let (old, new) = (node.peer().short(), new.peer().short());
+            warn!(%old, %new, "{problem}; this node restarts with a new identity and keeps its cache");
+        }
+        Err(error) => {
+            let error = format!("{:#}", anyhow::anyhow!(error));
+            warn!(
+                error,
+                "{problem}; give each host a key of its own, or they share no files"
+            );
+            pending().await
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! Finds out whether a record of this node that it did not issue belongs to a twin or to an earlier start.
+//!
+//! A twin is another running node with the same key. It answers at the record's addresses, or keeps overtaking this
+//! node's generation. An earlier start does neither, whatever has become of the addresses and the data folder.
+
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use dfnode_gossip::{PeerId, Rival};
+use tokio::sync::watch;
+use tokio::time::sleep;
+use tracing::info;
+
+use super::{Driver, DriverContext, Report};
+use crate::ambient::Clock;
+
+/// A node waits as long as it has run before it dials a rival, up to this limit. The younger twin thus notices first,
+/// and the older one keeps its identity.
+const MAX_DIAL_DELAY: Duration = Duration::from_secs(3);
+/// The delay of the push/pull that follows a doubt. It also limits their rate.
+const SYNC_DELAY: Duration = Duration::from_millis(500);
+/// Records with the same addresses that overtake this node so often come from a twin. An earlier start does it once.
+const MAX_OVERTAKINGS: usize = 4;
+/// The limit on remembered overtakings.
+const MAX_REMEMBERED: usize = 64;
+
+/// What the loop knows about rival records.
+#[derive(Default)]
+pub(super) struct Rivals {
+    /// The addresses to dial next.
+    to_dial: watch::Sender<Vec<SocketAddr>>,
+    /// The addresses of the records that have overtaken this node, newest first.
+    overtakings: VecDeque<Vec<SocketAddr>>,
+}
+
+impl Driver {
+    /// Starts the background tasks that look for twins.
+    pub(super) fn watch_for_twins(&self) {
+        let (context, to_dial) = (&self.context, self.rivals.to_dial.subscribe());
+        let doubt = context.transport.twins().doubt.subscribe();
+        context.spawn(dial_rivals(context.clone(), to_dial));
+        context.spawn(report_doubts(context.clone(), doubt));
+    }
+
+    /// Examines the rival record that gossip has seen, if any.
+    pub(super) fn check_rival(&mut self) {
+        let Some(Rival {
+            member, is_ahead, ..
+        }) = self.gossip.take_rival()
+        else {
+            return;
+        };
+        if member.addrs != self.gossip.me().addrs {
+            self.rivals.to_dial.send_replace(member.addrs.clone());
+        }
+        if !is_ahead {
+            return;
+        }
+        // Twins in containers or behind NAT may not reach each other.
+        let overtakings = &mut self.rivals.overtakings;
+        overtakings.push_front(member.addrs.clone());
+        overtakings.truncate(MAX_REMEMBERED);
+        let same = overtakings.iter().filter(|addrs| **addrs == member.addrs);
+        if same.count() == MAX_OVERTAKINGS {
+            info!(addrs = ?member.addrs, "another node keeps announcing itself with the same identity");
+            self.context.transport.twins().found.cancel();
+        }
+    }
+
+    /// Fetches this node's record from `peer` or any member, to see a twin's record and overtake it.
+    pub(super) fn handle_doubt(&mut self, peer: Option<PeerId>) {
+        let named = peer.and_then(|peer| self.gossip.member(&peer));
+        if let Some(member) = named.or_else(|| self.gossip.members().next()).cloned() {
+            self.sync_with(&member);
+        }
+    }
+}
+
+async fn dial_rivals(context: DriverContext, mut to_dial: watch::Receiver<Vec<SocketAddr>>) {
+    while to_dial.changed().await.is_ok() {
+        let addrs = to_dial.borrow_and_update().clone();
+        let uptime = Clock::now().saturating_since(context.about.began);
+        sleep(uptime.min(MAX_DIAL_DELAY)).await;
+        // No link can result. The transport notices if a twin answers.
+        let _ = context.transport.connect(&addrs, Some(context.me)).await;
+    }
+}
+
+async fn report_doubts(context: DriverContext, mut doubt: watch::Receiver<Option<PeerId>>) {
+    while doubt.changed().await.is_ok() {
+        sleep(SYNC_DELAY).await;
+        let peer = *doubt.borrow_and_update();
+        context.report(Report::Doubt { peer }).await;
+    }
+}
