@@ -13,7 +13,7 @@ use crate::lab::{Job, Lab, Process, Shape, share_turn};
 use crate::origin::Origin;
 use crate::wait::wait_until;
 
-const RENEWED: &str = "restarts with a new identity";
+const RENEWED: &str = "a new identity";
 const LENGTH: usize = 2_000_000;
 
 fn with_cluster(hosts: usize, test: impl FnOnce(&Lab, Cluster<'_>)) {

@@ -34,6 +34,9 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// The timeout for a graceful shutdown.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
+const RENEWED: &str = "another host had this node's identity, probably because both were cloned from one image; \
+    this node has taken a new identity";
+
 /// An in-process node. It has its own runtime, because `get` is otherwise single-threaded.
 #[derive(Debug)]
 pub(super) struct Embedded {
@@ -72,6 +75,8 @@ struct Plan {
     membership: Membership,
     /// Why the node runs outside the configured cluster.
     excluded: Option<String>,
+    /// Whether an earlier node of this download has replaced its identity.
+    is_renewed: bool,
 }
 
 impl Plan {
@@ -91,6 +96,7 @@ impl Plan {
             settings,
             membership,
             excluded,
+            is_renewed: false,
         })
     }
 
@@ -188,7 +194,7 @@ impl Embedded {
         &self.handle
     }
 
-    /// Explains why the node has not joined its cluster.
+    /// Explains why the node has not joined its cluster, or had to start again to do so.
     pub(super) async fn join_problems(&self) -> Vec<String> {
         let warnings = timeout(STATUS_TIMEOUT, self.handle.warnings()).await;
         let warnings = warnings.into_iter().flatten();
@@ -196,6 +202,7 @@ impl Embedded {
         joins
             .map(|warning| warning.to_string())
             .chain(self.plan.excluded.clone())
+            .chain(self.plan.is_renewed.then(|| RENEWED.to_owned()))
             .collect()
     }
 
@@ -229,7 +236,8 @@ impl Embedded {
 
     /// Cleans up after a node that has stopped by itself, and starts it again if it has got a new identity.
     pub(super) async fn successor(self) -> Option<Self> {
-        let plan = self.end().await?;
+        let mut plan = self.end().await?;
+        plan.is_renewed = true;
         Self::start_as(&plan).await.ok()
     }
 

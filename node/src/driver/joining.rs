@@ -1,6 +1,6 @@
 //! Joins the cluster: dials discovered addresses, decides when the node is ready, and remembers the members.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -29,6 +29,8 @@ const LATE_JOIN_TIMEOUT: Duration = Duration::from_millis(500);
 pub(crate) struct Joining {
     /// Addresses that answered a ping and are being dialled.
     answered: BTreeSet<SocketAddr>,
+    /// The dials whose push/pull is under way.
+    syncing: BTreeMap<PeerId, Candidate>,
     /// Whether the settings name members.
     is_configured: bool,
     /// The targets of `--join`. A daemon that is given no members uses those of its last start.
@@ -58,6 +60,7 @@ impl Joining {
         };
         Self {
             answered: BTreeSet::new(),
+            syncing: BTreeMap::new(),
             is_configured,
             targets,
             remembered,
@@ -125,10 +128,21 @@ impl Driver {
         match link {
             Ok(link) => {
                 info!(peer = %link.peer().short(), addr = %link.remote(), "found the cluster");
+                self.joining.syncing.insert(link.peer(), candidate);
                 self.sync_over(link);
                 discovery.tried(candidate, Tried::Member);
             }
             Err(error) => discovery.failed(candidate, &error),
+        }
+    }
+
+    /// Dials again later if the push/pull that was to join the cluster has ended without a member, as when a twin's link
+    /// replaces this node's.
+    pub(super) fn check_joined(&mut self, discovery: &mut Discovery, peer: &PeerId) {
+        if let Some(candidate) = self.joining.syncing.remove(peer)
+            && self.is_alone()
+        {
+            discovery.tried(candidate, Tried::Failed);
         }
     }
 

@@ -237,7 +237,12 @@ impl Driver {
             Input::Report(Report::Joined { candidate, link }) => {
                 self.handle_joined(discovery, candidate, link);
             }
-            Input::Report(report) => self.handle_report(now, report),
+            Input::Report(report) => {
+                if let Report::SyncEnded { peer, .. } = &report {
+                    self.check_joined(discovery, peer);
+                }
+                self.handle_report(now, report);
+            }
             Input::Search(Search::Dial(candidate)) => {
                 self.handle_candidate(discovery, candidate);
             }
