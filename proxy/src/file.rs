@@ -195,7 +195,7 @@ async fn without_source(
     answer: Result<StatusCode, &UpstreamError>,
 ) -> Option<Response<Body>> {
     match answer.as_ref().map(StatusCode::as_u16) {
-        Ok(401 | 404 | 410) => {
+        Ok(401 | 403 | 404 | 410) => {
             let what = TaskName::Url {
                 url: get.url.clone(),
                 filter: Vec::new(),
@@ -212,6 +212,10 @@ async fn without_source(
         Ok(429 | 500..) => {}
         Err(error) if !error.is_tls() => {}
         Ok(_) | Err(_) => return None,
+    }
+    // A client that resumes may have the beginning of another version.
+    if matches!(wanted, RequestedRange::From(1.., _)) {
+        return None;
     }
     let mut get = get.clone();
     (get.source, get.max_age) = (SourcePolicy::Never, Some(Duration::ZERO));

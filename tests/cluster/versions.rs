@@ -177,3 +177,17 @@ async fn vary_on_a_redirect_separates_callers() {
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_outage_brings_back_no_unstorable_response() {
+    let file = Resource {
+        headers: vec![("cache-control", "no-store".to_owned())],
+        ..Resource::file(&noise(1000, 1))
+    };
+    let origin = Origin::start(&[("/f", file)]).await;
+    let cluster = Cluster::start(1).await;
+    cluster.get(0, origin.url("/f")).await.unwrap();
+    origin.die();
+    let failure = cluster.get(0, origin.url("/f")).await.unwrap_err();
+    assert!(matches!(failure, GetError::SourceFailed { .. }));
+}

@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime};
 use crate::cluster::{Cluster, dfnode, summary};
 use crate::files::noise;
 use crate::lab::{Host, Job, Lab, Process, Shape, share_turn};
+use crate::origin::Origin;
 use crate::quiet_server::QuietServer;
 
 const LINK: Shape = Shape::Mbit(100);
@@ -78,4 +79,28 @@ fn loopback_urls_are_shared_only_within_a_host() {
     let from_peers = &summary(done.expect_success("by another"))["from_peers"];
     assert!(fs::read(&output).unwrap() == reports[0]);
     assert_eq!(from_peers.as_u64(), u64::try_from(SIZE).ok(), "{done:#?}");
+}
+
+#[test]
+fn a_redirect_to_loopback_stays_on_its_host() {
+    let Some(_turn) = share_turn(&["python3", "curl", "nginx"]) else {
+        return;
+    };
+    let lab = Lab::new(2, LINK, LINK);
+    let origin = Origin::start(lab.source());
+    let reports = [noise(1, SIZE), noise(2, SIZE)];
+    let hosts = lab.hosts().iter().zip(&reports);
+    let _servers: Vec<_> = hosts
+        .map(|(host, report)| serve_report(host, report))
+        .collect();
+    let cluster = Cluster::start(&lab);
+    for from_cache in [0, SIZE] {
+        for (node, report) in cluster.nodes().iter().zip(&reports) {
+            let output = node.host().dir().join("report");
+            let done = node.get(&origin.url("local/"), &output).run();
+            let cached = &summary(done.expect_success("the report"))["from_cache"];
+            assert!(fs::read(&output).unwrap() == *report);
+            assert_eq!(cached.as_u64(), u64::try_from(from_cache).ok());
+        }
+    }
 }

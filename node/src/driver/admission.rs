@@ -11,7 +11,7 @@ use super::Driver;
 use super::access::{AccessDecision, is_denial};
 use super::tasks::{Destination, Waiting};
 use crate::ambient::unix_millis;
-use crate::get::NO_VALIDATOR;
+use crate::get::{GetError, NO_VALIDATOR, SourcePolicy};
 
 /// The version that a caller may get.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,11 +34,19 @@ impl Driver {
             if before.is_some_and(|before| Some(before.version) == version) {
                 continue;
             }
-            match (ruling, version) {
-                (Ruling::Confirmed | Ruling::Unconfirmed, Some(version)) => {
+            let meta = entry.meta.as_ref();
+            let meta = meta.filter(|meta| Some(meta.version) == version);
+            match (ruling, meta) {
+                (Ruling::Unconfirmed, Some(meta)) if !meta.public && !may_be_stale(waiting) => {
+                    let what = "it cannot be reached, and allows no use of its earlier response";
+                    let what = what.to_owned();
+                    let failed = AccessDecision::Failed(GetError::SourceFailed { what });
+                    waiting.access.send_replace(failed);
+                }
+                (Ruling::Confirmed | Ruling::Unconfirmed, Some(meta)) => {
                     let is_confirmed = ruling == Ruling::Confirmed && !entry.is_previous;
                     let admission = Admission {
-                        version,
+                        version: meta.version,
                         is_confirmed,
                     };
                     waiting.admission.send_replace(Some(admission));
@@ -215,4 +223,9 @@ impl Driver {
         self.context.stats.unshared.add(1);
         self.note_host_local(&request);
     }
+}
+
+/// Whether a caller may get an unconfirmed version that is not public, as long as its authorization lasts.
+fn may_be_stale(waiting: &Waiting) -> bool {
+    waiting.credential.is_secret() || waiting.request.source == SourcePolicy::Never
 }

@@ -66,6 +66,9 @@ impl Driver {
         };
         let of = |tag: &str| task_of_url(url, filter, tag, &[], None);
         let (task, older) = (of(tag), here::strip_host_marker(tag).map(of));
+        if self.redirected_here.contains(&task) {
+            return of(&self.context.here.tag(tag));
+        }
         let is_here = |task: &TaskId| self.tasks.entries.contains_key(task);
         match older.filter(is_here) {
             Some(older) if !is_here(&task) => older,

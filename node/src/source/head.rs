@@ -112,7 +112,8 @@ pub(super) fn freshness(headers: &HeaderMap) -> Freshness {
             .iter()
             .any(|one| one == name || one.starts_with(&format!("{name}=")))
     };
-    let lifetime = if is_said("no-cache") || is_said("no-store") {
+    let matches_no_request = lists(headers, header::VARY, &["*"]);
+    let lifetime = if is_said("no-cache") || is_said("no-store") || matches_no_request {
         Some(Duration::ZERO)
     } else {
         // dfnode is a shared cache, so `s-maxage` takes precedence.
@@ -302,6 +303,7 @@ mod tests {
             )
         };
         assert_eq!(of(&[]), (0, None));
+        assert_eq!(of(&[("vary", "*")]), (0, Some(0)));
         assert_eq!(
             of(&[("cache-control", "public, Max-Age=60"), ("age", "20")]),
             (20, Some(60))

@@ -397,3 +397,32 @@ async fn a_cached_file_costs_one_request() {
         );
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_public_file_outlives_its_source() {
+    let world = World::start_with(2, |config| config.rules = vec!["shared".parse().unwrap()]).await;
+    let kind = Kind {
+        is_plain: true,
+        ..Kind::default()
+    };
+    let registry = world.registry(kind).await;
+    let bytes = content(44, 100_000);
+    registry.put_as("a", "shared", &bytes);
+    let url = registry.blob_url("a", "shared");
+    assert!(
+        !world
+            .host(0)
+            .get(&url)
+            .await
+            .headers
+            .contains_key("warning")
+    );
+    registry.stop();
+    for host in [0, 1].map(|number| world.host(number)) {
+        let got = host.get(&url).await;
+        assert!(got.body == bytes && got.headers.contains_key("warning"));
+        let resumed = host.client().get(&url).header("range", "bytes=10-");
+        assert!(collect(resumed).await.unwrap().status.is_server_error());
+        assert!(host.get_as(&url, "Bearer x").await.status.is_server_error());
+    }
+}

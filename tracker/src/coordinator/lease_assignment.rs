@@ -295,7 +295,7 @@ impl Table {
         }
         self.changed(cx.now);
         ends |= self.end_overtaken(cx, report.lease).contains(&from);
-        if ends || first_meta {
+        if ends || first_meta || self.awaits_validation(&from) {
             let lease = self.next_lease(cx, limits, from);
             self.welcome(cx, from, 0, lease, &[]);
         } else {

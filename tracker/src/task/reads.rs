@@ -116,7 +116,8 @@ impl Task {
             }
             if !self.note_reply(cx, lease, head.freshness) {
                 // The coordinator must not adopt this version.
-                self.forget_read(lease);
+                self.reads.entry(lease).and_modify(|read| read.meta = None);
+                self.end_read(cx, lease, Some(LeaseEnd::Returned));
                 self.registration.register_now(cx.now);
                 return None;
             }
