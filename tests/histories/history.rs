@@ -70,7 +70,6 @@ pub(crate) enum Says {
     /// Status 200, 206 or 304.
     Version {
         version: Version,
-        has_validator: bool,
         is_public: bool,
     },
     Redirect(Name),

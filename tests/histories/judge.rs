@@ -7,8 +7,8 @@
 //!   not older than one that the caller's node, or a node that stayed reachable, has delivered.
 //! - A download succeeds if the source and the node are reachable. A stream may fail if the file changes under it.
 //!
-//! An age that travels between nodes misses its time in transit. The judge therefore subtracts from an age the time
-//! for which paused, slow or cut-off nodes can have held a message up, and allows [`TRANSIT`] beyond that. A busy
+//! The age of a confirmation is judged exactly. For the end of an outage and the order of versions, the judge allows for
+//! the time for which paused, slow or cut-off nodes can have held a message up, and for [`TRANSIT`] beyond that. A busy
 //! machine thus makes the judge more lenient, never stricter.
 
 #[cfg(test)]
@@ -25,8 +25,6 @@ use crate::history::{
 const TRANSIT: Duration = Duration::from_millis(500);
 /// The messages that an age travels in: from the reader to the coordinator, to its backup, and to the caller's node.
 const HOPS: u32 = 3;
-/// How long after its end a response without a validator may be shared.
-const JOIN_WINDOW: Duration = Duration::from_secs(2);
 /// The time after its absence until a node counts as reachable for its peers.
 const REJOIN_TIME: Duration = Duration::from_secs(5);
 /// A node that stands still for this long may see its check of the source time out.
@@ -43,10 +41,6 @@ const MAX_CHANGES: usize = 3;
 pub(crate) enum Allowed {
     /// The source named the version in time.
     Confirmed,
-    /// The source named the version too early, but by no more than messages may have taken.
-    ConfirmedButForTransit,
-    /// The caller shared a response without a validator that was running or had just ended.
-    JoinedResponse,
     /// The source failed, and the version is the newest within reach.
     Unconfirmed,
     CancelledWithoutBytes,
@@ -103,6 +97,12 @@ struct Confirmation<'a> {
     last: &'a Reply,
 }
 
+impl Confirmation<'_> {
+    fn is_timely_for(&self, download: &Download) -> bool {
+        download.came.saturating_sub(self.asked) <= download.max_age.min(self.lifetime)
+    }
+}
+
 impl Judge<'_> {
     fn verdict(&self, download: &Download) -> Verdict {
         let excuse = match (&download.outcome, download.got) {
@@ -133,10 +133,8 @@ impl Judge<'_> {
 
     fn allow(&self, download: &Download, version: Version) -> Verdict {
         let confirmations = self.confirmations(download, version);
-        let timely = confirmations.iter();
-        let timely = timely.filter_map(|confirmation| self.timeliness(download, confirmation));
-        if let Some(best) = timely.min_by_key(|allowed| *allowed as u8) {
-            return Ok(best);
+        if confirmations.iter().any(|one| one.is_timely_for(download)) {
+            return Ok(Allowed::Confirmed);
         }
         if confirmations.is_empty() || !self.may_be_unconfirmed(download) {
             return Err(Violation::Stale);
@@ -189,22 +187,6 @@ impl Judge<'_> {
         replies.rfind(|reply| reply.asked <= until && reply.says == Says::Redirect(target))
     }
 
-    /// Whether `confirmation` is recent enough for `download`, and why.
-    fn timeliness(&self, download: &Download, confirmation: &Confirmation<'_>) -> Option<Allowed> {
-        let Confirmation { asked, last, .. } = *confirmation;
-        let limit = download.max_age.min(confirmation.lifetime);
-        let is_single = matches!(last.says, Says::Version { has_validator, .. } if !has_validator);
-        if download.came.saturating_sub(asked) <= limit {
-            Some(Allowed::Confirmed)
-        } else if is_single && self.age(last.ended, download.came) <= JOIN_WINDOW + TRANSIT {
-            Some(Allowed::JoinedResponse)
-        } else if self.age(asked, download.came) <= limit + TRANSIT {
-            Some(Allowed::ConfirmedButForTransit)
-        } else {
-            None
-        }
-    }
-
     fn may_be_unconfirmed(&self, download: &Download) -> bool {
         self.met_outage(download) || self.stood_still(download, CHECK_TIMEOUT)
     }
@@ -249,8 +231,7 @@ impl Judge<'_> {
     fn confirmed_since(&self, download: &Download, version: Version) -> Duration {
         let any_will_do = self.may_be_unconfirmed(download);
         let confirmations = self.confirmations(download, version).into_iter();
-        let usable =
-            confirmations.filter(|one| any_will_do || self.timeliness(download, one).is_some());
+        let usable = confirmations.filter(|one| any_will_do || one.is_timely_for(download));
         usable.map(|one| one.asked).min().unwrap_or_default()
     }
 

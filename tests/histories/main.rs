@@ -67,7 +67,6 @@ const EXPECTED: &[&str] = &[
 ];
 
 #[test]
-#[ignore = "the nodes do not pass it yet"]
 fn every_download_obeys_the_rule_for_versions() {
     let mut causes = vec![Cause::Paused, Cause::Restarted, Cause::Killed];
     if namespace::is_inside() {
@@ -87,7 +86,6 @@ fn every_download_obeys_the_rule_for_versions() {
 async fn check(causes: &[Cause]) {
     let seed = variable("DFNODE_HISTORIES_SEED").unwrap_or(USUAL_SEED);
     let wanted = variable("DFNODE_HISTORIES_DOWNLOADS").unwrap_or(USUAL_DOWNLOADS);
-    let is_strict = variable::<u8>("DFNODE_HISTORIES_STRICT") == Some(1);
     let folder = tempfile::tempdir().unwrap();
     // A failure keeps the logs.
     let logs = tempfile::Builder::new()
@@ -109,7 +107,7 @@ async fn check(causes: &[Cause]) {
     let (files, _, ()) = tokio::join!(stories, hearts, cluster.disturb(seed, causes, &stop));
     let (time, absences) = (clock.now(), cluster.stop().await);
 
-    let report = Report::new(seed, files, absences, time, is_strict);
+    let report = Report::new(seed, files, absences, time);
     let start = humantime::format_rfc3339_millis(clock.wall_start);
     eprintln!("seed {seed}, {time:.0?} from {start}\n{}", report.to_text());
     expect_no_violation(&report, &logs);

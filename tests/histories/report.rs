@@ -32,13 +32,12 @@ pub(crate) struct Report {
 }
 
 impl Report {
-    /// Judges a run that took `time`. With `is_strict`, the allowances for transit and for joining are violations.
+    /// Judges a run that took `time`.
     pub(crate) fn new(
         seed: u64,
         files: Vec<Played>,
         absences: Vec<Absence>,
         time: Duration,
-        is_strict: bool,
     ) -> Self {
         let mut report = Self::default();
         for absence in &absences {
@@ -53,7 +52,7 @@ impl Report {
             });
             played.history.absences = near.cloned().collect();
             report.count_events(&played);
-            report.judge(seed, &played, is_strict);
+            report.judge(seed, &played);
         }
         let run = History {
             absences,
@@ -114,16 +113,11 @@ impl Report {
         }
     }
 
-    fn judge(&mut self, seed: u64, played: &Played, is_strict: bool) {
+    fn judge(&mut self, seed: u64, played: &Played) {
         let history = &played.history;
         for (download, verdict) in history.downloads.iter().zip(judge(history)) {
             let kind = match verdict {
                 Err(violation) => format!("{violation:?}"),
-                Ok(allowed @ (Allowed::ConfirmedButForTransit | Allowed::JoinedResponse))
-                    if is_strict =>
-                {
-                    format!("{allowed:?}")
-                }
                 Ok(allowed) => {
                     self.add(format!("allowed: {allowed:?}"));
                     continue;

@@ -289,8 +289,6 @@ impl Site {
         }
         let says = Says::Version {
             version: edition.version,
-            // A body without a length cannot be resumed or compared with a cached one.
-            has_validator: has_ranges && !matches!(validator, Validator::Weak | Validator::None),
             is_public: freshness != Freshness::NoStore,
         };
         let mut head = head;

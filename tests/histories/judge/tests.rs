@@ -24,7 +24,6 @@ fn reply(url: Name, at: u64, says: Says) -> Reply {
 const fn names(version: Version) -> Says {
     Says::Version {
         version,
-        has_validator: true,
         is_public: true,
     }
 }
@@ -104,18 +103,30 @@ fn later_replies_and_other_versions_confirm_nothing() {
 }
 
 #[test]
-fn only_delayed_messages_excuse_an_age() {
-    let with = |cause, during| verdict(&absent(one_download(14), 2, cause, during));
-    let excused = Ok(Allowed::ConfirmedButForTransit);
-    assert_eq!(with(Cause::Paused, 10..14), excused);
-    assert_eq!(with(Cause::CutOff, 10..12), excused);
+fn no_delay_excuses_an_age() {
+    let history = absent(one_download(11), 2, Cause::Paused, 10..14);
+    assert_eq!(verdict(&history), Err(Violation::Stale));
+}
+
+/// Like [`one_download`], but the source was down until 10 s.
+fn after_outage(came: u64) -> History {
+    let mut history = one_download(came);
+    history.outages.push(secs(9)..secs(10));
+    history
+}
+
+#[test]
+fn only_delayed_messages_prolong_an_outage() {
+    let with = |cause, during| verdict(&absent(after_outage(14), 2, cause, during));
+    assert_eq!(with(Cause::Paused, 10..14), Ok(Allowed::Unconfirmed));
+    assert_eq!(with(Cause::CutOff, 10..12), Ok(Allowed::Unconfirmed));
     assert_eq!(with(Cause::Paused, 11..20), Err(Violation::Stale));
     assert_eq!(with(Cause::Killed, 10..14), Err(Violation::Stale));
 }
 
 #[test]
 fn overlapping_delays_count_once() {
-    let history = absent(one_download(14), 1, Cause::Paused, 10..13);
+    let history = absent(after_outage(14), 1, Cause::Paused, 10..13);
     let history = absent(history, 1, Cause::Slow, 10..12);
     assert_eq!(verdict(&history), Err(Violation::Stale));
 }
@@ -124,25 +135,10 @@ fn overlapping_delays_count_once() {
 fn each_hop_waits_for_one_absence() {
     let slow_until = |came| {
         let slow = |history, at| absent(history, 1, Cause::Slow, at..at + 1);
-        verdict(&(10..came).fold(one_download(came), slow))
+        verdict(&(10..came).fold(after_outage(came), slow))
     };
-    assert_eq!(slow_until(13), Ok(Allowed::ConfirmedButForTransit));
+    assert_eq!(slow_until(13), Ok(Allowed::Unconfirmed));
     assert_eq!(slow_until(14), Err(Violation::Stale));
-}
-
-#[test]
-fn only_responses_without_validators_may_be_joined() {
-    let mut history = one_download(20);
-    history.replies[0].ended = secs(18);
-    assert_eq!(verdict(&history), Err(Violation::Stale));
-    history.replies[0].says = Says::Version {
-        version: OLD,
-        has_validator: false,
-        is_public: true,
-    };
-    assert_eq!(verdict(&history), Ok(Allowed::JoinedResponse));
-    history.replies[0].ended = secs(17);
-    assert_eq!(verdict(&history), Err(Violation::Stale));
 }
 
 #[test]
@@ -207,7 +203,6 @@ fn unconfirmed_versions_are_public_and_called_so() {
     assert_eq!(verdict(&history), Err(Violation::UnconfirmedInSilence));
     history.replies[0].says = Says::Version {
         version: OLD,
-        has_validator: true,
         is_public: false,
     };
     assert_eq!(verdict(&history), Err(Violation::UnconfirmedPrivate));
