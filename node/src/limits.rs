@@ -122,10 +122,14 @@ impl Limiter {
         !self.claim(0).is_zero()
     }
 
+    /// The current rate, if there is a limit.
+    pub(crate) fn rate(&self) -> Option<ByteRate> {
+        self.0.as_ref()?.lock().as_ref().map(|bucket| bucket.rate)
+    }
+
     /// Whether there is no limit.
     pub fn is_unlimited(&self) -> bool {
-        let shared = self.0.as_ref();
-        shared.is_none_or(|shared| shared.lock().is_none())
+        self.rate().is_none()
     }
 
     /// Waits until `bytes` may be transferred.

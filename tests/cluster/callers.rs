@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use dfnode_node::get::{GetError, GetRequest};
+use dfnode_node::get::{Download, GetError, GetRequest, WaitReason};
+use dfnode_node::limits::ByteRate;
 
-use crate::cluster::{Cluster, get};
+use crate::cluster::{Cluster, ME, collect, eventually, get};
 use crate::origin::{Origin, Resource, noise};
 
 fn with_header(origin: &Origin, (name, value): (&str, &str)) -> GetRequest {
@@ -143,4 +144,66 @@ async fn a_node_refuses_too_many_headers() {
         matches!(refused, Some(GetError::Usage { .. })),
         "{refused:?}"
     );
+}
+
+/// At this rate the files below would take minutes, and `get` gives up long before.
+const TRICKLE: u64 = 20_000;
+
+fn limited(origin: &Origin, bytes_per_sec: Option<u64>) -> GetRequest {
+    let mut request = GetRequest::new(origin.url("/file"));
+    request.local_limit = bytes_per_sec;
+    request
+}
+
+/// Starts a download on the first node and waits until a limit holds it back.
+async fn throttled(cluster: &Cluster, request: GetRequest) -> Download {
+    let download = cluster.node(0).get(ME, request).await.unwrap();
+    eventually("the limit is reached", async || {
+        download.wait_reason().get() == Some(WaitReason::Limit)
+    })
+    .await;
+    download
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_limited_reader_binds_no_other_host() {
+    let (small, large) = (noise(3_000_000, 66), noise(9_000_000, 67));
+    let mut without_ranges = Resource::file(&small);
+    without_ranges.ranges = false;
+    let cases = [
+        (Resource::file(&small), None),
+        (Resource::file(&large), Some(50_000_000)),
+        (Resource::file(&large).without_etag(), None),
+        (Resource::stream(&small), None),
+        (without_ranges, None),
+    ];
+    let cluster = &Cluster::start(2).await;
+    let runs = cases.map(|(resource, other_limit)| async move {
+        let body = resource.body.clone();
+        let origin = Origin::start(&[("/file", resource)]).await;
+        let slow = throttled(cluster, limited(&origin, Some(TRICKLE))).await;
+        let got = get(&cluster.node(1), limited(&origin, other_limit)).await;
+        assert!(got.unwrap().bytes == body);
+        eventually("the limit still holds", async || {
+            slow.wait_reason().get() == Some(WaitReason::Limit)
+        })
+        .await;
+        // An unlimited caller on the same host lifts the limit for both.
+        let (slow, _) = tokio::join!(collect(slow), cluster.get(0, origin.url("/file")));
+        assert!(slow.unwrap().bytes == body);
+    });
+    futures::future::join_all(runs).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_hosts_total_limit_binds_no_other_host() {
+    let file = noise(9_000_000, 68);
+    let origin = Origin::start(&[("/file", Resource::file(&file))]).await;
+    let cluster = Cluster::start_with(2, |index, config| {
+        let rate = std::num::NonZeroU64::new(TRICKLE).filter(|_| index == 0);
+        config.limits.total = rate.map(ByteRate::per_sec);
+    })
+    .await;
+    let _slow = throttled(&cluster, limited(&origin, None)).await;
+    assert!(cluster.get(1, origin.url("/file")).await.unwrap().bytes == file);
 }

@@ -53,6 +53,7 @@ mod output_disk;
 mod own_addresses;
 mod packages;
 mod passing;
+mod pauses;
 mod power;
 mod progress;
 mod proxied;

@@ -6,9 +6,11 @@ use dfnode_gossip::{Now, PeerId};
 
 use crate::announced::Announced;
 use crate::ids::TaskId;
+use crate::inventory::Churn;
 use crate::ledger::Verify;
 use crate::message::Message;
 use crate::output::{BlameReason, Output};
+use crate::pauses::Pauses;
 use crate::rng::Rng;
 use crate::slots::Slots;
 use crate::view::View;
@@ -35,12 +37,14 @@ impl LinkActivity {
 pub(crate) struct Context<'a> {
     pub(crate) now: Now,
     pub(crate) view: &'a View,
+    pub(crate) churn: &'a Churn,
     pub(crate) links: &'a BTreeMap<PeerId, LinkActivity>,
     pub(crate) isolated: &'a BTreeMap<PeerId, BlameReason>,
     /// Whether this node knows the cluster well enough to act as a coordinator or to read a source.
     pub(crate) ready: bool,
     pub(crate) verify: Verify,
     pub(crate) slots: &'a mut Slots,
+    pub(crate) pauses: &'a mut Pauses,
     pub(crate) announced: &'a mut Announced,
     pub(crate) rng: &'a mut Rng,
     pub(crate) out: &'a mut VecDeque<Output>,

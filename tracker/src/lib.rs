@@ -21,6 +21,8 @@ mod local;
 mod message;
 mod meta;
 mod output;
+mod pauses;
+mod rate_limit;
 mod reads;
 mod registration;
 mod rng;
@@ -56,6 +58,7 @@ pub use message::{
 };
 pub use meta::{Freshness, MAX_VALIDATOR_BYTES, Meta, SourceFailure, SourceHead, Validators};
 pub use output::{BlameReason, Output, ReadPlan, TaskEvent, TaskFailure, Verdict};
+pub use rate_limit::RateLimit;
 pub use rng::Rng;
 pub use scope::Part;
 pub use signed_url::Signature;

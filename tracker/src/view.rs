@@ -123,12 +123,22 @@ impl View {
         task: &TaskId,
         excluded: impl Fn(&PeerId) -> bool,
     ) -> Vec<PeerId> {
+        self.ranked(task, COORDINATOR_RANKS, excluded)
+    }
+
+    /// The `count` best ranks of a task.
+    pub(crate) fn ranked(
+        &self,
+        task: &TaskId,
+        count: usize,
+        excluded: impl Fn(&PeerId) -> bool,
+    ) -> Vec<PeerId> {
         let willing = self
             .members
             .iter()
             .map(|(peer, known)| (!known.leech, *peer))
             .chain([(!self.leech, self.me)]);
-        best_of(task, willing, COORDINATOR_RANKS, excluded)
+        best_of(task, willing, count, excluded)
     }
 }
 
@@ -168,7 +178,7 @@ fn best_of(
 ///
 /// Both ids are already uniform (hashes and public keys), so cheap mixing is enough. A cryptographic hash over 10,000
 /// members would cost milliseconds per task.
-fn score(task: &TaskId, peer: &PeerId) -> u64 {
+pub(crate) fn score(task: &TaskId, peer: &PeerId) -> u64 {
     let word = |bytes: &[u8; 32], at: usize| {
         let mut word = [0; 8];
         word.copy_from_slice(&bytes[at..at + 8]);

@@ -14,6 +14,7 @@ use crate::message::{
     Outcome, SignedBatch,
 };
 use crate::meta::Meta;
+use crate::rate_limit::RateLimit;
 use crate::scope::MAX_PARTS;
 
 /// The version of the task protocol that this node speaks.
@@ -30,6 +31,8 @@ pub(crate) const MAX_BATCHES: usize = 64;
 pub(crate) const MAX_ASKED_RUNS: usize = 256;
 /// Maximum number of leases per registration or table copy.
 const MAX_LEASES: usize = 64;
+/// The kind of a [`RateLimit`].
+const RATE_LIMIT: u8 = 14;
 /// Maximum number of suggestions per offer.
 const MAX_SUGGESTED: usize = 16;
 
@@ -156,6 +159,20 @@ kinds! {
     24 => Refuse,
     25 => Bye,
     26 => AskDigests,
+}
+
+/// Encodes a rate limit with its header. To [`decode`], that is a message of an unknown kind.
+pub fn encode_rate_limit(limit: &RateLimit) -> Vec<u8> {
+    with_header(RATE_LIMIT, &encode_body(limit))
+}
+
+/// Decodes a rate limit that fills `bytes`. `Ok(None)` for a message of another kind.
+///
+/// # Errors
+/// [`WireError`]: the sender broke the protocol.
+pub fn decode_rate_limit(bytes: &[u8]) -> Result<Option<RateLimit>, WireError> {
+    let (kind, body) = split_header(bytes)?;
+    (kind == RATE_LIMIT).then(|| decode_body(body)).transpose()
 }
 
 /// The length of [`encode`]'s output. Frequent message kinds are measured without encoding them.

@@ -282,6 +282,7 @@ impl Driver {
         self.ensure_file(now, task);
         self.recall_previous(now, task);
         self.register(now, task, number, part);
+        self.report_limit(now, &task);
         // Start the tracker's reads first: one of them may authorize this caller without a separate request.
         self.drain(now);
         self.admit_callers(now, task);

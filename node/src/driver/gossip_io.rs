@@ -94,14 +94,14 @@ impl Driver {
         }
     }
 
-    /// Handles a confirmation, and skips a message of any other kind.
+    /// Handles a confirmation or a rate limit, and skips a message of any other kind.
     fn handle_other_kind(&mut self, now: Now, from: PeerId, bytes: &[u8]) {
         match wire::decode_confirmation(bytes) {
             Ok(Some(confirmation)) => {
                 trace!(peer = %from.short(), ?confirmation, "message");
                 self.tracker.handle_confirmation(now, &confirmation);
             }
-            Ok(None) => trace!(peer = %from.short(), "a message of an unknown kind"),
+            Ok(None) => self.handle_rate_limit(now, from, bytes),
             Err(error) => debug!(peer = %from.short(), %error, "a message was dropped"),
         }
     }

@@ -148,6 +148,9 @@ impl Driver {
             );
         }
         self.send_encoded(now, to, wire::encode(message).into(), message.needs_link());
+        if let Some(limit) = self.tracker.rate_limit(message) {
+            self.send_encoded(now, to, wire::encode_rate_limit(&limit).into(), false);
+        }
     }
 
     fn send_encoded(&mut self, now: Now, to: PeerId, bytes: Bytes, needs_link: bool) {

@@ -16,6 +16,8 @@ impl Driver {
                 self.perform_gossip(now, output);
             } else if let Some(output) = self.tracker.poll_output() {
                 self.perform(now, output);
+            } else if let Some(peer) = self.tracker.poll_host_check() {
+                self.check_host(peer);
             } else {
                 return;
             }

@@ -28,6 +28,8 @@ pub(crate) enum Report {
         peer: PeerId,
         result: Result<(), String>,
     },
+    /// The host of a silent peer accepted a connection.
+    HostUp(PeerId),
     /// A dial to a discovered address ended.
     Joined {
         candidate: Candidate,
@@ -133,6 +135,7 @@ impl Driver {
         match report {
             Report::Doubt { peer } => self.handle_doubt(peer),
             Report::Dialed { peer, result } => self.handle_dialed(now, peer, result),
+            Report::HostUp(peer) => self.tracker.handle_host_up(&peer),
             // `Driver::handle` intercepts these, because they need the discovery.
             Report::Joined { .. } => {}
             Report::Asked(job) => self.begin(now, *job),

@@ -205,6 +205,7 @@ impl Driver {
             self.tracker
                 .handle_source_bytes(now, &key.task, key.lease, bytes);
             self.publish_source_bytes(&key.task);
+            self.report_limit(now, &key.task);
         }
     }
 

@@ -104,6 +104,8 @@ impl Driver {
         self.wait_reasons_published = now;
         let mut active = std::mem::take(&mut self.tasks.active);
         for (task, stall) in &mut active {
+            // The limit changes when a caller leaves, and a low one can hold back a read's first bytes for long.
+            self.report_limit(now, task);
             let Some(entry) = self.tasks.entries.get(task) else {
                 continue;
             };

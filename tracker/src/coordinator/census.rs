@@ -5,12 +5,14 @@ use std::time::Duration;
 use dfnode_gossip::PeerId;
 
 use super::lease_assignment::SourceLimits;
+use super::registrants::Registrant;
 use super::table::Table;
 use crate::blocks::BlockSet;
 use crate::context::Context;
 use crate::message::Outcome;
+use crate::pauses::CHECK_TIME;
 
-/// How long a registrant has to respond to a liveness check.
+/// How long a registrant has to respond to a liveness check, unless it has only [paused](crate::pauses).
 pub(super) const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
 /// A registrant that reported its blocks within this time is not asked again.
 pub(super) const RECENT_REPORT: Duration = Duration::from_millis(300);
@@ -33,7 +35,8 @@ impl Table {
         if self.census_until.is_some() || recent || !may_be_lost {
             return;
         }
-        self.census_until = Some(cx.now + REPORT_TIMEOUT);
+        self.census_began = cx.now;
+        self.census_until = Some(cx.now + REPORT_TIMEOUT.saturating_sub(CHECK_TIME));
         self.leases.fresh = BlockSet::new();
         let mut stale: Vec<(u64, PeerId)> = self
             .registrants
@@ -58,8 +61,24 @@ impl Table {
         }
     }
 
+    /// Ends the census unless a registrant may still respond. A paused one may be the only holder of some blocks.
+    pub(super) fn handle_census_timeout(&mut self, cx: &mut Context<'_>, limits: SourceLimits) {
+        let (now, began) = (cx.now, self.census_began);
+        let silent = self.registrants.iter();
+        let waits = silent
+            .filter(|(_, known)| known.is_silent())
+            .filter_map(|(peer, _)| cx.pauses.keep_waiting(now, *peer, began, REPORT_TIMEOUT));
+        let least = Some(began + REPORT_TIMEOUT).filter(|least| now < *least);
+        self.census_until = waits.chain(least).min();
+        if self.census_until.is_none() {
+            self.end_census(cx, limits);
+        } else if least.is_some() && self.registrants.values().any(Registrant::is_silent) {
+            self.search_holders(cx, limits);
+        }
+    }
+
     /// Drops the registrants that were silent, and marks blocks that no node holds as unread.
-    pub(super) fn end_census(&mut self, cx: &mut Context<'_>, limits: SourceLimits) {
+    fn end_census(&mut self, cx: &mut Context<'_>, limits: SourceLimits) {
         self.census_until = None;
         self.census_ended = Some(cx.now);
         let unanswered: Vec<PeerId> = self
@@ -79,7 +98,11 @@ impl Table {
             self.leave_zone(cx, peer);
             self.leases.revoke_of(peer);
         }
+        let unread = self.leases.unread.len();
         self.leases.return_lost(&self.registrants.held());
+        if self.leases.unread.len() > unread || self.leases.meta.is_none() {
+            self.search_holders(cx, limits);
+        }
         self.changed(cx.now);
         for peer in self.registrants.wanting() {
             let lease = self.next_lease(cx, limits, peer);

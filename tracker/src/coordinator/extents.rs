@@ -213,7 +213,7 @@ impl Leases {
     /// Whether the rest of a lease is worth another request.
     fn is_worth_splitting(&self, now: Now, meta: &Meta, id: u64, out: &OpenLease) -> bool {
         let rest = self.own_end(id, out).saturating_sub(out.reached());
-        rest > self.least_distance(now, meta, id, out)
+        !out.is_quiet(now) && rest > self.least_distance(now, meta, id, out)
     }
 
     /// How many blocks ahead of a lease's reader another host must start when it takes over.
@@ -221,7 +221,7 @@ impl Leases {
         let piece = meta.layout.blocks_per_piece();
         let rest = self.own_end(id, out).saturating_sub(out.reached());
         let done = out.reached().saturating_sub(out.run.start);
-        let took = now.saturating_since(out.began);
+        let took = out.running_time(now);
         // The remaining time is `took * rest / done`. Early estimates are skewed by the response latency.
         let is_slow = done > 0 && took >= MIN_RATE_WINDOW && took * rest >= SPLIT_TIME * done;
         if is_slow { piece } else { piece * SPLIT_PIECES }

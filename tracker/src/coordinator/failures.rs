@@ -10,6 +10,7 @@ use super::table::{MAX_REGISTRANTS, Role, Table};
 use crate::context::Context;
 use crate::message::Outcome;
 use crate::meta::SourceFailure;
+use crate::pauses::CHECK_TIME;
 
 /// A task fails after this many consecutive failures without any data.
 const MAX_FAILURES: u32 = 5;
@@ -241,6 +242,7 @@ impl Table {
                 .is_some_and(|known| known.can_read)
         };
         if self.role != Role::Active
+            || self.search.is_open()
             || lacking.is_empty()
             || lacking.iter().any(reads)
             || self.leases.readers() > 0
@@ -268,19 +270,16 @@ impl Table {
     /// Revokes the leases of unresponsive readers, and resumes granting when the backoff ends.
     pub(super) fn expire_leases(&mut self, cx: &mut Context<'_>, limits: SourceLimits) {
         self.leases.end_spreading(cx.now);
-        let silent: Vec<(u64, PeerId)> = self
-            .leases
-            .out
-            .iter()
-            .filter(|(_, out)| cx.now.saturating_since(out.reported) >= LEASE_TIMEOUT)
-            .map(|(id, out)| (*id, out.holder))
-            .collect();
+        let silent = self.silent_leases(cx);
         let any = !silent.is_empty();
         for (id, holder) in silent {
-            self.leases.revoke(id);
+            let reported = self.leases.revoke(id).map_or(cx.now, |out| out.reported);
             self.send_outcome(cx, holder, 0, Outcome::LeaseGone { lease: id });
-            // Until the holder responds, it gets no lease and is left out of peer lists.
-            if let Some(known) = self.registrants.get_mut(&holder) {
+            // Until the holder responds, it gets no lease and is left out of peer lists. If it has just registered
+            // without the lease, it is alive and its blocks count.
+            let answered_after = reported + LEASE_TIMEOUT.saturating_sub(CHECK_TIME);
+            let known = self.registrants.get_mut(&holder);
+            if let Some(known) = known.filter(|known| known.reported_at < answered_after) {
                 known.asked = Some(cx.now);
                 self.send_outcome(cx, holder, 0, Outcome::Report);
             }
@@ -293,6 +292,30 @@ impl Table {
             self.leases.not_before = None;
         }
         self.grant_others(cx, limits);
+    }
+
+    /// Returns the leases that have timed out, with their holders. A holder is asked to register first, because its
+    /// last report may have been lost or have gone to another rank.
+    fn silent_leases(&mut self, cx: &mut Context<'_>) -> Vec<(u64, PeerId)> {
+        let (mut overdue, mut silent) = (Vec::new(), Vec::new());
+        for (id, out) in &mut self.leases.out {
+            if cx.now < out.report_due() {
+                continue;
+            }
+            if out.waits_until.is_none() {
+                overdue.push(out.holder);
+            }
+            out.waits_until =
+                cx.pauses
+                    .keep_waiting(cx.now, out.holder, out.reported, LEASE_TIMEOUT);
+            if out.waits_until.is_none() {
+                silent.push((*id, out.holder));
+            }
+        }
+        for holder in overdue {
+            self.send_outcome(cx, holder, 0, Outcome::Report);
+        }
+        silent
     }
 }
 

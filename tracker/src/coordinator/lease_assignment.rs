@@ -62,7 +62,7 @@ impl Table {
         }
         let is_idle = leases.held_by(&to) == 0;
         let extent = match &leases.meta {
-            _ if !self.is_reader(&to) => return None,
+            _ if !self.is_reader(&to) || self.search.is_open() => return None,
             None if leases.readers() == 0 || is_idle && leases.probe_is_silent(cx.now) => {
                 Extent::Probe
             }
@@ -239,10 +239,10 @@ impl Table {
         // An interrupted single-response version cannot be resumed, so its bytes do not count as progress.
         let is_kept = !self.leases.is_single();
         if let Some(out) = self.leases.out.get_mut(&report.lease) {
-            out.reported = cx.now;
+            out.note_report(cx.now);
             out.inherited = false;
             if out.bytes == 0 && report.bytes > 0 {
-                (out.began, out.bytes_at_begin) = (cx.now, report.bytes);
+                out.begin_rating(cx.now, report.bytes);
             }
             if report.bytes > out.bytes || report.read_to > out.read_to {
                 out.bytes = report.bytes.max(out.bytes);
@@ -303,7 +303,7 @@ impl Table {
         }
         if first_meta {
             self.end_other_probes(cx, report.lease);
-            self.welcome_waiting(cx, limits, from);
+            self.welcome_waiting(cx, limits, Some(from));
         } else if ends_validation {
             self.serve_withheld(cx, limits);
         }
@@ -371,12 +371,17 @@ impl Table {
     }
 
     /// Sends the version, and leases where due, to all waiting registrants in random order.
-    fn welcome_waiting(&mut self, cx: &mut Context<'_>, limits: SourceLimits, except: PeerId) {
+    pub(super) fn welcome_waiting(
+        &mut self,
+        cx: &mut Context<'_>,
+        limits: SourceLimits,
+        except: Option<PeerId>,
+    ) {
         let mut waiting: Vec<(u64, PeerId)> = self
             .registrants
             .wanting()
             .into_iter()
-            .filter(|peer| *peer != except)
+            .filter(|peer| Some(*peer) != except)
             .map(|peer| (cx.rng.draw(), peer))
             .collect();
         waiting.sort_unstable();

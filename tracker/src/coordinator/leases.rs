@@ -11,10 +11,14 @@ use super::registrants::Registrant;
 use crate::blocks::BlockSet;
 use crate::message::{Extent, Lease, ReadDetail};
 use crate::meta::{Meta, SourceFailure};
+use crate::pauses::CHECK_TIME;
+use crate::reads::REPORT_PERIOD;
 use crate::version_rule::Knowledge;
 
-/// A lease is revoked after this long without a report. Readers report every 250 ms.
+/// A lease is revoked after this long without a report, unless its reader has only [paused](crate::pauses).
 pub(super) const LEASE_TIMEOUT: Duration = Duration::from_secs(1);
+/// A reader may have paused if it has not reported for this long.
+const QUIET_AFTER: Duration = REPORT_PERIOD.saturating_mul(2);
 /// How long a finished lease stays open for its blocks to reach a neighbour. After that, a loss is detected when
 /// registrants report missing blocks.
 const SPREAD_TIMEOUT: Duration = Duration::from_secs(3);
@@ -59,6 +63,10 @@ pub(super) struct OpenLease {
     pub(super) is_cut: bool,
     pub(super) granted: Now,
     pub(super) reported: Now,
+    /// The total time in which reports were overdue.
+    paused: Duration,
+    /// When to look again at a reader whose report is overdue.
+    pub(super) waits_until: Option<Now>,
     /// When the read finished. The lease stays open until its blocks have spread.
     pub(super) ended: Option<Now>,
     /// Whether another coordinator granted the lease and its holder has not confirmed it here. It may have ended.
@@ -77,6 +85,35 @@ impl OpenLease {
     /// The next block that the reader will read.
     pub(super) fn reached(&self) -> u32 {
         self.done_to.max(self.read_to).max(self.run.start)
+    }
+
+    /// Records that the reader has confirmed the lease.
+    pub(super) fn note_report(&mut self, now: Now) {
+        if self.is_quiet(now) {
+            self.paused += now.saturating_since(self.reported + REPORT_PERIOD);
+        }
+        (self.reported, self.waits_until) = (now, None);
+    }
+
+    /// Whether the reader may have paused. Its rate is unknown until it reports again.
+    pub(super) fn is_quiet(&self, now: Now) -> bool {
+        now.saturating_since(self.reported) >= QUIET_AFTER
+    }
+
+    /// How long the reader has been reading, without its pauses.
+    pub(super) fn running_time(&self, now: Now) -> Duration {
+        now.saturating_since(self.began + self.paused)
+    }
+
+    /// When to decide whether to keep waiting for the next report.
+    pub(super) fn report_due(&self) -> Now {
+        self.waits_until
+            .unwrap_or_else(|| self.reported + LEASE_TIMEOUT.saturating_sub(CHECK_TIME))
+    }
+
+    /// Starts to measure the rate, from the first report with data.
+    pub(super) const fn begin_rating(&mut self, now: Now, bytes: u64) {
+        (self.began, self.bytes_at_begin, self.paused) = (now, bytes, Duration::ZERO);
     }
 
     /// Whether the source has sent no data for [`SILENT_SOURCE`].
@@ -153,6 +190,8 @@ impl Leases {
                 is_cut: false,
                 granted: now,
                 reported: now,
+                paused: Duration::ZERO,
+                waits_until: None,
                 ended: None,
                 inherited: false,
                 is_granted_here: false,
@@ -175,7 +214,7 @@ impl Leases {
     pub(super) fn note_lease(&mut self, now: Now, holder: PeerId, lease: Lease) {
         if let Some(out) = self.out.get_mut(&lease.id) {
             let was_inherited = std::mem::replace(&mut out.inherited, false);
-            out.reported = now;
+            out.note_report(now);
             if let Extent::Blocks { run, .. } = &lease.extent {
                 out.read_to = out.read_to.max(run.start);
                 // Do not extend a lease granted here: its tail may have been reassigned.
@@ -214,7 +253,7 @@ impl Leases {
 
     pub(super) fn touch_all(&mut self, now: Now) {
         for out in self.out.values_mut() {
-            out.reported = now;
+            out.note_report(now);
         }
     }
 
@@ -301,7 +340,7 @@ impl Leases {
             .out
             .values()
             .map(|out| {
-                let silent = out.reported + LEASE_TIMEOUT;
+                let silent = out.report_due();
                 let ended = out.ended.map(|at| at + SPREAD_TIMEOUT);
                 ended.map_or(silent, |ended| ended.min(silent))
             })

@@ -8,9 +8,11 @@ mod census;
 mod copies;
 mod extents;
 mod failures;
+mod holder_search;
 mod lease_assignment;
 mod leases;
 mod overlaps;
+mod rate_limits;
 mod registrants;
 mod slow_readers;
 mod succession;
@@ -35,6 +37,7 @@ use crate::message::{
     CoordinatorProbe, CoordinatorState, LeaseReport, Message, Outcome, ReadDetail, Register,
     Registered,
 };
+use crate::rate_limit::RateLimit;
 
 /// Maximum number of tasks that one node coordinates.
 const MAX_TABLES: usize = 4096;
@@ -104,6 +107,7 @@ impl Coordinators {
         self.tables
             .change_or_create(cx.now, register.task, |table| {
                 table.expire_handover(cx);
+                table.search.note_listed(holders);
                 table.take_over(cx, asked);
                 table.register(cx, limits, from, register, holders);
             });
@@ -171,6 +175,13 @@ impl Coordinators {
     pub(crate) fn handle_read_detail(&mut self, from: PeerId, detail: &ReadDetail) {
         self.tables.change(&detail.task, |table| {
             table.leases.note_detail(&from, detail);
+        });
+    }
+
+    pub(crate) fn handle_limit(&mut self, cx: &mut Context<'_>, from: PeerId, limit: &RateLimit) {
+        let limits = self.limits;
+        self.tables.change(&limit.task, |table| {
+            table.note_limit(cx, limits, from, limit)
         });
     }
 
@@ -251,6 +262,11 @@ impl Coordinators {
                 table.yield_to(cx, *peer);
             }
         });
+    }
+
+    /// Whether this node has a table for `task`, in any role.
+    pub(crate) fn has_table(&self, task: &TaskId) -> bool {
+        self.tables.contains(task)
     }
 
     /// Forgets a task (removed by its users).

@@ -49,6 +49,10 @@ pub(super) struct Registrant {
     pub(super) fails: bool,
     /// Whether it read so slowly that another host had to finish its lease.
     pub(super) is_slow: bool,
+    /// The bytes per second that it may receive.
+    pub(super) limit: u64,
+    /// Whether it leaves the reading to hosts with a much higher limit.
+    pub(super) is_outpaced: bool,
     /// The first and the latest of its consecutive stall reports.
     pub(super) stalled: Option<(Now, Now)>,
     /// When the pending liveness check was sent.
@@ -79,6 +83,8 @@ impl Registrant {
             unspread: 0,
             fails: false,
             is_slow: false,
+            limit: u64::MAX,
+            is_outpaced: false,
             stalled: None,
             asked: None,
             version: None,

@@ -49,7 +49,7 @@ impl Leases {
         let (Some(meta), Some(fastest)) = (&self.meta, self.fastest) else {
             return false;
         };
-        let took = now.saturating_since(out.began);
+        let took = out.running_time(now);
         let rest = meta
             .layout
             .range_of_run(&(out.reached()..self.own_end(id, out)));
@@ -76,7 +76,8 @@ impl Leases {
             let reads = self.reads();
             reads.filter(|(_, other)| other.run.contains(&next) && other.reached() <= next)
         };
-        self.is_slow(now, id, out)
+        !out.is_quiet(now)
+            && self.is_slow(now, id, out)
             && same().all(|(other_id, other)| self.is_slow(now, other_id, other))
             && same().count() < MAX_WAITING
     }

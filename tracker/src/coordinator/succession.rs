@@ -19,7 +19,7 @@ const FIRST_RANK_TIMEOUT: Duration = Duration::from_millis(300);
 const HOLDERS_TIMEOUT: Duration = Duration::from_millis(300);
 /// The number of holders that are asked for the version.
 const ASKED_HOLDERS: usize = 3;
-/// How long a successor waits for registrants before it grants.
+/// How long a successor waits for registrants before it grants, unless a better rank has only paused.
 const RECOVERY_TIME: Duration = Duration::from_secs(1);
 /// How often a stand-in coordinator probes the better ranks. Two active coordinators would lease everything twice.
 const RANK_PROBE_PERIOD: Duration = Duration::from_secs(1);
@@ -120,6 +120,12 @@ impl Table {
             // Any live better rank takes precedence, or knows the active coordinator.
             (better, FIRST_RANK_TIMEOUT)
         };
+        if cx
+            .churn
+            .has_lost_rank(cx.now, &self.task, &cx.coordinators(&self.task))
+        {
+            self.search.request();
+        }
         self.ask_holders(cx, holders);
         let timeout = if self.reporting.is_empty() {
             timeout
@@ -158,6 +164,8 @@ impl Table {
         limits: SourceLimits,
         from: &PeerId,
     ) {
+        self.search.note_answer(from);
+        self.advance_search(cx, limits);
         if self.reporting.remove(from) {
             self.begin_if_informed(cx, limits);
         }
@@ -176,6 +184,7 @@ impl Table {
     pub(super) fn act_alone(&mut self) {
         if !self.acts() {
             self.role = Role::Active;
+            self.search.request();
             // The registration probes the ranks itself.
             self.next_rank_probe = None;
         }
@@ -202,15 +211,14 @@ impl Table {
             Role::Asking {
                 until, as_first, ..
             } if cx.now >= until => {
+                self.search_holders(cx, limits);
                 if as_first {
                     self.become_active(cx, limits);
                 } else {
-                    self.role = Role::Recovering {
-                        until: cx.now + RECOVERY_TIME,
-                    };
+                    self.recover(cx, limits, cx.now);
                 }
             }
-            Role::Recovering { until } if cx.now >= until => self.become_active(cx, limits),
+            Role::Recovering { since, until } if cx.now >= until => self.recover(cx, limits, since),
             Role::Active => {
                 if self.next_rank_probe.is_some_and(|at| cx.now >= at) {
                     self.probe_better_ranks(cx);
@@ -222,6 +230,20 @@ impl Table {
             | Role::Idle
             | Role::Backup
             | Role::HandedOver { .. } => {}
+        }
+    }
+
+    /// Waits for registrants, and for a better rank that has only paused. Then becomes active.
+    fn recover(&mut self, cx: &mut Context<'_>, limits: SourceLimits, since: Now) {
+        let (now, ranks) = (cx.now, self.waiting.iter());
+        let waits = ranks.filter_map(|id| cx.pauses.keep_waiting(now, *id, since, RECOVERY_TIME));
+        // Two coordinators do no harm if nothing is left to read.
+        match waits
+            .min()
+            .filter(|_| now < since + RECOVERY_TIME || !self.is_held_whole())
+        {
+            Some(until) => self.role = Role::Recovering { since, until },
+            None => self.become_active(cx, limits),
         }
     }
 

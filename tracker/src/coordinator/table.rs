@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId};
 
+use super::holder_search::HolderSearch;
 use super::lease_assignment::SourceLimits;
 use super::leases::Leases;
 use super::registrants::{Registrants, sample_of};
@@ -43,8 +44,8 @@ pub(super) enum Role {
         /// Whether this node is rank 1 in its own view.
         as_first: bool,
     },
-    /// Rank 1 is gone. Waits for the registrants to register here.
-    Recovering { until: Now },
+    /// The better ranks are silent since `since`. Waits for the registrants to register here.
+    Recovering { since: Now, until: Now },
     /// Grants leases.
     Active,
     /// A better rank took over. It is assumed to be alive until `until`.
@@ -64,11 +65,13 @@ pub(super) struct Table {
     /// When to probe the better ranks next, while this node stands in for them.
     pub(super) next_rank_probe: Option<Now>,
     pub(super) registrants: Registrants,
+    pub(super) search: HolderSearch,
     pub(super) zones: Zones,
     pub(super) leases: Leases,
     pub(super) validations: Validations,
     pub(super) last_used: Now,
-    /// The deadline of the running census, if any.
+    pub(super) census_began: Now,
+    /// The next deadline of the running census, if any.
     pub(super) census_until: Option<Now>,
     pub(super) census_ended: Option<Now>,
     pub(super) copy_at: Option<Now>,
@@ -87,10 +90,12 @@ impl Table {
             reporting: BTreeSet::new(),
             next_rank_probe: None,
             registrants: Registrants::default(),
+            search: HolderSearch::default(),
             zones: Zones::default(),
             leases: Leases::new(),
             validations: Validations::default(),
             last_used: now,
+            census_began: now,
             census_until: None,
             census_ended: None,
             copy_at: None,
@@ -179,7 +184,7 @@ impl Table {
         self.send_border(cx, from, holders);
         self.end_census_if_complete(cx, limits);
         if stalled {
-            self.check_gateways(cx, limits, from);
+            self.check_gateways(cx, from);
             self.begin_census(cx, &from);
             let lacks = self
                 .registrants
@@ -425,7 +430,7 @@ impl Table {
 
     pub(super) fn poll_timeout(&self) -> Option<Now> {
         let role = match &self.role {
-            Role::Asking { until, .. } | Role::Recovering { until } => Some(*until),
+            Role::Asking { until, .. } | Role::Recovering { until, .. } => Some(*until),
             Role::Active => [self.leases.poll_timeout(), self.next_rank_probe]
                 .into_iter()
                 .flatten()
@@ -437,6 +442,7 @@ impl Table {
             self.census_until,
             self.copy_at,
             self.validation_timeout(),
+            self.search.poll_timeout(),
         ]
         .into_iter()
         .flatten()
@@ -444,10 +450,11 @@ impl Table {
     }
 
     pub(super) fn handle_timeout(&mut self, cx: &mut Context<'_>, limits: SourceLimits) {
+        self.advance_search(cx, limits);
         self.handle_role_timeout(cx, limits);
         self.handle_validation_timeout(cx, limits);
         if self.census_until.is_some_and(|at| cx.now >= at) {
-            self.end_census(cx, limits);
+            self.handle_census_timeout(cx, limits);
         }
         if self.copy_at.is_some_and(|at| cx.now >= at) {
             self.copy_at = None;

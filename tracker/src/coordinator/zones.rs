@@ -11,7 +11,6 @@ use std::time::Duration;
 use dfnode_gossip::{Now, PeerId, Zone};
 
 use super::census::{RECENT_REPORT, REPORT_TIMEOUT};
-use super::lease_assignment::SourceLimits;
 use super::registrants::STALL_TTL;
 use super::table::{Role, Table};
 use crate::context::Context;
@@ -295,9 +294,16 @@ impl Table {
             .collect()
     }
 
-    /// Whether the zone rules allow leasing to `peer`. If any gateway can read, only gateways and registrants that want
-    /// parts qualify.
+    /// Whether `peer` may be leased blocks. If any gateway can read, only gateways and registrants that want parts
+    /// qualify. A registrant with a low [rate limit](super::rate_limits) does not.
     pub(super) fn is_reader(&self, peer: &PeerId) -> bool {
+        if self
+            .registrants
+            .get(peer)
+            .is_some_and(|known| known.is_outpaced)
+        {
+            return false;
+        }
         let reads = |gateway| {
             let known = self.registrants.get(gateway);
             known.is_some_and(super::registrants::Registrant::may_read)
@@ -314,12 +320,7 @@ impl Table {
     }
 
     /// Checks the gateways of a stalled registrant's zone, which may be dead or unreachable.
-    pub(super) fn check_gateways(
-        &mut self,
-        cx: &mut Context<'_>,
-        limits: SourceLimits,
-        from: PeerId,
-    ) {
+    pub(super) fn check_gateways(&mut self, cx: &mut Context<'_>, from: PeerId) {
         let zone = self.zones.of.get(&from).copied();
         let Some(zone) = zone.filter(|_| self.zones.are_several()) else {
             return;
@@ -334,7 +335,8 @@ impl Table {
             };
             match known.asked {
                 Some(at) if known.is_silent() && cx.now.saturating_since(at) >= REPORT_TIMEOUT => {
-                    self.drop_registrant(cx, limits, &gateway);
+                    // It may only have paused, so its leases and blocks have their own timeouts.
+                    self.leave_zone(cx, &gateway);
                 }
                 None if cx.now.saturating_since(known.reported_at) > RECENT_REPORT => {
                     known.asked = Some(cx.now);

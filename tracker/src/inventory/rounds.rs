@@ -9,7 +9,7 @@ use crate::ids::TaskId;
 
 /// How often all files are listed to all their coordinators, so that none forgets them.
 const PERIOD: Duration = Duration::from_mins(5);
-/// Delay before listing files to a new member, so that members that join together share a round.
+/// Delay before listing files to a new rank, so that members that join or leave together share a round.
 const JOIN_DELAY: Duration = Duration::from_millis(200);
 /// Minimum interval between rounds. Each round scans all files, and members may keep joining for minutes.
 const MIN_INTERVAL: Duration = Duration::from_secs(5);
@@ -24,7 +24,8 @@ pub(crate) struct Rounds {
     next: Option<Now>,
     /// Members that joined or restarted since the last round and so have an empty index.
     newcomers: BTreeSet<PeerId>,
-    newcomers_at: Option<Now>,
+    /// When the round for changed ranks is due.
+    partial_at: Option<Now>,
     /// When the last round began.
     began: Option<Now>,
 }
@@ -60,14 +61,19 @@ impl Rounds {
     /// Schedules a round for a member that joined or restarted.
     pub(crate) fn welcome(&mut self, now: Now, peer: PeerId) {
         self.newcomers.insert(peer);
-        let paused = self.began.map_or(now, |began| began + MIN_INTERVAL);
-        self.newcomers_at
-            .get_or_insert_with(|| paused.max(now + JOIN_DELAY));
+        self.schedule(now);
     }
 
-    /// Forgets a departed member.
-    pub(crate) fn forget(&mut self, peer: &PeerId) {
+    /// Schedules a round for the members that take the ranks of a departed one.
+    pub(crate) fn replace(&mut self, now: Now, peer: &PeerId) {
         self.newcomers.remove(peer);
+        self.schedule(now);
+    }
+
+    fn schedule(&mut self, now: Now) {
+        let paused = self.began.map_or(now, |began| began + MIN_INTERVAL);
+        self.partial_at
+            .get_or_insert_with(|| paused.max(now + JOIN_DELAY));
     }
 
     pub(crate) fn poll_timeout(&self) -> Option<Now> {
@@ -75,7 +81,7 @@ impl Rounds {
         if self.current.is_some() {
             return Some(Now::from_micros(0));
         }
-        Some(self.newcomers_at.map_or(next, |at| at.min(next)))
+        Some(self.partial_at.map_or(next, |at| at.min(next)))
     }
 
     /// Takes the running or due round; [`Rounds::put_back`] puts it back. The flag is `true` for a new round.
@@ -88,12 +94,12 @@ impl Rounds {
             self.next = Some(now + PERIOD);
             self.newcomers.clear();
             None
-        } else if self.newcomers_at.is_some_and(|at| now >= at) {
+        } else if self.partial_at.is_some_and(|at| now >= at) {
             Some(std::mem::take(&mut self.newcomers))
         } else {
             return None;
         };
-        self.newcomers_at = None;
+        self.partial_at = None;
         self.began = Some(now);
         let round = Round {
             after: None,

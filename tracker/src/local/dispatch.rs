@@ -33,6 +33,7 @@ impl LocalTracker {
         from: PeerId,
         message: Message,
     ) -> Result<(), Violation> {
+        self.pauses.heard(now, &from);
         match message {
             Message::Register(register) => {
                 self.note_register(now, &from, &register);
@@ -52,9 +53,10 @@ impl LocalTracker {
                 self.coordinators.handle_leave(&mut cx, from, &task);
             }
             Message::CoordinatorProbe(probe) => {
-                self.refer_holders(now, &probe.task, from);
-                let mut cx = context!(self, now);
-                self.coordinators.handle_probe(&mut cx, from, &probe);
+                if !self.refer_holders(now, &probe.task, from) {
+                    let mut cx = context!(self, now);
+                    self.coordinators.handle_probe(&mut cx, from, &probe);
+                }
             }
             Message::CoordinatorState(state) => {
                 let mut cx = context!(self, now);

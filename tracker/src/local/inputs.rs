@@ -110,6 +110,17 @@ impl LocalTracker {
         }
     }
 
+    /// The next silent peer whose host the driver should check, by opening a TCP connection to its port. Drain this
+    /// after [`LocalTracker::poll_output`]. Without checks, a peer that has paused is treated like a dead one.
+    pub fn poll_host_check(&mut self) -> Option<PeerId> {
+        self.pauses.poll_check()
+    }
+
+    /// Reports that the host of a silent peer accepted the connection.
+    pub fn handle_host_up(&mut self, peer: &PeerId) {
+        self.pauses.host_is_up(peer);
+    }
+
     /// Reports that a block from a peer could not be received.
     pub fn handle_block_lost(&mut self, now: Now, from: PeerId, id: &TaskId, block: BlockIndex) {
         let mut cx = context!(self, now);

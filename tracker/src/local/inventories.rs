@@ -13,6 +13,21 @@ use crate::task::Task;
 const REFERRED_HOLDERS: usize = 3;
 
 impl LocalTracker {
+    /// Schedules the inventories for a member that joined or restarted.
+    pub(super) fn note_join(&mut self, now: Now, peer: PeerId) {
+        self.rounds.welcome(now, peer);
+        if self.ready {
+            self.churn.joined.note(now, peer);
+        }
+    }
+
+    /// Schedules the inventories for the members that take the ranks of a departed one.
+    pub(super) fn note_departure(&mut self, now: Now, peer: &PeerId) {
+        self.rounds.replace(now, peer);
+        self.outbox.forget(peer);
+        self.churn.left.note(now, *peer);
+    }
+
     /// Advances the running or due round and sends pending inventories.
     pub(super) fn take_inventory(&mut self, now: Now) {
         if let Some((mut round, begins)) = self.rounds.take(now) {
@@ -31,8 +46,9 @@ impl LocalTracker {
                     continue;
                 }
                 let coordinators = cx.coordinators(id);
+                let has_moved = cx.churn.has_lost_rank(now, id, &coordinators);
                 for coordinator in coordinators.iter().take(TOLD_COORDINATORS) {
-                    if *coordinator == me || !round.is_for(coordinator) {
+                    if *coordinator == me || !has_moved && !round.is_for(coordinator) {
                         continue;
                     }
                     if !self.outbox.is_unanswered(coordinator) {
@@ -91,12 +107,17 @@ impl LocalTracker {
 
     /// Has known holders register with `coordinator`, if that is rank 1. It may have joined too recently to have their
     /// inventories.
-    pub(super) fn refer_holders(&mut self, now: Now, id: &TaskId, coordinator: PeerId) {
+    ///
+    /// Returns whether its probe should stay unanswered. An answer without a table would let such a newcomer read the
+    /// source before the holders arrive; without an answer it waits for them, and searches.
+    pub(super) fn refer_holders(&mut self, now: Now, id: &TaskId, coordinator: PeerId) -> bool {
         let holders = self.holders_of(id);
         let mut cx = context!(self, now);
-        if holders.is_empty() || cx.coordinators(id).first() != Some(&coordinator) {
-            return;
+        let ranks = cx.coordinators(id);
+        if ranks.first() != Some(&coordinator) {
+            return false;
         }
+        let may_be_held = !holders.is_empty() || cx.churn.has_lost_rank(now, id, &ranks);
         for holder in holders.into_iter().take(REFERRED_HOLDERS) {
             let redirect = Registered {
                 task: *id,
@@ -105,15 +126,16 @@ impl LocalTracker {
             };
             cx.send(holder, Message::Registered(redirect));
         }
+        may_be_held && !self.coordinators.has_table(id) && self.churn.is_newcomer(now, &coordinator)
     }
 
     /// The members known to hold the whole task, possibly including this node.
     pub(super) fn holders_of(&self, id: &TaskId) -> Vec<PeerId> {
-        let mut holders: Vec<PeerId> = self.holders.of(id, &self.view).collect();
-        let listed = self.index.holders(id, &self.view);
+        // This node comes first, because it is certainly alive.
         let is_here = !self.view.leech() && self.tasks.get(id).is_some_and(Task::is_at_rest);
-        let here = is_here.then(|| self.view.me());
-        for holder in listed.into_iter().chain(here) {
+        let mut holders = Vec::from_iter(is_here.then(|| self.view.me()));
+        let announced = self.holders.of(id, &self.view);
+        for holder in announced.chain(self.index.holders(id, &self.view)) {
             if !holders.contains(&holder) {
                 holders.push(holder);
             }

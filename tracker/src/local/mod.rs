@@ -8,6 +8,7 @@ mod holders;
 mod inputs;
 mod inventories;
 mod isolation;
+mod rate_limits;
 mod tasks;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -25,11 +26,12 @@ use crate::context::{Context, LinkActivity};
 use crate::coordinator::{Coordinators, SourceLimits};
 use crate::events::Progress;
 use crate::ids::{BlockDigest, BlockIndex, TaskId};
-use crate::inventory::{Index, Outbox, Rounds};
+use crate::inventory::{Churn, Index, Outbox, Rounds};
 use crate::ledger::Verify;
 use crate::message::{Message, SignedBatch};
 use crate::meta::Meta;
 use crate::output::{BlameReason, Output, Verdict};
+use crate::pauses::Pauses;
 use crate::reads::Unsigned;
 use crate::rng::Rng;
 use crate::slots::{SlotPool, Slots};
@@ -112,7 +114,9 @@ pub struct LocalTracker {
     /// Inventories to send to coordinators.
     outbox: Outbox,
     rounds: Rounds,
+    churn: Churn,
     slots: Slots,
+    pauses: Pauses,
     announced: Announced,
     rng: Rng,
     outputs: VecDeque<Output>,
@@ -128,11 +132,13 @@ macro_rules! context {
         $crate::context::Context {
             now: $now,
             view: &$self.view,
+            churn: &$self.churn,
             links: &$self.links,
             isolated: &$self.isolated,
             ready: $self.ready,
             verify: $self.verify,
             slots: &mut $self.slots,
+            pauses: &mut $self.pauses,
             announced: &mut $self.announced,
             rng: &mut $self.rng,
             out: &mut $self.outputs,
@@ -161,10 +167,12 @@ impl LocalTracker {
             index: Index::default(),
             outbox: Outbox::default(),
             rounds: Rounds::default(),
+            churn: Churn::default(),
             slots: Slots {
                 uploads: SlotPool::new(config.upload_slots.max(1)),
                 downloads: SlotPool::new(config.download_slots.max(1)),
             },
+            pauses: Pauses::default(),
             announced: Announced::default(),
             rng: Rng::new(seed),
             outputs: VecDeque::new(),
@@ -199,7 +207,7 @@ impl LocalTracker {
             MemberChange::Up(member) => {
                 let new = !self.view.contains(&member.peer);
                 if self.view.up(member) {
-                    self.rounds.welcome(now, member.peer);
+                    self.note_join(now, member.peer);
                 }
                 if new {
                     let mut cx = context!(self, now);
@@ -209,8 +217,7 @@ impl LocalTracker {
             }
             MemberChange::Down(peer) => {
                 self.view.down(peer);
-                self.rounds.forget(peer);
-                self.outbox.forget(peer);
+                self.note_departure(now, peer);
                 let mut cx = context!(self, now);
                 self.coordinators.handle_down(&mut cx, peer);
             }
@@ -442,8 +449,12 @@ impl LocalTracker {
                 if let Some(confirmation) = self.confirmation(now, &self.view.me(), &message) {
                     self.handle_confirmation(now, &confirmation);
                 }
+                let limit = self.rate_limit(&message);
                 // This node's own messages cannot be violations.
                 let _ = self.dispatch(now, self.view.me(), message);
+                if let Some(limit) = limit {
+                    self.note_rate_limit(now, self.view.me(), &limit);
+                }
             } else if let Some((peer, reason)) = self.blamed.pop() {
                 self.isolate(now, peer, reason);
             } else {

@@ -34,6 +34,7 @@ use crate::ledger::Ledger;
 use crate::message::SignedBatch;
 use crate::meta::Meta;
 use crate::output::{Output, TaskEvent};
+use crate::rate_limit::RateLimit;
 use crate::scope::{Part, Scope};
 use crate::task::free_unused;
 
@@ -66,6 +67,8 @@ pub(crate) struct Session {
     pub(crate) awaited: BlockSet,
     /// The number of active leases, as last reported by the coordinator.
     pub(crate) readers: u32,
+    /// This node's rate limit for the task, if it ever had one.
+    pub(crate) limit: Option<RateLimit>,
     began: Now,
     pub(crate) last_gain: Now,
     peers: BTreeMap<PeerId, Neighbour>,
@@ -108,6 +111,7 @@ impl Session {
             reading: BlockSet::new(),
             awaited: BlockSet::new(),
             readers: 0,
+            limit: None,
             began: now,
             last_gain: now,
             peers: BTreeMap::new(),

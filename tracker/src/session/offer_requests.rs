@@ -11,6 +11,16 @@ use crate::context::Context;
 use crate::message::Message;
 
 impl Session {
+    /// The downloads that the rate limit lets through in a second, plus two. More would only wait, in slots that other
+    /// tasks need.
+    fn transfers_within_limit(&self) -> usize {
+        let (Some(limit), Some(meta)) = (&self.limit, &self.meta) else {
+            return usize::MAX;
+        };
+        let blocks = limit.bytes_per_sec / u64::from(meta.layout.block_bytes()).max(1);
+        usize::try_from(blocks.saturating_add(2)).unwrap_or(usize::MAX)
+    }
+
     /// How many more block downloads may start.
     ///
     /// A reader downloads less from peers, so that with n readers its source stream gets 1/n of its bandwidth. A reader
@@ -21,7 +31,8 @@ impl Session {
         if free == 0 {
             return 0;
         }
-        let free = free.min(self.max_transfers().saturating_sub(out));
+        let most = self.max_transfers().min(self.transfers_within_limit());
+        let free = free.min(most.saturating_sub(out));
         if self.reading.is_empty() {
             return free;
         }

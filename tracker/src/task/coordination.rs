@@ -108,7 +108,11 @@ impl Task {
         } else {
             (registered.outcome == Outcome::Report).then_some(from)
         };
-        if let Some(coordinator) = asked_by.filter(|_| self.is_at_rest()) {
+        // Any holder without callers answers a search, because its own coordinator may be gone.
+        let is_searched = registered.outcome == Outcome::Report
+            && self.wish.is_none()
+            && self.registration.coordinator() != Some(from);
+        if let Some(coordinator) = asked_by.filter(|_| self.is_at_rest() || is_searched) {
             let request = self.registration.report_to(cx, coordinator);
             self.register_at(cx, coordinator, request);
             return;

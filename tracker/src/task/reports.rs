@@ -2,15 +2,37 @@
 
 use std::time::Duration;
 
+use dfnode_gossip::Now;
+
 use super::Task;
 use crate::context::Context;
 use crate::message::{LeaseEnd, LeaseReport, Message, ReadDetail, millis};
+use crate::rate_limit::RateLimit;
 use crate::reads::{COORDINATOR_TIMEOUT, Purpose, REPORT_PERIOD, Read};
 
 /// How long to wait for the response to a read's final report before registering again.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(300);
 
 impl Task {
+    /// Sets the rate limit, and registers again to report a change. A limit counts as reached until it changes.
+    pub(crate) fn set_limit(&mut self, now: Now, rate: Option<u64>, is_reached: bool) {
+        let old = self.session.limit;
+        let bytes_per_sec = rate.unwrap_or(u64::MAX);
+        let was_reached = |old: RateLimit| old.is_reached && old.bytes_per_sec == bytes_per_sec;
+        let new = RateLimit {
+            task: self.id,
+            bytes_per_sec,
+            is_reached: is_reached || old.is_some_and(was_reached),
+        };
+        if old.map_or(rate.is_some(), |old| old != new) {
+            self.session.limit = Some(new);
+            // A new request would void the response to a pending one.
+            if self.waits() && !self.registration.is_asking() {
+                self.registration.register_now(now);
+            }
+        }
+    }
+
     /// Sends a [`ReadDetail`] to the coordinator.
     pub(super) fn send_read_detail(
         &self,
@@ -46,6 +68,9 @@ impl Task {
         let Some(read) = self.reads.get_mut(&lease) else {
             return;
         };
+        // If this node has paused, the coordinator had no report to answer in that time.
+        let late = cx.now.saturating_since(read.report_at);
+        read.answered = cx.now.min(read.answered + late);
         read.report_at = cx.now + REPORT_PERIOD;
         let is_long = read.run.end.saturating_sub(read.run.start) > read.blocks_per_piece();
         let is_further = is_long && end.is_none() && read.done_to > read_to;

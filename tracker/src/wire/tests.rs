@@ -120,3 +120,16 @@ proptest! {
         prop_assert!(Holds::pack(&set, None).unpack(Some(end)).is_none());
     }
 }
+
+#[test]
+fn a_rate_limit_has_fixed_bytes() {
+    let limit = RateLimit {
+        task: crate::TaskId::from_bytes([7; 32]),
+        bytes_per_sec: 20_000,
+        is_reached: true,
+    };
+    let bytes = [&[1, 14, 36, 0, 0, 0][..], &[7; 32], &[251, 0x20, 0x4e, 1]].concat();
+    assert_eq!(encode_rate_limit(&limit), bytes);
+    assert_eq!(decode_rate_limit(&bytes), Ok(Some(limit)));
+    assert_eq!(decode(&bytes), Ok(None));
+}

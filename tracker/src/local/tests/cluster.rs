@@ -25,6 +25,8 @@ pub(super) struct Cluster {
     /// Every message sent, with its time, sender and receiver.
     pub(super) sent: Vec<(Now, usize, usize, Message)>,
     pub(super) dead: BTreeSet<usize>,
+    /// Stopped processes: their timers do not run and their messages wait, but their hosts are up.
+    pub(super) paused: BTreeSet<usize>,
     /// Nodes that emulate an older release by ignoring inventories and sending no confirmations.
     pub(super) older: BTreeSet<usize>,
     /// Selects the messages that the network loses.
@@ -116,6 +118,7 @@ impl Cluster {
             now,
             sent: Vec::new(),
             dead: BTreeSet::new(),
+            paused: BTreeSet::new(),
             older: BTreeSet::new(),
             loses: |_| false,
             done: Vec::new(),
@@ -213,6 +216,11 @@ impl Cluster {
     }
 
     fn drain(&mut self, node: usize) {
+        while let Some(peer) = self.nodes[node].poll_host_check() {
+            if !self.dead.contains(&self.number(&peer)) {
+                self.nodes[node].handle_host_up(&peer);
+            }
+        }
         while let Some(output) = self.nodes[node].poll_output() {
             match output {
                 Output::Send { to, message } => {
@@ -254,7 +262,12 @@ impl Cluster {
         for node in 0..self.nodes.len() {
             self.drain(node);
         }
+        let mut held = VecDeque::new();
         while let Some((from, to, confirmation, message)) = self.waiting.pop_front() {
+            if self.paused.contains(&to) {
+                held.push_back((from, to, confirmation, message));
+                continue;
+            }
             if self.dead.contains(&from) || self.dead.contains(&to) || self.isolates(to, from) {
                 continue;
             }
@@ -266,11 +279,16 @@ impl Cluster {
                 self.nodes[to].handle_confirmation(self.now, &confirmation);
             }
             let peer = self.members[from].peer;
+            let limit = self.nodes[from].rate_limit(&message);
             self.nodes[to]
                 .handle_message(self.now, peer, message)
                 .expect("honest nodes break no rule");
+            if let Some(limit) = limit {
+                self.nodes[to].handle_rate_limit(self.now, peer, &limit);
+            }
             self.drain(to);
         }
+        self.waiting = held;
     }
 
     pub(super) fn pass(&mut self, time: Duration) {
@@ -279,7 +297,8 @@ impl Cluster {
             self.now = self.now + STEP;
             for node in 0..self.nodes.len() {
                 let due = self.nodes[node].poll_timeout();
-                if !self.dead.contains(&node) && due.is_some_and(|at| at <= self.now) {
+                let runs = !self.dead.contains(&node) && !self.paused.contains(&node);
+                if runs && due.is_some_and(|at| at <= self.now) {
                     self.nodes[node].handle_timeout(self.now);
                     self.settle();
                 }

@@ -1,0 +1,38 @@
+//! The tracker's interface for rate limits. The driver enforces them; the tracker keeps them from binding other hosts.
+
+use dfnode_gossip::{Now, PeerId};
+
+use super::{LocalTracker, context};
+use crate::ids::TaskId;
+use crate::message::Message;
+use crate::rate_limit::RateLimit;
+
+impl LocalTracker {
+    /// Sets the bytes per second that this node may receive of a task, and whether that limit is delaying them. Other
+    /// hosts then read the source instead, if they can do so much faster.
+    pub fn set_limit(&mut self, now: Now, id: &TaskId, rate: Option<u64>, is_reached: bool) {
+        if let Some(task) = self.tasks.get_mut(id) {
+            task.set_limit(now, rate, is_reached);
+        }
+        self.settle(now);
+    }
+
+    /// The limit to send just after `message`, to the same peer, if any.
+    pub fn rate_limit(&self, message: &Message) -> Option<RateLimit> {
+        let goes_to_coordinator = matches!(message, Message::Register(_) | Message::LeaseReport(_));
+        let id = message.task().filter(|_| goes_to_coordinator)?;
+        let task = self.tasks.get(&id).filter(|task| task.is_wanted())?;
+        task.session.limit
+    }
+
+    /// Handles a registrant's limit.
+    pub fn handle_rate_limit(&mut self, now: Now, from: PeerId, limit: &RateLimit) {
+        self.note_rate_limit(now, from, limit);
+        self.settle(now);
+    }
+
+    pub(super) fn note_rate_limit(&mut self, now: Now, from: PeerId, limit: &RateLimit) {
+        let mut cx = context!(self, now);
+        self.coordinators.handle_limit(&mut cx, from, limit);
+    }
+}

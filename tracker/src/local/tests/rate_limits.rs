@@ -1,0 +1,59 @@
+//! A host with a low rate limit leaves the reading to faster ones.
+
+use std::time::Duration;
+
+use super::cluster::{Cluster, task};
+use crate::tracker::Tracker as _;
+
+const LOW: u64 = 20_000;
+
+/// Node 0 reads at its low limit. Node 1 then wants the file with `limit`. Returns node 0's lease too.
+fn beside_a_limited_reader(limit: Option<u64>, is_reached: bool) -> (Cluster, u64) {
+    let mut cluster = Cluster::new(3);
+    cluster.want(0);
+    cluster.head(0);
+    cluster.nodes[0].set_limit(cluster.now, &task(), Some(LOW), is_reached);
+    cluster.pass(Duration::from_millis(10));
+    cluster.want(1);
+    cluster.nodes[1].set_limit(cluster.now, &task(), limit, false);
+    cluster.settle();
+    cluster.pass(Duration::from_secs(2));
+    let lease = cluster.reads()[0].2.id;
+    (cluster, lease)
+}
+
+fn readers(cluster: &Cluster) -> Vec<usize> {
+    cluster.reads().iter().map(|read| read.1).collect()
+}
+
+#[test]
+fn a_faster_host_takes_over_the_lease() {
+    for limit in [None, Some(2 * LOW)] {
+        let (cluster, lease) = beside_a_limited_reader(limit, true);
+        assert_eq!(readers(&cluster), [0, 1]);
+        assert!(cluster.is_stopped(0, lease));
+    }
+}
+
+#[test]
+fn similar_or_unreached_limits_move_no_lease() {
+    for (limit, is_reached) in [(Some(LOW), true), (None, false)] {
+        let (cluster, lease) = beside_a_limited_reader(limit, is_reached);
+        assert_eq!(readers(&cluster), [0]);
+        assert!(!cluster.is_stopped(0, lease));
+    }
+}
+
+#[test]
+fn a_limited_host_reads_again_when_alone() {
+    for dies in [false, true] {
+        let (mut cluster, _) = beside_a_limited_reader(None, true);
+        if dies {
+            cluster.dead.insert(1);
+        } else {
+            cluster.nodes[1].service_down(cluster.now, &task());
+        }
+        cluster.pass(Duration::from_secs(4));
+        assert_eq!(readers(&cluster), [0, 1, 0], "dies: {dies}");
+    }
+}
