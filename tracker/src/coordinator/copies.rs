@@ -66,7 +66,9 @@ impl Leases {
     pub(super) fn adopt(&mut self, now: Now, copy: TableCopy) {
         let Some(meta) = copy.meta else {
             for (holder, lease, read_to) in copy.leases {
+                let id = lease.id;
                 self.insert_lease(now, holder, lease, read_to);
+                self.out.entry(id).and_modify(|out| out.inherited = true);
             }
             return;
         };

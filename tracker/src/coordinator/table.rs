@@ -223,6 +223,10 @@ impl Table {
     /// Records the state reported in a registration.
     fn enter(&mut self, cx: &mut Context<'_>, from: PeerId, register: Register) {
         let version = register.meta.as_ref().map(|meta| meta.version);
+        if self.leases.meta.is_none() {
+            // A probe in a copied table may have ended, and must not keep its reader's version out.
+            self.leases.note_ended(&from, &register.leases);
+        }
         if let Some(meta) = self.version_to_adopt(&register) {
             self.leases.adopt_meta(meta.clone());
             // The report of a probe may have been lost.
@@ -246,10 +250,8 @@ impl Table {
             unpacked.unwrap_or_default()
         };
         let [holds, nearby] = [&register.holds, &register.nearby].map(of_ours);
-        if same || unknown {
-            self.leases.note_ended(&from, &register.leases);
-        }
         if same {
+            self.leases.note_ended(&from, &register.leases);
             self.leases.unread.subtract(&holds);
             self.leases.unread.subtract(&nearby);
         }

@@ -117,3 +117,15 @@ fn a_first_download_searches_little_or_nothing() {
         assert!(searches(&cluster) <= most, "{dead} dead");
     }
 }
+
+#[test]
+fn a_stale_copy_does_not_hide_the_holder() {
+    let mut cluster = Cluster::new(6);
+    let ranks = cluster.by_rank();
+    cluster.want(ranks[5]);
+    read_whole(&mut cluster, ranks[5]);
+    cluster.nodes[ranks[5]].service_down(cluster.now, &task());
+    // Rank 2's copy still shows the probe.
+    cluster.dead.insert(ranks[0]);
+    assert!(is_found(&mut cluster, [ranks[5], ranks[4]], 5));
+}
