@@ -35,7 +35,7 @@ pub(crate) async fn renewed(node: &Handle, data: &Path) {
                 error,
                 "{problem}; give each host a key of its own, or they share no files"
             );
-            pending().await
+            pending::<()>().await;
         }
     }
 }

@@ -100,10 +100,10 @@ fn respond(mut stream: &TcpStream, www: &std::path::Path) -> std::io::Result<()>
 fn endless_responses_end_at_their_limits() {
     let Some(_turn) = share_turn(&[]) else { return };
     let home = Home::new();
-    let ranges = r#"for way in --source-only --tag=cached; do
+    let ranges = r"for way in --source-only --tag=cached; do
             dfnode get $URL/endless $way --range 3-6 -o part; [ $(cat part) = 3456 ]
             [ $(dfnode get $URL/endless $way --range 5000001-5000002 -o -) = 12 ]
-        done"#;
+        done";
     home.run(ranges);
     let _node = home.start_node("exec dfnode run");
     home.run(ranges);

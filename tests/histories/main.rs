@@ -5,7 +5,6 @@
 //! off. Afterwards the [`judge`] reads each file's [`history`]. tests/README.md lists the commands and variables.
 #![expect(
     clippy::unwrap_used,
-    clippy::unwrap_in_result,
     clippy::disallowed_methods,
     clippy::print_stderr,
     reason = "test code, which measures real time and shows what it sees"

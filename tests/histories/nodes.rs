@@ -77,8 +77,8 @@ impl Cluster {
                     sleep(HEARTBEAT_PERIOD).await;
                 }
             };
-            let met = timeout(START_TIMEOUT, meet).await;
-            met.unwrap_or_else(|_| panic!("a node finds no peers:\n{}", node.log_text()));
+            let waited = timeout(START_TIMEOUT, meet).await;
+            waited.unwrap_or_else(|_| panic!("a node finds no peers:\n{}", node.log_text()));
         }
         cluster
     }

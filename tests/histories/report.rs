@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use crate::history::{Absence, History, Outcome, Says, Way};
-use crate::judge::{Allowed, calm_time, delays, judge};
+use crate::judge::{calm_time, delays, judge};
 use crate::story::Setting;
 
 /// How long before a file's first event an absence can still affect it.

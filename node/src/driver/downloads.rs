@@ -197,18 +197,7 @@ impl Driver {
             .entries
             .entry(task)
             .or_insert_with(|| Entry::new(None, default_limit));
-        entry.url.get_or_insert_with(|| request.url.clone());
-        if let Some(content) = &request.content {
-            entry.named.get_or_insert_with(|| content.digest.clone());
-        }
-        entry.owner = entry.owner.or(owner);
-        if credential.is_secret() {
-            entry.authorizations.mark_credentialed();
-            // The source has already authorized these callers.
-            if owner.is_some() || request.content.is_some() {
-                entry.authorizations.add_user(caller.uid);
-            }
-        }
+        entry.note_caller(&request, caller.uid, credential, owner);
         let had = self
             .context
             .store

@@ -353,9 +353,9 @@ impl Driver {
     }
 
     /// Handles a task that the tracker reports as failed.
-    pub(super) fn handle_failed(&mut self, now: Now, task: TaskId, failure: TaskFailure) {
+    pub(super) fn handle_failed(&mut self, now: Now, task: TaskId, failure: &TaskFailure) {
         info!(task = %task.short(), %failure, "task failed");
-        self.fall_back_to_previous(now, task, &failure);
+        self.fall_back_to_previous(now, task, failure);
         let Some(entry) = self.tasks.entries.get_mut(&task) else {
             return;
         };
@@ -370,7 +370,7 @@ impl Driver {
             return;
         }
         let is_corrupt = matches!(failure, TaskFailure::WrongDigest) && entry.is_content();
-        let is_contradicted = super::errors::is_contradiction(&failure) && !entry.is_content();
+        let is_contradicted = super::errors::is_contradiction(failure) && !entry.is_content();
         let error = super::errors::of_task(failure.clone(), entry);
         entry.state.send_modify(|state| {
             state.failures += 1;
@@ -383,7 +383,7 @@ impl Driver {
             self.context.store.remove(task);
             self.forget(now, task);
         }
-        self.withdraw_if_denied(now, task, &failure);
+        self.withdraw_if_denied(now, task, failure);
     }
 
     /// Fails a task that cannot be written. Written blocks are kept, and the tracker forgets the others.

@@ -102,7 +102,7 @@ impl Driver {
                 TaskEvent::Restarted => self.handle_restarted(now, task),
                 TaskEvent::Current => self.admit_callers(now, task),
                 TaskEvent::Complete => self.handle_complete(now, task),
-                TaskEvent::Failed(failure) => self.handle_failed(now, task, failure),
+                TaskEvent::Failed(failure) => self.handle_failed(now, task, &failure),
                 TaskEvent::Alone => {
                     info!(task = %task.short(), "no coordinator answers; reading the source without a lease");
                 }

@@ -131,6 +131,28 @@ impl Entry {
         }
     }
 
+    /// Records what a new caller's request says about the task.
+    pub(super) fn note_caller(
+        &mut self,
+        request: &GetRequest,
+        uid: u32,
+        credential: Credential,
+        owner: Option<Credential>,
+    ) {
+        self.url.get_or_insert_with(|| request.url.clone());
+        if let Some(content) = &request.content {
+            self.named.get_or_insert_with(|| content.digest.clone());
+        }
+        self.owner = self.owner.or(owner);
+        if credential.is_secret() {
+            self.authorizations.mark_credentialed();
+            // The source has already authorized these callers.
+            if owner.is_some() || request.content.is_some() {
+                self.authorizations.add_user(uid);
+            }
+        }
+    }
+
     /// The known authorities whose callers may read the cached bytes.
     pub(super) fn authorities(&self) -> BTreeSet<String> {
         let version = self.meta.as_ref().map(|meta| meta.version);

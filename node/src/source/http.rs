@@ -192,22 +192,15 @@ impl RequestContext<'_> {
             }
         })?;
         let held = held(response.status(), response.headers());
-        let mut head = self.head(held, response.headers());
-        let mut sent = Validators::default();
+        let end = &redirect.as_ref().unwrap_or(start).url;
+        let (mut told, sent) = self.head(held, response.headers(), end);
         let mut is_chosen_by_hop = false;
         if self.request.content.is_none() {
-            sent = validators::sent(response.headers());
-            if head.digest.is_none() {
-                let end = &redirect.as_ref().unwrap_or(start).url;
-                head.authority = validators::owner(&sent, &self.start.url, end);
-            }
             for hop in &hops {
-                restrict(&mut head, &hop.headers);
+                restrict(&mut told, &hop.headers);
             }
-            let mut all = hops
-                .iter()
-                .map(|hop| &hop.headers)
-                .chain([response.headers()]);
+            let redirects = hops.iter().map(|hop| &hop.headers);
+            let mut all = redirects.chain([response.headers()]);
             is_chosen_by_hop = all.any(|headers| is_chosen(headers, &self.request.headers));
         }
         *self
@@ -215,7 +208,7 @@ impl RequestContext<'_> {
             .lock()
             .unwrap_or_else(PoisonError::into_inner) = hops.into_iter().map(|hop| hop.to).collect();
         let mut answer = ParsedResponse {
-            head,
+            head: told,
             sent,
             is_chosen: is_chosen_by_hop,
             response,
@@ -230,7 +223,8 @@ impl RequestContext<'_> {
         Ok(answer)
     }
 
-    fn head(&self, held: Held, headers: &HeaderMap) -> SourceHead {
+    /// Parses the head of a response from the URL `end`. Also returns its validators as they were sent.
+    fn head(&self, held: Held, headers: &HeaderMap, end: &Url) -> (SourceHead, Validators) {
         let SourceRequest {
             url,
             headers: own,
@@ -244,8 +238,13 @@ impl RequestContext<'_> {
             told.digest = Some(content.digest.clone());
             told.checksum = None;
             told.authority = Some(content.authority.clone());
+            return (told, Validators::default());
         }
-        told
+        let sent = validators::sent(headers);
+        if told.digest.is_none() {
+            told.authority = validators::owner(&sent, url, end);
+        }
+        (told, sent)
     }
 }
 

@@ -162,7 +162,7 @@ async fn relative_redirects_keep_a_password_at_home() {
     };
     let hub = Registry::start(&PublicCa::new(), is_plain).await;
     let world = World::start_with(1, |config| {
-        config.mirror_upstream = hub.url("").parse().unwrap()
+        config.mirror_upstream = hub.url("").parse().unwrap();
     })
     .await;
     let registry = serve(None, redirecting).await;

@@ -181,7 +181,7 @@ impl Coordinators {
     pub(crate) fn handle_limit(&mut self, cx: &mut Context<'_>, from: PeerId, limit: &RateLimit) {
         let limits = self.limits;
         self.tables.change(&limit.task, |table| {
-            table.note_limit(cx, limits, from, limit)
+            table.note_limit(cx, limits, from, limit);
         });
     }
 

@@ -24,7 +24,7 @@ impl Task {
             bytes_per_sec,
             is_reached: is_reached || old.is_some_and(was_reached),
         };
-        if old.map_or(rate.is_some(), |old| old != new) {
+        if old.map_or_else(|| rate.is_some(), |old| old != new) {
             self.session.limit = Some(new);
             // A new request would void the response to a pending one.
             if self.waits() && !self.registration.is_asking() {

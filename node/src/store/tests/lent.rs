@@ -48,7 +48,7 @@ async fn blocks_after(config: StoreConfig, change: impl FnOnce(&File, &Path)) ->
 async fn lent_files_open_whole_even_if_grown() {
     for length in [SIXTEEN, 9 * SIXTEEN] {
         let blocks = blocks_after(config(), |out, _| out.set_len(length).unwrap());
-        assert_eq!(blocks.await, Vec::from_iter(0..16));
+        assert_eq!(blocks.await, (0..16).collect::<Vec<_>>());
     }
 }
 
@@ -68,7 +68,7 @@ async fn blocks_that_were_copied_back_are_kept() {
         fs::write(own, &bytes[..bytes.len() / 2]).unwrap();
         out.write_all_at(b"edited", 0).unwrap();
     });
-    assert_eq!(blocks.await, Vec::from_iter(0..16));
+    assert_eq!(blocks.await, (0..16).collect::<Vec<_>>());
 }
 
 #[tokio::test]
