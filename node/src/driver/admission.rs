@@ -227,5 +227,8 @@ impl Driver {
 
 /// Whether a caller may get an unconfirmed version that is not public, as long as its authorization lasts.
 fn may_be_stale(waiting: &Waiting) -> bool {
-    waiting.credential.is_secret() || waiting.request.source == SourcePolicy::Never
+    let request = &waiting.request;
+    let takes_cached =
+        request.source == SourcePolicy::Never && request.max_age != Some(Duration::ZERO);
+    waiting.credential.is_secret() || takes_cached
 }

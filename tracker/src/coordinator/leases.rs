@@ -31,7 +31,7 @@ pub(super) const MAX_INHERITED: usize = 64;
 const PROGRESS_WINDOW: Duration = Duration::from_secs(2);
 /// After this long without data from the source, the same blocks are also leased to another host.
 const SILENT_SOURCE: Duration = Duration::from_secs(10);
-/// For this long, new registrants are told that the source is busy, instead of adding to its load.
+/// For this long, new registrants are told that the source limits its rate, instead of adding to its load.
 const FAILURE_TTL: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Clone)]
@@ -326,7 +326,7 @@ impl Leases {
     pub(super) fn fails_now(&self, now: Now) -> bool {
         self.failed
             .as_ref()
-            .filter(|(failure, _)| matches!(failure, SourceFailure::Busy { .. }))
+            .filter(|(failure, _)| matches!(failure, SourceFailure::Busy { status: 429, .. }))
             .and_then(|(_, told)| *told)
             .is_some_and(|at| now.saturating_since(at) < FAILURE_TTL)
     }

@@ -298,7 +298,8 @@ impl Table {
         let has_other = known.version.is_some_and(|theirs| theirs != version);
         let evidence = self.leases.knowledge.of(version).copied();
         let evidence = evidence.unwrap_or_else(|| Evidence::dated(version, Moment::UNKNOWN));
-        (known.need.is_some() || has_other)
+        // Without evidence, a node takes this for an older coordinator and trusts a single response.
+        (known.need.is_some() || has_other || self.leases.is_single())
             .then(|| Confirmation::new(now, self.task, &evidence, known.anchor))
     }
 }

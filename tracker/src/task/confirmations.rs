@@ -172,7 +172,7 @@ impl Task {
             }
             Some(offered) => self.knowledge.learn(offered),
             // A coordinator of an older release sends no evidence, and its word must do for a single response.
-            None if meta.single && !is_ours => {
+            None if meta.single && !is_ours && !self.has_seen_other() => {
                 let reply = Reply {
                     asked: cx.now.into(),
                     lifetime: Duration::ZERO,
@@ -199,6 +199,12 @@ impl Task {
             self.set_disputed(cx, differs && self.waits());
         }
         self.inquire(cx, meta, offered);
+    }
+
+    /// Whether the source has named a version that this node does not have.
+    fn has_seen_other(&self) -> bool {
+        let newest = self.knowledge.newest();
+        newest.is_some_and(|known| known.reply.is_some() && Some(known.version) != self.version())
     }
 
     fn set_disputed(&mut self, cx: &Context<'_>, is_disputed: bool) {

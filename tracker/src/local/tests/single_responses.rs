@@ -91,3 +91,24 @@ fn a_neighbour_that_starts_over_gets_digests_again() {
         *to == taker && matches!(message, Message::Batches(sent) if !sent.batches.is_empty())
     }));
 }
+
+#[test]
+fn a_caller_that_saw_another_version_gets_no_response() {
+    for is_older in [false, true] {
+        let (mut cluster, ranks) = with_response(None, &[]);
+        cluster.older.extend(is_older.then_some(ranks[0]));
+        let (came, max_age) = (cluster.now, Duration::ZERO);
+        let wish = crate::DownloadRequest {
+            can_read: true,
+            credentialed: false,
+            named: None,
+            seen: Some(crate::VersionId::from_bytes([9; 32])),
+            max_age,
+            part: None,
+        };
+        cluster.nodes[ranks[3]].register(came, task(), wish);
+        cluster.settle();
+        let (ruling, _) = cluster.nodes[ranks[3]].ruling(&task(), Need::new(came, max_age));
+        assert_eq!(ruling, Ruling::Unshared);
+    }
+}
