@@ -106,11 +106,11 @@ impl Table {
         let known = self.registrants.get(peer)?;
         let meta = self.leases.meta.clone()?;
         let is_pending = self.leases.validation_due().is_some_and(|due| cx.now < due);
-        if is_pending || self.validations.survey.is_some() {
+        if is_pending || self.validations.survey.is_some() || self.leases.is_validated_by(peer) {
             return None;
         }
         let is_full = self.leases.validations().count() >= MAX_VALIDATIONS;
-        if is_full || !known.can_read || self.leases.is_validated_by(peer) {
+        if is_full || !known.can_read {
             self.begin_survey(cx);
         } else if !meta.single {
             return Some(Extent::Validate { meta });
