@@ -131,6 +131,8 @@ pub(super) struct Leases {
     pub(super) refused: BTreeSet<PeerId>,
     /// What is known of the version's last confirmation.
     pub(super) knowledge: Knowledge,
+    /// Whether a single response was given up here. Nobody can complete the parts that nodes still hold of it.
+    pub(super) has_dropped_response: bool,
     pub(super) not_before: Option<Now>,
     pub(super) failing: FailureStreak,
     /// The last terminal failure, and when it was broadcast to the registrants, if it was.
@@ -152,6 +154,7 @@ impl Leases {
             out: BTreeMap::new(),
             refused: BTreeSet::new(),
             knowledge: Knowledge::default(),
+            has_dropped_response: false,
             not_before: None,
             failing: FailureStreak::default(),
             failed: None,
@@ -287,6 +290,7 @@ impl Leases {
     }
 
     pub(super) fn forget_version(&mut self) {
+        self.has_dropped_response |= self.is_single();
         self.meta = None;
         self.unread = BlockSet::new();
         self.knowledge = Knowledge::default();

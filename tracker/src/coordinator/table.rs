@@ -214,7 +214,8 @@ impl Table {
         }
         // An active reader will report the current version, whereas a holder's may be stale. A stream without a reader
         // can never be completed.
-        let can_be_whole = !meta.single || meta.layout.length().is_some();
+        let is_remnant = self.leases.has_dropped_response && register.holds != Holds::All;
+        let can_be_whole = !meta.single || meta.layout.length().is_some() && !is_remnant;
         let is_witness =
             register.holds != Holds::Nothing && self.leases.readers() == 0 && can_be_whole;
         (is_witness || !register.leases.is_empty()).then_some(meta)

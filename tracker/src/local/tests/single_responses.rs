@@ -5,7 +5,9 @@ use std::time::Duration;
 use super::cluster::{Cluster, task};
 use super::coordinators::read_whole;
 use crate::holds::Holds;
+use crate::ids::BlockIndex;
 use crate::message::{Extent, Hello, Message};
+use crate::meta::SourceFailure;
 use crate::tracker::Tracker;
 use crate::version_rule::{Need, Ruling};
 
@@ -110,5 +112,27 @@ fn a_caller_that_saw_another_version_gets_no_response() {
         cluster.settle();
         let (ruling, _) = cluster.nodes[ranks[3]].ruling(&task(), Need::new(came, max_age));
         assert_eq!(ruling, Ruling::Unshared);
+    }
+}
+
+#[test]
+fn the_remnant_of_a_broken_response_does_not_block_retries() {
+    for rank in [0, 4] {
+        let mut cluster = Cluster::new(5);
+        cluster.etag = None;
+        let node = cluster.by_rank()[rank];
+        cluster.want(node);
+        cluster.pass(MOMENT);
+        for attempt in 1..=5 {
+            assert_eq!(cluster.reads().len(), attempt, "rank {rank}");
+            cluster.head(node);
+            cluster.read_block(node, BlockIndex(0));
+            let what = "the connection broke".to_owned();
+            cluster.fail_read(node, SourceFailure::Transient { what });
+            let deadline = cluster.now + Duration::from_secs(10);
+            while cluster.reads().len() == attempt && cluster.now < deadline {
+                cluster.pass(MOMENT);
+            }
+        }
     }
 }
