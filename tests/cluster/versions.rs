@@ -85,6 +85,8 @@ async fn an_outage_yields_the_newest_version_unconfirmed() {
     for got in cluster.get_all(&origin.url("/f")).await {
         assert!(!got.summary.is_unconfirmed());
     }
+    // Nodes compare ages, which are only as exact as a message is quick.
+    tokio::time::sleep(Duration::from_secs(2)).await;
     origin.put("/f", Resource::file(&new));
     get_current(&cluster, 2, &origin).await.unwrap();
     origin.die();

@@ -197,6 +197,7 @@ mod tests {
             "from_cache",
             "peers",
             "digest",
+            "unconfirmed",
             "exit",
             "error",
         ];

@@ -10,7 +10,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use crate::registry::{Kind, Registry, ToNodes, content};
-use crate::world::{World, collect};
+use crate::world::{World, collect, eventually};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn pulls_survive_broken_source_connections() {
@@ -95,7 +95,7 @@ async fn corrupt_blobs_are_not_cached() {
         Err(error) => assert!(error.is_body() || error.is_decode(), "{error:?}"),
     }
     registry.put_as("a", &digest, &bytes);
-    crate::world::eventually("the registry's better bytes arrive", async || {
+    eventually("the registry's better bytes arrive", async || {
         collect(client.get(&url))
             .await
             .is_ok_and(|got| got.body == bytes)
@@ -193,7 +193,7 @@ async fn a_recovered_node_overtakes_a_silent_registry() {
     let (answer, mut seen) = begin(&world, &registry.blob_url("a", &digest)).await;
     let asked = registry.counts().requests.load(SeqCst);
     registry.configure(|kind| kind.is_silent = true);
-    crate::world::eventually("the registry is asked to go on", async || {
+    eventually("the registry is asked to go on", async || {
         registry.counts().requests.load(SeqCst) > asked
     })
     .await;
@@ -214,7 +214,7 @@ async fn the_node_completes_its_download_after_failover() {
     assert!(rest(answer, &mut seen).await);
     assert!(seen == bytes);
     registry.resume();
-    crate::world::eventually("the node is at rest", async || {
+    eventually("the node is at rest", async || {
         world.host(0).node().status().await.downloads == 0
     })
     .await;
@@ -249,7 +249,7 @@ async fn unanswered_requests_do_not_block_other_clients() {
         registry.configure(|kind| kind.is_silent = true);
         let asked = registry.counts().requests.load(SeqCst);
         let second = async {
-            crate::world::eventually("the registry is asked", async || {
+            eventually("the registry is asked", async || {
                 registry.counts().requests.load(SeqCst) > asked
             })
             .await;
@@ -298,7 +298,7 @@ async fn a_client_that_left_holds_up_nobody() {
     let mut left = TcpStream::connect(world.host(0).addr()).await.unwrap();
     let request = format!("GET {url} HTTP/1.1\r\nHost: {}\r\n\r\n", registry.addr());
     left.write_all(request.as_bytes()).await.unwrap();
-    crate::world::eventually("the registry is asked", async || {
+    eventually("the registry is asked", async || {
         registry.counts().requests.load(SeqCst) > 0
     })
     .await;
@@ -379,7 +379,7 @@ async fn files_replaced_before_failover_are_relayed_whole() {
     let (registry, url) = slow_to_nodes(&world, Resource::File, &content(44, 2_000_000)).await;
     let newer = content(45, 3_000_000);
     let replaces = async {
-        crate::world::eventually("the registry is asked what it has", async || {
+        eventually("the registry is asked what it has", async || {
             registry.counts().access_checks.load(SeqCst) > 0
         })
         .await;
@@ -398,7 +398,7 @@ async fn refusals_before_failover_reach_the_client() {
     let bytes = content(46, 2_000_000);
     let (registry, url) = slow_to_nodes(&world, Resource::Blob, &bytes).await;
     let refuses = async {
-        crate::world::eventually("the registry is asked", async || {
+        eventually("the registry is asked", async || {
             registry.counts().access_checks.load(SeqCst) > 0
         })
         .await;
@@ -442,7 +442,10 @@ async fn late_nodes_with_another_version_are_ignored() {
     registry.configure(|kind| kind.to_nodes = ToNodes::SilentAndOther);
     let (answer, mut seen) = begin(&world, &url).await;
     registry.resume();
+    eventually("the node has its response", async || {
+        registry.counts().node_bytes.load(SeqCst) > 0
+    })
+    .await;
     assert!(rest(answer, &mut seen).await);
     assert!(seen == bytes);
-    assert!(registry.counts().node_bytes.load(SeqCst) > 0);
 }
