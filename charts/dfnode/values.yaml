@@ -1,4 +1,4 @@
-# docs/kubernetes.md is the manual of this chart.
+# docs/guides/kubernetes.md is the manual of this chart.
 
 image:
   # Where you pushed the image.
@@ -14,7 +14,7 @@ imagePullSecrets: []
 existingSecret: ""
 existingSecretKey: cluster.key
 
-# Keys of dfnode.toml (docs/configuration.md), such as `cache-size: 50G`.
+# Keys of dfnode.toml (docs/guides/configuration.md), such as `cache-size: 50G`.
 config: {}
 # Certificate authorities of private registries, in PEM.
 caCertificates: ""

@@ -1,4 +1,4 @@
-//! Fuzz target bodies, listed in `docs/fuzzing.md`. Compiled only for fuzzing and tests.
+//! Fuzz target bodies, listed in `docs/internals/fuzzing.md`. Compiled only for fuzzing and tests.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

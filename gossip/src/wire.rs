@@ -2,7 +2,7 @@
 //!
 //! Every message is version ‖ kind ‖ length ‖ body. The length is big-endian and counts the body alone: two bytes in
 //! datagrams and event items, four in push/pull messages. Bodies are bincode (little-endian, variable-length integers),
-//! read under a limit and to their last byte. `docs/protocol-gossip.md` shows the layout byte by byte.
+//! read under a limit and to their last byte. `docs/internals/protocol-gossip.md` shows the layout byte by byte.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;

@@ -1,4 +1,4 @@
-//! Entry points of the fuzz targets listed in `docs/fuzzing.md`. Compiled only for fuzzing and tests.
+//! Entry points of the fuzz targets listed in `docs/internals/fuzzing.md`. Compiled only for fuzzing and tests.
 
 use crate::cluster_key::ClusterKeys;
 use crate::discovery::JoinTarget;

@@ -1,4 +1,4 @@
-//! The JSON schema of `dfnode status`, `peers` and `tasks` with `--json`, and of `/api/v1`. See docs/api.md.
+//! The JSON schema of `dfnode status`, `peers` and `tasks` with `--json`, and of `/api/v1`. See docs/reference/api.md.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! The fuzz targets listed in `docs/fuzzing.md`. Compiled only for fuzzing and tests.
+//! The fuzz targets listed in `docs/internals/fuzzing.md`. Compiled only for fuzzing and tests.
 
 use std::cell::OnceCell;
 use std::convert::Infallible;

@@ -277,7 +277,7 @@ fn zones() -> Vec<Case> {
             with_zones(5, 100, few(5, Vec::new())),
         )
         .into_zone(1.01),
-        // Large files do better over equally slow trunks; see docs/simulation.md.
+        // Large files do better over equally slow trunks; see docs/internals/simulation.md.
         Case::new(
             "zones-thin",
             ONE_COPY,

@@ -81,7 +81,7 @@ async fn talk(keys: &str) {
     assert!(!link.is_closed());
 }
 
-/// An event of a kind that released nodes do not know: see docs/protocol-gossip.md.
+/// An event of a kind that released nodes do not know: see docs/internals/protocol-gossip.md.
 fn new_event(origin: PeerId) -> Vec<u8> {
     let clock = [&[253][..], &unix_millis().to_le_bytes()].concat();
     let content = [&[1, 4][..], b"news"].concat();

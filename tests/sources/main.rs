@@ -5,8 +5,8 @@
 //! DFNODE_SOURCES=range-less,gz-stored cargo test -p dfnode-cli --test sources every_server -- --nocapture
 //! ```
 //! Each row of [`rows`] is a small server. Its file is downloaded by one `dfnode get`, by three hosts at once, by curl
-//! through the proxy, and by curl alone, which shows what the server does without dfnode. `docs/sources.md` shows the
-//! table to users.
+//! through the proxy, and by curl alone, which shows what the server does without dfnode.
+//! `docs/reference/sources.md` shows the table to users.
 #![expect(
     clippy::unwrap_used,
     clippy::unwrap_in_result,

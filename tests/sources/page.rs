@@ -1,4 +1,4 @@
-//! `docs/sources.md`: the table as users read it.
+//! `docs/reference/sources.md`: the table as users read it.
 //!
 //! ```text
 //! DFNODE_WRITE_PAGE=1 cargo test -p dfnode-cli --test sources the_page
@@ -18,7 +18,7 @@ const START: &str = "<!-- The rest of this page is written by tests/sources/page
 
 #[test]
 fn the_page_has_the_rows_of_the_table() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/sources.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/sources.md");
     let page = fs::read_to_string(&path).unwrap();
     let (introduction, found) = page.split_once(START).unwrap();
     let rows = rows();
@@ -28,7 +28,7 @@ fn the_page_has_the_rows_of_the_table() {
     }
     assert!(
         found == rows,
-        "docs/sources.md is outdated: run this test once with {WRITE}=1"
+        "docs/reference/sources.md is outdated: run this test once with {WRITE}=1"
     );
 }
 

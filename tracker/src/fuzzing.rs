@@ -1,4 +1,4 @@
-//! The bodies of the fuzz targets listed in `docs/fuzzing.md`. Compiled only for fuzzing and tests.
+//! The bodies of the fuzz targets listed in `docs/internals/fuzzing.md`. Compiled only for fuzzing and tests.
 
 use crate::wire::{MAX_MESSAGE_BYTES, decode, decode_body, encode, encode_body, encoded_len};
 use crate::{

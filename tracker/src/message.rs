@@ -1,4 +1,4 @@
-//! The messages of the task protocol. See `wire` for the encoding and limits, and docs/protocol.md for the semantics.
+//! The task protocol's messages. See `wire` for the encoding and limits, and docs/internals/protocol.md for semantics.
 
 use std::net::SocketAddr;
 use std::ops::Range;

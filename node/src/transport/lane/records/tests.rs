@@ -184,7 +184,7 @@ async fn records_are_short_after_a_slow_write() {
     assert_eq!(lengths.await.unwrap(), [&slow[..], &fast].concat());
 }
 
-/// The hashes were computed in Python from the rules in docs/protocol.md.
+/// The hashes were computed in Python from the rules in docs/internals/protocol.md.
 #[tokio::test]
 async fn records_have_the_documented_format() {
     let old = [(Kind::Header, &b"one"[..]), (Kind::Payload, &[2; 1000])];
