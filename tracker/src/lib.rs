@@ -30,6 +30,7 @@ mod scope;
 mod session;
 mod signed_url;
 mod slots;
+pub mod source_retries;
 mod task;
 mod tracker;
 mod version_rule;

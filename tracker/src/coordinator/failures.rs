@@ -11,26 +11,15 @@ use crate::context::Context;
 use crate::message::Outcome;
 use crate::meta::SourceFailure;
 use crate::pauses::CHECK_TIME;
+use crate::source_retries::{
+    INITIAL_BACKOFF, MAX_DOUBLINGS, MAX_FAILURES, MAX_RETRY_AFTER, MIN_RETRY_TIME, NO_BYTE_TIMEOUT,
+};
 
-/// A task fails after this many consecutive failures without any data.
-const MAX_FAILURES: u32 = 5;
 /// A task fails after this many consecutive failures without a complete block. This allows for a 4 MiB block delivered
 /// in 4 KiB responses.
 const MAX_FAILURES_PER_BLOCK: u32 = 1000;
-/// A task fails after this long without data, regardless of the failure count. A single read times out after five
-/// minutes.
-const NO_BYTE_TIMEOUT: Duration = Duration::from_secs(290);
-/// Minimum time to keep retrying once the version is known. Otherwise a network outage of a few seconds would make
-/// every reader fall back to downloading its own copy.
-const MIN_RETRY_TIME: Duration = Duration::from_secs(15);
-/// The backoff after the first transient failure. It doubles with each further failure.
-const INITIAL_BACKOFF: Duration = Duration::from_millis(250);
-/// Maximum number of times that the backoff doubles.
-const MAX_DOUBLINGS: u32 = 3;
 /// Failures older than this are forgotten.
 const FAILURES_TTL: Duration = Duration::from_mins(2);
-/// The task fails if the source's `Retry-After` exceeds this.
-const MAX_RETRY_AFTER: Duration = Duration::from_mins(1);
 /// A table gives up after this many version changes in which the wanted blocks were never all read.
 const MAX_VERSIONS: u32 = 4;
 

@@ -1,0 +1,18 @@
+//! How long a failing source is retried, by a coordinator and by a download that needs none.
+
+use std::time::Duration;
+
+/// A task fails after this many consecutive failures without any data.
+pub const MAX_FAILURES: u32 = 5;
+/// A task fails after this long without data, regardless of the failure count. A single read times out after five
+/// minutes.
+pub const NO_BYTE_TIMEOUT: Duration = Duration::from_secs(290);
+/// Minimum time to keep retrying once the version is known. Otherwise a network outage of a few seconds would make
+/// every reader fall back to downloading its own copy.
+pub const MIN_RETRY_TIME: Duration = Duration::from_secs(15);
+/// The backoff after the first transient failure. It doubles with each further failure.
+pub const INITIAL_BACKOFF: Duration = Duration::from_millis(250);
+/// Maximum number of times that the backoff doubles.
+pub const MAX_DOUBLINGS: u32 = 3;
+/// The task fails if the source's `Retry-After` exceeds this.
+pub const MAX_RETRY_AFTER: Duration = Duration::from_mins(1);
