@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 ///
 /// A stalled transfer keeps the chunks of a larger share until it continues. The sum of those grows only with the
 /// logarithm of their number.
-const BUDGET_BYTES: usize = 64 * 1024 * 1024;
+const BUDGET_BYTES: usize = 96 * 1024 * 1024;
 /// Smaller chunks would cost too many system calls.
 const MIN_SHARE_BYTES: usize = 64 * 1024;
 /// Larger chunks would leave the processor's cache before they are used.
@@ -36,13 +36,14 @@ impl Drop for Share {
 }
 
 /// The length of the next chunk of a transfer that holds up to `chunks` of them at once.
+///
+/// It is a power of two, so that buffers can be reused and hashing stays aligned.
 pub(crate) fn chunk_bytes(chunks: usize) -> usize {
-    share_bytes(TRANSFERS.load(Ordering::Relaxed)) / chunks
+    1 << (share_bytes(TRANSFERS.load(Ordering::Relaxed)) / chunks).ilog2()
 }
 
-/// A power of two, so that buffers can be reused and hashing stays aligned.
 fn share_bytes(transfers: usize) -> usize {
-    (BUDGET_BYTES / transfers.max(1).next_power_of_two()).clamp(MIN_SHARE_BYTES, MAX_SHARE_BYTES)
+    (BUDGET_BYTES / transfers.max(1)).clamp(MIN_SHARE_BYTES, MAX_SHARE_BYTES)
 }
 
 /// Takes so many shares that all are of the smallest size.

@@ -8,9 +8,10 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 
 use crate::budget::chunk_bytes;
 
-/// The chunks of a response whose reader is busy: one in hyper's channel, one that waits for the reader's channel, one
-/// in that channel, and one with the reader.
-const CHUNKS_PER_RESPONSE: usize = 4;
+/// The chunks of a response whose reader is busy: one in hyper's channel, one in the reader's, and one with the reader.
+const CHUNKS_PER_RESPONSE: usize = 3;
+/// Reads stay this far below a chunk's length. After a read that fills its buffer, hyper allocates twice as much.
+const SLACK_BYTES: usize = 64;
 
 /// A stream whose reads are no longer than one chunk. hyper adapts its buffer to the reads.
 #[derive(Debug)]
@@ -22,7 +23,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for Budgeted<S> {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let mut limited = (&mut self.0).take(chunk_bytes(CHUNKS_PER_RESPONSE) as u64);
+        let length = chunk_bytes(CHUNKS_PER_RESPONSE) - SLACK_BYTES;
+        let mut limited = (&mut self.0).take(length as u64);
         Pin::new(&mut limited).poll_read(cx, buffer)
     }
 }

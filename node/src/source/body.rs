@@ -120,6 +120,8 @@ impl Sink {
     ) -> Result<u64, ReadError> {
         let (mut skip, mut read, mut given) = (window.skip, 0_u64, 0_u64);
         while window.take != Some(given) {
+            // Until the receiver has room, the next chunk stays in the socket.
+            drop(self.events.reserve().await);
             let can_be_stalled = window.can_resume && read > 0;
             let Some(mut bytes) = self.chunk(&mut body, host, can_be_stalled).await? else {
                 break;

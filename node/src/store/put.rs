@@ -9,7 +9,7 @@ use super::writer::{Job, Part};
 use super::{About, PutError, Store};
 
 /// [`Store::room`] waits while this many bytes are queued for writing.
-const MAX_WAITING_BYTES: u64 = 64 * 1024 * 1024;
+const MAX_WAITING_BYTES: u64 = 32 * 1024 * 1024;
 
 impl Store {
     /// Stores a verified block, which is readable at once. Never waits; [`room`](Self::room) provides backpressure.
