@@ -19,9 +19,6 @@ mod rate;
 mod run;
 mod setup;
 mod signals;
-#[cfg(test)]
-#[path = "../../tests/skip/mod.rs"]
-mod skip;
 mod start;
 mod systemd;
 mod text_file;

@@ -18,13 +18,7 @@ use crate::{
     datagram_sender,
 };
 
-#[path = "../../fuzz/input.rs"]
-pub mod input;
-#[cfg(test)]
-#[path = "../../fuzz/replay.rs"]
-mod replay;
-
-use input::Input;
+use dfnode_testkit::input::Input;
 
 /// Maximum outputs per call: a packet carries a few records or events, and each triggers a few packets.
 const MAX_OUTPUTS: usize = 4096;
@@ -393,7 +387,7 @@ mod tests {
 
     #[test]
     fn the_corpora_pass() {
-        replay::replay(&[
+        dfnode_testkit::corpus::replay(&[
             ("gossip_datagram", datagram),
             ("gossip_item", item),
             ("gossip_sync", sync),

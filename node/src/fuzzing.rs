@@ -9,12 +9,6 @@ pub use crate::source::fuzzing::{body, head};
 pub use crate::store::fuzzing::record;
 pub use crate::transport::fuzzing::{admission, block, demux, lane, replay, seal};
 
-#[path = "../../fuzz/input.rs"]
-pub mod input;
-#[cfg(test)]
-#[path = "../../fuzz/replay.rs"]
-mod replay_corpus;
-
 /// Fuzzes the parsers of cluster keys, join targets and byte counts. Parsed values must round-trip.
 pub fn texts(bytes: &[u8]) {
     let Ok(text) = str::from_utf8(bytes) else {
@@ -43,7 +37,7 @@ mod tests {
 
     #[test]
     fn the_corpora_pass() {
-        replay_corpus::replay(&[
+        dfnode_testkit::corpus::replay(&[
             ("node_texts", texts),
             ("node_seal", seal),
             ("node_replay", replay),

@@ -26,9 +26,6 @@ mod node;
 pub mod outbound;
 mod private_file;
 pub mod service_user;
-#[cfg(test)]
-#[path = "../../tests/skip/mod.rs"]
-mod skip;
 pub mod source;
 mod status;
 pub mod store;

@@ -36,13 +36,7 @@ use crate::relay;
 use crate::server;
 use crate::token_state::{Tokens, is_same_domain, realm_of};
 
-#[path = "../../fuzz/input.rs"]
-pub mod input;
-#[cfg(test)]
-#[path = "../../fuzz/replay.rs"]
-mod replay;
-
-use input::Input;
+use dfnode_testkit::input::Input;
 
 fn text(bytes: &[u8]) -> &str {
     str::from_utf8(bytes).unwrap_or_default()
@@ -455,7 +449,7 @@ mod tests {
 
     #[test]
     fn the_corpora_pass() {
-        replay::replay(&[
+        dfnode_testkit::corpus::replay(&[
             ("proxy_path", path),
             ("proxy_origin", origin),
             ("proxy_range", range),

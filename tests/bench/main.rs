@@ -70,8 +70,6 @@ mod proxied;
 mod registries;
 #[path = "../e2e/sizes.rs"]
 mod sizes;
-#[path = "../skip/mod.rs"]
-mod skip;
 
 use clap::error::ErrorKind;
 use clap::{CommandFactory as _, Parser};

@@ -11,7 +11,7 @@ use crate::files::{noise, sha256};
 use crate::lab::{Lab, Shape, share_turn};
 use crate::origin::Origin;
 use crate::restricted::dfnode_wrapper;
-use crate::skip::skip;
+use dfnode_testkit::skip::skip;
 
 /// Starts a source with one file, and returns it with the file's content.
 fn publish(lab: &Lab, seed: u64) -> (Origin, Vec<u8>) {

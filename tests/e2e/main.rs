@@ -64,8 +64,6 @@ mod quick_start;
 mod quiet_server;
 mod registries;
 mod released;
-#[path = "../released/mod.rs"]
-mod released_data;
 mod released_program;
 mod released_wire;
 mod restricted;
@@ -73,8 +71,6 @@ mod secrets;
 mod setup;
 mod shared_host;
 mod sizes;
-#[path = "../skip/mod.rs"]
-mod skip;
 mod soak;
 mod source_faults;
 mod squid;

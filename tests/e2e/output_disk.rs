@@ -10,7 +10,7 @@ use crate::files::{noise, sha256, sha256_of};
 use crate::lab::{Lab, Shape, share_turn};
 use crate::origin::Origin;
 use crate::sizes::full;
-use crate::skip::skip;
+use dfnode_testkit::skip::skip;
 
 /// The exit code for a full disk.
 const NO_SPACE: i32 = 6;

@@ -14,8 +14,8 @@ use crate::crowd::{ONE_COPY, as_float, expect_copies, expect_right, output};
 use crate::files::{noise, sha256, sha256_of};
 use crate::lab::{Host, Lab, Process, Shape, program, run_all, share_turn, take_turn};
 use crate::origin::Origin;
-use crate::released_data::{self, CACHED, Cached};
 use crate::released_program::Released;
+use dfnode_testkit::released::{self as released_data, CACHED, Cached};
 
 /// The bytes on the source's link per byte of a file, including headers and acknowledgements.
 const ON_THE_LINK: f64 = 1.08;

@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::skip::skip;
+use dfnode_testkit::skip::skip;
 
 /// The environment variable with the path of the program built from commit 1520573.
 const RELEASED: &str = "DFNODE_RELEASED";

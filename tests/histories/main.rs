@@ -17,8 +17,6 @@ mod namespace;
 mod nodes;
 mod report;
 mod site;
-#[path = "../skip/mod.rs"]
-mod skip;
 mod source;
 mod story;
 
@@ -73,7 +71,9 @@ fn every_download_obeys_the_rule_for_versions() {
     } else if namespace::is_available() {
         return namespace::run_inside("every_download_obeys_the_rule_for_versions");
     } else {
-        skip::skip_unless_ci("only cutting nodes off, which needs root, iproute2 and iptables");
+        dfnode_testkit::skip::skip_unless_ci(
+            "only cutting nodes off, which needs root, iproute2 and iptables",
+        );
     }
     let mut open_files = getrlimit(Resource::Nofile);
     open_files.current = open_files.maximum;

@@ -6,14 +6,9 @@ use crate::{
     Outcome, Progress,
 };
 
-#[path = "../../fuzz/input.rs"]
-pub mod input;
 mod machine;
-#[cfg(test)]
-#[path = "../../fuzz/replay.rs"]
-mod replay;
 
-use input::Input;
+use dfnode_testkit::input::Input;
 pub use machine::machine;
 
 /// Sets larger than this take too long to be counted at each run.
@@ -177,7 +172,7 @@ mod tests {
 
     #[test]
     fn the_corpora_pass() {
-        replay::replay(&[
+        dfnode_testkit::corpus::replay(&[
             ("tracker_message", message),
             ("tracker_holds", holds),
             ("tracker_names", names),

@@ -5,7 +5,7 @@ use serde::de::DeserializeOwned;
 
 use super::channel::{FrameError, split_frame};
 use super::wire::{HEADER_BYTES, MAX_REPLY_BYTES, Reply, Request, VERSION, decode, encode};
-use crate::fuzzing::input::Input;
+use dfnode_testkit::input::Input;
 
 /// The frame size limit, small enough for fuzz inputs to reach it.
 const MAX_BYTES: usize = 1024;

@@ -19,7 +19,7 @@ use super::head::{ContentRange, read};
 use super::held::{Held, held};
 use super::response::Response;
 use super::timeouts::Patience;
-use crate::fuzzing::input::Input;
+use dfnode_testkit::input::Input;
 
 /// Upper bound on the retry delay, in milliseconds.
 const MAX_WAIT_MS: u64 = 600_000;

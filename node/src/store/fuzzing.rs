@@ -4,7 +4,7 @@ use dfnode_tracker::{Holds, MAX_BLOCKS, SignedBatch, TaskId};
 
 use super::index::indexed;
 use super::record::{BegunRecord, Kind, Record, TaskRecord, Unreadable, frame, framed, unframe};
-use crate::fuzzing::input::Input;
+use dfnode_testkit::input::Input;
 
 /// Checks that bad checksums are rejected, records round-trip, and a task's blocks are within its version's bounds.
 pub fn record(bytes: &[u8]) {

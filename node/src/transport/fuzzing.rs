@@ -15,7 +15,7 @@ use super::receiving::Body;
 use super::replay::{ALIVE, Seen, Sender, WINDOW};
 use super::seal::{MAX_PACKET_BODY_BYTES, PacketKind, SEAL_BYTES, Seal};
 use crate::cluster_key::{ClusterKeys, Token};
-use crate::fuzzing::input::Input;
+use dfnode_testkit::input::Input;
 
 fn token(byte: u8) -> Token {
     let text = format!("dfnode-cluster-key-1:{}", hex::encode([byte; 32]));

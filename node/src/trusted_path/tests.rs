@@ -17,7 +17,7 @@ impl World {
     fn new() -> Self {
         let is_root = rustix::process::geteuid().is_root();
         if !is_root {
-            crate::skip::skip_unless_ci("needs root");
+            dfnode_testkit::skip::skip_unless_ci("needs root");
         }
         Self(is_root.then(|| tempfile::tempdir().unwrap()))
     }

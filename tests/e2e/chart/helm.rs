@@ -6,7 +6,7 @@ use std::process::Command;
 use serde_json::Value;
 
 use crate::lab::Job;
-use crate::skip::skip_unless_ci;
+use dfnode_testkit::skip::skip_unless_ci;
 
 const PYTHON: &str = concat!(env!("CARGO_TARGET_TMPDIR"), "/../tools/chart/bin/python");
 const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use crate::sizes::full;
-use crate::skip::skip_unless_ci;
+use dfnode_testkit::skip::skip_unless_ci;
 
 /// Labs share the processors, so concurrent labs would distort each other's measurements.
 static TURN: RwLock<()> = RwLock::new(());

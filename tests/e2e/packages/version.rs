@@ -6,7 +6,7 @@ use std::process::Command;
 
 use super::{REPOSITORY, run_script};
 use crate::lab::{Job, program};
-use crate::skip::skip_unless_ci;
+use dfnode_testkit::skip::skip_unless_ci;
 
 const COMMIT: &str = "git -c user.name=t -c user.email=t@example.org commit -q --allow-empty -m t
                       git rev-parse --short=12 HEAD";

@@ -7,7 +7,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use dfnode_gossip::{Event, EventKind, Labels, Member, Now, PeerId, Subject};
 
-use super::input::Input;
 use super::{MAX_LOOKED_AT, layout, metas, sound};
 use crate::wire::decode;
 use crate::{
@@ -16,6 +15,7 @@ use crate::{
     SignedBatch, SourceFailure, SourceHead, TaskEvent, TaskId, Tracker as _, Validators, Verdict,
     VersionId,
 };
+use dfnode_testkit::input::Input;
 
 /// Maximum number of outputs per call. A table copy or a member's death fans out to all peers listed in earlier
 /// messages.

@@ -1,10 +1,7 @@
 //! Reruns the output tests with injected system call results, to imitate file systems that tests cannot mount.
 
 #[expect(clippy::print_stderr, reason = "it forwards the output of strace")]
-#[path = "../../../../tests/forced/mod.rs"]
-mod forced;
-
-use forced::{again, expect_success};
+use dfnode_testkit::forced::{again, expect_success};
 
 const OUTPUTS: &str = "get::output::tests::";
 const REPLACED: &str = "get::output::tests::a_replaced_file_";

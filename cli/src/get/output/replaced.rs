@@ -144,7 +144,7 @@ mod tests {
         fs::set_permissions(&old, Permissions::from_mode(0o640)).unwrap();
         let (name, list) = ("system.posix_acl_default", list_for_one());
         match rustix::fs::setxattr(folder.path(), name, &list, XattrFlags::empty()) {
-            Err(Errno::OPNOTSUPP) => return crate::skip::skip_unless_ci("needs ACLs"),
+            Err(Errno::OPNOTSUPP) => return dfnode_testkit::skip::skip_unless_ci("needs ACLs"),
             set => set.unwrap(),
         }
         let new = File::create(&new).unwrap();
@@ -159,7 +159,7 @@ mod tests {
     #[test]
     fn planted_files_in_shared_folders_are_refused() {
         if !rustix::process::geteuid().is_root() {
-            return crate::skip::skip_unless_ci("needs root");
+            return dfnode_testkit::skip::skip_unless_ci("needs root");
         }
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("out");

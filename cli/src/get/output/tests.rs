@@ -10,7 +10,7 @@ use dfnode_tracker::{TaskId, VersionId};
 use tempfile::TempDir;
 
 use super::*;
-use crate::skip::skip_unless_ci;
+use dfnode_testkit::skip::skip_unless_ci;
 
 const CONTENT: &[u8] = b"0123456789";
 

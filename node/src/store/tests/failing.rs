@@ -1,8 +1,7 @@
 //! Transient disk errors.
 
 #[expect(clippy::print_stderr, reason = "it forwards the output of strace")]
-#[path = "../../../../tests/forced/mod.rs"]
-mod forced;
+use dfnode_testkit::forced;
 
 use std::env;
 

@@ -1,10 +1,7 @@
 //! The cache that the first release wrote.
 
-#[expect(dead_code, reason = "end-to-end tests use the rest")]
-#[path = "../../../../tests/released/mod.rs"]
-mod data;
+use dfnode_testkit::released::{self as data, CACHED};
 
-use self::data::CACHED;
 use super::*;
 
 #[tokio::test]

@@ -17,9 +17,9 @@ use super::framed::{Reader, decode_header, encode_header};
 use super::receive::{BlockReader as _, skip};
 use super::records::{MAX_RECORD_BYTES, PREFIX_BYTES, RecordReader, RecordWriter, seal};
 use crate::compression::{compress, decompress};
-use crate::fuzzing::input::Input;
 use crate::transport::block_header::BlockHeader;
 use crate::transport::receiving::{Announced, Body, ChunkSource as _};
+use dfnode_testkit::input::Input;
 
 const SECRET: Secret = [7; 32];
 /// These bound the time of one run.

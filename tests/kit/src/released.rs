@@ -8,25 +8,25 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 /// The origin of the files' URLs.
-pub(crate) const SOURCE: &str = "http://127.0.0.1:18080";
+pub const SOURCE: &str = "http://127.0.0.1:18080";
 /// The node that the folder belongs to.
-pub(crate) const PEER: &str = "a87912d4fa2cbeb0688263cfde5ab5f0f59d9e04553a9cb044bfd945139fbc54";
+pub const PEER: &str = "a87912d4fa2cbeb0688263cfde5ab5f0f59d9e04553a9cb044bfd945139fbc54";
 
 /// A file in the cache.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Cached {
+pub struct Cached {
     /// Its path at [`SOURCE`].
-    pub(crate) path: &'static str,
+    pub path: &'static str,
     /// Its length there.
-    pub(crate) length: usize,
+    pub length: usize,
     /// The length of the stored prefix.
-    pub(crate) stored: usize,
+    pub stored: usize,
     /// The name of the file that holds it.
     file: &'static str,
 }
 
 /// The cached files. The last one needs a password.
-pub(crate) const CACHED: [Cached; 6] = [
+pub const CACHED: [Cached; 6] = [
     Cached {
         path: "/one",
         length: 1,
@@ -67,7 +67,7 @@ pub(crate) const CACHED: [Cached; 6] = [
 
 impl Cached {
     /// The bytes that the source gave: `NAME 00000000`, `NAME 00000001` and so on, cut to the length.
-    pub(crate) fn content(&self) -> Vec<u8> {
+    pub fn content(&self) -> Vec<u8> {
         if self.length == 1 {
             return b"x".to_vec();
         }
@@ -77,24 +77,24 @@ impl Cached {
     }
 
     /// The first 64 digits of the file's name: the task's id.
-    pub(crate) fn task(&self) -> &'static str {
+    pub fn task(&self) -> &'static str {
         &self.file[..64]
     }
 }
 
 /// Makes the data folder in `data`.
-pub(crate) fn write_to(data: &Path) {
+pub fn write_to(data: &Path) {
     let cache = data.join("cache");
     fs::create_dir_all(&cache).unwrap();
     fs::write(
         cache.join("index.redb"),
-        include_bytes!("1520573/index.redb"),
+        include_bytes!("../1520573/index.redb"),
     )
     .unwrap();
     for (name, bytes) in [
-        ("node.key", &include_bytes!("1520573/node.key")[..]),
-        ("cluster.key", include_bytes!("1520573/cluster.key")),
-        ("generation", include_bytes!("1520573/generation")),
+        ("node.key", &include_bytes!("../1520573/node.key")[..]),
+        ("cluster.key", include_bytes!("../1520573/cluster.key")),
+        ("generation", include_bytes!("../1520573/generation")),
     ] {
         fs::write(data.join(name), bytes).unwrap();
         fs::set_permissions(data.join(name), fs::Permissions::from_mode(0o600)).unwrap();

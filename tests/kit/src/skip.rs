@@ -4,7 +4,7 @@ use std::io::{self, Write as _};
 use std::{env, thread};
 
 /// Prints the name of the calling test and the `reason` for skipping it. The caller then returns early.
-pub(crate) fn skip(reason: &str) {
+pub fn skip(reason: &str) {
     // libtest names each test's thread after the test.
     let thread = thread::current();
     let line = format!("SKIPPED {}: {reason}\n", thread.name().unwrap_or("a test"));
@@ -15,7 +15,7 @@ pub(crate) fn skip(reason: &str) {
 }
 
 /// Like [`skip`], but fails the test if `CI=true` is set.
-pub(crate) fn skip_unless_ci(reason: &str) {
+pub fn skip_unless_ci(reason: &str) {
     assert!(
         env::var("CI").as_deref() != Ok("true"),
         "CI must run this test: {reason}"

@@ -5,11 +5,11 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 
 /// A target's name and body.
-pub(super) type Target = (&'static str, fn(&[u8]));
+pub type Target = (&'static str, fn(&[u8]));
 
 /// Runs every input of every target, then panics with the paths of those that failed.
-pub(super) fn replay(targets: &[Target]) {
-    let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("../fuzz/corpus");
+pub fn replay(targets: &[Target]) {
+    let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../fuzz/corpus");
     let mut failed = Vec::new();
     for (name, run) in targets {
         let folder = corpus.join(name);

@@ -6,7 +6,7 @@ use std::process::Command;
 
 /// Returns a command that runs this binary's tests matching `tests` under strace, which injects `answer` (for example
 /// `linkat:error=EPERM`). With `file`, only calls on that file are affected.
-pub(crate) fn again(tests: &str, answer: &str, file: Option<&Path>) -> Command {
+pub fn again(tests: &str, answer: &str, file: Option<&Path>) -> Command {
     let mut traced = Command::new("strace");
     traced.args(["-f", "-qq", "-o", "/dev/null", "-e"]);
     traced.arg(format!("inject={answer}"));
@@ -18,7 +18,7 @@ pub(crate) fn again(tests: &str, answer: &str, file: Option<&Path>) -> Command {
 }
 
 /// Runs the tests, and panics if one fails or none matches. Without strace it skips them, or fails with `CI=true`.
-pub(crate) fn expect_success(mut tests: Command) {
+pub fn expect_success(mut tests: Command) {
     let Ok(ran) = tests.output() else {
         crate::skip::skip_unless_ci("needs strace");
         return;
