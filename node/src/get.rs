@@ -3,11 +3,9 @@
 //! The same types serve programs that embed a node and clients of a daemon's control socket.
 
 mod background;
-mod content;
 mod delivered;
 mod download;
 mod error;
-mod headers;
 mod stream;
 mod view;
 mod wait;
@@ -23,15 +21,22 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use url::Url;
 
-pub use content::ContentName;
-pub(crate) use content::authority;
 pub use dfnode_tracker::WaitReason;
 pub use download::{Download, DownloadSender, Gone};
 pub use error::{GetError, RemoveError};
-pub use headers::{HeaderRole, check_header_count};
 pub use stream::{ByteStream, StreamError};
 pub use view::{BytesView, PeerView, Role, Status, TaskView};
 pub use wait::{Retry, SourceWait, WaitReasonCell};
+
+pub use crate::source::{ContentName, HeaderRole};
+
+/// Checks the number of a request's headers.
+///
+/// # Errors
+/// [`GetError::Usage`] if there are too many.
+pub fn check_header_count(headers: &[(String, String)]) -> Result<(), GetError> {
+    crate::source::check_header_count(headers).map_err(|what| GetError::Usage { what })
+}
 
 /// The local user whose permissions apply to a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -3,7 +3,6 @@
 //! Their tasks carry a host marker, so that only nodes on the same host share them.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -12,20 +11,9 @@ use url::{Host, Url};
 
 use crate::ambient;
 use crate::get::{GetRequest, TaskName};
+use crate::locality::{is_host_local, is_name_of_host};
 use crate::source::Source;
-use crate::transport::is_bridge_address;
 
-/// Names that resolvers, container engines and virtual machines give to the host that they run on.
-const NAMES: &[&str] = &[
-    "localhost",
-    "localhost.localdomain",
-    "docker.internal",
-    "containers.internal",
-    "minikube.internal",
-    "lima.internal",
-    "_gateway",
-    "_outbound",
-];
 /// The DNS timeout. A name that has never resolved in time is treated as global.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a lookup result is cached.
@@ -137,35 +125,6 @@ pub(crate) fn strip_host_marker(tag: &str) -> Option<&str> {
     is_mark.then_some(tag)
 }
 
-/// Whether a name or address is host-local, as far as that shows without a lookup.
-pub(crate) fn is_evidently_local(host: &str) -> bool {
-    host.parse()
-        .map_or_else(|_| is_name_of_host(host), |ip| is_host_local(&[ip]))
-}
-
-/// Whether `name` is a well-known name for the local host.
-fn is_name_of_host(name: &str) -> bool {
-    let name = name.strip_suffix('.').unwrap_or(name);
-    NAMES.iter().any(|own| {
-        let front = name.strip_suffix(own);
-        front.is_some_and(|front| front.is_empty() || front.ends_with('.'))
-    })
-}
-
-fn is_host_local(addresses: &[IpAddr]) -> bool {
-    let canonical = || addresses.iter().map(IpAddr::to_canonical);
-    let is_own = |ip: IpAddr| ip.is_loopback() || ip.is_unspecified() || is_bridge_address(ip);
-    // Many names resolve to a link-local address in addition to a global one.
-    !addresses.is_empty() && (canonical().any(is_own) || canonical().all(is_link_local))
-}
-
-fn is_link_local(ip: IpAddr) -> bool {
-    match ip {
-        IpAddr::V4(ip) => ip.is_link_local(),
-        IpAddr::V6(ip) => ip.is_unicast_link_local(),
-    }
-}
-
 /// Returns the host marker, which is the same for all processes in this network namespace until reboot.
 fn mark() -> String {
     let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id");
@@ -246,18 +205,6 @@ mod tests {
             note(is_here);
             assert_eq!(here.is_here(&url).await, is_here);
         }
-    }
-
-    #[test]
-    fn host_local_means_any_loopback_or_all_linklocal() {
-        let of = |list: &[&str]| {
-            let list: Vec<IpAddr> = list.iter().map(|ip| ip.parse().unwrap()).collect();
-            is_host_local(&list)
-        };
-        assert!(of(&["127.0.1.1", "10.0.0.1"]));
-        assert!(of(&["fe80::1", "169.254.1.1"]));
-        assert!(!of(&["fe80::1", "10.0.0.1"]));
-        assert!(!of(&[]));
     }
 
     #[tokio::test]

@@ -22,6 +22,7 @@ mod here;
 pub mod identity;
 pub mod json;
 pub mod limits;
+mod locality;
 mod node;
 pub mod outbound;
 mod private_file;

@@ -19,7 +19,8 @@ use super::pump::{same_kind, wanted};
 use super::task_state::Ready;
 use super::tasks::{Entry, FileState};
 use super::{Driver, DriverContext, Report, whole_check};
-use crate::get::{GetError, authority};
+use crate::get::GetError;
+use crate::source::authority;
 use crate::store::{About, Progress, ReserveError};
 
 /// An encoded ellipsis that replaces a query, which may hold secrets.

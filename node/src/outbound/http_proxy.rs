@@ -9,7 +9,7 @@ use url::Url;
 use super::dial::DialError;
 use super::origin::{Authority, Origin, Scheme};
 use super::stream::Stream;
-use crate::here::is_evidently_local;
+use crate::locality::is_evidently_local;
 
 /// Maximum size of a proxy's response to CONNECT.
 const MAX_REPLY_BYTES: usize = 16 * 1024;

@@ -7,7 +7,7 @@ use hyper::header::{self, AsHeaderName, HeaderMap};
 
 use super::held::Held;
 use super::{checksums, validators};
-use crate::get::HeaderRole;
+use crate::source::HeaderRole;
 
 /// A `Content-Range` of bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -5,7 +5,9 @@ use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 use url::Url;
 
 use super::failure::final_;
-use crate::get::check_header_count;
+
+/// Maximum number of headers in a request. It is well below the capacity of a [`HeaderMap`].
+const MAX_HEADERS: usize = 10_000;
 
 /// Headers that callers cannot set, because the URL, the connection or the read strategy determines them.
 const RESERVED_HEADERS: &[HeaderName] = &[
@@ -65,9 +67,23 @@ fn is_secret(name: &str) -> bool {
     SECRET_MARKS.iter().any(|mark| name.contains(mark))
 }
 
+/// Checks the number of a request's headers.
+///
+/// # Errors
+/// With a message for the user, if there are too many.
+pub(crate) fn check_header_count(headers: &[(String, String)]) -> Result<(), String> {
+    let count = headers.len();
+    if count > MAX_HEADERS {
+        return Err(format!(
+            "too many request headers: {count}; send at most {MAX_HEADERS}"
+        ));
+    }
+    Ok(())
+}
+
 /// Parses the caller's headers and drops those that callers cannot set.
 pub(super) fn of_caller(headers: &[(String, String)]) -> Result<HeaderMap, SourceFailure> {
-    check_header_count(headers).map_err(|error| final_(error.to_string()))?;
+    check_header_count(headers).map_err(final_)?;
     let mut map = HeaderMap::new();
     for (name, value) in headers {
         let bad = || SourceFailure::Final {

@@ -11,11 +11,13 @@
 mod body;
 mod checksums;
 mod client;
+mod content;
 mod cookies;
 mod failure;
 #[cfg(any(fuzzing, test))]
 pub(crate) mod fuzzing;
 mod head;
+mod header_role;
 mod headers;
 mod held;
 mod hints;
@@ -43,7 +45,11 @@ use tokio::task::AbortHandle;
 use url::Url;
 
 pub use self::client::SourceSetupError;
+pub use self::content::ContentName;
+pub(crate) use self::content::authority;
 pub use self::head::{is_chosen, named_version, validated_version};
+pub use self::header_role::HeaderRole;
+pub(crate) use self::headers::check_header_count;
 pub use self::headers::{is_credentialed, leave_origin};
 pub use self::held::{Held, held};
 pub use self::redact::Redacted;
@@ -54,7 +60,6 @@ pub use self::validators::settles_in;
 
 use self::body::{ReadError, Sink};
 use self::schemes::Readers;
-use crate::get::ContentName;
 use crate::limits::Limiter;
 use crate::outbound::{HttpProxy, Routes};
 

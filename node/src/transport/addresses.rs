@@ -13,11 +13,6 @@ const INNER_INTERFACES: &[&str] = &[
     "docker", "br-", "veth", "virbr", "cni", "flannel", "cali", "podman", "lxc", "lxd", "kube",
 ];
 
-/// Bridges that container engines and VM managers create with the same address on every host.
-const INNER_BRIDGES: &[&str] = &["docker", "podman", "virbr", "lxcbr", "lxdbr", "incusbr"];
-/// Docker names a network's bridge after this many digits of the network's id.
-const DOCKER_ID_DIGITS: usize = 12;
-
 /// The addresses to advertise for a socket bound to `local`, best first.
 ///
 /// Read from the interfaces: a host may have no default route to ask for.
@@ -30,21 +25,6 @@ pub(crate) fn advertised(local: SocketAddr, private_only: bool) -> Vec<SocketAdd
         Vec::new()
     });
     choose(&interfaces, local, private_only)
-}
-
-/// Whether `ip` is this host's address on a container or VM bridge. Other hosts may use the same address.
-pub(crate) fn is_bridge_address(ip: IpAddr) -> bool {
-    let interfaces = if_addrs::get_if_addrs().unwrap_or_default();
-    let mut own = interfaces.iter().filter(|interface| interface.ip() == ip);
-    own.any(|interface| is_inner_bridge(&interface.name))
-}
-
-/// Excludes Kubernetes' `kube-ipvs0`, whose service addresses are cluster-wide, and uplinks such as `br-ex`.
-fn is_inner_bridge(name: &str) -> bool {
-    let is_id =
-        |id: &str| id.len() == DOCKER_ID_DIGITS && id.bytes().all(|byte| byte.is_ascii_hexdigit());
-    INNER_BRIDGES.iter().any(|front| name.starts_with(front))
-        || name.strip_prefix("br-").is_some_and(is_id)
 }
 
 fn choose(interfaces: &[Interface], local: SocketAddr, private_only: bool) -> Vec<SocketAddr> {
@@ -127,16 +107,6 @@ mod tests {
             index: None,
             oper_status: if_addrs::IfOperStatus::Up,
             is_p2p: false,
-        }
-    }
-
-    #[test]
-    fn container_bridges_are_distinguished_from_uplinks() {
-        for name in ["docker0", "br-1a2b3c4d5e6f", "virbr0", "podman1"] {
-            assert!(is_inner_bridge(name), "{name}");
-        }
-        for name in ["kube-ipvs0", "br-ex", "br-lan", "eth0", "cilium_host"] {
-            assert!(!is_inner_bridge(name), "{name}");
         }
     }
 

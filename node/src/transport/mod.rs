@@ -48,7 +48,6 @@ use dfnode_tracker::{BlockIndex, TaskId};
 use quinn::{Endpoint, Runtime, TokioRuntime};
 use tokio_util::sync::CancellationToken;
 
-pub(crate) use self::addresses::is_bridge_address;
 use self::admission::{Me, StartId};
 use self::arrival::Arrivals;
 pub use self::arrival::{Arrival, Incoming, Room};

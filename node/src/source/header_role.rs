@@ -1,23 +1,5 @@
 //! Classifies request headers, for both the node and the proxy.
 
-use super::GetError;
-
-/// Maximum number of headers in a request. It is well below the capacity of a [`hyper::HeaderMap`].
-const MAX_HEADERS: usize = 10_000;
-
-/// Checks the number of a request's headers.
-///
-/// # Errors
-/// [`GetError::Usage`] if there are too many.
-pub fn check_header_count(headers: &[(String, String)]) -> Result<(), GetError> {
-    let count = headers.len();
-    if count > MAX_HEADERS {
-        let what = format!("too many request headers: {count}; send at most {MAX_HEADERS}");
-        return Err(GetError::Usage { what });
-    }
-    Ok(())
-}
-
 /// The effect of a request header on sharing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HeaderRole {
