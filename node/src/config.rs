@@ -5,15 +5,15 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use dfnode_base::limits::ByteRate;
 use dfnode_gossip::{Labels, PeerId};
+use dfnode_source::SourceConfig;
+use dfnode_store::StoreConfig;
+use dfnode_transport::cluster_key::ClusterKeys;
+use dfnode_transport::discovery::JoinTarget;
 
-use crate::cluster_key::ClusterKeys;
-use crate::discovery::JoinTarget;
 use crate::driver::Fault;
 use crate::get::Role;
-use crate::limits::ByteRate;
-use crate::source::SourceConfig;
-use crate::store::StoreConfig;
 
 /// The port for peers, UDP and TCP.
 pub const PEER_PORT: u16 = 65000;

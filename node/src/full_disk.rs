@@ -5,11 +5,12 @@ use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
+use dfnode_base::disk::is_full;
+use dfnode_store::OpenError;
+use dfnode_transport::identity::IdentityError;
+
 use crate::control::ListenError;
-use crate::disk::is_full;
-use crate::identity::IdentityError;
 use crate::node::StartError;
-use crate::store::OpenError;
 
 /// The maximum number of files to evict at startup, because other programs may keep filling the disk. Eviction
 /// continues after a file that frees no space, since an output may be a reflink of it.

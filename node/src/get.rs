@@ -28,14 +28,14 @@ pub use stream::{ByteStream, StreamError};
 pub use view::{BytesView, PeerView, Role, Status, TaskView};
 pub use wait::{Retry, SourceWait, WaitReasonCell};
 
-pub use crate::source::{ContentName, HeaderRole};
+pub use dfnode_source::{ContentName, HeaderRole};
 
 /// Checks the number of a request's headers.
 ///
 /// # Errors
 /// [`GetError::Usage`] if there are too many.
 pub fn check_header_count(headers: &[(String, String)]) -> Result<(), GetError> {
-    crate::source::check_header_count(headers).map_err(|what| GetError::Usage { what })
+    dfnode_source::check_header_count(headers).map_err(|what| GetError::Usage { what })
 }
 
 /// The local user whose permissions apply to a request.

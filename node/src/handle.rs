@@ -4,12 +4,15 @@ use std::fmt;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use dfnode_base::ambient::Clock;
 use dfnode_gossip::PeerId;
+use dfnode_http::Routes;
+use dfnode_store::{Returns, RoomWatch, RoomWatches};
 use dfnode_tracker::TaskId;
+use dfnode_transport::identity;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
-use crate::ambient::Clock;
 use crate::checkup::{Checker, Checkup, ProxyState};
 use crate::control::Service;
 use crate::driver::{Activity, Command, DownloadJob, Stats};
@@ -19,9 +22,7 @@ use crate::get::{
     Status, TaskView, check_header_count,
 };
 use crate::here::HostLocal;
-use crate::outbound::Routes;
-use crate::store::{Returns, RoomWatch, RoomWatches};
-use crate::{Warning, WarningKind, identity};
+use crate::{Warning, WarningKind};
 
 /// A handle to a running node. It is cheap to clone, and dropping it does not stop the node.
 #[derive(Debug, Clone)]

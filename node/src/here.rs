@@ -6,13 +6,13 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use dfnode_base::ambient;
+use dfnode_base::locality::{is_host_local, is_name_of_host};
+use dfnode_source::Source;
 use tokio::time::Instant;
 use url::{Host, Url};
 
-use crate::ambient;
 use crate::get::{GetRequest, TaskName};
-use crate::locality::{is_host_local, is_name_of_host};
-use crate::source::Source;
 
 /// The DNS timeout. A name that has never resolved in time is treated as global.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -147,7 +147,7 @@ mod tests {
 
     use super::*;
     use crate::get::ContentName;
-    use crate::source::SourceConfig;
+    use dfnode_source::SourceConfig;
 
     fn here() -> HostLocal {
         HostLocal::new(Source::new(&SourceConfig::default()).unwrap())

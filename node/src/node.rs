@@ -7,36 +7,36 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use dfnode_base::ambient::{self, Clock};
+use dfnode_base::folder;
+use dfnode_base::limits::Limiter;
 use dfnode_gossip::{Gossip, Member, Now};
+use dfnode_http::Routes;
+use dfnode_source::{Source, SourceSetupError};
+use dfnode_store::{OpenError, Opened, Store, StoreEvent, StoredTask, clear, remove_oldest_file};
 use dfnode_tracker::LocalTracker;
+use dfnode_transport::compression::Compression;
+use dfnode_transport::discovery::{Discovery, DiscoveryConfig, MdnsConfig};
+use dfnode_transport::identity::{Identity, IdentityError, libp2p_peer_of};
+use dfnode_transport::{BindError, Incoming, Transport, TransportConfig};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{info, warn};
 
-use crate::ambient::{self, Clock};
 use crate::checkup::Checker;
-use crate::compression::Compression;
 use crate::config::Config;
 use crate::control::{self, ControlListener, Guests, ListenError, SOCKET_NAME};
-use crate::discovery::{Discovery, DiscoveryConfig, MdnsConfig};
 use crate::driver::{
     Activity, COMMANDS_AHEAD, Driver, DriverContext, Faults, GENERATION_FILE, Inputs, Joining,
     Limits, NodeInfo, REPORTS_AHEAD, Report, Stats, next_generation,
 };
-use crate::folder;
 use crate::full_disk;
 use crate::get::{Caller, Role};
 use crate::handle::Handle;
 use crate::here::HostLocal;
-use crate::identity::{Identity, IdentityError, libp2p_peer_of};
-use crate::limits::Limiter;
-use crate::outbound::Routes;
-use crate::source::{Source, SourceSetupError};
 use crate::status::StatusPage;
-use crate::store::{OpenError, Opened, Store, StoreEvent, StoredTask, clear, remove_oldest_file};
-use crate::transport::{BindError, Incoming, Transport, TransportConfig};
 
 /// Other users can reach the socket in the node's folder but cannot list the folder or read keys and cache.
 const FOLDER_MODE: u32 = 0o711;

@@ -5,15 +5,15 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use dfnode_base::ambient;
 use dfnode_gossip::{Member, PeerId};
 use dfnode_tracker::Rng;
+use dfnode_transport::discovery::JoinTarget;
+use dfnode_transport::{MAX_TARGETS, Prober, Target, Transport};
 use futures::future::join_all;
 use tokio::time::timeout;
 
 use super::report::{Host, Relation};
-use crate::ambient;
-use crate::discovery::JoinTarget;
-use crate::transport::{MAX_TARGETS, Prober, Target, Transport};
 
 /// The limit on members that one checkup probes.
 const MAX_MEMBERS: usize = 64;
@@ -172,9 +172,9 @@ mod tests {
     use dfnode_gossip::Labels;
 
     use super::*;
-    use crate::cluster_key::{ClusterKeys, Token};
-    use crate::identity::Identity;
-    use crate::transport::{Reach, TransportConfig};
+    use dfnode_transport::cluster_key::{ClusterKeys, Token};
+    use dfnode_transport::identity::Identity;
+    use dfnode_transport::{Reach, TransportConfig};
 
     #[tokio::test]
     async fn ten_thousand_silent_members_are_sampled() {

@@ -8,14 +8,15 @@ use std::sync::OnceLock;
 use std::time::Duration;
 use std::{fmt, fs, io};
 
+use dfnode_base::{ambient, private_file};
+use dfnode_transport::discovery::{JoinFile, JoinTarget};
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep_until, timeout};
 
 pub(crate) use self::hosts::{ClusterView, FormerMembers};
 pub use self::report::{Checkup, Disk, Host, ProxyState, Relation};
-use crate::discovery::{JoinFile, JoinTarget};
-use crate::{Config, ambient, private_file};
+use crate::Config;
 
 /// Key derivation context of the key's fingerprint.
 const FINGERPRINT_PURPOSE: &str = "dfnode 1 key fingerprint";

@@ -4,10 +4,9 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
 
+use dfnode_store::disk_bytes;
+use dfnode_transport::Visit;
 use serde::{Deserialize, Serialize};
-
-use crate::store::disk_bytes;
-use crate::transport::Visit;
 
 /// The measurements from which `dfnode doctor` draws its conclusions.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -6,10 +6,9 @@ use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use dfnode_base::disk::is_full;
 use rustix::fs::{Mode, OFlags};
 use tokio::net::UnixListener;
-
-use crate::disk::is_full;
 
 /// The local users who may connect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_gossip::{Member, PeerId};
+use dfnode_transport::PacketKind;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use tokio::sync::Semaphore;
@@ -16,7 +17,6 @@ use tokio::task::AbortHandle;
 use tokio::time::sleep;
 
 use super::{Driver, DriverContext};
-use crate::transport::PacketKind;
 
 /// The limit on peers that are tested at once. Each test opens a few sockets.
 const MAX_CONCURRENT_CHECKS: usize = 16;

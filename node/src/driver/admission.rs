@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dfnode_base::ambient::unix_millis;
 use dfnode_gossip::Now;
 use dfnode_tracker::{Need, Ruling, SourceFailure, TaskFailure, TaskId, VersionId};
 use tracing::{info, warn};
@@ -10,7 +11,6 @@ use tracing::{info, warn};
 use super::Driver;
 use super::access::{AccessDecision, is_denial};
 use super::tasks::{Destination, Waiting};
-use crate::ambient::unix_millis;
 use crate::get::{GetError, NO_VALIDATOR, SourcePolicy};
 
 /// The version that a caller may get.

@@ -5,7 +5,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dfnode_base::limits::{ByteRate, Limiter};
 use dfnode_gossip::PeerId;
+use dfnode_source::Source;
+use dfnode_store::Store;
+use dfnode_transport::Transport;
+use dfnode_transport::compression::Compression;
+use dfnode_transport::identity::Identity;
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 use tokio_util::sync::CancellationToken;
@@ -13,13 +19,7 @@ use tokio_util::task::TaskTracker;
 use tracing::{Instrument as _, Span};
 
 use super::{Activity, Faults, Report, Stats};
-use crate::compression::Compression;
 use crate::here::HostLocal;
-use crate::identity::Identity;
-use crate::limits::{ByteRate, Limiter};
-use crate::source::Source;
-use crate::store::Store;
-use crate::transport::Transport;
 
 /// Handles to the sockets, the disk and the counters. Cheap to clone.
 #[derive(Clone)]

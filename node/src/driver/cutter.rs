@@ -4,9 +4,8 @@ use std::mem::take;
 use std::ops::Range;
 
 use bytes::Bytes;
+use dfnode_base::buffers::Buffer;
 use dfnode_tracker::{BlockIndex, Layout};
-
-use crate::buffers::Buffer;
 
 /// Buffers bytes until a block is complete, across any number of responses.
 pub(super) struct Cutter {

@@ -5,7 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use dfnode_base::ambient::{self, Clock};
+use dfnode_base::limits::{ByteRate, Limiter};
 use dfnode_gossip::Now;
+use dfnode_source::{HeadAt, SourceEvent, SourceRequest};
+use dfnode_store::whole_digest::Algorithm;
+use dfnode_store::{Returns, RoomWatch};
 use dfnode_tracker::{Digest, Extent, Meta, SourceFailure, SourceHead, TaskId};
 use tokio::time::sleep;
 
@@ -13,12 +18,7 @@ use super::direct_sink::Sink;
 use super::pump::wanted;
 use super::source_reads::for_source;
 use super::{DownloadJob, DriverContext};
-use crate::ambient::{self, Clock};
 use crate::get::{GetError, GetEvent, GetProgress, GetRequest, GetSummary, Started};
-use crate::limits::{ByteRate, Limiter};
-use crate::source::{HeadAt, SourceEvent, SourceRequest};
-use crate::store::{Returns, RoomWatch};
-use crate::whole_digest::Algorithm;
 
 /// Maximum number of consecutive reads that fail without progress.
 const MAX_FAILURES: u32 = 5;

@@ -8,15 +8,15 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::{Buf as _, Bytes};
+use dfnode_base::ambient;
+use dfnode_base::disk::is_full;
+use dfnode_store::whole_digest::{self, Algorithm, Hasher};
 use dfnode_tracker::Digest;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::unix::pipe;
 use tokio::task::spawn_blocking;
 
-use crate::ambient;
-use crate::disk::is_full;
 use crate::get::{CacheFile, GetError};
-use crate::whole_digest::{self, Algorithm, Hasher};
 
 /// The destination of a download's bytes.
 pub(super) enum Sink {

@@ -3,7 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dfnode_base::ambient::Clock;
 use dfnode_gossip::Now;
+use dfnode_source::check_scheme;
+use dfnode_store::Returns;
 use dfnode_tracker::{DownloadRequest, Part, TaskId, Tracker as _, VersionId, WaitReason};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -16,12 +19,9 @@ use super::pump::{LastReported, Left, Pump, wanted};
 use super::runs::clip;
 use super::tasks::{Destination, Entry, FileState, Waiting};
 use super::{Driver, Report};
-use crate::ambient::Clock;
 use crate::get::{
     Caller, ContentName, DownloadSender, GetError, GetRequest, NO_VALIDATOR, SourcePolicy,
 };
-use crate::source::check_scheme;
-use crate::store::Returns;
 
 /// Maximum number of concurrent callers across all tasks.
 const MAX_CALLERS: usize = 4096;

@@ -1,11 +1,11 @@
 //! Converts internal failures into errors for callers.
 
+use dfnode_store::{ReserveError, WriteFailure};
 use dfnode_tracker::{SourceFailure, TaskFailure};
 
 use super::pump::same_kind;
 use super::tasks::Entry;
 use crate::get::GetError;
-use crate::store::{ReserveError, WriteFailure};
 
 impl From<SourceFailure> for GetError {
     fn from(failure: SourceFailure) -> Self {

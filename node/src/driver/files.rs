@@ -6,6 +6,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dfnode_gossip::{Now, PeerId};
+use dfnode_source::authority;
+use dfnode_store::{About, Progress, ReserveError};
 use dfnode_tracker::{
     BlockIndex, BlockSet, Digest, Meta, SignedBatch, TaskFailure, TaskId, Tracker as _, Verdict,
     VersionId,
@@ -20,8 +22,6 @@ use super::task_state::Ready;
 use super::tasks::{Entry, FileState};
 use super::{Driver, DriverContext, Report, whole_check};
 use crate::get::GetError;
-use crate::source::authority;
-use crate::store::{About, Progress, ReserveError};
 
 /// An encoded ellipsis that replaces a query, which may hold secrets.
 const HIDDEN_QUERY: &str = "?%E2%80%A6";

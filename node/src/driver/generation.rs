@@ -3,11 +3,10 @@
 use std::io;
 use std::path::Path;
 
+use dfnode_base::ambient::unix_millis;
+use dfnode_base::disk::is_full;
+use dfnode_base::private_file;
 use tracing::warn;
-
-use crate::ambient::unix_millis;
-use crate::disk::is_full;
-use crate::private_file;
 
 /// A generation is a number of at most twenty digits.
 const MAX_BYTES: u64 = 64;

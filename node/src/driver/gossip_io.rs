@@ -7,12 +7,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use dfnode_gossip::{Member, Now, PeerId};
 use dfnode_tracker::wire;
+use dfnode_transport::{Close, Link, PacketKind, SyncReply};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 use tracing::{debug, trace, warn};
 
 use super::{Driver, DriverContext, Report};
-use crate::transport::{Close, Link, PacketKind, SyncReply};
 
 /// Timeout of a push/pull. There is no retry, because push/pulls are periodic.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(10);

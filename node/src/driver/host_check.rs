@@ -22,7 +22,7 @@ impl Driver {
         if peer == self.context.me {
             return;
         }
-        let linked = self.links.get(&peer).map(crate::transport::Link::remote);
+        let linked = self.links.get(&peer).map(dfnode_transport::Link::remote);
         let addrs = self.addrs_of(&peer, linked).into_iter().take(MAX_ADDRS);
         let dials: FuturesUnordered<_> = addrs.map(TcpStream::connect).collect();
         let context = self.context.clone();

@@ -5,13 +5,13 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId};
+use dfnode_transport::discovery::remembered::Remembered;
+use dfnode_transport::discovery::{Candidate, Discovery, FoundBy, JoinTarget, Tried};
+use dfnode_transport::{ConnectError, Link};
 use tracing::{info, warn};
 
 use super::{Driver, Report};
-use crate::discovery::remembered::Remembered;
-use crate::discovery::{Candidate, Discovery, FoundBy, JoinTarget, Tried};
 use crate::get::Role;
-use crate::transport::{ConnectError, Link};
 use crate::{Config, Warning};
 
 /// Maximum number of concurrent dials to members that answered a ping.

@@ -7,10 +7,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use dfnode_gossip::{Member, Now, PeerId};
 use dfnode_tracker::{LinkState, Message, PeerRef, wire};
+use dfnode_transport::{Close, Link, PacketKind, is_lost};
 use tracing::{debug, info};
 
 use super::{Driver, Report};
-use crate::transport::{Close, Link, PacketKind, is_lost};
 
 /// The longest message that travels in a sealed packet instead of on a connection.
 const MAX_PACKET_MESSAGE_BYTES: usize = 1100;

@@ -45,8 +45,12 @@ mod whole_check;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use dfnode_base::ambient::Clock;
 use dfnode_gossip::{Gossip, Now};
+use dfnode_store::{StoreEvent, StoredTask};
 use dfnode_tracker::{LocalTracker, TaskId};
+use dfnode_transport::discovery::{Discovery, Search};
+use dfnode_transport::{Arrival, Incoming};
 use tokio::select;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_blocking;
@@ -75,12 +79,8 @@ use self::source_reads::SourceReads;
 use self::tasks::Tasks;
 use self::twins::Rivals;
 use crate::Warning;
-use crate::ambient::Clock;
 use crate::checkup::{ClusterView, FormerMembers};
-use crate::discovery::{Discovery, Search};
 use crate::get::{Caller, PeerView, RemoveError, RemoveOutcome, RemoveRequest, Status, TaskView};
-use crate::store::{StoreEvent, StoredTask};
-use crate::transport::{Arrival, Incoming};
 
 /// Capacity of the channel for callers' commands.
 pub(crate) const COMMANDS_AHEAD: usize = 256;
@@ -307,7 +307,7 @@ impl Driver {
             self.check_shared_address(now);
             self.end_isolations(now);
             self.context.compression.release_idle();
-            crate::buffers::release_spare();
+            dfnode_base::buffers::release_spare();
             let store = self.context.store.clone();
             self.context.spawn(async move {
                 // Large files take long to remove.

@@ -2,11 +2,11 @@
 
 use dfnode_gossip::{EventKind, Now, Output as GossipOutput};
 use dfnode_tracker::{MemberChange, Output, TaskEvent};
+use dfnode_transport::PacketKind;
 use tracing::{debug, info, trace, warn};
 
 use super::Driver;
 use super::sends::SendKey;
-use crate::transport::PacketKind;
 
 impl Driver {
     /// Drains both state machines. An output of one may cause outputs of the other.

@@ -5,11 +5,11 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use dfnode_gossip::{MAX_ADDRS, Member, Now};
+use dfnode_transport::is_private;
 use tracing::{info, warn};
 
 use super::Driver;
 use super::address_check::{AddressReport, Reach};
-use crate::transport::is_private;
 use crate::{Warning, WarningKind};
 
 /// The limit on learned addresses. The other places are left to the host's own.

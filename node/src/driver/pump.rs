@@ -4,7 +4,10 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dfnode_base::ambient::Clock;
 use dfnode_gossip::Now;
+use dfnode_source::Source;
+use dfnode_store::Progress;
 use dfnode_tracker::{Digest, Extent, Meta, TaskId};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
@@ -18,13 +21,10 @@ use super::audit::{Audit, Audited};
 use super::runs::{beyond, bytes_in, clip};
 use super::source_reads::for_source;
 use super::task_state::{Ready, TaskState};
-use crate::ambient::Clock;
 use crate::get::{
     CacheFile, DownloadSender, GetError, GetEvent, GetProgress, GetRequest, GetSummary, Gone,
     SourcePolicy, Started, UNCONFIRMED_NOTE,
 };
-use crate::source::Source;
-use crate::store::Progress;
 
 /// Minimum interval between progress events.
 const PROGRESS_PERIOD: Duration = Duration::from_millis(100);

@@ -1,11 +1,11 @@
 //! Tells the tracker of each task's rate limit, so that other hosts do not wait for a limited reader.
 
+use dfnode_base::limits::{ByteRate, Limiter};
 use dfnode_gossip::{Now, PeerId};
 use dfnode_tracker::{TaskId, wire};
 use tracing::{debug, trace};
 
 use super::Driver;
-use crate::limits::{ByteRate, Limiter};
 
 impl Driver {
     /// Reports the lower of the task's and the host's limit, and whether either is delaying bytes.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dfnode_gossip::Now;
+use dfnode_source::{Confirmed, HeadAt, SourceEvent, SourceRequest};
 use dfnode_tracker::{
     BlockDigest, BlockIndex, Extent, Freshness, Meta, ReadPlan, SourceFailure, SourceHead,
 };
@@ -16,7 +17,6 @@ use super::access::SharedCheck;
 use super::cutter::Cutter;
 use super::source_reads::{CutBlock, ReadEnd, ReadKey};
 use super::{DriverContext, Report};
-use crate::source::{Confirmed, HeadAt, SourceEvent, SourceRequest};
 
 /// Maximum number of unverified blocks per read. The read pauses at the limit.
 const BLOCKS_AHEAD: usize = 16;

@@ -5,12 +5,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use dfnode_gossip::{Now, PeerId};
 use dfnode_tracker::{BlockDigest, PieceReport, Tracker as _, Verdict};
+use dfnode_transport::{Arrival, BlockHeader, Room};
 use futures::FutureExt as _;
 use tokio::time::timeout;
 use tracing::debug;
 
 use super::{Driver, Report};
-use crate::transport::{Arrival, BlockHeader, Room};
 
 /// Interval at which a throttled block is reported to the tracker as still in transit.
 const HEARTBEAT_PERIOD: Duration = Duration::from_millis(100);

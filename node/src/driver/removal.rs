@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use dfnode_gossip::{EventKind, Now, Subject};
+use dfnode_store::{StoreEvent, StoredTask};
 use dfnode_tracker::TaskId;
 use tokio::sync::oneshot;
 use tracing::{info, warn};
@@ -11,7 +12,6 @@ use super::Driver;
 use super::downloads::part_of;
 use super::tasks::Entry;
 use crate::get::{Caller, RemoveError, RemoveOutcome, RemoveRequest};
-use crate::store::{StoreEvent, StoredTask};
 
 impl Driver {
     /// Handles a local caller's request to remove a task.

@@ -2,9 +2,12 @@
 
 use bytes::Bytes;
 use dfnode_gossip::PeerId;
+use dfnode_store::{ReserveError, Returns};
 use dfnode_tracker::{
     BlockIndex, Digest, Freshness, Meta, ReadPlan, SourceFailure, SourceHead, TaskId, VersionId,
 };
+use dfnode_transport::discovery::Candidate;
+use dfnode_transport::{BlockHeader, ConnectError, Link};
 use tokio::sync::oneshot;
 
 use super::Driver;
@@ -15,9 +18,6 @@ use super::pump::Left;
 use super::received::Received;
 use super::sends::{SendKey, Sent};
 use super::source_reads::{CutBlock, ReadEnd, ReadKey};
-use crate::discovery::Candidate;
-use crate::store::{ReserveError, Returns};
-use crate::transport::{BlockHeader, ConnectError, Link};
 
 /// An event or result from a background task.
 pub(crate) enum Report {

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use dfnode_gossip::{Now, PeerId};
+use dfnode_store::ReadError;
 use dfnode_tracker::{BlockDigest, BlockIndex, TaskId, VersionId};
+use dfnode_transport::{BlockHeader, Link, SendBlockError};
 use tokio::task::AbortHandle;
 use tracing::{debug, trace};
 
 use super::{Driver, DriverContext, Report};
-use crate::store::ReadError;
-use crate::transport::{BlockHeader, Link, SendBlockError};
 
 /// One block on its way to one peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

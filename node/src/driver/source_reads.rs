@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use dfnode_base::limits::Limiter;
 use dfnode_gossip::Now;
+use dfnode_source::SourceRequest;
 use dfnode_tracker::{
     BlockDigest, BlockIndex, Extent, Freshness, Lease, ReadPlan, SourceFailure, SourceHead, TaskId,
 };
@@ -15,8 +17,6 @@ use super::reading::Reading;
 use super::{Driver, Report};
 use crate::get::GetRequest;
 use crate::here;
-use crate::limits::Limiter;
-use crate::source::SourceRequest;
 
 /// Identifies a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

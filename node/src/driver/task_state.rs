@@ -3,11 +3,11 @@
 use std::fs::File;
 use std::sync::Arc;
 
+use dfnode_store::Progress;
 use dfnode_tracker::{Digest, Meta};
 use tokio::sync::watch;
 
 use crate::get::GetError;
-use crate::store::Progress;
 
 /// The state shared by all callers of a task.
 #[derive(Debug, Clone, Default)]

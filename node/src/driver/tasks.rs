@@ -4,7 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;
 use std::sync::Arc;
 
+use dfnode_base::ambient::unix_millis;
+use dfnode_base::limits::{ByteRate, Limiter};
 use dfnode_gossip::Now;
+use dfnode_store::Pin;
 use dfnode_tracker::{Digest, Meta, SourceFailure, TaskId};
 use tokio::sync::watch;
 use url::Url;
@@ -15,10 +18,7 @@ use super::downloads::SpaceRetries;
 use super::pump::same_kind;
 use super::task_state::TaskState;
 use super::wait_reason::Stall;
-use crate::ambient::unix_millis;
 use crate::get::{GetRequest, SourcePolicy, WaitReasonCell};
-use crate::limits::{ByteRate, Limiter};
-use crate::store::Pin;
 
 /// Minimum interval between uses reported to the store. Each one adds a record to its index.
 const USE_NOTED_EVERY_MS: u64 = 10_000;

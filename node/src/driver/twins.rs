@@ -7,13 +7,13 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use dfnode_base::ambient::Clock;
 use dfnode_gossip::{PeerId, Rival};
 use tokio::sync::watch;
 use tokio::time::sleep;
 use tracing::info;
 
 use super::{Driver, DriverContext, Report};
-use crate::ambient::Clock;
 
 /// A node waits as long as it has run before it dials a rival, up to this limit. The younger twin thus notices first,
 /// and the older one keeps its identity.

@@ -97,7 +97,7 @@ impl Driver {
             isolated: reason.is_some(),
             reason: reason.map(|reason| reason.as_str().to_owned()),
             link: link.is_some(),
-            rtt: link.map(crate::transport::Link::rtt),
+            rtt: link.map(dfnode_transport::Link::rtt),
             bytes_up: counts.up,
             bytes_down: counts.down,
         }

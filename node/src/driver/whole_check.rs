@@ -1,11 +1,10 @@
 //! Computes the digests of a complete file, outside the loop.
 
+use dfnode_store::{ReadError, whole_digest};
 use dfnode_tracker::{Digest, Meta, TaskId};
 
 use super::pump::same_kind;
 use super::{DriverContext, Report};
-use crate::store::ReadError;
-use crate::whole_digest;
 
 /// Reports the file's digests of the `wanted` kinds, or else its damaged blocks.
 pub(super) async fn run(context: &DriverContext, task: TaskId, meta: Meta, wanted: &[Digest]) {

@@ -7,11 +7,10 @@ use std::os::unix::fs::FileExt as _;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use dfnode_base::budget::chunk_bytes;
+use dfnode_base::buffers::Buffer;
+use dfnode_base::disk::read_resident;
 use tokio::task::{spawn_blocking, yield_now};
-
-use crate::budget::chunk_bytes;
-use crate::buffers::Buffer;
-use crate::disk::read_resident;
 
 /// The chunks of a stream: one that its reader is sending, and the next.
 const CHUNKS_PER_STREAM: usize = 2;

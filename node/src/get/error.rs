@@ -1,8 +1,7 @@
 //! Why a download or a removal failed, in terms of what the caller can do about it.
 
+use dfnode_http::LOGIN_ADVICE;
 use serde::{Deserialize, Serialize};
-
-use crate::outbound::LOGIN_ADVICE;
 
 fn refusal(status: u16) -> String {
     if status == 407 {

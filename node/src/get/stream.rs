@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use dfnode_base::budget::Share;
 use dfnode_tracker::{TaskId, VersionId};
 use tokio::time::{Instant, timeout_at};
 
@@ -14,7 +15,6 @@ use super::background;
 use super::delivered::{Delivered, read_chunk};
 use super::download::merge_runs;
 use super::{Download, GetError, GetEvent, GetProgress, Started};
-use crate::budget::Share;
 
 /// Why a stream ended early. Except after [`Self::Untrue`], the delivered bytes were correct when delivered.
 #[derive(Debug, thiserror::Error)]
@@ -358,7 +358,7 @@ mod tests {
 
     #[tokio::test]
     async fn stalled_transfers_only_shorten_a_streams_chunks() {
-        let _stalled = crate::budget::crowd();
+        let _stalled: Vec<_> = (0..10_000).map(|_| Share::take()).collect();
         let (sender, mut stream) = stream(None);
         sender.send(started(&vec![0; 100_000], 1)).unwrap();
         sender.send(progress(100_000)).unwrap();

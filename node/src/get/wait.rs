@@ -3,13 +3,12 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use dfnode_base::ambient::Clock;
 use dfnode_gossip::Now;
 use dfnode_tracker::{SourceFailure, WaitReason};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use url::Url;
-
-use crate::ambient::Clock;
 
 /// How the source has behaved since a download last received data.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -2,7 +2,11 @@
 //!
 //! It depends on no other crate, so that any crate's tests can use it.
 
-#![expect(clippy::unwrap_used, reason = "a failure fails the test")]
+#![expect(
+    clippy::unwrap_used,
+    clippy::print_stderr,
+    reason = "only tests run this"
+)]
 
 pub mod corpus;
 pub mod forced;

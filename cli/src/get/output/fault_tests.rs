@@ -1,6 +1,5 @@
 //! Reruns the output tests with injected system call results, to imitate file systems that tests cannot mount.
 
-#[expect(clippy::print_stderr, reason = "it forwards the output of strace")]
 use dfnode_testkit::forced::{again, expect_success};
 
 const OUTPUTS: &str = "get::output::tests::";

@@ -7,13 +7,13 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
+use dfnode_base::ambient;
+use dfnode_source::SourceRequest;
 use dfnode_tracker::{BlockIndex, Meta, SourceFailure, TaskId};
 use tokio::time::timeout;
 
 use super::Answer;
-use crate::ambient;
 use crate::driver::DriverContext;
-use crate::source::SourceRequest;
 
 /// Number of samples that are compared.
 const SAMPLES: usize = 3;

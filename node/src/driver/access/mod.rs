@@ -25,6 +25,7 @@ mod credentials;
 use std::time::Duration;
 
 use dfnode_gossip::Now;
+use dfnode_source::{Confirmed, HeadAt, SourceEvent, SourceRequest};
 use dfnode_tracker::{Extent, Freshness, Meta, SourceFailure, TaskId, VersionId};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
@@ -37,7 +38,6 @@ use self::authorizations::{AUTHORIZATION_TTL, AUTHORIZATION_TTL_SOURCE_DOWN};
 use super::source_reads::for_source;
 use super::{Driver, DriverContext, Report};
 use crate::get::{GetError, GetRequest, SourcePolicy};
-use crate::source::{Confirmed, HeadAt, SourceEvent, SourceRequest};
 
 /// How long a caller without secrets waits to learn whether the source varies on its headers. Most sources do not.
 const VARY_CHECK_TIMEOUT: Duration = Duration::from_secs(5);

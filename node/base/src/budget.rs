@@ -1,0 +1,62 @@
+//! The memory budget for bytes on their way from a source, or to a caller.
+//!
+//! Every transfer has an equal share of the budget, and sizes its chunks to fit. A transfer never waits for memory, so
+//! a stalled one cannot block the others; it only counts as one of them. Bytes that a transfer is not ready for stay in
+//! the kernel: in a socket's receive buffer, or in the cache file.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+/// What all transfers of this process hold together, until their shares reach [`MIN_SHARE_BYTES`].
+///
+/// A stalled transfer keeps the chunks of a larger share until it continues. The sum of those grows only with the
+/// logarithm of their number.
+const BUDGET_BYTES: usize = 96 * 1024 * 1024;
+/// Smaller chunks would cost too many system calls.
+const MIN_SHARE_BYTES: usize = 64 * 1024;
+/// Larger chunks would leave the processor's cache before they are used.
+const MAX_SHARE_BYTES: usize = 1024 * 1024;
+
+static TRANSFERS: AtomicUsize = AtomicUsize::new(0);
+
+/// Counts one transfer until it is dropped.
+#[derive(Debug)]
+pub struct Share(());
+
+impl Share {
+    /// Counts a new transfer.
+    pub fn take() -> Self {
+        TRANSFERS.fetch_add(1, Ordering::Relaxed);
+        Self(())
+    }
+}
+
+impl Drop for Share {
+    fn drop(&mut self) {
+        TRANSFERS.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// The length of the next chunk of a transfer that holds up to `chunks` of them at once.
+///
+/// It is a power of two, so that buffers can be reused and hashing stays aligned.
+pub fn chunk_bytes(chunks: usize) -> usize {
+    1 << (share_bytes(TRANSFERS.load(Ordering::Relaxed)) / chunks).ilog2()
+}
+
+fn share_bytes(transfers: usize) -> usize {
+    (BUDGET_BYTES / transfers.max(1)).clamp(MIN_SHARE_BYTES, MAX_SHARE_BYTES)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn shares_fit_the_budget_and_never_vanish() {
+        assert_eq!(share_bytes(1), MAX_SHARE_BYTES);
+        for transfers in 1..=BUDGET_BYTES / MIN_SHARE_BYTES {
+            assert!(transfers * share_bytes(transfers) <= BUDGET_BYTES);
+        }
+        assert_eq!(share_bytes(1_000_000), MIN_SHARE_BYTES);
+    }
+}

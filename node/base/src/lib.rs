@@ -1,0 +1,19 @@
+//! What every part of a node needs: the clock, memory, limits, safe files and DNS.
+//!
+//! This crate is internal to dfnode and has no stable interface. `dfnode-node` exports what is public.
+
+pub mod ambient;
+pub mod budget;
+pub mod buffers;
+pub mod disk;
+pub mod folder;
+pub mod limits;
+pub mod locality;
+pub mod lookup;
+pub mod private_file;
+pub mod service_user;
+pub mod text;
+pub mod trusted_path;
+mod warning;
+
+pub use warning::{Warning, WarningKind};

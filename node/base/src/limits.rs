@@ -1,0 +1,311 @@
+//! Byte counts and rate limiting.
+
+mod sizes;
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use dfnode_gossip::Now;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+pub use self::sizes::{ByteRate, ByteSize, ParseBytesError};
+
+/// The minimum burst, so that one socket read is not split into many short waits.
+const MIN_BURST_BYTES: u64 = 64 * 1024;
+/// A bucket's burst as a share of a second.
+const BURSTS_PER_SEC: u64 = 20;
+/// The share for rates too low for [`MIN_BURST_BYTES`]. The burst is then 2 % of ten seconds' traffic.
+const SLOW_BURSTS_PER_SEC: u64 = 5;
+/// The chunk size of limited transfers. Larger chunks would make low rates uneven.
+pub const SLICE_BYTES: usize = 16 * 1024;
+/// The cost of one byte in the bucket's unit, microseconds × rate.
+const MICROS_PER_SEC: u128 = 1_000_000;
+
+/// A token bucket without rounding drift.
+///
+/// Requests are served in FIFO order, so none starves. At most `burst + rate × time` bytes pass in any interval.
+#[derive(Debug, Clone)]
+pub struct TokenBucket {
+    rate: ByteRate,
+    burst: u64,
+    /// When all bytes taken so far are paid for, in microseconds × rate. This unit avoids rounding.
+    paid_at: u128,
+}
+
+impl TokenBucket {
+    /// A full bucket.
+    pub fn new(rate: ByteRate) -> Self {
+        let least = MIN_BURST_BYTES.min(rate.get() / SLOW_BURSTS_PER_SEC);
+        let burst = (rate.get() / BURSTS_PER_SEC).max(least).max(1);
+        Self {
+            rate,
+            burst,
+            paid_at: 0,
+        }
+    }
+
+    /// The burst size in bytes.
+    pub const fn burst_bytes(&self) -> u64 {
+        self.burst
+    }
+
+    /// Takes `bytes` and returns when they may be transferred: `now` or later.
+    pub fn take(&mut self, now: Now, bytes: u64) -> Now {
+        let rate = u128::from(self.rate.get());
+        let start = self.paid_at.max(u128::from(now.as_micros()) * rate);
+        self.paid_at = start.saturating_add(u128::from(bytes) * MICROS_PER_SEC);
+        let go_at = self
+            .paid_at
+            .saturating_sub(u128::from(self.burst) * MICROS_PER_SEC)
+            .div_ceil(rate);
+        now.max(Now::from_micros(u64::try_from(go_at).unwrap_or(u64::MAX)))
+    }
+}
+
+/// A [`TokenBucket`] that several tasks share, or no limit at all.
+#[derive(Debug, Clone, Default)]
+pub struct Limiter(Option<Arc<Shared>>);
+
+#[derive(Debug)]
+struct Shared {
+    bucket: Mutex<Option<TokenBucket>>,
+    origin: Instant,
+    /// Wakes waiters when the rate changes.
+    changed: watch::Sender<()>,
+}
+
+/// How long bytes that were taken have to wait, unless the rate changes.
+#[derive(Debug)]
+pub struct Wait {
+    length: Duration,
+    changed: Option<watch::Receiver<()>>,
+}
+
+impl Limiter {
+    /// Creates a limiter without a limit. This is the default.
+    pub const fn unlimited() -> Self {
+        Self(None)
+    }
+
+    /// Creates a limiter for `rate`. It uses the runtime's clock, which tests can pause.
+    pub fn new(rate: ByteRate) -> Self {
+        Self::adjustable(Some(rate))
+    }
+
+    /// A limiter for an optional rate.
+    pub fn of(rate: Option<ByteRate>) -> Self {
+        rate.map_or_else(Self::unlimited, Self::new)
+    }
+
+    /// Creates a limiter whose rate can be changed with [`set`](Self::set).
+    #[doc(hidden)]
+    pub fn adjustable(rate: Option<ByteRate>) -> Self {
+        Self(Some(Arc::new(Shared {
+            bucket: Mutex::new(rate.map(TokenBucket::new)),
+            origin: Instant::now(),
+            changed: watch::Sender::new(()),
+        })))
+    }
+
+    /// Changes the rate for all clones of this limiter and releases current waiters.
+    #[doc(hidden)]
+    pub fn set(&self, rate: Option<ByteRate>) {
+        let Some(shared) = &self.0 else { return };
+        let mut bucket = shared.lock();
+        if bucket.as_ref().map(|bucket| bucket.rate) != rate {
+            *bucket = rate.map(TokenBucket::new);
+            shared.changed.send_replace(());
+        }
+    }
+
+    /// Whether the burst is used up, so that bytes are being delayed.
+    #[doc(hidden)]
+    pub fn is_exhausted(&self) -> bool {
+        !self.claim(0).is_zero()
+    }
+
+    /// The current rate, if there is a limit.
+    #[doc(hidden)]
+    pub fn rate(&self) -> Option<ByteRate> {
+        self.0.as_ref()?.lock().as_ref().map(|bucket| bucket.rate)
+    }
+
+    /// Whether there is no limit.
+    pub fn is_unlimited(&self) -> bool {
+        self.rate().is_none()
+    }
+
+    /// Waits until `bytes` may be transferred.
+    ///
+    /// # Cancel safety
+    ///
+    /// The bytes are charged even if the future is dropped before it completes.
+    pub async fn take(&self, bytes: u64) {
+        self.begin(bytes).pass().await;
+    }
+
+    /// Takes `bytes` and returns how long to wait before transferring them.
+    pub fn claim(&self, bytes: u64) -> Duration {
+        self.begin(bytes).length
+    }
+
+    /// Takes `bytes` and returns a wait that can be awaited later.
+    #[doc(hidden)]
+    pub fn begin(&self, bytes: u64) -> Wait {
+        let mut wait = Wait {
+            length: Duration::ZERO,
+            changed: None,
+        };
+        if let Some(shared) = &self.0
+            && let Some(bucket) = shared.lock().as_mut()
+        {
+            let micros = u64::try_from(shared.origin.elapsed().as_micros()).unwrap_or(u64::MAX);
+            let now = Now::from_micros(micros);
+            wait.length = bucket.take(now, bytes) - now;
+            // Subscribe under the lock, so that no rate change is missed.
+            wait.changed = (!wait.length.is_zero()).then(|| shared.changed.subscribe());
+        }
+        wait
+    }
+}
+
+impl Wait {
+    /// Whether the bytes may pass at once.
+    pub const fn is_over(&self) -> bool {
+        self.length.is_zero()
+    }
+
+    /// Waits until the bytes may be transferred or the rate changes.
+    pub async fn pass(self) {
+        let Some(mut changed) = self.changed else {
+            return;
+        };
+        tokio::select! {
+            () = sleep(self.length) => {}
+            Ok(()) = changed.changed() => {}
+        }
+    }
+}
+
+impl Shared {
+    fn lock(&self) -> MutexGuard<'_, Option<TokenBucket>> {
+        self.bucket.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::num::NonZeroU64;
+
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn rate(bytes: u64) -> ByteRate {
+        ByteRate::per_sec(NonZeroU64::new(bytes).expect("not zero"))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_limiter_lets_bytes_go_at_its_rate() {
+        let limiter = Limiter::new(rate(1_000_000));
+        let start = Instant::now();
+        for _ in 0..40 {
+            limiter.take(50_000).await;
+        }
+        let seconds = start.elapsed().as_secs_f64();
+        assert!((1.9..=2.0).contains(&seconds), "{seconds}");
+        Limiter::unlimited().take(u64::MAX).await;
+    }
+
+    /// Simulates consumers that saturate one bucket. Returns the time, consumer and size of each transfer.
+    fn busy(bytes_per_sec: u64, chunks: &[u64], seconds: u64) -> Vec<(u64, usize, u64)> {
+        let mut bucket = TokenBucket::new(rate(bytes_per_sec));
+        let mut ready: Vec<(u64, usize)> = (0..chunks.len()).map(|taker| (0, taker)).collect();
+        let mut gone = Vec::new();
+        loop {
+            ready.sort_unstable();
+            let (now, taker) = ready[0];
+            if now > seconds * 1_000_000 {
+                return gone;
+            }
+            let at = bucket.take(Now::from_micros(now), chunks[taker]);
+            gone.push((at.as_micros(), taker, chunks[taker]));
+            ready[0].0 = at.as_micros();
+        }
+    }
+
+    #[test]
+    fn the_rate_holds_within_five_percent() {
+        for bytes_per_sec in [64_000, 1_000_000, 12_500_000, 125_000_000, 1_000_000_000] {
+            for chunks in [
+                vec![1400],
+                vec![SLICE_BYTES as u64],
+                vec![SLICE_BYTES as u64; 3],
+            ] {
+                let gone = busy(bytes_per_sec, &chunks, 25);
+                for start in (0..15_000_000).step_by(700_000) {
+                    let window = start..start + 10_000_000;
+                    let within = gone.iter().filter(|(at, ..)| window.contains(at));
+                    let bytes: u64 = within.map(|(.., bytes)| bytes).sum();
+                    let off = bytes.abs_diff(bytes_per_sec * 10);
+                    assert!(
+                        off * 20 <= bytes_per_sec * 10,
+                        "{bytes} bytes in ten seconds at {bytes_per_sec}/s from {start} on"
+                    );
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn takers_of_one_limit_get_equal_shares() {
+        let slice = SLICE_BYTES as u64;
+        let gone = busy(1_000_000, &[slice; 4], 20);
+        let share = |taker| -> u64 {
+            let own = gone.iter().filter(|(_, one, _)| *one == taker);
+            own.map(|(.., bytes)| bytes).sum()
+        };
+        let shares: Vec<u64> = (0..4).map(share).collect();
+        let spread = shares.iter().max().unwrap() - shares.iter().min().unwrap();
+        // The first consumer gets the initial burst; after that they take turns.
+        assert!(spread <= slice + MIN_BURST_BYTES, "{shares:?}");
+    }
+
+    proptest! {
+        #[test]
+        fn throughput_never_exceeds_burst_plus_rate(
+            per_sec in 1_u64..2_000_000_000,
+            takes in proptest::collection::vec((0_u64..3_000_000, 0_u64..5_000_000), 1..60),
+        ) {
+            let mut bucket = TokenBucket::new(rate(per_sec));
+            let (mut now, mut gone): (u64, Vec<(u64, u64)>) = (7, Vec::new());
+            for (pause, bytes) in takes {
+                now += pause;
+                let go = bucket.take(Now::from_micros(now), bytes).as_micros();
+                prop_assert!(go >= now);
+                prop_assert!(gone.last().is_none_or(|(last, _)| *last <= go), "served in order");
+                gone.push((go, bytes));
+            }
+            for first in 0..gone.len() {
+                let mut sum = 0_u128;
+                for (at, bytes) in &gone[first..] {
+                    sum += u128::from(*bytes) * MICROS_PER_SEC;
+                    let span = u128::from(at - gone[first].0 + 1);
+                    // The first transfer may have waited before the window, so allow it on top of the burst.
+                    let slack = u128::from(bucket.burst_bytes() + gone[first].1) * MICROS_PER_SEC;
+                    prop_assert!(sum <= slack + span * u128::from(per_sec));
+                }
+            }
+        }
+
+        #[test]
+        fn a_busy_bucket_wastes_nothing(per_sec in 1_000_u64..1_000_000_000, chunk in 1_u64..1_000_000) {
+            let mut bucket = TokenBucket::new(rate(per_sec));
+            let takes = 50;
+            let last = (0..takes).map(|_| bucket.take(Now::from_micros(0), chunk)).last().expect("some");
+            let due = (u128::from(chunk) * takes).saturating_sub(u128::from(bucket.burst_bytes())) * MICROS_PER_SEC;
+            prop_assert_eq!(u128::from(last.as_micros()), due.div_ceil(u128::from(per_sec)));
+        }
+    }
+}

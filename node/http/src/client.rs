@@ -1,0 +1,376 @@
+//! An HTTP/1.1 client with connection pooling.
+
+use std::error::Error;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dfnode_base::budget::Share;
+use http_body_util::combinators::UnsyncBoxBody;
+use http_body_util::{BodyExt as _, Empty};
+use hyper::body::{Body as _, Incoming};
+use hyper::client::conn::http1::{Builder, SendRequest};
+use hyper::header::{HOST, HeaderMap, HeaderValue, PROXY_AUTHORIZATION};
+use hyper::{Request, Response, Uri};
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncWrite};
+
+use super::budgeted::Budgeted;
+use super::client_certificate::CertificateRequest;
+use super::connection_login::{ConnectionLogins, logs_in, stays_logged_in};
+use super::dial::{DialError, Dialer, Forwarding};
+use super::old_tls;
+use super::origin::{Authority, Origin, Scheme};
+use super::pool::Pool;
+use super::socket::AckDeadline;
+use super::stream::Stream;
+use super::tls::{TlsError, TlsErrorKind, TlsTrust, tls_error};
+use super::via::Via;
+
+/// Maximum size of a response head, and of a single read.
+const MAX_HEAD_BYTES: usize = 256 * 1024;
+/// Maximum number of response headers.
+const MAX_HEADERS: usize = 1000;
+/// How soon the server's host must acknowledge a request on a new connection.
+const NEW_ACK_TIMEOUT: Duration = Duration::from_secs(5);
+/// The same for a pooled connection, which is more likely to be dead and is cheap to replace.
+const POOLED_ACK_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// An error while streaming a body.
+pub type BodyError = Box<dyn Error + Send + Sync>;
+/// The body of a request.
+pub type Body = UnsyncBoxBody<Bytes, BodyError>;
+
+/// Why a request got no response.
+#[derive(Debug, thiserror::Error)]
+pub enum HttpError {
+    /// The request's URI is not an absolute http or https URI.
+    #[error("the request has no valid http or https host")]
+    NoHost,
+    /// Connecting failed.
+    #[error(transparent)]
+    Dial(#[from] DialError),
+    /// The TLS handshake failed.
+    #[error(transparent)]
+    Tls(#[from] TlsError),
+    /// The server asks its clients for certificates, and this host has none.
+    #[error("{0} asks its clients for certificates")]
+    WantsCertificate(Authority),
+    /// The connection broke before the response began.
+    #[error("{host} does not answer: {cause}")]
+    Broken {
+        /// The server's host and port.
+        host: String,
+        /// The root cause.
+        cause: String,
+    },
+}
+
+/// Sends requests. Clones share their connections.
+#[derive(Debug, Clone)]
+pub struct HttpClient {
+    shared: Arc<Shared>,
+}
+
+#[derive(Debug)]
+struct Shared {
+    dialer: Arc<Dialer>,
+    trust: TlsTrust,
+    pool: Pool,
+}
+
+/// An established HTTP connection.
+#[derive(Debug)]
+pub(super) struct Connection {
+    requests: SendRequest<Body>,
+    ack_deadline: AckDeadline,
+    forwarding: Option<Forwarding>,
+    /// Whether the server may treat further requests as those of a user who logged in.
+    is_logged_in: bool,
+}
+
+impl HttpClient {
+    /// Creates a client with an empty pool.
+    pub fn new(dialer: Arc<Dialer>, trust: TlsTrust) -> Self {
+        Self {
+            shared: Arc::new(Shared {
+                dialer,
+                trust,
+                pool: Pool::default(),
+            }),
+        }
+    }
+
+    /// Returns the client's dialer.
+    pub fn dialer(&self) -> &Dialer {
+        &self.shared.dialer
+    }
+
+    /// Connects to `origin` and pools the connection. Fails if the server asks for a client certificate, because a
+    /// proxy cannot present its client's.
+    ///
+    /// # Errors
+    /// See [`HttpError`].
+    pub async fn open(&self, origin: &Origin) -> Result<(), HttpError> {
+        let request = Arc::new(CertificateRequest::default());
+        let connection = self.connect(origin, Some(&request)).await?;
+        if request.was_sent() {
+            return Err(HttpError::WantsCertificate(origin.authority.clone()));
+        }
+        self.shared.pool.keep(origin.clone(), connection);
+        Ok(())
+    }
+
+    /// Opens a raw byte stream to `authority`, through a CONNECT tunnel if an upstream proxy applies. `client` holds
+    /// the headers of the request that asks for the stream.
+    ///
+    /// # Errors
+    /// See [`DialError`].
+    pub async fn tunnel(
+        &self,
+        authority: &Authority,
+        client: &HeaderMap,
+    ) -> Result<Stream, DialError> {
+        let Shared { dialer, trust, .. } = &*self.shared;
+        dialer.open(authority, client, Some(trust)).await
+    }
+
+    /// Sends a request with an absolute URI and returns when the response head arrives.
+    ///
+    /// A server may close a pooled connection at any time, and a firewall may drop its state. The request is then
+    /// retried once on a new connection, unless the server may have acted on it. A slow response causes no retry.
+    ///
+    /// If the upstream proxy leads back to this node, the request is sent again directly.
+    ///
+    /// A connection with an NTLM or Negotiate login serves only requests with the same [`ConnectionLogins`].
+    ///
+    /// # Errors
+    /// See [`HttpError`].
+    pub async fn send(&self, request: Request<Body>) -> Result<Response<Incoming>, HttpError> {
+        let origin = Origin::of_uri(request.uri()).ok_or(HttpError::NoHost)?;
+        let routes = self.dialer().routes();
+        let is_forwarded = origin.scheme == Scheme::Http && routes.proxy_for(&origin).is_some();
+        let again = (is_forwarded && request.body().is_end_stream()).then(|| copy(&request));
+        let logins = request.extensions().get().cloned();
+        let logins: Option<&ConnectionLogins> = logins.as_ref();
+        let answer = self.send_to(origin.clone(), request, logins).await?;
+        // The status alone proves no loop: a server could send it to make the node bypass the proxy.
+        match again.filter(|_| answer.status().is_server_error() && routes.is_looping(&origin)) {
+            Some(again) => self.send_to(origin, again, logins).await,
+            None => Ok(answer),
+        }
+    }
+
+    async fn send_to(
+        &self,
+        origin: Origin,
+        mut request: Request<Body>,
+        logins: Option<&ConnectionLogins>,
+    ) -> Result<Response<Incoming>, HttpError> {
+        let uri = request.uri().clone();
+        let routes = self.dialer().routes();
+        let is_usable =
+            |pooled: &Connection| pooled.forwarding.is_none() || !routes.is_looping(&origin);
+        let own = match logins {
+            Some(logins) => logins.take(&origin).await,
+            None => None,
+        };
+        let idle = own.or_else(|| self.shared.pool.take(&origin));
+        if let Some(mut connection) = idle.filter(is_usable) {
+            let copy = is_repeatable(&request).then(|| copy(&request));
+            match connection
+                .ask(request, routes.via(), POOLED_ACK_TIMEOUT)
+                .await
+            {
+                Ok(answer) => {
+                    self.keep(origin, connection, logins);
+                    return Ok(answer);
+                }
+                Err((error, unsent)) => {
+                    request = unsent
+                        .or(copy)
+                        .ok_or_else(|| self.broken(&origin, &error))?;
+                    *request.uri_mut() = uri;
+                }
+            }
+            // The likely causes, a server restart or a DNS change, affect the other pooled connections too.
+            self.shared.pool.clear(&origin);
+            self.shared.dialer.forget(&origin.authority);
+        }
+        let mut connection = self.connect(&origin, None).await?;
+        let answer = connection.ask(request, routes.via(), NEW_ACK_TIMEOUT).await;
+        let answer = answer.map_err(|(error, _unsent)| self.broken(&origin, &error))?;
+        self.keep(origin, connection, logins);
+        Ok(answer)
+    }
+
+    /// Keeps a connection for the requests that may use it next.
+    fn keep(&self, origin: Origin, connection: Connection, logins: Option<&ConnectionLogins>) {
+        if !connection.is_logged_in {
+            self.shared.pool.keep_when_ready(origin, connection);
+        } else if let Some(logins) = logins {
+            logins.keep(origin, connection);
+        }
+    }
+
+    /// If the server refused every safe cipher suite, adds what it offers instead to the error.
+    ///
+    /// This opens one more connection to the server.
+    pub async fn explain(&self, mut error: HttpError) -> HttpError {
+        if let HttpError::Tls(tls) = &mut error
+            && tls.kind == TlsErrorKind::Incompatible
+            && let Some(what) = old_tls::explain(self, &tls.host).await
+        {
+            tls.what = what;
+        }
+        error
+    }
+
+    /// Classifies a request error. With TLS 1.3, a server's rejection can arrive after the handshake.
+    fn broken(&self, origin: &Origin, error: &hyper::Error) -> HttpError {
+        let io = error.source().and_then(<dyn Error>::downcast_ref);
+        match io.and_then(tls_error) {
+            Some(error) => self.shared.trust.failed(&origin.authority, error).into(),
+            None => broken(origin, error),
+        }
+    }
+
+    async fn connect(
+        &self,
+        origin: &Origin,
+        request: Option<&Arc<CertificateRequest>>,
+    ) -> Result<Connection, HttpError> {
+        let Shared { dialer, trust, .. } = &*self.shared;
+        let dialed = dialer.dial_origin(origin, trust).await?;
+        let socket = dialed.stream;
+        let ack_deadline = socket.ack_deadline();
+        let requests = match origin.scheme {
+            Scheme::Http => start(origin, socket).await?,
+            Scheme::Https => {
+                let limit = dialer.connect_limit();
+                let stream = trust
+                    .handshake(&origin.authority, socket, limit, request)
+                    .await?;
+                start(origin, stream).await?
+            }
+        };
+        Ok(Connection {
+            requests,
+            ack_deadline,
+            forwarding: dialed.forwarding,
+            is_logged_in: false,
+        })
+    }
+}
+
+/// Starts HTTP/1.1 on a stream.
+async fn start(
+    origin: &Origin,
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+) -> Result<SendRequest<Body>, HttpError> {
+    let started = Builder::new()
+        .max_buf_size(MAX_HEAD_BYTES)
+        .max_headers(MAX_HEADERS)
+        // Old servers send both, and browsers accept them.
+        .allow_spaces_after_header_name_in_responses(true)
+        .allow_obsolete_multiline_headers_in_responses(true)
+        .handshake(TokioIo::new(Budgeted(stream)))
+        .await;
+    let (requests, connection) = started.map_err(|error| broken(origin, &error))?;
+    // Connection errors are reported through the pending request.
+    tokio::spawn(connection.with_upgrades());
+    Ok(requests)
+}
+
+impl Connection {
+    /// Sends a request with an absolute URI. The error includes the request if none of it was sent.
+    async fn ask(
+        &mut self,
+        mut request: Request<Body>,
+        via: &Via,
+        acknowledged: Duration,
+    ) -> Result<Response<Incoming>, (hyper::Error, Option<Request<Body>>)> {
+        if let Some(host) = host_header(request.uri()) {
+            request.headers_mut().entry(HOST).or_insert(host);
+        }
+        match &self.forwarding {
+            Some(Forwarding { login }) => {
+                via.add_to(request.headers_mut());
+                if let Some(login) = login {
+                    request
+                        .headers_mut()
+                        .insert(PROXY_AUTHORIZATION, login.clone());
+                }
+            }
+            None => *request.uri_mut() = path_of(request.uri()),
+        }
+        // Requests with a body get no deadline, because the server may read the body slowly.
+        if request.body().is_end_stream() {
+            self.ack_deadline.expect_within(acknowledged);
+        }
+        self.is_logged_in |= logs_in(request.headers());
+        let asked = self.requests.try_send_request(request).await;
+        self.is_logged_in |= asked
+            .as_ref()
+            .is_ok_and(|answer| stays_logged_in(answer.headers()));
+        asked.map_err(|mut error| {
+            let mut unsent = error.take_message();
+            if let (Some(request), Some(_)) = (&mut unsent, &self.forwarding) {
+                // The next connection may be a direct one.
+                request.headers_mut().remove(PROXY_AUTHORIZATION);
+            }
+            (error.into_error(), unsent)
+        })
+    }
+
+    /// Waits until the last response is fully read. Returns whether the connection is still open.
+    pub(super) async fn is_done(&mut self) -> bool {
+        let _of_the_response = Share::take();
+        self.requests.ready().await.is_ok()
+    }
+
+    pub(super) fn is_ready(&self) -> bool {
+        self.requests.is_ready()
+    }
+}
+
+/// Returns the `Host` header for an absolute URI.
+fn host_header(uri: &Uri) -> Option<HeaderValue> {
+    let authority = uri.authority()?.as_str();
+    let host = authority.rsplit('@').next()?;
+    HeaderValue::from_str(host).ok()
+}
+
+fn path_of(uri: &Uri) -> Uri {
+    let path = uri.path_and_query().cloned();
+    path.map_or_else(Uri::default, Uri::from)
+}
+
+/// Whether it is safe to send a request twice.
+fn is_repeatable(request: &Request<Body>) -> bool {
+    request.method().is_safe() && request.body().is_end_stream()
+}
+
+/// Copies a request's method, URI and headers. The copy has an empty body.
+pub fn copy<B>(request: &Request<B>) -> Request<Body> {
+    let empty = Empty::new().map_err(|never| match never {});
+    let mut again = Request::new(empty.boxed_unsync());
+    *again.method_mut() = request.method().clone();
+    *again.uri_mut() = request.uri().clone();
+    *again.headers_mut() = request.headers().clone();
+    again
+}
+
+fn broken(origin: &Origin, error: &hyper::Error) -> HttpError {
+    let mut cause: &dyn Error = error;
+    while let Some(deeper) = cause.source() {
+        cause = deeper;
+    }
+    HttpError::Broken {
+        host: origin.authority.to_string(),
+        cause: cause.to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,405 @@
+//! Outgoing TCP connections, direct or through an upstream proxy.
+
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use dfnode_base::lookup::{self, LookupError, Names};
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use hyper::header::{HeaderMap, HeaderValue};
+use tokio::net::TcpStream;
+use tokio::time::{sleep, timeout};
+
+use super::http_proxy::HttpProxy;
+use super::origin::{Authority, Origin, Scheme};
+use super::routes::Routes;
+use super::socket::{Socket, keep_alive};
+use super::stream::Stream;
+use super::tls::{TlsError, TlsTrust};
+
+/// Maximum number of addresses tried per name.
+const MAX_ADDRESSES: usize = 8;
+/// Delay between the starts of two connection attempts.
+const STAGGER: Duration = Duration::from_millis(250);
+/// Timeout for resolving a name that a proxy on another host connects to. Such a host often has no working DNS.
+const PROXIED_LOOKUP_LIMIT: Duration = Duration::from_millis(500);
+
+/// Settings for outgoing connections.
+#[derive(Debug, Clone)]
+pub struct DialConfig {
+    /// The upstream proxies.
+    pub routes: Arc<Routes>,
+    /// The listen address of this process's own proxy, which is never a valid destination.
+    pub own: Option<SocketAddr>,
+    /// Upper bound on the DNS timeout, which otherwise follows the resolver's settings.
+    pub lookup_limit: Duration,
+    /// Connect timeout, excluding the DNS lookup. Default: 5 s.
+    pub connect_limit: Duration,
+}
+
+impl Default for DialConfig {
+    fn default() -> Self {
+        Self {
+            routes: Arc::default(),
+            own: None,
+            lookup_limit: Duration::MAX,
+            connect_limit: Duration::from_secs(5),
+        }
+    }
+}
+
+/// Why connecting failed.
+#[derive(Debug, thiserror::Error)]
+pub enum DialError {
+    /// The DNS lookup failed.
+    #[error("cannot find {0}: {1}")]
+    Unknown(String, #[source] LookupError),
+    /// No address accepted the connection.
+    #[error("cannot reach {0}: {1}")]
+    Refused(String, #[source] io::Error),
+    /// The attempt timed out.
+    #[error("cannot reach {0}: no answer within {1:?}")]
+    Silent(String, Duration),
+    /// The address is this process's own proxy.
+    #[error("{0} leads back to this proxy")]
+    Loop(String),
+    /// The upstream proxy itself is unreachable.
+    #[error("upstream proxy: {0}")]
+    Proxy(Box<Self>),
+    /// The upstream proxy did not open a tunnel to the host.
+    #[error("the upstream proxy {proxy} did not connect to {host}: {what}")]
+    Tunnel {
+        /// The proxy's host and port.
+        proxy: String,
+        /// The destination.
+        host: String,
+        /// The status of the proxy's response, if it sent one.
+        status: Option<u16>,
+        /// The reason.
+        what: String,
+    },
+}
+
+impl DialError {
+    /// Whether the upstream proxy forbids the connection or is not trusted, so that a retry fails too.
+    #[doc(hidden)]
+    pub fn is_final(&self) -> bool {
+        match self {
+            Self::Tunnel { status, .. } => matches!(status, Some(401 | 403 | 405 | 407)),
+            Self::Proxy(error) => error.is_final(),
+            Self::Refused(_, error) => {
+                let tls = error.get_ref().and_then(|error| error.downcast_ref());
+                tls.is_some_and(TlsError::is_final)
+            }
+            Self::Unknown(..) | Self::Silent(..) | Self::Loop(_) => false,
+        }
+    }
+}
+
+/// Opens TCP connections.
+#[derive(Debug)]
+pub struct Dialer {
+    config: DialConfig,
+    names: Names,
+}
+
+/// A connection for requests to one origin.
+#[derive(Debug)]
+pub(super) struct Dialed {
+    pub(super) stream: Stream,
+    pub(super) forwarding: Option<Forwarding>,
+}
+
+/// Marks a connection to a forward proxy, which expects absolute URLs in requests.
+#[derive(Debug)]
+pub(super) struct Forwarding {
+    /// The `Proxy-Authorization` value.
+    pub(super) login: Option<HeaderValue>,
+}
+
+impl Dialer {
+    /// Creates a dialer.
+    pub fn new(config: DialConfig) -> Self {
+        Self {
+            config,
+            names: Names::default(),
+        }
+    }
+
+    /// Returns the upstream proxies.
+    pub fn routes(&self) -> &Routes {
+        &self.config.routes
+    }
+
+    pub(super) const fn connect_limit(&self) -> Duration {
+        self.config.connect_limit
+    }
+
+    /// Like [`HttpClient::tunnel`](super::HttpClient::tunnel), but returns the TCP connection itself.
+    ///
+    /// # Errors
+    /// See [`DialError`]. It also fails if an `https://` upstream proxy applies.
+    pub async fn dial(
+        &self,
+        authority: &Authority,
+        client: &HeaderMap,
+    ) -> Result<TcpStream, DialError> {
+        let stream = self.open(authority, client, None).await?;
+        stream.into_tcp().ok_or_else(|| needs_tls(authority))
+    }
+
+    /// Opens a raw byte stream to `authority`. `trust` verifies an `https://` upstream proxy.
+    pub(super) async fn open(
+        &self,
+        authority: &Authority,
+        client: &HeaderMap,
+        trust: Option<&TlsTrust>,
+    ) -> Result<Stream, DialError> {
+        let origin = Origin {
+            scheme: Scheme::Https,
+            authority: authority.clone(),
+        };
+        if let Some((proxy, stream)) = self.reach_proxy(&origin, trust).await? {
+            let via = self.routes().via().after(client);
+            // The proxy resolves the name before it responds.
+            let limit = self.lookup_limit() + self.config.connect_limit;
+            match timeout(limit, proxy.open_tunnel(stream, authority, &via)).await {
+                Ok(Err(DialError::Tunnel {
+                    status: Some(508), ..
+                })) => {}
+                // A proxy in between may replace the 508 with another status.
+                Ok(Err(_)) if self.routes().is_looping(&origin) => {}
+                Ok(opened) => return opened,
+                Err(_) => {
+                    let silent = DialError::Silent(authority.to_string(), limit);
+                    return Err(DialError::Proxy(Box::new(silent)));
+                }
+            }
+        }
+        self.reach_directly(authority).await
+    }
+
+    /// Opens a connection for requests to `origin`. An upstream proxy forwards plain HTTP request by request, because
+    /// many allow CONNECT only to port 443.
+    pub(super) async fn dial_origin(
+        &self,
+        origin: &Origin,
+        trust: &TlsTrust,
+    ) -> Result<Dialed, DialError> {
+        let (stream, forwarding) = if origin.scheme == Scheme::Https {
+            let client = HeaderMap::new();
+            (
+                self.open(&origin.authority, &client, Some(trust)).await?,
+                None,
+            )
+        } else if let Some((proxy, stream)) = self.reach_proxy(origin, Some(trust)).await? {
+            let login = proxy.login.clone();
+            (stream, Some(Forwarding { login }))
+        } else {
+            (self.reach_directly(&origin.authority).await?, None)
+        };
+        Ok(Dialed { stream, forwarding })
+    }
+
+    /// Resolves the host of `origin`. Returns `None` if the lookup fails or exceeds `limit`.
+    ///
+    /// The result matters behind a proxy too, which may run on this host or lead back to this node.
+    pub async fn addresses(&self, origin: &Origin, mut limit: Duration) -> Option<Vec<IpAddr>> {
+        let authority = &origin.authority;
+        let proxy = self.routes().proxy_for(origin);
+        if proxy.is_some_and(|proxy| !proxy.is_local()) {
+            limit = limit.min(PROXIED_LOOKUP_LIMIT);
+        }
+        let found = self.names.find(authority.host(), limit).await.ok()?;
+        Some(found.iter().map(SocketAddr::ip).collect())
+    }
+
+    /// Drops the cached DNS result for `authority`.
+    pub(super) fn forget(&self, authority: &Authority) {
+        self.names.forget(authority.host());
+    }
+
+    /// Connects to the proxy for `origin`. Returns `None` if the origin is reached directly.
+    async fn reach_proxy(
+        &self,
+        origin: &Origin,
+        trust: Option<&TlsTrust>,
+    ) -> Result<Option<(&HttpProxy, Stream)>, DialError> {
+        let Some(proxy) = self.routes().proxy_for(origin) else {
+            return Ok(None);
+        };
+        let stream = match self.reach(&proxy.authority).await {
+            // The handshake's state would enlarge the future of every request.
+            Ok(stream) if proxy.is_tls => {
+                Box::pin(self.secure(&proxy.authority, stream, trust)).await
+            }
+            Ok(stream) => Ok(Stream::plain(stream)),
+            Err(DialError::Refused(..)) if proxy.is_optional => return Ok(None),
+            Err(error) => Err(error),
+        };
+        let stream = stream.map_err(|error| DialError::Proxy(Box::new(error)))?;
+        Ok(Some((proxy, stream)))
+    }
+
+    /// Performs the TLS handshake with an `https://` upstream proxy.
+    async fn secure(
+        &self,
+        proxy: &Authority,
+        stream: TcpStream,
+        trust: Option<&TlsTrust>,
+    ) -> Result<Stream, DialError> {
+        let trust = trust.ok_or_else(|| needs_tls(proxy))?;
+        let limit = self.config.connect_limit;
+        let secured = trust
+            .handshake(proxy, Socket::new(stream), limit, None)
+            .await;
+        let failed = |error| DialError::Refused(proxy.to_string(), io::Error::other(error));
+        secured.map(Stream::tls).map_err(failed)
+    }
+
+    async fn reach_directly(&self, authority: &Authority) -> Result<Stream, DialError> {
+        let stream = self.reach(authority).await?;
+        if self.is_own(&stream) {
+            return Err(DialError::Loop(authority.to_string()));
+        }
+        Ok(Stream::plain(stream))
+    }
+
+    fn lookup_limit(&self) -> Duration {
+        lookup::time_limit().min(self.config.lookup_limit)
+    }
+
+    fn silent(&self, authority: &Authority) -> DialError {
+        DialError::Silent(authority.to_string(), self.config.connect_limit)
+    }
+
+    async fn reach(&self, authority: &Authority) -> Result<TcpStream, DialError> {
+        let found = self.names.find(authority.host(), self.lookup_limit()).await;
+        let found = found.map_err(|error| DialError::Unknown(authority.to_string(), error))?;
+        let connecting = self.connect(authority, &found);
+        let connected = timeout(self.config.connect_limit, connecting).await;
+        let connected = connected.unwrap_or_else(|_| Err(self.silent(authority)));
+        if connected.is_err() {
+            self.forget(authority);
+        }
+        connected
+    }
+
+    async fn connect(
+        &self,
+        authority: &Authority,
+        found: &[SocketAddr],
+    ) -> Result<TcpStream, DialError> {
+        let mut tries: FuturesUnordered<_> = found
+            .iter()
+            .take(MAX_ADDRESSES)
+            .zip(0..)
+            .map(|(address, number)| async move {
+                let mut address = *address;
+                address.set_port(authority.port());
+                sleep(STAGGER * number).await;
+                TcpStream::connect(address).await
+            })
+            .collect();
+        let mut last = io::Error::from(io::ErrorKind::NotFound);
+        while let Some(tried) = tries.next().await {
+            match tried {
+                Ok(stream) => {
+                    keep_alive(&stream);
+                    return Ok(stream);
+                }
+                Err(error) => last = error,
+            }
+        }
+        Err(DialError::Refused(authority.to_string(), last))
+    }
+
+    /// Whether `stream` is connected to this process's own proxy.
+    fn is_own(&self, stream: &TcpStream) -> bool {
+        let Some(own) = &self.config.own else {
+            return false;
+        };
+        let (Ok(there), Ok(here)) = (stream.peer_addr(), stream.local_addr()) else {
+            return false;
+        };
+        there.port() == own.port()
+            && (there.ip() == here.ip() || there.ip().is_loopback())
+            && (own.ip().is_unspecified() || own.ip() == there.ip())
+    }
+}
+
+fn needs_tls(authority: &Authority) -> DialError {
+    let why = "a bare TCP connection cannot lead through an https:// proxy";
+    DialError::Refused(authority.to_string(), io::Error::other(why))
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn dialing_skips_a_dead_address() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let port = listener.local_addr().unwrap().port();
+        let dialer = Dialer::new(DialConfig::default());
+        let authority = Authority::parse(&format!("two.example:{port}"), None).unwrap();
+        // Nothing listens on the first address.
+        let found = ["127.0.0.2:0", "127.0.0.1:0"].map(|address| address.parse().unwrap());
+        let stream = dialer.connect(&authority, &found).await.unwrap();
+        assert_eq!(stream.peer_addr().unwrap(), listener.local_addr().unwrap());
+        let nowhere = dialer.connect(&authority, &found[..1]).await;
+        assert!(matches!(nowhere, Err(DialError::Refused(..))));
+    }
+
+    #[tokio::test]
+    async fn upstream_proxy_tunnels_https_and_forwards_http() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let there = listener.local_addr().unwrap();
+        let proxy = HttpProxy::new(&format!("http://me:secret@{there}").parse().unwrap()).ok();
+        let direct = vec!["127.0.0.1".parse().unwrap()];
+        let dialer = Dialer::new(DialConfig {
+            routes: Arc::new(Routes::new(proxy.clone(), proxy, direct)),
+            ..DialConfig::default()
+        });
+        let trust = TlsTrust::new([]).unwrap();
+        let origin = |text: &str| Origin::of_url(&text.parse().unwrap()).unwrap();
+
+        let plain = dialer
+            .dial_origin(&origin("http://a.invalid/"), &trust)
+            .await;
+        let plain = plain.unwrap();
+        let login = plain.forwarding.unwrap().login.unwrap();
+        assert_eq!(login, "Basic bWU6c2VjcmV0");
+        drop(listener.accept().await.unwrap());
+
+        let served = tokio::spawn(async move {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            let mut head = vec![0; 1000];
+            let count = stream.read(&mut head).await.unwrap();
+            stream.write_all(b"HTTP/1.1 200 OK\r\n\r\nX").await.unwrap();
+            String::from_utf8(head[..count].to_vec()).unwrap()
+        });
+        let secure = dialer
+            .dial_origin(&origin("https://a.invalid/"), &trust)
+            .await;
+        let mut secure = secure.unwrap();
+        assert!(secure.forwarding.is_none());
+        assert_eq!(secure.stream.read_u8().await.unwrap(), b'X');
+        let head = served.await.unwrap();
+        assert!(
+            head.starts_with("CONNECT a.invalid:443 HTTP/1.1\r\n"),
+            "{head}"
+        );
+        assert!(head.contains("Proxy-Authorization: Basic "), "{head}");
+
+        let direct = dialer
+            .dial_origin(&origin("http://127.0.0.1:1/"), &trust)
+            .await;
+        assert!(matches!(direct, Err(DialError::Refused(..))));
+    }
+}

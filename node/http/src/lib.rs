@@ -1,0 +1,46 @@
+//! Outgoing HTTP connections to sources and registries, for the node and its proxy.
+//!
+//! - [`HttpClient`] sends requests over pooled connections, and retries on a new connection if a pooled one is dead.
+//! - [`ConnectionLogins`] keeps logged-in connections out of the pool.
+//! - [`Dialer`] resolves a name (`lookup`) and connects, through an upstream proxy if [`Routes`] says so.
+//! - `socket` detects requests that TCP never acknowledges.
+//! - `budgeted` limits each read to the response's share of memory.
+//! - `trust` verifies server certificates; `engine_certificates` adds those that container engines trust per registry.
+//! - `old_tls` diagnoses servers that reject all safe TLS 1.2 and 1.3 parameters.
+//!
+//! This crate is internal to dfnode and has no stable interface. `dfnode-node` exports what is public.
+
+mod budgeted;
+mod client;
+mod client_certificate;
+mod connection_login;
+mod dial;
+mod direct_rule;
+mod engine_certificates;
+mod host_pattern;
+mod http_proxy;
+mod old_tls;
+pub mod origin;
+mod own_certificate;
+mod pool;
+mod routes;
+mod socket;
+mod stream;
+mod system_store;
+mod tls;
+mod trust;
+mod via;
+
+pub use self::client::{Body, BodyError, HttpClient, HttpError, copy};
+pub use self::connection_login::ConnectionLogins;
+pub use self::dial::{DialConfig, DialError, Dialer};
+pub use self::direct_rule::{DirectRule, ParseDirectError};
+pub use self::host_pattern::{HostPattern, ParseHostError};
+pub use self::http_proxy::LOGIN_ADVICE;
+pub use self::http_proxy::{HttpProxy, UnusableProxy, basic};
+pub use self::routes::Routes;
+pub use self::socket::keep_alive;
+pub use self::stream::Stream;
+pub use self::tls::{TlsError, TlsTrust};
+pub use self::trust::{OWN_AUTHORITY, TrustError, trusting};
+pub use self::via::Via;

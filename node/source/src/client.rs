@@ -1,0 +1,185 @@
+//! HTTP clients for sources, one per set of trust roots.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use dfnode_http::origin::Origin;
+use dfnode_http::{
+    DialConfig, Dialer, HttpClient, HttpError, Routes, TlsTrust, TrustError, UnusableProxy,
+};
+use dfnode_tracker::SourceFailure;
+use http_body_util::BodyExt as _;
+use hyper::header::{ACCEPT, AUTHORIZATION, HeaderMap, HeaderValue, USER_AGENT};
+use hyper::{Method, Request, StatusCode, Uri};
+use url::Url;
+
+use super::SourceConfig;
+use super::failure::{final_, transient};
+use super::redact::host_of;
+use super::response::Response;
+
+/// Maximum number of cached clients with caller-supplied roots.
+const MAX_CLIENTS: usize = 16;
+
+/// Why sources cannot be read at all.
+#[derive(Debug, thiserror::Error)]
+pub enum SourceSetupError {
+    /// The trust roots cannot be loaded.
+    #[error(transparent)]
+    Trust(#[from] TrustError),
+    /// The proxy URL is unusable.
+    #[error(transparent)]
+    Proxy(#[from] UnusableProxy),
+}
+
+/// One client per set of trusted roots.
+#[derive(Debug)]
+pub(super) struct Clients {
+    config: SourceConfig,
+    dialer: Arc<Dialer>,
+    common: Client,
+    own: Mutex<BTreeMap<[u8; 32], Client>>,
+}
+
+/// Sends requests to sources. Clones share their connections.
+#[derive(Debug, Clone)]
+pub(super) struct Client {
+    http: HttpClient,
+    /// The default `User-Agent`.
+    user_agent: Option<HeaderValue>,
+}
+
+impl Clients {
+    pub(super) fn new(config: SourceConfig, routes: Arc<Routes>) -> Result<Self, SourceSetupError> {
+        let dialer = Arc::new(Dialer::new(DialConfig {
+            routes,
+            connect_limit: config.patience.connect,
+            ..DialConfig::default()
+        }));
+        Ok(Self {
+            common: Client::new(&config, &dialer, None)?,
+            config,
+            dialer,
+            own: Mutex::default(),
+        })
+    }
+
+    /// Resolves a URL's host.
+    pub(super) async fn addresses(&self, url: &Url, limit: Duration) -> Option<Vec<IpAddr>> {
+        let origin = Origin::of_url(url)?;
+        self.dialer.addresses(&origin, limit).await
+    }
+
+    /// Returns a client that also trusts the caller's `cacert`.
+    pub(super) fn get(&self, cacert: Option<&[u8]>) -> Result<Client, SourceFailure> {
+        let Some(pem) = cacert else {
+            return Ok(self.common.clone());
+        };
+        let key = *blake3::hash(pem).as_bytes();
+        let mut own = self.own.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(client) = own.get(&key) {
+            return Ok(client.clone());
+        }
+        let client = Client::new(&self.config, &self.dialer, Some(pem))
+            .map_err(|error| final_(error.to_string()))?;
+        while own.len() >= MAX_CLIENTS {
+            own.pop_first();
+        }
+        own.insert(key, client.clone());
+        Ok(client)
+    }
+}
+
+impl Client {
+    fn new(
+        config: &SourceConfig,
+        dialer: &Arc<Dialer>,
+        own: Option<&[u8]>,
+    ) -> Result<Self, TrustError> {
+        let trust = TlsTrust::new(config.cacert.iter().map(Vec::as_slice).chain(own))?;
+        Ok(Self {
+            http: HttpClient::new(Arc::clone(dialer), trust),
+            user_agent: HeaderValue::from_str(&config.user_agent).ok(),
+        })
+    }
+
+    /// Sends a request without a body and returns when the response head arrives.
+    pub(super) async fn send(
+        &self,
+        method: Method,
+        url: &Url,
+        headers: &HeaderMap,
+    ) -> Result<Response, SourceFailure> {
+        let host = host_of(url);
+        let request = self.request(method, url, headers);
+        let request = request
+            .ok_or_else(|| final_(format!("cannot build a request to {host} from this URL")));
+        match self.http.send(request?).await {
+            Ok(answer) => match proxy_error(&answer) {
+                Some(why) => Err(transient(format!("a proxy cannot reach {host}: {why}"))),
+                None => Ok(answer.map(|body| body.map_err(Into::into).boxed())),
+            },
+            Err(error) => Err(failure(&self.http.explain(error).await)),
+        }
+    }
+
+    fn request(
+        &self,
+        method: Method,
+        url: &Url,
+        headers: &HeaderMap,
+    ) -> Option<Request<dfnode_http::Body>> {
+        // The user info is sent in the `Authorization` header.
+        let mut place = url.clone();
+        place.set_username("").ok()?;
+        place.set_password(None).ok()?;
+        let uri: Uri = place.as_str().parse().ok()?;
+        let mut request = dfnode_http::copy(&Request::new(()));
+        *request.method_mut() = method;
+        *request.uri_mut() = uri;
+        *request.headers_mut() = headers.clone();
+        let mut usual = |name, value: Option<HeaderValue>| {
+            if let Some(value) = value {
+                request.headers_mut().entry(name).or_insert(value);
+            }
+        };
+        usual(ACCEPT, Some(HeaderValue::from_static("*/*")));
+        usual(USER_AGENT, self.user_agent.clone());
+        if !url.username().is_empty() || url.password().is_some() {
+            let login = format!("Basic {}", dfnode_http::basic(url));
+            let login = HeaderValue::from_str(&login).ok().map(|mut login| {
+                login.set_sensitive(true);
+                login
+            });
+            usual(AUTHORIZATION, login);
+        }
+        let routes = self.http.dialer().routes();
+        routes.bypass_cache(&Origin::of_url(url)?, request.headers_mut());
+        Some(request)
+    }
+}
+
+/// Returns the reason if squid generated this 503, which would otherwise pass for a busy source.
+fn proxy_error<B>(answer: &hyper::Response<B>) -> Option<&str> {
+    let why = answer.headers().get("x-squid-error")?.to_str().ok()?;
+    let why = why.split(' ').next();
+    why.filter(|_| answer.status() == StatusCode::SERVICE_UNAVAILABLE)
+}
+
+/// Classifies a request error as final or transient.
+fn failure(error: &HttpError) -> SourceFailure {
+    let is_final = match error {
+        HttpError::NoHost | HttpError::WantsCertificate(_) => true,
+        HttpError::Tls(error) => error.is_final(),
+        HttpError::Dial(error) => error.is_final(),
+        HttpError::Broken { .. } => false,
+    };
+    let what = error.to_string();
+    if is_final {
+        final_(what)
+    } else {
+        transient(what)
+    }
+}

@@ -1,0 +1,199 @@
+//! Hints from earlier responses: how to read a resource, and from which server.
+//!
+//! Hints are local to this host, bounded, and expire. Losing one only makes a read slower.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use dfnode_base::ambient::Clock;
+use dfnode_gossip::Now;
+use dfnode_tracker::VersionId;
+
+use super::SourceRequest;
+use super::send::Target;
+
+/// Maximum number of resources with hints.
+const MAX_RESOURCES: usize = 1024;
+/// How long a resource's hints are valid.
+const HINT_TTL: Duration = Duration::from_mins(10);
+/// Consecutive transient failures of range requests that are tolerated before falling back to a plain GET.
+const MAX_RANGE_FAILURES: u32 = 2;
+
+/// How to read a resource, ordered from the cheapest for the server to the most compatible.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Strategy {
+    /// Range requests with a precondition.
+    #[default]
+    Conditional,
+    /// Range requests without one, because the server rejects its own validator. Each response must carry the
+    /// validator.
+    Unconditional,
+    /// One plain GET, because the server refuses ranges.
+    Whole,
+    /// One plain GET with validators ignored, because the server is inconsistent.
+    Once,
+}
+
+/// Identifies equivalent requests by URL, headers and trust roots. It is a hash because these may be secret.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Key([u8; 32]);
+
+impl Key {
+    pub(super) fn of(request: &SourceRequest) -> Self {
+        let mut hasher = blake3::Hasher::new();
+        let mut add = |field: &[u8]| {
+            hasher.update(&(field.len() as u64).to_le_bytes());
+            hasher.update(field);
+        };
+        add(request.url.as_str().as_bytes());
+        add(request.cacert.as_deref().unwrap_or_default());
+        for (name, value) in &request.headers {
+            add(name.as_bytes());
+            add(value.as_bytes());
+        }
+        Self(*hasher.finalize().as_bytes())
+    }
+}
+
+/// A bounded cache of hints per resource.
+#[derive(Debug, Default)]
+pub(super) struct Hints(Mutex<BTreeMap<Key, Known>>);
+
+#[derive(Debug)]
+struct Known {
+    since: Now,
+    strategy: Strategy,
+    range_failures: u32,
+    /// The version that this host last received.
+    given: Option<VersionId>,
+    /// The redirect target that served that version.
+    redirect: Option<Target>,
+    /// Whether a plain GET failed.
+    has_failed: bool,
+}
+
+impl Hints {
+    /// Returns the strategy for reading a resource.
+    pub(super) fn strategy(&self, key: Key) -> Strategy {
+        self.look(key, |known| known.strategy).unwrap_or_default()
+    }
+
+    /// Falls back to `strategy`, unless a simpler strategy is already in use.
+    pub(super) fn fall_back(&self, key: Key, strategy: Strategy) {
+        self.change(key, |known| known.strategy = known.strategy.max(strategy));
+    }
+
+    /// Records a transient failure of a range request. Returns whether to fall back to a plain GET.
+    pub(super) fn record_range_failure(&self, key: Key) -> bool {
+        self.change(key, |known| {
+            known.range_failures += 1;
+            known.range_failures > MAX_RANGE_FAILURES
+        })
+    }
+
+    /// Records that this host received a version, and from which redirect target.
+    pub(super) fn record_version(&self, key: Key, version: VersionId, redirect: Option<Target>) {
+        self.change(key, |known| {
+            (known.given, known.redirect) = (Some(version), redirect);
+            (known.range_failures, known.has_failed) = (0, false);
+        });
+    }
+
+    /// Whether this is the version that this host last received.
+    pub(super) fn has_seen(&self, key: Key, version: VersionId) -> bool {
+        self.look(key, |known| known.given == Some(version))
+            .unwrap_or_default()
+    }
+
+    /// Returns the redirect target that served `version`.
+    pub(super) fn redirect(&self, key: Key, version: VersionId) -> Option<Target> {
+        let is_it = |known: &Known| {
+            known
+                .redirect
+                .clone()
+                .filter(|_| known.given == Some(version))
+        };
+        self.look(key, is_it).flatten()
+    }
+
+    /// Forgets the redirect target.
+    pub(super) fn forget_redirect(&self, key: Key) {
+        self.change(key, |known| known.redirect = None);
+    }
+
+    /// Records the outcome of a plain GET.
+    pub(super) fn note_plain(&self, key: Key, has_failed: bool) {
+        self.change(key, |known| known.has_failed = has_failed);
+    }
+
+    /// Whether the last plain GET failed.
+    pub(super) fn has_failed(&self, key: Key) -> bool {
+        self.look(key, |known| known.has_failed).unwrap_or_default()
+    }
+
+    fn look<T>(&self, key: Key, look: impl FnOnce(&Known) -> T) -> Option<T> {
+        let known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        known.get(&key).filter(|known| !known.is_old()).map(look)
+    }
+
+    fn change<T>(&self, key: Key, change: impl FnOnce(&mut Known) -> T) -> T {
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if all.get(&key).is_some_and(Known::is_old) {
+            all.remove(&key);
+        }
+        if !all.contains_key(&key) && all.len() >= MAX_RESOURCES {
+            let oldest = all.iter().min_by_key(|(_, known)| known.since);
+            if let Some(oldest) = oldest.map(|(key, _)| *key) {
+                all.remove(&oldest);
+            }
+        }
+        change(all.entry(key).or_insert_with(Known::new))
+    }
+}
+
+impl Known {
+    fn new() -> Self {
+        Self {
+            since: Clock::now(),
+            strategy: Strategy::default(),
+            range_failures: 0,
+            given: None,
+            redirect: None,
+            has_failed: false,
+        }
+    }
+
+    fn is_old(&self) -> bool {
+        Clock::now().saturating_since(self.since) >= HINT_TTL
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const KEY: Key = Key([1; 32]);
+
+    #[tokio::test(start_paused = true)]
+    async fn hints_expire() {
+        let hints = Hints::default();
+        hints.fall_back(KEY, Strategy::Once);
+        hints.fall_back(KEY, Strategy::Unconditional);
+        assert_eq!(hints.strategy(KEY), Strategy::Once);
+        tokio::time::advance(HINT_TTL).await;
+        assert_eq!(hints.strategy(KEY), Strategy::Conditional);
+    }
+
+    #[test]
+    fn the_oldest_resource_makes_room() {
+        let hints = Hints::default();
+        for at in 0..=MAX_RESOURCES {
+            let mut key = [0; 32];
+            key[..8].copy_from_slice(&at.to_le_bytes());
+            hints.fall_back(Key(key), Strategy::Whole);
+        }
+        let known = hints.0.lock().unwrap();
+        assert_eq!(known.len(), MAX_RESOURCES);
+    }
+}

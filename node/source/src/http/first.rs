@@ -1,0 +1,277 @@
+//! The first read of a resource, and whole-file reads.
+
+use std::time::Duration;
+
+use dfnode_tracker::{Meta, SourceFailure, SourceHead, Validators};
+use hyper::StatusCode;
+use hyper::header::{self, HeaderMap, HeaderName};
+use tokio::time::sleep;
+
+use super::{ParsedResponse, Read, range_header};
+use crate::body::{ReadError, Tail, Window};
+use crate::failure::final_;
+use crate::held::{Held, held};
+use crate::hints::Strategy;
+use crate::response::Response;
+use crate::send::drain;
+use crate::validators::settles_in;
+
+/// Size of the probe's range. This is one piece for most files, so the first lease has the usual size.
+const PROBE_BYTES: u64 = 4 * 1024 * 1024;
+/// From this length on, a file that has just changed is requested again once its validator is strong. That wastes less
+/// than 2 %, and lets several hosts read it and resume it.
+const WORTH_SETTLING_BYTES: u64 = 64 * PROBE_BYTES;
+/// Overlap compared between two responses that have no strong validator.
+const OVERLAP_BYTES: u64 = 64 * 1024;
+/// Headers that must match between two such responses.
+const COMPARED_HEADERS: [HeaderName; 5] = [
+    header::ETAG,
+    header::LAST_MODIFIED,
+    header::CONTENT_TYPE,
+    header::CONTENT_ENCODING,
+    header::CONTENT_DISPOSITION,
+];
+
+impl Read<'_> {
+    /// Performs a task's first read, which fetches the metadata and the first bytes in one response.
+    pub(super) async fn probe(&self) -> Result<u64, ReadError> {
+        let (hints, key) = self.hints();
+        match hints.strategy(key) {
+            Strategy::Conditional | Strategy::Unconditional => {}
+            strategy @ (Strategy::Whole | Strategy::Once) => return self.plain(strategy).await,
+        }
+        let asked = range_header(&(0..PROBE_BYTES));
+        let mut answer = match self.context.get(None, &asked).await {
+            Ok(answer) => answer,
+            // Some servers close the connection on a range request.
+            Err(SourceFailure::Transient { .. }) if hints.record_range_failure(key) => {
+                return self.plain(Strategy::Whole).await;
+            }
+            Err(failure) => return Err(failure.into()),
+        };
+        if let Some(delay) = worth_settling(&answer) {
+            drop(answer);
+            sleep(delay).await;
+            answer = self.context.get(None, &asked).await?;
+        }
+        match answer.held {
+            Held::Part {
+                first: 0,
+                last,
+                total: Some(total),
+            } => self.first_part(answer, last + 1, total).await,
+            Held::Whole { .. } | Held::Empty => self.whole(answer).await,
+            Held::Part { .. } | Held::Unclear | Held::Nothing => {
+                let failure = answer.failure();
+                let is_busy = matches!(failure, SourceFailure::Busy { .. });
+                if answer.held == Held::Nothing && is_busy && !hints.record_range_failure(key) {
+                    return Err(failure.into());
+                }
+                drain(answer.response).await;
+                self.plain(Strategy::Whole).await
+            }
+        }
+    }
+
+    /// Handles a response with the first `have` bytes of the resource.
+    async fn first_part(
+        &self,
+        answer: ParsedResponse,
+        have: u64,
+        total: u64,
+    ) -> Result<u64, ReadError> {
+        if have < total && !names_version(&answer.head) {
+            return self.read_overlapping(answer, have, total).await;
+        }
+        self.begin(answer, have).await
+    }
+
+    /// Delivers the first `have` bytes of a version that is either resumable or no longer than that.
+    async fn begin(&self, answer: ParsedResponse, have: u64) -> Result<u64, ReadError> {
+        self.note_given(&answer);
+        self.emit_head((answer.head, answer.is_chosen), 0).await?;
+        let window = Window {
+            can_resume: true,
+            ..Window::all(Some(have))
+        };
+        self.sink.pump(answer.response, window, &answer.host).await
+    }
+
+    /// Delivers a response that contains the whole resource.
+    async fn whole(&self, answer: ParsedResponse) -> Result<u64, ReadError> {
+        let length = answer.head.length;
+        self.note_given(&answer);
+        self.emit_head((answer.head, answer.is_chosen), 0).await?;
+        let window = Window::all(length);
+        self.sink.pump(answer.response, window, &answer.host).await
+    }
+
+    fn note_given(&self, answer: &ParsedResponse) {
+        let (hints, key) = self.hints();
+        if let Some(meta) = Meta::of(&answer.head, [0; 32]).filter(|meta| !meta.single) {
+            hints.record_version(key, meta.version, answer.redirect.clone());
+        }
+    }
+
+    /// Reads the resource with a plain GET (no condition, no range), which every server supports.
+    pub(super) async fn plain(&self, strategy: Strategy) -> Result<u64, ReadError> {
+        let (hints, key) = self.hints();
+        let read = self.plainly(strategy).await;
+        let has_failed = match &read {
+            Ok(_) | Err(ReadError::Cancelled) => false,
+            Err(ReadError::Failed(failure)) => !matches!(failure, SourceFailure::Transient { .. }),
+        };
+        hints.note_plain(key, has_failed);
+        read
+    }
+
+    async fn plainly(&self, strategy: Strategy) -> Result<u64, ReadError> {
+        let mut answer = self.context.get(None, &HeaderMap::new()).await?;
+        let host = &answer.host;
+        let length = match answer.held {
+            Held::Nothing => return Err(answer.failure().into()),
+            Held::Whole { length } => length,
+            Held::Empty => Some(0),
+            Held::Part {
+                first: 0,
+                last,
+                total,
+            } if total.is_none_or(|total| total == last + 1) => {
+                if total.is_none() && self.has_more(last + 1).await? {
+                    let what = format!(
+                        "{host} sends a part of the file and does not say how long all of it is"
+                    );
+                    return Err(final_(what).into());
+                }
+                Some(last + 1)
+            }
+            // The server caps its response size, but the rest can be requested.
+            Held::Part { first: 0, last, .. } if names_version(&answer.head) => {
+                return self.begin(answer, last + 1).await;
+            }
+            // Some servers send status 206 for every response.
+            Held::Unclear if is_bare_206(&answer.response) => {
+                let as_whole = held(StatusCode::OK, answer.response.headers());
+                as_whole.total()
+            }
+            Held::Part { .. } | Held::Unclear => {
+                let what =
+                    format!("{host} contradicts itself about which bytes of the file it sends");
+                return Err(final_(what).into());
+            }
+        };
+        let (hints, key) = self.hints();
+        hints.fall_back(key, strategy);
+        (answer.head.length, answer.head.ranges) = (length, false);
+        if strategy == Strategy::Once && self.context.request.content.is_none() {
+            answer.head.validators = Validators::default();
+            answer.head.checksum = answer.head.digest.take().or(answer.head.checksum);
+        }
+        self.whole(answer).await
+    }
+
+    /// Whether the resource has bytes from `end` on.
+    async fn has_more(&self, end: u64) -> Result<bool, SourceFailure> {
+        let answer = self
+            .context
+            .get(None, &range_header(&(end..end + 1)))
+            .await?;
+        Ok(answer.response.status() != StatusCode::RANGE_NOT_SATISFIABLE)
+    }
+
+    /// Reads a whole resource that has no strong validator. `first` contains `have` of its `total` bytes.
+    ///
+    /// Nothing proves that two responses have the same version, so this counts as a single read by one node. To limit
+    /// the risk, the rest is requested before the first body is read, its headers must match, and the overlapping bytes
+    /// must be equal. Otherwise this and later reads fall back to a single response.
+    async fn read_overlapping(
+        &self,
+        first: ParsedResponse,
+        have: u64,
+        total: u64,
+    ) -> Result<u64, ReadError> {
+        let (hints, key) = self.hints();
+        let from = have.saturating_sub(OVERLAP_BYTES);
+        let asked = range_header(&(from..total));
+        let rest = self.context.get(first.redirect.as_ref(), &asked).await?;
+        let wanted = Held::Part {
+            first: from,
+            last: total - 1,
+            total: Some(total),
+        };
+        let (one, two) = (first.response.headers(), rest.response.headers());
+        if rest.held != wanted
+            || rest.head.authority != first.head.authority
+            || !headers_match(one, two)
+        {
+            drop((first, rest));
+            return self.plain(Strategy::Once).await;
+        }
+        let head = SourceHead {
+            ranges: false,
+            ..first.head
+        };
+        self.emit_head((head, first.is_chosen), 0).await?;
+        let mut seam = Tail::of(usize::try_from(have - from).unwrap_or(usize::MAX));
+        let window = Window::all(Some(have));
+        let given = self
+            .sink
+            .pump_between(first.response, window, &first.host, None, &mut seam)
+            .await?;
+        let window = Window {
+            skip: have - from,
+            ..Window::all(Some(total - from))
+        };
+        let more = self
+            .sink
+            .pump_between(
+                rest.response,
+                window,
+                &rest.host,
+                Some(&seam),
+                &mut Tail::of(0),
+            )
+            .await;
+        if matches!(more, Err(ReadError::Failed(_))) {
+            // The content changed, or the server timed out while the first body was being read.
+            hints.fall_back(key, Strategy::Once);
+        }
+        Ok(given + more?)
+    }
+}
+
+/// How long to wait for a strong validator, if a single response would serve this file badly: it is large, or callers
+/// that come a moment later could not share it.
+fn worth_settling(answer: &ParsedResponse) -> Option<Duration> {
+    let head = &answer.head;
+    let delay =
+        settles_in(answer.response.headers()).filter(|_| head.ranges && !names_version(head))?;
+    let expires_soon = head
+        .freshness
+        .lifetime
+        .is_some_and(|lifetime| lifetime < delay);
+    let length = head.length?;
+    (length >= WORTH_SETTLING_BYTES || expires_soon && length > PROBE_BYTES).then_some(delay)
+}
+
+/// Whether only the status marks a response as partial.
+fn is_bare_206(response: &Response) -> bool {
+    let headers = response.headers();
+    let kind = headers.get(header::CONTENT_TYPE);
+    let is_in_parts = kind.is_some_and(|kind| kind.as_bytes().starts_with(b"multipart/byteranges"));
+    response.status() == StatusCode::PARTIAL_CONTENT
+        && !headers.contains_key(header::CONTENT_RANGE)
+        && !is_in_parts
+}
+
+/// Whether the headers of two responses describe the same content.
+fn headers_match(one: &HeaderMap, two: &HeaderMap) -> bool {
+    COMPARED_HEADERS
+        .iter()
+        .all(|word| one.get_all(word).iter().eq(two.get_all(word).iter()))
+}
+
+/// Whether the head identifies a version, so that ranges can be combined safely.
+fn names_version(head: &SourceHead) -> bool {
+    head.digest.is_some() || head.validators.are_strong()
+}

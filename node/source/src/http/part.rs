@@ -1,0 +1,140 @@
+//! A range of a version that is known, from whichever server behind the URL still has it.
+
+use std::ops::Range;
+
+use dfnode_tracker::{Meta, SourceFailure, Validators};
+use hyper::header::{self, HeaderMap};
+use tracing::debug;
+
+use super::{ParsedResponse, Read, headers, range_header};
+use crate::body::{ReadError, Window};
+use crate::failure::final_;
+use crate::held::Held;
+use crate::hints::Strategy;
+use crate::redact::host_of;
+use crate::send::{Target, drain};
+use crate::version_match::{Fit, Mismatches};
+
+/// Number of responses with another version after which to give up. Several servers may share one name.
+const MAX_MISMATCHES: usize = 5;
+/// How many of those attempts are conditional. A failed condition transfers no body.
+const MAX_FAILED_CONDITIONS: usize = 3;
+
+impl Read<'_> {
+    /// Reads a range of a known version.
+    pub(super) async fn part(&self, meta: &Meta, range: Range<u64>) -> Result<u64, ReadError> {
+        let (hints, key) = self.hints();
+        let mut redirect = hints.redirect(key, meta.version);
+        let mut others = Mismatches::default();
+        let mut by_range = meta.ranges && hints.strategy(key) < Strategy::Whole;
+        let mut has_condition = hints.strategy(key) != Strategy::Unconditional;
+        let mut count = 0;
+        while count < MAX_MISMATCHES {
+            let is_conditional = has_condition && count < MAX_FAILED_CONDITIONS;
+            let mut asked = HeaderMap::new();
+            if is_conditional {
+                asked.extend(unchanged_headers(&meta.validators));
+            }
+            if by_range {
+                asked.extend(range_header(&range));
+            }
+            let asked = self.context.get(redirect.as_ref(), &asked).await;
+            if let Some(redirect) = redirect.take() {
+                match asked {
+                    Ok(answer) => {
+                        if let Fit::Good(window) = answer.fit(meta, &range, is_conditional) {
+                            return self
+                                .give(meta, range.start, answer, window, Some(redirect))
+                                .await;
+                        }
+                        drain(answer.response).await;
+                    }
+                    Err(failure) => {
+                        debug!(%failure, "the cached redirect target failed; retrying the original URL");
+                    }
+                }
+                // Signed URLs expire and mirrors disappear. Get a new redirect from the source.
+                hints.forget_redirect(key);
+                continue;
+            }
+            let answer = asked?;
+            match answer.fit(meta, &range, is_conditional) {
+                Fit::Good(window) => {
+                    if !is_conditional && by_range {
+                        hints.fall_back(key, Strategy::Unconditional);
+                    }
+                    return self.give(meta, range.start, answer, window, None).await;
+                }
+                Fit::Other => {
+                    count += 1;
+                    if answer.response.status().is_success() {
+                        others.add(answer.as_sent());
+                    }
+                }
+                Fit::Useless if is_conditional || by_range => {
+                    let failure = answer.failure();
+                    let is_busy = matches!(failure, SourceFailure::Busy { .. });
+                    if answer.held == Held::Nothing && is_busy && !hints.record_range_failure(key) {
+                        return Err(failure.into());
+                    }
+                    // The server may be rejecting the condition or the range. Drop one of them.
+                    if is_conditional && (answer.held == Held::Nothing || !by_range) {
+                        has_condition = false;
+                    } else {
+                        by_range = false;
+                    }
+                    drain(answer.response).await;
+                }
+                Fit::Useless if answer.held == Held::Nothing => {
+                    return Err(answer.failure().into());
+                }
+                Fit::Useless => return Err(self.contradicted(meta).into()),
+            }
+        }
+        if others.contradict(meta) {
+            return Err(self.contradicted(meta).into());
+        }
+        Err(SourceFailure::Changed.into())
+    }
+
+    /// Delivers bytes of a known version, starting at `offset`.
+    async fn give(
+        &self,
+        meta: &Meta,
+        offset: u64,
+        answer: ParsedResponse,
+        window: Window,
+        redirect: Option<Target>,
+    ) -> Result<u64, ReadError> {
+        let (hints, key) = self.hints();
+        hints.record_version(key, meta.version, answer.redirect.or(redirect));
+        self.emit_head((answer.head, answer.is_chosen), offset)
+            .await?;
+        self.sink.pump(answer.response, window, &answer.host).await
+    }
+
+    /// Handles a source that serves several versions at once: later reads use a single response.
+    fn contradicted(&self, meta: &Meta) -> SourceFailure {
+        let (hints, key) = self.hints();
+        hints.fall_back(key, Strategy::Once);
+        if hints.has_seen(key, meta.version) {
+            return SourceFailure::Changed;
+        }
+        // The version stays valid, because the hosts that received it may be able to continue.
+        final_(format!(
+            "{} gives this host another copy of the file than it gives others",
+            host_of(&self.context.request.url)
+        ))
+    }
+}
+
+/// Builds the precondition that the version is unchanged.
+fn unchanged_headers(validators: &Validators) -> HeaderMap {
+    match &validators.etag {
+        Some(etag) => headers([(header::IF_MATCH, Some(etag.clone()))]),
+        None => headers([(
+            header::IF_UNMODIFIED_SINCE,
+            validators.last_modified.clone(),
+        )]),
+    }
+}

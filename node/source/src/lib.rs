@@ -1,0 +1,302 @@
+//! Reads from sources, one extent at a time.
+//!
+//! `schemes` lists the kinds of sources; `http` reads HTTP(S).
+//!
+//! Each read runs as a tokio task and sends a [`SourceHead`], the bytes and the result through a bounded channel, so a
+//! slow receiver applies backpressure to the source. Dropping a [`SourceRead`] cancels it.
+//!
+//! Credentials go only to the origin that they were given for. Errors and log lines never contain credentials, user
+//! info or queries.
+//!
+//! This crate is internal to dfnode and has no stable interface. `dfnode-node` exports what is public.
+
+mod body;
+mod checksums;
+mod client;
+mod content;
+mod cookies;
+mod failure;
+#[cfg(any(fuzzing, test))]
+pub mod fuzzing;
+mod head;
+mod header_role;
+mod headers;
+mod held;
+mod hints;
+mod http;
+mod redact;
+mod response;
+mod sample;
+mod schemes;
+mod send;
+#[cfg(test)]
+mod tests;
+mod timeouts;
+mod validators;
+mod version_match;
+
+use std::net::IpAddr;
+use std::ops::Range;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use dfnode_base::limits::Limiter;
+use dfnode_http::{HttpProxy, Routes};
+use dfnode_tracker::{Extent, Freshness, SourceFailure, SourceHead};
+use tokio::sync::mpsc;
+use tokio::task::AbortHandle;
+use url::Url;
+
+pub use self::client::SourceSetupError;
+pub use self::content::ContentName;
+pub use self::content::authority;
+pub use self::head::{is_chosen, named_version, validated_version};
+pub use self::header_role::HeaderRole;
+pub use self::headers::check_header_count;
+pub use self::headers::{is_credentialed, leave_origin};
+pub use self::held::{Held, held};
+pub use self::redact::Redacted;
+pub use self::schemes::{UnknownScheme, check_scheme};
+pub use self::send::in_ascii;
+pub use self::timeouts::Patience;
+pub use self::validators::settles_in;
+
+use self::body::{ReadError, Sink};
+use self::schemes::Readers;
+
+/// Capacity of a read's channel, which the [budget](dfnode_base::budget) counts on. The kernel does the reading ahead.
+const MAX_WAITING_EVENTS: usize = 1;
+
+/// How sources are read.
+#[derive(Debug, Clone)]
+pub struct SourceConfig {
+    /// Additional trust roots in PEM. The system's roots are always trusted.
+    pub cacert: Vec<Vec<u8>>,
+    /// The upstream proxy. The library reads no proxy variables.
+    pub proxy: Option<Url>,
+    /// Hosts that are read without that proxy, written as in `no_proxy`. Invalid entries match nothing.
+    pub direct: Vec<String>,
+    /// Timeouts for sources.
+    pub patience: Patience,
+    /// The `User-Agent` sent if the caller sets none.
+    pub user_agent: String,
+}
+
+impl Default for SourceConfig {
+    fn default() -> Self {
+        Self {
+            cacert: Vec::new(),
+            proxy: None,
+            direct: Vec::new(),
+            patience: Patience::default(),
+            user_agent: concat!("dfnode/", env!("CARGO_PKG_VERSION")).to_owned(),
+        }
+    }
+}
+
+impl SourceConfig {
+    #[doc(hidden)]
+    pub fn routes(&self) -> Result<Arc<Routes>, SourceSetupError> {
+        let proxy = self.proxy.as_ref().map(HttpProxy::new).transpose()?;
+        let direct = self.direct.iter().filter_map(|rule| rule.parse().ok());
+        Ok(Arc::new(Routes::new(
+            proxy.clone(),
+            proxy,
+            direct.collect(),
+        )))
+    }
+}
+
+/// A request to read from a source.
+#[derive(Debug, Clone)]
+pub struct SourceRequest {
+    /// The resource's URL.
+    pub url: Url,
+    /// The caller's own headers.
+    pub headers: Vec<(String, String)>,
+    /// The extent to read.
+    pub extent: Extent,
+    /// Offset in the resource at which to start. The extent's earlier bytes are already present.
+    pub from: u64,
+    /// Whether to use a plain GET and ignore the source's validators. This is a last resort for a single caller.
+    pub plain: bool,
+    /// The caller's additional trust roots in PEM.
+    pub cacert: Option<Vec<u8>>,
+    /// The name of content-addressed data. If set, the source's validators are ignored.
+    pub content: Option<ContentName>,
+    /// Rate limits, all of which apply.
+    pub limits: Vec<Limiter>,
+}
+
+/// The events of a read, in order.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum SourceEvent {
+    /// The source responded, and bytes follow. For a validation, this describes a new version and no bytes follow.
+    Head(HeadAt),
+    /// The next bytes.
+    Bytes(Bytes),
+    /// The validated version is current.
+    Unchanged(Confirmed),
+    /// The last event. On success, holds the number of bytes delivered.
+    End(Result<u64, SourceFailure>),
+}
+
+/// A response head and the offset of the bytes that follow it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct HeadAt {
+    /// The resource's metadata.
+    pub head: SourceHead,
+    /// Offset in the resource of the first byte that follows.
+    pub offset: u64,
+    /// Whether `Vary` shows that the response depends on the caller's headers.
+    pub is_chosen: bool,
+}
+
+/// The source's confirmation that a version is current.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Confirmed {
+    /// How long the confirmation is valid.
+    pub freshness: Freshness,
+    /// As in [`HeadAt`].
+    pub is_chosen: bool,
+}
+
+/// Reads sources. Clones share their connections.
+#[derive(Debug, Clone)]
+pub struct Source {
+    shared: Arc<Shared>,
+}
+
+#[derive(Debug)]
+struct Shared {
+    readers: Readers,
+    patience: Patience,
+}
+
+impl Source {
+    /// Creates a reader for all supported schemes.
+    ///
+    /// # Errors
+    /// If a certificate or the proxy of `config` cannot be used.
+    pub fn new(config: &SourceConfig) -> Result<Self, SourceSetupError> {
+        Self::with_routes(config, &config.routes()?)
+    }
+
+    /// Like [`Source::new`], with `routes` instead of the proxy settings of `config`.
+    #[doc(hidden)]
+    pub fn with_routes(
+        config: &SourceConfig,
+        routes: &Arc<Routes>,
+    ) -> Result<Self, SourceSetupError> {
+        let patience = config.patience;
+        Ok(Self {
+            shared: Arc::new(Shared {
+                readers: Readers::open(config, routes)?,
+                patience,
+            }),
+        })
+    }
+
+    /// Starts a read. Must be called within a tokio runtime.
+    pub fn read(&self, request: SourceRequest) -> SourceRead {
+        let (sender, events) = mpsc::channel(MAX_WAITING_EVENTS);
+        let shared = Arc::clone(&self.shared);
+        let redirects = Redirects::default();
+        let noted = Arc::clone(&redirects);
+        let task = tokio::spawn(async move { shared.read(&request, sender, noted).await });
+        SourceRead {
+            redirects,
+            events,
+            task: task.abort_handle(),
+        }
+    }
+
+    /// Reads a small range of the resource, ignoring the request's extent.
+    ///
+    /// # Errors
+    /// If the source fails, or does not send exactly these bytes.
+    pub async fn sample(
+        &self,
+        request: &SourceRequest,
+        range: Range<u64>,
+    ) -> Result<Bytes, SourceFailure> {
+        let reader = self.shared.readers.of(&request.url)?;
+        reader.sample(request, range).await
+    }
+
+    /// Resolves the host of `url`, if possible within `limit`.
+    #[doc(hidden)]
+    pub async fn addresses(&self, url: &Url, limit: Duration) -> Option<Vec<IpAddr>> {
+        let reader = self.shared.readers.of(url).ok()?;
+        reader.addresses(url, limit).await
+    }
+
+    /// Whether a plain GET for this request failed in the last few minutes, so that no fallback is left.
+    pub fn is_exhausted(&self, request: &SourceRequest) -> bool {
+        let reader = self.shared.readers.of(&request.url);
+        reader.is_ok_and(|reader| reader.is_exhausted(request))
+    }
+}
+
+impl Shared {
+    /// Performs the read and sends all of its events to `events`.
+    async fn read(
+        &self,
+        request: &SourceRequest,
+        events: mpsc::Sender<SourceEvent>,
+        redirects: Redirects,
+    ) {
+        let sink = Sink {
+            redirects,
+            events,
+            limits: request.limits.clone(),
+            patience: self.patience,
+        };
+        let end = match self.readers.of(&request.url) {
+            Ok(reader) => reader.read(request, &sink).await,
+            Err(failure) => Err(failure.into()),
+        };
+        let end = match end {
+            Ok(bytes) => Ok(bytes),
+            Err(ReadError::Failed(failure)) => Err(failure),
+            Err(ReadError::Cancelled) => return,
+        };
+        // The receiver may already be gone.
+        let _ = sink.emit(SourceEvent::End(end)).await;
+    }
+}
+
+/// The URLs that the last request of a read was redirected to.
+type Redirects = Arc<Mutex<Vec<Url>>>;
+
+/// A read in progress. Dropping it cancels the read and closes its connection if necessary.
+#[derive(Debug)]
+pub struct SourceRead {
+    events: mpsc::Receiver<SourceEvent>,
+    redirects: Redirects,
+    task: AbortHandle,
+}
+
+impl SourceRead {
+    /// The next event; `None` after the end.
+    ///
+    /// # Cancel safety
+    /// No event is lost.
+    pub async fn next(&mut self) -> Option<SourceEvent> {
+        self.events.recv().await
+    }
+
+    /// The URLs that the request for the last head or confirmation was redirected to.
+    #[doc(hidden)]
+    pub fn redirects(&self) -> Vec<Url> {
+        let redirects = self.redirects.lock();
+        redirects.unwrap_or_else(PoisonError::into_inner).clone()
+    }
+}
+
+impl Drop for SourceRead {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}

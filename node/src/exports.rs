@@ -1,0 +1,121 @@
+//! The public modules whose code lies in the internal crates.
+//!
+//! Items are listed by name, because the internal crates offer more than the library promises.
+
+/// The clock and system randomness.
+pub mod ambient {
+    pub use dfnode_base::ambient::{Clock, random_bytes, seed, unix_millis};
+}
+
+/// The cluster key: a shared secret that grants membership.
+pub mod cluster_key {
+    pub use dfnode_transport::cluster_key::{
+        ClusterKeys, KEY_FILE, KEY_VARIABLE, KeyError, KeyLookup, KeyOrigin, ParseKeyError,
+        SYSTEM_KEY_FILE, Token,
+    };
+}
+
+/// Finds addresses of members in the configuration, in the last run's member list, and by mDNS.
+pub mod discovery {
+    pub use dfnode_transport::discovery::{
+        Candidate, Discovery, DiscoveryConfig, FoundBy, JoinLine, JoinTarget, MdnsConfig,
+        ParseTargetError, Search, Tried, read_join_file,
+    };
+
+    /// Saves how to find the cluster, so that a restarted node can rejoin without `--join` or mDNS.
+    pub mod remembered {
+        pub use dfnode_transport::discovery::remembered::{MAX_REMEMBERED, MEMBERS_FILE};
+    }
+}
+
+/// Disk errors.
+pub mod disk {
+    pub use dfnode_base::disk::is_full;
+}
+
+/// Creates folders with an exact mode, regardless of the umask.
+pub mod folder {
+    pub use dfnode_base::folder::{make, make_trusted};
+}
+
+/// The node's identity: a persistent ed25519 key.
+pub mod identity {
+    pub use dfnode_transport::identity::{
+        Identity, IdentityError, KEY_FILE, libp2p_peer_of, peer_of,
+    };
+}
+
+/// Byte counts and rate limiting.
+pub mod limits {
+    pub use dfnode_base::limits::{ByteRate, ByteSize, Limiter, ParseBytesError, TokenBucket};
+}
+
+/// Outgoing HTTP connections to sources and registries, for the node and its proxy.
+pub mod outbound {
+    pub use dfnode_http::{
+        Body, BodyError, ConnectionLogins, DialConfig, DialError, Dialer, DirectRule, HostPattern,
+        HttpClient, HttpError, HttpProxy, OWN_AUTHORITY, ParseDirectError, ParseHostError, Routes,
+        Stream, TlsError, TlsTrust, TrustError, UnusableProxy, Via, basic, copy, keep_alive,
+        trusting,
+    };
+
+    /// DNS lookups through the system resolver.
+    pub mod lookup {
+        pub use dfnode_base::lookup::{LookupError, Names, time_limit};
+    }
+
+    /// HTTP origins: scheme, host and port.
+    pub mod origin {
+        pub use dfnode_http::origin::{Authority, Origin, Scheme};
+    }
+}
+
+/// The user that the packages' systemd service runs as.
+pub mod service_user {
+    pub use dfnode_base::service_user::owner_of;
+}
+
+/// Reads from sources, one extent at a time.
+pub mod source {
+    pub use dfnode_source::{
+        Confirmed, HeadAt, Held, Patience, Redacted, Source, SourceConfig, SourceEvent, SourceRead,
+        SourceRequest, SourceSetupError, UnknownScheme, check_scheme, held, in_ascii, is_chosen,
+        is_credentialed, leave_origin, named_version, settles_in, validated_version,
+    };
+}
+
+/// The crash-safe block cache on disk.
+pub mod store {
+    pub use dfnode_store::{
+        About, MAX_FRESH_TIME, OpenError, Opened, Pin, PlaceWatch, Progress, PutError, ReadError,
+        ReserveError, RoomWatch, Store, StoreConfig, StoreEvent, StoreStats, StoredTask,
+        TaskSummary, WORTH_BYTES, WriteFailure, disk_bytes,
+    };
+}
+
+/// Decodes the text files that users write, on any system and with any editor.
+pub mod text {
+    pub use dfnode_base::text::{EncodingError, decode, read, read_bytes};
+}
+
+/// The transport between nodes. One port carries QUIC links and sealed packets over UDP, and blocks over TCP.
+pub mod transport {
+    pub use dfnode_transport::{
+        Arrival, BindError, BlockHeader, Close, ConnectError, DEFAULT_PORT, Incoming, Link,
+        MAX_PACKET_BODY_BYTES, PacketKind, PathProbe, Reach, Room, SEAL_BYTES, SendBlockError,
+        SendMessageError, SyncAnswer, SyncError, SyncReply, TlsError, Transport, TransportConfig,
+        Visit, is_lost,
+    };
+}
+
+/// Checks that no untrusted user can have planted a file.
+pub mod trusted_path {
+    pub use dfnode_base::trusted_path::{check, open, writable_key};
+}
+
+/// Computes whole-file digests during the download.
+pub mod whole_digest {
+    pub use dfnode_store::whole_digest::{
+        Algorithm, DigestError, Hasher, WholeDigest, of_file, of_task,
+    };
+}

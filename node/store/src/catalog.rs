@@ -1,0 +1,394 @@
+//! The in-memory catalog of tasks. Running totals spare frequent queries a scan of all tasks.
+//!
+//! The totals derive from slots, pins and newer tasks. These are modified only inside [`Catalog::change`], which
+//! subtracts a task from the totals before the change and adds it back afterwards.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use dfnode_base::ambient;
+use dfnode_tracker::TaskId;
+
+use super::entry::{Entry, Unwritten};
+use super::newer::NewerTask;
+
+/// How far a last-use time may be ahead of the clock. Uses within one millisecond get consecutive timestamps.
+const MAX_AHEAD_MS: u64 = 60_000;
+/// Idle files are closed after this many reads, which bounds how many stay open.
+const READS_PER_SWEEP: usize = 256;
+
+/// All tasks and their reservations.
+pub(super) struct Catalog {
+    slots: BTreeMap<TaskId, Slot>,
+    /// Tasks that this release cannot read and can only remove.
+    newer: BTreeMap<TaskId, NewerTask>,
+    pins: BTreeMap<TaskId, u32>,
+    used_bytes: u64,
+    /// The evictable tasks. `large` is the subset that each exceed the quota on their own.
+    evictable: ByUse,
+    large: ByUse,
+    quota: u64,
+    unwritten: Arc<Unwritten>,
+    /// Streams whose length was unknown when they came.
+    streams: BTreeSet<TaskId>,
+    /// Tasks that were read since files were last closed, and how often.
+    read: BTreeSet<TaskId>,
+    reads: usize,
+    next_generation: u64,
+    pub(super) last_use_ms: u64,
+    pub(super) opened_ms: u64,
+}
+
+struct Slot {
+    entry: Arc<Entry>,
+    /// Whether space has been reserved. Until then the task cannot be evicted.
+    admitted: bool,
+}
+
+/// Tasks ordered by last use, and their total charge.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct ByUse {
+    order: BTreeSet<(u64, TaskId)>,
+    bytes: u64,
+}
+
+/// A candidate for eviction.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Candidate {
+    pub(super) used_at_ms: u64,
+    pub(super) task: TaskId,
+}
+
+impl ByUse {
+    fn insert(&mut self, used_at_ms: u64, task: TaskId, bytes: u64) {
+        self.order.insert((used_at_ms, task));
+        self.bytes += bytes;
+    }
+
+    fn remove(&mut self, used_at_ms: u64, task: TaskId, bytes: u64) {
+        self.order.remove(&(used_at_ms, task));
+        self.bytes -= bytes;
+    }
+
+    fn least_used(&self) -> Option<Candidate> {
+        let (used_at_ms, task) = *self.order.first()?;
+        Some(Candidate { used_at_ms, task })
+    }
+}
+
+impl Catalog {
+    /// Creates an empty catalog. Tasks larger than `quota` are tracked separately.
+    pub(super) fn new(quota: u64) -> Self {
+        Self {
+            slots: BTreeMap::new(),
+            newer: BTreeMap::new(),
+            pins: BTreeMap::new(),
+            used_bytes: 0,
+            evictable: ByUse::default(),
+            large: ByUse::default(),
+            quota,
+            unwritten: Arc::default(),
+            streams: BTreeSet::new(),
+            read: BTreeSet::new(),
+            reads: 0,
+            next_generation: 0,
+            last_use_ms: 0,
+            opened_ms: ambient::unix_millis(),
+        }
+    }
+
+    /// Applies a change to one task and updates the totals.
+    fn change<T>(&mut self, task: TaskId, change: impl FnOnce(&mut Self) -> T) -> T {
+        if let Some((bytes, used_at_ms)) = self.share_of(task) {
+            self.used_bytes -= bytes;
+            if let Some(used_at_ms) = used_at_ms {
+                self.evictable.remove(used_at_ms, task, bytes);
+                if bytes > self.quota {
+                    self.large.remove(used_at_ms, task, bytes);
+                }
+            }
+        }
+        let changed = change(self);
+        if let Some((bytes, used_at_ms)) = self.share_of(task) {
+            self.used_bytes += bytes;
+            if let Some(used_at_ms) = used_at_ms {
+                self.evictable.insert(used_at_ms, task, bytes);
+                if bytes > self.quota {
+                    self.large.insert(used_at_ms, task, bytes);
+                }
+            }
+        }
+        changed
+    }
+
+    /// Returns a task's charge and, if it is evictable, its last-use time.
+    fn share_of(&self, task: TaskId) -> Option<(u64, Option<u64>)> {
+        if let Some(newer) = self.newer.get(&task) {
+            return Some((newer.bytes, Some(newer.used_at_ms)));
+        }
+        let slot = self.slots.get(&task)?;
+        let is_evictable = slot.admitted && !self.pins.contains_key(&task);
+        let used_at_ms = is_evictable.then(|| slot.entry.used_at_ms());
+        Some((slot.entry.charge(), used_at_ms))
+    }
+
+    fn next_use_ms(&mut self) -> u64 {
+        self.last_use_ms = ambient::unix_millis().max(self.last_use_ms + 1);
+        self.last_use_ms
+    }
+
+    /// Inserts a new version that has no reservation yet. `make` receives a unique generation.
+    pub(super) fn enter(&mut self, make: impl FnOnce(u64, Arc<Unwritten>) -> Entry) -> Arc<Entry> {
+        let entry = Arc::new(make(self.next_generation, Arc::clone(&self.unwritten)));
+        entry.set_used_at_ms(self.next_use_ms());
+        self.insert(Arc::clone(&entry), false);
+        entry
+    }
+
+    /// Inserts a task loaded from the index.
+    pub(super) fn restore(&mut self, make: impl FnOnce(Arc<Unwritten>) -> Entry) {
+        let entry = make(Arc::clone(&self.unwritten));
+        self.last_use_ms = self.last_use_ms.max(entry.used_at_ms());
+        entry.set_charge(entry.needed_bytes());
+        self.insert(Arc::new(entry), true);
+    }
+
+    fn insert(&mut self, entry: Arc<Entry>, admitted: bool) {
+        let task = entry.task;
+        self.take(task);
+        self.next_generation = self.next_generation.max(entry.generation + 1);
+        if entry.grows() {
+            self.streams.insert(task);
+        }
+        let slot = Slot { entry, admitted };
+        self.change(task, |catalog| catalog.slots.insert(task, slot));
+    }
+
+    /// Counts a task that this release cannot read.
+    pub(super) fn keep_newer(&mut self, task: TaskId, newer: NewerTask) {
+        self.next_generation = self.next_generation.max(newer.generation() + 1);
+        self.change(task, |catalog| catalog.newer.insert(task, newer));
+    }
+
+    /// Removes a task that this release cannot read.
+    pub(super) fn take_newer(&mut self, task: TaskId) -> Option<NewerTask> {
+        self.change(task, |catalog| catalog.newer.remove(&task))
+    }
+
+    /// Removes a task and returns it with its charge.
+    pub(super) fn take(&mut self, task: TaskId) -> Option<(Arc<Entry>, u64)> {
+        let slot = self.change(task, |catalog| catalog.slots.remove(&task))?;
+        self.streams.remove(&task);
+        self.read.remove(&task);
+        let charge = slot.entry.charge();
+        slot.entry.set_charge(0);
+        Some((slot.entry, charge))
+    }
+
+    /// Sets the bytes that a task counts against the quota.
+    pub(super) fn charge(&mut self, task: TaskId, bytes: u64) {
+        self.change(task, |catalog| {
+            if let Some(slot) = catalog.slots.get(&task) {
+                slot.entry.set_charge(bytes);
+            }
+        });
+    }
+
+    /// Records a reservation of `bytes`. The task is then evictable whenever it is unpinned.
+    pub(super) fn admit(&mut self, task: TaskId, bytes: u64) {
+        self.change(task, |catalog| {
+            if let Some(slot) = catalog.slots.get_mut(&task) {
+                slot.admitted = true;
+                slot.entry.set_charge(bytes);
+            }
+        });
+    }
+
+    /// Updates the charges of streams whose length is still unknown.
+    pub(super) fn measure_streams(&mut self) {
+        for task in std::mem::take(&mut self.streams) {
+            let Some(slot) = self.slots.get(&task) else {
+                continue;
+            };
+            if !slot.entry.grows() {
+                continue;
+            }
+            self.streams.insert(task);
+            if slot.admitted {
+                let bytes = slot.entry.needed_bytes();
+                self.charge(task, bytes);
+            }
+        }
+    }
+
+    /// Updates a task's last-use time.
+    pub(super) fn touch(&mut self, task: TaskId) -> Option<Arc<Entry>> {
+        let now = self.next_use_ms();
+        self.set_used_at_ms(task, now);
+        self.entry(task).cloned()
+    }
+
+    pub(super) fn set_used_at_ms(&mut self, task: TaskId, at_ms: u64) {
+        self.change(task, |catalog| {
+            if let Some(slot) = catalog.slots.get(&task) {
+                slot.entry.set_used_at_ms(at_ms);
+            }
+        });
+    }
+
+    /// Protects a task from eviction until the matching `unpin`.
+    pub(super) fn pin(&mut self, task: TaskId) {
+        self.change(task, |catalog| *catalog.pins.entry(task).or_insert(0) += 1);
+    }
+
+    /// Releases a pin. Returns whether it was the last.
+    pub(super) fn unpin(&mut self, task: TaskId) -> bool {
+        self.change(task, |catalog| {
+            let count = catalog.pins.get(&task).copied().unwrap_or_default();
+            if count > 1 {
+                catalog.pins.insert(task, count - 1);
+            } else {
+                catalog.pins.remove(&task);
+            }
+            count <= 1
+        })
+    }
+
+    pub(super) fn is_pinned(&self, task: TaskId) -> bool {
+        self.pins.contains_key(&task)
+    }
+
+    /// Whether a task may be evicted.
+    pub(super) fn is_evictable(&self, task: TaskId) -> bool {
+        matches!(self.share_of(task), Some((_, Some(_))))
+    }
+
+    pub(super) fn entry(&self, task: TaskId) -> Option<&Arc<Entry>> {
+        self.slots.get(&task).map(|slot| &slot.entry)
+    }
+
+    /// Every task that this release can read.
+    pub(super) fn entries(&self) -> impl ExactSizeIterator<Item = &Arc<Entry>> {
+        self.slots.values().map(|slot| &slot.entry)
+    }
+
+    pub(super) const fn used_bytes(&self) -> u64 {
+        self.used_bytes
+    }
+
+    /// The total charge of evictable tasks.
+    pub(super) const fn evictable_bytes(&self) -> u64 {
+        self.evictable.bytes
+    }
+
+    /// The total charge of evictable tasks that each fit in the quota.
+    pub(super) const fn small_evictable_bytes(&self) -> u64 {
+        self.evictable.bytes - self.large.bytes
+    }
+
+    /// The bytes that are reserved but not yet written.
+    pub(super) fn unwritten_bytes(&self) -> u64 {
+        self.unwritten.bytes()
+    }
+
+    pub(super) fn least_used(&self) -> Option<Candidate> {
+        self.evictable.least_used()
+    }
+
+    /// The least recently used evictable task that exceeds the quota on its own.
+    pub(super) fn least_used_large(&self) -> Option<Candidate> {
+        self.large.least_used()
+    }
+
+    /// Evictable tasks last used before `unix_ms`, oldest first.
+    pub(super) fn unused_since(&self, unix_ms: u64) -> Vec<TaskId> {
+        let order = self.evictable.order.iter();
+        let unused = order.take_while(|(used_at_ms, _)| *used_at_ms < unix_ms);
+        unused.map(|(_, task)| *task).collect()
+    }
+
+    /// Shifts future last-use times back after a clock correction; otherwise those tasks would not age. Returns the
+    /// changed tasks.
+    pub(super) fn follow_clock(&mut self) -> Vec<Arc<Entry>> {
+        let now = ambient::unix_millis();
+        // Only tasks of a newer release can have a later time, and they are all in `evictable`.
+        let known = self.last_use_ms.max(self.opened_ms);
+        let last = self.evictable.order.last();
+        let latest = last.map_or(known, |(used_at_ms, _)| known.max(*used_at_ms));
+        let ahead = latest.saturating_sub(now);
+        if ahead <= MAX_AHEAD_MS {
+            return Vec::new();
+        }
+        let correct = |at_ms: u64| {
+            if at_ms > now {
+                at_ms.saturating_sub(ahead)
+            } else {
+                at_ms
+            }
+        };
+        self.last_use_ms = correct(self.last_use_ms);
+        self.opened_ms = correct(self.opened_ms);
+        for task in self.newer.keys().copied().collect::<Vec<_>>() {
+            self.change(task, |catalog| {
+                if let Some(newer) = catalog.newer.get_mut(&task) {
+                    newer.used_at_ms = correct(newer.used_at_ms);
+                }
+            });
+        }
+        let wrong = self.entries().filter(|entry| entry.used_at_ms() > now);
+        let wrong: Vec<Arc<Entry>> = wrong.map(Arc::clone).collect();
+        for entry in &wrong {
+            self.set_used_at_ms(entry.task, correct(entry.used_at_ms()));
+        }
+        wrong
+    }
+
+    /// Records a read, which may have opened the task's file. Periodically returns the entries whose files can be
+    /// closed.
+    pub(super) fn note_read(&mut self, task: TaskId) -> Vec<Arc<Entry>> {
+        self.read.insert(task);
+        self.reads += 1;
+        if self.reads < READS_PER_SWEEP {
+            return Vec::new();
+        }
+        self.reads = 0;
+        // A pinned task's file is closed when its last pin is released.
+        let idle = std::mem::take(&mut self.read).into_iter();
+        let idle = idle.filter(|task| !self.is_pinned(*task));
+        idle.filter_map(|task| self.entry(task).cloned()).collect()
+    }
+}
+
+#[cfg(test)]
+impl Catalog {
+    /// Compares the totals with what a walk through all tasks finds.
+    pub(super) fn assert_totals(&self) {
+        let used = |slot: &Slot| slot.entry.charge();
+        let newer = || self.newer.iter().map(|(task, newer)| (*task, newer));
+        let used_bytes: u64 = self.slots.values().map(used).sum();
+        let newer_bytes: u64 = newer().map(|(_, newer)| newer.bytes).sum();
+        assert_eq!(self.used_bytes, used_bytes + newer_bytes);
+
+        let (mut evictable, mut large) = (ByUse::default(), ByUse::default());
+        let is_free = |(task, slot): &(&TaskId, &Slot)| slot.admitted && !self.is_pinned(**task);
+        let slots = self.slots.iter().filter(is_free);
+        let slots = slots.map(|(task, slot)| (slot.entry.used_at_ms(), *task, used(slot)));
+        let newer = newer().map(|(task, newer)| (newer.used_at_ms, task, newer.bytes));
+        for (used_at_ms, task, bytes) in slots.chain(newer) {
+            evictable.insert(used_at_ms, task, bytes);
+            if bytes > self.quota {
+                large.insert(used_at_ms, task, bytes);
+            }
+        }
+        assert_eq!((&self.evictable, &self.large), (&evictable, &large));
+
+        let unwritten = |entry: &Arc<Entry>| entry.charge().saturating_sub(entry.written_bytes());
+        assert_eq!(
+            self.unwritten_bytes(),
+            self.entries().map(unwritten).sum::<u64>()
+        );
+        let grows = |task: &&TaskId| self.slots[*task].entry.grows();
+        let streams = self.slots.keys().filter(grows);
+        assert!(streams.into_iter().all(|task| self.streams.contains(task)));
+    }
+}

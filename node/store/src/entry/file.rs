@@ -1,0 +1,155 @@
+//! Creates, reads and writes a task's file.
+
+use std::fs::{self, File, OpenOptions};
+use std::io;
+use std::ops::Range;
+use std::os::unix::fs::OpenOptionsExt;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use dfnode_base::buffers::Buffer;
+use dfnode_tracker::BlockIndex;
+
+use super::{Entry, Opening, Stage, Stamp, Written};
+use crate::error::ReadError;
+
+/// Reads a range. Returns `None` if the file ends before it or, with `exact`, within it. Blocking.
+pub(crate) fn read_range(
+    file: &File,
+    range: &Range<u64>,
+    exact: bool,
+) -> Result<Option<Bytes>, ReadError> {
+    let length = usize::try_from(range.end - range.start).unwrap_or(usize::MAX);
+    let (mut buffer, mut filled) = (Buffer::new(length), 0);
+    while filled < length {
+        match rustix::io::pread(file, &mut buffer[filled..], range.start + filled as u64) {
+            Ok(0) => break,
+            Ok(count) => filled += count,
+            Err(rustix::io::Errno::INTR) => {}
+            Err(errno) => return Err(ReadError::Io(errno.into())),
+        }
+    }
+    let whole = filled == length || (!exact && filled > 0);
+    Ok(whole.then(|| buffer.freeze(filled)))
+}
+
+impl Entry {
+    /// Reads a range of the file. Blocking.
+    pub(crate) fn read_range(
+        &self,
+        range: &Range<u64>,
+        exact: bool,
+    ) -> Result<Option<Bytes>, ReadError> {
+        read_range(&*self.file()?, range, exact)
+    }
+
+    /// Returns the file, opening it if needed. Blocks briefly.
+    ///
+    /// If the file was deleted externally, an empty one is created, and its blocks then fail verification.
+    pub(crate) fn file(&self) -> io::Result<Arc<File>> {
+        if let Some(file) = &self.lock().file {
+            return Ok(Arc::clone(file));
+        }
+        let mut options = OpenOptions::new();
+        let options = options.read(true).write(true).mode(0o600);
+        let (file, is_new) = match options.open(&self.path) {
+            // Another thread may create the file first.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                (options.create(true).truncate(false).open(&self.path)?, true)
+            }
+            opened => (opened?, false),
+        };
+        let mut state = self.lock();
+        if state.stage == Stage::Removed {
+            if is_new {
+                fs::remove_file(&self.path)?;
+            }
+            return Err(io::ErrorKind::NotFound.into());
+        }
+        state.unsynced |= is_new;
+        Ok(Arc::clone(state.file.get_or_insert_with(|| Arc::new(file))))
+    }
+
+    /// Closes the file. The next use reopens it.
+    pub(crate) fn close_file(&self) {
+        self.lock().file = None;
+    }
+
+    /// Creates the file. Returns the blocks that are waiting for it, or `None` if the task was removed. Blocking.
+    pub(crate) fn create_file(&self) -> io::Result<Option<Vec<BlockIndex>>> {
+        let mut options = OpenOptions::new();
+        let file = options
+            .read(true)
+            .write(true)
+            .create_new(true)
+            .mode(0o600)
+            .open(&self.path)?;
+        let mut state = self.lock();
+        if state.stage == Stage::Removed {
+            return Ok(None);
+        }
+        state.file = Some(Arc::new(file));
+        state.unsynced = true;
+        state.stage = Stage::Ready;
+        Ok(Some(state.pending.keys().copied().collect()))
+    }
+
+    /// Notifies waiters that the file is ready, unless the task was removed meanwhile.
+    pub(crate) fn announce(&self) {
+        self.opened.send_if_modified(|opening| {
+            let waited = *opening == Opening::Pending;
+            if waited {
+                *opening = Opening::Ready;
+            }
+            waited
+        });
+    }
+
+    /// Closes the file if no write or sync is outstanding. The next use reopens it.
+    pub(crate) fn close_idle(&self) {
+        let mut state = self.lock();
+        if state.pending.is_empty() && state.writing.is_empty() && !state.unsynced {
+            state.file = None;
+            state.verification.drop_digests();
+            // An emptied B-tree still holds a node of eleven slots.
+            (state.pending, state.writing) = Default::default();
+        }
+    }
+
+    /// Claims a pending block and returns its bytes and offset, unless another thread is writing it.
+    pub(crate) fn begin_write(&self, block: BlockIndex) -> Option<(Bytes, u64)> {
+        let mut state = self.lock();
+        let bytes = state.pending.get(&block)?.clone();
+        let offset = state.meta.layout.range_of(block).start;
+        state.writing.insert(block).then_some((bytes, offset))
+    }
+
+    /// Records the outcome of a write started with [`begin_write`](Self::begin_write).
+    pub(crate) fn end_write_if(
+        &self,
+        block: BlockIndex,
+        bytes: &Bytes,
+        in_file: bool,
+        stamp: Option<Stamp>,
+    ) -> Written {
+        let mut state = self.lock();
+        state.writing.remove(&block);
+        let is_last = state.writing.is_empty();
+        state.verification.write_ended(stamp, is_last);
+        match state.pending.get(&block) {
+            None => return Written::Dropped,
+            Some(current) if !in_file || current.as_ptr() != bytes.as_ptr() => {
+                return Written::Again;
+            }
+            Some(_) => {}
+        }
+        state.pending.remove(&block);
+        state.unsynced = true;
+        state.verification.wrote(block);
+        self.progress.change(|progress| {
+            progress.written.insert(block);
+            true
+        });
+        Written::Done(bytes.len() as u64)
+    }
+}

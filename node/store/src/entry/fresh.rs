@@ -1,0 +1,63 @@
+//! A large file that arrives quickly is *fresh*: the store does not sync it yet, which leaves the disk to the output.
+//!
+//! The index lists its signed blocks anyway, so a killed node keeps them. That is safe after a power cut too, because
+//! every block is compared with its digest after a restart.
+
+use std::time::Duration;
+
+use dfnode_base::ambient::Clock;
+use dfnode_gossip::Now;
+use dfnode_tracker::{BlockSet, Meta, SignedBatch};
+
+use super::{Entry, count};
+
+/// Smaller files cost little to sync.
+const MIN_BYTES: u64 = 64 * 1024 * 1024;
+/// How long a file stays fresh without any progress.
+const START_TIME: Duration = Duration::from_secs(3);
+/// The further time that it earns in proportion to its progress. The kernel itself writes pages back after 30 s.
+const EARNED_TIME: Duration = Duration::from_secs(17);
+/// No file stays unsynced for longer.
+pub const MAX_FRESH_TIME: Duration = START_TIME.saturating_add(EARNED_TIME);
+
+pub(super) struct Fresh {
+    since: Now,
+    blocks: u32,
+    signed: BlockSet,
+}
+
+impl Fresh {
+    /// Returns `None` if a new file of this version is never fresh.
+    pub(super) fn of(meta: &Meta) -> Option<Box<Self>> {
+        let blocks = meta.layout.blocks()?;
+        (meta.layout.length()? >= MIN_BYTES).then(|| {
+            Box::new(Self {
+                since: Clock::now(),
+                blocks,
+                signed: BlockSet::new(),
+            })
+        })
+    }
+
+    pub(super) fn note_signed(&mut self, batch: &SignedBatch) {
+        let end = batch.first.0.saturating_add(count(&batch.digests));
+        self.signed.insert_run(batch.first.0..end.min(self.blocks));
+    }
+
+    /// The part of `written` that the index may list without a sync, or `None` if it is time to sync.
+    pub(super) fn listable(&self, written: &BlockSet, needs_all: bool) -> Option<BlockSet> {
+        let mut listed = written.clone();
+        for unsigned in written.minus(&self.signed) {
+            listed.remove(unsigned);
+        }
+        let allowed = START_TIME + EARNED_TIME * listed.len() / self.blocks;
+        let is_in_time = Clock::now().saturating_since(self.since) < allowed;
+        (is_in_time && (!needs_all || listed.len() == written.len())).then_some(listed)
+    }
+}
+
+impl Entry {
+    pub(crate) fn is_fresh(&self) -> bool {
+        self.lock().fresh.is_some()
+    }
+}

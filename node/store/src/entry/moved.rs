@@ -1,0 +1,41 @@
+//! The entry of a complete version that moves to another task id.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use dfnode_tracker::{SignedBatch, TaskId};
+
+use super::{Entry, Opening, Stage, Unwritten, count};
+
+impl Entry {
+    /// The batches that the index does not have yet.
+    pub(crate) fn uncommitted_batches(&self) -> Vec<SignedBatch> {
+        self.lock().batches.clone()
+    }
+
+    /// An entry for the same file under another id and path. Its blocks are verified again before they are served.
+    pub(crate) fn moved(
+        &self,
+        task: TaskId,
+        place: (u64, PathBuf),
+        unwritten: Arc<Unwritten>,
+        batches: Vec<SignedBatch>,
+    ) -> Self {
+        let entry = Self::new(task, &self.meta(), self.about(), place, unwritten);
+        entry.opened.send_replace(Opening::Ready);
+        let written = self.progress.borrow().written.clone();
+        entry.progress.change(|progress| {
+            progress.written = written;
+            true
+        });
+        {
+            let (old, mut new) = (self.lock(), entry.lock());
+            (new.complete, new.stage, new.fresh) = (true, Stage::Ready, None);
+            new.file = old.file.clone().filter(|_| old.unsynced);
+            new.unsynced = new.file.is_some();
+            new.digests = batches.iter().map(|batch| count(&batch.digests)).sum();
+            new.batches = batches;
+        }
+        entry
+    }
+}

@@ -1,0 +1,69 @@
+//! The state of a task that a commit writes to the index.
+
+use std::fs::File;
+use std::sync::Arc;
+
+use super::{Entry, Stage};
+use crate::index::TaskChange;
+use crate::record::{BegunRecord, TaskRecord};
+
+/// The state of a task to commit.
+pub(crate) struct Snapshot {
+    /// The file to sync before `change` is written to the index.
+    pub(crate) file: Option<Arc<File>>,
+    pub(crate) change: TaskChange,
+}
+
+impl Entry {
+    /// Takes the state to commit, with every written block if `needs_all`. Returns `None` if the task has no file.
+    pub(crate) fn snapshot(&self, needs_all: bool) -> Option<Snapshot> {
+        let mut state = self.lock();
+        if state.stage != Stage::Ready {
+            return None;
+        }
+        let written = self.progress.borrow().written.clone();
+        let fresh = state.fresh.as_ref();
+        let listed = fresh.and_then(|fresh| fresh.listable(&written, needs_all));
+        state.fresh.take_if(|_| listed.is_none());
+        let needs_sync = listed.is_none() && std::mem::take(&mut state.unsynced);
+        let is_all = listed
+            .as_ref()
+            .is_none_or(|some| some.len() == written.len());
+        let record = TaskRecord {
+            generation: self.generation,
+            used_at_ms: self.used_at_ms(),
+            complete: state.complete && is_all,
+            meta: state.meta.clone(),
+            about: state.about.clone(),
+        };
+        let begun = BegunRecord {
+            generation: self.generation,
+            blocks: state.begun.values().cloned().collect(),
+        };
+        let change = TaskChange {
+            task: self.task,
+            record,
+            have: listed.unwrap_or(written),
+            begun,
+            first_batch: state.first_batch,
+            // They stay in memory until the index has them, because a block without a digest passes verification.
+            batches: state.batches.clone(),
+        };
+        Some(Snapshot {
+            file: state.file.clone().filter(|_| needs_sync),
+            change,
+        })
+    }
+
+    /// Whether a later commit must sync the file.
+    pub(crate) fn is_unsynced(&self) -> bool {
+        self.lock().unsynced
+    }
+
+    /// Records that the index has `change`.
+    pub(crate) fn committed(&self, change: &TaskChange) {
+        let mut state = self.lock();
+        state.batches = state.batches.split_off(change.batches.len());
+        state.first_batch += change.batches.len() as u64;
+    }
+}

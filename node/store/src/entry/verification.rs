@@ -1,0 +1,255 @@
+//! Tracks which blocks of a file must be verified again before use.
+//!
+//! Blocks that this process wrote or verified are trusted until the file is modified externally. To detect that, the
+//! file's [`Stamp`] is checked before each write and each use. Blocks from before a restart are verified against their
+//! signed digests on first use. Verifications also expire, because a disk can corrupt data silently. A block without a
+//! digest is accepted: only the digest of the whole file, if there is one, can check it.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File, Metadata};
+use std::io;
+use std::ops::Range;
+use std::os::unix::fs::MetadataExt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dfnode_base::disk::read_resident;
+use dfnode_gossip::Now;
+use dfnode_tracker::{BlockDigest, BlockIndex, BlockSet, SignedBatch};
+use tracing::warn;
+
+use super::{BlockLocation, Entry};
+
+/// How long the verification of an unmodified file stays valid.
+const MAX_VERIFICATION_AGE: Duration = Duration::from_hours(1);
+
+/// The signed digests of a task's blocks. If signers disagree, any digest is accepted, because the tracker has already
+/// decided which bytes to keep.
+#[derive(Debug, Default)]
+pub(crate) struct Digests(BTreeMap<BlockIndex, Vec<BlockDigest>>);
+
+impl Digests {
+    pub(crate) fn of(batches: &[SignedBatch]) -> Self {
+        let mut digests: BTreeMap<BlockIndex, Vec<BlockDigest>> = BTreeMap::new();
+        for batch in batches {
+            for (index, digest) in (batch.first.0..).zip(&batch.digests) {
+                digests.entry(BlockIndex(index)).or_default().push(*digest);
+            }
+        }
+        Self(digests)
+    }
+
+    /// Whether `bytes` match one of the block's digests, or the block has none.
+    pub(crate) fn allow(&self, block: BlockIndex, bytes: &[u8]) -> bool {
+        !self.0.contains_key(&block) || self.confirm(block, bytes)
+    }
+
+    /// Whether `bytes` match one of the block's digests.
+    pub(crate) fn confirm(&self, block: BlockIndex, bytes: &[u8]) -> bool {
+        let known = self.0.get(&block);
+        known.is_some_and(|known| known.contains(&BlockDigest::of(bytes)))
+    }
+}
+
+/// A file's change time, length and inode, used to detect external modification.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Stamp {
+    changed: (i64, i64),
+    length: u64,
+    inode: (u64, u64),
+}
+
+impl Stamp {
+    /// Reads the current stamp of `file`.
+    pub(crate) fn of(file: &File) -> io::Result<Self> {
+        file.metadata().map(|found| Self::from(&found))
+    }
+}
+
+impl From<&Metadata> for Stamp {
+    fn from(found: &Metadata) -> Self {
+        Self {
+            changed: (found.ctime(), found.ctime_nsec()),
+            length: found.len(),
+            inode: (found.dev(), found.ino()),
+        }
+    }
+}
+
+/// The verification state of a file.
+#[derive(Debug, Default)]
+pub(crate) struct Verification {
+    /// Blocks that need no verification.
+    verified: BlockSet,
+    /// Incremented when `verified` is cleared, which invalidates verifications in progress.
+    round: u64,
+    /// When this round began.
+    since: Option<Now>,
+    /// The last stamp seen while no write was in progress.
+    stamp: Option<Stamp>,
+    /// The number of external modifications detected.
+    touches: u64,
+    /// The newest stamp of the writes that overlap now.
+    writing: Option<Stamp>,
+    /// Counts finished writes, so that a stamp check can detect a concurrent one.
+    writes: u64,
+    digests: Option<Arc<Digests>>,
+}
+
+impl Verification {
+    pub(crate) fn wrote(&mut self, block: BlockIndex) {
+        self.verified.insert(block);
+    }
+
+    /// Records the file's `stamp` after a write. `is_last` means that no other write is in progress.
+    pub(super) fn write_ended(&mut self, stamp: Option<Stamp>, is_last: bool) {
+        self.writes += 1;
+        self.writing = self.writing.max(stamp);
+        if is_last {
+            self.stamp = self.writing.take();
+        }
+    }
+
+    pub(super) fn took_back(&mut self, block: BlockIndex) {
+        self.verified.remove(block);
+    }
+
+    /// Drops the cached digests, because they are outdated or the task is idle.
+    pub(super) fn drop_digests(&mut self) {
+        self.digests = None;
+    }
+
+    pub(crate) fn is_verified(&self, block: BlockIndex) -> bool {
+        self.verified.contains(block)
+    }
+
+    pub(super) const fn writes(&self) -> u64 {
+        self.writes
+    }
+
+    /// Starts a new round if the stamp changed or the round expired. No write may be in progress.
+    pub(crate) fn check(&mut self, stamp: Stamp, now: Now) {
+        let is_touched = self.stamp.is_some_and(|known| known != stamp);
+        self.touches += u64::from(is_touched);
+        let since = *self.since.get_or_insert(now);
+        if is_touched || now.saturating_since(since) > MAX_VERIFICATION_AGE {
+            self.verified = BlockSet::new();
+            self.round += 1;
+            self.since = Some(now);
+        }
+        self.stamp = Some(stamp);
+    }
+}
+
+impl Entry {
+    /// Marks all blocks as unverified if the file was modified externally or the round expired. Blocks briefly.
+    pub(crate) fn check(&self, now: Now) -> io::Result<()> {
+        let writes = self.lock().verification.writes();
+        let mut stamp = Stamp::of(&*self.file()?)?;
+        if fs::metadata(&self.path).map_or(true, |found| Stamp::from(&found).inode != stamp.inode) {
+            // The file was deleted or replaced.
+            self.close_file();
+            stamp = Stamp::of(&*self.file()?)?;
+        }
+        self.note_stamp(stamp, writes, now);
+        Ok(())
+    }
+
+    /// Reads a block if that needs neither the disk nor hashing.
+    pub(crate) fn read_at_once(&self, block: BlockIndex, now: Now) -> Option<Bytes> {
+        let round = self.round();
+        let BlockLocation::File {
+            range,
+            verified: true,
+            ..
+        } = self.locate(block)
+        else {
+            return None;
+        };
+        let file = self.lock().file.clone()?;
+        let bytes = read_resident(&file, &range)?;
+        let writes = self.lock().verification.writes();
+        self.note_stamp(Stamp::of(&file).ok()?, writes, now);
+        (self.round() == round).then_some(bytes)
+    }
+
+    /// Checks a stamp that was read after `writes` writes, unless a further write may have changed it.
+    fn note_stamp(&self, stamp: Stamp, writes: u64, now: Now) {
+        let mut state = self.lock();
+        if state.writing.is_empty() && state.verification.writes() == writes {
+            state.verification.check(stamp, now);
+        }
+    }
+
+    /// Returns the unverified blocks that overlap `range`, and the current round.
+    pub(crate) fn unverified(&self, range: &Range<u64>) -> (Vec<BlockIndex>, u64) {
+        let state = self.lock();
+        let written = self.progress.borrow().written.clone();
+        let unverified = written
+            .minus(&state.verification.verified)
+            .filter(|block| state.overlaps(*block, range))
+            .collect();
+        (unverified, state.verification.round)
+    }
+
+    /// Returns the cached digests.
+    pub(crate) fn digests(&self) -> Option<Arc<Digests>> {
+        self.lock().verification.digests.clone()
+    }
+
+    /// Caches the digests of the uncommitted batches and of those that `load` reads from the index.
+    pub(crate) fn load_digests<E>(
+        &self,
+        load: impl Fn() -> Result<Vec<SignedBatch>, E>,
+    ) -> Result<Arc<Digests>, E> {
+        let (mut stored, mut state) = loop {
+            let first_batch = self.lock().first_batch;
+            let (stored, state) = (load()?, self.lock());
+            // Otherwise a commit has moved batches to the index after it was read.
+            if state.first_batch == first_batch {
+                break (stored, state);
+            }
+        };
+        stored.extend(state.batches.iter().cloned());
+        let digests = Arc::new(Digests::of(&stored));
+        state.verification.digests = Some(Arc::clone(&digests));
+        Ok(digests)
+    }
+
+    /// Compares a block with its digest; `false` if it is damaged or cannot be read. Blocking.
+    pub(crate) fn verify(&self, block: BlockIndex, digests: &Digests, round: u64) -> bool {
+        let BlockLocation::File { range, exact, .. } = self.locate(block) else {
+            return true;
+        };
+        let is_sound = match self.read_range(&range, exact) {
+            Ok(bytes) => bytes.is_some_and(|bytes| digests.allow(block, &bytes)),
+            Err(error) => {
+                warn!(task = %self.task, %block, %error, "a block cannot be read");
+                false
+            }
+        };
+        if is_sound {
+            self.set_verified(block, round);
+        }
+        is_sound
+    }
+
+    /// Marks a block as verified, unless `round` has ended.
+    pub(crate) fn set_verified(&self, block: BlockIndex, round: u64) {
+        let mut state = self.lock();
+        if state.verification.round == round {
+            state.verification.verified.insert(block);
+        }
+    }
+
+    /// The number of external modifications detected.
+    pub(crate) fn touches(&self) -> u64 {
+        self.lock().verification.touches
+    }
+
+    /// The current verification round.
+    pub(crate) fn round(&self) -> u64 {
+        self.lock().verification.round
+    }
+}

@@ -1,0 +1,465 @@
+//! The persistent index of tasks and their durable blocks. Only this module uses redb.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use dfnode_base::disk::is_full;
+use dfnode_base::private_file;
+use dfnode_tracker::{BlockIndex, BlockSet, Holds, SignedBatch, TaskId};
+use redb::{
+    Database, ReadTransaction, ReadableDatabase, ReadableTable, StorageError, TableDefinition,
+    TableError, WriteTransaction,
+};
+use tracing::warn;
+
+use super::record::{BegunBlock, BegunRecord, TaskRecord, Unreadable, frame, unframe};
+
+const INDEX_FILE: &str = "index.redb";
+/// A damaged index is kept under this name for diagnosis.
+const ASIDE_FILE: &str = "index.damaged";
+/// Memory that the index may use for its pages.
+const PAGE_CACHE_BYTES: usize = 16 * 1024 * 1024;
+
+const TASKS: TableDefinition<'_, &[u8; 32], &[u8]> = TableDefinition::new("tasks");
+const HAVE: TableDefinition<'_, &[u8; 32], &[u8]> = TableDefinition::new("have");
+const BATCHES: TableDefinition<'_, (&[u8; 32], u64), &[u8]> = TableDefinition::new("batches");
+/// Created by the first commit rather than on open, so that an index without this table opens on a full disk.
+const BEGUN: TableDefinition<'_, &[u8; 32], &[u8]> = TableDefinition::new("begun");
+
+/// The index on disk. One thread uses it at a time, which suffices because it is off the hot path of transfers.
+pub(super) struct Index {
+    path: PathBuf,
+    slot: Mutex<Slot>,
+}
+
+/// Holds the open database.
+#[derive(Default)]
+struct Slot {
+    /// `None` after a disk error. The next use reopens the database.
+    database: Option<Database>,
+    /// Whether the store is closed, which prevents reopening.
+    is_closed: bool,
+}
+
+impl Slot {
+    fn take(&mut self, path: &Path) -> Result<Database, IndexError> {
+        match self.database.take() {
+            Some(database) => Ok(database),
+            None if self.is_closed => Err(IndexError::Closed),
+            None => open_database(path),
+        }
+    }
+}
+
+/// A task as loaded from the index.
+pub(super) struct Indexed {
+    pub(super) task: TaskId,
+    pub(super) record: TaskRecord,
+    pub(super) have: BlockSet,
+    pub(super) begun: Vec<BegunBlock>,
+    pub(super) batches: Vec<SignedBatch>,
+    /// The number that the next batch gets.
+    pub(super) next_batch: u64,
+}
+
+/// The contents of the index when it is opened.
+#[derive(Default)]
+pub(super) struct Loaded {
+    pub(super) tasks: Vec<Indexed>,
+    /// Tasks that a newer release stored, in records that this one cannot read.
+    pub(super) newer: Vec<TaskId>,
+    /// Tasks with damaged or orphaned records.
+    pub(super) remains: Vec<TaskId>,
+}
+
+/// The changes of one commit. Removals are applied first.
+#[derive(Default)]
+pub(super) struct Changes {
+    pub(super) removed: Vec<TaskId>,
+    pub(super) tasks: Vec<TaskChange>,
+}
+
+/// The new state of a task.
+pub(super) struct TaskChange {
+    pub(super) task: TaskId,
+    pub(super) record: TaskRecord,
+    pub(super) have: BlockSet,
+    pub(super) begun: BegunRecord,
+    /// The number of the first of `batches`.
+    pub(super) first_batch: u64,
+    pub(super) batches: Vec<SignedBatch>,
+}
+
+/// Why an operation failed. The index is unchanged.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum IndexError {
+    /// The database's own error.
+    #[error("{0}")]
+    Database(#[source] Box<redb::Error>),
+    /// redb panicked, which indicates a damaged file.
+    #[error("the file is damaged")]
+    Panicked,
+    /// Its store is closed.
+    #[error("the store is closed")]
+    Closed,
+    /// A record exceeds the size limit.
+    #[error("a record is too large")]
+    TooLarge,
+}
+
+impl<E: Into<redb::Error>> From<E> for IndexError {
+    fn from(error: E) -> Self {
+        Self::Database(Box::new(error.into()))
+    }
+}
+
+impl IndexError {
+    /// Returns the I/O error kind if the cause is a full disk.
+    pub(super) fn no_room(&self) -> Option<io::ErrorKind> {
+        let Self::Database(error) = self else {
+            return None;
+        };
+        let redb::Error::Io(error) = error.as_ref() else {
+            return None;
+        };
+        Some(error.kind()).filter(|kind| is_full(*kind))
+    }
+
+    /// Whether the file is corrupt, as opposed to inaccessible.
+    fn is_damage(&self) -> bool {
+        let Self::Database(error) = self else {
+            return !matches!(self, Self::Closed);
+        };
+        if let redb::Error::Io(error) = error.as_ref() {
+            return matches!(
+                error.kind(),
+                io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof
+            );
+        }
+        // `PreviousIo` does not reveal the original cause.
+        !matches!(
+            error.as_ref(),
+            redb::Error::PreviousIo | redb::Error::DatabaseAlreadyOpen
+        )
+    }
+}
+
+impl Index {
+    /// Opens the index in `folder`. A damaged index is moved aside and replaced by an empty one. An I/O error leaves
+    /// the file untouched.
+    pub(super) fn open(folder: &Path) -> Result<(Self, Loaded), IndexError> {
+        let path = folder.join(INDEX_FILE);
+        let open = || -> Result<_, IndexError> {
+            let database = open_database(&path)?;
+            let loaded = guarded(|| load(&database))?;
+            Ok((database, loaded))
+        };
+        // Retry once, because a single transient I/O error makes the database handle unusable.
+        let (database, loaded) = match open().or_else(|_| open()) {
+            Ok(loaded) => loaded,
+            Err(error) if !error.is_damage() => return Err(error),
+            Err(error) => {
+                warn!(index = %path.display(), %error, "the index of the cache is damaged; the cache starts empty");
+                // Both fail if there is no file. Opening reports any remaining problem.
+                let _ = fs::rename(&path, folder.join(ASIDE_FILE));
+                let _ = fs::remove_file(&path);
+                (open_database(&path)?, Loaded::default())
+            }
+        };
+        Ok((
+            Self {
+                path,
+                slot: Mutex::new(Slot {
+                    database: Some(database),
+                    is_closed: false,
+                }),
+            },
+            loaded,
+        ))
+    }
+
+    /// Closes the database even if references to the index remain.
+    pub(super) fn close(&self) {
+        let closed = Slot {
+            database: None,
+            is_closed: true,
+        };
+        drop(std::mem::replace(&mut *self.lock(), closed));
+    }
+
+    /// The signed batches of a task.
+    pub(super) fn batches(&self, task: TaskId) -> Result<Vec<SignedBatch>, IndexError> {
+        let mut slot = self.lock();
+        let database = slot.take(&self.path)?;
+        let database = &*slot.database.insert(database);
+        guarded(|| {
+            let key = task.as_bytes();
+            let table = database.begin_read()?.open_table(BATCHES)?;
+            let mut batches = Vec::new();
+            for row in table.range((key, 0)..=(key, u64::MAX))? {
+                let (_, record) = row?;
+                batches.extend(unframe::<SignedBatch>(record.value()).ok());
+            }
+            Ok(batches)
+        })
+    }
+
+    /// Commits `changes` atomically and durably.
+    pub(super) fn apply(&self, changes: &Changes) -> Result<(), IndexError> {
+        let mut slot = self.lock();
+        let database = slot.take(&self.path)?;
+        guarded(|| commit(&database, changes))?;
+        slot.database = Some(database);
+        Ok(())
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Slot> {
+        self.slot.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Runs `work` and turns a panic into an error, because redb can panic on a corrupt file.
+fn guarded<T>(work: impl FnOnce() -> Result<T, IndexError>) -> Result<T, IndexError> {
+    catch_unwind(AssertUnwindSafe(work)).unwrap_or(Err(IndexError::Panicked))
+}
+
+fn open_database(path: &Path) -> Result<Database, IndexError> {
+    guarded(|| {
+        let file = private_file::open(path).map_err(StorageError::from)?;
+        let database = Database::builder()
+            .set_cache_size(PAGE_CACHE_BYTES)
+            .create_file(file)?;
+        if !has_tables(&database) {
+            let transaction = begin(&database)?;
+            transaction.open_table(TASKS)?;
+            transaction.open_table(HAVE)?;
+            transaction.open_table(BATCHES)?;
+            transaction.commit()?;
+        }
+        Ok(database)
+    })
+}
+
+/// Checks for the tables without writing, so that the index opens on a full disk.
+fn has_tables(database: &Database) -> bool {
+    database.begin_read().is_ok_and(|transaction| {
+        transaction.open_table(TASKS).is_ok()
+            && transaction.open_table(HAVE).is_ok()
+            && transaction.open_table(BATCHES).is_ok()
+    })
+}
+
+fn begin(database: &Database) -> Result<WriteTransaction, IndexError> {
+    let mut transaction = database.begin_write()?;
+    // So that opening after a crash does not walk the whole index.
+    transaction.set_quick_repair(true);
+    Ok(transaction)
+}
+
+fn commit(database: &Database, changes: &Changes) -> Result<(), IndexError> {
+    let transaction = begin(database)?;
+    {
+        let mut tasks = transaction.open_table(TASKS)?;
+        let mut have = transaction.open_table(HAVE)?;
+        let mut batches = transaction.open_table(BATCHES)?;
+        let mut begun = transaction.open_table(BEGUN)?;
+        for task in &changes.removed {
+            let key = task.as_bytes();
+            tasks.remove(key)?;
+            have.remove(key)?;
+            begun.remove(key)?;
+            batches.retain_in((key, 0)..=(key, u64::MAX), |_, _| false)?;
+        }
+        for change in &changes.tasks {
+            let key = change.task.as_bytes();
+            let holds = Holds::pack(&change.have, change.record.meta.layout.blocks());
+            tasks.insert(
+                key,
+                frame(&change.record)
+                    .ok_or(IndexError::TooLarge)?
+                    .as_slice(),
+            )?;
+            have.insert(key, frame(&holds).ok_or(IndexError::TooLarge)?.as_slice())?;
+            if change.begun.blocks.is_empty() {
+                begun.remove(key)?;
+            } else {
+                let record = frame(&change.begun).ok_or(IndexError::TooLarge)?;
+                begun.insert(key, record.as_slice())?;
+            }
+            for (number, batch) in (change.first_batch..).zip(&change.batches) {
+                batches.insert(
+                    (key, number),
+                    frame(batch).ok_or(IndexError::TooLarge)?.as_slice(),
+                )?;
+            }
+        }
+    }
+    transaction.commit()?;
+    Ok(())
+}
+
+fn load(database: &Database) -> Result<Loaded, IndexError> {
+    let transaction = database.begin_read()?;
+    let have = transaction.open_table(HAVE)?;
+    let mut batches: BTreeMap<TaskId, Vec<Numbered>> = BTreeMap::new();
+    for row in transaction.open_table(BATCHES)?.iter()? {
+        let (key, record) = row?;
+        let (task, number) = key.value();
+        let batch = unframe(record.value());
+        batches
+            .entry(TaskId::from_bytes(*task))
+            .or_default()
+            .push((number, batch));
+    }
+    let mut begun = load_begun(&transaction)?;
+    let mut loaded = Loaded::default();
+    for row in transaction.open_table(TASKS)?.iter()? {
+        let (key, record) = row?;
+        let task = TaskId::from_bytes(*key.value());
+        let holds = have.get(key.value())?;
+        let holds = holds
+            .as_ref()
+            .map(redb::AccessGuard::value)
+            .unwrap_or_default();
+        let batches = batches.remove(&task).unwrap_or_default();
+        let begun = begun.remove(&task);
+        match indexed(task, record.value(), holds, batches) {
+            Ok(mut indexed) => {
+                indexed.begun =
+                    begun.map_or_else(Vec::new, |begun| indexed.valid_partial_blocks(begun));
+                loaded.tasks.push(indexed);
+            }
+            Err(Unreadable::Newer) => loaded.newer.push(task),
+            Err(error @ Unreadable::Damaged) => {
+                warn!(%task, %error, "a task of the cache is dropped");
+                loaded.remains.push(task);
+            }
+        }
+    }
+    loaded.remains.extend(begun.into_keys());
+    Ok(loaded)
+}
+
+/// Loads each task's partial blocks. Damaged records are skipped, which loses only those blocks.
+fn load_begun(transaction: &ReadTransaction) -> Result<BTreeMap<TaskId, BegunRecord>, IndexError> {
+    let table = match transaction.open_table(BEGUN) {
+        Err(TableError::TableDoesNotExist(_)) => return Ok(BTreeMap::new()),
+        opened => opened?,
+    };
+    let mut begun = BTreeMap::new();
+    for row in table.iter()? {
+        let (key, record) = row?;
+        if let Ok(record) = unframe(record.value()) {
+            begun.insert(TaskId::from_bytes(*key.value()), record);
+        }
+    }
+    Ok(begun)
+}
+
+impl Indexed {
+    /// Returns the partial blocks that belong to this task's file, fit its layout and are not yet complete.
+    fn valid_partial_blocks(&self, begun: BegunRecord) -> Vec<BegunBlock> {
+        if begun.generation != self.record.generation {
+            return Vec::new();
+        }
+        let layout = self.record.meta.layout;
+        let fits = |begun: &BegunBlock| {
+            let block = BlockIndex(begun.block);
+            let range = layout.range_of(block);
+            !self.have.contains(block) && u64::from(begun.bytes) <= range.end - range.start
+        };
+        begun.blocks.into_iter().filter(fits).collect()
+    }
+}
+
+/// A signed batch and the number that it was stored under.
+pub(super) type Numbered = (u64, Result<SignedBatch, Unreadable>);
+
+/// Assembles a task from its records. Any record of a newer version makes the whole task unreadable.
+pub(super) fn indexed(
+    task: TaskId,
+    record: &[u8],
+    holds: &[u8],
+    batches: Vec<Numbered>,
+) -> Result<Indexed, Unreadable> {
+    let record = unframe::<TaskRecord>(record);
+    let holds = unframe::<Holds>(holds);
+    let is_newer = record == Err(Unreadable::Newer)
+        || holds == Err(Unreadable::Newer)
+        || batches
+            .iter()
+            .any(|(_, batch)| *batch == Err(Unreadable::Newer));
+    if is_newer {
+        return Err(Unreadable::Newer);
+    }
+    let (record, holds) = (record?, holds?);
+    if !record.meta.is_sound() {
+        return Err(Unreadable::Damaged);
+    }
+    let have = holds
+        .unpack(record.meta.layout.blocks())
+        .ok_or(Unreadable::Damaged)?;
+    let next_batch = match batches.last() {
+        Some((number, _)) => number.checked_add(1).ok_or(Unreadable::Damaged)?,
+        None => 0,
+    };
+    // A damaged batch affects only its own blocks, whose digests are requested again after the restore.
+    let batches = batches
+        .into_iter()
+        .filter_map(|(_, batch)| batch.ok())
+        .collect();
+    Ok(Indexed {
+        task,
+        record,
+        have,
+        begun: Vec::new(),
+        batches,
+        next_batch,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use dfnode_tracker::{Meta, SourceHead, Validators};
+
+    use super::super::about::About;
+    use super::*;
+
+    #[test]
+    fn batch_number_overflow_counts_as_damage() {
+        let head = SourceHead {
+            length: Some(10),
+            validators: Validators::default(),
+            ranges: false,
+            digest: None,
+            authority: None,
+            public: true,
+            ..SourceHead::default()
+        };
+        let record = TaskRecord {
+            generation: 1,
+            used_at_ms: 0,
+            complete: false,
+            meta: Meta::of(&head, [1; 32]).unwrap(),
+            about: About::default(),
+        };
+        let record = frame(&record).unwrap();
+        let holds = frame(&Holds::Nothing).unwrap();
+        let next = |number| {
+            let task = TaskId::from_bytes([1; 32]);
+            indexed(
+                task,
+                &record,
+                &holds,
+                vec![(number, Err(Unreadable::Damaged))],
+            )
+            .map(|indexed| indexed.next_batch)
+        };
+        assert_eq!(next(7), Ok(8));
+        assert_eq!(next(u64::MAX), Err(Unreadable::Damaged));
+    }
+}

@@ -1,0 +1,426 @@
+//! State shared by the store's threads: tasks, reservations and pins.
+//!
+//! Lock order: the catalog first, then a task's state. Neither lock is held during disk I/O.
+
+use std::fs;
+use std::io;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+use dfnode_base::ambient::Clock;
+use dfnode_tracker::{BlockDigest, BlockIndex, Meta, TaskId, VersionId};
+use tokio::sync::{mpsc, watch};
+use tracing::{debug, warn};
+
+use super::about::About;
+use super::catalog::Catalog;
+use super::committer::Committer;
+use super::entry::{BlockLocation, Digests, Entry, Opening};
+use super::error::{ReadError, ReserveError};
+use super::index::Index;
+use super::progress::WriteFailure;
+use super::room::SpaceDecision;
+use super::writer::{Job, Part, WriteQueue};
+use super::{StoreConfig, StoreEvent};
+
+pub(super) struct Inner {
+    pub(super) folder: PathBuf,
+    pub(super) config: StoreConfig,
+    pub(super) queue: WriteQueue,
+    pub(super) committer: Committer,
+    pub(super) index: Index,
+    pub(super) written_bytes: AtomicU64,
+    pub(super) evicted_tasks: AtomicU64,
+    catalog: Mutex<Catalog>,
+    /// Serializes reservations, so that two cannot claim the same free space.
+    admission: Mutex<()>,
+    events: mpsc::UnboundedSender<StoreEvent>,
+}
+
+impl Inner {
+    pub(super) fn new(
+        folder: PathBuf,
+        config: StoreConfig,
+        index: Index,
+        events: mpsc::UnboundedSender<StoreEvent>,
+    ) -> Self {
+        let catalog = Mutex::new(Catalog::new(config.cache_bytes));
+        Self {
+            folder,
+            config,
+            queue: WriteQueue::new(),
+            committer: Committer::new(),
+            index,
+            written_bytes: AtomicU64::new(0),
+            evicted_tasks: AtomicU64::new(0),
+            catalog,
+            admission: Mutex::new(()),
+            events,
+        }
+    }
+
+    pub(super) fn catalog(&self) -> MutexGuard<'_, Catalog> {
+        self.catalog.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn path_of(&self, task: TaskId, generation: u64) -> PathBuf {
+        self.folder.join(format!("{task}.{generation:x}"))
+    }
+
+    /// Returns a watch for each pending reservation.
+    pub(super) fn openings(&self) -> Vec<watch::Receiver<Opening>> {
+        let catalog = self.catalog();
+        let watches = catalog.entries().map(|entry| entry.opened.subscribe());
+        watches
+            .filter(|opened| *opened.borrow() == Opening::Pending)
+            .collect()
+    }
+
+    pub(super) fn entry(&self, task: TaskId) -> Option<Arc<Entry>> {
+        self.catalog().entry(task).cloned()
+    }
+
+    pub(super) fn version(&self, task: TaskId, version: VersionId) -> Option<Arc<Entry>> {
+        self.entry(task).filter(|entry| entry.version == version)
+    }
+
+    /// Finds or creates the entry for a version. The flag is `true` if the entry is new and needs [`Self::open`].
+    pub(super) fn enter(&self, task: TaskId, meta: &Meta, about: About) -> (Arc<Entry>, bool) {
+        if let Some(entry) = self.version(task, meta.version) {
+            entry.refresh(meta, about);
+            self.catalog().charge(task, entry.needed_bytes());
+            self.committer.touch(&entry, 0);
+            return (entry, false);
+        }
+        self.remove(task);
+        let entry = self.catalog().enter(|generation, unwritten| {
+            let path = self.path_of(task, generation);
+            Entry::new(task, meta, about, (generation, path), unwritten)
+        });
+        (entry, true)
+    }
+
+    /// Reserves space for a new entry and creates its file. Blocking.
+    pub(super) fn open(&self, entry: &Arc<Entry>, part: Option<u64>) {
+        let made = self.admit(entry, part).and_then(|()| {
+            entry.create_file().map_err(|error| ReserveError::Io {
+                why: error.to_string(),
+            })
+        });
+        match made {
+            Ok(Some(waiting)) => {
+                self.queue.push(waiting.into_iter().map(|block| Job {
+                    entry: Arc::clone(entry),
+                    block,
+                    part: Part::Whole,
+                }));
+                self.committer.touch(entry, 0);
+                entry.announce();
+            }
+            Ok(None) => unlink(&entry.path),
+            Err(error) => {
+                debug!(task = %entry.task, %error, "cannot reserve space in the cache");
+                self.remove_generation(entry.task, Some(entry.generation), error);
+            }
+        }
+    }
+
+    /// Reserves space for the whole task or, failing that, for `part` more bytes. Blocking.
+    pub(super) fn admit(&self, entry: &Entry, part: Option<u64>) -> Result<(), ReserveError> {
+        let rest = entry.whole_bytes().saturating_sub(entry.charge());
+        let all = self.make_room(entry, rest);
+        if all.is_ok() {
+            entry.set_part(false);
+            return Ok(());
+        }
+        let Some(part) = part.filter(|part| *part < rest) else {
+            return all;
+        };
+        self.make_room(entry, part)?;
+        entry.set_part(true);
+        Ok(())
+    }
+
+    /// Reserves `need` more bytes for a task, evicting others as necessary.
+    fn make_room(&self, entry: &Entry, need: u64) -> Result<(), ReserveError> {
+        let _one_at_a_time = self
+            .admission
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        loop {
+            let free = self.free_bytes();
+            let room = self.catalog().try_reserve(&self.config, entry, need, free);
+            match room {
+                SpaceDecision::Enough => return Ok(()),
+                // If the task was pinned meanwhile, the next iteration picks another.
+                SpaceDecision::Evict(task) => drop(self.evict(task)),
+                SpaceDecision::None(error) => return Err(error),
+            }
+        }
+    }
+
+    /// Whether a task of this size would fit. Blocking.
+    pub(super) fn would_fit(&self, task: Option<TaskId>, bytes: u64) -> bool {
+        let free = self.free_bytes();
+        self.catalog().would_fit(&self.config, task, bytes, free)
+    }
+
+    pub(super) fn free_bytes(&self) -> u64 {
+        super::disk_bytes(&self.folder).map_or(u64::MAX, |(_, free)| free)
+    }
+
+    /// Evicts tasks beyond the quota, least recently used first. Growing streams and files that were in use can push
+    /// the store over its quota.
+    pub(super) fn enforce_quota(&self) {
+        let corrected = self.catalog().follow_clock();
+        for entry in corrected {
+            self.committer.touch(&entry, 0);
+        }
+        loop {
+            let victim = {
+                let mut catalog = self.catalog();
+                catalog.measure_streams();
+                let quota = self.config.cache_bytes;
+                match self.config.spare_bytes {
+                    Some(_) => catalog.victim_beyond(quota),
+                    None if catalog.used_bytes() > quota => {
+                        catalog.least_used().map(|one| one.task)
+                    }
+                    None => None,
+                }
+            };
+            let Some(task) = victim else { return };
+            self.evict(task);
+        }
+    }
+
+    /// Evicts unpinned tasks that were last used before `unix_ms`.
+    pub(super) fn evict_unused_since(&self, unix_ms: u64) {
+        let stale = self.catalog().unused_since(unix_ms);
+        for task in stale {
+            self.evict(task);
+        }
+    }
+
+    /// Evicts the least recently used evictable task. Returns whether it did.
+    pub(super) fn evict_one(&self) -> bool {
+        let victim = self.catalog().least_used();
+        victim.is_some_and(|one| self.evict(one.task))
+    }
+
+    /// Evicts a task unless it has been pinned meanwhile.
+    fn evict(&self, task: TaskId) -> bool {
+        if let Some(freed_bytes) = self.remove_newer(task) {
+            self.evicted_tasks.fetch_add(1, Ordering::Relaxed);
+            debug!(%task, freed_bytes, "evicted what a newer release stored");
+            return true;
+        }
+        let taken = {
+            let mut catalog = self.catalog();
+            let may_go = catalog.is_evictable(task);
+            may_go.then(|| catalog.take(task)).flatten()
+        };
+        let Some((entry, freed_bytes)) = taken else {
+            return false;
+        };
+        self.delete(&entry, ReserveError::Gone);
+        self.evicted_tasks.fetch_add(1, Ordering::Relaxed);
+        debug!(%task, freed_bytes, "evicted");
+        self.emit(StoreEvent::Evicted { task });
+        true
+    }
+
+    fn emit(&self, event: StoreEvent) {
+        // The receiver is gone during shutdown.
+        let _ = self.events.send(event);
+    }
+
+    /// Removes a task, its file and its records; returns the bytes that it was charged.
+    pub(super) fn remove(&self, task: TaskId) -> u64 {
+        self.remove_newer(task)
+            .unwrap_or_else(|| self.remove_generation(task, None, ReserveError::Gone))
+    }
+
+    /// Removes a task that this release cannot read; returns the bytes that it took, if there is one.
+    fn remove_newer(&self, task: TaskId) -> Option<u64> {
+        let newer = self.catalog().take_newer(task)?;
+        for file in &newer.files {
+            unlink(file);
+        }
+        self.committer.schedule_removal(task);
+        Some(newer.bytes)
+    }
+
+    pub(super) fn remove_generation(
+        &self,
+        task: TaskId,
+        generation: Option<u64>,
+        why: ReserveError,
+    ) -> u64 {
+        let taken = {
+            let mut catalog = self.catalog();
+            let here = catalog.entry(task).map(|entry| entry.generation);
+            let is_it = generation.is_none_or(|wanted| here == Some(wanted));
+            is_it.then(|| catalog.take(task)).flatten()
+        };
+        let Some((entry, charge)) = taken else {
+            return 0;
+        };
+        self.delete(&entry, why);
+        charge
+    }
+
+    /// Deletes the file and records of a task that has left the catalog.
+    pub(super) fn delete(&self, entry: &Entry, why: ReserveError) {
+        self.queue.count_waiting(0, entry.remove(why));
+        unlink(&entry.path);
+        self.committer.schedule_removal(entry.task);
+    }
+
+    /// Accounts for a written block and schedules its commit.
+    pub(super) fn written(&self, entry: &Arc<Entry>, bytes: u64) {
+        self.queue.count_waiting(0, bytes);
+        self.written_bytes.fetch_add(bytes, Ordering::Relaxed);
+        let to_sync = if entry.is_fresh() { 0 } else { bytes };
+        self.committer.touch(entry, to_sync);
+    }
+
+    /// Stops writing a task. Written blocks are kept, and a new reservation resumes from them.
+    pub(super) fn fail(&self, entry: &Entry, failure: WriteFailure) {
+        warn!(task = %entry.task, %failure, "a task can no longer be written to the cache");
+        self.queue.count_waiting(0, entry.fail(failure.clone()));
+        self.emit(StoreEvent::Failed {
+            task: entry.task,
+            failure,
+        });
+    }
+
+    /// Returns a task's signed digests. Blocking. An unreadable index is an error, because an empty set of digests
+    /// would accept every block.
+    pub(super) fn digests(&self, entry: &Entry) -> Result<Arc<Digests>, ReadError> {
+        if let Some(digests) = entry.digests() {
+            return Ok(digests);
+        }
+        let loaded = entry.load_digests(|| self.index.batches(entry.task));
+        loaded.map_err(|error| {
+            warn!(task = %entry.task, %error, "cannot read the digests of a task");
+            io::Error::other(error.to_string()).into()
+        })
+    }
+
+    /// Verifies the unverified blocks in `range`, then drops and returns the damaged ones. Blocking.
+    ///
+    /// Does nothing if the number of external modifications still equals `touches`.
+    pub(super) fn audit(
+        &self,
+        entry: &Arc<Entry>,
+        range: &Range<u64>,
+        touches: Option<u64>,
+    ) -> Result<Vec<BlockIndex>, ReadError> {
+        entry.check(Clock::now())?;
+        if touches == Some(entry.touches()) {
+            return Ok(Vec::new());
+        }
+        let (unverified, round) = entry.unverified(range);
+        if unverified.is_empty() {
+            return Ok(Vec::new());
+        }
+        let digests = self.digests(entry)?;
+        let mut damaged = Vec::new();
+        for block in unverified {
+            if !entry.verify(block, &digests, round) {
+                self.discard(entry, block);
+                damaged.push(block);
+            }
+        }
+        Ok(damaged)
+    }
+
+    /// Reads a block, verifying it if necessary. Returns `None` if it is damaged. Blocking.
+    pub(super) fn read(
+        &self,
+        entry: &Entry,
+        block: BlockIndex,
+        digest: Option<BlockDigest>,
+    ) -> Result<Option<Bytes>, ReadError> {
+        entry.check(Clock::now())?;
+        let round = entry.round();
+        let (range, exact, verified) = match entry.locate(block) {
+            BlockLocation::Memory(bytes) => return Ok(Some(bytes)),
+            BlockLocation::Nowhere => return Err(ReadError::Absent),
+            BlockLocation::File {
+                range,
+                exact,
+                verified,
+            } => (range, exact, verified),
+        };
+        let Some(bytes) = entry.read_range(&range, exact)? else {
+            return Ok(None);
+        };
+        let is_sound = match digest {
+            Some(digest) => BlockDigest::of(&bytes) == digest,
+            None => verified || self.digests(entry)?.allow(block, &bytes),
+        };
+        if is_sound && !verified {
+            entry.set_verified(block, round);
+        }
+        Ok(is_sound.then_some(bytes))
+    }
+
+    /// Drops an untrusted block.
+    pub(super) fn discard(&self, entry: &Arc<Entry>, block: BlockIndex) {
+        self.queue.count_waiting(0, entry.discard(block));
+        self.committer.touch(entry, 0);
+    }
+
+    pub(super) fn pin(&self, task: TaskId) {
+        self.catalog().pin(task);
+    }
+
+    pub(super) fn unpin(&self, task: TaskId) {
+        let is_last = self.catalog().unpin(task);
+        if let Some(entry) = self.entry(task).filter(|_| is_last) {
+            entry.close_idle();
+        }
+    }
+
+    /// Closes the files of unpinned entries. Runs after a commit, because a file stays open until it is synced.
+    pub(super) fn close_unpinned(&self, entries: &[&Arc<Entry>]) {
+        let catalog = self.catalog();
+        let is_pinned = |entry: &&&Arc<Entry>| catalog.is_pinned(entry.task);
+        let idle: Vec<_> = entries.iter().filter(|entry| !is_pinned(entry)).collect();
+        drop(catalog);
+        for entry in idle {
+            entry.close_idle();
+        }
+    }
+
+    /// Updates the task's last-use time.
+    pub(super) fn touch(&self, task: TaskId) {
+        let entry = self.catalog().touch(task);
+        if let Some(entry) = entry {
+            self.committer.touch(&entry, 0);
+        }
+    }
+
+    /// Records a read and periodically closes idle files, which bounds the number of open files.
+    pub(super) fn note_read(&self, task: TaskId) {
+        let idle = self.catalog().note_read(task);
+        for entry in idle {
+            entry.close_idle();
+        }
+    }
+}
+
+pub(super) fn unlink(path: &Path) {
+    match fs::remove_file(path) {
+        Ok(()) => {}
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+        Err(error) => {
+            warn!(path = %path.display(), %error, "cannot remove a file of the cache");
+        }
+    }
+}

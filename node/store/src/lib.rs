@@ -1,0 +1,200 @@
+//! The crash-safe block cache on disk.
+//!
+//! Each version of a task has one file, written out of order. After [`put`](Store::put), a block can be read from
+//! memory at once. Writer threads copy it into the file. At most one second or 64 MiB later, a commit syncs the file
+//! and records the block in the index. After a crash the index is authoritative: blocks that it lists are on disk, and
+//! all others count as missing. Only large files that arrive quickly are listed before their sync (`entry/fresh.rs`).
+//!
+//! Every method may be called from an event loop: disk work happens on the store's threads or on the
+//! runtime's blocking ones. [`Store::open`], [`Store::open_file`] and [`Store::remove`] make a few short
+//! system calls of their own.
+//!
+//! This crate is internal to dfnode and has no stable interface. `dfnode-node` exports what is public.
+
+mod about;
+mod catalog;
+mod committer;
+mod config;
+mod entry;
+mod error;
+#[cfg(any(fuzzing, test))]
+pub mod fuzzing;
+mod index;
+mod inner;
+mod lent;
+mod lock;
+mod newer;
+mod progress;
+mod put;
+mod read;
+mod record;
+mod reopen;
+mod reserve;
+mod room;
+mod room_watch;
+mod set_aside;
+#[cfg(test)]
+mod tests;
+mod view;
+pub mod whole_digest;
+mod writer;
+
+use std::io;
+use std::path::Path;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::thread::JoinHandle;
+
+use dfnode_tracker::TaskId;
+use tokio::sync::mpsc;
+use tokio::task::spawn_blocking;
+
+pub use self::about::About;
+pub use self::config::{StoreConfig, disk_bytes};
+pub use self::entry::MAX_FRESH_TIME;
+pub use self::error::{OpenError, PutError, ReadError, ReserveError};
+pub use self::progress::{Progress, WriteFailure};
+pub use self::reopen::{clear, remove_oldest_file};
+pub use self::reserve::Pin;
+/// The name of [`RoomWatch`] in the first release.
+pub use self::room_watch::RoomWatch as PlaceWatch;
+pub use self::room_watch::{Returns, RoomWatches};
+pub use self::room_watch::{RoomWatch, WORTH_BYTES};
+pub use self::view::{Opened, StoreEvent, StoreStats, StoredTask, TaskSummary};
+
+use self::entry::Entry;
+use self::inner::Inner;
+use self::lock::FolderLock;
+
+/// A cheaply cloneable handle to the store.
+///
+/// Dropping the last handle writes and commits all pending data, then unlocks the folder.
+#[derive(Debug, Clone)]
+pub struct Store(Arc<Threads>);
+
+struct Threads {
+    inner: Arc<Inner>,
+    writers: Mutex<Vec<JoinHandle<()>>>,
+    committer: Mutex<Option<JoinHandle<()>>>,
+    /// Released last, after all writes have ended.
+    _lock: FolderLock,
+}
+
+impl std::fmt::Debug for Threads {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Store")
+            .field("folder", &self.inner.folder)
+            .finish_non_exhaustive()
+    }
+}
+
+impl Store {
+    /// Opens the store in `folder`, creating it if necessary. Files that an older release hard-linked to outputs are
+    /// copied first, which takes as long as the disk needs.
+    ///
+    /// # Errors
+    /// If another process has it open or the folder cannot be used. If the index is damaged, the store starts empty
+    /// instead of failing.
+    pub fn open(folder: &Path, config: StoreConfig) -> Result<Opened, OpenError> {
+        let (events, received) = mpsc::unbounded_channel();
+        let (inner, lock, tasks) = reopen::reopen(folder, config, events)?;
+        let inner = Arc::new(inner);
+        let failed = |source| OpenError::Folder {
+            path: folder.to_owned(),
+            source,
+        };
+        let writers = (0..inner.config.writers.max(1))
+            .map(|number| spawn(&inner, format!("store-write-{number}"), writer::run))
+            .collect::<io::Result<Vec<_>>>()
+            .map_err(failed)?;
+        let committer = spawn(&inner, "store-commit".to_owned(), committer::run).map_err(failed)?;
+        inner.enforce_quota();
+        let threads = Threads {
+            inner,
+            writers: Mutex::new(writers),
+            committer: Mutex::new(Some(committer)),
+            _lock: lock,
+        };
+        Ok(Opened {
+            store: Self(Arc::new(threads)),
+            tasks,
+            events: received,
+        })
+    }
+
+    fn inner(&self) -> &Arc<Inner> {
+        &self.0.inner
+    }
+
+    /// Flushes the store, then unlocks the folder unless another handle exists.
+    pub async fn close(self) {
+        self.flush().await;
+        // Joining fails only after a panic, which has already been reported.
+        let _ = spawn_blocking(move || drop(self)).await;
+    }
+
+    /// Every task in the store.
+    pub fn list(&self) -> Vec<TaskSummary> {
+        let catalog = self.inner().catalog();
+        let summary = |entry: &Arc<Entry>| TaskSummary {
+            task: entry.task,
+            meta: entry.meta(),
+            about: entry.about(),
+            blocks: entry.progress.borrow().written.len(),
+            bytes: entry.written_bytes(),
+            complete: entry.is_complete(),
+            pinned: catalog.is_pinned(entry.task),
+            used_at_ms: entry.used_at_ms(),
+        };
+        catalog.entries().map(summary).collect()
+    }
+
+    /// Returns a task's origin metadata.
+    pub fn about(&self, task: TaskId) -> Option<About> {
+        self.inner().entry(task).map(|entry| entry.about())
+    }
+
+    /// Returns usage statistics.
+    pub fn stats(&self) -> StoreStats {
+        let inner = self.inner();
+        let catalog = inner.catalog();
+        StoreStats {
+            used_bytes: catalog.used_bytes(),
+            cache_bytes: inner.config.cache_bytes,
+            tasks: catalog.entries().len(),
+            waiting_bytes: *inner.queue.waiting().borrow(),
+            written_bytes: inner.written_bytes.load(Ordering::Relaxed),
+            evicted_tasks: inner.evicted_tasks.load(Ordering::Relaxed),
+        }
+    }
+}
+
+fn spawn(inner: &Arc<Inner>, name: String, run: fn(&Inner)) -> io::Result<JoinHandle<()>> {
+    let inner = Arc::clone(inner);
+    std::thread::Builder::new()
+        .name(name)
+        .spawn(move || run(&inner))
+}
+
+impl Drop for Threads {
+    fn drop(&mut self) {
+        self.inner.queue.stop();
+        let writers =
+            std::mem::take(&mut *self.writers.lock().unwrap_or_else(PoisonError::into_inner));
+        for writer in writers {
+            // A writer's panic has already been reported, and the final commit must still run.
+            let _ = writer.join();
+        }
+        self.inner.committer.stop();
+        if let Some(committer) = self
+            .committer
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .take()
+        {
+            let _ = committer.join();
+        }
+        // A pin can keep `Inner` alive, but the next `open` needs the index closed.
+        self.inner.index.close();
+    }
+}

@@ -1,0 +1,76 @@
+//! The lock that gives one process exclusive use of the cache folder.
+//!
+//! On a network file system the lock applies to all hosts, but the control socket works only on the node's own host.
+
+use std::fs::{self, File};
+use std::io::{self, Read};
+use std::path::Path;
+
+use dfnode_base::disk::is_full;
+use dfnode_base::private_file;
+use rustix::fs::{FlockOperation, flock};
+
+use super::error::OpenError;
+
+pub(super) const LOCK_FILE: &str = "lock";
+/// Uniquely identifies the running kernel.
+const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
+
+/// An exclusive lock on a folder. The kernel releases it even if the process crashes.
+#[derive(Debug)]
+pub(super) struct FolderLock {
+    _file: File,
+}
+
+impl FolderLock {
+    /// Locks the folder, or returns an error that names the holder.
+    pub(super) fn take(folder: &Path) -> Result<Self, OpenError> {
+        let path = folder.join(LOCK_FILE);
+        let failed = |source: io::Error| OpenError::Folder {
+            path: path.clone(),
+            source,
+        };
+        let mut file = private_file::open(&path).map_err(failed)?;
+        match flock(&file, FlockOperation::NonBlockingLockExclusive) {
+            Ok(()) => {}
+            Err(rustix::io::Errno::WOULDBLOCK) => {
+                let mut holder = String::new();
+                // The holder's name only improves the error message.
+                let _ = file.read_to_string(&mut holder);
+                return Err(in_use(folder, &holder));
+            }
+            Err(errno) => return Err(failed(errno.into())),
+        }
+        match record_holder(&path) {
+            // The lock works without the holder's name.
+            Err(error) if is_full(error.kind()) => {}
+            written => written.map_err(failed)?,
+        }
+        Ok(Self { _file: file })
+    }
+}
+
+/// Records the holder's process id, host name and boot id.
+fn record_holder(path: &Path) -> io::Result<()> {
+    let host = rustix::system::uname();
+    let host = host.nodename().to_string_lossy();
+    let text = format!("{} on {host}\n{}", std::process::id(), boot_id());
+    // Write through a second descriptor, because other hosts see the data only after a close.
+    private_file::write_in_place(&private_file::open(path)?, text.as_bytes())
+}
+
+fn boot_id() -> String {
+    let id = fs::read_to_string(BOOT_ID).unwrap_or_default();
+    id.trim().to_owned()
+}
+
+fn in_use(folder: &Path, holder: &str) -> OpenError {
+    let path = folder.to_owned();
+    let mut lines = holder.lines().map(str::trim);
+    let pid = lines.next().filter(|pid| !pid.is_empty());
+    let pid = pid.unwrap_or("unknown").to_owned();
+    match lines.next() {
+        Some(boot) if boot != boot_id() => OpenError::InUseElsewhere { path, pid },
+        _ => OpenError::InUse { path, pid },
+    }
+}

@@ -1,0 +1,147 @@
+//! The methods of [`Store`] that change a task's blocks, digests and metadata.
+
+use bytes::Bytes;
+use dfnode_tracker::{BlockIndex, SignedBatch, TaskId, VersionId};
+use tokio::sync::oneshot;
+
+use super::entry::Opening;
+use super::writer::{Job, Part};
+use super::{About, PutError, Store};
+
+/// [`Store::room`] waits while this many bytes are queued for writing.
+const MAX_WAITING_BYTES: u64 = 32 * 1024 * 1024;
+
+impl Store {
+    /// Stores a verified block, which is readable at once. Never waits; [`room`](Self::room) provides backpressure.
+    ///
+    /// A block that is there already is replaced, and [`Progress::epoch`](super::Progress::epoch) grows.
+    ///
+    /// # Errors
+    /// If nothing is reserved for this version, or the block does not fit it.
+    pub fn put(
+        &self,
+        task: TaskId,
+        version: VersionId,
+        block: BlockIndex,
+        bytes: Bytes,
+    ) -> Result<(), PutError> {
+        let inner = self.inner();
+        let entry = inner.version(task, version).ok_or(PutError::NotReserved)?;
+        let taken = entry.put(block, bytes)?;
+        inner.queue.count_waiting(taken.added, taken.freed);
+        if taken.ready {
+            inner.queue.push([Job {
+                entry,
+                block,
+                part: Part::Whole,
+            }]);
+        }
+        Ok(())
+    }
+
+    /// Stores a partial block, so that a later read of the source can resume after it, even following a crash.
+    ///
+    /// `bytes` start at the beginning of the block and replace any earlier partial data. They need no extra space, and
+    /// are dropped when the whole block arrives or the task is removed. Returns once they are in the file; the index
+    /// follows within a second. Silently does nothing if the block is already stored, the version's length is unknown,
+    /// or the write fails.
+    pub async fn keep_begun(
+        &self,
+        task: TaskId,
+        version: VersionId,
+        block: BlockIndex,
+        bytes: Bytes,
+    ) {
+        let Some(entry) = self.inner().version(task, version) else {
+            return;
+        };
+        // The sender lives as long as the entry does.
+        let _ = entry
+            .opened
+            .subscribe()
+            .wait_for(|opening| *opening != Opening::Pending)
+            .await;
+        let (done, written) = oneshot::channel();
+        self.inner().queue.push([Job {
+            entry,
+            block,
+            part: Part::Beginning { bytes, _done: done },
+        }]);
+        // The writer signals completion by dropping the sender.
+        let _ = written.await;
+    }
+
+    /// Waits until the write queue is below its limit. Producers await this before they fetch more.
+    pub async fn room(&self) {
+        // The sender lives as long as the store does.
+        let _ = self
+            .inner()
+            .queue
+            .waiting()
+            .wait_for(|bytes| *bytes < MAX_WAITING_BYTES)
+            .await;
+    }
+
+    /// Keeps signed digests with the task.
+    ///
+    /// # Errors
+    /// If nothing is reserved for the task, or it has more batches than it can need.
+    pub fn put_batch(&self, task: TaskId, batch: SignedBatch) -> Result<(), PutError> {
+        let entry = self
+            .inner()
+            .version(task, batch.version)
+            .ok_or(PutError::NotReserved)?;
+        entry.put_batch(batch)?;
+        self.inner().committer.touch(&entry, 0);
+        Ok(())
+    }
+
+    /// Drops an untrusted block. It may be put again.
+    pub fn discard(&self, task: TaskId, block: BlockIndex) {
+        if let Some(entry) = self.inner().entry(task) {
+            self.inner().discard(&entry, block);
+        }
+    }
+
+    /// Updates a task's origin metadata.
+    pub fn update_about(&self, task: TaskId, change: impl FnOnce(&mut About)) {
+        if let Some(entry) = self.inner().entry(task) {
+            entry.update_about(change);
+            self.inner().committer.touch(&entry, 0);
+        }
+    }
+
+    /// Records when the source last confirmed `version`, if that is the stored one.
+    #[doc(hidden)]
+    pub fn note_confirmed(&self, task: TaskId, version: Option<VersionId>, unix_ms: u64) {
+        if version.is_some_and(|version| self.inner().version(task, version).is_some()) {
+            self.update_about(task, |about| {
+                about.validated_at_ms = about.validated_at_ms.max(unix_ms);
+            });
+        }
+    }
+
+    /// Records that the whole file was verified.
+    pub fn complete(&self, task: TaskId) {
+        if let Some(entry) = self.inner().entry(task) {
+            entry.set_complete();
+            self.inner().committer.touch(&entry, 0);
+        }
+    }
+
+    /// Waits until everything put so far is in the index and, except for large files that have just arrived, synced.
+    pub async fn flush(&self) {
+        let inner = self.inner();
+        for mut opened in inner.openings() {
+            // An abandoned reservation has nothing to write.
+            let _ = opened
+                .wait_for(|opening| *opening != Opening::Pending)
+                .await;
+        }
+        let ticket = inner.queue.next_ticket();
+        // Both senders live as long as the store does.
+        let _ = inner.queue.low_water().wait_for(|low| *low >= ticket).await;
+        let (asked, mut served) = inner.committer.ask();
+        let _ = served.wait_for(|served| *served >= asked).await;
+    }
+}

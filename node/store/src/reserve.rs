@@ -1,0 +1,148 @@
+//! The methods of [`Store`] that reserve space and pin, evict or remove tasks.
+
+use std::sync::Arc;
+
+use dfnode_base::ambient;
+use dfnode_tracker::{Meta, TaskId};
+use tokio::task::spawn_blocking;
+
+use super::entry::Opening;
+use super::inner::Inner;
+use super::{About, ReserveError, RoomWatches, Store};
+
+impl Store {
+    /// Reserves space and creates the file for a version of a task.
+    ///
+    /// Blocks may be put as soon as this returns; they wait in memory for the file. The work proceeds even if the
+    /// future is not polled. Another call for the same version adopts a newly known length and resumes writing after a
+    /// failure. A call for another version first removes the older one. [`pin`](Self::pin) the task first, or it may be
+    /// evicted before its first use.
+    ///
+    /// Must be called within a tokio runtime.
+    ///
+    /// # Errors
+    /// If space is insufficient even after evicting unused tasks. A task that was new is then not stored.
+    pub fn reserve(
+        &self,
+        task: TaskId,
+        meta: &Meta,
+        about: About,
+    ) -> impl Future<Output = Result<(), ReserveError>> + Send + use<> {
+        self.reserve_part(task, meta, about, None)
+    }
+
+    /// Like [`Self::reserve`], but settles for `part` more bytes if the whole version does not fit. Stored blocks are
+    /// kept even if that fails too.
+    #[doc(hidden)]
+    pub fn reserve_part(
+        &self,
+        task: TaskId,
+        meta: &Meta,
+        about: About,
+        part: Option<u64>,
+    ) -> impl Future<Output = Result<(), ReserveError>> + Send + use<> {
+        let (entry, is_new) = self.inner().enter(task, meta, about);
+        let mut opened = entry.opened.subscribe();
+        let inner = Arc::clone(self.inner());
+        let mut more = None;
+        if is_new {
+            drop(spawn_blocking(move || inner.open(&entry, part)));
+        } else if entry.is_part() {
+            more = Some(spawn_blocking(move || inner.admit(&entry, part)));
+        }
+        async move {
+            if let Some(more) = more {
+                more.await.unwrap_or(Err(ReserveError::Gone))?;
+            }
+            let opened = opened
+                .wait_for(|opening| *opening != Opening::Pending)
+                .await;
+            match opened.as_deref() {
+                Ok(Opening::Ready) => Ok(()),
+                Ok(Opening::Failed(error)) => Err(error.clone()),
+                Ok(Opening::Pending) | Err(_) => Err(ReserveError::Gone),
+            }
+        }
+    }
+
+    /// Whether space is reserved only for parts of a task, so that further parts need another reservation.
+    #[doc(hidden)]
+    pub fn is_part(&self, task: TaskId) -> bool {
+        self.inner()
+            .entry(task)
+            .is_some_and(|entry| entry.is_part())
+    }
+
+    /// Returns a factory of free-space watches, for downloads that bypass a full cache.
+    #[doc(hidden)]
+    pub fn places(&self) -> RoomWatches {
+        RoomWatches(Arc::downgrade(self.inner()))
+    }
+
+    /// Keeps a task from being evicted while the pin lives, and counts as a use of it. It need not be in the
+    /// store yet.
+    pub fn pin(&self, task: TaskId) -> Pin {
+        self.touch(task);
+        self.new_pin(task, true)
+    }
+
+    /// Like [`pin`](Self::pin), but does not update the last-use time. Meant for frequent calls.
+    pub fn hold(&self, task: TaskId) -> Pin {
+        self.new_pin(task, false)
+    }
+
+    fn new_pin(&self, task: TaskId, is_use: bool) -> Pin {
+        self.inner().pin(task);
+        Pin {
+            inner: Arc::clone(self.inner()),
+            task,
+            is_use,
+        }
+    }
+
+    /// Updates the task's last-use time. The least recently used task is evicted first.
+    pub fn touch(&self, task: TaskId) {
+        self.inner().touch(task);
+    }
+
+    /// Removes a task even if it is pinned, and returns the bytes freed. Open descriptors stay readable.
+    pub fn remove(&self, task: TaskId) -> u64 {
+        self.inner().remove(task)
+    }
+
+    /// Evicts unpinned tasks that exceed the quota or were idle for
+    /// [`idle_ttl`](super::StoreConfig::idle_ttl). Call this periodically.
+    pub fn evict_idle(&self) {
+        self.inner().enforce_quota();
+        if let Some(ttl) = self.inner().config.idle_ttl {
+            let ttl = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
+            let oldest = ambient::unix_millis().saturating_sub(ttl);
+            self.inner().evict_unused_since(oldest);
+        }
+    }
+}
+
+/// Keeps a task from being evicted while it lives.
+pub struct Pin {
+    inner: Arc<Inner>,
+    task: TaskId,
+    /// Whether dropping the pin updates the task's last-use time.
+    is_use: bool,
+}
+
+impl std::fmt::Debug for Pin {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Pin")
+            .field("task", &self.task)
+            .finish_non_exhaustive()
+    }
+}
+
+impl Drop for Pin {
+    fn drop(&mut self) {
+        if self.is_use {
+            self.inner.touch(self.task);
+        }
+        self.inner.unpin(self.task);
+    }
+}

@@ -1,0 +1,159 @@
+//! The policy for reserving space and evicting tasks.
+
+use dfnode_base::ambient;
+use dfnode_base::disk::largest_file;
+use dfnode_tracker::TaskId;
+
+use super::StoreConfig;
+use super::catalog::{Candidate, Catalog};
+use super::entry::Entry;
+use super::error::ReserveError;
+
+/// How long a task beyond the quota is kept after its last use, so that it can be served to peers that started later.
+const GRACE_PERIOD_MS: u64 = 60_000;
+
+impl Catalog {
+    /// Picks a task to evict whose grace period is over: one that exceeds the quota on its own or, if the other
+    /// evictable tasks exceed `room`, the least recently used.
+    pub(super) fn victim_beyond(&self, room: u64) -> Option<TaskId> {
+        let oldest = ambient::unix_millis().saturating_sub(GRACE_PERIOD_MS);
+        // The grace period restarts with the node, because interrupted downloads will resume.
+        let is_stale = |one: &Candidate| one.used_at_ms.max(self.opened_ms) <= oldest;
+        // An oversized task is evicted first, so that it does not push out the others.
+        let large = self.least_used_large().filter(is_stale);
+        let least = || {
+            let is_too_much = self.small_evictable_bytes() > room;
+            self.least_used().filter(|one| is_too_much && is_stale(one))
+        };
+        large.or_else(least).map(|one| one.task)
+    }
+
+    /// Whether a task of `bytes` would fit, given `free` disk space. For a fully reserved task, the disk only has to
+    /// hold the unwritten bytes.
+    pub(super) fn would_fit(
+        &self,
+        config: &StoreConfig,
+        task: Option<TaskId>,
+        bytes: u64,
+        free: u64,
+    ) -> bool {
+        let here = task.and_then(|task| self.entry(task));
+        let Some(entry) = here.filter(|entry| !entry.is_part()) else {
+            return self.shortage(config, bytes, free).is_none();
+        };
+        let own = if self.is_evictable(entry.task) {
+            entry.charge()
+        } else {
+            0
+        };
+        let others = self.evictable_bytes() - own;
+        free.saturating_add(others)
+            >= self
+                .unwritten_bytes()
+                .saturating_add(config.free_floor_bytes)
+    }
+
+    /// Returns an error if `need` more bytes would not fit even after evicting everything possible.
+    fn shortage(&self, config: &StoreConfig, need: u64, free: u64) -> Option<ReserveError> {
+        let limit = largest_file();
+        if need > limit {
+            return Some(ReserveError::TooLarge {
+                need_bytes: need,
+                limit_bytes: limit,
+            });
+        }
+        let evictable = self.evictable_bytes();
+        // Check before evicting, because other programs may have filled the disk beyond what eviction can free.
+        let is_there = free.saturating_add(evictable) >= self.wanted_free(config, need);
+        if self.is_beyond(config, need) && !(is_there && config.spare_bytes.is_some()) {
+            return Some(ReserveError::NoRoom {
+                need_bytes: need,
+                held_bytes: self.used_bytes() - evictable,
+                cache_bytes: config.cache_bytes,
+            });
+        }
+        (!is_there).then_some(ReserveError::DiskFull {
+            need_bytes: need,
+            free_bytes: free,
+            floor_bytes: config.free_floor_bytes,
+        })
+    }
+
+    /// Whether `need` more bytes would exceed the quota even after evicting everything possible.
+    fn is_beyond(&self, config: &StoreConfig, need: u64) -> bool {
+        let held = self.used_bytes() - self.evictable_bytes();
+        need > config.cache_bytes.saturating_sub(held)
+    }
+
+    /// The free space required to reserve `need` more bytes.
+    fn wanted_free(&self, config: &StoreConfig, need: u64) -> u64 {
+        let floor = config.free_floor_bytes;
+        match self.free_to_exceed_quota(config, need) {
+            Some(free_to_exceed_quota) if self.is_beyond(config, need) => free_to_exceed_quota,
+            _ => self
+                .unwritten_bytes()
+                .saturating_add(need)
+                .saturating_add(floor),
+        }
+    }
+
+    /// The free space required to exceed the quota, or `None` if that is not allowed. The bytes count twice, because
+    /// callers may write their copies to the same disk.
+    fn free_to_exceed_quota(&self, config: &StoreConfig, need: u64) -> Option<u64> {
+        let spare = config.spare_bytes?.max(config.free_floor_bytes);
+        let wanted = self.unwritten_bytes().saturating_add(need);
+        Some(wanted.saturating_mul(2).saturating_add(spare))
+    }
+
+    pub(super) fn try_reserve(
+        &mut self,
+        config: &StoreConfig,
+        entry: &Entry,
+        need: u64,
+        free: u64,
+    ) -> SpaceDecision {
+        if let Some(error) = self.shortage(config, need, free) {
+            return SpaceDecision::None(error);
+        }
+        let quota = config.cache_bytes;
+        let wanted_free = self.wanted_free(config, need);
+        // If no eviction can bring the task within the quota, only free space limits it.
+        let fits = need <= quota.saturating_sub(self.used_bytes()) || self.is_beyond(config, need);
+        let mut victim = self.least_used().map(|one| one.task);
+        let mut stays = false;
+        if self
+            .free_to_exceed_quota(config, need)
+            .is_some_and(|free_to_exceed_quota| free >= free_to_exceed_quota)
+        {
+            // With ample free space, tasks in their grace period are kept.
+            let held = self.used_bytes() - self.evictable_bytes();
+            victim = self.victim_beyond(quota.saturating_sub(held.saturating_add(need)));
+            stays = victim.is_none();
+        }
+        if free >= wanted_free && (fits || stays) {
+            let is_here = self
+                .entry(entry.task)
+                .is_some_and(|here| here.generation == entry.generation);
+            if !is_here {
+                return SpaceDecision::None(ReserveError::Gone);
+            }
+            self.admit(entry.task, entry.charge() + need);
+            return SpaceDecision::Enough;
+        }
+        victim.map_or(
+            SpaceDecision::None(ReserveError::DiskFull {
+                need_bytes: need,
+                free_bytes: free,
+                floor_bytes: config.free_floor_bytes,
+            }),
+            SpaceDecision::Evict,
+        )
+    }
+}
+
+/// The decision on a request for space.
+pub(super) enum SpaceDecision {
+    Enough,
+    Evict(TaskId),
+    None(ReserveError),
+}

@@ -1,0 +1,249 @@
+//! Reservations and eviction.
+
+use std::time::Duration;
+
+use dfnode_base::ambient;
+use tokio::time::sleep;
+
+use super::*;
+
+#[tokio::test]
+async fn eviction_takes_the_oldest_unpinned_task() {
+    let folder = tempfile::tempdir().unwrap();
+    let Opened {
+        store, mut events, ..
+    } = open(folder.path());
+    let forty = |etag: &str| meta(Some(40 * SIXTEEN), etag);
+    let pinned = store.pin(task(1));
+    store
+        .reserve(task(1), &forty("\"1\""), About::default())
+        .await
+        .unwrap();
+    store
+        .reserve(task(2), &forty("\"2\""), About::default())
+        .await
+        .unwrap();
+    store.touch(task(2));
+    store
+        .reserve(task(3), &forty("\"3\""), About::default())
+        .await
+        .unwrap();
+    assert_eq!(
+        events.recv().await,
+        Some(StoreEvent::Evicted { task: task(2) })
+    );
+    let refused = store
+        .reserve(
+            task(4),
+            &meta(Some(70 * SIXTEEN), "\"4\""),
+            About::default(),
+        )
+        .await;
+    assert!(
+        matches!(refused, Err(ReserveError::NoRoom { .. })),
+        "{refused:?}"
+    );
+    assert!(
+        store.progress(task(3)).is_some(),
+        "nothing is evicted in vain"
+    );
+    assert!(store.progress(task(4)).is_none());
+    drop(pinned);
+    store
+        .reserve(
+            task(4),
+            &meta(Some(70 * SIXTEEN), "\"4\""),
+            About::default(),
+        )
+        .await
+        .unwrap();
+    assert_eq!(
+        events.recv().await,
+        Some(StoreEvent::Evicted { task: task(3) })
+    );
+    assert_eq!(
+        events.recv().await,
+        Some(StoreEvent::Evicted { task: task(1) })
+    );
+    assert_eq!(store.stats().tasks, 1);
+}
+
+#[tokio::test]
+async fn a_reserved_task_needs_no_further_quota() {
+    let folder = tempfile::tempdir().unwrap();
+    let store = open(folder.path()).store;
+    let _read = store.pin(task(1));
+    let bytes = 60 * SIXTEEN;
+    store
+        .reserve(task(1), &meta(Some(bytes), "\"1\""), About::default())
+        .await
+        .unwrap();
+    let check = |task| store.inner().would_fit(task, bytes);
+    assert!(check(Some(task(1))));
+    assert!(!check(Some(task(2))) && !check(None));
+}
+
+#[tokio::test]
+async fn oversized_files_stay_for_a_grace_period() {
+    let folder = tempfile::tempdir().unwrap();
+    let spare = |spare_bytes| StoreConfig {
+        spare_bytes,
+        ..config()
+    };
+    let large = meta(Some(300 * SIXTEEN), "\"1\"");
+    let small = meta(Some(SIXTEEN), "\"2\"");
+    let store = Store::open(folder.path(), spare(Some(0))).unwrap().store;
+    fill(&store, task(1), &small, 1).await;
+    let pinned = store.pin(task(2));
+    fill(&store, task(2), &large, 2).await;
+    fill(&store, task(3), &small, 3).await;
+    let age = |task| {
+        let used_at_ms = store.inner().entry(task).unwrap().used_at_ms();
+        let mut catalog = store.inner().catalog();
+        catalog.set_used_at_ms(task, used_at_ms - 3_600_000);
+    };
+    store.inner().catalog().opened_ms -= 3_600_000;
+    age(task(1));
+    store.evict_idle();
+    assert_eq!(store.stats().tasks, 3, "nothing is evicted in vain");
+    drop(pinned);
+    fill(&store, task(4), &small, 4).await;
+    store.evict_idle();
+    assert_eq!(store.stats().tasks, 4, "its peers still come");
+    age(task(2));
+    store.evict_idle();
+    assert!(store.progress(task(2)).is_none());
+    assert_eq!(store.stats().tasks, 3, "what is within the quota stays");
+    store.close().await;
+
+    let store = Store::open(folder.path(), spare(Some(u64::MAX / 2))).unwrap();
+    let refused = store.store.reserve(task(2), &large, About::default()).await;
+    assert!(
+        matches!(refused, Err(ReserveError::NoRoom { .. })),
+        "a disk without so much to spare: {refused:?}"
+    );
+}
+
+#[tokio::test]
+async fn reservations_respect_the_free_space_floor() {
+    let folder = tempfile::tempdir().unwrap();
+    let config = StoreConfig {
+        cache_bytes: u64::MAX,
+        free_floor_bytes: u64::MAX / 2,
+        ..StoreConfig::default()
+    };
+    let store = Store::open(folder.path(), config).unwrap().store;
+    let refused = store
+        .reserve(task(1), &meta(Some(SIXTEEN), "\"1\""), About::default())
+        .await;
+    assert!(
+        matches!(refused, Err(ReserveError::DiskFull { .. })),
+        "{refused:?}"
+    );
+    assert_eq!(
+        store.stats(),
+        StoreStats {
+            cache_bytes: u64::MAX,
+            ..StoreStats::default()
+        }
+    );
+}
+
+#[tokio::test]
+async fn idle_tasks_expire_unless_pinned() {
+    let folder = tempfile::tempdir().unwrap();
+    let idle = |idle_ttl| StoreConfig {
+        idle_ttl,
+        ..config()
+    };
+    let ttl = Duration::from_millis(300);
+    let Opened {
+        store, mut events, ..
+    } = Store::open(folder.path(), idle(Some(ttl))).unwrap();
+    let meta = meta(Some(SIXTEEN), "\"1\"");
+    for number in 1..=4 {
+        fill(&store, task(number), &meta, u64::from(number)).await;
+    }
+    let (read, served) = (store.pin(task(1)), store.hold(task(2)));
+    sleep(ttl * 2).await;
+    store.touch(task(3));
+    store.evict_idle();
+    assert_eq!(
+        events.recv().await,
+        Some(StoreEvent::Evicted { task: task(4) })
+    );
+    assert_eq!(store.stats().tasks, 3);
+    // Releasing a `pin` counts as a use; releasing a `hold` does not.
+    drop((read, served));
+    store.evict_idle();
+    assert_eq!(
+        events.recv().await,
+        Some(StoreEvent::Evicted { task: task(2) })
+    );
+    assert_eq!(store.stats().tasks, 2);
+    store.close().await;
+    sleep(ttl * 2).await;
+    let forever = Store::open(folder.path(), idle(None)).unwrap().store;
+    forever.evict_idle();
+    assert_eq!(forever.stats().tasks, 2, "off by default");
+    forever.close().await;
+    let again = Store::open(folder.path(), idle(Some(ttl))).unwrap().store;
+    again.evict_idle();
+    assert_eq!(again.stats().tasks, 0, "a restart is no use");
+}
+
+#[tokio::test]
+async fn tasks_still_expire_after_a_clock_correction() {
+    const YEAR_MS: u64 = 365 * 86_400_000;
+    let folder = tempfile::tempdir().unwrap();
+    let ttl = Duration::from_secs(1);
+    let idle = || StoreConfig {
+        idle_ttl: Some(ttl),
+        ..config()
+    };
+    let store = Store::open(folder.path(), idle()).unwrap().store;
+    for number in 1..=2 {
+        fill(&store, task(number), &meta(Some(SIXTEEN), "\"1\""), 1).await;
+        let used_at_ms = store.inner().entry(task(number)).unwrap().used_at_ms();
+        let mut catalog = store.inner().catalog();
+        catalog.set_used_at_ms(task(number), used_at_ms + YEAR_MS);
+    }
+    store.inner().catalog().last_use_ms += YEAR_MS;
+    store.inner().catalog().opened_ms += YEAR_MS;
+    store.evict_idle();
+    assert_eq!(store.stats().tasks, 2, "both were used a moment ago");
+    let least_used = store.inner().catalog().least_used();
+    assert_eq!(least_used.map(|one| one.task), Some(task(1)));
+    assert!(store.inner().catalog().opened_ms < ambient::unix_millis() + YEAR_MS / 2);
+    store.close().await;
+    sleep(ttl * 2).await;
+    let again = Store::open(folder.path(), idle()).unwrap().store;
+    again.evict_idle();
+    assert_eq!(again.stats().tasks, 0);
+}
+
+#[tokio::test]
+async fn large_files_can_be_reserved_in_parts() {
+    let folder = tempfile::tempdir().unwrap();
+    let store = open(folder.path()).store;
+    let _read = store.pin(task(1));
+    let large = meta(Some(300 * SIXTEEN), "\"1\"");
+    let reserve = |bytes| store.reserve_part(task(1), &large, About::default(), bytes);
+    reserve(Some(10 * SIXTEEN)).await.unwrap();
+    assert!(store.is_part(task(1)));
+    reserve(Some(80 * SIXTEEN)).await.unwrap();
+    for too_much in [Some(101 * SIXTEEN), None] {
+        let refused = reserve(too_much).await;
+        assert!(
+            matches!(refused, Err(ReserveError::NoRoom { .. })),
+            "{refused:?}"
+        );
+        assert!(store.progress(task(1)).is_some(), "what is here stays");
+    }
+    let small = meta(Some(50 * SIXTEEN), "\"2\"");
+    store
+        .reserve_part(task(2), &small, About::default(), Some(SIXTEEN))
+        .await
+        .unwrap();
+    assert!(!store.is_part(task(2)), "there is room for all of it");
+}

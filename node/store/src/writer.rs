@@ -1,0 +1,218 @@
+//! The write queue and the threads that copy blocks from memory to files.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::io::ErrorKind;
+use std::os::unix::fs::FileExt;
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+use dfnode_base::ambient::Clock;
+use dfnode_base::disk::is_full;
+use dfnode_tracker::BlockIndex;
+use tokio::sync::{oneshot, watch};
+
+use super::entry::{Entry, Stamp, Written};
+use super::inner::Inner;
+use super::progress::WriteFailure;
+
+/// Something to write to a task's file.
+pub(super) struct Job {
+    pub(super) entry: Arc<Entry>,
+    pub(super) block: BlockIndex,
+    pub(super) part: Part,
+}
+
+/// The part of a block to write.
+pub(super) enum Part {
+    /// All of it; the entry has the bytes.
+    Whole,
+    /// A partial block, which readers do not see.
+    Beginning {
+        bytes: Bytes,
+        /// Dropped when it is done.
+        _done: oneshot::Sender<()>,
+    },
+}
+
+/// The queue of write jobs. Producers bound its length by watching [`WriteQueue::waiting`].
+pub(super) struct WriteQueue {
+    state: Mutex<State>,
+    wake: Condvar,
+    /// Every job with a lower ticket is done.
+    low_water: watch::Sender<u64>,
+    /// Bytes in memory that are in no file yet.
+    waiting: watch::Sender<u64>,
+}
+
+struct State {
+    jobs: VecDeque<(u64, Job)>,
+    in_flight: BTreeSet<u64>,
+    /// Generations of the files being written. The kernel serializes writes to one file, so a second thread would only
+    /// contend for its lock.
+    busy: BTreeSet<u64>,
+    next: u64,
+    stop: bool,
+}
+
+impl State {
+    /// Takes the first job whose file is not being written.
+    fn take(&mut self) -> Option<(u64, Job)> {
+        let is_free = |(_, job): &(u64, Job)| !self.busy.contains(&job.entry.generation);
+        let place = self.jobs.iter().position(is_free)?;
+        let (ticket, job) = self.jobs.remove(place)?;
+        self.in_flight.insert(ticket);
+        self.busy.insert(job.entry.generation);
+        Some((ticket, job))
+    }
+}
+
+impl WriteQueue {
+    pub(super) fn new() -> Self {
+        let state = State {
+            jobs: VecDeque::new(),
+            in_flight: BTreeSet::new(),
+            busy: BTreeSet::new(),
+            next: 0,
+            stop: false,
+        };
+        Self {
+            state: Mutex::new(state),
+            wake: Condvar::new(),
+            low_water: watch::Sender::new(0),
+            waiting: watch::Sender::new(0),
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Queues jobs of one file.
+    pub(super) fn push(&self, jobs: impl IntoIterator<Item = Job>) {
+        let mut state = self.lock();
+        let mut needs_writer = false;
+        for job in jobs {
+            let ticket = state.next;
+            state.next += 1;
+            // A file's writer takes its further jobs without being woken.
+            let file = job.entry.generation;
+            let follows = state
+                .jobs
+                .back()
+                .is_some_and(|(_, last)| last.entry.generation == file);
+            needs_writer |= !follows && !state.busy.contains(&file);
+            state.jobs.push_back((ticket, job));
+        }
+        drop(state);
+        if needs_writer {
+            self.wake.notify_one();
+        }
+    }
+
+    /// The next job's ticket. When the low-water mark reaches it, all jobs pushed so far are done.
+    pub(super) fn next_ticket(&self) -> u64 {
+        self.lock().next
+    }
+
+    pub(super) fn low_water(&self) -> watch::Receiver<u64> {
+        self.low_water.subscribe()
+    }
+
+    pub(super) fn waiting(&self) -> watch::Receiver<u64> {
+        self.waiting.subscribe()
+    }
+
+    pub(super) fn count_waiting(&self, added: u64, freed: u64) {
+        self.waiting
+            .send_modify(|bytes| *bytes = (*bytes + added).saturating_sub(freed));
+    }
+
+    /// Writers end once everything is written.
+    pub(super) fn stop(&self) {
+        self.lock().stop = true;
+        self.wake.notify_all();
+    }
+
+    fn take(&self) -> Option<(u64, Job)> {
+        let mut state = self.lock();
+        loop {
+            if let Some(taken) = state.take() {
+                return Some(taken);
+            }
+            if state.stop && state.jobs.is_empty() {
+                return None;
+            }
+            state = self
+                .wake
+                .wait(state)
+                .unwrap_or_else(PoisonError::into_inner);
+        }
+    }
+
+    fn done(&self, ticket: u64, generation: u64) {
+        let mut state = self.lock();
+        state.in_flight.remove(&ticket);
+        state.busy.remove(&generation);
+        // This thread takes the file's next job itself, so the others need waking only at shutdown.
+        if state.stop {
+            self.wake.notify_all();
+        }
+        let queued = state.jobs.front().map_or(state.next, |(ticket, _)| *ticket);
+        let low = state
+            .in_flight
+            .first()
+            .map_or(queued, |first| queued.min(*first));
+        self.low_water
+            .send_if_modified(|water| std::mem::replace(water, low) != low);
+    }
+}
+
+/// Writes until the queue is stopped and empty. One of several threads.
+pub(super) fn run(inner: &Inner) {
+    while let Some((ticket, job)) = inner.queue.take() {
+        // Check first, because our write would mask an external modification. The write reports any I/O error.
+        let _ = job.entry.check(Clock::now());
+        match job.part {
+            Part::Whole => write(inner, &job),
+            Part::Beginning { ref bytes, .. } => {
+                if job.entry.write_begun(job.block, bytes) {
+                    inner.committer.touch(&job.entry, bytes.len() as u64);
+                }
+            }
+        }
+        inner.queue.done(ticket, job.entry.generation);
+    }
+}
+
+fn write(inner: &Inner, job: &Job) {
+    while let Some((bytes, offset)) = job.entry.begin_write(job.block) {
+        let outcome = job.entry.file().and_then(|file| {
+            file.write_all_at(&bytes, offset)?;
+            Stamp::of(&file)
+        });
+        let stamp = outcome.as_ref().ok().copied();
+        let written = job
+            .entry
+            .end_write_if(job.block, &bytes, stamp.is_some(), stamp);
+        let outcome = outcome.map(drop);
+        match (outcome, written) {
+            (Ok(()), Written::Done(count)) => {
+                inner.written(&job.entry, count);
+                return;
+            }
+            (Err(error), Written::Again) if is_full(error.kind()) && inner.evict_one() => {}
+            (Ok(()), Written::Again) => {}
+            (_, Written::Dropped) => return,
+            (Err(error), Written::Done(_) | Written::Again) => {
+                let is_no_room = is_full(error.kind()) || error.kind() == ErrorKind::FileTooLarge;
+                let failure = if is_no_room {
+                    WriteFailure::NoSpace
+                } else {
+                    WriteFailure::Io(error.to_string())
+                };
+                inner.fail(&job.entry, failure);
+                return;
+            }
+        }
+    }
+}

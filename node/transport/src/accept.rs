@@ -1,0 +1,147 @@
+//! Accepts connections and turns them into links.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dfnode_base::ambient::Clock;
+use tokio::time::{MissedTickBehavior, interval, timeout};
+
+use super::admission::{ADMISSION_TIMEOUT, Admitted};
+use super::close::Close;
+use super::handshakes::{Decision, HandshakePermit};
+use super::link::Link;
+use super::links::{Entered, KEPT, MAX_LINKS};
+use super::{Shared, admission, demux, endpoint, probe};
+
+/// How often links are checked for unresponsive peers.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
+
+impl Shared {
+    /// Accepts connections and checks links until the transport stops.
+    pub(super) async fn serve(self: Arc<Self>) {
+        let mut sweep = interval(SWEEP_INTERVAL);
+        sweep.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            tokio::select! {
+                () = self.stop.cancelled() => break,
+                _ = sweep.tick() => self.links.sweep(Clock::now()),
+                incoming = self.endpoint.accept() => match incoming {
+                    Some(incoming) => self.try_accept(incoming),
+                    None => break,
+                },
+            }
+        }
+        self.endpoint.close(Close::Shutdown.code(), b"");
+    }
+
+    fn try_accept(self: &Arc<Self>, incoming: quinn::Incoming) {
+        let from = incoming.remote_address().ip();
+        match self
+            .handshakes
+            .try_accept(from, incoming.remote_address_validated())
+        {
+            Decision::Accept(permit) => {
+                tokio::spawn(Arc::clone(self).accept(incoming, permit));
+            }
+            Decision::ValidateAddress => {
+                if let Err(error) = incoming.retry() {
+                    error.into_incoming().ignore();
+                }
+            }
+            Decision::Full => incoming.refuse(),
+        }
+    }
+
+    async fn accept(self: Arc<Self>, incoming: quinn::Incoming, permit: HandshakePermit) {
+        let addr = demux::canonical(incoming.remote_address());
+        if let Err(error) = self.admit(incoming).await {
+            tracing::debug!(%addr, error, "a connection was not admitted");
+        }
+        drop(permit);
+    }
+
+    async fn admit(self: &Arc<Self>, incoming: quinn::Incoming) -> Result<(), String> {
+        let handshake = async { incoming.accept()?.await };
+        let connection = timeout(ADMISSION_TIMEOUT, handshake)
+            .await
+            .map_err(|_| "the handshake took too long".to_owned())?
+            .map_err(|error| error.to_string())?;
+        let peer = admission::peer_at(&connection).map_err(|error| error.to_string())?;
+        let refusal = match peer {
+            _ if peer == self.me => {
+                self.twins.accepted_own_id();
+                Some(Close::Myself)
+            }
+            _ if self.refused.has(&peer) => Some(Close::Refused),
+            _ if self.links.len() >= MAX_LINKS => Some(Close::Busy),
+            _ => None,
+        };
+        if let Some(why) = refusal {
+            why.close(&connection);
+            return Err(format!("{why:?}"));
+        }
+        let admitted = admission::accept(self.admission(), connection.clone(), peer)
+            .await
+            .inspect_err(|error| self.visitors.note_refusal(&connection, error))
+            .map_err(|error| error.to_string())?;
+        if probe::is_visit(&connection) {
+            tokio::spawn(probe::answer(Arc::clone(self), admitted));
+            return Ok(());
+        }
+        match self.establish(admitted).await {
+            Ok(_) | Err(Close::Duplicate) => Ok(()),
+            Err(close) => Err(format!("{close:?}")),
+        }
+    }
+
+    /// Makes an admitted connection the link to its peer, if the peer that decides agrees.
+    pub(super) async fn establish(self: &Arc<Self>, mut admitted: Admitted) -> Result<Link, Close> {
+        endpoint::open_window(&admitted.connection);
+        let decides = self.me < admitted.peer;
+        if !decides {
+            await_confirmation(&mut admitted).await?;
+        }
+        let (link, streams) = Link::new(admitted, Clock::now());
+        let before = match self.links.enter(&link, decides) {
+            Entered::Kept(before) => before,
+            Entered::Duplicate => return Err(refuse(&link, Close::Duplicate)),
+            Entered::Full => return Err(refuse(&link, Close::Busy)),
+        };
+        let first = decides.then(|| Bytes::from_static(&[KEPT]));
+        tracing::debug!(peer = %link.peer().short(), addr = %link.remote(), "linked");
+        let (links, arrivals) = (Arc::clone(&self.links), self.arrivals.clone());
+        let opener = self.lanes.clone();
+        let running = link.clone();
+        let running = running.run(streams, before, first, opener, links, arrivals);
+        let (shared, ended) = (Arc::clone(self), link.clone());
+        tokio::spawn(async move {
+            running.await;
+            shared.twins.link_ended(&ended);
+        });
+        Ok(link)
+    }
+}
+
+fn refuse(link: &Link, why: Close) -> Close {
+    link.close(why);
+    why
+}
+
+/// Waits for the deciding peer to send [`KEPT`].
+async fn await_confirmation(admitted: &mut Admitted) -> Result<(), Close> {
+    let mut word = [0; 1];
+    let heard = timeout(ADMISSION_TIMEOUT, admitted.recv.read_exact(&mut word)).await;
+    let close = match heard {
+        Ok(Ok(())) if word == [KEPT] => return Ok(()),
+        Ok(Ok(())) => Close::Violation,
+        Ok(Err(_)) => admitted
+            .connection
+            .close_reason()
+            .and_then(|reason| Close::of(&reason))
+            .unwrap_or(Close::NotAdmitted),
+        Err(_) => Close::NotAdmitted,
+    };
+    close.close(&admitted.connection);
+    Err(close)
+}

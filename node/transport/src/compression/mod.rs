@@ -1,0 +1,176 @@
+//! Compresses blocks for links that are slower than the compressor.
+//!
+//! The first node that sends a block compresses it into a zstd *frame*. Receivers keep the frame and pass it on as it
+//! is. Digests are always those of the plain bytes.
+
+mod frames;
+mod link_speed;
+mod sampling;
+#[cfg(test)]
+mod tests;
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread::available_parallelism;
+
+use bytes::Bytes;
+use dfnode_base::ambient::Clock;
+use dfnode_base::buffers::Buffer;
+use dfnode_tracker::{BlockDigest, MIN_BLOCK_BYTES, TaskId};
+use tokio::sync::Semaphore;
+use tokio::task::spawn_blocking;
+
+use self::frames::{Frames, Slot};
+use self::link_speed::LinkSpeed;
+use self::sampling::Sampling;
+
+/// The fastest level that also shortens data without repetitions, such as the weights of a model.
+const LEVEL: i32 = 1;
+/// A frame is used only if it saves at least one byte in this many.
+const MIN_SAVING: usize = 10;
+
+/// A node's state for compression, shared by its uploads.
+pub struct Compression {
+    is_enabled: Arc<AtomicBool>,
+    processors: Arc<Semaphore>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    frames: Frames,
+    link: LinkSpeed,
+    sampling: Sampling,
+}
+
+impl Compression {
+    /// Unless `is_enabled`, the node sends only plain blocks. It still accepts compressed ones.
+    pub fn new(is_enabled: Arc<AtomicBool>) -> Self {
+        let processors = available_parallelism().map_or(1, usize::from);
+        Self {
+            is_enabled,
+            processors: Arc::new(Semaphore::new(processors.div_ceil(2))),
+            state: Mutex::default(),
+        }
+    }
+
+    /// Returns the frame to send instead of `block`, if there is one or making one pays off.
+    pub async fn frame_for(
+        &self,
+        task: TaskId,
+        digest: BlockDigest,
+        block: &Bytes,
+    ) -> Option<Bytes> {
+        let slot = self.slot_for(task, digest, block.len())?;
+        let make = || async {
+            let block = block.clone();
+            let frame = self.in_background(move || compress(&block, digest)).await;
+            self.lock().sampling.note(task, frame.is_some());
+            frame
+        };
+        slot.get_or_init(make).await.clone()
+    }
+
+    fn slot_for(&self, task: TaskId, digest: BlockDigest, length: usize) -> Option<Slot> {
+        if !self.is_enabled.load(Ordering::Relaxed) || length < MIN_BLOCK_BYTES as usize {
+            return None;
+        }
+        let mut state = self.lock();
+        state.frames.get(task, digest).or_else(|| {
+            let is_promising = state.link.is_slow() && state.sampling.is_due(task);
+            is_promising.then(|| state.frames.add(task, digest, length))
+        })
+    }
+
+    /// Decodes a peer's frame and keeps it for other peers. Returns the block and its digest, or `None` unless the
+    /// frame holds exactly `length` bytes.
+    pub async fn decode(
+        &self,
+        task: TaskId,
+        frame: Bytes,
+        length: usize,
+    ) -> Option<(Bytes, BlockDigest)> {
+        let input = frame.clone();
+        let (block, digest) = self
+            .in_background(move || decompress(&input, length))
+            .await?;
+        if self.is_enabled.load(Ordering::Relaxed) {
+            let mut state = self.lock();
+            state.sampling.note(task, true);
+            // The key is the digest of what the frame really holds, so a wrong block is never passed on.
+            let _already_there = state.frames.add(task, digest, length).set(Some(frame));
+        }
+        Some((block, digest))
+    }
+
+    /// Starts to time an upload, which shows whether the link is slow.
+    pub fn time_upload(&self) -> UploadTimer<'_> {
+        self.lock().link.begin(Clock::now());
+        UploadTimer {
+            compression: self,
+            delivered: 0,
+        }
+    }
+
+    /// Frees the frames if none was used since the last call.
+    pub fn release_idle(&self) {
+        self.lock().frames.release_idle();
+    }
+
+    async fn in_background<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> Option<T> + Send + 'static,
+    ) -> Option<T> {
+        let processor = Arc::clone(&self.processors).acquire_owned().await.ok()?;
+        let done = spawn_blocking(move || {
+            let _processor = processor;
+            work()
+        });
+        match done.await {
+            Ok(result) => result,
+            // The runtime is shutting down. `None` would count against the peer.
+            Err(_) => std::future::pending().await,
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Counts the link as busy until it is dropped.
+pub struct UploadTimer<'a> {
+    compression: &'a Compression,
+    delivered: usize,
+}
+
+impl UploadTimer<'_> {
+    /// Ends an upload that put `bytes` on the wire.
+    pub fn delivered(mut self, bytes: usize) {
+        self.delivered = bytes;
+    }
+}
+
+impl Drop for UploadTimer<'_> {
+    fn drop(&mut self) {
+        self.compression
+            .lock()
+            .link
+            .end(Clock::now(), self.delivered);
+    }
+}
+
+pub(crate) fn compress(block: &[u8], digest: BlockDigest) -> Option<Bytes> {
+    let mut frame = Buffer::new(block.len() - block.len() / MIN_SAVING);
+    let length = zstd::bulk::compress_to_buffer(block, &mut frame[..], LEVEL).ok()?;
+    // The frame is kept under this digest, and the block may have been replaced since the digest was looked up.
+    (BlockDigest::of(block) == digest).then(|| Bytes::copy_from_slice(&frame[..length]))
+}
+
+/// Decodes in one pass, so the output buffer is the only window, whatever size the frame asks for.
+pub(crate) fn decompress(frame: &[u8], length: usize) -> Option<(Bytes, BlockDigest)> {
+    let mut block = Buffer::new(length);
+    let decoded = zstd::bulk::decompress_to_buffer(frame, &mut block[..]).ok()?;
+    let digest = (decoded == length).then(|| BlockDigest::of(&block))?;
+    Some((block.freeze(length), digest))
+}

@@ -1,0 +1,435 @@
+//! The transport between nodes. One port carries QUIC links and sealed packets over UDP, and blocks over TCP.
+//!
+//! A connection becomes a usable [`Link`] only after both ends have proved that they hold the cluster key. All events
+//! arrive through one queue, [`Incoming`].
+//!
+//! This crate is internal to dfnode and has no stable interface. `dfnode-node` exports what is public.
+
+mod accept;
+mod addresses;
+mod admission;
+mod arrival;
+mod block_header;
+mod block_stream;
+mod certificate;
+mod close;
+pub mod cluster_key;
+pub mod compression;
+mod control;
+mod demux;
+mod dial;
+pub mod discovery;
+mod endpoint;
+mod frame;
+#[cfg(any(fuzzing, test))]
+pub mod fuzzing;
+mod handshakes;
+pub mod identity;
+mod lane;
+mod link;
+mod links;
+mod private_net;
+mod probe;
+mod reach;
+mod receiving;
+mod refused;
+mod replay;
+mod seal;
+mod socket;
+mod sync_stream;
+#[cfg(test)]
+mod tests;
+mod tls;
+mod twins;
+
+use std::collections::BTreeSet;
+use std::io;
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use dfnode_base::ambient;
+use dfnode_gossip::{Now, PeerId};
+use dfnode_tracker::{BlockIndex, TaskId};
+use quinn::{Endpoint, Runtime, TokioRuntime};
+use tokio_util::sync::CancellationToken;
+
+use self::admission::{Me, StartId};
+use self::arrival::Arrivals;
+pub use self::arrival::{Arrival, Incoming, Room};
+pub use self::block_header::BlockHeader;
+pub use self::block_stream::SendBlockError;
+pub use self::close::Close;
+pub use self::control::SendMessageError;
+use self::demux::{Demux, PacketSink};
+pub use self::dial::ConnectError;
+use self::handshakes::HandshakeLimiter;
+pub use self::link::Link;
+use self::links::Links;
+pub use self::private_net::is_private;
+pub use self::probe::{MAX_TARGETS, Prober, Target};
+pub use self::probe::{PathProbe, Reach, Visit};
+use self::refused::Refused;
+use self::seal::Seal;
+pub use self::seal::{MAX_PACKET_BODY_BYTES, PacketKind, SEAL_BYTES};
+pub use self::socket::is_lost;
+pub use self::sync_stream::{SyncAnswer, SyncError, SyncReply};
+use self::tls::TlsConfigs;
+pub use self::tls::TlsError;
+pub use self::twins::Twins;
+use crate::cluster_key::ClusterKeys;
+use crate::identity::Identity;
+
+/// The port that nodes use unless told otherwise.
+pub const DEFAULT_PORT: u16 = 65_000;
+
+/// Messages and push/pulls go before blocks, whose streams have priority 0 and below.
+const CONTROL_PRIORITY: i32 = 1;
+/// How long shutdown waits for the close to reach the peers.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// The configuration of a [`Transport`].
+#[derive(Clone, Debug)]
+pub struct TransportConfig {
+    /// The listen address. Port 0 picks a free port, and `[::]` includes IPv4.
+    pub listen: SocketAddr,
+    /// This node's identity.
+    pub identity: Identity,
+    /// The keys that prove cluster membership.
+    pub keys: ClusterKeys,
+    /// If given, links exist only with these peers.
+    pub allow: Option<BTreeSet<PeerId>>,
+    /// If not empty, these are advertised instead of the interfaces' addresses.
+    pub advertise: Vec<SocketAddr>,
+}
+
+/// Why the transport does not start.
+#[derive(Debug, thiserror::Error)]
+pub enum BindError {
+    /// The port is taken or the address is not this host's.
+    #[error("cannot listen on UDP {addr}")]
+    Listen {
+        /// The listen address.
+        addr: SocketAddr,
+        /// The underlying error.
+        #[source]
+        source: io::Error,
+    },
+    /// An open cluster must not be reachable from the internet.
+    #[error(
+        "an open cluster does not listen on or advertise the public address {0}: use a cluster key"
+    )]
+    PublicAddress(SocketAddr),
+    /// TLS cannot be set up.
+    #[error(transparent)]
+    Tls(#[from] TlsError),
+}
+
+/// A cheaply cloneable handle to the transport, which stops on [`Transport::shutdown`] or when its [`Incoming`] is
+/// dropped.
+#[derive(Clone, Debug)]
+pub struct Transport(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    me: PeerId,
+    start: StartId,
+    keys: ClusterKeys,
+    local: SocketAddr,
+    advertise: Vec<SocketAddr>,
+    endpoint: Endpoint,
+    lanes: lane::Opener,
+    demux: Arc<Demux>,
+    packet_receiver: Arc<PacketReceiver>,
+    links: Arc<Links>,
+    handshakes: Arc<HandshakeLimiter>,
+    refused: Refused,
+    visitors: probe::Visitors,
+    twins: Twins,
+    arrivals: Arrivals,
+    stop: CancellationToken,
+}
+
+/// Opens and queues incoming sealed packets.
+#[derive(Debug)]
+struct PacketReceiver {
+    seal: Seal,
+    /// Weak to avoid a cycle: links own the socket, which owns this receiver.
+    links: Weak<Links>,
+    arrivals: Arrivals,
+}
+
+impl PacketSink for PacketReceiver {
+    fn receive(&self, packet: &mut [u8], addr: SocketAddr) {
+        match self.seal.open(packet, addr) {
+            Ok(opened) => {
+                // Trust the address only if the replay filter does, because the packet may be a replay.
+                if self.seal.addr_of(&opened.from) == Some(addr)
+                    && let Some(links) = self.links.upgrade()
+                {
+                    links.heard(&opened.from, addr);
+                }
+                self.arrivals.offer_packet(Arrival::Packet {
+                    kind: opened.kind,
+                    from: opened.from,
+                    addr,
+                    bytes: Bytes::copy_from_slice(opened.body),
+                });
+            }
+            Err(error) => tracing::trace!(%addr, %error, "a packet was dropped"),
+        }
+    }
+}
+
+impl Transport {
+    /// Binds the socket and starts to listen.
+    ///
+    /// # Errors
+    ///
+    /// If the address cannot be bound, or is public in an open cluster.
+    #[expect(
+        clippy::unused_async,
+        reason = "it needs a runtime, which asynchronous code is sure to have"
+    )]
+    pub async fn bind(config: TransportConfig) -> Result<(Self, Incoming), BindError> {
+        Self::bind_with(config, false)
+    }
+
+    /// Like [`Self::bind`]. With `standard_tls`, lanes stay inside TLS whatever a peer offers.
+    #[doc(hidden)]
+    pub fn bind_with(
+        config: TransportConfig,
+        standard_tls: bool,
+    ) -> Result<(Self, Incoming), BindError> {
+        let protocols = if standard_tls {
+            tls::STANDARD_TLS
+        } else if lane::has_fast_aegis() {
+            tls::SUPPORTED
+        } else {
+            tls::WITHOUT_AEGIS
+        };
+        Self::speaking(&protocols, config)
+    }
+
+    fn speaking(
+        protocols: &tls::Protocols,
+        config: TransportConfig,
+    ) -> Result<(Self, Incoming), BindError> {
+        let TransportConfig {
+            listen,
+            identity,
+            keys,
+            allow,
+            advertise,
+        } = config;
+        let is_open = keys.is_open();
+        if is_open {
+            check_private(listen, &advertise)?;
+        }
+        let listen_error = |source| BindError::Listen {
+            addr: listen,
+            source,
+        };
+        let stop = CancellationToken::new();
+        let (arrivals, incoming) = arrival::queue(stop.clone().drop_guard());
+        let links = Arc::<Links>::default();
+        let packet_receiver = Arc::new(PacketReceiver {
+            seal: Seal::new(identity.peer(), &keys),
+            links: Arc::downgrade(&links),
+            arrivals: arrivals.clone(),
+        });
+        let (socket, listener) = socket::bind_both(listen).map_err(listen_error)?;
+        let packets = socket.try_clone().map_err(listen_error)?;
+        let socket = TokioRuntime.wrap_udp_socket(socket).map_err(listen_error)?;
+        let local = socket.local_addr().map_err(listen_error)?;
+        let demux = Demux::new(socket, packets, Arc::clone(&packet_receiver) as _, is_open);
+        let demux = Arc::new(demux.map_err(listen_error)?);
+        let tls = TlsConfigs::speaking(protocols, &identity, allow.map(Arc::new))?;
+        let lanes = lane::Opener::new(tls.lanes.clone());
+        let twins = Twins::new(tls.certificate.clone());
+        let endpoint = endpoint::start(Arc::clone(&demux), tls, &identity).map_err(listen_error)?;
+        let shared = Arc::new(Shared {
+            me: identity.peer(),
+            start: ambient::random_bytes(),
+            keys,
+            local,
+            advertise,
+            endpoint,
+            lanes,
+            demux,
+            packet_receiver,
+            links,
+            handshakes: Arc::default(),
+            refused: Refused::default(),
+            visitors: probe::Visitors::new(),
+            twins,
+            arrivals,
+            stop,
+        });
+        if is_open {
+            tracing::warn!(
+                "open cluster: anyone on this network may join it; packets from public addresses are dropped"
+            );
+        }
+        tokio::spawn(Arc::clone(&shared).serve());
+        lane::listen(&shared, listener);
+        Ok((Self(shared), incoming))
+    }
+
+    /// This node's id.
+    pub fn me(&self) -> PeerId {
+        self.0.me
+    }
+
+    /// Where the socket is bound.
+    pub fn local_addr(&self) -> SocketAddr {
+        self.0.local
+    }
+
+    /// This node's reachable addresses, best first. Each call queries the interfaces unless addresses are configured.
+    pub fn advertised(&self) -> Vec<SocketAddr> {
+        if self.0.advertise.is_empty() {
+            addresses::advertised(self.0.local, self.0.keys.is_open())
+        } else {
+            let with_port = |addr: &SocketAddr| match addr.port() {
+                0 => SocketAddr::new(addr.ip(), self.0.local.port()),
+                _ => *addr,
+            };
+            self.0.advertise.iter().map(with_port).collect()
+        }
+    }
+
+    /// Seals a packet and sends it to all addresses of one peer, which accepts it at most once. A body longer than
+    /// [`MAX_PACKET_BODY_BYTES`] is dropped.
+    ///
+    /// Returns whether this host has a route to any of the addresses.
+    pub fn send_packet(
+        &self,
+        kind: PacketKind,
+        to: impl IntoIterator<Item = SocketAddr>,
+        body: &[u8],
+    ) -> bool {
+        if body.len() > MAX_PACKET_BODY_BYTES {
+            tracing::error!(bytes = body.len(), "a packet is too long to be sent");
+            return true;
+        }
+        let packet = self.0.packet_receiver.seal.seal(kind, body);
+        let mut has_way = false;
+        for addr in to {
+            match self.0.demux.send_packet(&packet, addr) {
+                Ok(()) => has_way = true,
+                Err(error) => tracing::trace!(to = %addr, %error, "a packet was not sent"),
+            }
+        }
+        has_way
+    }
+
+    /// Returns a link to the peer at one of `addrs`, dialling if necessary. If `expect` is given, the peer must match.
+    ///
+    /// A new link is also reported as [`Arrival::LinkUp`].
+    ///
+    /// # Errors
+    ///
+    /// If no address leads to an admitted peer. The most informative error is returned.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future gives up the dials that have not become a link.
+    pub async fn connect(
+        &self,
+        addrs: &[SocketAddr],
+        expect: Option<PeerId>,
+    ) -> Result<Link, ConnectError> {
+        dial::connect(&self.0, addrs, expect).await
+    }
+
+    /// The open link to `peer`.
+    pub fn link(&self, peer: &PeerId) -> Option<Link> {
+        self.0.links.get(peer)
+    }
+
+    /// Returns all links.
+    pub fn links(&self) -> Vec<Link> {
+        self.0.links.all()
+    }
+
+    /// Ends the link to `peer`, if there is one; `LinkDown` follows.
+    pub fn close(&self, peer: &PeerId, why: Close) {
+        if let Some(link) = self.0.links.get(peer) {
+            link.close(why);
+        }
+    }
+
+    /// Closes the link to `peer` and refuses new ones until `until`.
+    pub fn refuse(&self, peer: PeerId, until: Now) {
+        self.0.refused.insert(peer, until);
+        self.close(&peer, Close::Refused);
+    }
+
+    /// Stops receiving a block. Events that are already queued are still delivered.
+    pub fn stop_receive(&self, peer: &PeerId, task: &TaskId, block: BlockIndex) {
+        if let Some(link) = self.0.links.get(peer) {
+            link.receiving().stop(task, block);
+        }
+    }
+
+    /// The likely addresses of `peer`: that of its link and [`Self::elsewhere`] or, without a link, the source of its
+    /// newest packet.
+    pub fn places_of(&self, peer: &PeerId) -> [Option<SocketAddr>; 2] {
+        match self.link(peer) {
+            Some(link) => [Some(link.remote()), self.elsewhere(peer)],
+            None => [self.0.packet_receiver.seal.addr_of(peer), None],
+        }
+    }
+
+    /// The other address that `peer` has sent from since its link last received data, a hint that the link is dead. A
+    /// replayed packet can fake this, so keep using the link's address too.
+    pub fn elsewhere(&self, peer: &PeerId) -> Option<SocketAddr> {
+        self.0.links.elsewhere(peer)
+    }
+
+    /// Whether this host has a route to `to`, an address of another host.
+    pub fn has_way(&self, to: SocketAddr) -> bool {
+        let local = self.0.local;
+        let speaks = to.is_ipv4() == local.is_ipv4() || local.ip() == Ipv6Addr::UNSPECIFIED;
+        // Container bridges have the same address on every host, so such a route leads back here.
+        let is_other = |from: IpAddr| from != to.ip() || from.is_loopback();
+        speaks && !self.0.demux.is_blocked(to) && socket::route_source(None, to).is_ok_and(is_other)
+    }
+
+    /// Records a peer's advertised addresses. If the peer restarts at one of them, responses go there at once.
+    pub fn set_told_addrs(&self, peer: &PeerId, addrs: &[SocketAddr]) {
+        self.0.packet_receiver.seal.set_advertised(peer, addrs);
+    }
+
+    /// Closes all links and the socket; resolves when the other ends know, or after half a second.
+    pub async fn shutdown(&self) {
+        self.0.stop.cancel();
+        self.0.endpoint.close(Close::Shutdown.code(), b"");
+        // Peers that miss the close will time out.
+        let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, self.0.endpoint.wait_idle()).await;
+    }
+}
+
+fn check_private(listen: SocketAddr, advertise: &[SocketAddr]) -> Result<(), BindError> {
+    let listen = (!listen.ip().is_unspecified()).then_some(&listen);
+    match advertise
+        .iter()
+        .chain(listen)
+        .find(|addr| !is_private(addr.ip()))
+    {
+        Some(public) => Err(BindError::PublicAddress(*public)),
+        None => Ok(()),
+    }
+}
+
+impl Shared {
+    fn admission(&self) -> Me<'_> {
+        Me {
+            peer: self.me,
+            start: self.start,
+            keys: &self.keys,
+        }
+    }
+}

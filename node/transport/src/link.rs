@@ -1,0 +1,303 @@
+//! A link: one admitted connection to a peer, with everything that runs over it.
+
+use std::net::{IpAddr, SocketAddr};
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dfnode_gossip::{Now, PeerId};
+use quinn::{Connection, RecvStream, SendStream};
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+
+use super::admission::{Admitted, StartId};
+use super::arrival::{Arrival, Arrivals};
+use super::block_header::BlockHeader;
+use super::block_stream::{self, Outbox, SendBlockError};
+use super::close::Close;
+use super::control::{self, KEEPALIVE_MESSAGE, Queue, SendMessageError};
+use super::demux::canonical;
+use super::lane::{self, Lane, Lanes, Opener};
+use super::links::Links;
+use super::receiving::{Announced, Receiving};
+use super::sync_stream::{self, SyncAnswer, SyncError};
+
+/// How often to check for link activity while a block is sent over a lane. Twice this plus a round trip must be below
+/// the session's silence timeout of 500 ms.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(150);
+
+/// An admitted connection to a peer. Cheap to clone. Dropping it does not close the link.
+#[derive(Clone, Debug)]
+pub struct Link(Arc<Inner>);
+
+#[derive(Debug)]
+struct Inner {
+    peer: PeerId,
+    peer_start: StartId,
+    since: Now,
+    /// The peer's address. It never changes, because connection migration is disabled.
+    remote: SocketAddr,
+    connection: Connection,
+    queue: Queue,
+    receiving: Receiving,
+    outbox: Outbox,
+    lanes: Lanes,
+    /// Cancelled once `LinkDown` has been reported.
+    ended: CancellationToken,
+}
+
+/// The streams and queues that [`Link::run`] consumes.
+#[derive(Debug)]
+pub(crate) struct Streams {
+    messages: mpsc::Receiver<Bytes>,
+    lanes: mpsc::Receiver<Lane>,
+    send: SendStream,
+    recv: RecvStream,
+}
+
+impl Link {
+    pub(crate) fn new(admitted: Admitted, since: Now) -> (Self, Streams) {
+        let Admitted {
+            connection,
+            peer,
+            peer_start,
+            send,
+            recv,
+        } = admitted;
+        let (queue, messages) = Queue::new();
+        let (lanes, entered) = Lanes::new();
+        let link = Self(Arc::new(Inner {
+            peer,
+            peer_start,
+            since,
+            remote: canonical(connection.remote_address()),
+            connection,
+            queue,
+            receiving: Receiving::default(),
+            outbox: Outbox::default(),
+            lanes,
+            ended: CancellationToken::new(),
+        }));
+        let streams = Streams {
+            messages,
+            lanes: entered,
+            send,
+            recv,
+        };
+        (link, streams)
+    }
+
+    /// The peer's id.
+    pub fn peer(&self) -> PeerId {
+        self.0.peer
+    }
+
+    /// The peer's address.
+    pub fn remote(&self) -> SocketAddr {
+        self.0.remote
+    }
+
+    /// The link's local address, if the kernel reported it.
+    pub fn local_ip(&self) -> Option<IpAddr> {
+        let ip = self.0.connection.local_ip();
+        ip.map(|ip| ip.to_canonical())
+    }
+
+    /// QUIC's estimate of the round trip.
+    pub fn rtt(&self) -> Duration {
+        self.0.connection.rtt()
+    }
+
+    /// Whether the connection has ended. If so, `LinkDown` has been or will be reported.
+    pub fn is_closed(&self) -> bool {
+        self.0.connection.close_reason().is_some()
+    }
+
+    /// The number of datagrams received.
+    #[doc(hidden)]
+    pub fn datagrams_received(&self) -> u64 {
+        self.0.connection.stats().udp_rx.datagrams
+    }
+
+    /// Queues a message on the control stream. Messages keep their order and have priority over blocks.
+    ///
+    /// # Errors
+    ///
+    /// If the link is closed, the message is too long, or the peer has stopped reading. The last case closes the link.
+    pub fn try_send(&self, message: Bytes) -> Result<(), SendMessageError> {
+        if self.is_closed() {
+            return Err(SendMessageError::Closed);
+        }
+        let sent = self.0.queue.push(message);
+        if sent == Err(SendMessageError::Overflow) {
+            self.close(Close::Overflow);
+        }
+        sent
+    }
+
+    /// Sends a block; resolves when the receiver's transport has all of it.
+    ///
+    /// # Errors
+    ///
+    /// If the receiver stopped it or the link ended.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future cancels the block, unless it has already arrived completely.
+    pub async fn send_block(&self, header: BlockHeader, body: Bytes) -> Result<(), SendBlockError> {
+        if body.len() != header.length as usize {
+            return Err(SendBlockError::WrongLength);
+        }
+        let over_lane = self.0.lanes.send(Announced::plain(header), &body);
+        match self.with_keepalives(over_lane).await {
+            Some(outcome) => outcome,
+            None => block_stream::send(&self.0.connection, &self.0.outbox, header, body).await,
+        }
+    }
+
+    /// Whether [`Self::send_compressed`] is likely to work.
+    #[doc(hidden)]
+    pub fn carries_compressed(&self) -> bool {
+        self.0.lanes.carries_compressed()
+    }
+
+    /// Like [`Self::send_block`], for a block's zstd frame. Returns `None` if the plain block must be sent instead.
+    #[doc(hidden)]
+    pub async fn send_compressed(
+        &self,
+        header: BlockHeader,
+        frame: &Bytes,
+    ) -> Option<Result<(), SendBlockError>> {
+        let compressed = Some(u32::try_from(frame.len()).ok()?);
+        self.with_keepalives(self.0.lanes.send(Announced { header, compressed }, frame))
+            .await
+    }
+
+    /// Awaits a lane transfer and sends keep-alives while the link is quiet. Lane traffic causes no QUIC
+    /// acknowledgements, and without any the peer would be considered dead.
+    pub(super) async fn with_keepalives<T>(&self, sending: impl Future<Output = T>) -> T {
+        let mut sending = pin!(sending);
+        let mut received = self.datagrams_received();
+        loop {
+            if let Ok(sent) = timeout(KEEPALIVE_INTERVAL, &mut sending).await {
+                return sent;
+            }
+            let before = std::mem::replace(&mut received, self.datagrams_received());
+            if received == before {
+                // If it fails, the link ends.
+                let _ = self.try_send(KEEPALIVE_MESSAGE);
+            }
+        }
+    }
+
+    /// Opens a push/pull with its first frame and waits for the answer.
+    ///
+    /// # Errors
+    ///
+    /// If no response arrives. This does not close the link.
+    pub async fn sync(&self, open: Vec<u8>) -> Result<SyncAnswer, SyncError> {
+        sync_stream::open(&self.0.connection, open).await
+    }
+
+    #[doc(hidden)]
+    pub fn close(&self, why: Close) {
+        // Closing again would overwrite the peer's reason.
+        if self.0.connection.close_reason().is_none() {
+            why.close(&self.0.connection);
+        }
+    }
+
+    pub(crate) fn connection(&self) -> &Connection {
+        &self.0.connection
+    }
+
+    pub(crate) fn queue(&self) -> &Queue {
+        &self.0.queue
+    }
+
+    pub(crate) fn receiving(&self) -> &Receiving {
+        &self.0.receiving
+    }
+
+    pub(super) fn lanes(&self) -> &Lanes {
+        &self.0.lanes
+    }
+
+    pub(crate) fn peer_start(&self) -> StartId {
+        self.0.peer_start
+    }
+
+    pub(crate) fn since(&self) -> Now {
+        self.0.since
+    }
+
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+
+    /// Resolves once `LinkDown` has been reported.
+    pub(crate) async fn ended(&self) {
+        self.0.ended.cancelled().await;
+    }
+
+    /// Reports `LinkUp`, serves the link, and reports `LinkDown`. `before` is the link that this one replaces. `first`
+    /// is sent before all messages.
+    pub(crate) async fn run(
+        self,
+        streams: Streams,
+        before: Option<Self>,
+        first: Option<Bytes>,
+        opener: Opener,
+        links: Arc<Links>,
+        arrivals: Arrivals,
+    ) {
+        if let Some(before) = before {
+            before.close(Close::Replaced);
+            before.ended().await;
+        }
+        if arrivals.send(Arrival::LinkUp(self.clone())).await.is_ok() {
+            self.serve(streams, first, opener, &arrivals).await;
+        }
+        self.close(Close::Shutdown);
+        self.0.lanes.close();
+        // Report before unregistering, so that a replacement still finds this link and delays its own `LinkUp`. Sending
+        // fails only during shutdown.
+        let _ = arrivals.send(Arrival::LinkDown { peer: self.0.peer }).await;
+        links.leave(&self);
+        self.0.ended.cancel();
+    }
+
+    /// Runs the link's tasks until one ends, then ends the others.
+    async fn serve(
+        &self,
+        streams: Streams,
+        first: Option<Bytes>,
+        opener: Opener,
+        arrivals: &Arrivals,
+    ) {
+        let mut parts = JoinSet::new();
+        let Streams {
+            messages,
+            lanes,
+            send,
+            recv,
+        } = streams;
+        parts.spawn(control::write(self.clone(), messages, send, first));
+        parts.spawn(control::read(self.clone(), recv, arrivals.clone()));
+        parts.spawn(block_stream::accept(self.clone(), arrivals.clone()));
+        parts.spawn(lane::accept(self.clone(), lanes, arrivals.clone()));
+        parts.spawn(lane::open(self.clone(), opener));
+        parts.spawn(sync_stream::accept(self.clone(), arrivals.clone()));
+        while let Some(ended) = parts.join_next().await {
+            // The link must not outlive a task that panicked.
+            let ended = ended.unwrap_or(Err(Close::Unwanted));
+            if ended == Err(Close::Violation) {
+                tracing::warn!(peer = %self.0.peer.short(), "the peer broke the protocol");
+            }
+            self.close(ended.err().unwrap_or(Close::Unwanted));
+        }
+    }
+}
