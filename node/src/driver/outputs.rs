@@ -6,7 +6,7 @@ use dfnode_transport::PacketKind;
 use tracing::{debug, info, trace, warn};
 
 use super::Driver;
-use super::sends::SendKey;
+use super::exchange::sends::SendKey;
 
 impl Driver {
     /// Drains both state machines. An output of one may cause outputs of the other.

@@ -9,7 +9,7 @@ use tracing::{info, warn};
 use url::Url;
 
 use super::Driver;
-use super::downloads::part_of;
+use super::callers::part_of;
 use super::tasks::Entry;
 use crate::get::{Caller, RemoveError, RemoveOutcome, RemoveRequest};
 

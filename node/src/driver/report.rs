@@ -12,12 +12,12 @@ use tokio::sync::oneshot;
 
 use super::Driver;
 use super::access::{Answer, Credential};
-use super::downloads::{DownloadJob, SpaceRetries};
-use super::files::ReservedFile;
-use super::pump::Left;
-use super::received::Received;
-use super::sends::{SendKey, Sent};
-use super::source_reads::{CutBlock, ReadEnd, ReadKey};
+use super::callers::session::Left;
+use super::callers::{DownloadJob, SpaceRetries};
+use super::exchange::received::Received;
+use super::exchange::sends::{SendKey, Sent};
+use super::reads::{CutBlock, ReadEnd, ReadKey};
+use super::tasks::files::ReservedFile;
 
 /// An event or result from a background task.
 pub(crate) enum Report {

@@ -7,7 +7,7 @@ use dfnode_gossip::{Now, PeerId};
 use dfnode_tracker::TaskId;
 
 use super::Driver;
-use super::files::storable;
+use super::tasks::files::storable;
 use crate::checkup::ClusterView;
 use crate::get::{BytesView, PeerView, Role, Status, TaskView};
 

@@ -35,7 +35,7 @@ pub(super) use authorizations::Authorizations;
 pub(super) use credentials::{Credential, task_of, task_of_url};
 
 use self::authorizations::{AUTHORIZATION_TTL, AUTHORIZATION_TTL_SOURCE_DOWN};
-use super::source_reads::for_source;
+use super::reads::for_source;
 use super::{Driver, DriverContext, Report};
 use crate::get::{GetError, GetRequest, SourcePolicy};
 

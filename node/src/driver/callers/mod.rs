@@ -1,5 +1,13 @@
 //! Local callers: how they join a task, and how they leave it.
 
+pub(super) mod admission;
+pub(super) mod audit;
+pub(super) mod direct;
+pub(super) mod direct_sink;
+pub(super) mod runs;
+pub(super) mod session;
+pub(super) mod wait_reason;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,11 +20,10 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tracing::{info, info_span};
 
+use self::audit::Audit;
+use self::runs::clip;
+use self::session::{LastReported, Left, Pump, wanted};
 use super::access::{AccessDecision, Credential, task_of};
-use super::audit::Audit;
-use super::direct;
-use super::pump::{LastReported, Left, Pump, wanted};
-use super::runs::clip;
 use super::tasks::{Destination, Entry, FileState, Waiting};
 use super::{Driver, Report};
 use crate::get::{

@@ -1,5 +1,10 @@
 //! The driver's state for each task: its file, callers and authorizations.
 
+pub(super) mod errors;
+pub(super) mod files;
+pub(super) mod state;
+pub(super) mod whole_check;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;
 use std::sync::Arc;
@@ -12,12 +17,12 @@ use dfnode_tracker::{Digest, Meta, SourceFailure, TaskId};
 use tokio::sync::watch;
 use url::Url;
 
+use self::state::TaskState;
 use super::access::{AccessDecision, Authorizations, Credential, SharedCheck, is_denial};
-use super::admission::Admission;
-use super::downloads::SpaceRetries;
-use super::pump::same_kind;
-use super::task_state::TaskState;
-use super::wait_reason::Stall;
+use super::callers::SpaceRetries;
+use super::callers::admission::Admission;
+use super::callers::session::same_kind;
+use super::callers::wait_reason::Stall;
 use crate::get::{GetRequest, SourcePolicy, WaitReasonCell};
 
 /// Minimum interval between uses reported to the store. Each one adds a record to its index.

@@ -10,7 +10,7 @@ use futures::FutureExt as _;
 use tokio::time::timeout;
 use tracing::debug;
 
-use super::{Driver, Report};
+use crate::driver::{Driver, Report};
 
 /// Interval at which a throttled block is reported to the tracker as still in transit.
 const HEARTBEAT_PERIOD: Duration = Duration::from_millis(100);
@@ -28,7 +28,7 @@ pub(crate) struct Received {
 
 impl Driver {
     /// Dispatches an arrival from the transport.
-    pub(super) fn handle_arrival(&mut self, now: Now, arrival: Arrival) {
+    pub(in crate::driver) fn handle_arrival(&mut self, now: Now, arrival: Arrival) {
         match arrival {
             Arrival::Packet {
                 kind, from, bytes, ..
@@ -94,7 +94,7 @@ impl Driver {
 
     /// Handles a received block. A rate limit or a slow disk delays it here, which also delays the tracker's next
     /// request.
-    pub(super) fn handle_block(&mut self, now: Now, received: Received) {
+    pub(in crate::driver) fn handle_block(&mut self, now: Now, received: Received) {
         let Received { from, header, .. } = received;
         self.links.touch(now, &from);
         if !self.is_of_use(&header) {
@@ -151,7 +151,7 @@ impl Driver {
     }
 
     /// Has the tracker verify a block's digest, and stores the block if it is good.
-    pub(super) fn admit_block(&mut self, now: Now, received: Received) {
+    pub(in crate::driver) fn admit_block(&mut self, now: Now, received: Received) {
         let Received {
             from,
             header,

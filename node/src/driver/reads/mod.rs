@@ -1,5 +1,8 @@
 //! Starts and stops source reads, and passes their results to the tracker. Each read runs in a background task.
 
+pub(super) mod cutter;
+pub(super) mod reading;
+
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -13,7 +16,7 @@ use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::{debug, info};
 
-use super::reading::Reading;
+use self::reading::Reading;
 use super::{Driver, Report};
 use crate::get::GetRequest;
 use crate::here;

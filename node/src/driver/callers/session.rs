@@ -14,13 +14,13 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 
-use super::Stats;
-use super::access::AccessDecision;
 use super::admission::Admission;
 use super::audit::{Audit, Audited};
 use super::runs::{beyond, bytes_in, clip};
-use super::source_reads::for_source;
-use super::task_state::{Ready, TaskState};
+use crate::driver::Stats;
+use crate::driver::access::AccessDecision;
+use crate::driver::reads::for_source;
+use crate::driver::tasks::state::{Ready, TaskState};
 use crate::get::{
     CacheFile, DownloadSender, GetError, GetEvent, GetProgress, GetRequest, GetSummary, Gone,
     SourcePolicy, Started, UNCONFIRMED_NOTE,
@@ -30,24 +30,24 @@ use crate::get::{
 const PROGRESS_PERIOD: Duration = Duration::from_millis(100);
 
 /// Produces the events of one download.
-pub(super) struct Pump {
-    pub(super) id: String,
-    pub(super) task: TaskId,
-    pub(super) sender: DownloadSender,
-    pub(super) state: watch::Receiver<TaskState>,
-    pub(super) access: watch::Receiver<AccessDecision>,
-    pub(super) request: Arc<GetRequest>,
-    pub(super) source: Source,
+pub(in crate::driver) struct Pump {
+    pub(in crate::driver) id: String,
+    pub(in crate::driver) task: TaskId,
+    pub(in crate::driver) sender: DownloadSender,
+    pub(in crate::driver) state: watch::Receiver<TaskState>,
+    pub(in crate::driver) access: watch::Receiver<AccessDecision>,
+    pub(in crate::driver) request: Arc<GetRequest>,
+    pub(in crate::driver) source: Source,
     /// The caller gets no byte of any other version.
-    pub(super) admission: watch::Receiver<Option<Admission>>,
-    pub(super) stop: CancellationToken,
-    pub(super) reported: LastReported,
-    pub(super) stats: Arc<Stats>,
-    pub(super) audit: Audit,
+    pub(in crate::driver) admission: watch::Receiver<Option<Admission>>,
+    pub(in crate::driver) stop: CancellationToken,
+    pub(in crate::driver) reported: LastReported,
+    pub(in crate::driver) stats: Arc<Stats>,
+    pub(in crate::driver) audit: Audit,
     /// Whether the caller accepts a pipe when the cache is full.
-    pub(super) takes_pipe: bool,
+    pub(in crate::driver) takes_pipe: bool,
     /// Whether the caller has already waited for free space.
-    pub(super) has_waited: bool,
+    pub(in crate::driver) has_waited: bool,
 }
 
 /// How a caller leaves its task.
@@ -71,7 +71,7 @@ pub(crate) enum Left {
 }
 
 /// The state that was last reported to the caller.
-pub(super) struct LastReported {
+pub(in crate::driver) struct LastReported {
     began: Now,
     attempt: u64,
     completions: u64,
@@ -114,7 +114,7 @@ enum Written {
 
 impl LastReported {
     /// Creates the baseline for a new caller, so that earlier events are not reported to it.
-    pub(super) fn at(now: Now, state: &TaskState, had: Vec<Range<u64>>) -> Self {
+    pub(in crate::driver) fn at(now: Now, state: &TaskState, had: Vec<Range<u64>>) -> Self {
         Self {
             began: now,
             attempt: state.attempt,
@@ -144,7 +144,7 @@ impl LastReported {
 
 impl Pump {
     /// Runs until the caller leaves the task.
-    pub(super) async fn run(mut self) -> Left {
+    pub(in crate::driver) async fn run(mut self) -> Left {
         let deadline = self.request.timeout.map(|timeout| Instant::now() + timeout);
         let mut written: Option<watch::Receiver<Progress>> = None;
         let mut failed = None;
@@ -497,7 +497,10 @@ impl Pump {
 }
 
 /// The bytes of the file that a caller asked for.
-pub(super) fn wanted(range: Option<(u64, Option<u64>)>, length: Option<u64>) -> Range<u64> {
+pub(in crate::driver) fn wanted(
+    range: Option<(u64, Option<u64>)>,
+    length: Option<u64>,
+) -> Range<u64> {
     let end = length.unwrap_or(u64::MAX);
     let (first, last) = range.unwrap_or((0, None));
     let stop = last.map_or(end, |last| last.saturating_add(1).min(end));
@@ -505,7 +508,7 @@ pub(super) fn wanted(range: Option<(u64, Option<u64>)>, length: Option<u64>) -> 
 }
 
 /// Whether two digests are made by the same algorithm.
-pub(super) const fn same_kind(one: &Digest, two: &Digest) -> bool {
+pub(in crate::driver) const fn same_kind(one: &Digest, two: &Digest) -> bool {
     matches!(
         (one, two),
         (Digest::Sha256(_), Digest::Sha256(_))

@@ -7,9 +7,9 @@ use dfnode_tracker::{SourceFailure, TaskId, WaitReason};
 use futures::FutureExt as _;
 use tracing::info;
 
-use super::Driver;
-use super::access::AccessDecision;
-use super::tasks::{Entry, FileState, Waiting};
+use crate::driver::Driver;
+use crate::driver::access::AccessDecision;
+use crate::driver::tasks::{Entry, FileState, Waiting};
 
 /// How often callers are told the reason.
 const PUBLISH_INTERVAL: Duration = Duration::from_secs(1);
@@ -19,14 +19,14 @@ const FIRST_LOG_AFTER: Duration = Duration::from_secs(5);
 const SOURCE_ATTEMPTS: u32 = 5;
 
 /// Measures how long a task with callers has gained no block.
-pub(super) struct Stall {
+pub(in crate::driver) struct Stall {
     bytes: u64,
     since: Now,
     log_after: Duration,
 }
 
 impl Stall {
-    pub(super) const fn new(now: Now, bytes: u64) -> Self {
+    pub(in crate::driver) const fn new(now: Now, bytes: u64) -> Self {
         Self {
             bytes,
             since: now,
@@ -50,7 +50,11 @@ impl Stall {
 
 impl Driver {
     /// What the callers of a task wait for. `None` if it has none, or they only have to read the cache.
-    pub(super) fn wait_reason(&self, task: &TaskId, entry: &Entry) -> Option<WaitReason> {
+    pub(in crate::driver) fn wait_reason(
+        &self,
+        task: &TaskId,
+        entry: &Entry,
+    ) -> Option<WaitReason> {
         if entry.callers.is_empty() {
             return None;
         }
@@ -75,14 +79,14 @@ impl Driver {
     }
 
     /// Tells the callers of `task` that the source is sending.
-    pub(super) fn publish_source_bytes(&self, task: &TaskId) {
+    pub(in crate::driver) fn publish_source_bytes(&self, task: &TaskId) {
         for caller in self.callers_of(task) {
             caller.wait_reason.reset_source();
         }
     }
 
     /// Tells the callers of `task` that a request to the source has failed.
-    pub(super) fn publish_source_failure(&self, task: &TaskId, failure: &SourceFailure) {
+    pub(in crate::driver) fn publish_source_failure(&self, task: &TaskId, failure: &SourceFailure) {
         for caller in self.callers_of(task) {
             let (wait, url) = (&caller.wait_reason, &caller.request.url);
             wait.note_failure(url, failure, SOURCE_ATTEMPTS);
@@ -95,12 +99,12 @@ impl Driver {
     }
 
     /// When [`Self::publish_wait_reasons`] is due. An idle node does not wake up for it.
-    pub(super) fn wait_reasons_due(&self) -> Option<Now> {
+    pub(in crate::driver) fn wait_reasons_due(&self) -> Option<Now> {
         (!self.tasks.active.is_empty()).then(|| self.wait_reasons_published + PUBLISH_INTERVAL)
     }
 
     /// Tells callers what they wait for, and logs the tasks that make no progress.
-    pub(super) fn publish_wait_reasons(&mut self, now: Now) {
+    pub(in crate::driver) fn publish_wait_reasons(&mut self, now: Now) {
         self.wait_reasons_published = now;
         let mut active = std::mem::take(&mut self.tasks.active);
         for (task, stall) in &mut active {

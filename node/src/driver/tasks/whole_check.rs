@@ -3,11 +3,16 @@
 use dfnode_store::{ReadError, whole_digest};
 use dfnode_tracker::{Digest, Meta, TaskId};
 
-use super::pump::same_kind;
-use super::{DriverContext, Report};
+use crate::driver::callers::session::same_kind;
+use crate::driver::{DriverContext, Report};
 
 /// Reports the file's digests of the `wanted` kinds, or else its damaged blocks.
-pub(super) async fn run(context: &DriverContext, task: TaskId, meta: Meta, wanted: &[Digest]) {
+pub(in crate::driver) async fn run(
+    context: &DriverContext,
+    task: TaskId,
+    meta: Meta,
+    wanted: &[Digest],
+) {
     let found = whole_digest::of_task(&context.store, task, &meta, wanted).await;
     let differs = |got: &Digest| wanted.iter().any(|one| same_kind(got, one) && got != one);
     let is_wrong = found.as_ref().is_ok_and(|found| found.iter().any(differs));

@@ -3,8 +3,8 @@
 use dfnode_store::{ReserveError, WriteFailure};
 use dfnode_tracker::{SourceFailure, TaskFailure};
 
-use super::pump::same_kind;
-use super::tasks::Entry;
+use super::Entry;
+use crate::driver::callers::session::same_kind;
 use crate::get::GetError;
 
 impl From<SourceFailure> for GetError {
@@ -47,7 +47,7 @@ impl From<WriteFailure> for GetError {
 }
 
 /// The error for all callers of a failed task.
-pub(super) fn of_task(failure: TaskFailure, entry: &Entry) -> GetError {
+pub(in crate::driver) fn of_task(failure: TaskFailure, entry: &Entry) -> GetError {
     match failure {
         TaskFailure::Source(failure) => failure.into(),
         TaskFailure::WrongDigest => wrong_digest(entry),
@@ -57,7 +57,7 @@ pub(super) fn of_task(failure: TaskFailure, entry: &Entry) -> GetError {
 }
 
 /// Whether the source's responses were inconsistent with each other or with the content. A plain GET may still work.
-pub(super) const fn is_contradiction(failure: &TaskFailure) -> bool {
+pub(in crate::driver) const fn is_contradiction(failure: &TaskFailure) -> bool {
     matches!(
         failure,
         TaskFailure::Source(SourceFailure::Final { .. } | SourceFailure::Changed)

@@ -12,7 +12,7 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 use tracing::{debug, trace, warn};
 
-use super::{Driver, DriverContext, Report};
+use crate::driver::{Driver, DriverContext, Report};
 
 /// Timeout of a push/pull. There is no retry, because push/pulls are periodic.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(10);
@@ -25,7 +25,7 @@ const HASH_RESPONSE: u8 = 1;
 
 /// The exchanges of state under way.
 #[derive(Default)]
-pub(super) struct Syncs {
+pub(in crate::driver) struct Syncs {
     /// Members with which this node has begun a push/pull.
     running: BTreeSet<PeerId>,
     /// Members that were asked for their state hash.
@@ -34,7 +34,7 @@ pub(super) struct Syncs {
 
 impl Driver {
     /// Dispatches a decrypted packet.
-    pub(super) fn handle_packet(
+    pub(in crate::driver) fn handle_packet(
         &mut self,
         now: Now,
         kind: PacketKind,
@@ -75,7 +75,7 @@ impl Driver {
     }
 
     /// Handles a tracker message that arrived over a link.
-    pub(super) fn handle_message(&mut self, now: Now, from: PeerId, bytes: &[u8]) {
+    pub(in crate::driver) fn handle_message(&mut self, now: Now, from: PeerId, bytes: &[u8]) {
         self.context.stats.messages_received.add(1);
         self.links.touch(now, &from);
         match wire::decode(bytes) {
@@ -115,7 +115,7 @@ impl Driver {
     ///
     /// A handshake costs 7 kB, more than all other gossip of an idle node. The comparison is skipped if a link exists,
     /// the member is considered down, or this node has not joined yet.
-    pub(super) fn compare_state_with(&mut self, member: &Member) {
+    pub(in crate::driver) fn compare_state_with(&mut self, member: &Member) {
         let peer = member.peer;
         let connected = self.context.transport.link(&peer).is_some();
         if connected || !self.gossip.synced() || self.gossip.member(&peer).is_none() {
@@ -130,7 +130,7 @@ impl Driver {
     }
 
     /// Sends a packet so that the peer learns this node's current address.
-    pub(super) fn announce_address(&self, peer: &PeerId) {
+    pub(in crate::driver) fn announce_address(&self, peer: &PeerId) {
         self.send_state_hash(peer, None, HASH_RESPONSE);
     }
 
@@ -171,7 +171,7 @@ impl Driver {
     }
 
     /// Connects to a member and starts a push/pull.
-    pub(super) fn sync_with(&mut self, member: &Member) {
+    pub(in crate::driver) fn sync_with(&mut self, member: &Member) {
         let peer = member.peer;
         let mut addrs = self.addrs_of(&peer, None);
         addrs.extend(
@@ -196,7 +196,7 @@ impl Driver {
     }
 
     /// Starts a push/pull over an existing link.
-    pub(super) fn sync_over(&mut self, link: Link) {
+    pub(in crate::driver) fn sync_over(&mut self, link: Link) {
         let peer = link.peer();
         if !self.syncs.running.insert(peer) {
             return;
@@ -209,13 +209,17 @@ impl Driver {
     }
 
     /// Produces the first message of a push/pull.
-    pub(super) fn handle_sync_start(&mut self, now: Now, open: oneshot::Sender<Vec<u8>>) {
+    pub(in crate::driver) fn handle_sync_start(
+        &mut self,
+        now: Now,
+        open: oneshot::Sender<Vec<u8>>,
+    ) {
         // The push/pull may have been cancelled.
         let _ = open.send(self.gossip.sync_open(now));
     }
 
     /// Handles the response to our first message and produces the last one.
-    pub(super) fn handle_sync_answer(
+    pub(in crate::driver) fn handle_sync_answer(
         &mut self,
         now: Now,
         from: PeerId,
@@ -232,7 +236,12 @@ impl Driver {
     }
 
     /// A push/pull that we began has ended.
-    pub(super) fn handle_sync_ended(&mut self, now: Now, peer: PeerId, result: Result<(), String>) {
+    pub(in crate::driver) fn handle_sync_ended(
+        &mut self,
+        now: Now,
+        peer: PeerId,
+        result: Result<(), String>,
+    ) {
         self.syncs.running.remove(&peer);
         if let Err(error) = result {
             debug!(peer = %peer.short(), error, "push/pull failed");
@@ -241,7 +250,7 @@ impl Driver {
     }
 
     /// A peer began a push/pull.
-    pub(super) fn handle_sync_open(
+    pub(in crate::driver) fn handle_sync_open(
         &mut self,
         now: Now,
         from: PeerId,
@@ -264,22 +273,22 @@ impl Driver {
     }
 
     /// The last message of a push/pull that a peer began.
-    pub(super) fn handle_sync_last(&mut self, now: Now, from: PeerId, last: &[u8]) {
+    pub(in crate::driver) fn handle_sync_last(&mut self, now: Now, from: PeerId, last: &[u8]) {
         if let Err(violation) = self.gossip.sync_close(now, from, last) {
             self.note_violation(from, &violation);
         }
     }
 
     /// Probes addresses for members. A state hash request is the smallest packet that every release answers.
-    pub(super) fn ping(&self, addrs: Vec<SocketAddr>) {
+    pub(in crate::driver) fn ping(&self, addrs: Vec<SocketAddr>) {
         let packet = self.state_hash_packet(HASH_REQUEST);
         let transport = &self.context.transport;
         transport.send_packet(PacketKind::Glance, addrs, &packet);
     }
 
     /// Saves a raised generation, so that the next start uses a higher one.
-    pub(super) fn store_generation(&self, generation: u64) {
-        let path = self.context.data.join(super::GENERATION_FILE);
+    pub(in crate::driver) fn store_generation(&self, generation: u64) {
+        let path = self.context.data.join(crate::driver::GENERATION_FILE);
         self.context.tasks.spawn_blocking(move || {
             if let Err(error) = super::generation::store(&path, generation) {
                 warn!(%error, "the node's generation could not be stored");

@@ -13,10 +13,10 @@ use tokio::time::{Duration, Instant, sleep};
 use tracing::debug;
 use url::Url;
 
-use super::access::SharedCheck;
 use super::cutter::Cutter;
-use super::source_reads::{CutBlock, ReadEnd, ReadKey};
-use super::{DriverContext, Report};
+use super::{CutBlock, ReadEnd, ReadKey};
+use crate::driver::access::SharedCheck;
+use crate::driver::{DriverContext, Report};
 
 /// Maximum number of unverified blocks per read. The read pauses at the limit.
 const BLOCKS_AHEAD: usize = 16;
@@ -34,7 +34,7 @@ const HEARTBEAT_PERIOD: Duration = Duration::from_millis(100);
 ///
 /// A server may send less than requested, or the connection may break. As long as each response makes progress, the
 /// read resumes after the last byte without reporting a failure.
-pub(super) struct Reading<'a> {
+pub(in crate::driver) struct Reading<'a> {
     context: &'a DriverContext,
     key: ReadKey,
     /// Whether other hosts take the response for that of the same URL.
@@ -65,7 +65,11 @@ enum Ended {
 }
 
 impl<'a> Reading<'a> {
-    pub(super) fn new(context: &'a DriverContext, key: ReadKey, is_for_other_hosts: bool) -> Self {
+    pub(in crate::driver) fn new(
+        context: &'a DriverContext,
+        key: ReadKey,
+        is_for_other_hosts: bool,
+    ) -> Self {
         Self {
             is_for_other_hosts,
             context,
@@ -81,7 +85,7 @@ impl<'a> Reading<'a> {
         }
     }
 
-    pub(super) async fn run(
+    pub(in crate::driver) async fn run(
         &mut self,
         mut request: SourceRequest,
         check: Option<SharedCheck>,
@@ -287,7 +291,7 @@ impl<'a> Reading<'a> {
     }
 
     /// Saves an incomplete block, so that a later read can resume it.
-    pub(super) async fn keep_begun(&mut self) {
+    pub(in crate::driver) async fn keep_begun(&mut self) {
         self.kept = Instant::now();
         let Some(Cutting { meta, cutter, .. }) = &self.cutting else {
             return;

@@ -16,11 +16,12 @@ use tokio::sync::watch;
 use tracing::{debug, error, info, warn};
 use url::{Position, Url};
 
-use super::downloads::part_of;
-use super::pump::{same_kind, wanted};
-use super::task_state::Ready;
-use super::tasks::{Entry, FileState};
-use super::{Driver, DriverContext, Report, whole_check};
+use super::state::Ready;
+use super::whole_check;
+use super::{Entry, FileState};
+use crate::driver::callers::part_of;
+use crate::driver::callers::session::{same_kind, wanted};
+use crate::driver::{Driver, DriverContext, Report};
 use crate::get::GetError;
 
 /// An encoded ellipsis that replaces a query, which may hold secrets.
@@ -34,7 +35,7 @@ pub(crate) struct ReservedFile {
 
 impl Driver {
     /// The version became known, or its length did.
-    pub(super) fn handle_meta(&mut self, now: Now, task: TaskId, meta: Meta) {
+    pub(in crate::driver) fn handle_meta(&mut self, now: Now, task: TaskId, meta: Meta) {
         let limit = self.context.limits.task;
         let entry = self
             .tasks
@@ -73,7 +74,7 @@ impl Driver {
     }
 
     /// Reserves space for a task whose version is known, unless that is done or in progress.
-    pub(super) fn ensure_file(&mut self, now: Now, task: TaskId) {
+    pub(in crate::driver) fn ensure_file(&mut self, now: Now, task: TaskId) {
         let validated_at_ms = self.confirmed_unix_ms(now, task);
         let Some(entry) = self.tasks.entries.get_mut(&task) else {
             return;
@@ -132,7 +133,7 @@ impl Driver {
     }
 
     /// Handles the result of a reservation.
-    pub(super) fn handle_reserved(
+    pub(in crate::driver) fn handle_reserved(
         &mut self,
         now: Now,
         task: TaskId,
@@ -185,7 +186,7 @@ impl Driver {
     }
 
     /// Stores a good block, which makes it available to callers and peers. `sender` is `None` for the source.
-    pub(super) fn apply_verdict(
+    pub(in crate::driver) fn apply_verdict(
         &mut self,
         now: Now,
         verdict: Verdict,
@@ -230,14 +231,14 @@ impl Driver {
     }
 
     /// Stores signed block digests with the task.
-    pub(super) fn keep_batch(&self, task: TaskId, batch: SignedBatch) {
+    pub(in crate::driver) fn keep_batch(&self, task: TaskId, batch: SignedBatch) {
         if let Err(error) = self.context.store.put_batch(task, batch) {
             warn!(task = %task.short(), %error, "digests were not stored");
         }
     }
 
     /// The source has a newer version, or a response that cannot be validated has expired.
-    pub(super) fn handle_restarted(&mut self, now: Now, task: TaskId) {
+    pub(in crate::driver) fn handle_restarted(&mut self, now: Now, task: TaskId) {
         self.keep_as_previous(now, task);
         info!(task = %task.short(), "the cached version is out of date; starting over");
         if let Some(entry) = self.tasks.entries.get_mut(&task) {
@@ -245,7 +246,7 @@ impl Driver {
         }
     }
 
-    pub(super) fn handle_complete(&mut self, now: Now, task: TaskId) {
+    pub(in crate::driver) fn handle_complete(&mut self, now: Now, task: TaskId) {
         // The store may have rejected the last block since the event was queued.
         if !self.tracker.task(&task).is_some_and(|view| view.complete) {
             return;
@@ -285,7 +286,7 @@ impl Driver {
     }
 
     /// Handles the computed whole-file digests.
-    pub(super) fn handle_checked(
+    pub(in crate::driver) fn handle_checked(
         &mut self,
         now: Now,
         task: TaskId,
@@ -340,7 +341,7 @@ impl Driver {
     }
 
     /// Handles a block that the store dropped as damaged.
-    pub(super) fn handle_damaged(&mut self, now: Now, task: TaskId, block: BlockIndex) {
+    pub(in crate::driver) fn handle_damaged(&mut self, now: Now, task: TaskId, block: BlockIndex) {
         warn!(task = %task.short(), %block, "a block was damaged on disk");
         if let Some(entry) = self.tasks.entries.get_mut(&task) {
             entry.complete = false;
@@ -354,7 +355,12 @@ impl Driver {
     }
 
     /// Handles a task that the tracker reports as failed.
-    pub(super) fn handle_failed(&mut self, now: Now, task: TaskId, failure: &TaskFailure) {
+    pub(in crate::driver) fn handle_failed(
+        &mut self,
+        now: Now,
+        task: TaskId,
+        failure: &TaskFailure,
+    ) {
         info!(task = %task.short(), %failure, "task failed");
         self.fall_back_to_previous(now, task, failure);
         let Some(entry) = self.tasks.entries.get_mut(&task) else {
@@ -388,7 +394,7 @@ impl Driver {
     }
 
     /// Fails a task that cannot be written. Written blocks are kept, and the tracker forgets the others.
-    pub(super) fn fail_writing(&mut self, now: Now, task: TaskId, error: GetError) {
+    pub(in crate::driver) fn fail_writing(&mut self, now: Now, task: TaskId, error: GetError) {
         self.fail_for_lack_of_space(now, task, error);
         let Some(progress) = self.context.store.progress(task) else {
             return self.forget(now, task);
@@ -414,7 +420,7 @@ impl Driver {
     }
 
     /// Fails a task for all of its local callers.
-    pub(super) fn fail_task(&mut self, now: Now, task: TaskId, error: GetError) {
+    pub(in crate::driver) fn fail_task(&mut self, now: Now, task: TaskId, error: GetError) {
         self.give_up(now, task, error, None);
     }
 
@@ -435,7 +441,7 @@ impl Driver {
     }
 
     /// Drops the state of a task that is no longer stored.
-    pub(super) fn forget(&mut self, now: Now, task: TaskId) {
+    pub(in crate::driver) fn forget(&mut self, now: Now, task: TaskId) {
         self.stop_reads_of(task);
         self.tracker.forget(now, &task);
         if let Some(entry) = self.tasks.entries.get_mut(&task) {
@@ -459,7 +465,7 @@ fn open_reserved(context: &DriverContext, task: TaskId) -> Result<ReservedFile, 
 }
 
 /// Formats a URL without user info and query, which may hold credentials.
-pub(super) fn storable(url: &Url) -> String {
+pub(in crate::driver) fn storable(url: &Url) -> String {
     let mut url = Cow::Borrowed(url);
     if !url.username().is_empty() || url.password().is_some() {
         let url = url.to_mut();

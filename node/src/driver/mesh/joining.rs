@@ -10,7 +10,7 @@ use dfnode_transport::discovery::{Candidate, Discovery, FoundBy, JoinTarget, Tri
 use dfnode_transport::{ConnectError, Link};
 use tracing::{info, warn};
 
-use super::{Driver, Report};
+use crate::driver::{Driver, Report};
 use crate::get::Role;
 use crate::{Config, Warning};
 
@@ -37,8 +37,8 @@ pub(crate) struct Joining {
     pub(crate) targets: Vec<JoinTarget>,
     pub(crate) remembered: Remembered,
     /// When to start serving even if no member has responded.
-    pub(super) give_up_at: Option<Now>,
-    pub(super) ready: bool,
+    pub(in crate::driver) give_up_at: Option<Now>,
+    pub(in crate::driver) ready: bool,
     /// The deadline for pending name lookups.
     names_until: Now,
 }
@@ -71,7 +71,7 @@ impl Joining {
     }
 
     /// Extends the join timeout while names are still being resolved.
-    pub(super) fn wait_for_names(&mut self, now: Now, discovery: &Discovery) {
+    pub(in crate::driver) fn wait_for_names(&mut self, now: Now, discovery: &Discovery) {
         if let Some(at) = &mut self.give_up_at
             && *at <= now
             && now < self.names_until
@@ -84,7 +84,11 @@ impl Joining {
 
 impl Driver {
     /// Dials a discovered address unless it belongs to a known member.
-    pub(super) fn handle_candidate(&mut self, discovery: &mut Discovery, candidate: Candidate) {
+    pub(in crate::driver) fn handle_candidate(
+        &mut self,
+        discovery: &mut Discovery,
+        candidate: Candidate,
+    ) {
         let is_known = self
             .gossip
             .members()
@@ -97,7 +101,7 @@ impl Driver {
     }
 
     /// Dials a member that answered a ping.
-    pub(super) fn handle_ping_answer(&mut self, from: &PeerId) {
+    pub(in crate::driver) fn handle_ping_answer(&mut self, from: &PeerId) {
         let Some(addr) = self.context.transport.places_of(from)[0] else {
             return;
         };
@@ -118,7 +122,7 @@ impl Driver {
     }
 
     /// Handles the result of dialling a candidate.
-    pub(super) fn handle_joined(
+    pub(in crate::driver) fn handle_joined(
         &mut self,
         discovery: &mut Discovery,
         candidate: Candidate,
@@ -138,7 +142,7 @@ impl Driver {
 
     /// Dials again later if the push/pull that was to join the cluster has ended without a member, as when a twin's link
     /// replaces this node's.
-    pub(super) fn check_joined(&mut self, discovery: &mut Discovery, peer: &PeerId) {
+    pub(in crate::driver) fn check_joined(&mut self, discovery: &mut Discovery, peer: &PeerId) {
         if let Some(candidate) = self.joining.syncing.remove(peer)
             && self.is_alone()
         {
@@ -147,7 +151,7 @@ impl Driver {
     }
 
     /// Explains why the node has not joined. Targets from an earlier start matter only while it is alone.
-    pub(super) fn join_warnings(&self, discovery: &Discovery) -> Vec<Warning> {
+    pub(in crate::driver) fn join_warnings(&self, discovery: &Discovery) -> Vec<Warning> {
         if !self.joining.is_configured && !self.is_alone() {
             return Vec::new();
         }
@@ -156,7 +160,7 @@ impl Driver {
     }
 
     /// Remembers the cluster as soon as the node has its first peer.
-    pub(super) fn note_first_peer(&mut self) {
+    pub(in crate::driver) fn note_first_peer(&mut self) {
         if !self.context.joined.is_cancelled() {
             self.context.joined.cancel();
             self.remember_members();
@@ -164,14 +168,14 @@ impl Driver {
     }
 
     /// Whether no other member is known.
-    pub(super) fn is_alone(&self) -> bool {
+    pub(in crate::driver) fn is_alone(&self) -> bool {
         self.gossip
             .members()
             .all(|member| member.peer == self.context.me)
     }
 
     /// Saves member addresses, so that the node can rejoin after a restart.
-    pub(super) fn remember_members(&mut self) {
+    pub(in crate::driver) fn remember_members(&mut self) {
         let own = &self.gossip.me().addrs;
         // Containers on different hosts may have the same address.
         let addrs = self.gossip.members().filter_map(|member| {
@@ -197,7 +201,7 @@ impl Driver {
     }
 
     /// Enables the tracker once gossip has synchronized, or there is no cluster to wait for.
-    pub(super) fn check_ready(&mut self, now: Now) {
+    pub(in crate::driver) fn check_ready(&mut self, now: Now) {
         let is_late = self.joining.give_up_at.is_none_or(|at| now >= at);
         if self.joining.ready || !is_late && !self.gossip.synced() {
             return;

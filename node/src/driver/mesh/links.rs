@@ -10,7 +10,7 @@ use dfnode_tracker::{LinkState, Message, PeerRef, wire};
 use dfnode_transport::{Close, Link, PacketKind, is_lost};
 use tracing::{debug, info};
 
-use super::{Driver, Report};
+use crate::driver::{Driver, Report};
 
 /// The longest message that travels in a sealed packet instead of on a connection.
 const MAX_PACKET_MESSAGE_BYTES: usize = 1100;
@@ -35,7 +35,7 @@ const GOSSIP_DELAY: Duration = Duration::from_secs(2);
 
 /// The driver's open and pending links.
 #[derive(Default)]
-pub(super) struct Links {
+pub(in crate::driver) struct Links {
     up: BTreeMap<PeerId, Up>,
     dialing: BTreeSet<PeerId>,
     waiting: BTreeMap<PeerId, Vec<Bytes>>,
@@ -55,7 +55,7 @@ struct Up {
 
 impl Links {
     /// The open connection to a peer.
-    pub(super) fn get(&self, peer: &PeerId) -> Option<&Link> {
+    pub(in crate::driver) fn get(&self, peer: &PeerId) -> Option<&Link> {
         self.up.get(peer).map(|up| &up.link)
     }
 
@@ -65,17 +65,17 @@ impl Links {
     }
 
     /// The connected peers.
-    pub(super) fn peers(&self) -> impl Iterator<Item = PeerId> + '_ {
+    pub(in crate::driver) fn peers(&self) -> impl Iterator<Item = PeerId> + '_ {
         self.up.keys().copied()
     }
 
     /// How many connections are open.
-    pub(super) fn len(&self) -> usize {
+    pub(in crate::driver) fn len(&self) -> usize {
         self.up.len()
     }
 
     /// Resets a link's idle timer.
-    pub(super) fn touch(&mut self, now: Now, peer: &PeerId) {
+    pub(in crate::driver) fn touch(&mut self, now: Now, peer: &PeerId) {
         if let Some(up) = self.up.get_mut(peer) {
             up.last_used = now;
         }
@@ -138,7 +138,7 @@ impl Links {
 
 impl Driver {
     /// Sends a tracker message over a link or in a packet.
-    pub(super) fn send_message(&mut self, now: Now, to: PeerId, message: &Message) {
+    pub(in crate::driver) fn send_message(&mut self, now: Now, to: PeerId, message: &Message) {
         if let Some(confirmation) = self.tracker.confirmation(now, &to, message) {
             self.send_encoded(
                 now,
@@ -211,7 +211,7 @@ impl Driver {
     }
 
     /// Sends a sealed packet to the address where the peer was last heard, or else to its advertised addresses.
-    pub(super) fn send_packet(
+    pub(in crate::driver) fn send_packet(
         &self,
         kind: PacketKind,
         to: &PeerId,
@@ -234,7 +234,7 @@ impl Driver {
     }
 
     /// Connects to a peer and reports the result to the tracker.
-    pub(super) fn connect(&mut self, now: Now, peer: &PeerRef) {
+    pub(in crate::driver) fn connect(&mut self, now: Now, peer: &PeerRef) {
         if self.links.open(&peer.peer).is_some() {
             self.tracker.handle_link(now, peer.peer, LinkState::Up);
             return;
@@ -260,7 +260,11 @@ impl Driver {
     }
 
     /// Every address that a peer might be reached at, the likeliest first.
-    pub(super) fn addrs_of(&self, peer: &PeerId, hint: Option<SocketAddr>) -> Vec<SocketAddr> {
+    pub(in crate::driver) fn addrs_of(
+        &self,
+        peer: &PeerId,
+        hint: Option<SocketAddr>,
+    ) -> Vec<SocketAddr> {
         let heard = self.context.transport.places_of(peer);
         let said = self
             .gossip
@@ -277,7 +281,12 @@ impl Driver {
     }
 
     /// Handles the end of a dial. Success is reported separately, as `Arrival::LinkUp`.
-    pub(super) fn handle_dialed(&mut self, now: Now, peer: PeerId, result: Result<(), String>) {
+    pub(in crate::driver) fn handle_dialed(
+        &mut self,
+        now: Now,
+        peer: PeerId,
+        result: Result<(), String>,
+    ) {
         self.links.dialing.remove(&peer);
         if let Err(error) = result
             && self.links.open(&peer).is_none()
@@ -289,7 +298,7 @@ impl Driver {
     }
 
     /// Registers an authenticated link and sends the messages queued for it.
-    pub(super) fn handle_link_up(&mut self, now: Now, link: Link) {
+    pub(in crate::driver) fn handle_link_up(&mut self, now: Now, link: Link) {
         let peer = link.peer();
         debug!(peer = %peer.short(), addr = %link.remote(), "link up");
         for message in self.links.waiting.remove(&peer).unwrap_or_default() {
@@ -313,7 +322,7 @@ impl Driver {
     }
 
     /// A connection is gone.
-    pub(super) fn handle_link_down(&mut self, now: Now, peer: PeerId) {
+    pub(in crate::driver) fn handle_link_down(&mut self, now: Now, peer: PeerId) {
         if self.links.up.remove(&peer).is_some() {
             debug!(peer = %peer.short(), "link down");
             self.check_address(peer);
@@ -323,7 +332,7 @@ impl Driver {
 
     /// Updates a member's addresses and closes a link to its previous process. Otherwise messages and packets would go
     /// to the dead process until a timeout.
-    pub(super) fn follow(&mut self, now: Now, member: &Member) {
+    pub(in crate::driver) fn follow(&mut self, now: Now, member: &Member) {
         let transport = &self.context.transport;
         transport.set_told_addrs(&member.peer, &member.addrs);
         if let Some(link) = self.links.outlived(now, member) {
@@ -334,7 +343,7 @@ impl Driver {
 
     /// Tells the tracker which peers acknowledge their uploads. A peer whose event loop hangs may keep doing so until
     /// gossip declares it down.
-    pub(super) fn report_acks(&mut self, now: Now) {
+    pub(in crate::driver) fn report_acks(&mut self, now: Now) {
         for peer in self.sends.receivers() {
             if self.links.takes(now, &peer) {
                 self.tracker.handle_taken(now, &peer);
@@ -343,7 +352,7 @@ impl Driver {
     }
 
     /// Closes links that have been unused for [`LINK_IDLE`].
-    pub(super) fn close_idle_links(&mut self, now: Now) {
+    pub(in crate::driver) fn close_idle_links(&mut self, now: Now) {
         for peer in self.links.idle(now) {
             info!(peer = %peer.short(), "closing an idle link");
             self.context.transport.close(&peer, Close::Unwanted);

@@ -9,7 +9,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tracing::debug;
 
-use super::{Driver, Report};
+use crate::driver::{Driver, Report};
 
 /// How long to wait for the connection. The tracker has given up on the peer by then.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -18,7 +18,7 @@ const MAX_ADDRS: usize = 3;
 
 impl Driver {
     /// Connects to the port of `peer` in the background, and tells the tracker if that succeeds.
-    pub(super) fn check_host(&self, peer: PeerId) {
+    pub(in crate::driver) fn check_host(&self, peer: PeerId) {
         if peer == self.context.me {
             return;
         }

@@ -10,19 +10,19 @@ use dfnode_transport::{BlockHeader, Link, SendBlockError};
 use tokio::task::AbortHandle;
 use tracing::{debug, trace};
 
-use super::{Driver, DriverContext, Report};
+use crate::driver::{Driver, DriverContext, Report};
 
 /// One block on its way to one peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct SendKey {
-    pub(super) to: PeerId,
-    pub(super) task: TaskId,
-    pub(super) block: BlockIndex,
+    pub(in crate::driver) to: PeerId,
+    pub(in crate::driver) task: TaskId,
+    pub(in crate::driver) block: BlockIndex,
 }
 
 /// The uploads under way.
 #[derive(Default)]
-pub(super) struct Sends {
+pub(in crate::driver) struct Sends {
     running: BTreeMap<SendKey, Running>,
     next: u64,
 }
@@ -35,19 +35,19 @@ struct Running {
 
 impl Sends {
     /// How many uploads are under way.
-    pub(super) fn len(&self) -> usize {
+    pub(in crate::driver) fn len(&self) -> usize {
         self.running.len()
     }
 
     /// The peers that are receiving uploads.
-    pub(super) fn receivers(&self) -> BTreeSet<PeerId> {
+    pub(in crate::driver) fn receivers(&self) -> BTreeSet<PeerId> {
         self.running.keys().map(|key| key.to).collect()
     }
 }
 
 impl Driver {
     /// Starts an upload.
-    pub(super) fn send_block(&mut self, now: Now, key: SendKey, version: VersionId) {
+    pub(in crate::driver) fn send_block(&mut self, now: Now, key: SendKey, version: VersionId) {
         let Some(link) = self.links.get(&key.to).cloned() else {
             self.tracker
                 .handle_send_broken_off(now, key.to, &key.task, key.block);
@@ -72,14 +72,14 @@ impl Driver {
     }
 
     /// Cancels an upload and resets its stream.
-    pub(super) fn stop_send(&mut self, key: SendKey) {
+    pub(in crate::driver) fn stop_send(&mut self, key: SendKey) {
         if let Some(running) = self.sends.running.remove(&key) {
             running.abort.abort();
         }
     }
 
     /// An upload ended.
-    pub(super) fn handle_sent(&mut self, now: Now, key: SendKey, turn: u64, sent: Sent) {
+    pub(in crate::driver) fn handle_sent(&mut self, now: Now, key: SendKey, turn: u64, sent: Sent) {
         let running = self.sends.running.get(&key);
         if running.is_none_or(|running| running.turn != turn) {
             return;

@@ -16,7 +16,7 @@ use tokio::sync::Semaphore;
 use tokio::task::AbortHandle;
 use tokio::time::sleep;
 
-use super::{Driver, DriverContext};
+use crate::driver::{Driver, DriverContext};
 
 /// The limit on peers that are tested at once. Each test opens a few sockets.
 const MAX_CONCURRENT_CHECKS: usize = 16;
@@ -25,7 +25,7 @@ const FIRST_RETRY: Duration = Duration::from_secs(2);
 const MAX_RETRY: Duration = Duration::from_mins(5);
 
 /// The checks under way, at most one per link.
-pub(super) struct AddressChecks {
+pub(in crate::driver) struct AddressChecks {
     running: BTreeMap<PeerId, AbortHandle>,
     permits: Arc<Semaphore>,
 }
@@ -41,7 +41,7 @@ impl Default for AddressChecks {
 
 /// Where a peer accepts connections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Reach {
+pub(in crate::driver) enum Reach {
     /// At the reported address, which it advertises.
     Advertised = 0,
     /// At the reported address, but at none that it advertises.
@@ -52,11 +52,11 @@ pub(super) enum Reach {
 
 /// The result of a check. It names the tested record, so that a late or replayed report changes nothing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct AddressReport {
-    pub(super) reach: Reach,
-    pub(super) peer: PeerId,
-    pub(super) generation: u64,
-    pub(super) addr: SocketAddr,
+pub(in crate::driver) struct AddressReport {
+    pub(in crate::driver) reach: Reach,
+    pub(in crate::driver) peer: PeerId,
+    pub(in crate::driver) generation: u64,
+    pub(in crate::driver) addr: SocketAddr,
 }
 
 impl AddressReport {
@@ -73,7 +73,7 @@ impl AddressReport {
         bytes
     }
 
-    pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
+    pub(in crate::driver) fn decode(bytes: &[u8]) -> Option<Self> {
         let (reach, bytes) = bytes.split_first()?;
         let (peer, bytes) = bytes.split_first_chunk()?;
         let (generation, bytes) = bytes.split_first_chunk()?;
@@ -91,7 +91,7 @@ impl AddressReport {
 
 impl Driver {
     /// Starts, restarts or ends the check of a peer whose link or record has changed.
-    pub(super) fn check_address(&mut self, peer: PeerId) {
+    pub(in crate::driver) fn check_address(&mut self, peer: PeerId) {
         if let Some(outdated) = self.address_checks.running.remove(&peer) {
             outdated.abort();
         }

@@ -8,22 +8,22 @@ use dfnode_gossip::Now;
 use dfnode_tracker::{Need, Ruling, SourceFailure, TaskFailure, TaskId, VersionId};
 use tracing::{info, warn};
 
-use super::Driver;
-use super::access::{AccessDecision, is_denial};
-use super::tasks::{Destination, Waiting};
+use crate::driver::Driver;
+use crate::driver::access::{AccessDecision, is_denial};
+use crate::driver::tasks::{Destination, Waiting};
 use crate::get::{GetError, NO_VALIDATOR, SourcePolicy};
 
 /// The version that a caller may get.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Admission {
-    pub(super) version: VersionId,
+pub(in crate::driver) struct Admission {
+    pub(in crate::driver) version: VersionId,
     /// Whether the source named it recently enough for this caller.
-    pub(super) is_confirmed: bool,
+    pub(in crate::driver) is_confirmed: bool,
 }
 
 impl Driver {
     /// Admits the callers that the rule lets have the task's version.
-    pub(super) fn admit_callers(&mut self, now: Now, task: TaskId) {
+    pub(in crate::driver) fn admit_callers(&mut self, now: Now, task: TaskId) {
         let Some(entry) = self.tasks.entries.get(&task) else {
             return;
         };
@@ -92,7 +92,7 @@ impl Driver {
     }
 
     /// Completes the task for the admitted callers, while the tracker waits for the source on behalf of later ones.
-    pub(super) fn complete_for_admitted(&mut self, now: Now, task: TaskId) {
+    pub(in crate::driver) fn complete_for_admitted(&mut self, now: Now, task: TaskId) {
         let is_due = self.tasks.entries.get(&task).is_some_and(|entry| {
             let mut callers = entry.callers.values();
             entry.disputed.is_none() && callers.any(|waiting| waiting.admission.borrow().is_some())
@@ -103,14 +103,14 @@ impl Driver {
     }
 
     /// When the source last confirmed the task's version, for the store; 0 if that is unknown.
-    pub(super) fn confirmed_unix_ms(&self, now: Now, task: TaskId) -> u64 {
+    pub(in crate::driver) fn confirmed_unix_ms(&self, now: Now, task: TaskId) -> u64 {
         let age = self.tracker.confirmation_age(now, &task);
         let age = age.and_then(|age| u64::try_from(age.as_millis()).ok());
         age.map_or(0, |age| unix_millis().saturating_sub(age))
     }
 
     /// Tells the tracker what the store knows of a version's last confirmation.
-    pub(super) fn restore_confirmation(
+    pub(in crate::driver) fn restore_confirmation(
         &mut self,
         now: Now,
         task: TaskId,
@@ -122,7 +122,7 @@ impl Driver {
     }
 
     /// The task under which this node keeps the previous version of `task`. No other node asks for it.
-    pub(super) fn previous_of(&self, task: TaskId) -> TaskId {
+    pub(in crate::driver) fn previous_of(&self, task: TaskId) -> TaskId {
         let both = [*task.as_bytes(), *self.context.me.as_bytes()];
         TaskId::from_bytes(blake3::derive_key(
             "dfnode 1 previous version",
@@ -131,7 +131,7 @@ impl Driver {
     }
 
     /// Sets the task's version aside if it is complete and public, because its successor may never arrive.
-    pub(super) fn keep_as_previous(&mut self, now: Now, task: TaskId) {
+    pub(in crate::driver) fn keep_as_previous(&mut self, now: Now, task: TaskId) {
         let is_worth = self.tasks.entries.get(&task).is_some_and(|entry| {
             !entry.is_content() && entry.meta.as_ref().is_some_and(|meta| meta.public)
         });
@@ -143,7 +143,7 @@ impl Driver {
     }
 
     /// Keeps the tracker from adopting a version that is older than the previous one.
-    pub(super) fn recall_previous(&mut self, now: Now, task: TaskId) {
+    pub(in crate::driver) fn recall_previous(&mut self, now: Now, task: TaskId) {
         let previous = self.previous_of(task);
         let version = self.previous_version(previous);
         if let Some((version, about)) = version.zip(self.context.store.about(previous)) {
@@ -156,7 +156,7 @@ impl Driver {
     }
 
     /// Removes the previous version of `task`, unless callers are reading it. Returns the bytes freed.
-    pub(super) fn drop_previous(&mut self, now: Now, task: TaskId) -> Option<u64> {
+    pub(in crate::driver) fn drop_previous(&mut self, now: Now, task: TaskId) -> Option<u64> {
         let previous = self.previous_of(task);
         let entry = self.tasks.entries.get(&previous)?;
         entry.callers.is_empty().then(|| {
@@ -167,7 +167,12 @@ impl Driver {
     }
 
     /// Moves callers of a failed task to its previous version, if the source has named no other since they came.
-    pub(super) fn fall_back_to_previous(&mut self, now: Now, task: TaskId, failure: &TaskFailure) {
+    pub(in crate::driver) fn fall_back_to_previous(
+        &mut self,
+        now: Now,
+        task: TaskId,
+        failure: &TaskFailure,
+    ) {
         let is_down = matches!(
             failure,
             TaskFailure::NoSource
@@ -190,7 +195,12 @@ impl Driver {
     }
 
     /// Removes the complete public copies of a file that the source denies to a caller without credentials.
-    pub(super) fn withdraw_if_denied(&mut self, now: Now, task: TaskId, failure: &TaskFailure) {
+    pub(in crate::driver) fn withdraw_if_denied(
+        &mut self,
+        now: Now,
+        task: TaskId,
+        failure: &TaskFailure,
+    ) {
         let Some(entry) = self.tasks.entries.get(&task) else {
             return;
         };
@@ -210,7 +220,7 @@ impl Driver {
     }
 
     /// Moves a caller to a task of this host, because the source redirects it to a host-local URL.
-    pub(super) fn move_to_this_host(&mut self, task: TaskId, caller: u64) {
+    pub(in crate::driver) fn move_to_this_host(&mut self, task: TaskId, caller: u64) {
         let Some(waiting) = self.tasks.waiting_mut(&task, caller) else {
             return;
         };

@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 use tracing::info;
 
-use super::{Driver, DriverContext, Report};
+use crate::driver::{Driver, DriverContext, Report};
 
 /// A node waits as long as it has run before it dials a rival, up to this limit. The younger twin thus notices first,
 /// and the older one keeps its identity.
@@ -27,7 +27,7 @@ const MAX_REMEMBERED: usize = 64;
 
 /// What the loop knows about rival records.
 #[derive(Default)]
-pub(super) struct Rivals {
+pub(in crate::driver) struct Rivals {
     /// The addresses to dial next.
     to_dial: watch::Sender<Vec<SocketAddr>>,
     /// The addresses of the records that have overtaken this node, newest first.
@@ -36,7 +36,7 @@ pub(super) struct Rivals {
 
 impl Driver {
     /// Starts the background tasks that look for twins.
-    pub(super) fn watch_for_twins(&self) {
+    pub(in crate::driver) fn watch_for_twins(&self) {
         let (context, to_dial) = (&self.context, self.rivals.to_dial.subscribe());
         let doubt = context.transport.twins().doubt.subscribe();
         context.spawn(dial_rivals(context.clone(), to_dial));
@@ -44,7 +44,7 @@ impl Driver {
     }
 
     /// Examines the rival record that gossip has seen, if any.
-    pub(super) fn check_rival(&mut self) {
+    pub(in crate::driver) fn check_rival(&mut self) {
         let Some(Rival {
             member, is_ahead, ..
         }) = self.gossip.take_rival()
@@ -69,7 +69,7 @@ impl Driver {
     }
 
     /// Fetches this node's record from `peer` or any member, to see a twin's record and overtake it.
-    pub(super) fn handle_doubt(&mut self, peer: Option<PeerId>) {
+    pub(in crate::driver) fn handle_doubt(&mut self, peer: Option<PeerId>) {
         let named = peer.and_then(|peer| self.gossip.member(&peer));
         if let Some(member) = named.or_else(|| self.gossip.members().next()).cloned() {
             self.sync_with(&member);

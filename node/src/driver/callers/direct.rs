@@ -15,9 +15,9 @@ use dfnode_tracker::{Digest, Extent, Meta, SourceFailure, SourceHead, TaskId};
 use tokio::time::sleep;
 
 use super::direct_sink::Sink;
-use super::pump::wanted;
-use super::source_reads::for_source;
-use super::{DownloadJob, DriverContext};
+use super::session::wanted;
+use crate::driver::reads::for_source;
+use crate::driver::{DownloadJob, DriverContext};
 use crate::get::{GetError, GetEvent, GetProgress, GetRequest, GetSummary, Started};
 
 /// Maximum number of consecutive reads that fail without progress.
@@ -38,7 +38,7 @@ const MAX_GIVEN_PART: u64 = 4;
 /// Serves one caller from the source until the download ends or the caller leaves.
 ///
 /// If `space` finds free space in the cache first, returns the caller and its record of failed returns to the cache.
-pub(super) async fn run(
+pub(in crate::driver) async fn run(
     context: &DriverContext,
     task: TaskId,
     id: String,

@@ -7,7 +7,7 @@ use dfnode_gossip::{Now, PeerId};
 use dfnode_tracker::BlameReason;
 use tracing::{info, warn};
 
-use super::Driver;
+use crate::driver::Driver;
 
 /// Maximum number of peers with traffic counters.
 const MAX_COUNTED: usize = 16 * 1024;
@@ -20,35 +20,35 @@ const MAX_ISOLATION: Duration = Duration::from_hours(24);
 
 /// Traffic counters and isolation records by peer.
 #[derive(Default)]
-pub(super) struct Peers {
+pub(in crate::driver) struct Peers {
     counts: BTreeMap<PeerId, Counts>,
     isolated: BTreeMap<PeerId, Isolated>,
 }
 
 /// Payload that passed between this node and one peer.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Counts {
-    pub(super) up: u64,
-    pub(super) down: u64,
+pub(in crate::driver) struct Counts {
+    pub(in crate::driver) up: u64,
+    pub(in crate::driver) down: u64,
 }
 
 /// A peer that this node refuses.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Isolated {
-    pub(super) reason: BlameReason,
-    pub(super) until: Now,
+pub(in crate::driver) struct Isolated {
+    pub(in crate::driver) reason: BlameReason,
+    pub(in crate::driver) until: Now,
     times: u32,
     is_over: bool,
 }
 
 impl Peers {
     /// Counts payload sent to a peer.
-    pub(super) fn sent(&mut self, peer: PeerId, bytes: u64) {
+    pub(in crate::driver) fn sent(&mut self, peer: PeerId, bytes: u64) {
         self.count(peer, |counts| counts.up += bytes);
     }
 
     /// Counts verified payload received from a peer.
-    pub(super) fn received(&mut self, peer: PeerId, bytes: u64) {
+    pub(in crate::driver) fn received(&mut self, peer: PeerId, bytes: u64) {
         self.count(peer, |counts| counts.down += bytes);
     }
 
@@ -59,7 +59,7 @@ impl Peers {
     }
 
     /// The traffic exchanged with a peer.
-    pub(super) fn counts(&self, peer: &PeerId) -> Counts {
+    pub(in crate::driver) fn counts(&self, peer: &PeerId) -> Counts {
         self.counts.get(peer).copied().unwrap_or_default()
     }
 
@@ -98,12 +98,12 @@ impl Peers {
     }
 
     /// Every peer whose isolation is remembered.
-    pub(super) fn isolated(&self) -> impl Iterator<Item = (&PeerId, &Isolated)> {
+    pub(in crate::driver) fn isolated(&self) -> impl Iterator<Item = (&PeerId, &Isolated)> {
         self.isolated.iter()
     }
 
     /// Whether and why a peer is isolated now.
-    pub(super) fn isolation(&self, now: Now, peer: &PeerId) -> Option<BlameReason> {
+    pub(in crate::driver) fn isolation(&self, now: Now, peer: &PeerId) -> Option<BlameReason> {
         self.isolated
             .get(peer)
             .filter(|isolated| now < isolated.until)
@@ -113,7 +113,7 @@ impl Peers {
 
 impl Driver {
     /// Lifts expired isolations.
-    pub(super) fn end_isolations(&mut self, now: Now) {
+    pub(in crate::driver) fn end_isolations(&mut self, now: Now) {
         let over: Vec<PeerId> = self
             .peers
             .isolated
@@ -131,7 +131,7 @@ impl Driver {
     }
 
     /// Isolates a peer and refuses its connections until the isolation expires.
-    pub(super) fn isolate(&mut self, now: Now, peer: PeerId, reason: BlameReason) {
+    pub(in crate::driver) fn isolate(&mut self, now: Now, peer: PeerId, reason: BlameReason) {
         let (span, forgotten) = self.peers.isolate(now, peer, reason);
         warn!(peer = %peer.short(), reason = reason.as_str(), minutes = span.as_secs() / 60, "peer isolated");
         if let Some(forgotten) = forgotten {

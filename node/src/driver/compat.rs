@@ -10,7 +10,7 @@ use dfnode_tracker::{Extent, Meta, TaskId};
 use tokio::time::Instant;
 
 use super::access::{Answer, ask, is_denial, task_of, task_of_url};
-use super::source_reads::for_source;
+use super::reads::for_source;
 use super::{DownloadJob, Driver, Report};
 use crate::get::{GetRequest, SourcePolicy, TaskName};
 use crate::here;
