@@ -256,11 +256,12 @@ pub(crate) struct RmArgs {
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Log")]
 pub(crate) struct LogArgs {
-    /// The log format
+    /// The log format [default: text]
     #[arg(long, global = true, value_name = "FORMAT", env = "DFNODE_LOG_FORMAT")]
     pub(crate) log_format: Option<LogFormat>,
 
-    /// The log level: error, warn, info, debug, trace, or `RUST_LOG` directives
+    /// The log level: error, warn, info, debug, trace, or `RUST_LOG` directives [default: `RUST_LOG`, else info for `run`
+    /// and error otherwise]
     #[arg(long, global = true, value_name = "LEVEL", env = "DFNODE_LOG_LEVEL")]
     pub(crate) log_level: Option<String>,
 }

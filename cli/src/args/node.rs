@@ -149,7 +149,7 @@ pub(crate) struct NodeArgs {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) source_concurrency: Option<NonZeroU8>,
 
-    /// Revalidate a cached file with its source if the last check is older than this
+    /// Revalidate a cached file with its source if the last check is older than this [default: 1m]
     #[arg(long, value_name = "TIME", env = "DFNODE_MAX_AGE")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) max_age: Option<Span>,
