@@ -14,7 +14,7 @@ mod handle;
 mod here;
 pub mod json;
 mod node;
-mod status;
+mod web;
 
 pub use config::Config;
 pub use dfnode_base::{Warning, WarningKind};

@@ -36,7 +36,7 @@ use crate::full_disk;
 use crate::get::{Caller, Role};
 use crate::handle::Handle;
 use crate::here::HostLocal;
-use crate::status::StatusPage;
+use crate::web::StatusPage;
 
 /// Other users can reach the socket in the node's folder but cannot list the folder or read keys and cache.
 const FOLDER_MODE: u32 = 0o711;
