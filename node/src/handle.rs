@@ -1,7 +1,6 @@
 //! The node's API for programs in the same process and for the control socket.
 
-use std::fmt;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_base::ambient::Clock;
@@ -9,11 +8,11 @@ use dfnode_gossip::PeerId;
 use dfnode_http::Routes;
 use dfnode_store::{Returns, RoomWatch, RoomWatches};
 use dfnode_tracker::TaskId;
-use dfnode_transport::identity;
-use tokio::sync::{mpsc, oneshot};
+use serde_json::Value;
 use tokio_util::sync::CancellationToken;
 
-use crate::checkup::{Checker, Checkup, ProxyState};
+use crate::Warning;
+use crate::checkup::{Checkup, ProxyState};
 use crate::control::Service;
 use crate::driver::{Activity, Command, DownloadJob, Stats};
 use crate::further_metrics::{FurtherMetrics, MetricRow};
@@ -21,36 +20,23 @@ use crate::get::{
     Caller, Download, GetError, GetRequest, PeerView, RemoveError, RemoveOutcome, RemoveRequest,
     Status, TaskView, check_header_count,
 };
-use crate::here::HostLocal;
-use crate::{Warning, WarningKind};
+use crate::ops::{
+    AnnounceRemoval, Call, ListPeers, ListTasks, ListWarnings, OpError, Operation, Operations,
+    Principal, Remove, RunCheckup, ShowStatus,
+};
 
 /// A handle to a running node. It is cheap to clone, and dropping it does not stop the node.
 #[derive(Debug, Clone)]
 pub struct Handle {
-    pub(crate) commands: mpsc::Sender<Command>,
+    pub(crate) ops: Arc<Operations>,
     pub(crate) me: PeerId,
     pub(crate) activity: Arc<Activity>,
     pub(crate) stats: Arc<Stats>,
     pub(crate) places: RoomWatches,
     pub(crate) joined: CancellationToken,
-    pub(crate) has_twin: CancellationToken,
-    pub(crate) further_warnings: Arc<FurtherWarnings>,
-    pub(crate) leave: CancellationToken,
     pub(crate) stopping: CancellationToken,
-    pub(crate) checker: Arc<Checker>,
     pub(crate) metrics: Arc<FurtherMetrics>,
     pub(crate) routes: Arc<Routes>,
-    pub(crate) here: Arc<HostLocal>,
-}
-
-/// The callback of [`Handle::show_warnings`].
-#[derive(Default)]
-pub(crate) struct FurtherWarnings(OnceLock<Box<dyn Fn() -> Vec<Warning> + Send + Sync>>);
-
-impl fmt::Debug for FurtherWarnings {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("FurtherWarnings")
-    }
 }
 
 impl Handle {
@@ -65,17 +51,44 @@ impl Handle {
             sender.fail(error);
             return Ok(download);
         }
-        self.here.localise(&mut request).await;
+        self.ops.host_local.localise(&mut request).await;
         let job = DownloadJob {
             caller,
             request: Arc::new(request),
             sender,
         };
-        self.commands
+        self.ops
+            .commands
             .send(Command::Get(job))
             .await
             .map_err(|_| GetError::Cancelled)?;
         Ok(download)
+    }
+
+    /// Runs an [operation](crate::ops) for `who`. The program vouches for that principal.
+    ///
+    /// # Errors
+    ///
+    /// If `who` lacks the right, the node has no handler for it, or the handler fails.
+    pub async fn call<O: Operation>(
+        &self,
+        who: Principal,
+        request: O,
+    ) -> Result<O::Reply, OpError> {
+        self.ops.call(who, request).await
+    }
+
+    /// Sets the handler of an operation that the program performs. It runs only for principals with the right.
+    ///
+    /// The handler lives as long as any handle of this node, including one that it holds itself.
+    pub fn offer<O: Operation, F>(
+        &self,
+        handler: impl Fn(Principal, O) -> F + Send + Sync + 'static,
+    ) where
+        F: Future<Output = Result<O::Reply, OpError>> + Send + 'static,
+    {
+        self.ops
+            .offer(move |_, who, request: O| handler(who, request));
     }
 
     /// Returns the node's upstream proxies, which its own proxy uses too.
@@ -90,40 +103,24 @@ impl Handle {
 
     /// Returns the node's status, or the default value if the node is stopping.
     pub async fn status(&self) -> Status {
-        self.ask(Command::Status).await.unwrap_or_default()
+        self.view(Principal::Program, ShowStatus).await
     }
 
     /// Lists the node's current problems, such as a failing join.
     pub async fn warnings(&self) -> Vec<Warning> {
-        let mut warnings = self.ask(Command::Warnings).await.unwrap_or_default();
-        warnings.extend(self.has_twin.is_cancelled().then(|| Warning {
-            kind: WarningKind::Other,
-            problem: "another host has this node's identity, so they share no files".to_owned(),
-            remedy: format!(
-                "delete {} in the data folder and restart the node",
-                identity::KEY_FILE
-            ),
-        }));
-        warnings.extend(
-            self.further_warnings
-                .0
-                .get()
-                .into_iter()
-                .flat_map(|more| more()),
-        );
-        warnings
+        self.view(Principal::Program, ListWarnings).await
     }
 
     /// Adds the program's own problems to [`warnings`](Self::warnings). Only the first call has an effect.
     pub fn show_warnings(&self, warnings: impl Fn() -> Vec<Warning> + Send + Sync + 'static) {
-        let _ = self.further_warnings.0.set(Box::new(warnings));
+        let _ = self.ops.further_warnings.set(Box::new(warnings));
     }
 
     /// Waits until another running node turns out to have this node's identity, as hosts from one image do.
     ///
     /// Such nodes share no files. Call [`Identity::replace`](identity::Identity::replace) and restart the node.
     pub async fn identity_is_shared(&self) {
-        self.has_twin.cancelled().await;
+        self.ops.has_twin.cancelled().await;
     }
 
     /// Waits until the node has had its first peer, which may be never.
@@ -133,18 +130,13 @@ impl Handle {
 
     /// Lists all known peers.
     pub async fn peers(&self) -> Vec<PeerView> {
-        self.ask(Command::Peers).await.unwrap_or_default()
+        self.view(Principal::Program, ListPeers).await
     }
 
     /// Lists all stored or requested tasks, of all users.
     pub async fn tasks(&self) -> Vec<TaskView> {
-        self.ask(Command::Tasks).await.unwrap_or_default()
-    }
-
-    /// Lists up to `count` recently used tasks, omitting private ones.
-    pub(crate) async fn newest_tasks(&self, count: usize) -> Vec<TaskView> {
-        let newest = self.ask(|reply| Command::NewestTasks(count, reply)).await;
-        newest.unwrap_or_default()
+        self.view(Principal::Program, ListTasks { newest: None })
+            .await
     }
 
     /// Removes a task from this node or from the whole cluster.
@@ -155,15 +147,18 @@ impl Handle {
     pub async fn remove(
         &self,
         caller: Caller,
-        mut request: RemoveRequest,
+        request: RemoveRequest,
     ) -> Result<RemoveOutcome, RemoveError> {
-        self.here.localise_name(&mut request.what).await;
-        let stopping = || RemoveError::Internal {
-            what: "the node is stopping".to_owned(),
+        let outcome = if request.cluster {
+            self.call(Principal::Program, AnnounceRemoval(request.what))
+                .await
+        } else {
+            self.call(Principal::User(caller), Remove(request.what))
+                .await
         };
-        self.ask(|reply| Command::Remove(caller, request, reply))
-            .await
-            .ok_or_else(stopping)?
+        outcome.map_err(|error| RemoveError::Internal {
+            what: error.message,
+        })?
     }
 
     /// Makes `/readyz` report that the node is about to stop. It keeps serving until [`shutdown`](Self::shutdown).
@@ -173,7 +168,7 @@ impl Handle {
 
     /// Starts a graceful shutdown, which notifies peers and flushes the store. Returns immediately.
     pub fn shutdown(&self) {
-        self.leave.cancel();
+        self.ops.leave.cancel();
     }
 
     /// Adds counters to `/metrics`, which prefixes their names with `dfnode_`. Only the first call has an effect.
@@ -183,7 +178,7 @@ impl Handle {
 
     /// Adds the proxy's state to checkups. Only the first call has an effect.
     pub fn show_proxy(&self, state: impl Fn() -> Option<ProxyState> + Send + Sync + 'static) {
-        let _ = self.checker.proxy.set(Box::new(state));
+        let _ = self.ops.checker.proxy.set(Box::new(state));
     }
 
     /// How long there has been neither a download nor an upload; `None` while there is one.
@@ -196,10 +191,13 @@ impl Handle {
         self.me
     }
 
-    async fn ask<T>(&self, command: impl FnOnce(oneshot::Sender<T>) -> Command) -> Option<T> {
-        let (reply, answer) = oneshot::channel();
-        self.commands.send(command(reply)).await.ok()?;
-        answer.await.ok()
+    /// Runs an operation that only looks. Returns the default value if the node is stopping.
+    pub(crate) async fn view<O: Operation<Reply: Default>>(
+        &self,
+        who: Principal,
+        request: O,
+    ) -> O::Reply {
+        self.call(who, request).await.unwrap_or_default()
     }
 }
 
@@ -233,7 +231,11 @@ impl Service for Handle {
     }
 
     async fn checkup(&self) -> Option<Checkup> {
-        Box::pin(self.checker.run(self.ask(Command::ClusterView))).await
+        self.view(Principal::Program, RunCheckup).await
+    }
+
+    async fn perform(&self, who: Principal, call: Call) -> Result<Value, OpError> {
+        self.ops.perform(who, call).await
     }
 
     async fn shutdown(&self) {

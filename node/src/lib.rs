@@ -14,6 +14,8 @@ mod handle;
 mod here;
 pub mod json;
 mod node;
+pub mod ops;
+mod principal;
 mod web;
 
 pub use config::Config;

@@ -3,8 +3,8 @@
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock, RwLock};
 use std::time::Duration;
 
 use dfnode_base::ambient::{self, Clock};
@@ -36,6 +36,7 @@ use crate::full_disk;
 use crate::get::{Caller, Role};
 use crate::handle::Handle;
 use crate::here::HostLocal;
+use crate::ops::{self, Operations};
 use crate::web::StatusPage;
 
 /// Other users can reach the socket in the node's folder but cannot list the folder or read keys and cache.
@@ -189,21 +190,26 @@ impl Node {
         let (reports, reported) = mpsc::channel(REPORTS_AHEAD);
         let compresses = Arc::new(AtomicBool::new(true));
         let context = resources.context(&config, about, reports, Arc::clone(&compresses));
+        let ops = Arc::new(Operations {
+            rows: RwLock::default(),
+            commands,
+            checker: Checker::new(&config),
+            host_local: Arc::clone(&context.here),
+            has_twin: context.transport.twins().found.clone(),
+            leave: context.leave.clone(),
+            further_warnings: OnceLock::new(),
+        });
+        ops::install(&ops);
         let handle = Handle {
             stopping: CancellationToken::new(),
-            commands,
+            ops,
             me: context.me,
             activity: Arc::clone(&context.activity),
             stats: Arc::clone(&context.stats),
             places: context.store.places(),
             joined: context.joined.clone(),
-            has_twin: context.transport.twins().found.clone(),
-            further_warnings: Arc::default(),
-            leave: context.leave.clone(),
-            checker: Arc::new(Checker::new(&config)),
             metrics: Arc::default(),
             routes: Arc::clone(&options.routes),
-            here: Arc::clone(&context.here),
         };
         let (gossip, tracker) = resources.machines(&config, now);
         let joining = Joining::new(now, &config);

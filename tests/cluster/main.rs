@@ -13,6 +13,7 @@ mod crowd;
 mod failures;
 mod forgers;
 mod liars;
+mod operations;
 mod origin;
 mod restart;
 mod single_responses;

@@ -13,8 +13,8 @@ use tokio::time::{sleep, timeout};
 use super::channel::{Channel, FrameError};
 use super::listener::with_short_path;
 use super::wire::{
-    DownloadEvent, MAX_HANDLED_BYTES, MAX_REPLY_BYTES, MAX_REQUEST_BYTES, Reply, Request, decode,
-    encode,
+    DownloadEvent, MAX_HANDLED_BYTES, MAX_REPLY_BYTES, MAX_REQUEST_BYTES, NO_SUCH_REQUEST, Reply,
+    Request, decode, encode,
 };
 use crate::Warning;
 use crate::checkup::Checkup;
@@ -22,6 +22,7 @@ use crate::get::{
     CacheFile, GetError, GetEvent, GetRequest, PeerView, RemoveError, RemoveOutcome, RemoveRequest,
     Started, Status, TaskView, WaitReasonCell,
 };
+use crate::ops::{Call, OpError, Operation};
 
 /// A node that sends nothing for this long, not even a keep-alive, is considered dead.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -107,6 +108,30 @@ impl Client {
         Ok(Self {
             channel: Channel::taking_files(stream),
         })
+    }
+
+    /// Runs an [operation](crate::ops), however long it takes.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError`] if the node could not be asked. The inner result is the node's response. A node that is too old
+    /// for the operation may have hung up.
+    pub async fn call<O: Operation>(
+        &mut self,
+        request: &O,
+    ) -> Result<Result<O::Reply, OpError>, ClientError> {
+        let call = Call::of(request).map_err(|error| ClientError::Refused(error.message))?;
+        let mut reply = self.ask(&Request::Call(call)).await?;
+        while matches!(reply, Reply::Working) {
+            reply = read_reply(&mut self.channel).await?;
+        }
+        if matches!(&reply, Reply::Refused(why) if why.starts_with(NO_SUCH_REQUEST)) {
+            return Ok(Err(OpError::too_old(O::NAME)));
+        }
+        let Reply::Called(outcome) = reply else {
+            return Err(unexpected(reply));
+        };
+        Ok(outcome.and_then(|reply| Ok(serde_json::from_value(reply)?)))
     }
 
     /// Returns the node's status.

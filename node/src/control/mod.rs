@@ -6,7 +6,8 @@
 //! payload crosses the socket. The caller acknowledges the events that it has handled. This lets the node verify cached
 //! bytes just before they are copied, so they are read from disk only once.
 //!
-//! A connection carries one request at a time. Disconnecting cancels the request.
+//! A connection carries one request at a time. Disconnecting cancels a download. One kind of frame carries any
+//! [operation](crate::ops); the other kinds are those that released programs send.
 
 mod channel;
 mod client;
@@ -23,6 +24,8 @@ mod tests;
 
 use std::future::Future;
 
+use serde_json::Value;
+
 pub use channel::FrameError;
 pub use client::{Client, ClientError, RemoteDownload, RemoteError};
 pub use listener::{ControlListener, Guests, ListenError};
@@ -34,6 +37,7 @@ use crate::get::{
     Caller, Download, GetError, GetRequest, PeerView, RemoveError, RemoveOutcome, RemoveRequest,
     Status, TaskView,
 };
+use crate::ops::{Call, OpError, Principal};
 
 /// The name of the socket in a node's folder.
 pub const SOCKET_NAME: &str = "dfnode.sock";
@@ -74,6 +78,15 @@ pub trait Service: Clone + Send + Sync + 'static {
     /// Probes other hosts and the disk, which takes a few seconds if one is silent. Returns `None` if it cannot.
     fn checkup(&self) -> impl Future<Output = Option<Checkup>> + Send {
         async { None }
+    }
+
+    /// Runs any operation. Unlike the other methods, it must check the right of `who` itself.
+    fn perform(
+        &self,
+        _who: Principal,
+        call: Call,
+    ) -> impl Future<Output = Result<Value, OpError>> + Send {
+        async move { Err(OpError::too_old(&call.name)) }
     }
 
     /// Begins to stop the node; returns before it has stopped.

@@ -1,4 +1,4 @@
-//! The server side of the control socket: accepts callers and authorizes their requests.
+//! The server side of the control socket: accepts callers, and names the principal of their requests.
 
 mod relay;
 
@@ -19,11 +19,11 @@ use super::limiter::{ConnectionPermit, Limiter};
 use super::listener::ControlListener;
 use super::unmapped_users::UnmappedUsers;
 use super::wire::{
-    DownloadEvent, MAX_REPLY_BYTES, MAX_REQUEST_BYTES, Reply, Request, decode, encode,
+    DownloadEvent, MAX_REPLY_BYTES, MAX_REQUEST_BYTES, NO_SUCH_REQUEST, Reply, Request, decode,
+    encode,
 };
-use crate::get::{
-    Caller, GetRequest, RemoveError, RemoveRequest, SourceWait, TaskView, WaitReason,
-};
+use crate::get::{Caller, GetRequest, RemoveError, RemoveRequest, SourceWait, WaitReason};
+use crate::ops::{AnnounceRemoval, Call, Principal, Right, Stop, may};
 
 /// The limit on connections of all users together.
 const MAX_CONNECTIONS: usize = 4096;
@@ -121,7 +121,9 @@ impl Server {
 
     /// Like [`Self::admit`], for a caller whose user id is known.
     pub(super) fn admit_as(&self, named: Caller, stream: UnixStream) -> Option<Connection> {
-        let permit = self.connections.take(named, self.is_trusted(named))?;
+        let permit = self
+            .connections
+            .take(named, self.principal(named).has(Right::Manage))?;
         Some(Connection {
             caller: self.unmapped_users.identify(named),
             named,
@@ -133,8 +135,12 @@ impl Server {
         })
     }
 
-    const fn is_trusted(&self, caller: Caller) -> bool {
-        caller.is_root() || caller.uid == self.owner.uid
+    const fn principal(&self, caller: Caller) -> Principal {
+        if caller.uid == self.owner.uid {
+            Principal::Owner(caller)
+        } else {
+            Principal::User(caller)
+        }
     }
 }
 
@@ -169,7 +175,7 @@ impl Connection {
                 Ok(Ok(Some(body))) => match decode::<Request>(&body) {
                     Ok(request) => self.answer(service, request).await,
                     Err(error) => self
-                        .refuse(format!("no such request: {error}"))
+                        .refuse(format!("{NO_SUCH_REQUEST}: {error}"))
                         .await
                         .and(Err(Disconnected)),
                 },
@@ -207,7 +213,7 @@ impl Connection {
             Request::Peers => self.reply(&Reply::Peers(service.peers().await)).await,
             Request::Tasks => {
                 let mut tasks = service.tasks().await;
-                tasks.retain(|task| self.may_see(task));
+                tasks.retain(|task| self.principal().may_see(task.owners.as_ref()));
                 self.reply(&Reply::Tasks(tasks)).await
             }
             Request::Remove(request) => self.remove(service, request).await,
@@ -216,8 +222,20 @@ impl Connection {
                 self.reply(&Reply::Checkup(checkup)).await
             }
             Request::Shutdown => self.shutdown(service).await,
+            Request::Call(call) => self.call(service, call).await,
             // A late acknowledgement for a download that has ended.
             Request::Handled(_) => Ok(()),
+        }
+    }
+
+    /// Runs an operation to its end, even if the caller leaves, and sends keep-alives meanwhile.
+    async fn call<S: Service>(&mut self, service: &S, call: Call) -> Result<(), Disconnected> {
+        let mut running = pin!(service.perform(self.principal(), call));
+        loop {
+            match timeout(KEEPALIVE_INTERVAL, &mut running).await {
+                Ok(outcome) => return self.reply(&Reply::Called(outcome)).await,
+                Err(_) => _ = self.reply(&Reply::Working).await,
+            }
         }
     }
 
@@ -226,7 +244,7 @@ impl Connection {
         service: &S,
         request: RemoveRequest,
     ) -> Result<(), Disconnected> {
-        let outcome = if request.cluster && !self.is_trusted() {
+        let outcome = if request.cluster && may::<AnnounceRemoval>(self.principal()).is_err() {
             Err(RemoveError::Forbidden)
         } else {
             service.remove(self.caller, request).await
@@ -235,10 +253,8 @@ impl Connection {
     }
 
     async fn shutdown<S: Service>(&mut self, service: &S) -> Result<(), Disconnected> {
-        if !self.is_trusted() {
-            return self
-                .refuse("only root and the user that the node runs as may stop it".to_owned())
-                .await;
+        if let Err(error) = may::<Stop>(self.principal()) {
+            return self.refuse(error.message).await;
         }
         info!(uid = self.caller.uid, "asked to stop");
         self.reply(&Reply::Stopping).await?;
@@ -246,19 +262,14 @@ impl Connection {
         Ok(())
     }
 
-    const fn is_trusted(&self) -> bool {
-        self.server.is_trusted(self.caller)
-    }
-
-    fn may_see(&self, task: &TaskView) -> bool {
-        let owners = task.owners.as_ref();
-        self.caller.is_root() || owners.is_none_or(|owners| owners.contains(&self.caller.uid))
+    const fn principal(&self) -> Principal {
+        self.server.principal(self.caller)
     }
 
     /// Waits for a download permit, sending keep-alives meanwhile.
     async fn wait_for_turn(&mut self) -> Result<ConnectionPermit, Disconnected> {
         let downloads = Arc::clone(&self.server.downloads);
-        let mut turn = pin!(downloads.wait(self.named, self.is_trusted()));
+        let mut turn = pin!(downloads.wait(self.named, self.principal().has(Right::Manage)));
         loop {
             tokio::select! {
                 biased;

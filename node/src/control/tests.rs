@@ -1,5 +1,6 @@
 //! Tests of the control socket against a fake node.
 
+mod calls;
 mod pace;
 mod rights;
 mod socket;
@@ -85,6 +86,12 @@ impl Service for FakeNode {
             freed_bytes: 7,
             announced: request.cluster,
         })
+    }
+
+    /// Replies with the principal, after as many seconds as the request says.
+    async fn perform(&self, who: Principal, call: Call) -> Result<Value, OpError> {
+        tokio::time::sleep(Duration::from_secs(serde_json::from_value(call.request)?)).await;
+        Ok(format!("{who:?}").into())
     }
 
     async fn shutdown(&self) {

@@ -4,6 +4,7 @@
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 use crate::Warning;
 use crate::checkup::Checkup;
@@ -11,6 +12,7 @@ use crate::get::{
     GetError, GetProgress, GetRequest, GetSummary, PeerView, RemoveError, RemoveOutcome,
     RemoveRequest, SourceWait, Status, TaskView, WaitReason,
 };
+use crate::ops::{Call, OpError};
 use dfnode_tracker::{TaskId, VersionId};
 
 /// The version that this program speaks.
@@ -27,6 +29,9 @@ pub(super) const MAX_REPLY_BYTES: usize = 256 * 1024 * 1024;
 
 /// The longest frame that a caller may send during its download: a [`Request::Handled`].
 pub(super) const MAX_HANDLED_BYTES: usize = 64;
+
+/// How every release begins its refusal of a request that it does not know.
+pub(super) const NO_SUCH_REQUEST: &str = "no such request";
 
 /// A message from a caller to the node.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -53,6 +58,8 @@ pub(super) enum Request {
     /// Acknowledges this many events of the current download, and gets no response. Callers send it only if
     /// [`DownloadEvent::Started`] asked for it, because an older node treats it as a disconnect.
     Handled(u64),
+    /// Any operation. An older node refuses this request and hangs up.
+    Call(Call),
 }
 
 /// A message from the node to a caller.
@@ -68,6 +75,9 @@ pub(super) enum Reply {
     Removed(Result<RemoveOutcome, RemoveError>),
     Checkup(Option<Box<Checkup>>),
     Stopping,
+    /// A keep-alive while a [`Request::Call`] runs.
+    Working,
+    Called(Result<Value, OpError>),
     /// The request is malformed or not allowed for this caller.
     Refused(String),
 }

@@ -58,7 +58,8 @@ use self::reads::SourceReads;
 use self::tasks::Tasks;
 use crate::Warning;
 use crate::checkup::{ClusterView, FormerMembers};
-use crate::get::{Caller, PeerView, RemoveError, RemoveOutcome, RemoveRequest, Status, TaskView};
+use crate::get::{PeerView, RemoveError, RemoveOutcome, RemoveRequest, Status, TaskView};
+use crate::principal::Principal;
 
 /// Capacity of the channel for callers' commands.
 pub(crate) const COMMANDS_AHEAD: usize = 256;
@@ -85,13 +86,13 @@ pub(crate) enum Command {
     Peers(oneshot::Sender<Vec<PeerView>>),
     /// List all tasks.
     Tasks(oneshot::Sender<Vec<TaskView>>),
-    /// List up to this many recently used tasks, omitting private ones.
-    NewestTasks(usize, oneshot::Sender<Vec<TaskView>>),
+    /// List up to this many recently used tasks that the principal may see.
+    NewestTasks(Principal, usize, oneshot::Sender<Vec<TaskView>>),
     /// Describe the cluster for a checkup.
     ClusterView(oneshot::Sender<ClusterView>),
     /// Forget a task.
     Remove(
-        Caller,
+        Principal,
         RemoveRequest,
         oneshot::Sender<Result<RemoveOutcome, RemoveError>>,
     ),
@@ -244,12 +245,12 @@ impl Driver {
             }
             Command::Peers(reply) => drop(reply.send(self.peer_views(now))),
             Command::Tasks(reply) => drop(reply.send(self.task_views())),
-            Command::NewestTasks(count, reply) => {
-                drop(reply.send(self.newest_task_views(count)));
+            Command::NewestTasks(who, count, reply) => {
+                drop(reply.send(self.newest_task_views(who, count)));
             }
             Command::ClusterView(reply) => drop(reply.send(self.cluster_view())),
-            Command::Remove(caller, request, reply) => {
-                self.handle_remove(now, caller, &request, reply);
+            Command::Remove(who, request, reply) => {
+                self.handle_remove(now, who, &request, reply);
             }
         }
     }

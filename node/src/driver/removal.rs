@@ -11,37 +11,27 @@ use url::Url;
 use super::Driver;
 use super::callers::part_of;
 use super::tasks::Entry;
-use crate::get::{Caller, RemoveError, RemoveOutcome, RemoveRequest};
+use crate::get::{RemoveError, RemoveOutcome, RemoveRequest};
+use crate::principal::Principal;
 
 impl Driver {
-    /// Handles a local caller's request to remove a task.
+    /// Handles a request to remove a task.
     pub(super) fn handle_remove(
         &mut self,
         now: Now,
-        caller: Caller,
+        who: Principal,
         request: &RemoveRequest,
         reply: oneshot::Sender<Result<RemoveOutcome, RemoveError>>,
     ) {
         let task = self.named(&request.what);
-        let result = if self.is_private_to_others(task, caller, request.cluster) {
-            Err(RemoveError::NotFound)
-        } else {
+        let entry = self.tasks.entries.get(&task);
+        let result = if who.may_see(entry.and_then(Entry::private_owners)) {
             self.remove(now, task, request.cluster)
+        } else {
+            Err(RemoveError::NotFound)
         };
         // The caller may have stopped waiting for the reply.
         let _ = reply.send(result);
-    }
-
-    /// Whether a task is private to users other than the caller.
-    fn is_private_to_others(&self, task: TaskId, caller: Caller, cluster: bool) -> bool {
-        // A user whom the control socket allows cluster-wide removal may also remove any local task.
-        let may_all = caller.is_root() || cluster;
-        let owners = self
-            .tasks
-            .entries
-            .get(&task)
-            .and_then(Entry::private_owners);
-        !may_all && owners.is_some_and(|owners| !owners.contains(&caller.uid))
     }
 
     fn remove(

@@ -10,6 +10,7 @@ use super::Driver;
 use super::tasks::files::storable;
 use crate::checkup::ClusterView;
 use crate::get::{BytesView, PeerView, Role, Status, TaskView};
+use crate::principal::Principal;
 
 /// Properties that are fixed while the node runs.
 #[derive(Debug, Clone)]
@@ -125,11 +126,11 @@ impl Driver {
             .collect()
     }
 
-    /// Lists up to `count` tasks that are not private: those in use first, then the most recently used.
-    pub(super) fn newest_task_views(&self, count: usize) -> Vec<TaskView> {
+    /// Lists up to `count` tasks that `who` may see: those in use first, then the most recently used.
+    pub(super) fn newest_task_views(&self, who: Principal, count: usize) -> Vec<TaskView> {
         let mut newest = BTreeSet::new();
         for (task, entry) in &self.tasks.entries {
-            if entry.private_owners().is_none() {
+            if who.may_see(entry.private_owners()) {
                 let is_in_use = !entry.callers.is_empty();
                 newest.insert((is_in_use, entry.last_used_unix_ms, *task));
                 if newest.len() > count {

@@ -1,5 +1,5 @@
-//! Serves the status page, the JSON API and Prometheus metrics. The server is read-only and listens on loopback by
-//! default.
+//! Serves the status page, the JSON API and Prometheus metrics. The server listens on loopback by default. Its
+//! clients are not authenticated, so it runs [operations](crate::ops) as a viewer.
 
 mod metrics;
 mod page;
@@ -28,9 +28,11 @@ use tokio_util::task::TaskTracker;
 use tracing::{debug, warn};
 use url::form_urlencoded;
 
-use crate::get::{PeerView, TaskView};
+use crate::get::PeerView;
 use crate::handle::Handle;
 use crate::json;
+use crate::ops::Principal::Viewer;
+use crate::ops::{ListPeers, ListTasks, ListWarnings, ShowStatus};
 
 /// Maximum number of concurrent connections.
 const MAX_CONNECTIONS: usize = 64;
@@ -142,7 +144,7 @@ async fn answer(request: &Request<Incoming>, handle: &Handle, data: &Path) -> An
             "stopping\n".to_owned(),
         ),
         "/readyz" => {
-            if handle.status().await.ready {
+            if handle.view(Viewer, ShowStatus).await.ready {
                 text(StatusCode::OK, "text/plain", "ready\n".to_owned())
             } else {
                 text(
@@ -153,7 +155,7 @@ async fn answer(request: &Request<Incoming>, handle: &Handle, data: &Path) -> An
             }
         }
         "/metrics" => {
-            let body = metrics::render(&handle.status().await, handle);
+            let body = metrics::render(&handle.view(Viewer, ShowStatus).await, handle);
             text(
                 StatusCode::OK,
                 "application/openmetrics-text; version=1.0.0; charset=utf-8",
@@ -161,7 +163,10 @@ async fn answer(request: &Request<Incoming>, handle: &Handle, data: &Path) -> An
             )
         }
         "/api/v1/status" => json(&status(handle, data).await),
-        "/api/v1/peers" => json(&handle.peers().await.iter().map(peer).collect::<Vec<_>>()),
+        "/api/v1/peers" => {
+            let peers = handle.view(Viewer, ListPeers).await;
+            json(&peers.iter().map(peer).collect::<Vec<_>>())
+        }
         "/api/v1/tasks" => tasks(request.uri().query().unwrap_or_default(), handle).await,
         _ => text(
             StatusCode::NOT_FOUND,
@@ -173,8 +178,8 @@ async fn answer(request: &Request<Incoming>, handle: &Handle, data: &Path) -> An
 
 /// The shared schema, plus the aliases that clients of the first release read.
 async fn status(handle: &Handle, data: &Path) -> Value {
-    let status = handle.status().await;
-    let mut object = json::status(&status, &handle.warnings().await, data);
+    let status = handle.view(Viewer, ShowStatus).await;
+    let mut object = json::status(&status, &handle.view(Viewer, ListWarnings).await, data);
     object["uptime"] = json!(status.uptime);
     object["idle"] = json!(status.idle);
     object["bytes"] = json!(status.bytes);
@@ -191,23 +196,17 @@ fn peer(peer: &PeerView) -> Value {
 /// Lists all visible tasks, or with `newest=COUNT` the most recently used ones.
 async fn tasks(query: &str, handle: &Handle) -> Answer {
     let mut query = form_urlencoded::parse(query.as_bytes());
-    let Some((_, count)) = query.find(|(name, _)| name == "newest") else {
-        return json(&json::tasks(&visible(handle.tasks().await)));
-    };
-    match count.parse() {
-        Ok(count) => json(&json::tasks(&handle.newest_tasks(count).await)),
+    let newest = query.find(|(name, _)| name == "newest");
+    match newest.map(|(_, count)| count.parse()).transpose() {
+        Ok(newest) => json(&json::tasks(
+            &handle.view(Viewer, ListTasks { newest }).await,
+        )),
         Err(_) => text(
             StatusCode::BAD_REQUEST,
             "text/plain",
             "`newest` is a number of tasks, as in `/api/v1/tasks?newest=100`\n".to_owned(),
         ),
     }
-}
-
-/// Removes private tasks, because clients of the page are not authenticated.
-fn visible(mut tasks: Vec<TaskView>) -> Vec<TaskView> {
-    tasks.retain(|task| task.owners.is_none());
-    tasks
 }
 
 /// Whether the `Host` header names loopback. This guards against DNS rebinding.

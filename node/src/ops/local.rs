@@ -1,0 +1,99 @@
+//! The operations that look at this node or stop it.
+
+use std::sync::Arc;
+
+use dfnode_transport::identity;
+use serde::{Deserialize, Serialize};
+
+use super::dispatch::Operations;
+use super::operation::OpError;
+use crate::checkup::Checkup;
+use crate::driver::Command;
+use crate::get::{PeerView, Status, TaskView};
+use crate::principal::Principal;
+use crate::{Warning, WarningKind};
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ShowStatus;
+
+pub(super) async fn status(
+    node: Arc<Operations>,
+    _: Principal,
+    _: ShowStatus,
+) -> Result<Status, OpError> {
+    node.ask_driver(Command::Status).await
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ListWarnings;
+
+pub(super) async fn warnings(
+    node: Arc<Operations>,
+    _: Principal,
+    _: ListWarnings,
+) -> Result<Vec<Warning>, OpError> {
+    let mut warnings = node.ask_driver(Command::Warnings).await.unwrap_or_default();
+    warnings.extend(node.has_twin.is_cancelled().then(|| Warning {
+        kind: WarningKind::Other,
+        problem: "another host has this node's identity, so they share no files".to_owned(),
+        remedy: format!(
+            "delete {} in the data folder and restart the node",
+            identity::KEY_FILE
+        ),
+    }));
+    let further = node.further_warnings.get();
+    warnings.extend(further.into_iter().flat_map(|more| more()));
+    Ok(warnings)
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ListPeers;
+
+pub(super) async fn peers(
+    node: Arc<Operations>,
+    _: Principal,
+    _: ListPeers,
+) -> Result<Vec<PeerView>, OpError> {
+    node.ask_driver(Command::Peers).await
+}
+
+/// Lists the tasks that the principal may see.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ListTasks {
+    /// Lists only this many: those in use first, then the most recently used.
+    pub(crate) newest: Option<usize>,
+}
+
+pub(super) async fn tasks(
+    node: Arc<Operations>,
+    who: Principal,
+    request: ListTasks,
+) -> Result<Vec<TaskView>, OpError> {
+    if let Some(count) = request.newest {
+        let command = |reply| Command::NewestTasks(who, count, reply);
+        return node.ask_driver(command).await;
+    }
+    let mut tasks = node.ask_driver(Command::Tasks).await?;
+    tasks.retain(|task| who.may_see(task.owners.as_ref()));
+    Ok(tasks)
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct RunCheckup;
+
+pub(super) async fn checkup(
+    node: Arc<Operations>,
+    _: Principal,
+    _: RunCheckup,
+) -> Result<Option<Checkup>, OpError> {
+    let view = async { node.ask_driver(Command::ClusterView).await.ok() };
+    Ok(Box::pin(node.checker.run(view)).await)
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Stop;
+
+pub(super) async fn stop(node: Arc<Operations>, _: Principal, _: Stop) -> Result<(), OpError> {
+    node.leave.cancel();
+    Ok(())
+}

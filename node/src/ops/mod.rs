@@ -1,0 +1,77 @@
+//! The table of everything that a node can be asked to do, apart from downloads, which are streams.
+//!
+//! The control socket, the HTTP server, the [`Handle`](crate::Handle) and requests of peers are fronts: each names a
+//! [`Principal`] and passes the request on. They carry any operation, so a new one needs only a row here.
+
+mod dispatch;
+mod local;
+mod operation;
+mod removal;
+
+pub(crate) use self::dispatch::Operations;
+pub(crate) use self::local::{ListPeers, ListTasks, ListWarnings, RunCheckup, ShowStatus, Stop};
+pub use self::operation::{Call, OpError, OpErrorKind, Operation, may};
+pub(crate) use self::removal::{AnnounceRemoval, Remove};
+use crate::Warning;
+use crate::checkup::Checkup;
+use crate::get::{PeerView, RemoveError, RemoveOutcome, Status, TaskView};
+pub use crate::principal::{Principal, Right};
+
+/// Defines operations from rows of the form `name: request => reply, right, handler;`.
+macro_rules! operations {
+    ($($name:literal: $request:ty => $reply:ty, $right:ident, $handler:path;)*) => {
+        $(impl Operation for $request {
+            const NAME: &'static str = $name;
+            const RIGHT: Right = Right::$right;
+            type Reply = $reply;
+        })*
+
+        /// Gives a node the handlers of the table.
+        pub(crate) fn install(node: &Operations) {
+            $(node.offer::<$request, _>($handler);)*
+        }
+
+        /// The names of the operations that `who` may ask for.
+        #[cfg(test)]
+        fn allowed(who: Principal) -> Vec<&'static str> {
+            [$(may::<$request>(who).ok().map(|()| $name)),*].into_iter().flatten().collect()
+        }
+    };
+}
+
+// Other releases read these names and the JSON of these types, so a released row never changes.
+operations! {
+    "status":           ShowStatus      => Status,                             View,   local::status;
+    "warnings":         ListWarnings    => Vec<Warning>,                       View,   local::warnings;
+    "peers":            ListPeers       => Vec<PeerView>,                      View,   local::peers;
+    "tasks":            ListTasks       => Vec<TaskView>,                      View,   local::tasks;
+    "checkup":          RunCheckup      => Option<Checkup>,                    Use,    local::checkup;
+    "stop":             Stop            => (),                                 Manage, local::stop;
+    "remove":           Remove          => Result<RemoveOutcome, RemoveError>, Use,    removal::remove;
+    "announce-removal": AnnounceRemoval => Result<RemoveOutcome, RemoveError>, Manage, removal::announce;
+}
+
+#[cfg(test)]
+mod tests {
+    use dfnode_gossip::PeerId;
+
+    use super::*;
+    use crate::get::Caller;
+
+    #[test]
+    fn untrusted_principals_get_only_these_operations() {
+        let views = ["status", "warnings", "peers", "tasks"];
+        assert_eq!(allowed(Principal::Viewer), views);
+        let user = allowed(Principal::User(Caller { uid: 1000 }));
+        assert_eq!(user, [&views[..], &["checkup", "remove"]].concat());
+        let peer = allowed(Principal::Peer(PeerId::from_bytes([1; 32])));
+        assert_eq!(peer, [""; 0]);
+    }
+
+    #[test]
+    fn no_two_operations_share_a_name() {
+        let mut names = allowed(Principal::Program);
+        names.sort_unstable();
+        assert!(names.is_sorted_by(|one, next| one < next), "{names:?}");
+    }
+}

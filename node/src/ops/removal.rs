@@ -1,0 +1,47 @@
+//! The operations that remove tasks.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::dispatch::Operations;
+use super::operation::OpError;
+use crate::driver::Command;
+use crate::get::{RemoveError, RemoveOutcome, RemoveRequest, TaskName};
+use crate::principal::Principal;
+
+/// Removes a task from this node, if the principal may see it.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Remove(pub(crate) TaskName);
+
+pub(super) async fn remove(
+    node: Arc<Operations>,
+    who: Principal,
+    Remove(what): Remove,
+) -> Result<Result<RemoveOutcome, RemoveError>, OpError> {
+    remove_task(&node, who, what, false).await
+}
+
+/// Removes a task from this node, even another user's, and announces that by gossip, which every release obeys.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct AnnounceRemoval(pub(crate) TaskName);
+
+pub(super) async fn announce(
+    node: Arc<Operations>,
+    _: Principal,
+    AnnounceRemoval(what): AnnounceRemoval,
+) -> Result<Result<RemoveOutcome, RemoveError>, OpError> {
+    remove_task(&node, Principal::Program, what, true).await
+}
+
+async fn remove_task(
+    node: &Operations,
+    who: Principal,
+    mut what: TaskName,
+    cluster: bool,
+) -> Result<Result<RemoveOutcome, RemoveError>, OpError> {
+    node.host_local.localise_name(&mut what).await;
+    let request = RemoveRequest { what, cluster };
+    node.ask_driver(|reply| Command::Remove(who, request, reply))
+        .await
+}
