@@ -40,6 +40,7 @@ mod engines;
 #[path = "../e2e/files.rs"]
 mod files;
 #[path = "../e2e/helper_process.rs"]
+#[expect(dead_code, reason = "shared with the end-to-end tests")]
 mod helper_process;
 #[path = "../e2e/http.rs"]
 #[expect(

@@ -1,15 +1,14 @@
 //! Measures the memory and time of one node with many downloads at once.
 
-use std::fs;
 use std::path::{Path, PathBuf};
-use std::thread;
 use std::time::Duration;
+use std::{fs, thread};
 
 use clap::ValueEnum;
 use dfnode_node::limits::ByteSize;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::cluster::{Cluster, DFNODE, Node, Options};
+use crate::cluster::{Cluster, Node, Options, dfnode_path};
 use crate::figures::{Report, float, length, median};
 use crate::files::noise;
 use crate::lab::{Job, Lab, Process, Shape, run_all};
@@ -76,7 +75,7 @@ pub(crate) fn measure(plan: &Plan) -> Report {
         },
     )
     .unwrap();
-    let mut programs = vec![("dfnode", Path::new(DFNODE), Vec::new())];
+    let mut programs = vec![("dfnode", Path::new(dfnode_path()), Vec::new())];
     programs.extend(
         plan.other_program
             .as_deref()

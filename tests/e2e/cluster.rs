@@ -1,25 +1,43 @@
 //! Nodes of one cluster on the hosts of a lab.
 
-use std::env;
-use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::thread;
+use std::sync::LazyLock;
 use std::time::{Duration, Instant};
+use std::{env, fs, thread};
 
 use serde_json::Value;
 
 use crate::lab::{Finished, Host, Job, Lab, Process, Usage};
 
-/// The binary under test.
-pub(crate) const DFNODE: &str = env!("CARGO_BIN_EXE_dfnode");
 /// The default peer port, for UDP and TCP.
 pub(crate) const PEERS_PORT: &str = "65000";
 /// The environment variable that sets the daemons' log level.
 const LOG_LEVEL: &str = "DFNODE_E2E_LOG";
 /// How long a node may take until it answers.
 const START_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Returns the path of the `dfnode` under test.
+///
+/// Cargo builds it before a test target of `dfnode-cli`, and names it in a variable. Other packages' targets get none
+/// and fail here, so no test runs a stale binary. A test binary started by hand takes the one that was built with it.
+pub(crate) fn dfnode_path() -> &'static str {
+    static PATH: LazyLock<String> = LazyLock::new(|| {
+        env::var("CARGO_BIN_EXE_dfnode").unwrap_or_else(|_| {
+            assert!(
+                env::var_os("CARGO_MANIFEST_DIR").is_none(),
+                "a suite that runs dfnode must be declared in cli/Cargo.toml"
+            );
+            let path = env::current_exe().unwrap().with_file_name("../dfnode");
+            let path = path
+                .canonicalize()
+                .expect("set CARGO_BIN_EXE_dfnode=PROGRAM");
+            path.display().to_string()
+        })
+    });
+    &PATH
+}
 
 /// How the nodes of a [`Cluster`] are started.
 #[derive(Clone, Debug, Default)]
@@ -122,14 +140,17 @@ pub(crate) fn write_key(path: &Path) {
 
 /// Generates a cluster key.
 fn new_key() -> Vec<u8> {
-    let made = Command::new(DFNODE).args(["key", "new"]).output().unwrap();
+    let made = Command::new(dfnode_path())
+        .args(["key", "new"])
+        .output()
+        .unwrap();
     assert!(made.status.success(), "dfnode key new: {made:?}");
     made.stdout
 }
 
 /// `dfnode` on `host`, with a clean environment.
 pub(crate) fn dfnode(host: &Host) -> Command {
-    program_on(host, Path::new(DFNODE))
+    program_on(host, Path::new(dfnode_path()))
 }
 
 fn program_on(host: &Host, program: &Path) -> Command {
@@ -156,7 +177,7 @@ impl<'lab> Node<'lab> {
             host,
             options,
             data: host.dir().join("data"),
-            program: DFNODE.into(),
+            program: dfnode_path().into(),
             process: None,
         }
     }

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
-use crate::cluster::{Cluster, DFNODE, Node, Options};
+use crate::cluster::{Cluster, Node, Options, dfnode_path};
 use crate::crowd::{expect_right, output};
 use crate::files::sha256;
 use crate::lab::{Finished, Job, Lab, Shape, share_turn};
@@ -18,7 +18,7 @@ fn config(verb: &str, files: &[(&str, &[u8])], variables: &[(&str, &str)]) -> Fi
     for (name, content) in files {
         fs::write(folder.path().join(name), content).unwrap();
     }
-    let mut command = Command::new(DFNODE);
+    let mut command = Command::new(dfnode_path());
     command
         .env_clear()
         .envs(variables.iter().copied())

@@ -3,7 +3,7 @@
 use std::fs;
 use std::os::unix::fs::symlink;
 
-use crate::cluster::{Cluster, DFNODE, Node, Options};
+use crate::cluster::{Cluster, Node, Options, dfnode_path};
 use crate::crowd::expect_copies;
 use crate::files::noise;
 use crate::lab::{Finished, Job, Lab, Shape, share_turn};
@@ -14,7 +14,7 @@ use crate::origin::Origin;
 fn run(node: &Node<'_>, origin: &Origin, script: &str) -> Finished {
     let home = node.host().dir();
     if !home.join("dfget").exists() {
-        symlink(DFNODE, home.join("dfget")).unwrap();
+        symlink(dfnode_path(), home.join("dfget")).unwrap();
     }
     let prelude = r#"cd; PATH=$HOME:$PATH
         exits() { want=$1; got=0; shift; "$@" || got=$?; [ $got = $want ]; }

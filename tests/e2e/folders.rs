@@ -4,14 +4,15 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::cluster::{DFNODE, Node, Options};
+use dfnode_testkit::skip::skip;
+
+use crate::cluster::{Node, Options, dfnode_path};
 use crate::crowd::{expect_copies, expect_right, output};
 use crate::disk::{Ballast, Disk};
 use crate::files::{noise, sha256};
 use crate::lab::{Lab, Shape, share_turn};
 use crate::origin::Origin;
 use crate::restricted::dfnode_wrapper;
-use dfnode_testkit::skip::skip;
 
 /// Starts a source with one file, and returns it with the file's content.
 fn publish(lab: &Lab, seed: u64) -> (Origin, Vec<u8>) {
@@ -121,7 +122,7 @@ fn a_node_starts_on_full_xfs_and_btrfs() {
             .arg(fresh);
         let done = crate::lab::Job::new(get).run();
         done.expect_success(kind);
-        node.set_program(Path::new(DFNODE));
+        node.set_program(Path::new(dfnode_path()));
     }
 }
 
@@ -150,7 +151,7 @@ fn the_cache_is_kept_when_eviction_cannot_help() {
         node.set_program(&dfnode_wrapper(&words, node.host().dir()));
         let done = crate::lab::Job::new(node.command(&["run", "--no-mdns"])).run();
         assert!(!matches!(done.code, None | Some(0)), "{done:#?}");
-        node.set_program(Path::new(DFNODE));
+        node.set_program(Path::new(dfnode_path()));
     };
     // The key is on another disk than the cache.
     fail_at(&mut node, "node.key");

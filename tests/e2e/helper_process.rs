@@ -10,11 +10,14 @@ use crate::lab::Host;
 
 /// Returns a command that runs the helper process `name` on `host`, with `variable` set to `value`.
 pub(crate) fn command(host: &Host, name: &str, variable: &str, value: &str) -> Command {
-    let mut command = host.command("env");
-    command.arg(format!("{variable}={value}"));
-    command.arg(env::current_exe().unwrap());
-    command.args(arguments(name));
-    command
+    this_binary(host, arguments(name), variable, value)
+}
+
+/// Like [`command`], for the helper processes that the suites share. `variable` selects one.
+///
+/// A suite starts them in its ignored test `shared_helper_process`, or in its `main` if it has no harness.
+pub(crate) fn shared(host: &Host, variable: &str, value: &str) -> Command {
+    this_binary(host, select("shared_helper_process"), variable, value)
 }
 
 /// Returns the arguments that make this binary run the helper process `name`.
@@ -23,15 +26,22 @@ pub(crate) fn command(host: &Host, name: &str, variable: &str, value: &str) -> C
 ///
 /// If no ignored test has that name. libtest would run nothing and report success.
 pub(crate) fn arguments(name: &str) -> [&str; 4] {
-    let arguments = ["--ignored", "--exact", name, "--nocapture"];
-    // The benchmark has no test harness; its `main` checks the environment variable instead.
-    if env!("CARGO_CRATE_NAME") != "bench" {
-        let mut list = Command::new(env::current_exe().unwrap());
-        let listed = list.args(arguments).arg("--list").output().unwrap();
-        let exists = String::from_utf8_lossy(&listed.stdout).contains(&format!("{name}: test"));
-        assert!(exists, "no helper process is named {name}");
-    }
-    arguments
+    let mut list = Command::new(env::current_exe().unwrap());
+    let listed = list.args(select(name)).arg("--list").output().unwrap();
+    let exists = String::from_utf8_lossy(&listed.stdout).contains(&format!("{name}: test"));
+    assert!(exists, "no helper process is named {name}");
+    select(name)
+}
+
+fn select(name: &str) -> [&str; 4] {
+    ["--ignored", "--exact", name, "--nocapture"]
+}
+
+fn this_binary(host: &Host, arguments: [&str; 4], variable: &str, value: &str) -> Command {
+    let mut command = host.command("env");
+    command.arg(format!("{variable}={value}"));
+    command.arg(env::current_exe().unwrap()).args(arguments);
+    command
 }
 
 #[test]

@@ -80,3 +80,12 @@ mod upstream_proxy;
 mod user_namespace;
 mod values;
 mod wait;
+
+#[test]
+#[ignore = "helper process that other tests start"]
+fn shared_helper_process() {
+    registries::gate::serve_if_requested();
+    fault_source::serve_if_requested();
+    quiet_server::serve_if_requested();
+    strangers::send_if_requested();
+}

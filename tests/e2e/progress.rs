@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use crate::cluster::{Cluster, DFNODE, Node, Options};
+use crate::cluster::{Cluster, Node, Options, dfnode_path};
 use crate::fault_source::FaultSource;
 use crate::files::noise;
 use crate::lab::{Job, Lab, Process, Shape, share_turn};
@@ -144,7 +144,7 @@ fn habits_of_curl_and_wget_get_one_line() {
         ("get -xhttp://me:secret@127.0.0.1 URL", "--upstream-proxy"),
         ("-O URL", "dfnode get URL"),
     ] {
-        let mut command = Command::new(DFNODE);
+        let mut command = Command::new(dfnode_path());
         command.args(words.replace("URL", "http://127.0.0.1:1/a").split(' '));
         let done = Job::new(command).run();
         assert_eq!(
@@ -161,7 +161,10 @@ fn habits_of_curl_and_wget_get_one_line() {
 
 #[test]
 fn the_help_begins_with_examples() {
-    let help = Command::new(DFNODE).args(["help", "get"]).output().unwrap();
+    let help = Command::new(dfnode_path())
+        .args(["help", "get"])
+        .output()
+        .unwrap();
     assert!(
         help.stdout.starts_with(b"Examples:\n  dfnode get "),
         "{help:?}"

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use crate::cluster::{Cluster, DFNODE, Node, Options};
+use crate::cluster::{Cluster, Node, Options, dfnode_path};
 use crate::crowd::{ONE_COPY, expect_copies, expect_right, output};
 use crate::files::{noise, sha256};
 use crate::lab::{Job, Lab, Shape, run_all, share_turn};
@@ -68,7 +68,7 @@ fn a_non_registry_site_keeps_its_own_certificate() {
     let mut cluster = Cluster::prepare(&lab, &options);
     // With a certificate authority the proxy could intercept the connection, and with --registry it does.
     let made = aside(
-        Path::new(DFNODE),
+        Path::new(dfnode_path()),
         &["ca", "install", "--data"],
         cluster.nodes()[0].data(),
     );

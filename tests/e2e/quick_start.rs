@@ -1,13 +1,12 @@
 //! Runs the README's quick start on fresh hosts.
 
-use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 use std::process::Command;
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{fs, thread};
 
-use crate::cluster::DFNODE;
+use crate::cluster::dfnode_path;
 use crate::files::{noise, sha256, sha256_of};
 use crate::lab::{Finished, Host, Job, Lab, Process, Shape, take_turn};
 use crate::origin::Origin;
@@ -37,7 +36,7 @@ impl<'lab> Typist<'lab> {
     fn new(lab: &'lab Lab, url: String) -> Self {
         let tools = lab.dir().join("tools");
         fs::create_dir(&tools).unwrap();
-        std::os::unix::fs::symlink(DFNODE, tools.join("dfnode")).unwrap();
+        std::os::unix::fs::symlink(dfnode_path(), tools.join("dfnode")).unwrap();
         // Lab hosts share a file system, so `scp` is `cp`. The test runs as root, so `sudo` only runs its arguments.
         write_tool(
             &tools.join("scp"),

@@ -1,7 +1,7 @@
 //! A name server, and a web server with delayed responses.
 //!
 //! Both must run inside the source's namespace, so this test binary starts itself there again: with [`SERVE`] set, the
-//! helper process [`server_process`] is the server.
+//! helper process is the server.
 
 use std::env;
 use std::fs::{self, File};
@@ -39,8 +39,7 @@ impl QuietServer {
     pub(crate) fn start(host: &Host, member: Ipv4Addr) -> Self {
         let log = host.dir().join("quiet.log");
         let parameters = format!("{} {} {member}", log.display(), host.v4());
-        let mut command =
-            helper_process::command(host, "quiet_server::server_process", SERVE, &parameters);
+        let mut command = helper_process::shared(host, SERVE, &parameters);
         let mut process = Process::start(&mut command, &host.dir().join("quiet.output"));
         let give_up = Instant::now() + Duration::from_secs(20);
         while !log.exists() {
@@ -78,9 +77,8 @@ pub(crate) fn content() -> Vec<u8> {
     noise(77, SIZE)
 }
 
-#[test]
-#[ignore = "helper process that other tests start"]
-fn server_process() {
+/// Serves forever if [`SERVE`] is set, and returns at once otherwise.
+pub(crate) fn serve_if_requested() {
     let Ok(parameters) = env::var(SERVE) else {
         return;
     };

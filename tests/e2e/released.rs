@@ -6,16 +6,16 @@ use std::thread;
 use std::time::{Duration, SystemTime};
 
 use dfnode_gossip::PeerId;
+use dfnode_testkit::released::{self as released_data, CACHED, Cached};
 use dfnode_tracker::{Selector, TaskId, best_coordinators};
 use rustix::process::Signal;
 
-use crate::cluster::{Cluster, DFNODE, Node, Options, summary};
+use crate::cluster::{Cluster, Node, Options, dfnode_path, summary};
 use crate::crowd::{ONE_COPY, as_float, expect_copies, expect_right, output};
 use crate::files::{noise, sha256, sha256_of};
 use crate::lab::{Host, Lab, Process, Shape, program, run_all, share_turn, take_turn};
 use crate::origin::Origin;
 use crate::released_program::Released;
-use dfnode_testkit::released::{self as released_data, CACHED, Cached};
 
 /// The bytes on the source's link per byte of a file, including headers and acknowledgements.
 const ON_THE_LINK: f64 = 1.08;
@@ -109,7 +109,7 @@ fn hosts_replaced_during_a_download_all_finish() {
         let gets = scope.spawn(move || run_all(jobs));
         for place in 0..4 {
             thread::sleep(Duration::from_secs(2));
-            replace(cluster.node_mut(place), DFNODE.as_ref());
+            replace(cluster.node_mut(place), dfnode_path().as_ref());
         }
         assert!(
             !gets.is_finished(),
@@ -129,7 +129,7 @@ fn get_and_daemon_interoperate_across_releases() {
     };
     let lab = Lab::new(1, Shape::Unshaped, Shape::Unshaped);
     let origin = Origin::start(lab.source());
-    let programs = [released.program(), DFNODE.as_ref()];
+    let programs = [released.program(), dfnode_path().as_ref()];
     for (daemon, get) in [(0, 1), (1, 0)] {
         let name = format!("file-{daemon}");
         let content = noise(daemon as u64, 100_000_000);
@@ -284,7 +284,7 @@ fn the_first_release_opens_todays_folder_again() {
     let done = node.get(&url, &output(&node)).run();
     expect_right(&node, &done, &sha256(&content));
     origin.stop();
-    for program in [released.program(), DFNODE.as_ref()] {
+    for program in [released.program(), dfnode_path().as_ref()] {
         replace(&mut node, program);
         assert_eq!(node.peer_id(), released_data::PEER);
         for cached in public() {

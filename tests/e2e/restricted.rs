@@ -7,7 +7,7 @@ use std::process::Stdio;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::cluster::{DFNODE, Node, Options};
+use crate::cluster::{Node, Options, dfnode_path};
 use crate::crowd::{expect_right, output};
 use crate::disk::{Disk, run_mount};
 use crate::files::{noise, sha256};
@@ -35,7 +35,7 @@ fn a_node_runs_with_an_unwritable_log() {
 /// Writes a script in `folder` that runs `dfnode` with the shell prefix `words`.
 pub(crate) fn dfnode_wrapper(words: &str, folder: &Path) -> PathBuf {
     let script = folder.join("dfnode-after");
-    let text = format!("#!/bin/sh\n{words} {DFNODE} \"$@\"\n");
+    let text = format!("#!/bin/sh\n{words} {} \"$@\"\n", dfnode_path());
     fs::write(&script, text).unwrap();
     fs::set_permissions(&script, fs::Permissions::from_mode(0o755)).unwrap();
     script
@@ -55,7 +55,7 @@ fn files_above_the_size_rlimit_pass_through() {
     // In blocks of 512 bytes.
     node.set_program(&dfnode_wrapper("ulimit -f 20000; exec", host.dir()));
     node.start_and_wait();
-    node.set_program(Path::new(DFNODE));
+    node.set_program(Path::new(dfnode_path()));
     let done = node.get(&origin.url("file"), &output(&node)).run();
     expect_right(&node, &done, &sha256(&content));
     assert!(node.status().is_some(), "{}", node.log());

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use crate::cluster::DFNODE;
+use crate::cluster::dfnode_path;
 use crate::fault_source::{FaultSource, OTHER_NAME, content};
 use crate::files::sha256;
 use crate::lab::{Finished, Host, Job, Lab, Process, Shape, share_turn};
@@ -39,7 +39,7 @@ impl SharedHost {
         let mut lab = Lab::new(1, Shape::Unshaped, Shape::Unshaped);
         lab.add_private_root("", &[OTHER_NAME]);
         let mut set_up = lab.hosts()[0].command("sh");
-        set_up.args(["-c", SET_UP, "sh", DFNODE]);
+        set_up.args(["-c", SET_UP, "sh", dfnode_path()]);
         Job::new(set_up).run().expect_success("users");
         Self {
             source: FaultSource::start(lab.source()),

@@ -125,12 +125,11 @@ fn garbage_on_the_peer_port_is_harmless() {
 /// Returns a command that sends garbage from one host to the peer port of another.
 pub(crate) fn garbage(from: &Host, to: &Host) -> Command {
     let address = format!("{}:{PEER_PORT}", to.v4());
-    helper_process::command(from, "strangers::garbage_process", GARBAGE_TO, &address)
+    helper_process::shared(from, GARBAGE_TO, &address)
 }
 
-#[test]
-#[ignore = "helper process that other tests start"]
-fn garbage_process() {
+/// Sends garbage if [`GARBAGE_TO`] is set, and returns at once otherwise.
+pub(crate) fn send_if_requested() {
     let Ok(to) = env::var(GARBAGE_TO) else { return };
     let socket = UdpSocket::bind("0.0.0.0:0").unwrap();
     socket.connect(&to).unwrap();

@@ -5,7 +5,7 @@ use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::cluster::{DFNODE, Node};
+use crate::cluster::{Node, dfnode_path};
 use crate::lab::Process;
 
 const TIMEOUT: Duration = Duration::from_mins(1);
@@ -19,7 +19,10 @@ pub(crate) struct Terminal {
 impl Terminal {
     pub(crate) fn open(node: &Node<'_>) -> Self {
         let home = node.host().dir();
-        let (socket, programs) = (home.join("tmux"), Path::new(DFNODE).parent().unwrap());
+        let (socket, programs) = (
+            home.join("tmux"),
+            Path::new(dfnode_path()).parent().unwrap(),
+        );
         let mut server = node.host().command("env");
         server.args(["-i", "LANG=C.UTF-8", "PS1=> "]);
         server.arg(format!("HOME={}", home.display()));

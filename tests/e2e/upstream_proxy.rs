@@ -5,7 +5,7 @@
 use std::cell::Cell;
 use std::fs;
 
-use crate::cluster::{Cluster, DFNODE, Node, Options};
+use crate::cluster::{Cluster, Node, Options, dfnode_path};
 use crate::crowd::{expect_right, output};
 use crate::engines::{Client, Engines, Way};
 use crate::engines_themselves::expected;
@@ -66,7 +66,7 @@ impl Scene {
         let host = self.host(DIRECT);
         let mut get = host.command("env");
         get.arg("-i").args(variables.split_whitespace());
-        get.args([DFNODE, "get", url, "--max-age=0s", "--data"])
+        get.args([dfnode_path(), "get", url, "--max-age=0s", "--data"])
             .arg(host.dir().join("data"));
         get.arg("--cacert").arg(self.origin.ca());
         get.arg("-o").arg(host.dir().join("got"));

@@ -4,7 +4,7 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
-use crate::cluster::{DFNODE, Node, Options};
+use crate::cluster::{Node, Options, dfnode_path};
 use crate::files::noise;
 use crate::lab::{Finished, Job, Lab, Shape, share_turn};
 use crate::origin::Origin;
@@ -37,7 +37,7 @@ fn unmapped_users_cannot_see_each_others_files() {
     let open = |folder: &Path| fs::set_permissions(folder, Permissions::from_mode(0o755)).unwrap();
     [lab.dir(), host.dir()].into_iter().for_each(open);
     let program = host.dir().join("dfnode");
-    fs::copy(DFNODE, &program).unwrap();
+    fs::copy(dfnode_path(), &program).unwrap();
     let mut node = Node::new(host, Options::default());
     let inside = "exec unshare --user --map-root-user --";
     node.set_program(&dfnode_wrapper(inside, host.dir()));
@@ -48,7 +48,7 @@ fn unmapped_users_cannot_see_each_others_files() {
     let seen = run_as("4322", &node, &program, &["tasks", "--json"]);
     seen.expect_success("the second user's look");
     assert!(!seen.stdout.contains(&url), "{seen:#?}");
-    node.set_program(Path::new(DFNODE));
+    node.set_program(Path::new(dfnode_path()));
     let all = node.json("tasks").unwrap();
     assert!(all.to_string().contains(&url), "{all:#}");
 }

@@ -1,15 +1,14 @@
 //! Values as users type them, and responses without end.
 
-use std::fs;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::symlink;
 use std::process::Command;
-use std::thread;
+use std::{fs, thread};
 
 use tempfile::TempDir;
 
-use crate::cluster::DFNODE;
+use crate::cluster::dfnode_path;
 use crate::lab::{Finished, Job, Process, share_turn};
 use crate::wait::wait_until;
 
@@ -22,8 +21,8 @@ struct Home {
 impl Home {
     fn new() -> Self {
         let folder = TempDir::new().unwrap();
-        symlink(DFNODE, folder.path().join("dfget")).unwrap();
-        symlink(DFNODE, folder.path().join("dfnode")).unwrap();
+        symlink(dfnode_path(), folder.path().join("dfget")).unwrap();
+        symlink(dfnode_path(), folder.path().join("dfnode")).unwrap();
         let www = folder.path().join("www");
         fs::create_dir(&www).unwrap();
         fs::write(www.join("file"), "content").unwrap();

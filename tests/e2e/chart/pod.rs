@@ -10,7 +10,7 @@ use std::thread;
 use serde_json::{Value, json};
 
 use super::helm::{Release, items, selects, text};
-use crate::cluster::DFNODE;
+use crate::cluster::dfnode_path;
 use crate::engines::{Way, command, fresh_folder};
 use crate::lab::{Finished, Host, Job, Lab, Process};
 use crate::registries::curl;
@@ -103,7 +103,7 @@ impl<'a> Pod<'a> {
         let mut mounts = vec![
             json!({"destination": "/proc", "type": "proc", "source": "proc"}),
             json!({"destination": "/dev", "type": "tmpfs", "source": "tmpfs"}),
-            bind(Path::new(DFNODE), ENTRYPOINT, true),
+            bind(Path::new(dfnode_path()), ENTRYPOINT, true),
             bind(&self.dir.join("resolv.conf"), "/etc/resolv.conf", true),
         ];
         // Unlike the image's binary, the test build is linked dynamically.

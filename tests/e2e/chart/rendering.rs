@@ -6,7 +6,7 @@ use std::process::Command;
 use serde_json::json;
 
 use super::helm::{Helm, items, selects, text};
-use crate::cluster::DFNODE;
+use crate::cluster::dfnode_path;
 use crate::lab::Job;
 
 #[test]
@@ -65,7 +65,7 @@ fn values_reach_the_objects_and_the_node() {
         text(&release.object("ConfigMap")["data"]["dfnode.toml"]),
     )
     .unwrap();
-    let mut print = Command::new(DFNODE);
+    let mut print = Command::new(dfnode_path());
     print
         .env_clear()
         .args(["config", "print", "--config"])

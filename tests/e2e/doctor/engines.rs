@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use super::{expect_of, lab, shell};
-use crate::cluster::DFNODE;
+use crate::cluster::dfnode_path;
 use crate::engines::{self, Way, command};
 use crate::lab::{Host, Process, share_turn};
 
@@ -11,7 +11,7 @@ const PULLED: &str = "came through the node";
 const STALE: &str = "restart";
 
 fn doctor(host: &Host) -> Command {
-    let mut doctor = command(host, Way::Native, DFNODE);
+    let mut doctor = command(host, Way::Native, dfnode_path());
     doctor.arg("doctor");
     doctor
 }
@@ -31,7 +31,12 @@ fn start(host: &Host, name: &str, words: &[&str], ready: &str) -> Process {
 }
 
 fn start_node(host: &Host) -> Process {
-    start(host, "dfnode", &[DFNODE, "run", "--no-mdns"], "$1 status")
+    start(
+        host,
+        "dfnode",
+        &[dfnode_path(), "run", "--no-mdns"],
+        "$1 status",
+    )
 }
 
 fn start_engines(host: &Host) -> [Process; 2] {

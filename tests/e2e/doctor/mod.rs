@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use crate::cluster::{DFNODE, Node};
+use crate::cluster::{Node, dfnode_path};
 use crate::engines::{Way, command};
 use crate::lab::{Host, Job, Lab, Shape};
 
@@ -29,7 +29,7 @@ fn lab(hosts: usize) -> Lab {
 
 fn shell(host: &Host, script: &str) -> String {
     let mut sh = command(host, Way::Native, "sh");
-    sh.args(["-ec", script, "sh", DFNODE]);
+    sh.args(["-ec", script, "sh", dfnode_path()]);
     Job::new(sh).run().expect_success(script).stdout.clone()
 }
 

@@ -1,7 +1,7 @@
 //! A web server with one fault per path.
 //!
 //! It must run inside the source's namespace, so this test binary starts itself there again: with [`SERVE`] set, the
-//! helper process [`server_process`] is the server.
+//! helper process is the server.
 //!
 //! | path | what goes wrong |
 //! |---|---|
@@ -79,8 +79,7 @@ impl FaultSource {
         for path in more {
             write!(parameters, " {}", path.display()).unwrap();
         }
-        let mut command =
-            helper_process::command(host, "fault_source::server_process", SERVE, &parameters);
+        let mut command = helper_process::shared(host, SERVE, &parameters);
         let output = host.dir().join("faults.output");
         let mut process = Process::start(&mut command, &output);
         let give_up = Instant::now() + Duration::from_secs(10);
@@ -124,9 +123,8 @@ pub(crate) fn content(version: u64, size: usize) -> Vec<u8> {
     noise(1000 + version, size)
 }
 
-#[test]
-#[ignore = "helper process that other tests start"]
-fn server_process() {
+/// Serves forever if [`SERVE`] is set, and returns at once otherwise.
+pub(crate) fn serve_if_requested() {
     let Ok(parameters) = env::var(SERVE) else {
         return;
     };

@@ -5,14 +5,14 @@
 //! the lab's folder, because an engine's overlay cannot be stored on another overlay.
 
 use std::ffi::OsStr;
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{fs, thread};
 
 use super::netns::Netns;
 use super::process::Process;
+use crate::cluster::dfnode_path;
 
 /// Builds the root and then sleeps to keep it alive. The arguments are the host's folder, the lab's, the host's
 /// name, and dfnode. `ip netns exec` would hide the control groups, hence the plain `nsenter` around it.
@@ -82,7 +82,7 @@ impl Machine {
         command.arg(format!("--net={}", net.display()));
         command.args(["unshare", "--mount", "--uts", "--ipc", "sh", "-c", SET_UP]);
         command.args(["sh".as_ref(), dir, lab, name.as_ref()]);
-        command.arg(env!("CARGO_BIN_EXE_dfnode"));
+        command.arg(dfnode_path());
         let mut keeper = Process::start(&mut command, &dir.join("keeper.log"));
         let give_up = Instant::now() + SET_UP_TIMEOUT;
         while !dir.join("furnished").exists() {

@@ -10,7 +10,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use crate::cluster::DFNODE;
+use crate::cluster::dfnode_path;
 use crate::engines;
 use crate::lab::{Job, Lab, Shape};
 use crate::registries::{self, Image, Registries};
@@ -53,7 +53,7 @@ impl Scene {
         let packages = lab.dir().join("packages");
         let mut build = build(args);
         build
-            .args(["--fast", "--binary", DFNODE, "--out"])
+            .args(["--fast", "--binary", dfnode_path(), "--out"])
             .arg(&packages);
         Job::new(build)
             .within(TIMEOUT)

@@ -52,12 +52,7 @@ impl Gate {
             .iter()
             .map(|path| path.to_str().unwrap())
             .collect();
-        let mut command = helper_process::command(
-            host,
-            "registries::gate::server_process",
-            SERVE,
-            &parameters.join(" "),
-        );
+        let mut command = helper_process::shared(host, SERVE, &parameters.join(" "));
         let process = Process::start(&mut command, &dir.join("gate.log"));
         Self { process, secrets }
     }
@@ -73,12 +68,6 @@ impl Gate {
         let text = fs::read_to_string(&self.secrets).unwrap();
         text.lines().map(str::to_owned).collect()
     }
-}
-
-#[test]
-#[ignore = "helper process that other tests start"]
-fn server_process() {
-    serve_if_requested();
 }
 
 /// Serves forever if [`SERVE`] is set, and returns at once otherwise.
