@@ -1,0 +1,36 @@
+//! The binary under test.
+
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
+use std::{env, fs};
+
+/// Returns the path of the `dfnode` under test.
+///
+/// Cargo builds it before a test target of `dfnode-cli`, and names it in a variable. Other packages' targets get none
+/// and fail here, so no test runs a stale binary. A test binary started by hand takes the one that was built with it.
+pub fn dfnode_path() -> &'static str {
+    static PATH: LazyLock<String> = LazyLock::new(|| {
+        env::var("CARGO_BIN_EXE_dfnode").unwrap_or_else(|_| {
+            assert!(
+                env::var_os("CARGO_MANIFEST_DIR").is_none(),
+                "a suite that runs dfnode must be declared in cli/Cargo.toml"
+            );
+            let path = env::current_exe().unwrap().with_file_name("../dfnode");
+            let path = path
+                .canonicalize()
+                .expect("set CARGO_BIN_EXE_dfnode=PROGRAM");
+            path.display().to_string()
+        })
+    });
+    &PATH
+}
+
+/// Writes a script in `folder` that runs `dfnode` with the shell prefix `words`.
+pub fn dfnode_wrapper(words: &str, folder: &Path) -> PathBuf {
+    let script = folder.join("dfnode-after");
+    let text = format!("#!/bin/sh\n{words} {} \"$@\"\n", dfnode_path());
+    fs::write(&script, text).unwrap();
+    fs::set_permissions(&script, fs::Permissions::from_mode(0o755)).unwrap();
+    script
+}

@@ -1,0 +1,44 @@
+//! Contents to download, and their digests.
+
+use std::fs::File;
+use std::io::Read as _;
+use std::path::Path;
+
+use dfnode_tracker::Rng;
+use ring::digest::{Context, SHA256, digest};
+
+/// `length` bytes that do not compress and differ with `seed`.
+pub fn noise(seed: u64, length: usize) -> Vec<u8> {
+    let mut rng = Rng::new(seed);
+    let mut bytes = Vec::with_capacity(length + 8);
+    while bytes.len() < length {
+        bytes.extend_from_slice(&rng.draw().to_le_bytes());
+    }
+    bytes.truncate(length);
+    bytes
+}
+
+/// Like [`noise`], in sixteen letters, so that compression halves it.
+pub fn half_noise(seed: u64, length: usize) -> Vec<u8> {
+    noise(seed, length)
+        .into_iter()
+        .map(|byte| b'a' + byte % 16)
+        .collect()
+}
+
+/// The SHA-256 of `bytes`, in hex.
+pub fn sha256(bytes: &[u8]) -> String {
+    hex::encode(digest(&SHA256, bytes))
+}
+
+/// The SHA-256 of a file, or `None` when there is none.
+pub fn sha256_of(path: &Path) -> Option<String> {
+    let mut file = File::open(path).ok()?;
+    let (mut hasher, mut buffer) = (Context::new(&SHA256), vec![0; 1 << 20]);
+    loop {
+        match file.read(&mut buffer).ok()? {
+            0 => return Some(hex::encode(hasher.finish())),
+            count => hasher.update(&buffer[..count]),
+        }
+    }
+}

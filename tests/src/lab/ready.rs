@@ -1,0 +1,64 @@
+//! Checks the prerequisites of a lab, and decides which labs may run concurrently.
+
+use std::env;
+use std::path::PathBuf;
+use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+
+use dfnode_testkit::skip::skip_unless_ci;
+
+use crate::sizes::full;
+
+/// Labs share the processors, so concurrent labs would distort each other's measurements.
+static TURN: RwLock<()> = RwLock::new(());
+
+/// A guard that permits a test to run a lab.
+pub enum Turn {
+    Alone(RwLockWriteGuard<'static, ()>),
+    Beside(RwLockReadGuard<'static, ()>),
+}
+
+/// Waits until no other lab runs. For tests that measure time or resource usage.
+///
+/// Needs root, iproute2 and `programs`. If one is missing, reports the test as skipped and returns `None`, or panics
+/// with `CI=true`.
+pub fn take_turn(programs: &[&str]) -> Option<Turn> {
+    // A lock poisoned by a failed test does not affect the next test.
+    can_run(programs).then(|| Turn::Alone(TURN.write().unwrap_or_else(PoisonError::into_inner)))
+}
+
+/// Like [`take_turn`], for functional tests. At the small size they run concurrently, because they mostly wait.
+pub fn share_turn(programs: &[&str]) -> Option<Turn> {
+    if full() {
+        return take_turn(programs);
+    }
+    can_run(programs).then(|| Turn::Beside(TURN.read().unwrap_or_else(PoisonError::into_inner)))
+}
+
+fn can_run(programs: &[&str]) -> bool {
+    if let Some(missing) = missing(programs) {
+        skip_unless_ci(&format!("needs {missing}"));
+        return false;
+    }
+    true
+}
+
+fn missing(programs: &[&str]) -> Option<String> {
+    if !rustix::process::geteuid().is_root() {
+        return Some("root (for network namespaces)".to_owned());
+    }
+    ["ip", "tc"]
+        .iter()
+        .chain(programs)
+        .find(|name| program(name).is_none())
+        .map(|name| format!("the program `{name}`"))
+}
+
+/// Where `name` is installed. The sbin folders are searched even when PATH lacks them.
+pub fn program(name: &str) -> Option<PathBuf> {
+    let path = env::var_os("PATH").unwrap_or_default();
+    let more = ["/usr/sbin", "/sbin", "/usr/local/sbin"].map(PathBuf::from);
+    env::split_paths(&path)
+        .chain(more)
+        .map(|folder| folder.join(name))
+        .find(|file| file.is_file())
+}

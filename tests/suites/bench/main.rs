@@ -1,0 +1,119 @@
+//! Benchmarks on shaped links, compared with curl, libtorrent and docker.
+//!
+//! ```text
+//! cargo test --release -p dfnode-cli --test bench -- flash-crowd --hosts 8 --mbit 100 --file 100MB
+//! ```
+//! A plain `cargo test` runs this too, without arguments: then it only prints a usage hint.
+#![expect(
+    clippy::unwrap_used,
+    clippy::disallowed_methods,
+    clippy::print_stderr,
+    clippy::print_stdout,
+    reason = "a program for people, outside the node: it measures real time and prints"
+)]
+
+mod bystanders;
+mod cache;
+mod figures;
+mod flash_crowd;
+mod idle;
+mod many;
+mod memory;
+mod pair;
+mod proxy;
+mod pull;
+mod small;
+mod torrent;
+
+use clap::error::ErrorKind;
+use clap::{CommandFactory as _, Parser};
+use dfnode_tests::{engines, lab, registries};
+
+/// Measures dfnode on a lab of network namespaces. Needs root, iproute2, nginx and curl.
+#[derive(Parser)]
+#[command(name = "bench")]
+struct Arguments {
+    /// The benchmark to run.
+    #[command(subcommand)]
+    what: Benchmark,
+    /// Print one JSON object instead of a table.
+    #[arg(long, global = true)]
+    json: bool,
+}
+
+#[derive(clap::Subcommand)]
+enum Benchmark {
+    /// All hosts ask for one file at once: dfnode, curl and libtorrent against the bound.
+    FlashCrowd(flash_crowd::Plan),
+    /// A file of one block that a neighbour holds, compared with curl from nginx.
+    Small(small::Plan),
+    /// One big file between two nodes over an unshaped link, compared with nginx and curl.
+    Pair(pair::Plan),
+    /// All hosts pull an image with docker at once: through the nodes, and directly.
+    Pull(pull::Plan),
+    /// Measures the latency that the proxy adds, and its throughput for cached blobs.
+    Proxy(proxy::Plan),
+    /// Measures an idle cluster: traffic, memory, and the time to detect a failure.
+    Idle(idle::Plan),
+    /// Measures the CPU time that a download costs uninvolved members.
+    Bystanders(bystanders::Plan),
+    /// Measures the cost of one more small file on a node with many cached files.
+    Cache(cache::Plan),
+    /// Measures the memory and time of one node with many downloads at once.
+    Many(many::Plan),
+}
+
+fn main() {
+    dfnode_tests::run_helper_if_requested();
+    // `cargo test` runs every test binary, and passes flags that are meant for the others.
+    let asked = std::env::args()
+        .nth(1)
+        .is_some_and(|first| !first.starts_with('-') || first == "--help");
+    if !asked {
+        println!(
+            "bench: skipped; to measure, run e.g. `cargo test --release -p dfnode-cli --test bench -- flash-crowd`"
+        );
+        return;
+    }
+    let arguments = Arguments::parse();
+    if let Benchmark::FlashCrowd(plan) = &arguments.what
+        && let Err(why) = plan.check()
+    {
+        Arguments::command()
+            .error(ErrorKind::ArgumentConflict, why)
+            .exit();
+    }
+    let programs = match &arguments.what {
+        Benchmark::Pull(_) | Benchmark::Proxy(_) => {
+            [&engines::PROGRAMS[..], &registries::PROGRAMS].concat()
+        }
+        Benchmark::FlashCrowd(plan) => plan.programs(),
+        Benchmark::Small(_)
+        | Benchmark::Pair(_)
+        | Benchmark::Idle(_)
+        | Benchmark::Bystanders(_)
+        | Benchmark::Cache(_)
+        | Benchmark::Many(_) => {
+            vec!["nginx", "curl"]
+        }
+    };
+    let Some(_turn) = lab::take_turn(&programs) else {
+        std::process::exit(1)
+    };
+    let report = match arguments.what {
+        Benchmark::FlashCrowd(plan) => flash_crowd::measure(&plan),
+        Benchmark::Small(plan) => small::measure(&plan),
+        Benchmark::Pair(plan) => pair::measure(&plan),
+        Benchmark::Pull(plan) => pull::measure(&plan),
+        Benchmark::Proxy(plan) => proxy::measure(&plan),
+        Benchmark::Idle(plan) => idle::measure(&plan),
+        Benchmark::Bystanders(plan) => bystanders::measure(&plan),
+        Benchmark::Cache(plan) => cache::measure(&plan),
+        Benchmark::Many(plan) => many::measure(&plan),
+    };
+    if arguments.json {
+        println!("{}", report.to_json());
+    } else {
+        print!("{}", report.to_text());
+    }
+}

@@ -1,0 +1,22 @@
+//! Tests with several nodes in one process, on loopback, against a source that counts requests.
+
+#![expect(clippy::unwrap_used, reason = "test code")]
+#![expect(
+    clippy::cast_precision_loss,
+    reason = "what is compared is far below the 52 bits of a mantissa"
+)]
+
+mod access;
+mod callers;
+mod crowd;
+mod failures;
+mod fixture;
+mod forgers;
+mod liars;
+mod operations;
+mod restart;
+mod single_responses;
+mod sizes;
+mod status;
+mod versions;
+mod wait_reasons;

@@ -1,0 +1,12 @@
+//! Several nodes: membership, sharing, and peers that die, pause or lie.
+
+mod addresses;
+mod clones;
+mod compression;
+mod crowd;
+mod deaths;
+mod joining;
+mod liars;
+mod membership;
+mod pauses;
+mod strangers;

@@ -1,0 +1,9 @@
+//! Real container engines that pull through the proxy.
+
+mod authorization;
+mod drain;
+mod pass_through;
+mod pull_faults;
+mod pulls;
+mod setup;
+mod soak;

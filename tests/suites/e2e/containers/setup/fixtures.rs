@@ -1,0 +1,260 @@
+//! What `dfnode setup --root` says and writes on the hosts of `tests/data/hosts`, and what `dfnode doctor` finds there.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+use dfnode_tests::cluster::{Cluster, Node, Options};
+use dfnode_tests::engines::PROXY;
+use dfnode_tests::lab::{Job, Lab, Shape, share_turn};
+use dfnode_tests::registries::ALICE;
+
+use super::fixture::{Fixture, under, write};
+
+const AUTHORITY: &str = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----";
+const CONFIG: &str = "/etc/containerd/config.toml";
+const DEFAULT: &str = "/etc/containerd/certs.d/_default/hosts.toml";
+
+/// A fixture's files in a folder.
+struct Mounted<'a> {
+    node: &'a Node<'a>,
+    fixture: Fixture,
+    root: PathBuf,
+}
+
+impl<'a> Mounted<'a> {
+    fn new(node: &'a Node<'a>, fixture: Fixture) -> Self {
+        let root = node.host().dir().join(&fixture.name);
+        fixture.unpack(&root, AUTHORITY);
+        fixture.simulate_programs(&root);
+        Self {
+            node,
+            fixture,
+            root,
+        }
+    }
+
+    /// Runs `dfnode ARGS --root ROOT`, and returns its exit code and all output.
+    fn dfnode(&self, args: &[&str]) -> (Option<i32>, String) {
+        let mut command = self.node.command(args);
+        command.arg("--root").arg(&self.root);
+        let done = Job::new(command).run();
+        let output = done.stdout + &done.stderr;
+        assert!(!output.contains(ALICE.password), "{output}");
+        (done.code, output)
+    }
+
+    fn setup(&self, more: &[&str], code: i32) -> String {
+        let (got, output) = self.dfnode(&[&["setup"], &self.fixture.args()[..], more].concat());
+        assert_eq!(got, Some(code), "{} {more:?}: {output}", self.fixture.name);
+        output
+    }
+
+    fn read(&self, path: &str) -> String {
+        fs::read_to_string(under(&self.root, path)).unwrap_or_default()
+    }
+
+    /// `doctor` must agree with what `setup` has said, and name the same problems.
+    fn check_doctor(&self, said: &str) {
+        // `doctor` judges the default mode, and leaves out a containerd that never pulls.
+        let ([engine], false) = (
+            &self.fixture.args()[..],
+            said.contains("CRI plugin is disabled"),
+        ) else {
+            return;
+        };
+        let (name, (_, page)) = (&self.fixture.name, self.dfnode(&["doctor"]));
+        let mark = if said.contains("Done:") {
+            "note"
+        } else {
+            "FAIL"
+        };
+        let topics = page.replace("CRI-O", "crio");
+        assert!(
+            topics.contains(&format!("{mark}  {engine}")),
+            "{name}: {said}{page}"
+        );
+        for line in said.lines() {
+            if let Some(("Missing" | "To do", problem)) = line.split_once(": ") {
+                assert!(
+                    page.contains(problem.trim_end_matches('.')),
+                    "{name}: {line}\n{page}"
+                );
+            }
+        }
+    }
+
+    fn check(&self) {
+        let Self { fixture, root, .. } = self;
+        let (name, original) = (&fixture.name, snapshot(root));
+        if fixture.values("refused").is_empty() {
+            let shown = self.setup(&[], 0);
+            fixture.expect("before", &shown);
+            self.check_doctor(&shown);
+            assert!(!shown.contains("Done:"), "{name}: {shown}");
+            assert_eq!(snapshot(root), original, "{name}: showing wrote");
+            self.check_write();
+            self.setup(&["--undo"], 0);
+        } else {
+            fixture.expect("refused", &self.setup(&[], 1));
+            fixture.expect("refused", &self.setup(&["--write"], 1));
+            self.check_doctor("");
+        }
+        assert_eq!(snapshot(root), original, "{name}");
+    }
+
+    fn check_write(&self) {
+        let Self { fixture, root, .. } = self;
+        let name = &fixture.name;
+        let code = fixture
+            .values("exit")
+            .pop()
+            .map_or(0, |code| code.parse().unwrap());
+        let first = self.setup(&["--write"], code);
+        fixture.expect("after", &first);
+        self.check_doctor(&first);
+        assert!(!first.contains("Missing:"), "{name}: {first}");
+        for (path, words) in fixture.pairs("file") {
+            fixture.expect_words(words, &self.read(path));
+        }
+        for path in fixture.values("absent") {
+            assert!(!under(root, path).exists(), "{name}: {path}");
+        }
+        let written = snapshot(root);
+        for (path, (mode, text)) in &written {
+            assert!(
+                mode & 0o777 == 0o600 || !text.contains(ALICE.password),
+                "{}",
+                path.display()
+            );
+        }
+        let second = self.setup(&["--write"], code);
+        assert!(!second.contains("wrote"), "{name}: {second}");
+        assert_eq!(second.lines().last(), first.lines().last(), "{name}");
+        assert_eq!(snapshot(root), written, "{name}: the second --write");
+    }
+}
+
+/// Returns the mode and content of everything in a folder.
+fn snapshot(folder: &Path) -> BTreeMap<PathBuf, (u32, String)> {
+    let mut all = BTreeMap::new();
+    for entry in fs::read_dir(folder).unwrap().map(Result::unwrap) {
+        let (path, found) = (entry.path(), entry.metadata().unwrap());
+        if found.is_dir() {
+            all.extend(snapshot(&path));
+        }
+        let text = fs::read_to_string(&path).unwrap_or_default();
+        all.insert(path, (found.mode(), text));
+    }
+    all
+}
+
+fn with_node(test: impl FnOnce(&Node<'_>)) {
+    let Some(_turn) = share_turn(&[]) else {
+        return;
+    };
+    let lab = Lab::new(1, Shape::Unshaped, Shape::Unshaped);
+    let options = Options {
+        run: vec!["--proxy".into(), PROXY.into()],
+        env: Vec::new(),
+    };
+    test(&Cluster::start_with(&lab, &options).nodes()[0]);
+}
+
+#[test]
+fn every_host_gets_the_expected_words() {
+    with_node(|node| {
+        let fixtures = Fixture::all();
+        assert!(fixtures.len() >= 30);
+        for fixture in fixtures {
+            Mounted::new(node, fixture).check();
+        }
+    });
+}
+
+#[test]
+fn undo_keeps_later_edits() {
+    with_node(|node| {
+        let host = Mounted::new(node, Fixture::named("containerd-default-dump"));
+        let (original, mirror) = (host.read(CONFIG), "[host.\"https://cache.corp\"]\n");
+        host.setup(&["--write"], 0);
+        write(
+            &host.root,
+            CONFIG,
+            &format!("oom_score = 1\n{}", host.read(CONFIG)),
+        );
+        write(&host.root, DEFAULT, &(host.read(DEFAULT) + mirror));
+        assert!(!host.setup(&["--write"], 0).contains("wrote"));
+        host.setup(&["--undo"], 0);
+        assert_eq!(host.read(CONFIG), format!("oom_score = 1\n{original}"));
+        assert_eq!(host.read(DEFAULT), mirror);
+    });
+}
+
+#[test]
+fn another_mode_or_address_replaces_the_first() {
+    with_node(|node| {
+        let host = Mounted::new(node, Fixture::named("docker-29-new"));
+        let original = snapshot(&host.root);
+        host.setup(&["--write", "--mode", "proxy"], 0);
+        assert!(!host.setup(&["--write"], 0).contains("wrote"));
+        host.setup(&["--write", "--mode", "mirror"], 0);
+        assert!(!host.root.join("etc/systemd").exists());
+        host.setup(&["--undo", "--proxy", "off"], 0);
+        assert_eq!(snapshot(&host.root), original);
+
+        let host = Mounted::new(node, Fixture::named("hosts-dir"));
+        host.setup(&["--write"], 0);
+        host.setup(&["--write", "--proxy", "0.0.0.0:7000"], 0);
+        let text = host.read("/etc/containerd/certs.d/quay.io/hosts.toml");
+        assert!(
+            text.contains("127.0.0.1:7000") && !text.contains(PROXY),
+            "{text}"
+        );
+    });
+}
+
+#[test]
+fn trust_stays_until_the_last_undo() {
+    with_node(|node| {
+        let host = Mounted::new(node, Fixture::named("podman-unknown-trust-store"));
+        let certificate = host.root.join("etc/ssl/certs/dfnode.crt");
+        host.setup(&["--write"], 0);
+        host.dfnode(&["setup", "docker", "--write"]);
+        host.setup(&["--undo"], 0);
+        assert!(certificate.exists());
+        host.dfnode(&["setup", "docker", "--undo"]);
+        assert!(!certificate.exists());
+    });
+}
+
+#[test]
+fn files_of_the_first_release_are_recognized() {
+    with_node(|node| {
+        let host = Mounted::new(node, Fixture::named("containerd-ready"));
+        let text = format!(
+            "# Written by `dfnode setup`; `dfnode setup ENGINE --undo` takes it back.\n\
+             [host.\"http://{PROXY}\"]\n  capabilities = [\"pull\", \"resolve\"]\n"
+        );
+        let path = write(&host.root, DEFAULT, &text);
+        assert!(host.setup(&[], 0).contains("Done:"));
+        host.setup(&["--undo"], 0);
+        assert!(!path.exists());
+    });
+}
+
+#[test]
+fn windows_encodings_work_or_are_named() {
+    with_node(|node| {
+        let host = Mounted::new(node, Fixture::named("containerd-debian"));
+        let path = write(
+            &host.root,
+            CONFIG,
+            &format!("\u{feff}{}", host.read(CONFIG).replace('\n', "\r\n")),
+        );
+        host.check();
+        fs::write(path, b"\xff\xfev\0").unwrap();
+        assert!(host.setup(&["--write"], 1).contains("UTF-16"));
+    });
+}

@@ -1,0 +1,7 @@
+//! Caches and outputs on disks that are small, full or lose power.
+
+mod cache_reads;
+mod data_folders;
+mod full_disk;
+mod output_disk;
+mod power;

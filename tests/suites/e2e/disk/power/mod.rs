@@ -1,0 +1,170 @@
+//! Power cuts: which data survives on disk, and which of it a node trusts.
+
+mod mount;
+mod platter;
+mod unsynced;
+
+use std::path::Path;
+use std::time::Duration;
+use std::{fs, thread};
+
+use dfnode_tests::checks::{expect_right, output};
+use dfnode_tests::cluster::{Cluster, Node, Options};
+use dfnode_tests::disks::journal::Journal;
+use dfnode_tests::files::{noise, sha256};
+use dfnode_tests::lab::{Lab, Process, Shape, share_turn};
+use dfnode_tests::servers::origin::Origin;
+use dfnode_tests::sizes::full;
+use dfnode_tracker::Rng;
+
+use self::mount::Disk;
+
+const SEED: u64 = 11;
+/// At least one cut must leave this many bytes. Otherwise a node that trusts nothing would pass.
+const SOMETHING: u64 = 1_000_000;
+
+#[test]
+fn blocks_lost_in_power_cuts_are_not_trusted() {
+    let Some(_turn) = share_turn(&["nginx"]) else {
+        return;
+    };
+    mount::make_device();
+    let (cuts, length) = if full() {
+        // The index lists the blocks of larger files before they are synced. `unsynced` covers those.
+        (200, 60_000_000)
+    } else {
+        (6, 40_000_000)
+    };
+    let lab = Lab::new(1, Shape::Mbit(100), Shape::Mbit(100));
+    let origin = Origin::start(lab.source());
+    let content = noise(41, length);
+    origin.publish("file", &content);
+    let url = origin.url("file");
+    let host = &lab.hosts()[0];
+    let disk = Disk::mount(&host.dir().join("data"), SEED);
+    let mut node = Node::new(host, Options::default());
+    node.start_and_wait();
+    let mut rng = Rng::new(SEED);
+    let mut most = 0;
+    let right = sha256(&content);
+    for cut in 1..=cuts {
+        let log = host.dir().join("get.log");
+        let get = Process::start(&mut node.get_command(&url, &output(&node)), &log);
+        thread::sleep(Duration::from_millis(rng.below(3000)));
+        // A killed node syncs nothing more, as if the power had failed at that moment.
+        drop(get);
+        node.kill();
+        disk.lose_power();
+        node.start_and_wait();
+        let tasks = node.json("tasks").unwrap();
+        let believed = tasks[0]["done"].as_u64().unwrap_or_default();
+        eprintln!("cut {cut}: {believed} bytes are believed");
+        most = most.max(believed);
+        if believed == length as u64 || cut == cuts {
+            // Read all blocks that the index lists, which reveals any that are missing.
+            let finished = node.get(&url, &output(&node)).run();
+            expect_right(&node, &finished, &right);
+            node.forget(&url);
+        }
+        let log = node.log();
+        assert!(!log.contains("damaged"), "{log}");
+    }
+    assert!(most >= SOMETHING, "{}", node.log());
+}
+
+/// The allowed states of an output after a power cut.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Left {
+    Nothing,
+    Old,
+    TooShort,
+    Whole,
+}
+
+impl Left {
+    fn at(output: &Path, whole: &[u8]) -> Self {
+        let Ok(found) = fs::read(output) else {
+            return Self::Nothing;
+        };
+        if found == OLD {
+            return Self::Old;
+        }
+        if found.len() < whole.len() {
+            return Self::TooShort;
+        }
+        let right = found.iter().zip(whole).take_while(|(a, b)| a == b).count();
+        assert_eq!(right, whole.len(), "{} has wrong bytes", output.display());
+        Self::Whole
+    }
+}
+
+/// The previous content of an output.
+const OLD: &[u8] = b"old";
+
+#[test]
+fn power_cuts_leave_outputs_whole_or_visibly_short() {
+    let Some(_turn) = share_turn(&["nginx", "mkfs.ext4", "mount", "umount", "python3"]) else {
+        return;
+    };
+    let cuts = if full() { 200 } else { 4 };
+    let lab = Lab::new(2, Shape::Mbit(200), Shape::Mbit(200));
+    let origin = Origin::start(lab.source());
+    let content = noise(44, 12_000_000);
+    origin.publish("file", &content);
+    let url = origin.url("file");
+    let mut cluster = Cluster::prepare(&lab, &Options::default());
+    cluster.start_all();
+    cluster.wait_for_members(2, Duration::from_secs(20));
+    let mut disk = Journal::mount(&lab.dir().join("disk.img"), &lab.dir().join("disk"));
+    let outputs = ["one", "two"].map(|name| disk.path().join(name));
+    let mut rng = Rng::new(SEED);
+    let mut left = Vec::new();
+    for cut in 1..=cuts {
+        // These downloads take over a minute, so the kernel writes some pages back by itself.
+        let is_slow = cut % 64 == 0;
+        // The first output replaces an existing file.
+        fs::write(&outputs[0], OLD).unwrap();
+        disk.write_back();
+        let mut gets = Vec::new();
+        for (node, output) in cluster.nodes().iter().zip(&outputs) {
+            let log = output.with_extension("log");
+            let log = lab.dir().join(log.file_name().unwrap());
+            let mut get = node.get_command(&url, output);
+            if is_slow {
+                get.args(["--local-limit", "160K"]);
+            }
+            gets.push(Process::start(&mut get, &log));
+            // A host that starts later reads later parts of the file.
+            thread::sleep(Duration::from_millis(rng.below(100)));
+        }
+        // Simulate the kernel's background writeback.
+        thread::sleep(Duration::from_millis(rng.below(400)));
+        disk.write_back();
+        if is_slow {
+            thread::sleep(Duration::from_secs(61));
+            assert!(gets.iter_mut().all(Process::is_running));
+        }
+        if rng.below(4) > 0 {
+            for get in &mut gets {
+                assert!(get.wait().success(), "{}", get.log());
+            }
+        }
+        disk.lose_power(|| drop(gets));
+        left.push([0, 1].map(|number| Left::at(&outputs[number], &content)));
+        for (node, output) in cluster.nodes().iter().zip(&outputs) {
+            // The file may not exist.
+            let _ = fs::remove_file(output);
+            node.forget(&url);
+        }
+    }
+    eprintln!("{left:?}");
+    assert!(
+        left.iter()
+            .all(|[replacing, _]| matches!(replacing, Left::Old | Left::Whole))
+    );
+    assert!(left.iter().any(|[replacing, _]| *replacing == Left::Whole));
+    assert!(
+        left.iter().any(|[_, new]| *new == Left::TooShort),
+        "nothing was lost"
+    );
+}

@@ -1,0 +1,5 @@
+//! Tests of the support library, without dfnode.
+
+mod engines;
+mod lab;
+mod units;
