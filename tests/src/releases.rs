@@ -1,4 +1,4 @@
-//! The released build of dfnode, where this machine has it.
+//! The released builds of dfnode, where this machine has them. tests/README.md says where they are looked for.
 
 use std::env;
 use std::fs::{self, File};
@@ -8,10 +8,17 @@ use std::process::Command;
 
 use dfnode_testkit::skip::skip;
 
-/// The environment variable with the path of the program built from commit 1520573.
-const RELEASED: &str = "DFNODE_RELEASED";
-/// The fallback: a compressed copy, relative to the repository.
-const PACKED: &str = "../shared/released/1520573/dfnode.xz";
+/// The commit of the first release.
+pub const FIRST: &str = "1520573";
+/// The commit of the second release.
+pub const SECOND: &str = "ef1c14e";
+
+/// The environment variable with the folder of `COMMIT/dfnode` or `COMMIT/dfnode.xz`.
+const FOLDER: &str = "DFNODE_RELEASES";
+/// Its default, which `.ci/run` also knows. It is relative to the repository, like the variable.
+const USUAL_FOLDER: &str = "../shared/released";
+/// The environment variable with the program of the first release. It takes precedence.
+const FIRST_PROGRAM: &str = "DFNODE_RELEASED";
 
 /// A released program, unpacked for one test.
 pub struct Released {
@@ -20,29 +27,28 @@ pub struct Released {
 }
 
 impl Released {
-    /// Finds the program, or reports the test as skipped. A clean clone has none, so this does not fail in CI.
-    pub fn find() -> Option<Self> {
-        let dir = tempfile::tempdir().unwrap();
-        let program = dir.path().join("dfnode-1520573");
-        let packed = Path::new(env!("CARGO_MANIFEST_DIR"))
-            .join("..")
-            .join(PACKED);
-        if let Some(named) = env::var_os(RELEASED) {
-            fs::copy(&named, &program).unwrap_or_else(|error| panic!("{RELEASED}: {error}"));
-        } else if packed.exists() {
-            let mut unpack = Command::new("xz");
-            unpack.arg("-dkc").arg(&packed);
-            let unpacked = unpack.stdout(File::create(&program).unwrap()).status();
-            assert!(
-                unpacked.unwrap().success(),
-                "cannot unpack {}",
-                packed.display()
-            );
-        } else {
-            skip(&format!(
-                "needs the released dfnode: set {RELEASED}=PROGRAM"
-            ));
+    /// Finds the program of each release in turn, and reports the missing ones as skipped.
+    pub fn each() -> impl Iterator<Item = Self> {
+        [FIRST, SECOND].into_iter().filter_map(Self::find)
+    }
+
+    /// Finds the program of `commit`, or reports the test as skipped. A clean clone has none, so CI allows that.
+    pub fn find(commit: &str) -> Option<Self> {
+        let Some(found) = locate(commit) else {
+            skip(&format!("needs dfnode {commit}: set {FOLDER}=FOLDER"));
             return None;
+        };
+        // A failed test shows this line.
+        eprintln!("with dfnode {commit}, from {}", found.display());
+        let dir = tempfile::tempdir().unwrap();
+        let program = dir.path().join(format!("dfnode-{commit}"));
+        if found.extension().is_some_and(|extension| extension == "xz") {
+            let mut unpack = Command::new("xz");
+            unpack.arg("-dc").arg(&found);
+            let unpacked = unpack.stdout(File::create(&program).unwrap()).status();
+            assert!(unpacked.unwrap().success(), "cannot unpack it");
+        } else {
+            fs::copy(&found, &program).expect("it is readable");
         }
         fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).unwrap();
         Some(Self { program, _dir: dir })
@@ -52,4 +58,15 @@ impl Released {
     pub fn program(&self) -> &Path {
         &self.program
     }
+}
+
+fn locate(commit: &str) -> Option<PathBuf> {
+    if let (FIRST, Some(program)) = (commit, env::var_os(FIRST_PROGRAM)) {
+        return Some(program.into());
+    }
+    let folder = env::var_os(FOLDER).unwrap_or_else(|| USUAL_FOLDER.into());
+    let repository = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let folder = repository.join(folder).join(commit);
+    let files = ["dfnode", "dfnode.xz"].map(|name| folder.join(name));
+    files.into_iter().find(|file| file.is_file())
 }

@@ -4,7 +4,7 @@ use dfnode_tests::checks::{expect_right, output};
 use dfnode_tests::cluster::{Cluster, Node, Options};
 use dfnode_tests::files::{half_noise, noise, sha256};
 use dfnode_tests::lab::{Lab, Shape, share_turn};
-use dfnode_tests::releases::Released;
+use dfnode_tests::releases::{FIRST, Released, SECOND};
 use dfnode_tests::servers::origin::Origin;
 use dfnode_tests::wait::wait_until;
 
@@ -101,16 +101,29 @@ fn one_end_keeps_its_lanes_on_standard_tls() {
     );
 }
 
-#[test]
-fn a_released_node_gets_plain_blocks() {
-    let (Some(_turn), Some(released)) = (share_turn(&["nginx"]), Released::find()) else {
-        return;
-    };
+/// Returns what the third node receives if it is of the release `commit`, in percent of the length.
+fn received_by_release(commit: &str) -> Option<u64> {
+    let (_turn, released) = (share_turn(&["nginx"])?, Released::find(commit)?);
     let lab = slow_lab(3);
     let origin = Origin::start(lab.source());
     let mut cluster = Cluster::prepare(&lab, &Options::default());
     cluster.node_mut(2).set_program(released.program());
     cluster.start_all();
     let received = received_by_each(&cluster, &origin, &half_noise(4, LENGTH));
-    assert!(received[1] < 90 && received[2] >= 100, "{received:?}");
+    assert!(received[1] < 90, "{received:?}");
+    Some(received[2])
+}
+
+#[test]
+fn the_first_release_gets_plain_blocks() {
+    if let Some(received) = received_by_release(FIRST) {
+        assert!(received >= 100, "{received} %");
+    }
+}
+
+#[test]
+fn the_second_release_gets_compressed_blocks() {
+    if let Some(received) = received_by_release(SECOND) {
+        assert!(received < 90, "{received} %");
+    }
 }

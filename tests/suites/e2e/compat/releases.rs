@@ -1,4 +1,4 @@
-//! Compatibility with the first release: mixed clusters, and each other's data folders.
+//! Compatibility with the releases: mixed clusters, and each other's data folders.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -49,101 +49,110 @@ fn replace(node: &mut Node<'_>, program: &Path) {
 
 #[test]
 fn old_and_new_hosts_share_one_copy() {
-    let (Some(_turn), Some(released)) = (take_turn(&["nginx"]), Released::find()) else {
+    let Some(_turn) = take_turn(&["nginx"]) else {
         return;
     };
-    let lab = Lab::new(6, Shape::Mbit(100), Shape::Mbit(100));
-    let origin = Origin::start(lab.source());
-    let mut cluster = Cluster::prepare(&lab, &Options::default());
-    for place in [0, 2, 4] {
-        cluster.node_mut(place).set_program(released.program());
-    }
-    cluster.start_all();
-    let peers = cluster.nodes().iter().map(|node| node.peer_id().parse());
-    let peers: Vec<PeerId> = peers.collect::<Result<_, _>>().unwrap();
-    for first in [0, 1] {
-        let of_its_kind: Vec<PeerId> = peers[first..].iter().step_by(2).copied().collect();
-        let name = name_with_coordinator_among(&origin, &of_its_kind, &peers);
-        let content = noise(first as u64, 16_000_000);
-        origin.publish(&name, &content);
-        let before = lab.source().counters();
-        let jobs = cluster.nodes().iter().enumerate().map(|(place, node)| {
-            let job = node.get(&origin.url(&name), &output(node));
-            if place == first {
-                job
-            } else {
-                job.after(HEAD_START)
-            }
-        });
-        let all = run_all(jobs.collect());
-        for (node, done) in cluster.nodes().iter().zip(&all) {
-            expect_right(node, done, &sha256(&content));
+    for released in Released::each() {
+        let lab = Lab::new(6, Shape::Mbit(100), Shape::Mbit(100));
+        let origin = Origin::start(lab.source());
+        let mut cluster = Cluster::prepare(&lab, &Options::default());
+        for place in [0, 2, 4] {
+            cluster.node_mut(place).set_program(released.program());
         }
-        expect_copies(origin.copies(&name), content.len(), ONE_COPY);
-        let sent = as_float(lab.source().counters().since(before).sent_bytes);
-        let copies = sent / as_float(content.len() as u64);
-        assert!(copies < ON_THE_LINK, "{copies} copies by the link");
+        cluster.start_all();
+        let peers = cluster.nodes().iter().map(|node| node.peer_id().parse());
+        let peers: Vec<PeerId> = peers.collect::<Result<_, _>>().unwrap();
+        for first in [0, 1] {
+            let of_its_kind: Vec<PeerId> = peers[first..].iter().step_by(2).copied().collect();
+            let name = name_with_coordinator_among(&origin, &of_its_kind, &peers);
+            let content = noise(first as u64, 16_000_000);
+            origin.publish(&name, &content);
+            let before = lab.source().counters();
+            let jobs = cluster.nodes().iter().enumerate().map(|(place, node)| {
+                let job = node.get(&origin.url(&name), &output(node));
+                if place == first {
+                    job
+                } else {
+                    job.after(HEAD_START)
+                }
+            });
+            let all = run_all(jobs.collect());
+            for (node, done) in cluster.nodes().iter().zip(&all) {
+                expect_right(node, done, &sha256(&content));
+            }
+            expect_copies(origin.copies(&name), content.len(), ONE_COPY);
+            let sent = as_float(lab.source().counters().since(before).sent_bytes);
+            let copies = sent / as_float(content.len() as u64);
+            assert!(copies < ON_THE_LINK, "{copies} copies by the link");
+        }
     }
 }
 
 #[test]
 fn hosts_replaced_during_a_download_all_finish() {
-    let (Some(_turn), Some(released)) = (share_turn(&["nginx"]), Released::find()) else {
+    let Some(_turn) = share_turn(&["nginx"]) else {
         return;
     };
-    let lab = Lab::new(4, Shape::Mbit(50), Shape::Mbit(16));
-    let origin = Origin::start(lab.source());
-    let content = noise(7, 24_000_000);
-    origin.publish("file", &content);
-    let mut cluster = Cluster::prepare(&lab, &Options::default());
-    for place in 0..4 {
-        cluster.node_mut(place).set_program(released.program());
-    }
-    cluster.start_all();
-    let jobs = cluster
-        .nodes()
-        .iter()
-        .map(|node| node.get(&origin.url("file"), &output(node)));
-    let jobs: Vec<_> = jobs.collect();
-    let all = thread::scope(|scope| {
-        let gets = scope.spawn(move || run_all(jobs));
+    for released in Released::each() {
+        let lab = Lab::new(4, Shape::Mbit(50), Shape::Mbit(16));
+        let origin = Origin::start(lab.source());
+        let content = noise(7, 24_000_000);
+        origin.publish("file", &content);
+        let mut cluster = Cluster::prepare(&lab, &Options::default());
         for place in 0..4 {
-            thread::sleep(Duration::from_secs(2));
-            replace(cluster.node_mut(place), dfnode_path().as_ref());
+            let node = cluster.node_mut(place);
+            node.set_program(released.program());
+            // Otherwise ef1c14e finishes the download before it stops.
+            node.set_env("DFNODE_DRAIN_TIMEOUT", "0s");
         }
-        assert!(
-            !gets.is_finished(),
-            "the download was over before the last host"
-        );
-        gets.join().unwrap()
-    });
-    for (node, done) in cluster.nodes().iter().zip(&all) {
-        expect_right(node, done, &sha256(&content));
+        cluster.start_all();
+        let jobs = cluster
+            .nodes()
+            .iter()
+            .map(|node| node.get(&origin.url("file"), &output(node)));
+        let jobs: Vec<_> = jobs.collect();
+        let all = thread::scope(|scope| {
+            let gets = scope.spawn(move || run_all(jobs));
+            for place in 0..4 {
+                thread::sleep(Duration::from_secs(2));
+                replace(cluster.node_mut(place), dfnode_path().as_ref());
+            }
+            assert!(
+                !gets.is_finished(),
+                "the download was over before the last host"
+            );
+            gets.join().unwrap()
+        });
+        for (node, done) in cluster.nodes().iter().zip(&all) {
+            expect_right(node, done, &sha256(&content));
+        }
     }
 }
 
 #[test]
 fn get_and_daemon_interoperate_across_releases() {
-    let (Some(_turn), Some(released)) = (share_turn(&["nginx"]), Released::find()) else {
+    let Some(_turn) = share_turn(&["nginx"]) else {
         return;
     };
-    let lab = Lab::new(1, Shape::Unshaped, Shape::Unshaped);
-    let origin = Origin::start(lab.source());
-    let programs = [released.program(), dfnode_path().as_ref()];
-    for (daemon, get) in [(0, 1), (1, 0)] {
-        let name = format!("file-{daemon}");
-        let content = noise(daemon as u64, 100_000_000);
-        origin.publish(&name, &content);
-        let mut node = Node::new(&lab.hosts()[0], Options::default());
-        node.set_program(programs[daemon]);
-        node.start_and_wait();
-        for from_cache in [0, content.len()] {
-            node.set_program(programs[get]);
-            let done = node.get(&origin.url(&name), &output(&node)).run();
-            expect_right(&node, &done, &sha256(&content));
-            assert_eq!(summary(&done)["from_cache"], from_cache, "{done:#?}");
-            // After a restart, cached data is verified while it is served.
-            replace(&mut node, programs[daemon]);
+    for released in Released::each() {
+        let lab = Lab::new(1, Shape::Unshaped, Shape::Unshaped);
+        let origin = Origin::start(lab.source());
+        let programs = [released.program(), dfnode_path().as_ref()];
+        for (daemon, get) in [(0, 1), (1, 0)] {
+            let name = format!("file-{daemon}");
+            let content = noise(daemon as u64, 100_000_000);
+            origin.publish(&name, &content);
+            let mut node = Node::new(&lab.hosts()[0], Options::default());
+            node.set_program(programs[daemon]);
+            node.start_and_wait();
+            for from_cache in [0, content.len()] {
+                node.set_program(programs[get]);
+                let done = node.get(&origin.url(&name), &output(&node)).run();
+                expect_right(&node, &done, &sha256(&content));
+                assert_eq!(summary(&done)["from_cache"], from_cache, "{done:#?}");
+                // After a restart, cached data is verified while it is served.
+                replace(&mut node, programs[daemon]);
+            }
         }
     }
 }
@@ -269,29 +278,31 @@ fn the_first_releases_private_files_stay_private() {
 }
 
 #[test]
-fn the_first_release_opens_todays_folder_again() {
-    let (Some(_turn), Some(released)) = (share_turn(&["nginx"]), Released::find()) else {
+fn each_release_opens_todays_folder_again() {
+    let Some(_turn) = share_turn(&["nginx"]) else {
         return;
     };
-    let lab = Lab::new(1, Shape::Unshaped, Shape::Unshaped);
-    let mut origin = Origin::start(lab.source());
-    let mut node = Node::new(&lab.hosts()[0], Options::default());
-    released_data::write_to(node.data());
-    node.start_and_wait();
-    let content = noise(9, 3_000_000);
-    origin.publish("file", &content);
-    let url = origin.url("file");
-    let done = node.get(&url, &output(&node)).run();
-    expect_right(&node, &done, &sha256(&content));
-    origin.stop();
-    for program in [released.program(), dfnode_path().as_ref()] {
-        replace(&mut node, program);
-        assert_eq!(node.peer_id(), released_data::PEER);
-        for cached in public() {
-            expect_cached(&node, &cached);
-        }
-        let done = node.get_with(&url, &output(&node), &["--no-source"]).run();
+    for released in Released::each() {
+        let lab = Lab::new(1, Shape::Unshaped, Shape::Unshaped);
+        let mut origin = Origin::start(lab.source());
+        let mut node = Node::new(&lab.hosts()[0], Options::default());
+        released_data::write_to(node.data());
+        node.start_and_wait();
+        let content = noise(9, 3_000_000);
+        origin.publish("file", &content);
+        let url = origin.url("file");
+        let done = node.get(&url, &output(&node)).run();
         expect_right(&node, &done, &sha256(&content));
-        assert_eq!(sha256_of(&output(&node)), Some(sha256(&content)));
+        origin.stop();
+        for program in [released.program(), dfnode_path().as_ref()] {
+            replace(&mut node, program);
+            assert_eq!(node.peer_id(), released_data::PEER);
+            for cached in public() {
+                expect_cached(&node, &cached);
+            }
+            let done = node.get_with(&url, &output(&node), &["--no-source"]).run();
+            expect_right(&node, &done, &sha256(&content));
+            assert_eq!(sha256_of(&output(&node)), Some(sha256(&content)));
+        }
     }
 }

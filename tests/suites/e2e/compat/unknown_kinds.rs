@@ -25,25 +25,27 @@ const NEW_KIND: u8 = 0x6a;
 
 #[test]
 fn a_released_node_skips_or_relays_unknown_kinds() {
-    let (Some(_turn), Some(released)) = (share_turn(&[]), Released::find()) else {
+    let Some(_turn) = share_turn(&[]) else {
         return;
     };
-    let lab = Lab::new(1, Shape::Unshaped, Shape::Unshaped);
-    let host = &lab.hosts()[0];
-    let key = lab.dir().join("cluster.key");
-    write_key(&key);
-    let run = vec!["--cluster-key".to_owned(), key.display().to_string()];
-    let env = Vec::new();
-    let mut node = Node::new(host, Options { run, env });
-    node.set_program(released.program());
-    node.start_and_wait();
-    let talk = helper_process::command(
-        host,
-        "compat::unknown_kinds::peer_process",
-        TALK,
-        key.to_str().unwrap(),
-    );
-    Job::new(talk).run().expect_success(&node.log());
+    for released in Released::each() {
+        let lab = Lab::new(1, Shape::Unshaped, Shape::Unshaped);
+        let host = &lab.hosts()[0];
+        let key = lab.dir().join("cluster.key");
+        write_key(&key);
+        let run = vec!["--cluster-key".to_owned(), key.display().to_string()];
+        let env = Vec::new();
+        let mut node = Node::new(host, Options { run, env });
+        node.set_program(released.program());
+        node.start_and_wait();
+        let talk = helper_process::command(
+            host,
+            "compat::unknown_kinds::peer_process",
+            TALK,
+            key.to_str().unwrap(),
+        );
+        Job::new(talk).run().expect_success(&node.log());
+    }
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use dfnode_tests::cluster::{Cluster, Node, Options, write_key};
 use dfnode_tests::lab::{Host, share_turn};
-use dfnode_tests::releases::Released;
+use dfnode_tests::releases::{FIRST, Released, SECOND};
 
 use super::{expect, lab, shell};
 
@@ -172,8 +172,8 @@ fn a_wrong_clock_is_named_everywhere() {
 }
 
 #[test]
-fn released_nodes_are_probed_in_one_direction() {
-    let (Some(_turn), Some(released)) = (share_turn(&["iptables"]), Released::find()) else {
+fn the_first_release_is_probed_in_one_direction() {
+    let (Some(_turn), Some(released)) = (share_turn(&["iptables"]), Released::find(FIRST)) else {
         return;
     };
     let lab = lab(2);
@@ -201,4 +201,20 @@ fn released_nodes_are_probed_in_one_direction() {
         )],
     );
     assert!(!old.log().contains("broke the protocol"), "{}", old.log());
+}
+
+#[test]
+fn the_second_release_is_probed_in_both_directions() {
+    let (Some(_turn), Some(released)) = (share_turn(&[]), Released::find(SECOND)) else {
+        return;
+    };
+    let lab = lab(2);
+    let program = lab.dir().join("released");
+    std::fs::copy(released.program(), &program).unwrap();
+    let mut cluster = Cluster::prepare(&lab, &options(&[]));
+    cluster.node_mut(1).set_program(&program);
+    cluster.start_all();
+    for node in cluster.nodes() {
+        expect(node, &[("ok", "network", "2 paths")]);
+    }
 }
