@@ -3,13 +3,13 @@
 use crate::trial::{cases, holds};
 
 cases! {
-    a_lone_node_downloads_at_link_speed => "lone",
+    a_lone_node_downloads_at_link_speed => "lone" trace "9f6c036847b55c12",
     two_nodes_take_one_copy => "two",
-    eight_nodes_take_one_copy => "eight",
+    eight_nodes_take_one_copy => "eight" trace "f9cfcf87c0d70ef8",
     eight_nodes_take_a_small_file => "eight-5mb",
     eight_nodes_come_near_the_bound => "eight-100mb",
-    compressed_blocks_beat_the_plain_bound => "eight-compressed",
-    thirty_nodes_with_gossip_take_one_copy => "thirty-with-gossip",
+    compressed_blocks_beat_the_plain_bound => "eight-compressed" trace "7d98a73aa505649d",
+    thirty_nodes_with_gossip_take_one_copy => "thirty-with-gossip" trace "c0c1524c4ff945f8",
     starts_within_a_second_take_one_copy => "spread-1s",
     starts_within_ten_seconds_take_one_copy => "spread-10s",
     starts_within_a_minute_take_one_copy => "spread-60s",

@@ -34,13 +34,24 @@ pub(crate) fn holds(name: &str) -> Report {
     report
 }
 
-/// Defines a test for each named catalogue case.
+/// Like [`holds`]. With the default seed, the run must also have the trace hash `trace`, if one is given.
+pub(crate) fn holds_with_trace(name: &str, trace: Option<&str>) {
+    let report = holds(name);
+    if let (Some(trace), None) = (trace, std::env::var_os("DFNODE_SEED")) {
+        assert_eq!(
+            report.trace_hash, trace,
+            "{name}: the state machines decide differently; pin the new hash only if that is intended"
+        );
+    }
+}
+
+/// Defines a test for each named catalogue case. `trace` pins its hash, which a refactoring must not change.
 macro_rules! cases {
-    ($($test:ident => $name:literal),* $(,)?) => {
+    ($($test:ident => $name:literal $(trace $trace:literal)?),* $(,)?) => {
         $(
             #[test]
             fn $test() {
-                $crate::trial::holds($name);
+                $crate::trial::holds_with_trace($name, None$(.or(Some($trace)))?);
             }
         )*
     };
