@@ -55,7 +55,7 @@ impl Handle {
         let job = DownloadJob {
             caller,
             request: Arc::new(request),
-            sender,
+            sender: Arc::new(sender),
         };
         self.ops
             .commands

@@ -30,7 +30,7 @@ use crate::config::Config;
 use crate::control::{self, ControlListener, Guests, ListenError, SOCKET_NAME};
 use crate::driver::{
     Activity, COMMANDS_AHEAD, Driver, DriverContext, Faults, GENERATION_FILE, Inputs, Joining,
-    Limits, NodeInfo, REPORTS_AHEAD, Report, Stats, next_generation,
+    Limits, NodeInfo, Stats, next_generation,
 };
 use crate::full_disk;
 use crate::get::{Caller, Role};
@@ -187,9 +187,8 @@ impl Node {
             has_fixed_addrs: !config.advertise.is_empty(),
         };
         let (commands, commanded) = mpsc::channel(COMMANDS_AHEAD);
-        let (reports, reported) = mpsc::channel(REPORTS_AHEAD);
         let compresses = Arc::new(AtomicBool::new(true));
-        let context = resources.context(&config, about, reports, Arc::clone(&compresses));
+        let context = resources.context(&config, about, Arc::clone(&compresses));
         let ops = Arc::new(Operations {
             rows: RwLock::default(),
             commands,
@@ -233,12 +232,11 @@ impl Node {
         let inputs = Inputs {
             commands: commanded,
             incoming: resources.incoming,
-            reports: reported,
             discovery,
             stored: resources.events,
         };
-        let driver = Driver::new(context, gossip, tracker, now, joining);
-        let looping = tokio::spawn(Box::pin(driver.run(inputs, resources.stored)));
+        let driver = Driver::new(context, gossip, tracker, joining, inputs);
+        let looping = tokio::spawn(Box::pin(driver.run(resources.stored)));
         Ok(Self {
             handle,
             store,
@@ -375,7 +373,6 @@ impl Resources {
         &self,
         config: &Config,
         about: NodeInfo,
-        reports: mpsc::Sender<Report>,
         compresses: Arc<AtomicBool>,
     ) -> DriverContext {
         DriverContext {
@@ -395,10 +392,9 @@ impl Resources {
             credential_key: config.keys.current().derive(CREDENTIAL_PURPOSE),
             max_age: config.max_age,
             activity: Arc::new(Activity::new(about.began)),
-            about: Arc::new(about),
+            about,
             stats: Arc::new(Stats::default()),
             faults: Faults::new(config.fault),
-            reports,
             tasks: TaskTracker::new(),
             joined: CancellationToken::new(),
             leave: CancellationToken::new(),

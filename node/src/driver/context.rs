@@ -1,28 +1,35 @@
-//! Resources shared by the driver's background tasks.
+//! What the parts of the driver, and their background tasks, share.
 
 use std::future::Future;
+use std::net::SocketAddr;
+use std::ops::Deref;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_base::limits::{ByteRate, Limiter};
-use dfnode_gossip::PeerId;
+use dfnode_gossip::{Now, PeerId};
 use dfnode_source::Source;
 use dfnode_store::Store;
+use dfnode_tracker::LocalTracker;
 use dfnode_transport::Transport;
 use dfnode_transport::compression::Compression;
 use dfnode_transport::identity::Identity;
-use tokio::sync::mpsc;
+use futures::future::BoxFuture;
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::AbortHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{Instrument as _, Span};
 
-use super::{Activity, Faults, Report, Stats};
+use super::access::Access;
+use super::activity::Activity;
+use super::faults::Faults;
+use super::stats::Stats;
+use crate::get::Role;
 use crate::here::HostLocal;
 
-/// Handles to the sockets, the disk and the counters. Cheap to clone.
-#[derive(Clone)]
+/// Handles to the sockets, the disk and the counters.
 pub(crate) struct DriverContext {
     pub(crate) me: PeerId,
     pub(crate) identity: Identity,
@@ -37,11 +44,10 @@ pub(crate) struct DriverContext {
     pub(crate) credential_key: [u8; 32],
     /// Maximum age of a validation, unless the caller sets one.
     pub(crate) max_age: Duration,
-    pub(crate) about: Arc<super::views::NodeInfo>,
+    pub(crate) about: NodeInfo,
     pub(crate) stats: Arc<Stats>,
     pub(crate) activity: Arc<Activity>,
     pub(crate) faults: Faults,
-    pub(crate) reports: mpsc::Sender<Report>,
     pub(crate) tasks: TaskTracker,
     /// Fires when the node has its first peer.
     pub(crate) joined: CancellationToken,
@@ -49,6 +55,18 @@ pub(crate) struct DriverContext {
     pub(crate) leave: CancellationToken,
     /// Ends everything at once.
     pub(crate) stop: CancellationToken,
+}
+
+/// Properties that are fixed while the node runs.
+#[derive(Debug, Clone)]
+pub(crate) struct NodeInfo {
+    pub(crate) role: Role,
+    pub(crate) began: Now,
+    pub(crate) listen: SocketAddr,
+    pub(crate) status: Option<SocketAddr>,
+    pub(crate) is_open: bool,
+    /// Whether `--advertise` was given.
+    pub(crate) has_fixed_addrs: bool,
 }
 
 /// Bandwidth limits.
@@ -77,14 +95,73 @@ impl DriverContext {
         F: Future<Output = ()> + Send + 'static,
     {
         let stop = self.stop.clone();
+        // Unboxed, each wrapper would hold a copy of the future.
+        let work = Box::pin(work);
         let work = async move {
             let _ = stop.run_until_cancelled(work).await;
         };
         self.tasks.spawn(work.instrument(span)).abort_handle()
     }
+}
+
+/// The pure state machines that decide about tasks. The loop performs their outputs.
+pub(super) struct Machines {
+    pub(super) tracker: LocalTracker,
+    pub(super) access: Access,
+}
+
+/// The shared handles, and the way back to the part of the driver whose reports are `R`. Cheap to clone.
+pub(super) struct Context<R> {
+    shared: Arc<DriverContext>,
+    send: Arc<dyn Fn(R) -> BoxFuture<'static, ()> + Send + Sync>,
+}
+
+impl<R: 'static> Context<R> {
+    /// The reports of all parts travel in one channel, which keeps their order.
+    pub(super) fn new<All: Send + 'static>(
+        shared: &Arc<DriverContext>,
+        channel: &mpsc::Sender<All>,
+        wrap: fn(R) -> All,
+    ) -> Self {
+        let channel = channel.clone();
+        Self {
+            shared: Arc::clone(shared),
+            send: Arc::new(move |report| {
+                let (channel, report) = (channel.clone(), wrap(report));
+                Box::pin(async move { drop(channel.send(report).await) })
+            }),
+        }
+    }
 
     /// Sends a report to the loop, waiting while the channel is full. The report is dropped if the node has stopped.
-    pub(crate) async fn report(&self, report: Report) {
-        let _ = self.reports.send(report).await;
+    pub(super) fn report(&self, report: R) -> BoxFuture<'static, ()> {
+        (self.send)(report)
+    }
+
+    /// Sends a report and waits for the loop's reply. Returns `None` if there is none.
+    pub(super) async fn request<T>(
+        &self,
+        report: impl FnOnce(oneshot::Sender<T>) -> R,
+    ) -> Option<T> {
+        let (reply, replied) = oneshot::channel();
+        self.report(report(reply)).await;
+        replied.await.ok()
+    }
+}
+
+impl<R> Clone for Context<R> {
+    fn clone(&self) -> Self {
+        Self {
+            shared: Arc::clone(&self.shared),
+            send: Arc::clone(&self.send),
+        }
+    }
+}
+
+impl<R> Deref for Context<R> {
+    type Target = DriverContext;
+
+    fn deref(&self) -> &DriverContext {
+        &self.shared
     }
 }

@@ -1,7 +1,18 @@
-//! The event loop that drives the gossip and tracker state machines.
+//! The event loop that drives the state machines.
 //!
-//! The loop owns both. It never waits for a disk, a source or a peer: such work runs in background tasks, which report
-//! over one bounded channel. Blocks are hashed where they arrive, so the loop only moves handles to them.
+//! The loop never waits for a disk, a source or a peer: such work runs in background tasks, which report over one
+//! bounded channel. Blocks are hashed where they arrive, so the loop only moves handles to them.
+//!
+//! Each part owns its state, and uses only the parts that stand above it here:
+//!
+//! | part | owns |
+//! |---|---|
+//! | `access` | who may read what; a pure state machine |
+//! | `mesh` | gossip, links, joining and addresses |
+//! | `tasks` | each task's version, file and completion |
+//! | `exchange` | blocks to and from peers |
+//! | `reads` | requests to the source |
+//! | `callers` | local downloads, cached or direct |
 
 mod access;
 mod activity;
@@ -12,61 +23,52 @@ mod exchange;
 mod faults;
 mod mesh;
 mod outputs;
-mod rate_limits;
 mod reads;
-mod removal;
-mod report;
 mod stats;
 mod tasks;
 mod views;
 
-use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use dfnode_base::ambient::Clock;
-use dfnode_gossip::{Gossip, Now};
+use dfnode_gossip::{EventKind, Gossip, Now, Subject};
 use dfnode_store::{StoreEvent, StoredTask};
 use dfnode_tracker::{LocalTracker, TaskId};
 use dfnode_transport::discovery::{Discovery, Search};
 use dfnode_transport::{Arrival, Incoming};
+use futures::FutureExt as _;
 use tokio::select;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep_until;
-use tracing::debug;
 
-pub(crate) use activity::Activity;
-pub(crate) use callers::DownloadJob;
-pub(crate) use context::{DriverContext, Limits};
-pub use faults::Fault;
-pub(crate) use faults::Faults;
-pub(crate) use mesh::generation::next as next_generation;
-pub(crate) use mesh::joining::Joining;
-pub(crate) use report::Report;
-pub(crate) use stats::Stats;
-pub(crate) use views::NodeInfo;
-
-use self::access::Credential;
-use self::exchange::sends::Sends;
-use self::mesh::address_check::AddressChecks;
-use self::mesh::links::Links;
-use self::mesh::own_address::OwnAddress;
-use self::mesh::peers::Peers;
-use self::mesh::syncs::Syncs;
-use self::mesh::twins::Rivals;
-use self::reads::SourceReads;
+use self::access::{Access, task_of_url};
+pub(crate) use self::activity::Activity;
+use self::callers::Callers;
+pub(crate) use self::callers::DownloadJob;
+use self::context::{Context, Machines};
+pub(crate) use self::context::{DriverContext, Limits, NodeInfo};
+use self::exchange::Exchange;
+pub use self::faults::Fault;
+pub(crate) use self::faults::Faults;
+pub(crate) use self::mesh::Joining;
+use self::mesh::Mesh;
+pub(crate) use self::mesh::generation::{GENERATION_FILE, next as next_generation};
+use self::reads::Reads;
+pub(crate) use self::stats::Stats;
 use self::tasks::Tasks;
+use self::views::Views;
 use crate::Warning;
-use crate::checkup::{ClusterView, FormerMembers};
-use crate::get::{PeerView, RemoveError, RemoveOutcome, RemoveRequest, Status, TaskView};
+use crate::checkup::ClusterView;
+use crate::get::{PeerView, RemoveError, RemoveOutcome, RemoveRequest, Status, TaskName, TaskView};
 use crate::principal::Principal;
 
 /// Capacity of the channel for callers' commands.
 pub(crate) const COMMANDS_AHEAD: usize = 256;
 /// Capacity of the channel for reports from background tasks.
-pub(crate) const REPORTS_AHEAD: usize = 1024;
-/// The file in the data folder that stores the generation.
-pub(crate) const GENERATION_FILE: &str = "generation";
+const REPORTS_AHEAD: usize = 1024;
 /// Interval of periodic cleanup, such as closing idle links.
 const HOUSEKEEPING: Duration = Duration::from_secs(5);
 /// Minimum sleep of the loop when no input arrives.
@@ -102,34 +104,31 @@ pub(crate) enum Command {
 pub(crate) struct Inputs {
     pub(crate) commands: mpsc::Receiver<Command>,
     pub(crate) incoming: Incoming,
-    pub(crate) reports: mpsc::Receiver<Report>,
     pub(crate) discovery: Discovery,
     pub(crate) stored: mpsc::UnboundedReceiver<StoreEvent>,
 }
 
 /// The loop's state.
 pub(crate) struct Driver {
-    context: DriverContext,
-    gossip: Gossip,
-    tracker: LocalTracker,
-    links: Links,
-    reads: SourceReads,
-    sends: Sends,
+    context: Arc<DriverContext>,
+    inputs: Inputs,
+    reports: mpsc::Receiver<Report>,
+    machines: Machines,
+    mesh: Mesh,
     tasks: Tasks,
-    former_members: FormerMembers,
-    peers: Peers,
-    joining: Joining,
-    syncs: Syncs,
-    own_address: OwnAddress,
-    rivals: Rivals,
-    address_checks: AddressChecks,
-    private_tasks: BTreeSet<(TaskId, Credential)>,
-    /// The tasks whose URL redirects to a host-local one.
-    redirected_here: BTreeSet<TaskId>,
-    /// Number of callers that download directly or wait for free space.
-    directs: usize,
+    exchange: Exchange,
+    reads: Reads,
+    callers: Callers,
     next_housekeeping: Now,
-    wait_reasons_published: Now,
+}
+
+/// An event or result from a background task, for the part that started it.
+enum Report {
+    Mesh(mesh::Report),
+    Tasks(tasks::Report),
+    Exchange(exchange::Report),
+    Reads(reads::Report),
+    Callers(callers::Report),
 }
 
 /// One input to the loop.
@@ -142,45 +141,42 @@ enum Input {
 }
 
 impl Driver {
-    /// Creates a driver.
+    /// Creates a driver. Must be called within a tokio runtime.
     pub(crate) fn new(
         context: DriverContext,
         gossip: Gossip,
         tracker: LocalTracker,
-        now: Now,
         joining: Joining,
+        inputs: Inputs,
     ) -> Self {
+        let (now, context) = (Clock::now(), Arc::new(context));
+        let (channel, reports) = mpsc::channel(REPORTS_AHEAD);
+        let access = Access::default();
         Self {
-            own_address: OwnAddress::new(gossip.me()),
+            inputs,
+            reports,
+            machines: Machines { tracker, access },
+            mesh: Mesh::start(
+                Context::new(&context, &channel, Report::Mesh),
+                gossip,
+                joining,
+            ),
+            tasks: Tasks::new(Context::new(&context, &channel, Report::Tasks)),
+            exchange: Exchange::new(Context::new(&context, &channel, Report::Exchange)),
+            reads: Reads::new(Context::new(&context, &channel, Report::Reads)),
+            callers: Callers::new(Context::new(&context, &channel, Report::Callers), now),
             context,
-            gossip,
-            tracker,
-            links: Links::default(),
-            reads: SourceReads::default(),
-            sends: Sends::default(),
-            tasks: Tasks::default(),
-            former_members: FormerMembers::default(),
-            peers: Peers::default(),
-            joining,
-            syncs: Syncs::default(),
-            rivals: Rivals::default(),
-            address_checks: AddressChecks::default(),
-            private_tasks: BTreeSet::new(),
-            redirected_here: BTreeSet::new(),
-            directs: 0,
             next_housekeeping: now + HOUSEKEEPING,
-            wait_reasons_published: now,
         }
     }
 
     /// Runs until the node stops. On `leave` it notifies its peers first; on `stop` it returns immediately.
-    pub(crate) async fn run(mut self, mut inputs: Inputs, stored: Vec<StoredTask>) {
+    pub(crate) async fn run(mut self, stored: Vec<StoredTask>) {
         let now = Clock::now();
         for task in stored {
-            self.restore(now, task);
+            self.tasks.restore(now, &mut self.machines, task);
         }
-        self.watch_for_twins();
-        self.check_ready(now);
+        self.mesh.check_ready(now, &mut self.machines.tracker);
         self.drain(now);
         let (leave, stop) = (self.context.leave.clone(), self.context.stop.clone());
         loop {
@@ -189,102 +185,189 @@ impl Driver {
                 biased;
                 () = stop.cancelled() => return,
                 () = leave.cancelled() => break,
-                input = next(&mut inputs) => {
+                input = self.next() => {
                     let Some(input) = input else { break };
-                    self.handle(Clock::now(), input, &mut inputs.discovery);
+                    self.handle(Clock::now(), input);
                     for _ in 1..BATCH {
-                        let Some(input) = waiting(&mut inputs) else { break };
-                        self.handle(Clock::now(), input, &mut inputs.discovery);
+                        let Some(input) = self.next().now_or_never().flatten() else { break };
+                        self.handle(Clock::now(), input);
                     }
                 }
                 () = sleep_until(Clock::instant(deadline)) => {}
             }
-            let now = Clock::now();
-            self.joining.wait_for_names(now, &inputs.discovery);
-            self.handle_time(now);
-            self.check_rival();
-            inputs.discovery.set_alone(self.is_alone());
+            self.handle_time(Clock::now());
         }
         let now = Clock::now();
-        self.remember_members();
-        self.gossip.leave(now);
+        self.mesh.leave(now);
         self.drain(now);
     }
 
-    fn handle(&mut self, now: Now, input: Input, discovery: &mut Discovery) {
+    /// Waits for the next input. Commands from local callers have priority.
+    async fn next(&mut self) -> Option<Input> {
+        let inputs = &mut self.inputs;
+        if let Ok(command) = inputs.commands.try_recv() {
+            return Some(Input::Command(command));
+        }
+        select! {
+            command = inputs.commands.recv() => command.map(Input::Command),
+            arrival = inputs.incoming.recv() => arrival.map(Input::Arrival),
+            report = self.reports.recv() => report.map(Input::Report),
+            search = inputs.discovery.next() => Some(Input::Search(search)),
+            Some(event) = inputs.stored.recv() => Some(Input::Store(event)),
+        }
+    }
+
+    fn handle(&mut self, now: Now, input: Input) {
         match input {
-            Input::Command(command) => self.handle_command(now, command, discovery),
+            Input::Command(command) => self.handle_command(now, command),
             Input::Arrival(arrival) => self.handle_arrival(now, arrival),
-            Input::Report(Report::Joined { candidate, link }) => {
-                self.handle_joined(discovery, candidate, link);
-            }
-            Input::Report(report) => {
-                if let Report::SyncEnded { peer, .. } = &report {
-                    self.check_joined(discovery, peer);
-                }
-                self.handle_report(now, report);
-            }
-            Input::Search(Search::Dial(candidate)) => {
-                self.handle_candidate(discovery, candidate);
-            }
-            Input::Search(Search::Ping(addrs)) => self.ping(addrs),
+            Input::Report(report) => self.handle_report(now, report),
+            Input::Search(Search::Dial(candidate)) => self
+                .mesh
+                .handle_candidate(&mut self.inputs.discovery, candidate),
+            Input::Search(Search::Ping(addrs)) => self.mesh.ping(addrs),
             Input::Store(event) => self.handle_store_event(now, event),
         }
         self.drain(now);
     }
 
-    fn handle_command(&mut self, now: Now, command: Command, discovery: &Discovery) {
-        // The caller may have stopped waiting for the reply.
-        match command {
-            Command::Get(job) => self.handle_get(now, job),
-            Command::Status(reply) => drop(reply.send(self.status(now))),
-            Command::Warnings(reply) => {
-                let mut warnings = self.join_warnings(discovery);
-                warnings.extend(self.own_address.warning());
-                drop(reply.send(warnings));
+    fn handle_report(&mut self, now: Now, report: Report) {
+        let Self {
+            machines,
+            mesh,
+            tasks,
+            exchange,
+            reads,
+            callers,
+            ..
+        } = self;
+        match report {
+            Report::Mesh(report) => mesh.handle_report(
+                now,
+                &mut machines.tracker,
+                &mut self.inputs.discovery,
+                report,
+            ),
+            Report::Tasks(report) => tasks.handle_report(now, machines, report),
+            Report::Exchange(report) => {
+                exchange.handle_report(now, &mut machines.tracker, mesh, tasks, report);
             }
-            Command::Peers(reply) => drop(reply.send(self.peer_views(now))),
-            Command::Tasks(reply) => drop(reply.send(self.task_views())),
-            Command::NewestTasks(who, count, reply) => {
-                drop(reply.send(self.newest_task_views(who, count)));
+            Report::Reads(report) => {
+                if let Some(notice) = reads.handle_report(now, machines, tasks, report) {
+                    callers.publish_notice(&notice);
+                }
             }
-            Command::ClusterView(reply) => drop(reply.send(self.cluster_view())),
-            Command::Remove(who, request, reply) => {
-                self.handle_remove(now, who, &request, reply);
+            Report::Callers(report) => {
+                callers.handle_report(now, machines, (tasks, reads), mesh.is_alone(), report);
             }
         }
     }
 
-    fn handle_time(&mut self, now: Now) {
-        if self.gossip.poll_timeout().is_some_and(|due| due <= now) {
-            self.gossip.handle_timeout(now);
-            self.drain(now);
-        }
-        if self.tracker.poll_timeout().is_some_and(|due| due <= now) {
-            self.report_acks(now);
-            self.tracker.handle_timeout(now);
-            self.drain(now);
-            if let Some(still) = self.tracker.poll_timeout().filter(|due| *due <= now) {
-                tracing::trace!(
-                    late_us = (now - still).as_micros(),
-                    "the tracker is due again at once"
-                );
+    fn handle_command(&mut self, now: Now, command: Command) {
+        let views = Views {
+            context: &self.context,
+            machines: &self.machines,
+            mesh: &self.mesh,
+            exchange: &self.exchange,
+            tasks: &self.tasks,
+            callers: &self.callers,
+        };
+        // The caller may have stopped waiting for the reply.
+        match command {
+            Command::Get(job) => {
+                self.callers
+                    .handle_get(now, &mut self.machines, &mut self.tasks, job);
+            }
+            Command::Status(reply) => drop(reply.send(views.status(now))),
+            Command::Warnings(reply) => {
+                drop(reply.send(self.mesh.warnings(&self.inputs.discovery)));
+            }
+            Command::Peers(reply) => drop(reply.send(views.peer_views(now))),
+            Command::Tasks(reply) => drop(reply.send(views.task_views(self.tasks.ids()))),
+            Command::NewestTasks(who, count, reply) => {
+                let newest = self.tasks.newest(&self.machines, who, count);
+                drop(reply.send(views.task_views(newest)));
+            }
+            Command::ClusterView(reply) => drop(reply.send(self.mesh.cluster_view())),
+            Command::Remove(who, request, reply) => {
+                drop(reply.send(self.remove(now, who, &request)));
             }
         }
-        if self.joining.give_up_at.is_some_and(|at| at <= now) {
-            debug!("nobody answered; serving alone");
-            self.check_ready(now);
+    }
+
+    /// The task that a caller names.
+    fn named(&self, name: &TaskName) -> TaskId {
+        let (url, filter, tag) = match name {
+            TaskName::Id(task) => return *task,
+            TaskName::Url { url, filter, tag } => (url, filter, tag),
+        };
+        let of = |tag: &str| task_of_url(url, filter, tag, &[], None);
+        if self.machines.access.is_redirected_here(of(tag)) {
+            return of(&self.context.here.tag(tag));
+        }
+        compat::task_or_inherited(&self.tasks, url, filter, tag)
+    }
+
+    fn remove(
+        &mut self,
+        now: Now,
+        who: Principal,
+        request: &RemoveRequest,
+    ) -> Result<RemoveOutcome, RemoveError> {
+        let (task, cluster) = (self.named(&request.what), request.cluster);
+        let was_here = self.tasks.has_any_version(task);
+        let users = self
+            .machines
+            .access
+            .private_users(task, self.tasks.meta(task));
+        if !who.may_see(users) || !was_here && !cluster {
+            return Err(RemoveError::NotFound);
+        }
+        if self.tasks.has_callers(task) {
+            return Err(RemoveError::InUse);
+        }
+        if cluster {
+            let subject = Subject::from_bytes(*task.as_bytes());
+            let published = self
+                .mesh
+                .publish(now, subject, EventKind::FileRemove, Bytes::new());
+            published.map_err(|error| RemoveError::Internal {
+                what: error.to_string(),
+            })?;
+        }
+        let freed_bytes = self.tasks.remove(now, &mut self.machines, task);
+        Ok(RemoveOutcome {
+            task,
+            was_here,
+            freed_bytes,
+            announced: cluster,
+        })
+    }
+
+    fn handle_time(&mut self, now: Now) {
+        self.mesh
+            .handle_time(now, &mut self.machines.tracker, &mut self.inputs.discovery);
+        self.drain(now);
+        let tracker = &mut self.machines.tracker;
+        if tracker.poll_timeout().is_some_and(|due| due <= now) {
+            self.mesh
+                .report_acks(now, tracker, self.exchange.sends().receivers());
+            tracker.handle_timeout(now);
             self.drain(now);
         }
-        if self.wait_reasons_due().is_some_and(|due| due <= now) {
-            self.publish_wait_reasons(now);
+        if self
+            .callers
+            .wait_reasons_due()
+            .is_some_and(|due| due <= now)
+        {
+            self.callers
+                .publish_wait_reasons(now, &mut self.machines.tracker, &self.tasks);
         }
         if self.next_housekeeping <= now {
             self.next_housekeeping = now + HOUSEKEEPING;
-            self.close_idle_links(now);
-            self.remember_members();
-            self.check_shared_address(now);
-            self.end_isolations(now);
+            self.mesh.tidy(now);
+            self.exchange
+                .end_isolations(now, &mut self.machines.tracker);
             self.context.compression.release_idle();
             dfnode_base::buffers::release_spare();
             let store = self.context.store.clone();
@@ -294,41 +377,21 @@ impl Driver {
             });
             self.drain(now);
         }
-        let is_busy = self.tasks.callers() + self.directs > 0 || self.sends.len() > 0;
+        let is_busy = self.callers.is_busy() || self.exchange.sends().len() > 0;
         self.context.activity.set(now, is_busy);
     }
 
     fn deadline(&self) -> Now {
         let due = [
-            self.gossip.poll_timeout(),
-            self.tracker.poll_timeout(),
-            self.joining.give_up_at,
-            self.wait_reasons_due(),
-        ]
-        .into_iter()
-        .flatten()
-        .fold(self.next_housekeeping, Ord::min);
+            self.mesh.poll_timeout(),
+            self.machines.tracker.poll_timeout(),
+            self.callers.wait_reasons_due(),
+        ];
+        let due = due
+            .into_iter()
+            .flatten()
+            .fold(self.next_housekeeping, Ord::min);
         // A state machine that is always due must not make the loop spin.
         due.max(Clock::now() + MIN_SLEEP)
     }
-}
-
-/// Waits for the next input. Commands from local callers have priority.
-async fn next(inputs: &mut Inputs) -> Option<Input> {
-    if let Ok(command) = inputs.commands.try_recv() {
-        return Some(Input::Command(command));
-    }
-    select! {
-        command = inputs.commands.recv() => command.map(Input::Command),
-        arrival = inputs.incoming.recv() => arrival.map(Input::Arrival),
-        report = inputs.reports.recv() => report.map(Input::Report),
-        search = inputs.discovery.next() => Some(Input::Search(search)),
-        Some(event) = inputs.stored.recv() => Some(Input::Store(event)),
-    }
-}
-
-/// Returns the next input if one is ready.
-fn waiting(inputs: &mut Inputs) -> Option<Input> {
-    use futures::FutureExt as _;
-    next(inputs).now_or_never().flatten()
 }

@@ -1,116 +1,225 @@
-//! Performs the outputs of the state machines in order.
+//! Routes the outputs of the state machines, and the events of the store and the transport, to the driver's parts.
 
-use dfnode_gossip::{EventKind, Now, Output as GossipOutput};
-use dfnode_tracker::{MemberChange, Output, TaskEvent};
-use dfnode_transport::PacketKind;
-use tracing::{debug, info, trace, warn};
+use dfnode_gossip::{EventKind, Now};
+use dfnode_store::StoreEvent;
+use dfnode_tracker::{Output, TaskEvent, TaskId};
+use dfnode_transport::Arrival;
+use tracing::{info, warn};
 
 use super::Driver;
-use super::exchange::sends::SendKey;
+use super::access::Output as AccessOutput;
+use super::exchange::{Received, SendKey};
+use super::tasks::News;
 
 impl Driver {
-    /// Drains both state machines. An output of one may cause outputs of the other.
+    /// Performs all outputs. One may cause others.
+    ///
+    /// The order matters: a dismissed caller must learn that before its task fails, and the reads of a failed task
+    /// must stop before the tracker starts new ones.
     pub(super) fn drain(&mut self, now: Now) {
         loop {
-            if let Some(output) = self.gossip.poll_output() {
-                self.perform_gossip(now, output);
-            } else if let Some(output) = self.tracker.poll_output() {
+            self.drain_access(now);
+            let tracker = &mut self.machines.tracker;
+            if let Some(task) = self.tasks.poll_stopped() {
+                self.reads.stop_all(task);
+            } else if let Some(event) = self.mesh.poll_event(now, tracker) {
+                if event.kind == EventKind::FileRemove {
+                    let task = TaskId::from_bytes(*event.subject.as_bytes());
+                    self.tasks.remove(now, &mut self.machines, task);
+                }
+                self.machines.tracker.handle_event(now, &event);
+            } else if let Some(output) = tracker.poll_output() {
                 self.perform(now, output);
-            } else if let Some(peer) = self.tracker.poll_host_check() {
-                self.check_host(peer);
+            } else if let Some(peer) = tracker.poll_host_check() {
+                self.mesh.check_host(peer);
+            } else if let Some(task) = self.callers.poll_joined() {
+                self.judge_callers(now, task);
             } else {
                 return;
             }
         }
     }
 
-    fn perform_gossip(&mut self, now: Now, output: GossipOutput) {
-        match output {
-            GossipOutput::Datagram { to, bytes } => {
-                self.context.stats.gossip_sent.add(bytes.len() as u64);
-                self.send_packet(PacketKind::Gossip, &to.peer, Some(&to.addrs), &bytes);
-            }
-            GossipOutput::Up(member) | GossipOutput::Changed(member) => {
-                debug!(peer = %member.peer.short(), addrs = ?member.addrs, "member");
-                self.follow(now, &member);
-                self.check_address(member.peer);
-                self.note_first_peer();
-                self.tracker.handle_member(now, &MemberChange::Up(member));
-            }
-            GossipOutput::Down(peer) => {
-                debug!(peer = %peer.short(), "member down");
-                self.former_members.add(peer);
-                self.tracker.handle_member(now, &MemberChange::Down(peer));
-            }
-            GossipOutput::Event(event) => {
-                trace!(origin = %event.origin.short(), kind = ?event.kind, "event");
-                if event.kind == EventKind::FileRemove {
-                    self.handle_file_remove(now, event.subject);
+    fn drain_access(&mut self, now: Now) {
+        while let Some(output) = self.machines.access.poll_output() {
+            match output {
+                AccessOutput::Decided(caller, decision) => {
+                    self.callers.publish_decision(caller, decision);
                 }
-                self.tracker.handle_event(now, &event);
+                AccessOutput::Ask(caller, meta) => {
+                    self.reads
+                        .ask_source(now, &self.machines.access, caller, meta);
+                }
+                AccessOutput::Prove(caller, meta) => {
+                    // A sample may fall anywhere in the file.
+                    self.callers
+                        .register_whole(now, &mut self.machines, &self.tasks, caller);
+                    self.reads
+                        .ask_for_proof(&self.machines.access, caller, meta);
+                }
+                AccessOutput::KeepAuthority(task, authority) => {
+                    self.context.store.update_about(task, |about| {
+                        about.authorities.insert(authority);
+                    });
+                }
             }
-            GossipOutput::Removed {
-                origin,
-                subject,
-                kind,
-            } => {
-                trace!(origin = %origin.short(), %subject, ?kind, "event removed");
-                self.tracker.handle_removed(&origin, &subject, kind);
-            }
-            GossipOutput::SyncWith(member) => self.compare_state_with(&member),
-            GossipOutput::Sign { request, bytes } => {
-                let signature = self.context.identity.sign(&bytes);
-                self.gossip.handle_signature(now, request, signature);
-            }
-            GossipOutput::Renewed(member) => self.store_generation(member.generation),
         }
     }
 
+    /// Applies the rule for versions and the access rule to the callers of a task.
+    fn judge_callers(&mut self, now: Now, task: TaskId) {
+        self.callers
+            .admit(now, &mut self.machines, &self.tasks, task);
+        self.reads
+            .review_callers(now, &mut self.machines, &self.tasks, task);
+    }
+
     fn perform(&mut self, now: Now, output: Output) {
+        let tracker = &mut self.machines.tracker;
         match output {
-            Output::Send { to, message } => self.send_message(now, to, &message),
-            Output::Connect { peer } => self.connect(now, &peer),
-            Output::ReadSource { task, lease } => self.read_source(now, task, lease),
-            Output::StopSource { task, lease } => self.stop_source(task, lease),
+            Output::Send { to, message } => self.mesh.send_message(now, tracker, to, &message),
+            Output::Connect { peer } => self.mesh.connect(now, tracker, &peer),
+            Output::ReadSource { task, lease } => {
+                self.reads
+                    .start(now, &mut self.machines, &self.tasks, task, lease);
+            }
+            Output::StopSource { task, lease } => self.reads.stop(task, lease),
             Output::SendBlock {
                 to,
                 task,
                 version,
                 block,
-            } => self.send_block(now, SendKey { to, task, block }, version),
-            Output::StopSend { to, task, block } => self.stop_send(SendKey { to, task, block }),
+            } => {
+                let link = self.mesh.use_link(now, &to).cloned();
+                self.exchange
+                    .send_block(now, tracker, link, SendKey { to, task, block }, version);
+            }
+            Output::StopSend { to, task, block } => {
+                self.exchange.stop_send(SendKey { to, task, block });
+            }
             Output::StopReceive { from, task, block } => {
                 self.context.transport.stop_receive(&from, &task, block);
             }
-            Output::KeepBatch { task, batch } => self.keep_batch(task, batch),
+            Output::KeepBatch { task, batch } => self.tasks.keep_batch(task, batch),
             Output::Sign { request, bytes } => {
                 let signature = self.context.identity.sign(&bytes);
-                self.tracker.handle_signature(now, request, signature);
+                tracker.handle_signature(now, request, signature);
             }
             Output::Publish {
                 subject,
                 kind,
                 body,
             } => {
-                if let Err(error) = self.gossip.publish(now, subject, kind, body) {
+                if let Err(error) = self.mesh.publish(now, subject, kind, body) {
                     warn!(%subject, ?kind, %error, "an event was not published");
                 }
             }
-            Output::Withdraw { subject, kind } => self.gossip.withdraw(now, subject, kind),
-            Output::Task { task, event } => match event {
-                TaskEvent::Meta(meta) => self.handle_meta(now, task, meta),
-                TaskEvent::Restarted => self.handle_restarted(now, task),
-                TaskEvent::Current => self.admit_callers(now, task),
-                TaskEvent::Complete => self.handle_complete(now, task),
-                TaskEvent::Failed(failure) => self.handle_failed(now, task, &failure),
-                TaskEvent::Alone => {
-                    info!(task = %task.short(), "no coordinator answers; reading the source without a lease");
+            Output::Withdraw { subject, kind } => self.mesh.withdraw(now, subject, kind),
+            Output::Task { task, event } => self.handle_task_event(now, task, event),
+            Output::Blame { peer, reason } => self.exchange.isolate(now, tracker, peer, reason),
+        }
+    }
+
+    fn handle_task_event(&mut self, now: Now, task: TaskId, event: TaskEvent) {
+        let Self {
+            machines,
+            tasks,
+            callers,
+            ..
+        } = self;
+        match event {
+            TaskEvent::Meta(meta) => match tasks.handle_meta(now, machines, task, meta) {
+                News::Known => {
+                    callers.admit(now, machines, tasks, task);
+                    callers.complete_for_admitted(now, machines, tasks, task);
                 }
-                TaskEvent::NotAlone => {
-                    info!(task = %task.short(), "no longer reading the source without a lease");
-                }
+                News::New => self.judge_callers(now, task),
+                News::Unfit => {}
             },
-            Output::Blame { peer, reason } => self.isolate(now, peer, reason),
+            TaskEvent::Restarted => tasks.handle_restarted(now, machines, task),
+            TaskEvent::Current => callers.admit(now, machines, tasks, task),
+            TaskEvent::Complete => tasks.handle_complete(now, machines, task),
+            TaskEvent::Failed(failure) => {
+                callers.fall_back_to_previous(now, machines, tasks, task, &failure);
+                // Sessions run on other threads, and must see their move before the failure.
+                self.drain_access(now);
+                self.tasks
+                    .handle_failed(now, &mut self.machines, task, &failure);
+            }
+            TaskEvent::Alone => {
+                info!(task = %task.short(), "no coordinator answers; reading the source without a lease");
+            }
+            TaskEvent::NotAlone => {
+                info!(task = %task.short(), "no longer reading the source without a lease");
+            }
+        }
+    }
+
+    pub(super) fn handle_store_event(&mut self, now: Now, event: StoreEvent) {
+        let Self {
+            machines,
+            tasks,
+            callers,
+            ..
+        } = self;
+        match event {
+            StoreEvent::Evicted { task } => {
+                tasks.handle_evicted(now, machines, task);
+                callers.register_again(now, machines, tasks, task);
+            }
+            StoreEvent::Failed { task, failure } => {
+                warn!(task = %task.short(), %failure, "a task cannot be written");
+                tasks.fail_writing(now, machines, task, failure.into());
+            }
+        }
+    }
+
+    pub(super) fn handle_arrival(&mut self, now: Now, arrival: Arrival) {
+        let Self {
+            mesh,
+            exchange,
+            tasks,
+            ..
+        } = self;
+        let tracker = &mut self.machines.tracker;
+        match arrival {
+            Arrival::Packet {
+                kind, from, bytes, ..
+            } => mesh.handle_packet(now, tracker, kind, from, &bytes),
+            Arrival::LinkUp(link) => mesh.handle_link_up(now, tracker, link),
+            Arrival::LinkDown { peer } => mesh.handle_link_down(now, tracker, peer),
+            Arrival::Message { from, bytes } => mesh.handle_message(now, tracker, from, &bytes),
+            Arrival::Sync { from, open, reply } => {
+                mesh.handle_sync_open(now, tracker, from, &open, reply);
+            }
+            Arrival::Flow { from, header } => {
+                mesh.use_link(now, &from);
+                tracker.handle_flow(now, &from, &header.task, header.block);
+            }
+            Arrival::Block {
+                from,
+                header,
+                body,
+                digest,
+                room,
+            } => {
+                mesh.use_link(now, &from);
+                exchange.handle_block(
+                    now,
+                    tracker,
+                    tasks,
+                    Received::new(from, header, body, digest, room),
+                );
+            }
+            Arrival::Compressed {
+                from,
+                header,
+                frame,
+                room,
+            } => {
+                mesh.use_link(now, &from);
+                exchange.decode_block(from, header, frame, room);
+            }
         }
     }
 }

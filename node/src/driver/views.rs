@@ -1,35 +1,33 @@
 //! Builds the status, peer and task views.
 
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
 
 use dfnode_gossip::{Now, PeerId};
 use dfnode_tracker::TaskId;
 
-use super::Driver;
-use super::tasks::files::storable;
-use crate::checkup::ClusterView;
-use crate::get::{BytesView, PeerView, Role, Status, TaskView};
-use crate::principal::Principal;
+use super::callers::Callers;
+use super::context::{DriverContext, Machines};
+use super::exchange::Exchange;
+use super::mesh::Mesh;
+use super::tasks::Tasks;
+use crate::get::{BytesView, PeerView, Status, TaskView};
 
-/// Properties that are fixed while the node runs.
-#[derive(Debug, Clone)]
-pub(crate) struct NodeInfo {
-    pub(crate) role: Role,
-    pub(crate) began: Now,
-    pub(crate) listen: SocketAddr,
-    pub(crate) status: Option<SocketAddr>,
-    pub(crate) is_open: bool,
-    /// Whether `--advertise` was given.
-    pub(crate) has_fixed_addrs: bool,
+/// A look at all parts of the driver.
+pub(super) struct Views<'a> {
+    pub(super) context: &'a DriverContext,
+    pub(super) machines: &'a Machines,
+    pub(super) mesh: &'a Mesh,
+    pub(super) exchange: &'a Exchange,
+    pub(super) tasks: &'a Tasks,
+    pub(super) callers: &'a Callers,
 }
 
-impl Driver {
+impl Views<'_> {
     /// Returns the node's status.
     pub(super) fn status(&self, now: Now) -> Status {
-        let (context, about) = (&self.context, &self.context.about);
+        let (context, about) = (self.context, &self.context.about);
         let store = context.store.stats();
-        let me = self.gossip.me();
+        let me = self.mesh.gossip().me();
         Status {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             peer: context.me.to_string(),
@@ -40,19 +38,20 @@ impl Driver {
             advertised: me.addrs.clone(),
             status: about.status,
             open: about.is_open,
-            ready: self.joining.ready,
+            ready: self.mesh.is_ready(),
             zone: me.labels.zone.to_string(),
             leech: me.labels.leech,
             peers: count(
-                self.gossip
+                self.mesh
+                    .gossip()
                     .members()
                     .filter(|member| member.peer != context.me)
                     .count(),
             ),
-            links: count(self.links.len()),
-            tasks: count(self.tasks.entries.len()),
-            downloads: count(self.tasks.callers()),
-            uploads: count(self.sends.len()),
+            links: count(self.mesh.links().len()),
+            tasks: count(self.tasks.len()),
+            downloads: count(self.callers.waiting()),
+            uploads: count(self.exchange.sends().len()),
             idle: context.activity.idle_for(now),
             cache_bytes: store.used_bytes,
             cache_limit: store.cache_bytes,
@@ -67,14 +66,15 @@ impl Driver {
 
     /// Every peer that is alive, connected or isolated.
     pub(super) fn peer_views(&self, now: Now) -> Vec<PeerView> {
-        let alive = self.gossip.members().map(|member| member.peer);
+        let alive = self.mesh.gossip().members().map(|member| member.peer);
         let isolated = self
-            .peers
+            .exchange
+            .peers()
             .isolated()
             .filter(|(_, isolated)| now < isolated.until)
             .map(|(peer, _)| *peer);
         let peers: BTreeSet<PeerId> = alive
-            .chain(self.links.peers())
+            .chain(self.mesh.links().peers())
             .chain(isolated)
             .filter(|peer| *peer != self.context.me)
             .collect();
@@ -82,10 +82,10 @@ impl Driver {
     }
 
     fn peer_view(&self, now: Now, peer: &PeerId) -> PeerView {
-        let member = self.gossip.member(peer);
-        let link = self.links.get(peer);
-        let counts = self.peers.counts(peer);
-        let reason = self.peers.isolation(now, peer);
+        let member = self.mesh.gossip().member(peer);
+        let link = self.mesh.links().get(peer);
+        let counts = self.exchange.peers().counts(peer);
+        let reason = self.exchange.peers().isolation(now, peer);
         PeerView {
             peer: peer.to_string(),
             addrs: member
@@ -104,62 +104,15 @@ impl Driver {
         }
     }
 
-    /// Describes the cluster for a checkup.
-    pub(super) fn cluster_view(&self) -> ClusterView {
-        let members = self.gossip.members();
-        let others = members.filter(|member| member.peer != self.context.me);
-        ClusterView {
-            transport: self.context.transport.clone(),
-            me: self.gossip.me().clone(),
-            members: others.cloned().collect(),
-            former: self.former_members.clone(),
-            remembered: self.joining.remembered.addrs(),
-        }
-    }
-
-    /// Every task that this node holds or wants.
-    pub(super) fn task_views(&self) -> Vec<TaskView> {
-        self.tasks
-            .entries
-            .keys()
-            .map(|task| self.task_view(*task))
-            .collect()
-    }
-
-    /// Lists up to `count` tasks that `who` may see: those in use first, then the most recently used.
-    pub(super) fn newest_task_views(&self, who: Principal, count: usize) -> Vec<TaskView> {
-        let mut newest = BTreeSet::new();
-        for (task, entry) in &self.tasks.entries {
-            if who.may_see(entry.private_owners()) {
-                let is_in_use = !entry.callers.is_empty();
-                newest.insert((is_in_use, entry.last_used_unix_ms, *task));
-                if newest.len() > count {
-                    newest.pop_first();
-                }
-            }
-        }
-        let newest = newest.into_iter().rev();
-        newest.map(|(_, _, task)| self.task_view(task)).collect()
-    }
-
-    fn task_view(&self, task: TaskId) -> TaskView {
-        let entry = &self.tasks.entries[&task];
-        TaskView {
-            task,
-            url: entry.url.as_ref().map(storable).unwrap_or_default(),
-            version: entry.meta.as_ref().map(|meta| meta.version),
-            length: entry.meta.as_ref().and_then(|meta| meta.layout.length()),
-            done: self.context.store.readable_bytes(task),
-            complete: entry.complete,
-            compression_saved: entry.compression_saved,
-            waiting_for: self.wait_reason(&task, entry),
-            readers: count(entry.callers.len()),
-            peers: count(self.tracker.neighbours(&task)),
-            last_used_unix_ms: entry.last_used_unix_ms,
-            owners: entry
-                .private_owners()
-                .map(|owners| owners.iter().copied().collect()),
-        }
+    /// Describes these tasks.
+    pub(super) fn task_views(&self, tasks: Vec<TaskId>) -> Vec<TaskView> {
+        let view = |task| {
+            let reason = self
+                .callers
+                .wait_reason(&self.machines.tracker, self.tasks, task);
+            self.tasks.view(self.machines, task, reason)
+        };
+        tasks.into_iter().filter_map(view).collect()
     }
 }
 

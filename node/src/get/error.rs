@@ -1,6 +1,8 @@
 //! Why a download or a removal failed, in terms of what the caller can do about it.
 
 use dfnode_http::LOGIN_ADVICE;
+use dfnode_store::{ReserveError, WriteFailure};
+use dfnode_tracker::SourceFailure;
 use serde::{Deserialize, Serialize};
 
 fn refusal(status: u16) -> String {
@@ -93,4 +95,43 @@ pub enum RemoveError {
         /// A message for the user.
         what: String,
     },
+}
+
+impl From<SourceFailure> for GetError {
+    fn from(failure: SourceFailure) -> Self {
+        match failure {
+            SourceFailure::Refused { status } => Self::SourceRefused { status },
+            SourceFailure::NotFound => Self::NotFound,
+            SourceFailure::Changed => Self::Changed,
+            SourceFailure::Busy { status, .. } => Self::SourceFailed {
+                what: format!("it is busy (status {status})"),
+            },
+            SourceFailure::Transient { what } | SourceFailure::Final { what } => {
+                Self::SourceFailed { what }
+            }
+        }
+    }
+}
+
+impl From<ReserveError> for GetError {
+    fn from(error: ReserveError) -> Self {
+        match error {
+            ReserveError::NoRoom { .. }
+            | ReserveError::DiskFull { .. }
+            | ReserveError::TooLarge { .. } => Self::NoSpace,
+            ReserveError::Io { why } => Self::Internal { what: why },
+            ReserveError::Gone => Self::Internal {
+                what: "the task was removed meanwhile".to_owned(),
+            },
+        }
+    }
+}
+
+impl From<WriteFailure> for GetError {
+    fn from(failure: WriteFailure) -> Self {
+        match failure {
+            WriteFailure::NoSpace => Self::NoSpace,
+            WriteFailure::Io(what) => Self::Internal { what },
+        }
+    }
 }

@@ -22,7 +22,9 @@ const MAX_OWNERS: usize = 64;
 
 /// The authorizations for one task.
 #[derive(Default)]
-pub(crate) struct Authorizations {
+pub(super) struct Authorizations {
+    /// The credential that names this private task. Callers with exactly this credential need no further check.
+    pub(super) owner: Option<Credential>,
     /// When the source last gave a version to a credential.
     granted: BTreeMap<(VersionId, Credential), Now>,
     users: Option<BTreeSet<u32>>,
@@ -31,7 +33,7 @@ pub(crate) struct Authorizations {
 
 impl Authorizations {
     /// Records that the source gave `version` to a local user with this credential.
-    pub(crate) fn grant(
+    pub(super) fn grant(
         &mut self,
         now: Now,
         version: VersionId,
@@ -50,7 +52,7 @@ impl Authorizations {
     }
 
     /// Revokes every authorization for the secrets in `credential`.
-    pub(crate) fn revoke(&mut self, credential: Credential) {
+    pub(super) fn revoke(&mut self, credential: Credential) {
         let secrets = credential.without_choice();
         self.granted
             .retain(|(_, granted), _| granted.without_choice() != secrets);
@@ -70,12 +72,12 @@ impl Authorizations {
     }
 
     /// Records that the task was requested with credentials, which hides it from other users unless it is public.
-    pub(crate) fn mark_credentialed(&mut self) {
+    pub(super) fn mark_credentialed(&mut self) {
         self.users.get_or_insert_default();
     }
 
     /// Records a local user whose credentials the source accepted.
-    pub(crate) fn add_user(&mut self, uid: u32) {
+    pub(super) fn add_user(&mut self, uid: u32) {
         if let Some(users) = &mut self.users {
             if users.len() >= MAX_OWNERS {
                 users.pop_first();
@@ -85,7 +87,7 @@ impl Authorizations {
     }
 
     /// The local users whose credentials the source accepted, or `None` if no caller has sent credentials.
-    pub(crate) const fn users(&self) -> Option<&BTreeSet<u32>> {
+    pub(super) const fn users(&self) -> Option<&BTreeSet<u32>> {
         self.users.as_ref()
     }
 
@@ -95,7 +97,7 @@ impl Authorizations {
     }
 
     /// Records that `authority` holds the cached bytes.
-    pub(crate) fn add_authority(&mut self, authority: &str) {
+    pub(super) fn add_authority(&mut self, authority: &str) {
         if self.authorities.len() >= MAX_AUTHORITIES {
             self.authorities.pop_first();
         }
@@ -103,12 +105,12 @@ impl Authorizations {
     }
 
     /// The authorities recorded as holding the cached bytes.
-    pub(crate) const fn authorities(&self) -> &BTreeSet<String> {
+    pub(super) const fn authorities(&self) -> &BTreeSet<String> {
         &self.authorities
     }
 
     /// Forgets the authorities. Their proofs do not apply to another version.
-    pub(crate) fn clear_authorities(&mut self) {
+    pub(super) fn clear_authorities(&mut self) {
         self.authorities.clear();
     }
 }

@@ -12,466 +12,346 @@
 //!
 //! Otherwise the node asks the source on the caller's behalf. If the source is down, a public version is served.
 //!
-//! One request serves as both authorization and validation. A read under a lease authorizes the caller whose request
-//! it uses, and a validation lease that arrives just after an authorization request reuses it ([`SharedCheck`]).
-//!
 //! For content named by a digest, the proxy has already had the caller authorized by an authority (a registry). That is
-//! enough only if the bytes were read from the same authority, or if it proves that it holds them ([`content_proof`]).
+//! enough only if the bytes were read from the same authority, or if it proves that it holds them.
+//!
+//! [`Access`] is a pure state machine: facts and the time go in, and [`Output`]s come out. Only it can grant.
 
+mod answers;
 mod authorizations;
-mod content_proof;
 mod credentials;
+mod moves;
+#[cfg(test)]
+mod tests;
 
-use std::time::Duration;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 use dfnode_gossip::Now;
-use dfnode_source::{Confirmed, HeadAt, SourceEvent, SourceRequest};
-use dfnode_tracker::{Extent, Freshness, Meta, SourceFailure, TaskId, VersionId};
-use tokio::sync::oneshot;
-use tokio::time::timeout;
-use tracing::{debug, info};
+use dfnode_tracker::{Meta, TaskId, VersionId};
 
-pub(super) use authorizations::Authorizations;
-pub(super) use credentials::{Credential, task_of, task_of_url};
-
-use self::authorizations::{AUTHORIZATION_TTL, AUTHORIZATION_TTL_SOURCE_DOWN};
-use super::reads::for_source;
-use super::{Driver, DriverContext, Report};
+pub(super) use self::answers::{Answer, is_denial};
+use self::authorizations::{AUTHORIZATION_TTL, AUTHORIZATION_TTL_SOURCE_DOWN, Authorizations};
+pub(super) use self::credentials::{Credential, task_of, task_of_url};
 use crate::get::{GetError, GetRequest, SourcePolicy};
 
-/// How long a caller without secrets waits to learn whether the source varies on its headers. Most sources do not.
-const VARY_CHECK_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum number of private tasks that later callers are sent to directly.
-const MAX_PRIVATE_TASKS: usize = 4096;
-/// How long after its start an authorization request can stand in for a validation.
-const SHARED_CHECK_AGE: Duration = Duration::from_secs(1);
+/// A local caller while it waits for one task. Later callers have higher numbers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct CallerId {
+    pub(super) task: TaskId,
+    pub(super) number: u64,
+}
+
+impl CallerId {
+    /// The ids that callers of `task` can have.
+    pub(super) const fn all_of(task: TaskId) -> RangeInclusive<Self> {
+        Self { task, number: 0 }..=Self {
+            task,
+            number: u64::MAX,
+        }
+    }
+}
 
 /// Whether a caller may read its task.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum AccessDecision {
+pub(super) enum Decision {
     /// The source has not responded yet.
     Pending,
-    /// The caller is authorized, or the version is public.
-    Granted,
+    /// The caller may read this version, and no other.
+    Granted(VersionId),
+    /// The caller must leave the task.
+    Dismissed(Dismissal),
+}
+
+/// Why a caller gets nothing from its task.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Dismissal {
     /// The download fails for this caller only.
     Failed(GetError),
-    /// The source has other bytes for this caller: it belongs to another task.
-    Moved,
-    /// The cached response has no validator and belongs to another caller, so this caller downloads directly.
-    Through,
+    /// The caller belongs to another task.
+    Moved(Destination),
+    /// The cached response has no validator and is not for this caller, which downloads directly.
+    Direct,
 }
 
-/// The source's response to an authorization request.
-#[derive(Debug)]
-pub(crate) enum Answer {
-    /// The version that the task holds.
-    Same,
-    /// Another version: the content differs per caller, or has just changed.
-    Other,
-    /// Content that varies on this caller's headers.
-    Chosen,
-    /// A denial or a failed request.
-    Failed(SourceFailure),
+/// The task that a moved caller belongs to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Destination {
+    /// The private task of its credential.
+    Private,
+    /// The task with this host's marker.
+    ThisHost,
+    /// The previous version of its task.
+    Previous,
 }
 
-/// An authorization request whose response can also complete a validation lease, which would send the same request.
-pub(super) struct SharedCheck {
-    version: VersionId,
-    started: Now,
-    outcome: oneshot::Receiver<Validation>,
+/// What the loop must do.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Output {
+    /// Tell the caller.
+    Decided(CallerId, Decision),
+    /// Ask the source whether it gives this version to the caller, and pass on its [`Answer`].
+    Ask(CallerId, Meta),
+    /// Have the caller's authority prove that it holds this version, and pass on its [`Answer`].
+    Prove(CallerId, Meta),
+    /// Record with the task that this authority holds its bytes.
+    KeepAuthority(TaskId, String),
 }
 
-/// The freshness of a version that the source confirmed, or the reason why the request failed.
-type Validation = Result<Freshness, SourceFailure>;
+/// A caller, with what the source has said about it.
+pub(super) struct Applicant {
+    pub(super) request: Arc<GetRequest>,
+    pub(super) credential: Credential,
+    uid: u32,
+    decision: Decision,
+    /// Whether the source was asked about this caller already.
+    is_asked: bool,
+    /// Whether reads must not use this caller's request, because the source refused it or varies on its headers.
+    is_refused: bool,
+}
 
-impl SharedCheck {
-    /// When the request was made.
-    pub(super) const fn started(&self) -> Now {
-        self.started
+impl Applicant {
+    pub(super) const fn new(request: Arc<GetRequest>, credential: Credential, uid: u32) -> Self {
+        Self {
+            request,
+            credential,
+            uid,
+            decision: Decision::Pending,
+            is_asked: false,
+            is_refused: false,
+        }
+    }
+}
+
+/// Everything that decides who may read what.
+#[derive(Default)]
+pub(super) struct Access {
+    callers: BTreeMap<CallerId, Applicant>,
+    tasks: BTreeMap<TaskId, Authorizations>,
+    /// The shared tasks, and the credentials to which the source gives other content than those hold.
+    private_tasks: BTreeSet<(TaskId, Credential)>,
+    /// The tasks whose URL redirects to a host-local one.
+    redirected_here: BTreeSet<TaskId>,
+    outputs: VecDeque<Output>,
+}
+
+impl Access {
+    pub(super) fn poll_output(&mut self) -> Option<Output> {
+        self.outputs.pop_front()
     }
 
-    /// Waits for the response. Returns `None` if the source sent other content, which the lease must examine itself.
-    pub(super) async fn outcome(self) -> Option<Validation> {
-        self.outcome.await.ok()
+    /// Adds a caller. `owner` is the credential that the id of its task includes, if any.
+    pub(super) fn enter(
+        &mut self,
+        caller: CallerId,
+        applicant: Applicant,
+        owner: Option<Credential>,
+    ) {
+        let known = self.tasks.entry(caller.task).or_default();
+        known.owner = known.owner.or(owner);
+        if applicant.credential.is_secret() {
+            known.mark_credentialed();
+            // The source has already authorized these callers.
+            if owner.is_some() || applicant.request.content.is_some() {
+                known.add_user(applicant.uid);
+            }
+        }
+        self.callers.insert(caller, applicant);
     }
-}
 
-impl Driver {
-    /// Takes the authorization request of `caller`, if it can stand in for a read of `extent`.
-    pub(super) fn take_shared_check(
+    pub(super) fn leave(&mut self, caller: CallerId) {
+        self.callers.remove(&caller);
+    }
+
+    /// Starts over with what the store knows of a task. Users are not stored, so only root sees a credentialed task
+    /// until the source authorizes a caller.
+    pub(super) fn restore(
+        &mut self,
+        task: TaskId,
+        is_credentialed: bool,
+        authorities: &BTreeSet<String>,
+    ) {
+        let mut known = Authorizations::default();
+        if is_credentialed {
+            known.mark_credentialed();
+        }
+        for authority in authorities {
+            known.add_authority(authority);
+        }
+        self.tasks.insert(task, known);
+    }
+
+    /// Withdraws all grants, because the task's version is obsolete.
+    pub(super) fn restart(&mut self, task: TaskId) {
+        if let Some(known) = self.tasks.get_mut(&task) {
+            known.clear_authorities();
+        }
+        for (caller, applicant) in self.callers.range_mut(CallerId::all_of(task)) {
+            if matches!(applicant.decision, Decision::Granted(_)) {
+                (applicant.decision, applicant.is_asked) = (Decision::Pending, false);
+                self.outputs
+                    .push_back(Output::Decided(*caller, Decision::Pending));
+            }
+        }
+    }
+
+    /// Drops all knowledge of a task that has no callers.
+    pub(super) fn forget(&mut self, task: TaskId) {
+        self.tasks.remove(&task);
+    }
+
+    /// Records that the source gave `version` to a caller's own request.
+    pub(super) fn authorize(&mut self, now: Now, caller: CallerId, version: VersionId) {
+        if let (Some(known), Some(applicant)) =
+            (self.tasks.get_mut(&caller.task), self.callers.get(&caller))
+        {
+            known.grant(now, version, (applicant.credential, applicant.uid));
+        }
+    }
+
+    /// Grants `meta` to the pending callers that are authorized, and asks the source about the others.
+    ///
+    /// A caller on whose behalf the source `is_read` is not asked about, because that read will authorize it.
+    pub(super) fn review(
         &mut self,
         now: Now,
         task: TaskId,
-        caller: u64,
-        extent: &Extent,
-    ) -> Option<SharedCheck> {
-        let Extent::Validate { meta } = extent else {
-            return None;
-        };
-        // A later caller may need a response that is newer than its own request.
-        let newest = self.tasks.entries.get_mut(&task)?.callers.last_entry();
-        let waiting = newest.filter(|newest| *newest.key() == caller)?.into_mut();
-        let check = waiting.check.take()?;
-        (check.version == meta.version && now - check.started < SHARED_CHECK_AGE).then_some(check)
-    }
-
-    /// The credential that names a caller's private task, if the source is known to give it different content.
-    pub(super) fn owner_of(
-        &self,
-        request: &GetRequest,
-        credential: Credential,
-    ) -> Option<Credential> {
-        if request.content.is_some() {
-            return None;
-        }
-        let shared = task_of(request, None);
-        let owners = [credential, credential.without_choice()];
-        let mut owners = owners.into_iter().map(Credential::as_owner);
-        owners.find(|owner| self.private_tasks.contains(&(shared, *owner)))
-    }
-
-    /// Records that the source gave `version` to a local caller.
-    pub(super) fn authorize(&mut self, now: Now, task: TaskId, caller: u64, version: VersionId) {
-        let Some(entry) = self.tasks.entries.get_mut(&task) else {
+        meta: &Meta,
+        is_read: impl Fn(CallerId) -> bool,
+    ) {
+        let Some(known) = self.tasks.get(&task) else {
             return;
         };
-        let Some(waiting) = entry.callers.get(&caller) else {
-            return;
-        };
-        entry
-            .authorizations
-            .grant(now, version, (waiting.credential, waiting.uid));
-        self.decide_access(now, task);
-    }
-
-    /// Grants access to the pending callers that are authorized, and asks the source about the others.
-    pub(super) fn decide_access(&mut self, now: Now, task: TaskId) {
-        let Some(entry) = self.tasks.entries.get(&task) else {
-            return;
-        };
-        let Some(meta) = entry.meta.clone() else {
-            return;
-        };
-        let mut questions = Vec::new();
-        for (caller, waiting) in &entry.callers {
-            if *waiting.access.borrow() != AccessDecision::Pending {
+        for (&caller, applicant) in self.callers.range_mut(CallerId::all_of(task)) {
+            if applicant.decision != Decision::Pending {
                 continue;
             }
-            let is_authorized = match &waiting.request.content {
-                Some(content) => entry.authorizations.is_held_by(meta.version, content),
+            let (request, credential) = (&applicant.request, applicant.credential);
+            let is_granted = |age| known.is_granted(now, meta.version, credential, age);
+            let is_authorized = match &request.content {
+                Some(content) => known.is_held_by(meta.version, content),
                 // Even at a public URL, a request with credentials may get other content.
                 None => {
-                    (meta.public && !waiting.credential.is_some())
-                        || entry.owner == Some(waiting.credential)
-                        || entry.authorizations.is_granted(
-                            now,
-                            meta.version,
-                            waiting.credential,
-                            AUTHORIZATION_TTL,
-                        )
+                    (meta.public && !credential.is_some())
+                        || known.owner == Some(credential)
+                        || is_granted(AUTHORIZATION_TTL)
                 }
             };
-            if is_authorized {
-                waiting.access.send_replace(AccessDecision::Granted);
-            } else if !waiting.asked {
-                questions.push(*caller);
-            }
-        }
-        for caller in questions {
-            self.ask_source(now, task, caller, meta.clone());
-        }
-    }
-
-    /// Asks the authority that authorized a caller to prove that it holds the cached bytes.
-    fn ask_for_proof(&mut self, now: Now, task: TaskId, caller: u64, meta: Meta) {
-        let Some(waiting) = self.tasks.waiting_mut(&task, caller) else {
-            return;
-        };
-        waiting.asked = true;
-        // A sample may fall anywhere in the file, so a range request fetches all of it.
-        if waiting.request.range.is_some() {
-            self.register(now, task, caller, None);
-        }
-        let Some(waiting) = self.tasks.waiting_mut(&task, caller) else {
-            return;
-        };
-        let request = for_source(&waiting.request, Extent::Probe, Vec::new());
-        let context = self.context.clone();
-        self.context.spawn(async move {
-            let version = meta.version;
-            let answer = content_proof::ask(&context, task, &meta, request).await;
-            context
-                .report(Report::Access {
-                    task,
-                    caller,
-                    version,
-                    answer,
-                })
-                .await;
-        });
-    }
-
-    /// Handles the result of a content proof.
-    fn handle_proof(&mut self, now: Now, task: TaskId, caller: u64, answer: Answer) {
-        let Some(entry) = self.tasks.entries.get_mut(&task) else {
-            return;
-        };
-        let Some(waiting) = entry.callers.get(&caller) else {
-            return;
-        };
-        match answer {
-            Answer::Same => {
-                let Some(content) = waiting.request.content.clone() else {
-                    return;
-                };
-                info!(task = %task.short(), authority = content.authority, "another authority has the same content");
-                entry.authorizations.add_authority(&content.authority);
-                self.context.store.update_about(task, |about| {
-                    about.authorities.insert(content.authority);
-                });
-                self.decide_access(now, task);
-            }
-            Answer::Other | Answer::Chosen => {
-                info!(task = %task.short(), "the source has other bytes under the digest, or none");
-                waiting
-                    .access
-                    .send_replace(AccessDecision::Failed(GetError::Unproved));
-            }
-            Answer::Failed(failure) => {
-                waiting
-                    .access
-                    .send_replace(AccessDecision::Failed(failure.into()));
-            }
-        }
-    }
-
-    fn ask_source(&mut self, now: Now, task: TaskId, caller: u64, meta: Meta) {
-        if self.tasks.is_content(&task, caller) {
-            return self.ask_for_proof(now, task, caller, meta);
-        }
-        // A running read on this caller's behalf will authorize it without another request.
-        let is_reading = self.reads.reads_for(task, caller);
-        let Some(entry) = self.tasks.entries.get_mut(&task) else {
-            return;
-        };
-        let Some(waiting) = entry.callers.get_mut(&caller) else {
-            return;
-        };
-        if is_reading {
-            return;
-        }
-        waiting.asked = true;
-        if waiting.request.source == SourcePolicy::Never {
-            let credential = waiting.credential;
-            let known = entry.authorizations.is_granted(
-                now,
-                meta.version,
-                credential,
-                AUTHORIZATION_TTL_SOURCE_DOWN,
-            );
-            let access = if known || meta.public {
-                AccessDecision::Granted
+            let output = if is_authorized {
+                Output::Decided(caller, Decision::Granted(meta.version))
+            } else if applicant.is_asked {
+                continue;
+            } else if request.content.is_some() {
+                Output::Prove(caller, meta.clone())
+            } else if is_read(caller) {
+                continue;
+            } else if request.source != SourcePolicy::Never {
+                Output::Ask(caller, meta.clone())
+            } else if meta.public || is_granted(AUTHORIZATION_TTL_SOURCE_DOWN) {
+                Output::Decided(caller, Decision::Granted(meta.version))
             } else {
-                AccessDecision::Failed(GetError::NoSource)
-            };
-            if let Some(waiting) = entry.callers.get(&caller) {
-                waiting.access.send_replace(access);
-            }
-            return;
-        }
-        let request = for_source(
-            &waiting.request,
-            Extent::Validate { meta: meta.clone() },
-            Vec::new(),
-        );
-        let context = self.context.clone();
-        let (share, outcome) = oneshot::channel();
-        let time_limit = if waiting.credential.is_secret() {
-            // Only a request without the short timeout waits as long as a validation must.
-            waiting.check = Some(SharedCheck {
-                version: meta.version,
-                started: now,
-                outcome,
-            });
-            Duration::MAX
-        } else {
-            VARY_CHECK_TIMEOUT
-        };
-        self.context.spawn(async move {
-            let mut response = context.source.read(request);
-            let event = timeout(time_limit, response.next())
-                .await
-                .unwrap_or_else(|_| {
-                    let what = "no answer in time".to_owned();
-                    Some(SourceEvent::End(Err(SourceFailure::Transient { what })))
-                });
-            drop(response);
-            if let Some(validation) = event.as_ref().and_then(validation_of) {
-                // The caller may have left.
-                let _ = share.send(validation);
-            }
-            let answer = answer_of(event);
-            context
-                .report(Report::Access {
-                    task,
+                Output::Decided(
                     caller,
-                    version: meta.version,
-                    answer,
-                })
-                .await;
-        });
+                    Decision::Dismissed(Dismissal::Failed(GetError::NoSource)),
+                )
+            };
+            match &output {
+                Output::Decided(_, decision) => applicant.decision = decision.clone(),
+                Output::Ask(..) | Output::Prove(..) | Output::KeepAuthority(..) => {
+                    applicant.is_asked = true;
+                }
+            }
+            self.outputs.push_back(output);
+        }
     }
 
-    /// Handles the response to an authorization request.
-    pub(super) fn handle_access(
-        &mut self,
-        now: Now,
+    /// Makes a caller leave its task.
+    pub(super) fn dismiss(&mut self, caller: CallerId, why: Dismissal) {
+        self.decide(caller, Decision::Dismissed(why));
+    }
+
+    fn decide(&mut self, caller: CallerId, decision: Decision) {
+        if let Some(applicant) = self.callers.get_mut(&caller) {
+            applicant.decision = decision.clone();
+            self.outputs.push_back(Output::Decided(caller, decision));
+        }
+    }
+
+    /// Picks the caller whose request is used to read the source. `meta` is the task's version, if known.
+    pub(super) fn reader_of(
+        &self,
         task: TaskId,
-        caller: u64,
-        version: VersionId,
-        answer: Answer,
-    ) {
-        let Some(entry) = self.tasks.entries.get_mut(&task) else {
-            return;
+        meta: Option<&Meta>,
+    ) -> Option<(CallerId, &Applicant)> {
+        let may = |Applicant {
+                       request,
+                       is_refused,
+                       ..
+                   }: &Applicant| {
+            // Another authority may serve different bytes under the same digest, so authorities are never mixed.
+            let named = request.content.as_ref().zip(meta);
+            request.source != SourcePolicy::Never
+                && !is_refused
+                && named.is_none_or(|(content, meta)| content.version() == meta.version)
         };
-        let Some(waiting) = entry.callers.get_mut(&caller) else {
-            return;
+        // The newest caller's credentials are the freshest.
+        let readers = || {
+            self.callers_of(task)
+                .rev()
+                .filter(|(_, applicant)| may(applicant))
         };
-        if entry
-            .meta
-            .as_ref()
-            .is_none_or(|meta| meta.version != version)
-        {
-            waiting.asked = false;
-            return self.decide_access(now, task);
-        }
-        if waiting.request.content.is_some() {
-            return self.handle_proof(now, task, caller, answer);
-        }
-        let (credential, uid) = (waiting.credential, waiting.uid);
-        // These callers may read the cached version unless the source varies on their headers. The tracker decides
-        // whether it is fresh enough.
-        let is_public = entry.meta.as_ref().is_some_and(|meta| meta.public);
-        let is_theirs = is_public && !credential.is_secret()
-            || entry.owner == Some(credential.without_choice());
-        let may_enter = match &answer {
-            Answer::Same => true,
-            Answer::Other => is_theirs,
-            Answer::Chosen => false,
-            Answer::Failed(_) => is_public && !credential.is_secret(),
-        };
-        if may_enter {
-            entry.authorizations.grant(now, version, (credential, uid));
-            self.decide_access(now, task);
-            return;
-        }
-        match answer {
-            Answer::Other if credential.is_secret() => {
-                self.move_to_private_task(task, caller, credential.without_choice());
-            }
-            Answer::Same | Answer::Other | Answer::Chosen => {
-                self.move_to_private_task(task, caller, credential);
-            }
-            Answer::Failed(failure) => {
-                if is_denial(&failure) {
-                    waiting.refused = true;
-                    entry.authorizations.revoke(credential);
-                }
-                // Public content is no secret, so it is served while the source is down.
-                let known = is_public && !is_denial(&failure)
-                    || entry.authorizations.is_granted(
-                        now,
-                        version,
-                        credential,
-                        AUTHORIZATION_TTL_SOURCE_DOWN,
-                    );
-                debug!(task = %task.short(), %failure, known, "the source did not confirm a caller");
-                if let Some(waiting) = entry.callers.get(&caller) {
-                    waiting.access.send_replace(if known {
-                        AccessDecision::Granted
-                    } else {
-                        AccessDecision::Failed(failure.into())
-                    });
-                }
-            }
-        }
+        // Prefer an anonymous caller, because its response can be public.
+        let anonymous = readers().find(|(_, applicant)| !applicant.credential.is_some());
+        anonymous.or_else(|| readers().next())
     }
 
-    /// Moves a caller to the private task of its secrets, ignoring its other headers.
-    pub(super) fn move_by_secrets(&mut self, task: TaskId, caller: u64) {
-        if let Some(waiting) = self.tasks.waiting_mut(&task, caller) {
-            let owner = waiting.credential.without_choice();
-            self.move_to_private_task(task, caller, owner);
-        }
+    /// Whether the response to a caller's request can be public. A signed URL is a secret too, and a caller that has
+    /// left may have had one.
+    pub(super) fn may_publish(&self, caller: CallerId) -> bool {
+        self.applicant(caller)
+            .is_some_and(|applicant| !applicant.credential.is_secret())
     }
 
-    /// Moves a caller for which the source has other content to the private task of `owner`, which is all or part of
-    /// the caller's credential.
-    pub(super) fn move_to_private_task(&mut self, task: TaskId, caller: u64, owner: Credential) {
-        let Some(entry) = self.tasks.entries.get(&task) else {
-            return;
-        };
-        let Some(waiting) = entry.callers.get(&caller) else {
-            return;
-        };
-        let is_single = entry.meta.as_ref().is_some_and(|meta| meta.single);
-        let passes_through = is_single && !owner.is_some();
-        let owner = owner.as_owner();
-        let own = task_of(&waiting.request, Some(owner));
-        if own == task || passes_through {
-            waiting.access.send_replace(if is_single {
-                AccessDecision::Through
-            } else {
-                AccessDecision::Failed(GetError::Changed)
-            });
-            return;
-        }
-        info!(task = %task.short(), own = %own.short(), "the source answers callers differently");
-        if self.private_tasks.len() >= MAX_PRIVATE_TASKS {
-            self.private_tasks.pop_first();
-        }
-        self.private_tasks
-            .insert((task_of(&waiting.request, None), owner));
-        waiting.access.send_replace(AccessDecision::Moved);
+    pub(super) fn applicant(&self, caller: CallerId) -> Option<&Applicant> {
+        self.callers.get(&caller)
     }
-}
 
-/// Sends a validation request to learn whether the source would give that version to this caller.
-pub(super) async fn ask(context: &DriverContext, request: SourceRequest) -> Answer {
-    answer_of(context.source.read(request).next().await)
-}
-
-/// Interprets the first event of a response for a validation lease.
-fn validation_of(event: &SourceEvent) -> Option<Validation> {
-    match event {
-        SourceEvent::Unchanged(confirmed) => {
-            (!confirmed.is_chosen).then_some(Ok(confirmed.freshness))
-        }
-        SourceEvent::End(Err(failure)) => Some(Err(failure.clone())),
-        SourceEvent::Head(_) | SourceEvent::Bytes(_) | SourceEvent::End(Ok(_)) => None,
+    /// The callers of a task, the oldest first.
+    pub(super) fn callers_of(
+        &self,
+        task: TaskId,
+    ) -> impl DoubleEndedIterator<Item = (CallerId, &Applicant)> {
+        let callers = self.callers.range(CallerId::all_of(task));
+        callers.map(|(caller, applicant)| (*caller, applicant))
     }
-}
 
-/// Interprets the first event of a response for the caller's authorization.
-fn answer_of(event: Option<SourceEvent>) -> Answer {
-    match event {
-        Some(
-            SourceEvent::Head(HeadAt { is_chosen, .. })
-            | SourceEvent::Unchanged(Confirmed { is_chosen, .. }),
-        ) if is_chosen => Answer::Chosen,
-        Some(SourceEvent::Unchanged(_) | SourceEvent::End(Ok(_))) => Answer::Same,
-        Some(SourceEvent::Head(_) | SourceEvent::End(Err(SourceFailure::Changed))) => Answer::Other,
-        Some(SourceEvent::End(Err(failure))) => Answer::Failed(failure),
-        Some(SourceEvent::Bytes(_)) | None => Answer::Failed(SourceFailure::Transient {
-            what: "the answer broke off".to_owned(),
-        }),
+    /// The credential that names a private task.
+    pub(super) fn owner(&self, task: TaskId) -> Option<Credential> {
+        self.tasks.get(&task)?.owner
     }
-}
 
-/// Whether the source denied the request, as opposed to failing to serve it.
-pub(super) const fn is_denial(failure: &SourceFailure) -> bool {
-    matches!(
-        failure,
-        SourceFailure::Refused { .. } | SourceFailure::NotFound
-    )
+    /// The local users to whom a task with this version is private, or `None` if it is not private.
+    pub(super) fn private_users(
+        &self,
+        task: TaskId,
+        meta: Option<&Meta>,
+    ) -> Option<&BTreeSet<u32>> {
+        let is_private = meta.is_none_or(|meta| !meta.public);
+        self.tasks.get(&task)?.users().filter(|_| is_private)
+    }
+
+    /// The known authorities whose callers may read `version` of a task.
+    pub(super) fn authorities(&self, task: TaskId, version: VersionId) -> BTreeSet<String> {
+        let named = self.callers_of(task).filter_map(|(_, applicant)| {
+            let content = applicant.request.content.as_ref()?;
+            (content.version() == version).then_some(&content.authority)
+        });
+        let proved = self
+            .tasks
+            .get(&task)
+            .into_iter()
+            .flat_map(Authorizations::authorities);
+        proved.chain(named).cloned().collect()
+    }
 }

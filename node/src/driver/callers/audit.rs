@@ -10,15 +10,15 @@ use dfnode_store::ReadError;
 use dfnode_tracker::{BlockIndex, TaskId};
 use tokio::task::JoinHandle;
 
-use crate::driver::{DriverContext, Report};
+use super::{Context, Report};
 use crate::get::{DownloadSender, GetError};
 
 /// Bytes verified at a time. Slices are small and paced by the caller, so that it finds them in the page cache.
 const SLICE_BYTES: u64 = 8 * 1024 * 1024;
 
 /// Tracks the cached ranges that are withheld from one caller until they are verified.
-pub(in crate::driver) struct Audit {
-    context: DriverContext,
+pub(super) struct Audit {
+    context: Context,
     task: TaskId,
     /// The ranges that were cached when the caller arrived, in ascending order.
     had: Vec<Range<u64>>,
@@ -39,16 +39,16 @@ struct Running {
 }
 
 /// The result of verifying a slice.
-pub(in crate::driver) struct Audited {
+pub(super) struct Audited {
     /// Blocks that the store dropped.
-    pub(in crate::driver) damaged: Vec<BlockIndex>,
+    pub(super) damaged: Vec<BlockIndex>,
     /// Whether the caller was shown them.
-    pub(in crate::driver) were_seen: bool,
+    pub(super) were_seen: bool,
 }
 
 impl Audit {
     /// Creates an audit of `had`, the ranges that are cached when the caller arrives.
-    pub(in crate::driver) fn new(context: DriverContext, task: TaskId, had: &[Range<u64>]) -> Self {
+    pub(super) fn new(context: Context, task: TaskId, had: &[Range<u64>]) -> Self {
         let touches = context.store.touches(task);
         Self {
             context,
@@ -62,7 +62,7 @@ impl Audit {
     }
 
     /// Resets the audit after a restart. Unverified ranges stay withheld, because the file may be the same.
-    pub(in crate::driver) fn restart(&mut self) {
+    pub(super) fn restart(&mut self) {
         self.had.clear();
         self.unseen = self.unseen().into();
         self.running = None;
@@ -70,21 +70,21 @@ impl Audit {
     }
 
     /// The ranges that must still be withheld, in ascending order.
-    pub(in crate::driver) fn unseen(&self) -> Vec<Range<u64>> {
+    pub(super) fn unseen(&self) -> Vec<Range<u64>> {
         let running = self.running.iter().filter(|running| !running.is_closing);
         let running = running.map(|running| running.slice.clone());
         running.chain(self.unseen.iter().cloned()).collect()
     }
 
     /// The ranges that are currently cached.
-    pub(in crate::driver) fn still_there(&self) -> Vec<Range<u64>> {
+    pub(super) fn still_there(&self) -> Vec<Range<u64>> {
         let progress = self.context.store.progress(self.task);
         progress.map_or_else(Vec::new, |progress| progress.borrow().byte_runs())
     }
 
     /// Returns whether the fully downloaded range `wanted` has passed the final check, and starts that check if
     /// necessary. It is cheap unless the file was modified externally.
-    pub(in crate::driver) fn close(&mut self, wanted: &Range<u64>) -> bool {
+    pub(super) fn close(&mut self, wanted: &Range<u64>) -> bool {
         if self.running.is_none() && !self.closed {
             self.begin(wanted.clone(), true);
         }
@@ -118,10 +118,7 @@ impl Audit {
     /// # Cancel safety
     ///
     /// Verification continues in the background, and the next call picks up the result.
-    pub(in crate::driver) async fn next(
-        &mut self,
-        caller: &DownloadSender,
-    ) -> Result<Audited, GetError> {
+    pub(super) async fn next(&mut self, caller: &DownloadSender) -> Result<Audited, GetError> {
         if self.running.is_none() {
             caller.caught_up().await;
             let Some(mut range) = self.unseen.pop_front() else {

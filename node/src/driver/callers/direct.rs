@@ -15,9 +15,10 @@ use dfnode_tracker::{Digest, Extent, Meta, SourceFailure, SourceHead, TaskId};
 use tokio::time::sleep;
 
 use super::direct_sink::Sink;
-use super::session::wanted;
+use super::job::DownloadJob;
+use crate::driver::context::DriverContext;
 use crate::driver::reads::for_source;
-use crate::driver::{DownloadJob, DriverContext};
+use crate::driver::tasks::wanted;
 use crate::get::{GetError, GetEvent, GetProgress, GetRequest, GetSummary, Started};
 
 /// Maximum number of consecutive reads that fail without progress.
@@ -37,14 +38,14 @@ const MAX_GIVEN_PART: u64 = 4;
 
 /// Serves one caller from the source until the download ends or the caller leaves.
 ///
-/// If `space` finds free space in the cache first, returns the caller and its record of failed returns to the cache.
-pub(in crate::driver) async fn run(
+/// If `space` finds free space in the cache first, returns the caller's record of failed returns to the cache.
+pub(super) async fn run(
     context: &DriverContext,
     task: TaskId,
     id: String,
-    job: DownloadJob,
+    job: &DownloadJob,
     mut space: Option<RoomWatch>,
-) -> Option<(DownloadJob, Returns)> {
+) -> Option<Returns> {
     let (request, sender) = (Arc::clone(&job.request), &job.sender);
     let timeout = request.timeout.unwrap_or(Duration::MAX);
     let ended = tokio::select! {
@@ -52,7 +53,7 @@ pub(in crate::driver) async fn run(
         () = sender.gone() => return None,
         () = context.stop.cancelled() => return None,
         () = sleep(timeout) => Err(GetError::Timeout.into()),
-        ended = serve(context, task, id, &job, space.as_mut()) => ended,
+        ended = serve(context, task, id, job, space.as_mut()) => ended,
     };
     match ended {
         // The caller may have left.
@@ -60,7 +61,7 @@ pub(in crate::driver) async fn run(
         Err(Stop::Failed(error)) => sender.fail(error),
         Err(Stop::CacheHasRoom) => {
             sender.send(GetEvent::Restarted).ok()?;
-            return space.map(|space| (job, space.returns()));
+            return space.map(|space| space.returns());
         }
     }
     None

@@ -19,7 +19,7 @@ use tokio::task::spawn_blocking;
 use crate::get::{CacheFile, GetError};
 
 /// The destination of a download's bytes.
-pub(in crate::driver) enum Sink {
+pub(super) enum Sink {
     /// Keeps all bytes on disk until the caller has read them.
     File {
         written: Arc<File>,
@@ -30,7 +30,7 @@ pub(in crate::driver) enum Sink {
 }
 
 /// A pipe whose other end the caller holds.
-pub(in crate::driver) struct Pipe {
+pub(super) struct Pipe {
     sender: pipe::Sender,
     shown: Arc<File>,
     /// The content offset of the next byte to write.
@@ -40,7 +40,7 @@ pub(in crate::driver) struct Pipe {
 
 impl Sink {
     /// Creates an unlinked file in `folder`. The caller gets a read-only descriptor.
-    pub(in crate::driver) async fn file(folder: &Path) -> Result<Self, GetError> {
+    pub(super) async fn file(folder: &Path) -> Result<Self, GetError> {
         let folder = folder.to_owned();
         let made = spawn_blocking(move || unlinked_file(&folder)).await;
         let (written, shown) = made
@@ -54,7 +54,7 @@ impl Sink {
     }
 
     /// A pipe for the content from byte `first` on, which is hashed on its way.
-    pub(in crate::driver) fn pipe(first: u64, digest: Option<&Digest>) -> Result<Self, GetError> {
+    pub(super) fn pipe(first: u64, digest: Option<&Digest>) -> Result<Self, GetError> {
         let algorithms: Vec<Algorithm> = digest.map(Algorithm::of).into_iter().collect();
         let (sender, receiver) = pipe::pipe().map_err(of_disk)?;
         let shown = receiver.into_blocking_fd().map_err(of_disk)?;
@@ -67,14 +67,14 @@ impl Sink {
     }
 
     /// Sets the algorithm that hashes a pipe's bytes. Must be called before the first write.
-    pub(in crate::driver) fn hash_by(&mut self, algorithm: Algorithm) {
+    pub(super) fn hash_by(&mut self, algorithm: Algorithm) {
         if let Self::Pipe(pipe) = self {
             pipe.hasher = Hasher::new(&[algorithm]);
         }
     }
 
     /// The descriptor that the caller reads from.
-    pub(in crate::driver) fn shown(&self) -> CacheFile {
+    pub(super) fn shown(&self) -> CacheFile {
         CacheFile(Arc::clone(match self {
             Self::File { shown, .. } => shown,
             Self::Pipe(pipe) => &pipe.shown,
@@ -82,14 +82,14 @@ impl Sink {
     }
 
     /// Whether `Started` may be repeated to report a stream's final length. The reader of a pipe would start over.
-    pub(in crate::driver) const fn may_be_shown_again(&self) -> bool {
+    pub(super) const fn may_be_shown_again(&self) -> bool {
         matches!(self, Self::File { .. })
     }
 
     /// Writes `bytes` at offset `at`. A pipe gets only bytes within `wanted` that it has not had yet.
     ///
     /// `tell` is called with the new range before a write to a pipe, and after a write to a file.
-    pub(in crate::driver) async fn write(
+    pub(super) async fn write(
         &mut self,
         at: u64,
         mut bytes: Bytes,
@@ -130,7 +130,7 @@ impl Sink {
     }
 
     /// Returns the digest of all `length` bytes.
-    pub(in crate::driver) async fn digest(
+    pub(super) async fn digest(
         &self,
         algorithm: Algorithm,
         length: u64,

@@ -1,66 +1,128 @@
-//! Local callers: how they join a task, and how they leave it.
+//! Local callers: finds the task of each, and tells it what it may have. `serve` runs one caller from start to end.
 
-pub(super) mod admission;
-pub(super) mod audit;
-pub(super) mod direct;
-pub(super) mod direct_sink;
-pub(super) mod runs;
-pub(super) mod session;
-pub(super) mod wait_reason;
+mod admission;
+mod audit;
+mod direct;
+mod direct_sink;
+mod job;
+mod runs;
+mod serve;
+mod session;
+mod wait_reason;
 
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_base::ambient::Clock;
 use dfnode_gossip::Now;
 use dfnode_source::check_scheme;
-use dfnode_store::Returns;
-use dfnode_tracker::{DownloadRequest, Part, TaskId, Tracker as _, VersionId, WaitReason};
-use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
-use tracing::{info, info_span};
+use dfnode_tracker::{BlockIndex, DownloadRequest, Part, TaskId, VersionId};
+use tokio::sync::{oneshot, watch};
+use tokio::time::Instant;
+use tracing::info;
 
 use self::audit::Audit;
+pub(crate) use self::job::DownloadJob;
 use self::runs::clip;
-use self::session::{LastReported, Left, Pump, wanted};
-use super::access::{AccessDecision, Credential, task_of};
-use super::tasks::{Destination, Entry, FileState, Waiting};
-use super::{Driver, Report};
-use crate::get::{
-    Caller, ContentName, DownloadSender, GetError, GetRequest, NO_VALIDATOR, SourcePolicy,
-};
+use self::serve::Stage;
+use self::session::{Admission, LastReported, Session};
+use self::wait_reason::Stall;
+use super::access::{Applicant, CallerId, Credential, Decision, Destination, task_of};
+use super::compat;
+use super::context::Machines;
+use super::reads::Reads;
+use super::tasks::{Tasks, part_of, wanted};
+use crate::get::{ContentName, GetError, GetRequest, NO_VALIDATOR, SourcePolicy, WaitReasonCell};
+
+type Context = super::context::Context<Report>;
 
 /// Maximum number of concurrent callers across all tasks.
 const MAX_CALLERS: usize = 4096;
-/// A caller waits for free space as long as its download would take at this rate, up to [`MAX_SPACE_WAIT`]. Waiting
-/// pays because a direct download costs the source another full copy.
-const SPACE_WAIT_BYTES_PER_SEC: u64 = 100_000_000;
-const MAX_SPACE_WAIT: Duration = Duration::from_secs(5);
-/// Maximum number of tasks that are known to redirect to a host-local URL.
-const MAX_REDIRECTED_HERE: usize = 4096;
 /// Maximum age at which [`GetRequest::seen`] counts as current.
 const MAX_SEEN_AGE: Duration = Duration::from_secs(2);
 
-/// A caller's history of waiting for free space.
-#[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct SpaceRetries {
-    /// Whether it has already waited once.
-    pub(super) has_waited: bool,
-    /// Its failed returns from a direct download to the cache.
-    pub(super) returns: Returns,
+/// A message from a caller's background task.
+pub(super) enum Report {
+    /// The caller asks how to go on, perhaps because it was moved out of a task.
+    Route {
+        job: DownloadJob,
+        moved: Option<(TaskId, Destination)>,
+        stage: oneshot::Sender<Stage>,
+    },
+    /// The caller asks whether this node has no peers.
+    IsAlone(oneshot::Sender<bool>),
+    /// The caller has left its task.
+    Left(CallerId),
+    /// The caller's download has ended.
+    Ended,
+    /// The store found a block damaged.
+    Damaged { task: TaskId, block: BlockIndex },
 }
 
-/// A request with its caller and the channel for its events.
-pub(crate) struct DownloadJob {
-    pub(crate) caller: Caller,
-    pub(crate) request: Arc<GetRequest>,
-    pub(crate) sender: DownloadSender,
+/// All local callers.
+pub(super) struct Callers {
+    context: Context,
+    /// The callers that are in a task.
+    waiting: BTreeMap<CallerId, Waiting>,
+    /// The tasks that have callers.
+    active: BTreeMap<TaskId, Stall>,
+    /// The tasks whose new callers are yet to be judged.
+    joined: VecDeque<TaskId>,
+    /// The number of downloads, including the direct ones and those that wait for free space.
+    running: usize,
+    last_number: u64,
+    wait_reasons_published: Now,
 }
 
-impl Driver {
+/// A caller that waits for a task.
+struct Waiting {
+    request: Arc<GetRequest>,
+    has_secrets: bool,
+    /// When the caller came, for the rule for versions.
+    came: Now,
+    admission: watch::Sender<Option<Admission>>,
+    decision: watch::Sender<Decision>,
+    wait_reason: WaitReasonCell,
+}
+
+impl Callers {
+    pub(super) const fn new(context: Context, now: Now) -> Self {
+        Self {
+            context,
+            waiting: BTreeMap::new(),
+            active: BTreeMap::new(),
+            joined: VecDeque::new(),
+            running: 0,
+            last_number: 0,
+            wait_reasons_published: now,
+        }
+    }
+
+    /// The number of callers that are in a task.
+    pub(super) fn waiting(&self) -> usize {
+        self.waiting.len()
+    }
+
+    pub(super) const fn is_busy(&self) -> bool {
+        self.running > 0
+    }
+
+    /// The next task with a new caller to judge. The tracker's reads must start first: one of them may authorize the
+    /// caller without a separate request.
+    pub(super) fn poll_joined(&mut self) -> Option<TaskId> {
+        self.joined.pop_front()
+    }
+
     /// Validates a caller's request and starts the download.
-    pub(super) fn handle_get(&mut self, now: Now, job: DownloadJob) {
-        if self.tasks.callers() + self.directs >= MAX_CALLERS {
+    pub(super) fn handle_get(
+        &mut self,
+        now: Now,
+        machines: &mut Machines,
+        tasks: &mut Tasks,
+        job: DownloadJob,
+    ) {
+        if self.running >= MAX_CALLERS {
             job.sender.fail(GetError::Internal {
                 what: "too many downloads at once on this node".to_owned(),
             });
@@ -78,341 +140,226 @@ impl Driver {
             return;
         }
         self.context.stats.downloads.add(1);
-        self.begin_or_inherit(now, job);
+        self.context.activity.busy();
+        self.running += 1;
+        let stage = match compat::inherited(tasks, &job.request) {
+            Some(inherited) => Stage::Inherit(Box::new(inherited)),
+            None => self.route(now, machines, tasks, job.clone(), None),
+        };
+        self.context
+            .spawn(serve::run(self.context.clone(), job, stage));
     }
 
-    /// Starts the download for a valid request.
-    pub(super) fn begin(&mut self, now: Now, mut job: DownloadJob) {
-        let known = &self.redirected_here;
-        if !known.is_empty() && known.contains(&task_of(&job.request, None)) {
+    /// `is_alone` says whether this node has no peers.
+    pub(super) fn handle_report(
+        &mut self,
+        now: Now,
+        machines: &mut Machines,
+        (tasks, reads): (&mut Tasks, &mut Reads),
+        is_alone: bool,
+        report: Report,
+    ) {
+        // A reply is lost only when the node stops.
+        match report {
+            Report::Route { job, moved, stage } => {
+                drop(stage.send(self.route(now, machines, tasks, job, moved)));
+            }
+            Report::IsAlone(reply) => drop(reply.send(is_alone)),
+            Report::Left(caller) => {
+                self.waiting.remove(&caller);
+                if self.callers_of(caller.task).next().is_none() {
+                    self.active.remove(&caller.task);
+                }
+                reads.forget_caller(caller);
+                machines.access.leave(caller);
+                tasks.leave(now, machines, caller);
+            }
+            Report::Ended => self.running -= 1,
+            Report::Damaged { task, block } => {
+                tasks.handle_damaged(now, &mut machines.tracker, task, block);
+            }
+        }
+    }
+
+    /// Finds the task that a caller belongs to, and lets it join unless it wants the source alone.
+    fn route(
+        &mut self,
+        now: Now,
+        machines: &mut Machines,
+        tasks: &mut Tasks,
+        mut job: DownloadJob,
+        moved: Option<(TaskId, Destination)>,
+    ) -> Stage {
+        if moved.is_none_or(|(_, to)| to == Destination::ThisHost)
+            && machines
+                .access
+                .is_redirected_here(task_of(&job.request, None))
+        {
             Arc::make_mut(&mut job.request).tag = self.context.here.tag(&job.request.tag);
         }
         let credential = Credential::of(&job.request, &self.context.credential_key);
-        let owner = self.owner_of(&job.request, credential);
-        let task = task_of(&job.request, owner);
+        let owner = machines.access.owner_of(&job.request, credential);
+        let (task, owner) = match moved {
+            None | Some((_, Destination::ThisHost)) => (task_of(&job.request, owner), owner),
+            Some((_, Destination::Private)) => {
+                let owner = owner.or_else(|| Some(credential.as_owner()));
+                (task_of(&job.request, owner), owner)
+            }
+            Some((from, Destination::Previous)) => match tasks.open_previous(from) {
+                Some(previous) => (previous, None),
+                None => return Stage::Failed(GetError::NoSource),
+            },
+        };
+        self.last_number += 1;
+        let caller = CallerId {
+            task,
+            number: self.last_number,
+        };
         if job.request.source == SourcePolicy::Only {
-            self.get_direct(task, credential, job, None);
-        } else {
-            self.join(now, task, owner, credential, job, SpaceRetries::default());
-        }
-    }
-
-    /// Sends later requests like this one to the task with this host's marker.
-    pub(super) fn note_host_local(&mut self, request: &GetRequest) {
-        if self.redirected_here.len() >= MAX_REDIRECTED_HERE {
-            self.redirected_here.pop_first();
-        }
-        self.redirected_here.insert(task_of(request, None));
-    }
-
-    /// Starts a direct download, on request or because the cache cannot serve the caller. With `space_retries`, the download
-    /// may return to the cache once there is free space.
-    fn get_direct(
-        &mut self,
-        task: TaskId,
-        credential: Credential,
-        job: DownloadJob,
-        space_retries: Option<SpaceRetries>,
-    ) {
-        let number = self.tasks.next_caller();
-        let id = short_id(number, task);
-        info!(id, task = %task.short(), "download from the source alone begins");
-        job.sender.wait_reason().set(Some(WaitReason::Source));
-        self.directs += 1;
-        let context = self.context.clone();
-        let space = space_retries.map(|space_retries| {
-            context
-                .store
-                .places()
-                .watch(Some(task), space_retries.returns)
-        });
-        self.context.spawn(async move {
-            let back = Box::pin(direct::run(&context, task, id, job, space)).await;
-            context.report(Report::DirectEnded).await;
-            if let Some((job, returns)) = back {
-                let report = Report::WaitedForSpace {
-                    task,
-                    credential,
-                    job: Box::new(job),
-                    returns,
-                };
-                context.report(report).await;
-            }
-        });
-    }
-
-    /// Delays a caller, then lets it try the cache again.
-    fn wait_for_space(
-        &mut self,
-        task: TaskId,
-        credential: Credential,
-        bytes: u64,
-        job: DownloadJob,
-        returns: Returns,
-    ) {
-        let delay = Duration::from_millis(bytes / (SPACE_WAIT_BYTES_PER_SEC / 1000));
-        let delay = delay.min(MAX_SPACE_WAIT);
-        job.sender.wait_reason().set(Some(WaitReason::Room));
-        let timeout = job.request.timeout.unwrap_or(Duration::MAX);
-        self.directs += 1;
-        let context = self.context.clone();
-        self.context.spawn(async move {
-            let stays = tokio::select! {
-                () = job.sender.gone() => false,
-                () = context.stop.cancelled() => false,
-                () = sleep(delay) => true,
-                () = sleep(timeout) => {
-                    job.sender.fail(GetError::Timeout);
-                    false
-                }
+            return Stage::Direct {
+                caller,
+                may_return: false,
             };
-            context.report(Report::DirectEnded).await;
-            if stays {
-                let job = Box::new(job);
-                let report = Report::WaitedForSpace {
-                    task,
-                    credential,
-                    job,
-                    returns,
-                };
-                context.report(report).await;
-            }
-        });
+        }
+        let applicant = Applicant::new(Arc::clone(&job.request), credential, job.caller.uid);
+        machines.access.enter(caller, applicant, owner);
+        Stage::Cached(Box::new(
+            self.join(now, machines, tasks, caller, credential, job),
+        ))
     }
 
-    /// Adds a caller to a task.
-    pub(super) fn join(
+    /// Adds a caller to its task.
+    fn join(
         &mut self,
         now: Now,
-        task: TaskId,
-        owner: Option<Credential>,
+        machines: &mut Machines,
+        tasks: &mut Tasks,
+        caller: CallerId,
         credential: Credential,
         job: DownloadJob,
-        space_retries: SpaceRetries,
-    ) {
-        let DownloadJob {
-            caller,
-            request,
-            sender,
-        } = job;
-        let takes_pipe = request.pipe && request.source != SourcePolicy::Never;
-        let number = self.tasks.next_caller();
-        let id = short_id(number, task);
-        let default_limit = self.context.limits.task;
-        let entry = self
-            .tasks
-            .entries
-            .entry(task)
-            .or_insert_with(|| Entry::new(None, default_limit));
-        entry.note_caller(&request, caller.uid, credential, owner);
-        let had = self
-            .context
-            .store
-            .progress(task)
+    ) -> Session {
+        let (task, request) = (caller.task, &job.request);
+        let id = short_id(caller);
+        info!(id, task = %task.short(), host = request.url.host_str().unwrap_or_default(), "download begins");
+        let progress = self.context.store.progress(task);
+        let had = progress
             .map(|progress| progress.borrow().byte_runs())
             .unwrap_or_default();
-        let cached = clip(&had, &wanted(request.range, None));
-        // The source has just authorized this caller for that version.
-        if let Some((version, _)) = just_seen(&request) {
-            entry
-                .authorizations
-                .grant(now, version, (credential, caller.uid));
-        }
-        let access = watch::Sender::new(AccessDecision::Pending);
-        let admission = watch::Sender::new(None);
-        let wait_reason = sender.wait_reason();
-        let pump = Pump {
-            id: id.clone(),
+        let audit = Audit::new(
+            self.context.clone(),
             task,
-            sender,
-            access: access.subscribe(),
-            request: Arc::clone(&request),
-            source: self.context.source.clone(),
-            admission: admission.subscribe(),
-            stop: self.context.stop.clone(),
-            audit: Audit::new(self.context.clone(), task, &cached),
-            reported: LastReported::at(now, &entry.state.borrow(), had),
-            state: entry.state.subscribe(),
-            stats: Arc::clone(&self.context.stats),
-            takes_pipe,
-            has_waited: space_retries.has_waited,
-        };
-        info!(id, task = %task.short(), host = request.url.host_str().unwrap_or_default(), "download begins");
-        let part = part_of(&request);
-        let came = just_seen(&request).map_or(now, |(_, asked)| Clock::at(asked).min(now));
-        let waiting = Waiting {
-            came,
-            admission,
-            destination: Destination::Private,
-            request,
-            credential,
-            uid: caller.uid,
-            access,
-            space_retries,
-            wait_reason,
-            asked: false,
-            check: None,
-            refused: false,
-        };
-        self.tasks.enter(now, &task, number, waiting);
-        self.tasks.adjust_limit(&task, default_limit);
-        let context = self.context.clone();
-        self.context
-            .spawn_in(info_span!("download", id), async move {
-                let left = pump.run().await;
-                context
-                    .report(Report::CallerLeft {
-                        task,
-                        caller: number,
-                        left,
-                    })
-                    .await;
-            });
-        if let Some(entry) = self.tasks.entries.get_mut(&task) {
-            entry
-                .pin
-                .get_or_insert_with(|| self.context.store.pin(task));
+            &clip(&had, &wanted(request.range, None)),
+        );
+        let seen = just_seen(request);
+        if let Some((version, _)) = seen {
+            machines.access.authorize(now, caller, version);
         }
-        self.context.activity.busy();
-        self.ask_for_room(task);
-        self.ensure_file(now, task);
-        self.recall_previous(now, task);
-        self.register(now, task, number, part);
-        self.report_limit(now, &task);
-        // Start the tracker's reads first: one of them may authorize this caller without a separate request.
-        self.drain(now);
-        self.admit_callers(now, task);
-        self.decide_access(now, task);
-    }
-
-    /// Forces a new reservation if the current one covers only the ranges of earlier callers.
-    fn ask_for_room(&mut self, task: TaskId) {
-        let entry = self.tasks.entries.get_mut(&task);
-        if let Some(entry) = entry.filter(|entry| matches!(entry.file, FileState::Ready))
-            && self.context.store.is_part(task)
-        {
-            entry.file = FileState::Absent;
+        let state = tasks.enter(now, machines, caller, Arc::clone(request));
+        let reported = LastReported::at(now, &state.borrow(), had);
+        let (decide, decision) = watch::channel(Decision::Pending);
+        let (admit, admission) = watch::channel(None);
+        let waiting = Waiting {
+            request: Arc::clone(request),
+            has_secrets: credential.is_secret(),
+            came: seen.map_or(now, |(_, asked)| Clock::at(asked).min(now)),
+            admission: admit,
+            decision: decide,
+            wait_reason: job.sender.wait_reason(),
+        };
+        self.register(now, machines, tasks, task, &waiting, part_of(request));
+        tasks.report_limit(now, &mut machines.tracker, &task);
+        self.waiting.insert(caller, waiting);
+        self.active
+            .entry(task)
+            .or_insert_with(|| Stall::new(now, 0));
+        self.joined.push_back(task);
+        Session {
+            context: self.context.clone(),
+            id,
+            caller,
+            request: job.request,
+            sender: job.sender,
+            state,
+            decision,
+            admission,
+            reported,
+            audit,
+            has_waited: false,
         }
     }
 
     /// Registers a caller with the tracker, for `part` of the file.
-    pub(super) fn register(&mut self, now: Now, task: TaskId, caller: u64, part: Option<Part>) {
-        let entry = self.tasks.entries.get(&task);
-        let Some((entry, waiting)) = entry.zip(entry.and_then(|entry| entry.callers.get(&caller)))
-        else {
-            return;
-        };
-        let request = &waiting.request;
+    fn register(
+        &self,
+        now: Now,
+        machines: &mut Machines,
+        tasks: &Tasks,
+        task: TaskId,
+        waiting: &Waiting,
+        part: Option<Part>,
+    ) {
+        let (request, is_previous) = (&waiting.request, tasks.is_previous(task));
         // A previous version is what it is, like content that is named by its digest.
-        let previous = entry.meta.as_ref().filter(|_| entry.is_previous);
+        let previous = tasks.meta(task).filter(|_| is_previous);
         let named = request.content.as_ref().map(ContentName::version);
-        let wish = DownloadRequest {
-            can_read: request.source != SourcePolicy::Never && !entry.is_previous,
-            credentialed: waiting.credential.is_secret(),
+        let download = DownloadRequest {
+            can_read: request.source != SourcePolicy::Never && !is_previous,
+            credentialed: waiting.has_secrets,
             named: named.or_else(|| previous.map(|meta| meta.version)),
             seen: just_seen(request).map(|(version, _)| version),
             max_age: request.max_age.unwrap_or(self.context.max_age),
             part,
         };
-        self.tracker.register_since(now, task, wish, waiting.came);
+        machines
+            .tracker
+            .register_since(now, task, download, waiting.came);
     }
 
-    /// Lets a caller that was moved out of `task` join the task that it belongs to.
-    fn rejoin(
-        &mut self,
+    /// Registers again the callers of a task that the tracker has forgotten.
+    pub(super) fn register_again(
+        &self,
         now: Now,
+        machines: &mut Machines,
+        tasks: &Tasks,
         task: TaskId,
-        (credential, destination): (Credential, Destination),
-        job: DownloadJob,
     ) {
-        let (task, owner) = match destination {
-            Destination::ThisHost => return self.begin(now, job),
-            Destination::Private => {
-                let owner = self.owner_of(&job.request, credential);
-                let owner = owner.unwrap_or_else(|| credential.as_owner());
-                (task_of(&job.request, Some(owner)), Some(owner))
-            }
-            Destination::Previous => {
-                let previous = self.previous_of(task);
-                let Some(entry) = self.tasks.entries.get_mut(&previous) else {
-                    return job.sender.fail(GetError::NoSource);
-                };
-                entry.is_previous = true;
-                (previous, None)
-            }
-        };
-        self.join(now, task, owner, credential, job, SpaceRetries::default());
-    }
-
-    /// Handles a caller that finished, failed, disconnected or must be served another way.
-    pub(super) fn handle_caller_left(&mut self, now: Now, task: TaskId, caller: u64, left: Left) {
-        let Some(waiting) = self.tasks.leave(&task, caller) else {
-            return;
-        };
-        self.tasks.adjust_limit(&task, self.context.limits.task);
-        let caller = Caller { uid: waiting.uid };
-        let request = waiting.request;
-        match left {
-            Left::Done => {}
-            Left::Moved(sender) => {
-                let job = DownloadJob {
-                    caller,
-                    request,
-                    sender,
-                };
-                self.rejoin(now, task, (waiting.credential, waiting.destination), job);
-            }
-            Left::NoSpace { sender, bytes } => {
-                let job = DownloadJob {
-                    caller,
-                    request,
-                    sender,
-                };
-                let returns = waiting.space_retries.returns;
-                let part = wanted(part_of(&job.request), Some(bytes));
-                let bytes = part.end - part.start;
-                self.wait_for_space(task, waiting.credential, bytes, job, returns);
-            }
-            Left::Through { sender, reached } => {
-                let job = DownloadJob {
-                    caller,
-                    request,
-                    sender,
-                };
-                // Without peers, returning to the cache would only read the delivered bytes from the source again.
-                let is_alone = self.gossip.members().next().is_none();
-                let space_retries = reached.filter(|_| !is_alone).map(|reached| {
-                    let mut space_retries = waiting.space_retries;
-                    space_retries.returns.lost(reached);
-                    space_retries
-                });
-                self.get_direct(task, waiting.credential, job, space_retries);
-            }
-        }
-        let is_last = self
-            .tasks
-            .entries
-            .get(&task)
-            .is_none_or(|entry| entry.callers.is_empty());
-        if is_last {
-            let _always_told = self.tasks.touch(&task);
-            self.context.store.touch(task);
-            let is_stored = self.context.store.progress(task).is_some();
-            if let Some(entry) = self.tasks.entries.get_mut(&task) {
-                entry.pin = None;
-                entry.close_file();
-            }
-            if !is_stored {
-                self.tasks.entries.remove(&task);
-            }
-            self.tracker.service_down(now, &task);
+        for (_, waiting) in self.callers_of(task) {
+            self.register(
+                now,
+                machines,
+                tasks,
+                task,
+                waiting,
+                part_of(&waiting.request),
+            );
         }
     }
-}
 
-/// The range to fetch for a request. Checking a digest requires the whole file.
-pub(super) fn part_of(request: &GetRequest) -> Option<Part> {
-    request.range.filter(|_| request.digest.is_none())
+    /// Registers a caller of a range for the whole file.
+    pub(super) fn register_whole(
+        &self,
+        now: Now,
+        machines: &mut Machines,
+        tasks: &Tasks,
+        caller: CallerId,
+    ) {
+        let waiting = self.waiting.get(&caller);
+        if let Some(waiting) = waiting.filter(|waiting| waiting.request.range.is_some()) {
+            self.register(now, machines, tasks, caller.task, waiting, None);
+        }
+    }
+
+    /// Tells a caller's session whether it may read.
+    pub(super) fn publish_decision(&self, caller: CallerId, decision: Decision) {
+        if let Some(waiting) = self.waiting.get(&caller) {
+            waiting.decision.send_replace(decision);
+        }
+    }
+
+    fn callers_of(&self, task: TaskId) -> impl Iterator<Item = (CallerId, &Waiting)> {
+        let callers = self.waiting.range(CallerId::all_of(task));
+        callers.map(|(caller, waiting)| (*caller, waiting))
+    }
 }
 
 /// The version that the source has just named to the caller.
@@ -428,6 +375,6 @@ fn has_host(request: &GetRequest) -> bool {
 }
 
 /// A download id that is short enough for every log line.
-fn short_id(number: u64, task: TaskId) -> String {
+fn short_id(CallerId { task, number }: CallerId) -> String {
     format!("{number:04x}{:02x}", task.as_bytes()[0])
 }

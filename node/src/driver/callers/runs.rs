@@ -3,12 +3,12 @@
 use std::ops::Range;
 
 /// The total length of `runs`.
-pub(in crate::driver) fn bytes_in(runs: &[Range<u64>]) -> u64 {
+pub(super) fn bytes_in(runs: &[Range<u64>]) -> u64 {
     runs.iter().map(|run| run.end - run.start).sum()
 }
 
 /// The parts of sorted `runs` that lie within `window`.
-pub(in crate::driver) fn clip(runs: &[Range<u64>], window: &Range<u64>) -> Vec<Range<u64>> {
+pub(super) fn clip(runs: &[Range<u64>], window: &Range<u64>) -> Vec<Range<u64>> {
     runs.iter()
         .map(|run| run.start.max(window.start)..run.end.min(window.end))
         .filter(|run| run.start < run.end)
@@ -16,7 +16,7 @@ pub(in crate::driver) fn clip(runs: &[Range<u64>], window: &Range<u64>) -> Vec<R
 }
 
 /// The parts of sorted `runs` that sorted `known` does not cover.
-pub(in crate::driver) fn beyond(runs: &[Range<u64>], known: &[Range<u64>]) -> Vec<Range<u64>> {
+pub(super) fn beyond(runs: &[Range<u64>], known: &[Range<u64>]) -> Vec<Range<u64>> {
     let mut fresh = Vec::new();
     let mut known = known.iter().peekable();
     for run in runs {

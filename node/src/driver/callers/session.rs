@@ -6,21 +6,18 @@ use std::time::Duration;
 
 use dfnode_base::ambient::Clock;
 use dfnode_gossip::Now;
-use dfnode_source::Source;
 use dfnode_store::Progress;
-use dfnode_tracker::{Digest, Extent, Meta, TaskId};
+use dfnode_tracker::{Digest, Extent, Meta, VersionId};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
-use tokio_util::sync::CancellationToken;
 use tracing::info;
 
-use super::admission::Admission;
+use super::Context;
 use super::audit::{Audit, Audited};
 use super::runs::{beyond, bytes_in, clip};
-use crate::driver::Stats;
-use crate::driver::access::AccessDecision;
+use crate::driver::access::{CallerId, Decision, Destination, Dismissal};
 use crate::driver::reads::for_source;
-use crate::driver::tasks::state::{Ready, TaskState};
+use crate::driver::tasks::{Ready, TaskState, same_kind, wanted};
 use crate::get::{
     CacheFile, DownloadSender, GetError, GetEvent, GetProgress, GetRequest, GetSummary, Gone,
     SourcePolicy, Started, UNCONFIRMED_NOTE,
@@ -29,49 +26,51 @@ use crate::get::{
 /// Minimum interval between progress events.
 const PROGRESS_PERIOD: Duration = Duration::from_millis(100);
 
-/// Produces the events of one download.
-pub(in crate::driver) struct Pump {
-    pub(in crate::driver) id: String,
-    pub(in crate::driver) task: TaskId,
-    pub(in crate::driver) sender: DownloadSender,
-    pub(in crate::driver) state: watch::Receiver<TaskState>,
-    pub(in crate::driver) access: watch::Receiver<AccessDecision>,
-    pub(in crate::driver) request: Arc<GetRequest>,
-    pub(in crate::driver) source: Source,
-    /// The caller gets no byte of any other version.
-    pub(in crate::driver) admission: watch::Receiver<Option<Admission>>,
-    pub(in crate::driver) stop: CancellationToken,
-    pub(in crate::driver) reported: LastReported,
-    pub(in crate::driver) stats: Arc<Stats>,
-    pub(in crate::driver) audit: Audit,
-    /// Whether the caller accepts a pipe when the cache is full.
-    pub(in crate::driver) takes_pipe: bool,
+/// The version that a caller may get.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Admission {
+    pub(super) version: VersionId,
+    /// Whether the source named it recently enough for this caller.
+    pub(super) is_confirmed: bool,
+}
+
+/// One caller's stay in a task.
+pub(in crate::driver) struct Session {
+    pub(super) context: Context,
+    pub(super) id: String,
+    pub(super) caller: CallerId,
+    pub(super) request: Arc<GetRequest>,
+    pub(super) sender: Arc<DownloadSender>,
+    pub(super) state: watch::Receiver<TaskState>,
+    /// The caller gets bytes only of a version that both the decision and the admission name.
+    pub(super) decision: watch::Receiver<Decision>,
+    pub(super) admission: watch::Receiver<Option<Admission>>,
+    pub(super) reported: LastReported,
+    pub(super) audit: Audit,
     /// Whether the caller has already waited for free space.
-    pub(in crate::driver) has_waited: bool,
+    pub(super) has_waited: bool,
 }
 
 /// How a caller leaves its task.
-pub(crate) enum Left {
+pub(super) enum Exit {
     /// It finished, failed or disconnected.
-    Done,
+    Ended,
     /// It belongs to another task.
-    Moved(DownloadSender),
+    Moved(Destination),
     /// It continues with a direct download.
-    Through {
-        sender: DownloadSender,
+    Direct {
         /// The number of bytes it had received, if it may return to the cache once there is free space.
         reached: Option<u64>,
     },
-    /// It waits for free space and tries again.
-    NoSpace {
-        sender: DownloadSender,
-        /// The length of the file; 0 if unknown.
-        bytes: u64,
-    },
+    /// It waits for free space for a file of this length (0 if unknown), and tries again.
+    NoSpace(u64),
 }
 
+/// The outcome of reporting to the caller: `None` if the session goes on.
+type Step = Result<Option<Exit>, Gone>;
+
 /// The state that was last reported to the caller.
-pub(in crate::driver) struct LastReported {
+pub(super) struct LastReported {
     began: Now,
     attempt: u64,
     completions: u64,
@@ -87,15 +86,6 @@ pub(in crate::driver) struct LastReported {
     had: Vec<Range<u64>>,
     epoch: Option<u32>,
     next_progress: Option<Instant>,
-}
-
-/// The pump's next action.
-enum Step {
-    Wait,
-    Ended,
-    Moved,
-    Through { reached: Option<u64> },
-    NoSpace(u64),
 }
 
 /// The state of the file.
@@ -114,7 +104,7 @@ enum Written {
 
 impl LastReported {
     /// Creates the baseline for a new caller, so that earlier events are not reported to it.
-    pub(in crate::driver) fn at(now: Now, state: &TaskState, had: Vec<Range<u64>>) -> Self {
+    pub(super) fn at(now: Now, state: &TaskState, had: Vec<Range<u64>>) -> Self {
         Self {
             began: now,
             attempt: state.attempt,
@@ -142,25 +132,17 @@ impl LastReported {
     }
 }
 
-impl Pump {
+impl Session {
     /// Runs until the caller leaves the task.
-    pub(in crate::driver) async fn run(mut self) -> Left {
+    pub(super) async fn run(&mut self) -> Exit {
         let deadline = self.request.timeout.map(|timeout| Instant::now() + timeout);
         let mut written: Option<watch::Receiver<Progress>> = None;
         let mut failed = None;
         loop {
             match failed.take().unwrap_or_else(|| self.step()) {
-                Ok(Step::Wait) => {}
-                Ok(Step::Ended) | Err(Gone) => return Left::Done,
-                Ok(Step::Moved) => return Left::Moved(self.sender),
-                Ok(Step::Through { reached }) => {
-                    let sender = self.sender;
-                    return Left::Through { sender, reached };
-                }
-                Ok(Step::NoSpace(bytes)) => {
-                    let sender = self.sender;
-                    return Left::NoSpace { sender, bytes };
-                }
+                Ok(None) => {}
+                Ok(Some(exit)) => return exit,
+                Err(Gone) => return Exit::Ended,
             }
             if self.reported.started.is_none() {
                 written = None;
@@ -173,14 +155,13 @@ impl Pump {
             }
             let is_closed = tokio::select! {
                 biased;
-                () = self.sender.gone() => return Left::Done,
-                () = self.stop.cancelled() => return Left::Done,
+                () = self.sender.gone() => return Exit::Ended,
                 () = at(deadline) => {
                     self.sender.fail(GetError::Timeout);
-                    return Left::Done;
+                    return Exit::Ended;
                 }
                 changed = self.state.changed() => changed.is_err(),
-                changed = self.access.changed() => changed.is_err(),
+                changed = self.decision.changed() => changed.is_err(),
                 changed = self.admission.changed() => changed.is_err(),
                 () = changed(&mut written) => false,
                 audited = self.audit.next(&self.sender) => {
@@ -196,33 +177,21 @@ impl Pump {
                 () = at(self.reported.next_progress) => false,
             };
             if is_closed {
-                return Left::Done;
+                return Exit::Ended;
             }
         }
     }
 
     /// Reports all changes since the last step.
-    fn step(&mut self) -> Result<Step, Gone> {
+    fn step(&mut self) -> Step {
         let state = self.state.borrow_and_update().clone();
-        let access = self.access.borrow_and_update().clone();
+        let decision = self.decision.borrow_and_update().clone();
         let admitted = self
             .admission
             .borrow_and_update()
             .map(|admission| admission.version);
-        match &access {
-            AccessDecision::Failed(error) => {
-                self.sender.fail(error.clone());
-                return Ok(Step::Ended);
-            }
-            AccessDecision::Through => {
-                self.part()?;
-                return Ok(Step::Through { reached: None });
-            }
-            AccessDecision::Moved => {
-                self.restart(&state)?;
-                return Ok(Step::Moved);
-            }
-            AccessDecision::Pending | AccessDecision::Granted => {}
+        if let Decision::Dismissed(why) = decision {
+            return self.leave(why, &state);
         }
         if state.failures > self.reported.failures
             && let Some(error) = state.failure.clone()
@@ -235,21 +204,39 @@ impl Pump {
         let is_complete =
             state.completions > self.reported.completions && state.completed == Some(state.attempt);
         let Some(ready) = &state.ready else {
-            return Ok(Step::Wait);
+            return Ok(None);
         };
-        if access != AccessDecision::Granted || admitted != Some(ready.meta.version) {
-            return Ok(Step::Wait);
+        if decision != Decision::Granted(ready.meta.version) || admitted != Some(ready.meta.version)
+        {
+            return Ok(None);
         }
         self.start(ready)?;
         self.progress(&state, ready, is_complete)
     }
 
+    fn leave(&mut self, why: Dismissal, state: &TaskState) -> Step {
+        Ok(Some(match why {
+            Dismissal::Failed(error) => {
+                self.sender.fail(error);
+                Exit::Ended
+            }
+            Dismissal::Direct => {
+                self.announce_restart()?;
+                Exit::Direct { reached: None }
+            }
+            Dismissal::Moved(to) => {
+                self.restart(state)?;
+                Exit::Moved(to)
+            }
+        }))
+    }
+
     /// Reports a failure to the caller, unless a fallback applies.
-    fn fail(&mut self, error: GetError, state: &TaskState) -> Result<Step, Gone> {
+    fn fail(&mut self, error: GetError, state: &TaskState) -> Step {
         if state.is_contradicted && self.can_ask_plainly(&error) {
-            info!(id = self.id, task = %self.task.short(), %error, "the source contradicts itself; asking it once more, for this caller alone");
-            self.part()?;
-            return Ok(Step::Through { reached: None });
+            info!(id = self.id, task = %self.caller.task.short(), %error, "the source contradicts itself; asking it once more, for this caller alone");
+            self.announce_restart()?;
+            return Ok(Some(Exit::Direct { reached: None }));
         }
         self.fail_for_lack_of_space(error, state.space_needed)
     }
@@ -262,34 +249,31 @@ impl Pump {
         self.request.source == SourcePolicy::Auto
             && self.request.content.is_none()
             && (self.request.digest.is_none() || can_check)
-            && !self.source.is_exhausted(&request)
+            && !self.context.source.is_exhausted(&request)
     }
 
     /// Reports a failure to the caller, unless the cause is local storage and the caller can wait or use a pipe.
-    fn fail_for_lack_of_space(
-        &mut self,
-        error: GetError,
-        space_needed: Option<u64>,
-    ) -> Result<Step, Gone> {
+    fn fail_for_lack_of_space(&mut self, error: GetError, space_needed: Option<u64>) -> Step {
+        let takes_pipe = self.request.pipe && self.request.source != SourcePolicy::Never;
         // A caller that has started and accepts no pipe gets the error at once, and resumes by itself.
-        let can_wait = !self.has_waited && (self.takes_pipe || self.reported.started.is_none());
+        let can_wait = !self.has_waited && (takes_pipe || self.reported.started.is_none());
         if let Some(bytes) = space_needed.filter(|_| can_wait) {
-            info!(id = self.id, task = %self.task.short(), %error, "cannot store the task; waiting for free space");
-            self.part()?;
-            return Ok(Step::NoSpace(bytes));
+            info!(id = self.id, task = %self.caller.task.short(), %error, "cannot store the task; waiting for free space");
+            self.announce_restart()?;
+            return Ok(Some(Exit::NoSpace(bytes)));
         }
-        if space_needed.is_none() || !self.takes_pipe {
+        if space_needed.is_none() || !takes_pipe {
             self.sender.fail(error);
-            return Ok(Step::Ended);
+            return Ok(Some(Exit::Ended));
         }
-        info!(id = self.id, task = %self.task.short(), %error, "cannot store the task; bypassing the cache");
-        self.part()?;
+        info!(id = self.id, task = %self.caller.task.short(), %error, "cannot store the task; bypassing the cache");
+        self.announce_restart()?;
         let reached = Some(self.reported.done_bytes);
-        Ok(Step::Through { reached })
+        Ok(Some(Exit::Direct { reached }))
     }
 
     /// Tells a caller that has started to discard what it has received.
-    fn part(&mut self) -> Result<(), Gone> {
+    fn announce_restart(&mut self) -> Result<(), Gone> {
         if self.reported.started.take().is_some() {
             self.sender.send(GetEvent::Restarted)?;
         }
@@ -297,7 +281,7 @@ impl Pump {
     }
 
     fn restart(&mut self, state: &TaskState) -> Result<(), Gone> {
-        self.part()?;
+        self.announce_restart()?;
         self.audit.restart();
         let completions = self.reported.completions;
         self.reported = LastReported {
@@ -342,7 +326,7 @@ impl Pump {
         let file = CacheFile(Arc::clone(&ready.file));
         let started = Started {
             id: self.id.clone(),
-            task: self.task,
+            task: self.caller.task,
             version: ready.meta.version,
             length,
             file,
@@ -351,18 +335,13 @@ impl Pump {
         self.sender.send(GetEvent::Started(started))
     }
 
-    fn again(&mut self, ready: &Ready) -> Result<Step, Gone> {
+    fn again(&mut self, ready: &Ready) -> Step {
         self.start(ready)?;
         self.reported.next_progress = Some(Instant::now());
-        Ok(Step::Wait)
+        Ok(None)
     }
 
-    fn progress(
-        &mut self,
-        state: &TaskState,
-        ready: &Ready,
-        is_complete: bool,
-    ) -> Result<Step, Gone> {
+    fn progress(&mut self, state: &TaskState, ready: &Ready, is_complete: bool) -> Step {
         let written = self.written(ready);
         match written {
             Written::Failed(error) => {
@@ -379,10 +358,10 @@ impl Pump {
                 // Skip the scan until a report is due, because it is linear in the number of blocks.
                 let due = self.reported.next_progress;
                 if due.is_some_and(|due| due > Instant::now()) {
-                    return Ok(Step::Wait);
+                    return Ok(None);
                 }
             }
-            Written::Gone => return Ok(Step::Wait),
+            Written::Gone => return Ok(None),
         }
         let length = ready.meta.layout.length();
         let wanted = wanted(self.request.range, length);
@@ -413,14 +392,14 @@ impl Pump {
         if !is_all
             || !is_complete && (self.request.range.is_none() || self.request.digest.is_some())
         {
-            return Ok(Step::Wait);
+            return Ok(None);
         }
         let is_checked = |wanted: &Digest| state.digests.iter().any(|got| same_kind(got, wanted));
         if !self.request.digest.as_ref().is_none_or(is_checked) || !self.audit.close(&wanted) {
-            return Ok(Step::Wait);
+            return Ok(None);
         }
         self.end(state, &ready.meta, done_bytes, cached)?;
-        Ok(Step::Ended)
+        Ok(Some(Exit::Ended))
     }
 
     /// Returns the state of the file.
@@ -455,13 +434,13 @@ impl Pump {
             });
             return Ok(());
         }
-        self.stats.from_cache.add(cached);
+        self.context.stats.from_cache.add(cached);
         let (from_peers, from_source) = self.split(state, bytes.saturating_sub(cached));
         let is_confirmed = self
             .admission
             .borrow()
             .is_some_and(|admission| admission.is_confirmed);
-        self.stats.unconfirmed.add(u64::from(!is_confirmed));
+        self.context.stats.unconfirmed.add(u64::from(!is_confirmed));
         let summary = GetSummary {
             bytes,
             seconds: (Clock::now() - self.reported.began).as_secs_f64(),
@@ -473,7 +452,7 @@ impl Pump {
             digest: found.cloned(),
             note: (!is_confirmed).then(|| UNCONFIRMED_NOTE.to_owned()),
         };
-        info!(id = self.id, task = %self.task.short(), bytes, from_peers, from_source, from_cache = cached, is_confirmed, "download done");
+        info!(id = self.id, task = %self.caller.task.short(), bytes, from_peers, from_source, from_cache = cached, is_confirmed, "download done");
         self.sender.send(GetEvent::Done(summary))
     }
 
@@ -494,27 +473,6 @@ impl Pump {
             (peers, fresh - peers)
         }
     }
-}
-
-/// The bytes of the file that a caller asked for.
-pub(in crate::driver) fn wanted(
-    range: Option<(u64, Option<u64>)>,
-    length: Option<u64>,
-) -> Range<u64> {
-    let end = length.unwrap_or(u64::MAX);
-    let (first, last) = range.unwrap_or((0, None));
-    let stop = last.map_or(end, |last| last.saturating_add(1).min(end));
-    first.min(stop)..stop
-}
-
-/// Whether two digests are made by the same algorithm.
-pub(in crate::driver) const fn same_kind(one: &Digest, two: &Digest) -> bool {
-    matches!(
-        (one, two),
-        (Digest::Sha256(_), Digest::Sha256(_))
-            | (Digest::Md5(_), Digest::Md5(_))
-            | (Digest::Blake3(_), Digest::Blake3(_))
-    )
 }
 
 async fn at(moment: Option<Instant>) {

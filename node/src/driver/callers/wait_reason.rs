@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use dfnode_gossip::Now;
-use dfnode_tracker::{SourceFailure, TaskId, WaitReason};
+use dfnode_tracker::{LocalTracker, TaskId, WaitReason};
 use futures::FutureExt as _;
 use tracing::info;
 
-use crate::driver::Driver;
-use crate::driver::access::AccessDecision;
-use crate::driver::tasks::{Entry, FileState, Waiting};
+use super::Callers;
+use crate::driver::access::Decision;
+use crate::driver::reads::Notice;
+use crate::driver::tasks::Tasks;
 
 /// How often callers are told the reason.
 const PUBLISH_INTERVAL: Duration = Duration::from_secs(1);
@@ -19,14 +20,14 @@ const FIRST_LOG_AFTER: Duration = Duration::from_secs(5);
 const SOURCE_ATTEMPTS: u32 = 5;
 
 /// Measures how long a task with callers has gained no block.
-pub(in crate::driver) struct Stall {
+pub(super) struct Stall {
     bytes: u64,
     since: Now,
     log_after: Duration,
 }
 
 impl Stall {
-    pub(in crate::driver) const fn new(now: Now, bytes: u64) -> Self {
+    pub(super) const fn new(now: Now, bytes: u64) -> Self {
         Self {
             bytes,
             since: now,
@@ -48,22 +49,21 @@ impl Stall {
     }
 }
 
-impl Driver {
+impl Callers {
     /// What the callers of a task wait for. `None` if it has none, or they only have to read the cache.
     pub(in crate::driver) fn wait_reason(
         &self,
-        task: &TaskId,
-        entry: &Entry,
+        tracker: &LocalTracker,
+        tasks: &Tasks,
+        task: TaskId,
     ) -> Option<WaitReason> {
-        if entry.callers.is_empty() {
-            return None;
-        }
-        if matches!(entry.file, FileState::Reserving) {
+        self.active.get(&task)?;
+        if tasks.is_reserving(task) {
             return Some(WaitReason::Room);
         }
-        let Some(reason) = self.tracker.wait_reason(task) else {
-            let mut callers = entry.callers.values();
-            let is_pending = callers.any(|one| *one.access.borrow() == AccessDecision::Pending);
+        let Some(reason) = tracker.wait_reason(&task) else {
+            let mut callers = self.callers_of(task);
+            let is_pending = callers.any(|(_, one)| *one.decision.borrow() == Decision::Pending);
             return is_pending.then_some(WaitReason::Validation);
         };
         // A transfer may be slow for a local reason.
@@ -71,59 +71,57 @@ impl Driver {
             if self.context.store.room().now_or_never().is_none() {
                 return Some(WaitReason::Room);
             }
-            if entry.limiter.is_exhausted() || self.context.limits.download.is_exhausted() {
+            if tasks.limiter(&task).is_exhausted() || self.context.limits.download.is_exhausted() {
                 return Some(WaitReason::Limit);
             }
         }
         Some(reason)
     }
 
-    /// Tells the callers of `task` that the source is sending.
-    pub(in crate::driver) fn publish_source_bytes(&self, task: &TaskId) {
-        for caller in self.callers_of(task) {
-            caller.wait_reason.reset_source();
-        }
-    }
-
-    /// Tells the callers of `task` that a request to the source has failed.
-    pub(in crate::driver) fn publish_source_failure(&self, task: &TaskId, failure: &SourceFailure) {
-        for caller in self.callers_of(task) {
+    /// Tells the callers of a task what its source does.
+    pub(in crate::driver) fn publish_notice(&self, notice: &Notice) {
+        let (Notice::Sending(task) | Notice::Failed(task, _)) = notice;
+        for (_, caller) in self.callers_of(*task) {
             let (wait, url) = (&caller.wait_reason, &caller.request.url);
-            wait.note_failure(url, failure, SOURCE_ATTEMPTS);
+            match notice {
+                Notice::Sending(_) => wait.reset_source(),
+                Notice::Failed(_, failure) => wait.note_failure(url, failure, SOURCE_ATTEMPTS),
+            }
         }
-    }
-
-    fn callers_of(&self, task: &TaskId) -> impl Iterator<Item = &Waiting> {
-        let entry = self.tasks.entries.get(task);
-        entry.into_iter().flat_map(|entry| entry.callers.values())
     }
 
     /// When [`Self::publish_wait_reasons`] is due. An idle node does not wake up for it.
     pub(in crate::driver) fn wait_reasons_due(&self) -> Option<Now> {
-        (!self.tasks.active.is_empty()).then(|| self.wait_reasons_published + PUBLISH_INTERVAL)
+        (!self.active.is_empty()).then(|| self.wait_reasons_published + PUBLISH_INTERVAL)
     }
 
     /// Tells callers what they wait for, and logs the tasks that make no progress.
-    pub(in crate::driver) fn publish_wait_reasons(&mut self, now: Now) {
+    pub(in crate::driver) fn publish_wait_reasons(
+        &mut self,
+        now: Now,
+        tracker: &mut LocalTracker,
+        tasks: &Tasks,
+    ) {
         self.wait_reasons_published = now;
-        let mut active = std::mem::take(&mut self.tasks.active);
-        for (task, stall) in &mut active {
+        let active: Vec<TaskId> = self.active.keys().copied().collect();
+        for task in active {
             // The limit changes when a caller leaves, and a low one can hold back a read's first bytes for long.
-            self.report_limit(now, task);
-            let Some(entry) = self.tasks.entries.get(task) else {
-                continue;
-            };
-            let reason = self.wait_reason(task, entry);
-            for caller in entry.callers.values() {
+            tasks.report_limit(now, tracker, &task);
+            let reason = self.wait_reason(tracker, tasks, task);
+            for (_, caller) in self.callers_of(task) {
                 caller.wait_reason.set(reason);
             }
-            let stalled = stall.update(now, self.context.store.readable_bytes(*task));
+            let bytes = self.context.store.readable_bytes(task);
+            let stalled = self
+                .active
+                .get_mut(&task)
+                .and_then(|stall| stall.update(now, bytes));
             if let (Some(reason), Some(stalled)) = (reason, stalled) {
-                let host = entry.url.as_ref().and_then(|url| url.host_str());
+                let first = self.callers_of(task).next();
+                let host = first.and_then(|(_, caller)| caller.request.url.host_str());
                 info!(task = %task.short(), host, seconds = stalled.as_secs(), "a download is waiting for {reason}");
             }
         }
-        self.tasks.active = active;
     }
 }
 

@@ -1,4 +1,81 @@
 //! Sends blocks to peers and receives theirs. Knows no caller.
 
-pub(super) mod received;
-pub(super) mod sends;
+mod peers;
+mod received;
+mod sends;
+
+use dfnode_gossip::{Now, PeerId};
+use dfnode_tracker::{BlockIndex, LocalTracker, TaskId};
+use dfnode_transport::BlockHeader;
+
+use self::peers::Peers;
+pub(super) use self::received::Received;
+pub(super) use self::sends::SendKey;
+use self::sends::{Sends, Sent};
+use super::mesh::Mesh;
+use super::tasks::Tasks;
+
+type Context = super::context::Context<Report>;
+
+/// An event or result from a background task.
+pub(super) enum Report {
+    /// An upload ended.
+    Sent { key: SendKey, turn: u64, sent: Sent },
+    /// A throttled block may be processed.
+    Admitted(Received),
+    /// A compressed block was decoded.
+    Decoded(Received),
+    /// A block is still throttled; the tracker must not time it out.
+    StillFlowing { from: PeerId, header: BlockHeader },
+    /// The store found a block damaged.
+    Damaged { task: TaskId, block: BlockIndex },
+}
+
+/// The uploads under way, and what has passed between this node and each peer.
+pub(super) struct Exchange {
+    context: Context,
+    sends: Sends,
+    peers: Peers,
+}
+
+impl Exchange {
+    pub(super) fn new(context: Context) -> Self {
+        Self {
+            context,
+            sends: Sends::default(),
+            peers: Peers::default(),
+        }
+    }
+
+    pub(super) const fn sends(&self) -> &Sends {
+        &self.sends
+    }
+
+    pub(super) const fn peers(&self) -> &Peers {
+        &self.peers
+    }
+
+    pub(super) fn handle_report(
+        &mut self,
+        now: Now,
+        tracker: &mut LocalTracker,
+        mesh: &mut Mesh,
+        tasks: &mut Tasks,
+        report: Report,
+    ) {
+        match report {
+            Report::Sent { key, turn, sent } => {
+                if self.sends.end(key, turn) {
+                    mesh.use_link(now, &key.to);
+                    self.handle_sent(now, tracker, tasks, key, sent);
+                }
+            }
+            Report::Admitted(received) => self.admit_block(now, tracker, tasks, received),
+            Report::Decoded(received) => self.handle_block(now, tracker, tasks, received),
+            Report::StillFlowing { from, header } => {
+                tracker.handle_flow(now, &from, &header.task, header.block);
+            }
+            Report::Damaged { task, block } => tasks.handle_damaged(now, tracker, task, block),
+        }
+    }
+}

@@ -5,16 +5,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use dfnode_gossip::{Now, PeerId};
 use dfnode_store::ReadError;
-use dfnode_tracker::{BlockDigest, BlockIndex, TaskId, VersionId};
+use dfnode_tracker::{BlockDigest, BlockIndex, LocalTracker, TaskId, VersionId};
 use dfnode_transport::{BlockHeader, Link, SendBlockError};
 use tokio::task::AbortHandle;
 use tracing::{debug, trace};
 
-use crate::driver::{Driver, DriverContext, Report};
+use super::{Context, Exchange, Report};
+use crate::driver::tasks::Tasks;
 
 /// One block on its way to one peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct SendKey {
+pub(in crate::driver) struct SendKey {
     pub(in crate::driver) to: PeerId,
     pub(in crate::driver) task: TaskId,
     pub(in crate::driver) block: BlockIndex,
@@ -39,25 +40,36 @@ impl Sends {
         self.running.len()
     }
 
+    /// Removes an upload that has ended. Returns `false` if it was cancelled or replaced.
+    pub(super) fn end(&mut self, key: SendKey, turn: u64) -> bool {
+        let running = self.running.get(&key);
+        running.is_some_and(|running| running.turn == turn) && self.running.remove(&key).is_some()
+    }
+
     /// The peers that are receiving uploads.
     pub(in crate::driver) fn receivers(&self) -> BTreeSet<PeerId> {
         self.running.keys().map(|key| key.to).collect()
     }
 }
 
-impl Driver {
-    /// Starts an upload.
-    pub(in crate::driver) fn send_block(&mut self, now: Now, key: SendKey, version: VersionId) {
-        let Some(link) = self.links.get(&key.to).cloned() else {
-            self.tracker
-                .handle_send_broken_off(now, key.to, &key.task, key.block);
+impl Exchange {
+    /// Starts an upload, if there is a link to the receiver.
+    pub(in crate::driver) fn send_block(
+        &mut self,
+        now: Now,
+        tracker: &mut LocalTracker,
+        link: Option<Link>,
+        key: SendKey,
+        version: VersionId,
+    ) {
+        let Some(link) = link else {
+            tracker.handle_send_broken_off(now, key.to, &key.task, key.block);
             return;
         };
-        self.links.touch(now, &key.to);
         let context = self.context.clone();
         // Protect the task from eviction during the upload.
         let in_use = self.context.store.hold(key.task);
-        let digest = self.tracker.digest(&key.task, key.block);
+        let digest = tracker.digest(&key.task, key.block);
         let turn = self.sends.next;
         self.sends.next += 1;
         let abort = self.context.spawn(async move {
@@ -79,34 +91,33 @@ impl Driver {
     }
 
     /// An upload ended.
-    pub(in crate::driver) fn handle_sent(&mut self, now: Now, key: SendKey, turn: u64, sent: Sent) {
-        let running = self.sends.running.get(&key);
-        if running.is_none_or(|running| running.turn != turn) {
-            return;
-        }
-        self.sends.running.remove(&key);
-        self.links.touch(now, &key.to);
-        if self.tasks.touch(&key.task) {
-            self.context.store.touch(key.task);
-        }
+    pub(super) fn handle_sent(
+        &mut self,
+        now: Now,
+        tracker: &mut LocalTracker,
+        tasks: &mut Tasks,
+        key: SendKey,
+        sent: Sent,
+    ) {
+        tasks.note_upload(key.task);
         if let Sent::All { bytes, saved } = sent {
             self.context.stats.saved_sending.add(saved);
-            self.tasks.count_saved(&key.task, saved);
+            tasks.count_saved(&key.task, saved);
             self.context.stats.to_peers.add(bytes);
             self.peers.sent(key.to, bytes);
         }
         let SendKey { to, task, block } = key;
         match sent {
-            Sent::All { .. } => self.tracker.handle_block_sent(now, to, &task, block, true),
-            Sent::BrokenOff => self.tracker.handle_send_broken_off(now, to, &task, block),
-            Sent::Unreadable => self.tracker.handle_block_sent(now, to, &task, block, false),
+            Sent::All { .. } => tracker.handle_block_sent(now, to, &task, block, true),
+            Sent::BrokenOff => tracker.handle_send_broken_off(now, to, &task, block),
+            Sent::Unreadable => tracker.handle_block_sent(now, to, &task, block, false),
         }
     }
 }
 
 /// How an upload ended.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Sent {
+pub(in crate::driver) enum Sent {
     /// The whole block was acknowledged. Compression `saved` so many of its `bytes`.
     All { bytes: u64, saved: u64 },
     /// The receiver did not want it any more, or the link is gone.
@@ -117,7 +128,7 @@ pub(crate) enum Sent {
 
 /// Sends a block.
 async fn upload(
-    context: &DriverContext,
+    context: &Context,
     link: &Link,
     key: SendKey,
     version: VersionId,

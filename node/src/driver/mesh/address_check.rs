@@ -16,7 +16,7 @@ use tokio::sync::Semaphore;
 use tokio::task::AbortHandle;
 use tokio::time::sleep;
 
-use crate::driver::{Driver, DriverContext};
+use super::{Context, Mesh};
 
 /// The limit on peers that are tested at once. Each test opens a few sockets.
 const MAX_CONCURRENT_CHECKS: usize = 16;
@@ -25,7 +25,7 @@ const FIRST_RETRY: Duration = Duration::from_secs(2);
 const MAX_RETRY: Duration = Duration::from_mins(5);
 
 /// The checks under way, at most one per link.
-pub(in crate::driver) struct AddressChecks {
+pub(super) struct AddressChecks {
     running: BTreeMap<PeerId, AbortHandle>,
     permits: Arc<Semaphore>,
 }
@@ -41,7 +41,7 @@ impl Default for AddressChecks {
 
 /// Where a peer accepts connections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::driver) enum Reach {
+pub(super) enum Reach {
     /// At the reported address, which it advertises.
     Advertised = 0,
     /// At the reported address, but at none that it advertises.
@@ -52,11 +52,11 @@ pub(in crate::driver) enum Reach {
 
 /// The result of a check. It names the tested record, so that a late or replayed report changes nothing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::driver) struct AddressReport {
-    pub(in crate::driver) reach: Reach,
-    pub(in crate::driver) peer: PeerId,
-    pub(in crate::driver) generation: u64,
-    pub(in crate::driver) addr: SocketAddr,
+pub(super) struct AddressReport {
+    pub(super) reach: Reach,
+    pub(super) peer: PeerId,
+    pub(super) generation: u64,
+    pub(super) addr: SocketAddr,
 }
 
 impl AddressReport {
@@ -73,7 +73,7 @@ impl AddressReport {
         bytes
     }
 
-    pub(in crate::driver) fn decode(bytes: &[u8]) -> Option<Self> {
+    pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
         let (reach, bytes) = bytes.split_first()?;
         let (peer, bytes) = bytes.split_first_chunk()?;
         let (generation, bytes) = bytes.split_first_chunk()?;
@@ -89,9 +89,9 @@ impl AddressReport {
     }
 }
 
-impl Driver {
+impl Mesh {
     /// Starts, restarts or ends the check of a peer whose link or record has changed.
-    pub(in crate::driver) fn check_address(&mut self, peer: PeerId) {
+    pub(super) fn check_address(&mut self, peer: PeerId) {
         if let Some(outdated) = self.address_checks.running.remove(&peer) {
             outdated.abort();
         }
@@ -110,7 +110,7 @@ impl Driver {
 }
 
 async fn report_until_reachable(
-    context: DriverContext,
+    context: Context,
     member: Member,
     seen: SocketAddr,
     permits: Arc<Semaphore>,
@@ -136,7 +136,7 @@ async fn report_until_reachable(
     }
 }
 
-async fn locate(context: &DriverContext, member: &Member, seen: SocketAddr) -> (Reach, SocketAddr) {
+async fn locate(context: &Context, member: &Member, seen: SocketAddr) -> (Reach, SocketAddr) {
     if let Some(addr) = first_reached(context, member.peer, &member.addrs).await {
         return (Reach::Advertised, addr);
     }
@@ -152,7 +152,7 @@ async fn locate(context: &DriverContext, member: &Member, seen: SocketAddr) -> (
 }
 
 async fn first_reached(
-    context: &DriverContext,
+    context: &Context,
     peer: PeerId,
     addrs: &[SocketAddr],
 ) -> Option<SocketAddr> {

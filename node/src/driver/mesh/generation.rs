@@ -8,6 +8,8 @@ use dfnode_base::disk::is_full;
 use dfnode_base::private_file;
 use tracing::warn;
 
+/// The file in the data folder that stores the generation.
+pub(crate) const GENERATION_FILE: &str = "generation";
 /// A generation is a number of at most twenty digits.
 const MAX_BYTES: u64 = 64;
 

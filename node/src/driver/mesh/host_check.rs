@@ -9,14 +9,14 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tracing::debug;
 
-use crate::driver::{Driver, Report};
+use super::{Mesh, Report};
 
 /// How long to wait for the connection. The tracker has given up on the peer by then.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of a peer's addresses that are tried.
 const MAX_ADDRS: usize = 3;
 
-impl Driver {
+impl Mesh {
     /// Connects to the port of `peer` in the background, and tells the tracker if that succeeds.
     pub(in crate::driver) fn check_host(&self, peer: PeerId) {
         if peer == self.context.me {

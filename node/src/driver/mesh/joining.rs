@@ -5,12 +5,13 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId};
+use dfnode_tracker::LocalTracker;
 use dfnode_transport::discovery::remembered::Remembered;
 use dfnode_transport::discovery::{Candidate, Discovery, FoundBy, JoinTarget, Tried};
 use dfnode_transport::{ConnectError, Link};
 use tracing::{info, warn};
 
-use crate::driver::{Driver, Report};
+use super::{Mesh, Report};
 use crate::get::Role;
 use crate::{Config, Warning};
 
@@ -37,8 +38,8 @@ pub(crate) struct Joining {
     pub(crate) targets: Vec<JoinTarget>,
     pub(crate) remembered: Remembered,
     /// When to start serving even if no member has responded.
-    pub(in crate::driver) give_up_at: Option<Now>,
-    pub(in crate::driver) ready: bool,
+    pub(super) give_up_at: Option<Now>,
+    pub(super) ready: bool,
     /// The deadline for pending name lookups.
     names_until: Now,
 }
@@ -71,7 +72,7 @@ impl Joining {
     }
 
     /// Extends the join timeout while names are still being resolved.
-    pub(in crate::driver) fn wait_for_names(&mut self, now: Now, discovery: &Discovery) {
+    pub(super) fn wait_for_names(&mut self, now: Now, discovery: &Discovery) {
         if let Some(at) = &mut self.give_up_at
             && *at <= now
             && now < self.names_until
@@ -82,7 +83,7 @@ impl Joining {
     }
 }
 
-impl Driver {
+impl Mesh {
     /// Dials a discovered address unless it belongs to a known member.
     pub(in crate::driver) fn handle_candidate(
         &mut self,
@@ -101,7 +102,7 @@ impl Driver {
     }
 
     /// Dials a member that answered a ping.
-    pub(in crate::driver) fn handle_ping_answer(&mut self, from: &PeerId) {
+    pub(super) fn handle_ping_answer(&mut self, from: &PeerId) {
         let Some(addr) = self.context.transport.places_of(from)[0] else {
             return;
         };
@@ -122,7 +123,7 @@ impl Driver {
     }
 
     /// Handles the result of dialling a candidate.
-    pub(in crate::driver) fn handle_joined(
+    pub(super) fn handle_joined(
         &mut self,
         discovery: &mut Discovery,
         candidate: Candidate,
@@ -142,7 +143,7 @@ impl Driver {
 
     /// Dials again later if the push/pull that was to join the cluster has ended without a member, as when a twin's link
     /// replaces this node's.
-    pub(in crate::driver) fn check_joined(&mut self, discovery: &mut Discovery, peer: &PeerId) {
+    pub(super) fn check_joined(&mut self, discovery: &mut Discovery, peer: &PeerId) {
         if let Some(candidate) = self.joining.syncing.remove(peer)
             && self.is_alone()
         {
@@ -151,7 +152,7 @@ impl Driver {
     }
 
     /// Explains why the node has not joined. Targets from an earlier start matter only while it is alone.
-    pub(in crate::driver) fn join_warnings(&self, discovery: &Discovery) -> Vec<Warning> {
+    pub(super) fn join_warnings(&self, discovery: &Discovery) -> Vec<Warning> {
         if !self.joining.is_configured && !self.is_alone() {
             return Vec::new();
         }
@@ -160,7 +161,7 @@ impl Driver {
     }
 
     /// Remembers the cluster as soon as the node has its first peer.
-    pub(in crate::driver) fn note_first_peer(&mut self) {
+    pub(super) fn note_first_peer(&mut self) {
         if !self.context.joined.is_cancelled() {
             self.context.joined.cancel();
             self.remember_members();
@@ -175,7 +176,7 @@ impl Driver {
     }
 
     /// Saves member addresses, so that the node can rejoin after a restart.
-    pub(in crate::driver) fn remember_members(&mut self) {
+    pub(super) fn remember_members(&mut self) {
         let own = &self.gossip.me().addrs;
         // Containers on different hosts may have the same address.
         let addrs = self.gossip.members().filter_map(|member| {
@@ -201,7 +202,7 @@ impl Driver {
     }
 
     /// Enables the tracker once gossip has synchronized, or there is no cluster to wait for.
-    pub(in crate::driver) fn check_ready(&mut self, now: Now) {
+    pub(in crate::driver) fn check_ready(&mut self, now: Now, tracker: &mut LocalTracker) {
         let is_late = self.joining.give_up_at.is_none_or(|at| now >= at);
         if self.joining.ready || !is_late && !self.gossip.synced() {
             return;
@@ -209,6 +210,6 @@ impl Driver {
         self.joining.ready = true;
         self.joining.give_up_at = None;
         info!(members = self.gossip.members().count(), "ready");
-        self.tracker.set_ready(now);
+        tracker.set_ready(now);
     }
 }

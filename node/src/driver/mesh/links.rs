@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dfnode_gossip::{Member, Now, PeerId};
-use dfnode_tracker::{LinkState, Message, PeerRef, wire};
+use dfnode_tracker::{LinkState, LocalTracker, Message, PeerRef, wire};
 use dfnode_transport::{Close, Link, PacketKind, is_lost};
 use tracing::{debug, info};
 
-use crate::driver::{Driver, Report};
+use super::{Mesh, Report};
 
 /// The longest message that travels in a sealed packet instead of on a connection.
 const MAX_PACKET_MESSAGE_BYTES: usize = 1100;
@@ -33,7 +33,7 @@ const RENEWALS: u64 = 1000;
 /// Gossip usually reports a member's restart within this time.
 const GOSSIP_DELAY: Duration = Duration::from_secs(2);
 
-/// The driver's open and pending links.
+/// The open and pending links.
 #[derive(Default)]
 pub(in crate::driver) struct Links {
     up: BTreeMap<PeerId, Up>,
@@ -75,7 +75,7 @@ impl Links {
     }
 
     /// Resets a link's idle timer.
-    pub(in crate::driver) fn touch(&mut self, now: Now, peer: &PeerId) {
+    pub(super) fn touch(&mut self, now: Now, peer: &PeerId) {
         if let Some(up) = self.up.get_mut(peer) {
             up.last_used = now;
         }
@@ -136,24 +136,50 @@ impl Links {
     }
 }
 
-impl Driver {
+impl Mesh {
     /// Sends a tracker message over a link or in a packet.
-    pub(in crate::driver) fn send_message(&mut self, now: Now, to: PeerId, message: &Message) {
-        if let Some(confirmation) = self.tracker.confirmation(now, &to, message) {
+    pub(in crate::driver) fn send_message(
+        &mut self,
+        now: Now,
+        tracker: &mut LocalTracker,
+        to: PeerId,
+        message: &Message,
+    ) {
+        if let Some(confirmation) = tracker.confirmation(now, &to, message) {
             self.send_encoded(
                 now,
+                tracker,
                 to,
                 wire::encode_confirmation(&confirmation).into(),
                 false,
             );
         }
-        self.send_encoded(now, to, wire::encode(message).into(), message.needs_link());
-        if let Some(limit) = self.tracker.rate_limit(message) {
-            self.send_encoded(now, to, wire::encode_rate_limit(&limit).into(), false);
+        self.send_encoded(
+            now,
+            tracker,
+            to,
+            wire::encode(message).into(),
+            message.needs_link(),
+        );
+        if let Some(limit) = tracker.rate_limit(message) {
+            self.send_encoded(
+                now,
+                tracker,
+                to,
+                wire::encode_rate_limit(&limit).into(),
+                false,
+            );
         }
     }
 
-    fn send_encoded(&mut self, now: Now, to: PeerId, bytes: Bytes, needs_link: bool) {
+    fn send_encoded(
+        &mut self,
+        now: Now,
+        tracker: &mut LocalTracker,
+        to: PeerId,
+        bytes: Bytes,
+        needs_link: bool,
+    ) {
         self.context.stats.messages_sent.add(1);
         let fits = bytes.len() <= MAX_PACKET_MESSAGE_BYTES && !needs_link;
         self.close_unroutable_links(now, &to);
@@ -176,6 +202,7 @@ impl Driver {
         self.links.wait(to, bytes);
         self.connect(
             now,
+            tracker,
             &PeerRef {
                 peer: to,
                 addr: None,
@@ -211,7 +238,7 @@ impl Driver {
     }
 
     /// Sends a sealed packet to the address where the peer was last heard, or else to its advertised addresses.
-    pub(in crate::driver) fn send_packet(
+    pub(super) fn send_packet(
         &self,
         kind: PacketKind,
         to: &PeerId,
@@ -234,9 +261,14 @@ impl Driver {
     }
 
     /// Connects to a peer and reports the result to the tracker.
-    pub(in crate::driver) fn connect(&mut self, now: Now, peer: &PeerRef) {
+    pub(in crate::driver) fn connect(
+        &mut self,
+        now: Now,
+        tracker: &mut LocalTracker,
+        peer: &PeerRef,
+    ) {
         if self.links.open(&peer.peer).is_some() {
-            self.tracker.handle_link(now, peer.peer, LinkState::Up);
+            tracker.handle_link(now, peer.peer, LinkState::Up);
             return;
         }
         if !self.links.dialing.insert(peer.peer) {
@@ -260,11 +292,7 @@ impl Driver {
     }
 
     /// Every address that a peer might be reached at, the likeliest first.
-    pub(in crate::driver) fn addrs_of(
-        &self,
-        peer: &PeerId,
-        hint: Option<SocketAddr>,
-    ) -> Vec<SocketAddr> {
+    pub(super) fn addrs_of(&self, peer: &PeerId, hint: Option<SocketAddr>) -> Vec<SocketAddr> {
         let heard = self.context.transport.places_of(peer);
         let said = self
             .gossip
@@ -281,9 +309,10 @@ impl Driver {
     }
 
     /// Handles the end of a dial. Success is reported separately, as `Arrival::LinkUp`.
-    pub(in crate::driver) fn handle_dialed(
+    pub(super) fn handle_dialed(
         &mut self,
         now: Now,
+        tracker: &mut LocalTracker,
         peer: PeerId,
         result: Result<(), String>,
     ) {
@@ -293,12 +322,17 @@ impl Driver {
         {
             debug!(peer = %peer.short(), error, "no connection");
             self.links.waiting.remove(&peer);
-            self.tracker.handle_link(now, peer, LinkState::Down);
+            tracker.handle_link(now, peer, LinkState::Down);
         }
     }
 
     /// Registers an authenticated link and sends the messages queued for it.
-    pub(in crate::driver) fn handle_link_up(&mut self, now: Now, link: Link) {
+    pub(in crate::driver) fn handle_link_up(
+        &mut self,
+        now: Now,
+        tracker: &mut LocalTracker,
+        link: Link,
+    ) {
         let peer = link.peer();
         debug!(peer = %peer.short(), addr = %link.remote(), "link up");
         for message in self.links.waiting.remove(&peer).unwrap_or_default() {
@@ -318,21 +352,26 @@ impl Driver {
             },
         );
         self.check_address(peer);
-        self.tracker.handle_link(now, peer, LinkState::Up);
+        tracker.handle_link(now, peer, LinkState::Up);
     }
 
     /// A connection is gone.
-    pub(in crate::driver) fn handle_link_down(&mut self, now: Now, peer: PeerId) {
+    pub(in crate::driver) fn handle_link_down(
+        &mut self,
+        now: Now,
+        tracker: &mut LocalTracker,
+        peer: PeerId,
+    ) {
         if self.links.up.remove(&peer).is_some() {
             debug!(peer = %peer.short(), "link down");
             self.check_address(peer);
-            self.tracker.handle_link(now, peer, LinkState::Down);
+            tracker.handle_link(now, peer, LinkState::Down);
         }
     }
 
     /// Updates a member's addresses and closes a link to its previous process. Otherwise messages and packets would go
     /// to the dead process until a timeout.
-    pub(in crate::driver) fn follow(&mut self, now: Now, member: &Member) {
+    pub(super) fn follow(&mut self, now: Now, member: &Member) {
         let transport = &self.context.transport;
         transport.set_told_addrs(&member.peer, &member.addrs);
         if let Some(link) = self.links.outlived(now, member) {
@@ -343,16 +382,21 @@ impl Driver {
 
     /// Tells the tracker which peers acknowledge their uploads. A peer whose event loop hangs may keep doing so until
     /// gossip declares it down.
-    pub(in crate::driver) fn report_acks(&mut self, now: Now) {
-        for peer in self.sends.receivers() {
+    pub(in crate::driver) fn report_acks(
+        &mut self,
+        now: Now,
+        tracker: &mut LocalTracker,
+        receivers: BTreeSet<PeerId>,
+    ) {
+        for peer in receivers {
             if self.links.takes(now, &peer) {
-                self.tracker.handle_taken(now, &peer);
+                tracker.handle_taken(now, &peer);
             }
         }
     }
 
     /// Closes links that have been unused for [`LINK_IDLE`].
-    pub(in crate::driver) fn close_idle_links(&mut self, now: Now) {
+    pub(super) fn close_idle_links(&self, now: Now) {
         for peer in self.links.idle(now) {
             info!(peer = %peer.short(), "closing an idle link");
             self.context.transport.close(&peer, Close::Unwanted);

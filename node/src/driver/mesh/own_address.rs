@@ -8,8 +8,8 @@ use dfnode_gossip::{MAX_ADDRS, Member, Now};
 use dfnode_transport::is_private;
 use tracing::{info, warn};
 
+use super::Mesh;
 use super::address_check::{AddressReport, Reach};
-use crate::driver::Driver;
 use crate::{Warning, WarningKind};
 
 /// The limit on learned addresses. The other places are left to the host's own.
@@ -20,7 +20,7 @@ const MIN_LIFETIME: Duration = Duration::from_mins(5);
 const SHARED_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// What the node knows about its own reachability.
-pub(in crate::driver) struct OwnAddress {
+pub(super) struct OwnAddress {
     /// The addresses that the node started with.
     initial: Vec<SocketAddr>,
     /// Oldest first.
@@ -32,7 +32,7 @@ pub(in crate::driver) struct OwnAddress {
 }
 
 impl OwnAddress {
-    pub(in crate::driver) fn new(me: &Member) -> Self {
+    pub(super) fn new(me: &Member) -> Self {
         Self {
             initial: me.addrs.clone(),
             learned: VecDeque::new(),
@@ -43,7 +43,7 @@ impl OwnAddress {
     }
 
     /// Why peers cannot reach this node, if that is known.
-    pub(in crate::driver) fn warning(&self) -> Option<Warning> {
+    pub(super) fn warning(&self) -> Option<Warning> {
         self.reported.as_ref().or(self.shared.as_ref()).cloned()
     }
 
@@ -66,9 +66,9 @@ impl OwnAddress {
     }
 }
 
-impl Driver {
+impl Mesh {
     /// Handles a peer's report on where it reaches this node.
-    pub(in crate::driver) fn handle_address_report(&mut self, now: Now, bytes: &[u8]) {
+    pub(super) fn handle_address_report(&mut self, now: Now, bytes: &[u8]) {
         let (me, about) = (self.gossip.me(), &self.context.about);
         let is_current =
             |report: &AddressReport| report.peer == me.peer && report.generation == me.generation;
@@ -105,7 +105,7 @@ impl Driver {
     }
 
     /// Warns if another member has all of this node's addresses. That shows even if no peer sends reports.
-    pub(in crate::driver) fn check_shared_address(&mut self, now: Now) {
+    pub(super) fn check_shared_address(&mut self, now: Now) {
         let (addrs, own) = (&self.gossip.me().addrs, &mut self.own_address);
         let has_all = |member: &Member| addrs.iter().all(|addr| member.addrs.contains(addr));
         let is_shared = self.gossip.members().any(has_all);

@@ -1,18 +1,17 @@
-//! Network I/O for the gossip state machine: packets and push/pull exchanges.
+//! Exchanges the gossip state with members: state hashes and push/pulls.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use bytes::Bytes;
 use dfnode_gossip::{Member, Now, PeerId};
-use dfnode_tracker::wire;
-use dfnode_transport::{Close, Link, PacketKind, SyncReply};
+use dfnode_tracker::LocalTracker;
+use dfnode_transport::{Link, PacketKind, SyncReply};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
-use tracing::{debug, trace, warn};
+use tracing::{debug, warn};
 
-use crate::driver::{Driver, DriverContext, Report};
+use super::{Context, Mesh, Report};
 
 /// Timeout of a push/pull. There is no retry, because push/pulls are periodic.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(10);
@@ -25,97 +24,19 @@ const HASH_RESPONSE: u8 = 1;
 
 /// The exchanges of state under way.
 #[derive(Default)]
-pub(in crate::driver) struct Syncs {
+pub(super) struct Syncs {
     /// Members with which this node has begun a push/pull.
     running: BTreeSet<PeerId>,
     /// Members that were asked for their state hash.
     hash_requests: BTreeSet<PeerId>,
 }
 
-impl Driver {
-    /// Dispatches a decrypted packet.
-    pub(in crate::driver) fn handle_packet(
-        &mut self,
-        now: Now,
-        kind: PacketKind,
-        from: PeerId,
-        bytes: &Bytes,
-    ) {
-        match kind {
-            PacketKind::Gossip => {
-                self.context.stats.gossip_received.add(bytes.len() as u64);
-                if let Err(violation) = self.gossip.handle_datagram(now, from, bytes) {
-                    self.note_violation(from, &violation);
-                }
-            }
-            PacketKind::Tracker => self.handle_packet_message(now, from, bytes),
-            PacketKind::Glance => self.handle_state_hash(from, bytes),
-            PacketKind::Address => self.handle_address_report(now, bytes),
-        }
-    }
-
-    /// Handles a tracker message that arrived in a packet.
-    ///
-    /// Any member can forge `from`, so messages that require a link are ignored and violations are not attributed.
-    fn handle_packet_message(&mut self, now: Now, from: PeerId, bytes: &[u8]) {
-        self.context.stats.messages_received.add(1);
-        match wire::decode(bytes) {
-            Ok(Some(message)) if message.needs_link() => {
-                trace!(peer = %from.short(), ?message, "a message without its link");
-            }
-            Ok(Some(message)) => {
-                trace!(peer = %from.short(), ?message, "message in a packet");
-                if let Err(violation) = self.tracker.handle_message(now, from, message) {
-                    debug!(peer = %from.short(), %violation, "a packet was dropped");
-                }
-            }
-            Ok(None) => self.handle_other_kind(now, from, bytes),
-            Err(error) => debug!(peer = %from.short(), %error, "a packet was dropped"),
-        }
-    }
-
-    /// Handles a tracker message that arrived over a link.
-    pub(in crate::driver) fn handle_message(&mut self, now: Now, from: PeerId, bytes: &[u8]) {
-        self.context.stats.messages_received.add(1);
-        self.links.touch(now, &from);
-        match wire::decode(bytes) {
-            Ok(Some(message)) => {
-                trace!(peer = %from.short(), ?message, "message");
-                if let Err(violation) = self.tracker.handle_message(now, from, message) {
-                    self.note_violation(from, &violation);
-                    self.context.transport.close(&from, Close::Violation);
-                }
-            }
-            Ok(None) => self.handle_other_kind(now, from, bytes),
-            Err(error) => {
-                self.note_violation(from, &error);
-                self.context.transport.close(&from, Close::Violation);
-            }
-        }
-    }
-
-    /// Handles a confirmation or a rate limit, and skips a message of any other kind.
-    fn handle_other_kind(&mut self, now: Now, from: PeerId, bytes: &[u8]) {
-        match wire::decode_confirmation(bytes) {
-            Ok(Some(confirmation)) => {
-                trace!(peer = %from.short(), ?confirmation, "message");
-                self.tracker.handle_confirmation(now, &confirmation);
-            }
-            Ok(None) => self.handle_rate_limit(now, from, bytes),
-            Err(error) => debug!(peer = %from.short(), %error, "a message was dropped"),
-        }
-    }
-
-    fn note_violation(&self, from: PeerId, violation: &dyn std::fmt::Display) {
-        self.context.stats.violations.add(1);
-        debug!(peer = %from.short(), %violation, "a peer broke the protocol");
-    }
-
+impl Mesh {
     /// Compares state hashes with a member, to connect only if they differ.
     ///
     /// A handshake costs 7 kB, more than all other gossip of an idle node. The comparison is skipped if a link exists,
     /// the member is considered down, or this node has not joined yet.
-    pub(in crate::driver) fn compare_state_with(&mut self, member: &Member) {
+    pub(super) fn compare_state_with(&mut self, member: &Member) {
         let peer = member.peer;
         let connected = self.context.transport.link(&peer).is_some();
         if connected || !self.gossip.synced() || self.gossip.member(&peer).is_none() {
@@ -130,7 +51,7 @@ impl Driver {
     }
 
     /// Sends a packet so that the peer learns this node's current address.
-    pub(in crate::driver) fn announce_address(&self, peer: &PeerId) {
+    pub(super) fn announce_address(&self, peer: &PeerId) {
         self.send_state_hash(peer, None, HASH_RESPONSE);
     }
 
@@ -150,7 +71,7 @@ impl Driver {
     }
 
     /// Handles a member's state hash.
-    fn handle_state_hash(&mut self, from: PeerId, bytes: &[u8]) {
+    pub(super) fn handle_state_hash(&mut self, from: PeerId, bytes: &[u8]) {
         let Some((tag, state_hash)) = bytes.split_first() else {
             return;
         };
@@ -171,7 +92,7 @@ impl Driver {
     }
 
     /// Connects to a member and starts a push/pull.
-    pub(in crate::driver) fn sync_with(&mut self, member: &Member) {
+    pub(super) fn sync_with(&mut self, member: &Member) {
         let peer = member.peer;
         let mut addrs = self.addrs_of(&peer, None);
         addrs.extend(
@@ -196,7 +117,7 @@ impl Driver {
     }
 
     /// Starts a push/pull over an existing link.
-    pub(in crate::driver) fn sync_over(&mut self, link: Link) {
+    pub(super) fn sync_over(&mut self, link: Link) {
         let peer = link.peer();
         if !self.syncs.running.insert(peer) {
             return;
@@ -208,18 +129,8 @@ impl Driver {
         });
     }
 
-    /// Produces the first message of a push/pull.
-    pub(in crate::driver) fn handle_sync_start(
-        &mut self,
-        now: Now,
-        open: oneshot::Sender<Vec<u8>>,
-    ) {
-        // The push/pull may have been cancelled.
-        let _ = open.send(self.gossip.sync_open(now));
-    }
-
     /// Handles the response to our first message and produces the last one.
-    pub(in crate::driver) fn handle_sync_answer(
+    pub(super) fn handle_sync_answer(
         &mut self,
         now: Now,
         from: PeerId,
@@ -232,27 +143,21 @@ impl Driver {
             }
             Err(violation) => self.note_violation(from, &violation),
         }
-        self.check_ready(now);
     }
 
     /// A push/pull that we began has ended.
-    pub(in crate::driver) fn handle_sync_ended(
-        &mut self,
-        now: Now,
-        peer: PeerId,
-        result: Result<(), String>,
-    ) {
+    pub(super) fn handle_sync_ended(&mut self, peer: PeerId, result: Result<(), String>) {
         self.syncs.running.remove(&peer);
         if let Err(error) = result {
             debug!(peer = %peer.short(), error, "push/pull failed");
         }
-        self.check_ready(now);
     }
 
     /// A peer began a push/pull.
     pub(in crate::driver) fn handle_sync_open(
         &mut self,
         now: Now,
+        tracker: &mut LocalTracker,
         from: PeerId,
         open: &[u8],
         reply: SyncReply,
@@ -261,7 +166,7 @@ impl Driver {
             Ok(answer) => answer,
             Err(violation) => return self.note_violation(from, &violation),
         };
-        self.check_ready(now);
+        self.check_ready(now, tracker);
         let context = self.context.clone();
         self.context.spawn(async move {
             match timeout(SYNC_TIMEOUT, reply.answer(answer)).await {
@@ -273,7 +178,7 @@ impl Driver {
     }
 
     /// The last message of a push/pull that a peer began.
-    pub(in crate::driver) fn handle_sync_last(&mut self, now: Now, from: PeerId, last: &[u8]) {
+    pub(super) fn handle_sync_last(&mut self, now: Now, from: PeerId, last: &[u8]) {
         if let Err(violation) = self.gossip.sync_close(now, from, last) {
             self.note_violation(from, &violation);
         }
@@ -287,8 +192,8 @@ impl Driver {
     }
 
     /// Saves a raised generation, so that the next start uses a higher one.
-    pub(in crate::driver) fn store_generation(&self, generation: u64) {
-        let path = self.context.data.join(crate::driver::GENERATION_FILE);
+    pub(super) fn store_generation(&self, generation: u64) {
+        let path = self.context.data.join(super::generation::GENERATION_FILE);
         self.context.tasks.spawn_blocking(move || {
             if let Err(error) = super::generation::store(&path, generation) {
                 warn!(%error, "the node's generation could not be stored");
@@ -298,24 +203,20 @@ impl Driver {
 }
 
 /// Runs the initiator's side of the three-message push/pull.
-async fn exchange(context: &DriverContext, link: &Link) -> Result<(), String> {
+async fn exchange(context: &Context, link: &Link) -> Result<(), String> {
     let from = link.peer();
-    let (open, opening) = oneshot::channel();
-    context.report(Report::SyncStart { open }).await;
-    let opening = opening.await.map_err(|_| "the node stops".to_owned())?;
+    let opening = context.request(|open| Report::SyncStart { open }).await;
+    let opening = opening.ok_or("the node stops")?;
     let talk = async {
         let mut talk = link
             .sync(opening)
             .await
             .map_err(|error| error.to_string())?;
-        let (last, closing) = oneshot::channel();
         let answer = std::mem::take(&mut talk.answer);
-        context
-            .report(Report::SyncAnswer { from, answer, last })
+        let closing = context
+            .request(|last| Report::SyncAnswer { from, answer, last })
             .await;
-        let closing = closing
-            .await
-            .map_err(|_| "the answer made no sense".to_owned())?;
+        let closing = closing.ok_or("the answer made no sense")?;
         talk.finish(closing)
             .await
             .map_err(|error| error.to_string())

@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 use tracing::info;
 
-use crate::driver::{Driver, DriverContext, Report};
+use super::{Context, Mesh, Report};
 
 /// A node waits as long as it has run before it dials a rival, up to this limit. The younger twin thus notices first,
 /// and the older one keeps its identity.
@@ -27,16 +27,16 @@ const MAX_REMEMBERED: usize = 64;
 
 /// What the loop knows about rival records.
 #[derive(Default)]
-pub(in crate::driver) struct Rivals {
+pub(super) struct Rivals {
     /// The addresses to dial next.
     to_dial: watch::Sender<Vec<SocketAddr>>,
     /// The addresses of the records that have overtaken this node, newest first.
     overtakings: VecDeque<Vec<SocketAddr>>,
 }
 
-impl Driver {
+impl Mesh {
     /// Starts the background tasks that look for twins.
-    pub(in crate::driver) fn watch_for_twins(&self) {
+    pub(super) fn watch_for_twins(&self) {
         let (context, to_dial) = (&self.context, self.rivals.to_dial.subscribe());
         let doubt = context.transport.twins().doubt.subscribe();
         context.spawn(dial_rivals(context.clone(), to_dial));
@@ -44,7 +44,7 @@ impl Driver {
     }
 
     /// Examines the rival record that gossip has seen, if any.
-    pub(in crate::driver) fn check_rival(&mut self) {
+    pub(super) fn check_rival(&mut self) {
         let Some(Rival {
             member, is_ahead, ..
         }) = self.gossip.take_rival()
@@ -69,7 +69,7 @@ impl Driver {
     }
 
     /// Fetches this node's record from `peer` or any member, to see a twin's record and overtake it.
-    pub(in crate::driver) fn handle_doubt(&mut self, peer: Option<PeerId>) {
+    pub(super) fn handle_doubt(&mut self, peer: Option<PeerId>) {
         let named = peer.and_then(|peer| self.gossip.member(&peer));
         if let Some(member) = named.or_else(|| self.gossip.members().next()).cloned() {
             self.sync_with(&member);
@@ -77,7 +77,7 @@ impl Driver {
     }
 }
 
-async fn dial_rivals(context: DriverContext, mut to_dial: watch::Receiver<Vec<SocketAddr>>) {
+async fn dial_rivals(context: Context, mut to_dial: watch::Receiver<Vec<SocketAddr>>) {
     while to_dial.changed().await.is_ok() {
         let addrs = to_dial.borrow_and_update().clone();
         let uptime = Clock::now().saturating_since(context.about.began);
@@ -87,7 +87,7 @@ async fn dial_rivals(context: DriverContext, mut to_dial: watch::Receiver<Vec<So
     }
 }
 
-async fn report_doubts(context: DriverContext, mut doubt: watch::Receiver<Option<PeerId>>) {
+async fn report_doubts(context: Context, mut doubt: watch::Receiver<Option<PeerId>>) {
     while doubt.changed().await.is_ok() {
         sleep(SYNC_DELAY).await;
         let peer = *doubt.borrow_and_update();

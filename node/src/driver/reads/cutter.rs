@@ -8,7 +8,7 @@ use dfnode_base::buffers::Buffer;
 use dfnode_tracker::{BlockIndex, Layout};
 
 /// Buffers bytes until a block is complete, across any number of responses.
-pub(in crate::driver) struct Cutter {
+pub(super) struct Cutter {
     layout: Layout,
     run: Range<u32>,
     next: u32,
@@ -20,7 +20,7 @@ pub(in crate::driver) struct Cutter {
 
 impl Cutter {
     /// Creates a cutter for the blocks of `run`. `begun` is the stored prefix of the first block.
-    pub(in crate::driver) fn new(layout: Layout, run: Range<u32>, begun: &[u8]) -> Self {
+    pub(super) fn new(layout: Layout, run: Range<u32>, begun: &[u8]) -> Self {
         let mut cutter = Self {
             layout,
             next: run.start,
@@ -36,25 +36,25 @@ impl Cutter {
     }
 
     /// The offset in the resource of the next byte that is needed.
-    pub(in crate::driver) fn position(&self) -> u64 {
+    pub(super) fn position(&self) -> u64 {
         self.layout.range_of(BlockIndex(self.next)).start + self.filled as u64
     }
 
     /// Starts a response whose first byte is at `offset`. Returns `false` if that would leave a gap.
     #[must_use]
-    pub(in crate::driver) fn begin_answer(&mut self, offset: u64) -> bool {
+    pub(super) fn begin_answer(&mut self, offset: u64) -> bool {
         let skip = self.position().checked_sub(offset);
         self.skip = skip.unwrap_or_default();
         skip.is_some()
     }
 
     /// The blocks that are still to be cut.
-    pub(in crate::driver) const fn rest(&self) -> Range<u32> {
+    pub(super) const fn rest(&self) -> Range<u32> {
         self.next..self.run.end
     }
 
     /// The buffered prefix of an incomplete block, if any.
-    pub(in crate::driver) fn begun(&self) -> Option<(BlockIndex, &[u8])> {
+    pub(super) fn begun(&self) -> Option<(BlockIndex, &[u8])> {
         let is_begun = !self.is_done() && self.filled > 0;
         is_begun.then(|| (BlockIndex(self.next), &self.buffer[..self.filled]))
     }
@@ -62,7 +62,7 @@ impl Cutter {
     /// Takes as much of `bytes` as the current block lacks; returns the block once it is whole.
     ///
     /// Call it until `bytes` is empty or the run [is done](Self::is_done).
-    pub(in crate::driver) fn push(&mut self, bytes: &mut Bytes) -> Option<(BlockIndex, Bytes)> {
+    pub(super) fn push(&mut self, bytes: &mut Bytes) -> Option<(BlockIndex, Bytes)> {
         let skipped = usize::try_from(self.skip)
             .unwrap_or(usize::MAX)
             .min(bytes.len());
@@ -78,13 +78,13 @@ impl Cutter {
     }
 
     /// The last, shorter block of a stream that has ended here.
-    pub(in crate::driver) fn finish(&mut self) -> Option<(BlockIndex, Bytes)> {
+    pub(super) fn finish(&mut self) -> Option<(BlockIndex, Bytes)> {
         let is_last_of_stream = self.layout.length().is_none() && self.filled > 0;
         is_last_of_stream.then(|| self.cut())
     }
 
     /// Whether every block of the run was cut.
-    pub(in crate::driver) const fn is_done(&self) -> bool {
+    pub(super) const fn is_done(&self) -> bool {
         self.next >= self.run.end
     }
 

@@ -1,95 +1,96 @@
-//! Starts and stops source reads, and passes their results to the tracker. Each read runs in a background task.
+//! Reads the source for the tracker's leases, and asks it about callers. Each request runs in a background task.
+//!
+//! [`Access`](super::access::Access) says whose request a read uses, and the source's response authorizes that caller.
 
-pub(super) mod cutter;
-pub(super) mod reading;
+mod content_proof;
+mod cutter;
+mod questions;
+mod reading;
+mod requests;
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
-use dfnode_base::limits::Limiter;
 use dfnode_gossip::Now;
-use dfnode_source::SourceRequest;
-use dfnode_tracker::{
-    BlockDigest, BlockIndex, Extent, Freshness, Lease, ReadPlan, SourceFailure, SourceHead, TaskId,
-};
-use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use dfnode_tracker::{Extent, Lease, ReadPlan, SourceFailure, SourceHead, TaskId};
+use tokio::sync::oneshot;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::{debug, info};
 
+use self::questions::SharedCheck;
+pub(super) use self::questions::ask;
 use self::reading::Reading;
-use super::{Driver, Report};
-use crate::get::GetRequest;
+use self::requests::{Context, CutBlock, ReadEnd, ReadKey};
+pub(super) use self::requests::{Report, for_source};
+use super::access::CallerId;
+use super::context::Machines;
+use super::tasks::Tasks;
 use crate::here;
 
-/// Identifies a read.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct ReadKey {
-    pub(super) task: TaskId,
-    pub(super) lease: u64,
-}
-
-/// A hashed block from the source.
-pub(crate) struct CutBlock {
-    pub(super) block: BlockIndex,
-    pub(super) digest: BlockDigest,
-    pub(super) bytes: Bytes,
-    pub(super) room: OwnedSemaphorePermit,
-}
-
-/// How a read ended: the length of a stream that ended, or why it failed.
-pub(crate) type ReadEnd = Result<Option<u64>, SourceFailure>;
-
-/// The reads under way, and which local caller's credentials each uses.
-#[derive(Default)]
-pub(super) struct SourceReads {
+/// The reads under way, and on whose behalf each runs.
+pub(super) struct Reads {
+    context: Context,
     running: BTreeMap<ReadKey, Running>,
+    /// Recent authorization requests, until a validation lease takes them.
+    checks: BTreeMap<CallerId, SharedCheck>,
 }
 
 struct Running {
     /// Stops the read when this is dropped.
     _stop: DropGuard,
-    caller: u64,
+    caller: CallerId,
     extent: Extent,
 }
 
-impl SourceReads {
-    /// Whether a read is running on behalf of `caller`.
-    pub(super) fn reads_for(&self, task: TaskId, caller: u64) -> bool {
-        self.running
-            .iter()
-            .any(|(key, running)| key.task == task && running.caller == caller)
-    }
+/// What the callers of a task should hear about its source.
+pub(super) enum Notice {
+    /// It is sending.
+    Sending(TaskId),
+    /// A request has failed.
+    Failed(TaskId, SourceFailure),
 }
 
-impl Driver {
+impl Reads {
+    pub(super) const fn new(context: Context) -> Self {
+        Self {
+            context,
+            running: BTreeMap::new(),
+            checks: BTreeMap::new(),
+        }
+    }
+
     /// Starts reading a lease's extent on behalf of an eligible local caller.
-    pub(super) fn read_source(&mut self, now: Now, task: TaskId, lease: Lease) {
+    pub(super) fn start(
+        &mut self,
+        now: Now,
+        machines: &mut Machines,
+        tasks: &Tasks,
+        task: TaskId,
+        lease: Lease,
+    ) {
+        let Machines { tracker, access } = machines;
         let key = ReadKey {
             task,
             lease: lease.id,
         };
-        let Some((caller, request)) = self.tasks.reader_of(&task) else {
+        let Some((caller, applicant)) = access.reader_of(task, tasks.meta(task)) else {
             let nobody = SourceFailure::Refused { status: 403 };
-            self.tracker
-                .handle_source_end(now, &task, lease.id, Err(nobody));
-            return;
+            return tracker.handle_source_end(now, &task, lease.id, Err(nobody));
         };
-        if self.skips_validation(&task, &lease.extent) {
-            self.tracker
-                .handle_source_end(now, &task, lease.id, Ok(None));
-            return;
+        // This version has no validator, and was read with the credential that all callers of its private task share.
+        if matches!(&lease.extent, Extent::Validate { meta } if meta.single)
+            && access.owner(task).is_some()
+        {
+            return tracker.handle_source_end(now, &task, lease.id, Ok(None));
         }
+        let request = &applicant.request;
         info!(task = %task.short(), lease = lease.id, extent = ?ExtentName(&lease.extent), "reading the source");
         self.context.stats.source_reads.add(1);
-        let limits = vec![
-            self.context.limits.download.clone(),
-            self.tasks.limiter(&task),
-        ];
+        let limits = vec![self.context.limits.download.clone(), tasks.limiter(&task)];
         let extent = lease.extent.clone();
-        let check = self.take_shared_check(now, task, caller, &extent);
+        let check = self.take_shared_check(now, access, caller, &extent);
         let is_for_other_hosts =
             request.content.is_none() && here::strip_host_marker(&request.tag).is_none();
-        let request = for_source(&request, lease.extent, limits);
+        let request = for_source(request, lease.extent, limits);
         let context = self.context.clone();
         let stop = CancellationToken::new();
         let running = Running {
@@ -98,138 +99,166 @@ impl Driver {
             extent,
         };
         // This cancels an earlier read with the same key.
-        self.reads.running.insert(key, running);
+        self.running.insert(key, running);
         self.context.spawn(async move {
             let mut reading = Reading::new(&context, key, is_for_other_hosts);
             let end = stop.run_until_cancelled(reading.run(request, check)).await;
             reading.keep_begun().await;
             if let Some(end) = end {
-                context.report(Report::SourceEnd { key, end }).await;
+                context.report(Report::End { key, end }).await;
             }
         });
     }
 
-    /// Whether validation is skipped: the version has no validator, and was read with the credential that all callers
-    /// of this private task share.
-    fn skips_validation(&self, task: &TaskId, extent: &Extent) -> bool {
-        let is_owned = self
-            .tasks
-            .entries
-            .get(task)
-            .is_some_and(|entry| entry.owner.is_some());
-        matches!(extent, Extent::Validate { meta } if meta.single && is_owned)
-    }
-
     /// Cancels a read. Its queued reports are ignored.
-    pub(super) fn stop_source(&mut self, task: TaskId, lease: u64) {
-        self.reads.running.remove(&ReadKey { task, lease });
+    pub(super) fn stop(&mut self, task: TaskId, lease: u64) {
+        self.running.remove(&ReadKey { task, lease });
     }
 
     /// Stops every read of a task.
-    pub(super) fn stop_reads_of(&mut self, task: TaskId) {
-        self.reads.running.retain(|key, _| key.task != task);
+    pub(super) fn stop_all(&mut self, task: TaskId) {
+        self.running.retain(|key, _| key.task != task);
+    }
+
+    /// Has the pending callers of a task judged, once its version is known.
+    pub(super) fn review_callers(
+        &self,
+        now: Now,
+        machines: &mut Machines,
+        tasks: &Tasks,
+        task: TaskId,
+    ) {
+        if let Some(meta) = tasks.meta(task) {
+            let is_read = |caller| self.running.values().any(|read| read.caller == caller);
+            machines.access.review(now, task, meta, is_read);
+        }
+    }
+
+    pub(super) fn handle_report(
+        &mut self,
+        now: Now,
+        machines: &mut Machines,
+        tasks: &mut Tasks,
+        report: Report,
+    ) -> Option<Notice> {
+        match report {
+            Report::Head { key, head, plan } => {
+                self.handle_head(now, machines, tasks, key, head, plan);
+            }
+            Report::Bytes { key, bytes } => {
+                self.running.get(&key)?;
+                machines
+                    .tracker
+                    .handle_source_bytes(now, &key.task, key.lease, bytes);
+                tasks.report_limit(now, &mut machines.tracker, &key.task);
+                return Some(Notice::Sending(key.task));
+            }
+            Report::Unchanged {
+                key,
+                freshness,
+                asked,
+            } => {
+                self.running.get(&key)?;
+                let asked = asked.unwrap_or(now);
+                machines
+                    .tracker
+                    .handle_earlier_reply(now, &key.task, key.lease, freshness, asked);
+            }
+            Report::IsLocal { key } => {
+                let caller = self.running.get(&key)?.caller;
+                if let Some(applicant) = machines.access.applicant(caller) {
+                    let host = applicant.request.url.host_str().unwrap_or_default();
+                    info!(task = %key.task.short(), host, "the source redirects to a host-local URL; the file is not shared with other hosts");
+                    self.context.stats.unshared.add(1);
+                }
+                machines.access.move_to_this_host(caller);
+                self.restart(now, machines, tasks, key);
+            }
+            Report::Varies { key, goes_on } => {
+                let caller = self.running.get(&key)?.caller;
+                if machines.access.handle_varies(caller, tasks.meta(key.task)) {
+                    // The read may have been cancelled.
+                    let _ = goes_on.send(());
+                } else {
+                    self.restart(now, machines, tasks, key);
+                }
+            }
+            Report::Block { key, cut } => self.handle_block(now, machines, tasks, key, cut),
+            Report::Resumes { task, failure } => return Some(Notice::Failed(task, failure)),
+            Report::End { key, end } => {
+                let running = self.running.remove(&key)?;
+                let notice = self.handle_end(now, machines, tasks, key, running, end);
+                self.review_callers(now, machines, tasks, key.task);
+                return notice;
+            }
+            Report::Answer {
+                caller,
+                version,
+                answer,
+            } => {
+                machines.access.handle_answer(
+                    now,
+                    caller,
+                    (version, answer),
+                    tasks.meta(caller.task),
+                );
+                self.review_callers(now, machines, tasks, caller.task);
+            }
+        }
+        None
+    }
+
+    /// Restarts a read on behalf of another caller, if any.
+    fn restart(&mut self, now: Now, machines: &mut Machines, tasks: &Tasks, key: ReadKey) {
+        if let Some(Running { extent, .. }) = self.running.remove(&key) {
+            self.start(
+                now,
+                machines,
+                tasks,
+                key.task,
+                Lease {
+                    id: key.lease,
+                    extent,
+                },
+            );
+        }
     }
 
     /// Passes a response head to the tracker, and replies with the blocks to read.
-    pub(super) fn handle_source_head(
-        &mut self,
+    fn handle_head(
+        &self,
         now: Now,
+        machines: &mut Machines,
+        tasks: &Tasks,
         key: ReadKey,
-        head: &SourceHead,
+        mut head: SourceHead,
         plan: oneshot::Sender<Option<ReadPlan>>,
     ) {
-        let Some(running) = self.reads.running.get(&key) else {
+        let Some(&Running { caller, .. }) = self.running.get(&key) else {
             return;
         };
-        let caller = running.caller;
-        let mut head = head.clone();
-        // A signed URL is a credential too, so its content is not public.
-        head.public &= !self.tasks.has_credential(&key.task, caller);
-        let wanted = self
+        head.public &= machines.access.may_publish(caller);
+        let wanted = machines
             .tracker
             .handle_source_head(now, &key.task, key.lease, &head);
         if let Some(wanted) = &wanted {
-            self.authorize(now, key.task, caller, wanted.meta.version);
+            machines.access.authorize(now, caller, wanted.meta.version);
+            self.review_callers(now, machines, tasks, key.task);
         }
         // The read may have been cancelled.
         let _ = plan.send(wanted);
     }
 
-    /// Handles a response that varies on the caller's headers.
-    ///
-    /// If the task is private to exactly these headers, `goes_on` lets the read continue. Otherwise the caller moves to
-    /// a private task, and the read restarts on behalf of another caller, if any.
-    pub(super) fn handle_source_chosen(
-        &mut self,
-        now: Now,
-        key: ReadKey,
-        goes_on: oneshot::Sender<()>,
-    ) {
-        let ReadKey { task, lease } = key;
-        let Some(running) = self.reads.running.get(&key) else {
-            return;
-        };
-        let caller = running.caller;
-        let Some(credential) = self.tasks.credential(&task, caller) else {
-            // The caller has left, so retry on behalf of the next one.
-            return self.read_again(now, task, lease);
-        };
-        if self.tasks.is_owned_by(&task, credential) {
-            // The read may have been cancelled.
-            let _ = goes_on.send(());
-            return;
-        }
-        if let Some(waiting) = self.tasks.waiting_mut(&task, caller) {
-            waiting.refused = true;
-        }
-        self.move_to_private_task(task, caller, credential);
-        self.read_again(now, task, lease);
-    }
-
-    /// Handles a redirect to a host-local URL: the caller moves, and the read restarts on behalf of another, if any.
-    pub(super) fn handle_source_is_local(&mut self, now: Now, key: ReadKey) {
-        if let Some(running) = self.reads.running.get(&key) {
-            self.move_to_this_host(key.task, running.caller);
-            self.read_again(now, key.task, key.lease);
-        }
-    }
-
-    /// Restarts a read on behalf of another caller.
-    fn read_again(&mut self, now: Now, task: TaskId, lease: u64) {
-        if let Some(running) = self.reads.running.remove(&ReadKey { task, lease }) {
-            let extent = running.extent;
-            self.read_source(now, task, Lease { id: lease, extent });
-        }
-    }
-
-    /// Reports a read's progress to the tracker.
-    pub(super) fn handle_source_bytes(&mut self, now: Now, key: ReadKey, bytes: u64) {
-        if self.reads.running.contains_key(&key) {
-            self.tracker
-                .handle_source_bytes(now, &key.task, key.lease, bytes);
-            self.publish_source_bytes(&key.task);
-            self.report_limit(now, &key.task);
-        }
-    }
-
-    /// The source confirmed the version that a read asked about.
-    pub(super) fn handle_source_unchanged(
-        &mut self,
-        now: Now,
-        key: ReadKey,
-        freshness: Freshness,
-        asked: Option<Now>,
-    ) {
-        if self.reads.running.contains_key(&key) {
-            let asked = asked.unwrap_or(now);
-            self.tracker
-                .handle_earlier_reply(now, &key.task, key.lease, freshness, asked);
-        }
-    }
-
     /// Passes a hashed block to the tracker for verification.
-    pub(super) fn handle_source_block(&mut self, now: Now, key: ReadKey, cut: CutBlock) {
-        let Some(running) = self.reads.running.get_mut(&key) else {
+    fn handle_block(
+        &mut self,
+        now: Now,
+        machines: &mut Machines,
+        tasks: &mut Tasks,
+        key: ReadKey,
+        cut: CutBlock,
+    ) {
+        let Some(running) = self.running.get_mut(&key) else {
             return;
         };
         if let Extent::Blocks { run, .. } = &mut running.extent {
@@ -241,59 +270,58 @@ impl Driver {
             block,
             digest,
             bytes,
-            room,
+            permit,
         } = cut;
-        let verdict = self
+        let verdict = machines
             .tracker
             .handle_source_block(now, &key.task, key.lease, block, digest);
-        self.apply_verdict(now, verdict, (key.task, block), None, bytes);
-        drop(room);
+        tasks.store_block(
+            now,
+            &mut machines.tracker,
+            verdict,
+            (key.task, block),
+            None,
+            bytes,
+        );
+        drop(permit);
     }
 
     /// A read ended by itself.
-    pub(super) fn handle_source_end(&mut self, now: Now, key: ReadKey, end: ReadEnd) {
-        let Some(running) = self.reads.running.remove(&key) else {
-            return;
+    fn handle_end(
+        &mut self,
+        now: Now,
+        machines: &mut Machines,
+        tasks: &Tasks,
+        ReadKey { task, lease }: ReadKey,
+        Running { caller, extent, .. }: Running,
+        end: ReadEnd,
+    ) -> Option<Notice> {
+        let Machines { tracker, access } = machines;
+        let Err(failure) = end.clone() else {
+            debug!(task = %task.short(), lease, "a read of the source ended");
+            if let Extent::Validate { meta } = &extent {
+                access.authorize(now, caller, meta.version);
+            }
+            tracker.handle_source_end(now, &task, lease, end);
+            return None;
         };
-        match &end {
-            Ok(_) => {
-                debug!(task = %key.task.short(), lease = key.lease, "a read of the source ended");
-                if let Extent::Validate { meta } = &running.extent {
-                    self.authorize(now, key.task, running.caller, meta.version);
-                }
-            }
-            Err(failure) => {
-                info!(task = %key.task.short(), lease = key.lease, %failure, "a read of the source failed");
-                self.tasks
-                    .note_source_failure(&key.task, running.caller, failure);
-                // A failed validation is not retried; the cached version is used.
-                if !matches!(running.extent, Extent::Validate { .. }) {
-                    self.publish_source_failure(&key.task, failure);
-                }
-                let is_ones_own =
-                    matches!(&running.extent, Extent::Validate { meta } if meta.single);
-                if is_ones_own && *failure == SourceFailure::Changed {
-                    self.move_by_secrets(key.task, running.caller);
-                }
-                let is_refused = matches!(failure, SourceFailure::Refused { .. });
-                if is_refused && self.tasks.reader_of(&key.task).is_some() {
-                    // A refusal applies to one caller only, so retry the lease on behalf of the next.
-                    self.read_source(
-                        now,
-                        key.task,
-                        Lease {
-                            id: key.lease,
-                            extent: running.extent,
-                        },
-                    );
-                    self.decide_access(now, key.task);
-                    return;
-                }
-            }
+        info!(task = %task.short(), lease, %failure, "a read of the source failed");
+        access.handle_read_failure(caller, &failure);
+        if matches!(&extent, Extent::Validate { meta } if meta.single)
+            && failure == SourceFailure::Changed
+        {
+            access.move_by_secrets(caller, tasks.meta(task));
         }
-        self.tracker
-            .handle_source_end(now, &key.task, key.lease, end);
-        self.decide_access(now, key.task);
+        // A failed validation is not retried; the cached version is used.
+        let is_told = !matches!(extent, Extent::Validate { .. });
+        let is_refused = matches!(failure, SourceFailure::Refused { .. });
+        if is_refused && access.reader_of(task, tasks.meta(task)).is_some() {
+            // A refusal applies to one caller only, so retry the lease on behalf of the next.
+            self.start(now, machines, tasks, task, Lease { id: lease, extent });
+        } else {
+            tracker.handle_source_end(now, &task, lease, end);
+        }
+        is_told.then_some(Notice::Failed(task, failure))
     }
 }
 
@@ -307,23 +335,5 @@ impl std::fmt::Debug for ExtentName<'_> {
             Extent::Blocks { run, .. } => write!(f, "blocks {}..{}", run.start, run.end),
             Extent::Validate { .. } => f.write_str("validate"),
         }
-    }
-}
-
-/// Builds a source request on behalf of a caller.
-pub(super) fn for_source(
-    request: &GetRequest,
-    extent: Extent,
-    limits: Vec<Limiter>,
-) -> SourceRequest {
-    SourceRequest {
-        url: request.url.clone(),
-        headers: request.headers.clone(),
-        extent,
-        from: 0,
-        plain: false,
-        cacert: request.cacert.clone(),
-        content: request.content.clone(),
-        limits,
     }
 }

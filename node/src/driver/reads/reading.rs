@@ -14,9 +14,8 @@ use tracing::debug;
 use url::Url;
 
 use super::cutter::Cutter;
-use super::{CutBlock, ReadEnd, ReadKey};
-use crate::driver::access::SharedCheck;
-use crate::driver::{DriverContext, Report};
+use super::questions::SharedCheck;
+use super::requests::{Context, CutBlock, ReadEnd, ReadKey, Report};
 
 /// Maximum number of unverified blocks per read. The read pauses at the limit.
 const BLOCKS_AHEAD: usize = 16;
@@ -34,12 +33,12 @@ const HEARTBEAT_PERIOD: Duration = Duration::from_millis(100);
 ///
 /// A server may send less than requested, or the connection may break. As long as each response makes progress, the
 /// read resumes after the last byte without reporting a failure.
-pub(in crate::driver) struct Reading<'a> {
-    context: &'a DriverContext,
+pub(super) struct Reading<'a> {
+    context: &'a Context,
     key: ReadKey,
     /// Whether other hosts take the response for that of the same URL.
     is_for_other_hosts: bool,
-    room: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     heartbeat: Heartbeat,
     cutting: Option<Cutting>,
     /// The prefix of the first block that an earlier read saved.
@@ -65,16 +64,12 @@ enum Ended {
 }
 
 impl<'a> Reading<'a> {
-    pub(in crate::driver) fn new(
-        context: &'a DriverContext,
-        key: ReadKey,
-        is_for_other_hosts: bool,
-    ) -> Self {
+    pub(super) fn new(context: &'a Context, key: ReadKey, is_for_other_hosts: bool) -> Self {
         Self {
             is_for_other_hosts,
             context,
             key,
-            room: Arc::new(Semaphore::new(BLOCKS_AHEAD)),
+            permits: Arc::new(Semaphore::new(BLOCKS_AHEAD)),
             heartbeat: Heartbeat {
                 bytes: 0,
                 last: None,
@@ -85,7 +80,7 @@ impl<'a> Reading<'a> {
         }
     }
 
-    pub(in crate::driver) async fn run(
+    pub(super) async fn run(
         &mut self,
         mut request: SourceRequest,
         check: Option<SharedCheck>,
@@ -149,9 +144,7 @@ impl<'a> Reading<'a> {
             debug!(task = %self.key.task.short(), at = request.from, "the source's response ended early; resuming");
             if let Some(failure) = broke {
                 let task = self.key.task;
-                self.context
-                    .report(Report::SourceResumes { task, failure })
-                    .await;
+                self.context.report(Report::Resumes { task, failure }).await;
             }
             sleep(pause).await;
         }
@@ -219,9 +212,7 @@ impl<'a> Reading<'a> {
     async fn report_choice(&self) {
         let (goes_on, answer) = oneshot::channel();
         let key = self.key;
-        self.context
-            .report(Report::SourceChosen { key, goes_on })
-            .await;
+        self.context.report(Report::Varies { key, goes_on }).await;
         if answer.await.is_err() {
             std::future::pending::<()>().await;
         }
@@ -231,7 +222,7 @@ impl<'a> Reading<'a> {
     async fn check_redirects(&self, urls: Vec<Url>) {
         if self.is_for_other_hosts && self.context.here.is_any_here(&urls).await {
             let key = self.key;
-            self.context.report(Report::SourceIsLocal { key }).await;
+            self.context.report(Report::IsLocal { key }).await;
             std::future::pending::<()>().await;
         }
     }
@@ -240,7 +231,7 @@ impl<'a> Reading<'a> {
     async fn confirm(&self, freshness: Freshness, asked: Option<Now>) {
         let key = self.key;
         self.context
-            .report(Report::SourceUnchanged {
+            .report(Report::Unchanged {
                 key,
                 freshness,
                 asked,
@@ -252,9 +243,7 @@ impl<'a> Reading<'a> {
     async fn plan(&self, head: SourceHead) -> Option<Cutting> {
         let (plan, answer) = oneshot::channel();
         let key = self.key;
-        self.context
-            .report(Report::SourceHead { key, head, plan })
-            .await;
+        self.context.report(Report::Head { key, head, plan }).await;
         let ReadPlan { meta, run } = answer.await.ok().flatten()?;
         Some(Cutting {
             cutter: Cutter::new(meta.layout, run, &self.begun),
@@ -291,7 +280,7 @@ impl<'a> Reading<'a> {
     }
 
     /// Saves an incomplete block, so that a later read can resume it.
-    pub(in crate::driver) async fn keep_begun(&mut self) {
+    pub(super) async fn keep_begun(&mut self) {
         self.kept = Instant::now();
         let Some(Cutting { meta, cutter, .. }) = &self.cutting else {
             return;
@@ -307,7 +296,7 @@ impl<'a> Reading<'a> {
 
     /// Waits for a permit, then hashes a block and sends it to the loop.
     async fn hand_over(&self, block: BlockIndex, bytes: Bytes) {
-        let Ok(room) = Arc::clone(&self.room).acquire_owned().await else {
+        let Ok(permit) = Arc::clone(&self.permits).acquire_owned().await else {
             return;
         };
         let bytes = self.context.faults.on_source(bytes);
@@ -316,10 +305,10 @@ impl<'a> Reading<'a> {
             block,
             digest,
             bytes,
-            room,
+            permit,
         };
         let key = self.key;
-        self.context.report(Report::SourceBlock { key, cut }).await;
+        self.context.report(Report::Block { key, cut }).await;
     }
 }
 
@@ -329,7 +318,7 @@ struct Heartbeat {
 }
 
 impl Heartbeat {
-    async fn show(&mut self, context: &DriverContext, key: ReadKey, more: usize) {
+    async fn show(&mut self, context: &Context, key: ReadKey, more: usize) {
         self.bytes += more as u64;
         if self
             .last
@@ -337,7 +326,7 @@ impl Heartbeat {
         {
             self.last = Some(Instant::now());
             context
-                .report(Report::SourceBytes {
+                .report(Report::Bytes {
                     key,
                     bytes: self.bytes,
                 })

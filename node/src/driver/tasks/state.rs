@@ -1,4 +1,4 @@
-//! The state of a task that the loop publishes to its callers' pumps.
+//! The state of a task that the loop publishes to its callers' sessions.
 
 use std::fs::File;
 use std::sync::Arc;

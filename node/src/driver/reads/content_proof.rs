@@ -12,8 +12,8 @@ use dfnode_source::SourceRequest;
 use dfnode_tracker::{BlockIndex, Meta, SourceFailure, TaskId};
 use tokio::time::timeout;
 
-use super::Answer;
-use crate::driver::DriverContext;
+use crate::driver::access::Answer;
+use crate::driver::context::DriverContext;
 
 /// Number of samples that are compared.
 const SAMPLES: usize = 3;

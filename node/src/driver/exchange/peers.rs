@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId};
-use dfnode_tracker::BlameReason;
+use dfnode_tracker::{BlameReason, LocalTracker};
 use tracing::{info, warn};
 
-use crate::driver::Driver;
+use super::Exchange;
 
 /// Maximum number of peers with traffic counters.
 const MAX_COUNTED: usize = 16 * 1024;
@@ -111,9 +111,9 @@ impl Peers {
     }
 }
 
-impl Driver {
+impl Exchange {
     /// Lifts expired isolations.
-    pub(in crate::driver) fn end_isolations(&mut self, now: Now) {
+    pub(in crate::driver) fn end_isolations(&mut self, now: Now, tracker: &mut LocalTracker) {
         let over: Vec<PeerId> = self
             .peers
             .isolated
@@ -126,16 +126,22 @@ impl Driver {
             .collect();
         for peer in over {
             info!(peer = %peer.short(), "isolation over, on probation");
-            self.tracker.set_isolated(now, peer, None);
+            tracker.set_isolated(now, peer, None);
         }
     }
 
     /// Isolates a peer and refuses its connections until the isolation expires.
-    pub(in crate::driver) fn isolate(&mut self, now: Now, peer: PeerId, reason: BlameReason) {
+    pub(in crate::driver) fn isolate(
+        &mut self,
+        now: Now,
+        tracker: &mut LocalTracker,
+        peer: PeerId,
+        reason: BlameReason,
+    ) {
         let (span, forgotten) = self.peers.isolate(now, peer, reason);
         warn!(peer = %peer.short(), reason = reason.as_str(), minutes = span.as_secs() / 60, "peer isolated");
         if let Some(forgotten) = forgotten {
-            self.tracker.set_isolated(now, forgotten, None);
+            tracker.set_isolated(now, forgotten, None);
         }
         self.context.transport.refuse(peer, now + span);
     }

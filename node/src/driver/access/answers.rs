@@ -1,0 +1,139 @@
+//! What the source's response about one caller means for that caller.
+
+use dfnode_gossip::Now;
+use dfnode_tracker::{Meta, SourceFailure, VersionId};
+use tracing::{debug, info};
+
+use super::authorizations::AUTHORIZATION_TTL_SOURCE_DOWN;
+use super::{Access, CallerId, Decision, Dismissal, Output};
+use crate::get::GetError;
+
+/// The source's response to an authorization request or a content proof.
+#[derive(Debug, Clone)]
+pub(in crate::driver) enum Answer {
+    /// The version that the task holds.
+    Same,
+    /// Another version: the content differs per caller, or has just changed.
+    Other,
+    /// Content that varies on this caller's headers.
+    Varies,
+    /// A denial or a failed request.
+    Failed(SourceFailure),
+}
+
+impl Access {
+    /// Handles the answer about version `asked`. `meta` is the task's version by now. A review must follow.
+    pub(in crate::driver) fn handle_answer(
+        &mut self,
+        now: Now,
+        caller: CallerId,
+        (asked, answer): (VersionId, Answer),
+        meta: Option<&Meta>,
+    ) {
+        let Some(applicant) = self.callers.get_mut(&caller) else {
+            return;
+        };
+        let Some(meta) = meta.filter(|meta| meta.version == asked) else {
+            applicant.is_asked = false;
+            return;
+        };
+        if let Some(content) = &applicant.request.content {
+            let authority = content.authority.clone();
+            return self.handle_proof(caller, authority, answer);
+        }
+        let credential = applicant.credential;
+        // These callers may read the cached version unless the source varies on their headers. The tracker decides
+        // whether it is fresh enough.
+        let is_open = meta.public && !credential.is_secret();
+        let is_theirs = is_open || self.owner(caller.task) == Some(credential.without_choice());
+        match answer {
+            Answer::Same => self.authorize(now, caller, asked),
+            Answer::Other if is_theirs => self.authorize(now, caller, asked),
+            Answer::Failed(_) if is_open => self.authorize(now, caller, asked),
+            Answer::Other if credential.is_secret() => self.move_by_secrets(caller, Some(meta)),
+            Answer::Other | Answer::Varies => {
+                self.move_to_private_task(caller, credential, Some(meta));
+            }
+            Answer::Failed(failure) => self.handle_unconfirmed(now, caller, meta, failure),
+        }
+    }
+
+    fn handle_unconfirmed(
+        &mut self,
+        now: Now,
+        caller: CallerId,
+        meta: &Meta,
+        failure: SourceFailure,
+    ) {
+        let (Some(known), Some(applicant)) = (
+            self.tasks.get_mut(&caller.task),
+            self.callers.get_mut(&caller),
+        ) else {
+            return;
+        };
+        if is_denial(&failure) {
+            applicant.is_refused = true;
+            known.revoke(applicant.credential);
+        }
+        // Public content is no secret, so it is served while the source is down.
+        let is_known = meta.public && !is_denial(&failure)
+            || known.is_granted(
+                now,
+                meta.version,
+                applicant.credential,
+                AUTHORIZATION_TTL_SOURCE_DOWN,
+            );
+        debug!(task = %caller.task.short(), %failure, is_known, "the source did not confirm a caller");
+        if is_known {
+            self.decide(caller, Decision::Granted(meta.version));
+        } else {
+            self.dismiss(caller, Dismissal::Failed(failure.into()));
+        }
+    }
+
+    fn handle_proof(&mut self, caller: CallerId, authority: String, answer: Answer) {
+        let task = caller.task;
+        match answer {
+            Answer::Same => {
+                info!(task = %task.short(), authority, "another authority has the same content");
+                self.tasks
+                    .entry(task)
+                    .or_default()
+                    .add_authority(&authority);
+                self.outputs
+                    .push_back(Output::KeepAuthority(task, authority));
+            }
+            Answer::Other | Answer::Varies => {
+                info!(task = %task.short(), "the source has other bytes under the digest, or none");
+                self.dismiss(caller, Dismissal::Failed(GetError::Unproved));
+            }
+            Answer::Failed(failure) => self.dismiss(caller, Dismissal::Failed(failure.into())),
+        }
+    }
+
+    /// Handles the failure of a read on a caller's behalf. After a refusal, reads use other callers' requests.
+    pub(in crate::driver) fn handle_read_failure(
+        &mut self,
+        caller: CallerId,
+        failure: &SourceFailure,
+    ) {
+        let (Some(known), Some(applicant)) = (
+            self.tasks.get_mut(&caller.task),
+            self.callers.get_mut(&caller),
+        ) else {
+            return;
+        };
+        applicant.is_refused |= matches!(failure, SourceFailure::Refused { .. });
+        if is_denial(failure) {
+            known.revoke(applicant.credential);
+        }
+    }
+}
+
+/// Whether the source denied the request, as opposed to failing to serve it.
+pub(in crate::driver) const fn is_denial(failure: &SourceFailure) -> bool {
+    matches!(
+        failure,
+        SourceFailure::Refused { .. } | SourceFailure::NotFound
+    )
+}

@@ -1,0 +1,298 @@
+//! The access rule as tables.
+
+use std::time::Duration;
+
+use dfnode_tracker::{Digest, SourceFailure, SourceHead, Validators};
+
+use super::*;
+use crate::get::ContentName;
+
+const ANONYMOUS: &[(&str, &str)] = &[];
+const BROWSER: &[(&str, &str)] = &[("User-Agent", "Mozilla/5.0")];
+const ALICE: &[(&str, &str)] = &[("Authorization", "Bearer alice")];
+const BOB: &[(&str, &str)] = &[("Authorization", "Bearer bob")];
+const PUBLIC: bool = true;
+const PRIVATE: bool = false;
+const REFUSED: Answer = Answer::Failed(SourceFailure::Refused { status: 403 });
+const DOWN: Answer = Answer::Failed(SourceFailure::Transient {
+    what: String::new(),
+});
+
+/// What became of a caller.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Is {
+    Waiting,
+    Asked,
+    Proving,
+    Granted,
+    Failed,
+    Moved,
+    Direct,
+}
+
+fn request(headers: &[(&str, &str)]) -> GetRequest {
+    let mut request = GetRequest::new("http://h/f".parse().unwrap());
+    request.headers = headers
+        .iter()
+        .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
+        .collect();
+    request
+}
+
+fn credential(request: &GetRequest) -> Credential {
+    Credential::of(request, &[7; 32])
+}
+
+fn meta(public: bool, length: u64) -> Meta {
+    let validators = Validators {
+        etag: Some("\"a\"".to_owned()),
+        ..Validators::default()
+    };
+    let head = SourceHead {
+        length: Some(length),
+        validators,
+        ranges: true,
+        public,
+        ..SourceHead::default()
+    };
+    Meta::of(&head, [0; 32]).unwrap()
+}
+
+/// One version of a file, and the callers that come for it.
+struct Scene {
+    access: Access,
+    meta: Meta,
+    now: Now,
+    last: CallerId,
+}
+
+impl Scene {
+    fn new(public: bool) -> Self {
+        Self {
+            access: Access::default(),
+            meta: meta(public, 5),
+            now: Now::from_micros(0),
+            last: CallerId {
+                task: task_of(&request(ANONYMOUS), None),
+                number: 0,
+            },
+        }
+    }
+
+    /// Adds a caller whose uid is its number.
+    fn come(&mut self, request: GetRequest) -> Is {
+        let credential = credential(&request);
+        let owner = self.access.owner_of(&request, credential);
+        self.last = CallerId {
+            task: task_of(&request, owner),
+            number: self.last.number + 1,
+        };
+        let uid = u32::try_from(self.last.number).unwrap();
+        self.access.enter(
+            self.last,
+            Applicant::new(Arc::new(request), credential, uid),
+            owner,
+        );
+        self.review()
+    }
+
+    fn answer(&mut self, answer: Answer) -> Is {
+        self.access.handle_answer(
+            self.now,
+            self.last,
+            (self.meta.version, answer),
+            Some(&self.meta),
+        );
+        self.review()
+    }
+
+    fn review(&mut self) -> Is {
+        self.access
+            .review(self.now, self.last.task, &self.meta, |_| false);
+        let mut is = Is::Waiting;
+        while let Some(output) = self.access.poll_output() {
+            is = match output {
+                Output::Ask(caller, _) if caller == self.last => Is::Asked,
+                Output::Prove(caller, _) if caller == self.last => Is::Proving,
+                Output::Decided(caller, decision) if caller == self.last => match decision {
+                    Decision::Pending => Is::Waiting,
+                    Decision::Granted(version) => {
+                        assert_eq!(version, self.meta.version);
+                        Is::Granted
+                    }
+                    Decision::Dismissed(Dismissal::Failed(_)) => Is::Failed,
+                    Decision::Dismissed(Dismissal::Moved(_)) => Is::Moved,
+                    Decision::Dismissed(Dismissal::Direct) => Is::Direct,
+                },
+                Output::Ask(..)
+                | Output::Prove(..)
+                | Output::Decided(..)
+                | Output::KeepAuthority(..) => is,
+            };
+        }
+        is
+    }
+
+    /// A private file that the source gave to Alice so many seconds ago.
+    fn given_to_alice(seconds: u64) -> Self {
+        let mut scene = Self::new(PRIVATE);
+        scene.come(request(ALICE));
+        assert_eq!(scene.answer(Answer::Same), Is::Granted);
+        scene.now = scene.now + Duration::from_secs(seconds);
+        scene
+    }
+}
+
+#[test]
+fn the_sources_answer_decides() {
+    use Is::{Failed, Granted, Moved};
+    assert_eq!(Scene::new(PUBLIC).come(request(ANONYMOUS)), Granted);
+    // The answers: same, other, varies, refused, down.
+    for (public, headers, expected) in [
+        (PUBLIC, BROWSER, [Granted, Granted, Moved, Granted, Granted]),
+        (PUBLIC, ALICE, [Granted, Moved, Moved, Failed, Granted]),
+        (PRIVATE, ANONYMOUS, [Granted, Moved, Moved, Failed, Failed]),
+        (PRIVATE, BROWSER, [Granted, Moved, Moved, Failed, Failed]),
+        (PRIVATE, ALICE, [Granted, Moved, Moved, Failed, Failed]),
+    ] {
+        let found = [Answer::Same, Answer::Other, Answer::Varies, REFUSED, DOWN].map(|answer| {
+            let mut scene = Scene::new(public);
+            assert_eq!(scene.come(request(headers)), Is::Asked);
+            scene.answer(answer)
+        });
+        assert_eq!(found, expected, "public: {public}, {headers:?}");
+    }
+}
+
+#[test]
+fn an_authorization_expires() {
+    // What Alice gets at once; after the source was found down; and with `--no-source`.
+    for (seconds, at_once, while_down) in [
+        (59, Is::Granted, Is::Granted),
+        (60, Is::Asked, Is::Granted),
+        (599, Is::Asked, Is::Granted),
+        (600, Is::Asked, Is::Failed),
+    ] {
+        let mut scene = Scene::given_to_alice(seconds);
+        assert_eq!(scene.come(request(ALICE)), at_once, "{seconds} s");
+        assert_eq!(scene.answer(DOWN), while_down, "{seconds} s");
+        let offline = GetRequest {
+            source: SourcePolicy::Never,
+            ..request(ALICE)
+        };
+        assert_eq!(scene.come(offline), while_down, "{seconds} s");
+    }
+}
+
+#[test]
+fn an_authorization_covers_one_credential_and_version() {
+    let mut scene = Scene::given_to_alice(0);
+    for other in [BOB, ANONYMOUS] {
+        assert_eq!(scene.come(request(other)), Is::Asked);
+        assert_eq!(scene.answer(DOWN), Is::Failed);
+    }
+    assert_eq!(scene.come(request(ALICE)), Is::Granted);
+    let users = scene
+        .access
+        .private_users(scene.last.task, Some(&scene.meta));
+    assert_eq!(users, Some(&BTreeSet::from([1])));
+    scene.access.restart(scene.last.task);
+    scene.meta = meta(PRIVATE, 6);
+    assert_eq!(scene.review(), Is::Asked);
+}
+
+#[test]
+fn a_denial_revokes_at_once() {
+    let mut scene = Scene::given_to_alice(0);
+    scene
+        .access
+        .handle_read_failure(scene.last, &SourceFailure::NotFound);
+    assert_eq!(scene.come(request(ALICE)), Is::Asked);
+
+    let mut scene = Scene::given_to_alice(60);
+    scene.come(request(ALICE));
+    assert_eq!(scene.answer(REFUSED), Is::Failed);
+    scene.come(request(ALICE));
+    assert_eq!(scene.answer(DOWN), Is::Failed);
+}
+
+#[test]
+fn an_answer_about_another_version_grants_nothing() {
+    let mut scene = Scene::new(PRIVATE);
+    scene.come(request(ALICE));
+    let earlier = (meta(PRIVATE, 4).version, Answer::Same);
+    scene
+        .access
+        .handle_answer(scene.now, scene.last, earlier, Some(&scene.meta));
+    assert_eq!(scene.review(), Is::Asked);
+}
+
+#[test]
+fn a_private_task_is_its_owners_alone() {
+    let mut scene = Scene::new(PRIVATE);
+    let shared = scene.last.task;
+    scene.come(request(ALICE));
+    assert_eq!(scene.answer(Answer::Other), Is::Moved);
+    assert_eq!(scene.come(request(ALICE)), Is::Granted);
+    assert_ne!(scene.last.task, shared);
+    assert_eq!(
+        (scene.come(request(BOB)), scene.last.task),
+        (Is::Asked, shared)
+    );
+}
+
+#[test]
+fn another_callers_single_response_is_not_shared() {
+    for (headers, expected) in [(ANONYMOUS, Is::Direct), (ALICE, Is::Moved)] {
+        let mut scene = Scene::new(PRIVATE);
+        scene.meta.single = true;
+        scene.come(request(headers));
+        assert_eq!(scene.answer(Answer::Other), expected);
+    }
+}
+
+#[test]
+fn another_authority_must_prove_its_content() {
+    let from = |url: &str| {
+        let mut request = GetRequest::new(url.parse().unwrap());
+        request.content = Some(ContentName::new(Digest::Sha256([1; 32]), &request.url));
+        request
+    };
+    for (answer, expected, next_time) in [
+        (Answer::Same, Is::Granted, Is::Granted),
+        (Answer::Other, Is::Failed, Is::Proving),
+        (DOWN, Is::Failed, Is::Proving),
+    ] {
+        let mut scene = Scene::new(PUBLIC);
+        scene.meta.version = from("https://one/x").content.unwrap().version();
+        assert_eq!(scene.come(from("https://one/x")), Is::Granted);
+        let first = scene.last;
+        assert_eq!(scene.come(from("https://two/x")), Is::Proving);
+        assert_eq!(
+            scene
+                .access
+                .reader_of(first.task, Some(&scene.meta))
+                .unwrap()
+                .0,
+            first
+        );
+        assert_eq!(scene.answer(answer), expected);
+        assert_eq!(scene.come(from("https://two/x")), next_time);
+    }
+}
+
+#[test]
+fn reads_prefer_anonymous_then_newest_callers() {
+    let mut scene = Scene::new(PUBLIC);
+    for headers in [ALICE, ANONYMOUS, BOB] {
+        scene.come(request(headers));
+    }
+    let mut readers = Vec::new();
+    while let Some((caller, _)) = scene.access.reader_of(scene.last.task, None) {
+        readers.push((caller.number, scene.access.may_publish(caller)));
+        scene
+            .access
+            .handle_read_failure(caller, &SourceFailure::Refused { status: 403 });
+    }
+    assert_eq!(readers, [(2, true), (3, false), (1, false)]);
+}

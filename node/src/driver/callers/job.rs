@@ -1,0 +1,13 @@
+//! A local caller's request.
+
+use std::sync::Arc;
+
+use crate::get::{Caller, DownloadSender, GetRequest};
+
+/// A request with its caller and the channel for its events.
+#[derive(Clone)]
+pub(crate) struct DownloadJob {
+    pub(crate) caller: Caller,
+    pub(crate) request: Arc<GetRequest>,
+    pub(crate) sender: Arc<DownloadSender>,
+}

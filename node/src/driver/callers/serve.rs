@@ -1,0 +1,146 @@
+//! Serves one caller from start to end: from the cache, after a wait for free space, or directly from the source.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dfnode_store::Returns;
+use dfnode_tracker::{TaskId, WaitReason};
+use tokio::time::sleep;
+use tracing::{Instrument as _, info, info_span};
+
+use super::session::{Exit, Session};
+use super::{Context, DownloadJob, Report, direct, short_id};
+use crate::driver::access::{CallerId, Destination};
+use crate::driver::compat::Inherited;
+use crate::driver::tasks::{part_of, wanted};
+use crate::get::GetError;
+
+/// A caller waits for free space as long as its download would take at this rate, up to [`MAX_SPACE_WAIT`]. Waiting
+/// pays because a direct download costs the source another full copy.
+const SPACE_WAIT_BYTES_PER_SEC: u64 = 100_000_000;
+const MAX_SPACE_WAIT: Duration = Duration::from_secs(5);
+
+/// What a caller does next.
+pub(in crate::driver) enum Stage {
+    /// Checks whether an entry of the first release holds its file.
+    Inherit(Box<Inherited>),
+    /// Asks the loop for its task. It may have been moved out of another.
+    Route(Option<(TaskId, Destination)>),
+    /// Reads a task in the cache.
+    Cached(Box<Session>),
+    /// Waits for free space for a file of this length.
+    WaitForSpace(u64),
+    /// Reads the source alone. If it `may_return`, only until the cache has free space.
+    Direct {
+        caller: CallerId,
+        may_return: bool,
+    },
+    Failed(GetError),
+}
+
+/// A caller and its history.
+struct Serving {
+    context: Context,
+    job: DownloadJob,
+    /// Whether it has already waited for free space.
+    has_waited: bool,
+    /// Its failed returns from a direct download to the cache.
+    returns: Returns,
+}
+
+pub(super) async fn run(context: Context, job: DownloadJob, first: Stage) {
+    let mut serving = Serving {
+        context,
+        job,
+        has_waited: false,
+        returns: Returns::default(),
+    };
+    let mut next = Some(first);
+    while let Some(stage) = next {
+        next = serving.pass(stage).await;
+    }
+    let Serving { context, job, .. } = serving;
+    drop(job);
+    context.report(Report::Ended).await;
+}
+
+impl Serving {
+    /// Runs one stage, and returns the next unless the download has ended.
+    async fn pass(&mut self, stage: Stage) -> Option<Stage> {
+        let (context, job) = (&self.context, &mut self.job);
+        match stage {
+            Stage::Inherit(inherited) => {
+                if let Some(request) = inherited.confirm(context).await {
+                    job.request = Arc::new(request);
+                }
+                Some(Stage::Route(None))
+            }
+            Stage::Route(moved) => {
+                let job = job.clone();
+                context
+                    .request(|stage| Report::Route { job, moved, stage })
+                    .await
+            }
+            Stage::Cached(session) => self.read_cache(session).await,
+            Stage::WaitForSpace(length) => self.wait_for_space(length).await,
+            Stage::Direct { caller, may_return } => {
+                let (id, task) = (short_id(caller), caller.task);
+                info!(id, task = %task.short(), "download from the source alone begins");
+                job.sender.wait_reason().set(Some(WaitReason::Source));
+                let space =
+                    may_return.then(|| context.store.places().watch(Some(task), self.returns));
+                self.returns = Box::pin(direct::run(context, task, id, job, space)).await?;
+                self.has_waited = true;
+                Some(Stage::Route(None))
+            }
+            Stage::Failed(error) => {
+                job.sender.fail(error);
+                None
+            }
+        }
+    }
+
+    async fn read_cache(&mut self, mut session: Box<Session>) -> Option<Stage> {
+        let (caller, span) = (session.caller, info_span!("download", id = session.id));
+        // The route may have marked the request as host-local.
+        self.job.request = Arc::clone(&session.request);
+        session.has_waited = self.has_waited;
+        let exit = session.run().instrument(span).await;
+        drop(session);
+        let next = match exit {
+            Exit::Ended => None,
+            Exit::Moved(to) => Some(Stage::Route(Some((caller.task, to)))),
+            Exit::NoSpace(length) => Some(Stage::WaitForSpace(length)),
+            Exit::Direct { reached } => {
+                // Without peers, returning to the cache would only read the delivered bytes from the source again.
+                let is_alone = self.context.request(Report::IsAlone).await?;
+                let reached = reached.filter(|_| !is_alone);
+                if let Some(reached) = reached {
+                    self.returns.lost(reached);
+                }
+                Some(Stage::Direct {
+                    caller,
+                    may_return: reached.is_some(),
+                })
+            }
+        };
+        self.context.report(Report::Left(caller)).await;
+        next
+    }
+
+    async fn wait_for_space(&mut self, length: u64) -> Option<Stage> {
+        let DownloadJob {
+            request, sender, ..
+        } = &self.job;
+        let part = wanted(part_of(request), Some(length));
+        let delay =
+            Duration::from_millis((part.end - part.start) / (SPACE_WAIT_BYTES_PER_SEC / 1000));
+        sender.wait_reason().set(Some(WaitReason::Room));
+        self.has_waited = true;
+        tokio::select! {
+            () = sender.gone() => None,
+            () = sleep(delay.min(MAX_SPACE_WAIT)) => Some(Stage::Route(None)),
+            () = sleep(request.timeout.unwrap_or(Duration::MAX)) => Some(Stage::Failed(GetError::Timeout)),
+        }
+    }
+}

@@ -1,0 +1,175 @@
+//! Asks the source whether it would give a cached version to a caller.
+//!
+//! One request serves as both authorization and validation: a validation lease that arrives just after an authorization
+//! request reuses it ([`SharedCheck`]).
+
+use std::time::Duration;
+
+use dfnode_gossip::Now;
+use dfnode_source::{Confirmed, HeadAt, SourceEvent, SourceRequest};
+use dfnode_tracker::{Extent, Freshness, Meta, SourceFailure, VersionId};
+use tokio::sync::oneshot;
+use tokio::time::timeout;
+
+use super::{Reads, Report, content_proof, for_source};
+use crate::driver::access::{Access, Answer, CallerId};
+use crate::driver::context::DriverContext;
+
+/// How long a caller without secrets waits to learn whether the source varies on its headers. Most sources do not.
+const VARY_CHECK_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long after its start an authorization request can stand in for a validation.
+const SHARED_CHECK_AGE: Duration = Duration::from_secs(1);
+
+/// An authorization request whose response can also complete a validation lease, which would send the same request.
+pub(super) struct SharedCheck {
+    version: VersionId,
+    started: Now,
+    outcome: oneshot::Receiver<Validation>,
+}
+
+/// The freshness of a version that the source confirmed, or the reason why the request failed.
+type Validation = Result<Freshness, SourceFailure>;
+
+impl SharedCheck {
+    /// When the request was made.
+    pub(super) const fn started(&self) -> Now {
+        self.started
+    }
+
+    /// Waits for the response. Returns `None` if the source sent other content, which the lease must examine itself.
+    pub(super) async fn outcome(self) -> Option<Validation> {
+        self.outcome.await.ok()
+    }
+}
+
+impl Reads {
+    /// Takes the authorization request of `caller`, if it can stand in for a read of `extent`.
+    pub(super) fn take_shared_check(
+        &mut self,
+        now: Now,
+        access: &Access,
+        caller: CallerId,
+        extent: &Extent,
+    ) -> Option<SharedCheck> {
+        let Extent::Validate { meta } = extent else {
+            return None;
+        };
+        // A later caller may need a response that is newer than its own request.
+        access
+            .callers_of(caller.task)
+            .next_back()
+            .filter(|(newest, _)| *newest == caller)?;
+        let check = self.checks.remove(&caller)?;
+        (check.version == meta.version && now - check.started < SHARED_CHECK_AGE).then_some(check)
+    }
+
+    /// Drops what was kept for a caller that has left.
+    pub(in crate::driver) fn forget_caller(&mut self, caller: CallerId) {
+        self.checks.remove(&caller);
+    }
+
+    /// Sends an authorization request on behalf of a caller.
+    pub(in crate::driver) fn ask_source(
+        &mut self,
+        now: Now,
+        access: &Access,
+        caller: CallerId,
+        meta: Meta,
+    ) {
+        let Some(applicant) = access.applicant(caller) else {
+            return;
+        };
+        let version = meta.version;
+        let request = for_source(&applicant.request, Extent::Validate { meta }, Vec::new());
+        let (share, outcome) = oneshot::channel();
+        let time_limit = if applicant.credential.is_secret() {
+            // Only a request without the short timeout waits as long as a validation must.
+            self.checks.insert(
+                caller,
+                SharedCheck {
+                    version,
+                    started: now,
+                    outcome,
+                },
+            );
+            Duration::MAX
+        } else {
+            VARY_CHECK_TIMEOUT
+        };
+        let context = self.context.clone();
+        self.context.spawn(async move {
+            let mut response = context.source.read(request);
+            let event = timeout(time_limit, response.next())
+                .await
+                .unwrap_or_else(|_| {
+                    let what = "no answer in time".to_owned();
+                    Some(SourceEvent::End(Err(SourceFailure::Transient { what })))
+                });
+            drop(response);
+            if let Some(validation) = event.as_ref().and_then(validation_of) {
+                // The caller may have left.
+                let _ = share.send(validation);
+            }
+            let answer = answer_of(event);
+            context
+                .report(Report::Answer {
+                    caller,
+                    version,
+                    answer,
+                })
+                .await;
+        });
+    }
+
+    /// Asks the authority that authorized a caller to prove that it holds the cached bytes.
+    pub(in crate::driver) fn ask_for_proof(&self, access: &Access, caller: CallerId, meta: Meta) {
+        let Some(applicant) = access.applicant(caller) else {
+            return;
+        };
+        let request = for_source(&applicant.request, Extent::Probe, Vec::new());
+        let context = self.context.clone();
+        self.context.spawn(async move {
+            let version = meta.version;
+            let answer = content_proof::ask(&context, caller.task, &meta, request).await;
+            context
+                .report(Report::Answer {
+                    caller,
+                    version,
+                    answer,
+                })
+                .await;
+        });
+    }
+}
+
+/// Sends a validation request to learn whether the source would give that version to this caller.
+pub(in crate::driver) async fn ask(context: &DriverContext, request: SourceRequest) -> Answer {
+    answer_of(context.source.read(request).next().await)
+}
+
+/// Interprets the first event of a response for a validation lease.
+fn validation_of(event: &SourceEvent) -> Option<Validation> {
+    match event {
+        SourceEvent::Unchanged(confirmed) => {
+            (!confirmed.is_chosen).then_some(Ok(confirmed.freshness))
+        }
+        SourceEvent::End(Err(failure)) => Some(Err(failure.clone())),
+        SourceEvent::Head(_) | SourceEvent::Bytes(_) | SourceEvent::End(Ok(_)) => None,
+    }
+}
+
+/// Interprets the first event of a response for the caller's authorization.
+fn answer_of(event: Option<SourceEvent>) -> Answer {
+    match event {
+        Some(
+            SourceEvent::Head(HeadAt { is_chosen, .. })
+            | SourceEvent::Unchanged(Confirmed { is_chosen, .. }),
+        ) if is_chosen => Answer::Varies,
+        Some(SourceEvent::Unchanged(_) | SourceEvent::End(Ok(_))) => Answer::Same,
+        Some(SourceEvent::Head(_) | SourceEvent::End(Err(SourceFailure::Changed))) => Answer::Other,
+        Some(SourceEvent::End(Err(failure))) => Answer::Failed(failure),
+        Some(SourceEvent::Bytes(_)) | None => Answer::Failed(SourceFailure::Transient {
+            what: "the answer broke off".to_owned(),
+        }),
+    }
+}

@@ -1,0 +1,93 @@
+//! What a request to the source is made from, and what it reports to the loop.
+
+use bytes::Bytes;
+use dfnode_base::limits::Limiter;
+use dfnode_gossip::Now;
+use dfnode_source::SourceRequest;
+use dfnode_tracker::{
+    BlockDigest, BlockIndex, Extent, Freshness, ReadPlan, SourceFailure, SourceHead, TaskId,
+    VersionId,
+};
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
+
+use crate::driver::access::{Answer, CallerId};
+use crate::get::GetRequest;
+
+pub(super) type Context = crate::driver::context::Context<Report>;
+
+/// An event or result from a background task.
+pub(in crate::driver) enum Report {
+    /// The head of a response from the source.
+    Head {
+        key: ReadKey,
+        head: SourceHead,
+        plan: oneshot::Sender<Option<ReadPlan>>,
+    },
+    /// Bytes came from the source.
+    Bytes { key: ReadKey, bytes: u64 },
+    /// The source confirmed the version that a read asked about.
+    Unchanged {
+        key: ReadKey,
+        freshness: Freshness,
+        /// When the request was made, if that was before the read began.
+        asked: Option<Now>,
+    },
+    /// The source redirects a read that other hosts would share to a host-local URL.
+    IsLocal { key: ReadKey },
+    /// The response varies on the headers of the caller whose request the read uses.
+    Varies {
+        key: ReadKey,
+        goes_on: oneshot::Sender<()>,
+    },
+    /// A block was read from the source.
+    Block { key: ReadKey, cut: CutBlock },
+    /// A response broke off, and the read requests the rest.
+    Resumes {
+        task: TaskId,
+        failure: SourceFailure,
+    },
+    /// A read ended by itself.
+    End { key: ReadKey, end: ReadEnd },
+    /// An authorization request or a content proof ended.
+    Answer {
+        caller: CallerId,
+        version: VersionId,
+        answer: Answer,
+    },
+}
+
+/// Identifies a read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::driver) struct ReadKey {
+    pub(super) task: TaskId,
+    pub(super) lease: u64,
+}
+
+/// A hashed block from the source.
+pub(in crate::driver) struct CutBlock {
+    pub(super) block: BlockIndex,
+    pub(super) digest: BlockDigest,
+    pub(super) bytes: Bytes,
+    pub(super) permit: OwnedSemaphorePermit,
+}
+
+/// How a read ended: the length of a stream that ended, or why it failed.
+pub(in crate::driver) type ReadEnd = Result<Option<u64>, SourceFailure>;
+
+/// Builds a source request on behalf of a caller.
+pub(in crate::driver) fn for_source(
+    request: &GetRequest,
+    extent: Extent,
+    limits: Vec<Limiter>,
+) -> SourceRequest {
+    SourceRequest {
+        url: request.url.clone(),
+        headers: request.headers.clone(),
+        extent,
+        from: 0,
+        plain: false,
+        cacert: request.cacert.clone(),
+        content: request.content.clone(),
+        limits,
+    }
+}

@@ -1,0 +1,172 @@
+//! Completes a task once its whole-file digests are right.
+
+use dfnode_gossip::Now;
+use dfnode_store::{ReadError, whole_digest};
+use dfnode_tracker::{BlockIndex, Digest, LocalTracker, Meta, TaskId, VersionId};
+use tracing::{info, warn};
+
+use super::entry::{Completion, FileState};
+use super::{Context, Report, Tasks, same_kind};
+use crate::driver::context::Machines;
+use crate::get::GetError;
+
+impl Tasks {
+    /// Whether the tracker is investigating a digest mismatch.
+    pub(in crate::driver) fn is_disputed(&self, task: TaskId) -> bool {
+        self.entries
+            .get(&task)
+            .is_some_and(|entry| entry.disputed.is_some())
+    }
+
+    /// The tracker has all blocks.
+    pub(in crate::driver) fn handle_complete(
+        &mut self,
+        now: Now,
+        machines: &mut Machines,
+        task: TaskId,
+    ) {
+        // The store may have rejected the last block since the event was queued.
+        if !machines
+            .tracker
+            .task(&task)
+            .is_some_and(|view| view.complete)
+        {
+            return;
+        }
+        let Some(entry) = self.entries.get_mut(&task) else {
+            return;
+        };
+        if entry.file == FileState::Ready {
+            entry.completion = Completion::Complete;
+            self.check_whole(now, machines, task);
+        } else {
+            entry.completion = Completion::AwaitsFile;
+        }
+    }
+
+    /// Checks the expected whole-file digests in the background. Completes immediately if there are none to compute.
+    pub(super) fn check_whole(&mut self, now: Now, machines: &mut Machines, task: TaskId) {
+        let Some(entry) = self.entries.get_mut(&task) else {
+            return;
+        };
+        let Some(meta) = entry.meta.clone() else {
+            return;
+        };
+        let known = entry.state.borrow().digests.clone();
+        let wanted: Vec<Digest> = entry
+            .expected_digests()
+            .into_iter()
+            .filter(|wanted| !known.iter().any(|known| same_kind(known, wanted)))
+            .collect();
+        if wanted.is_empty() {
+            self.found_whole(now, machines, task);
+            return;
+        }
+        let context = self.context.clone();
+        self.context.spawn(async move {
+            check(&context, task, meta, &wanted).await;
+        });
+    }
+
+    /// Handles the computed whole-file digests.
+    pub(super) fn handle_checked(
+        &mut self,
+        now: Now,
+        machines: &mut Machines,
+        task: TaskId,
+        version: VersionId,
+        found: Result<Vec<Digest>, String>,
+    ) {
+        let Some(entry) = self.entries.get_mut(&task) else {
+            return;
+        };
+        if !entry.is_complete()
+            || entry
+                .meta
+                .as_ref()
+                .is_none_or(|meta| meta.version != version)
+        {
+            return;
+        }
+        match found {
+            Ok(found) => {
+                let expected = entry.expected_digests();
+                let differs = |got: &Digest| {
+                    expected
+                        .iter()
+                        .any(|wanted| same_kind(got, wanted) && got != wanted)
+                };
+                let is_wrong = found.iter().any(differs);
+                if is_wrong {
+                    warn!(task = %task.short(), "the file does not match an expected digest");
+                    entry.disputed = Some(found);
+                    entry.completion = Completion::Partial;
+                    machines.tracker.handle_wrong_digest(now, &task);
+                    return;
+                }
+                entry.state.send_modify(|state| state.digests.extend(found));
+                self.found_whole(now, machines, task);
+            }
+            Err(what) => self.fail_task(now, machines, task, GetError::Internal { what }),
+        }
+    }
+
+    pub(super) fn found_whole(&mut self, now: Now, machines: &mut Machines, task: TaskId) {
+        let Some(entry) = self.entries.get_mut(&task) else {
+            return;
+        };
+        info!(task = %task.short(), "task complete");
+        entry.state.send_modify(|state| {
+            state.completions += 1;
+            state.completed = Some(state.attempt);
+        });
+        self.context.store.complete(task);
+        self.drop_previous(now, machines, task);
+    }
+
+    /// Handles a block that the store dropped as damaged.
+    pub(in crate::driver) fn handle_damaged(
+        &mut self,
+        now: Now,
+        tracker: &mut LocalTracker,
+        task: TaskId,
+        block: BlockIndex,
+    ) {
+        warn!(task = %task.short(), %block, "a block was damaged on disk");
+        if let Some(entry) = self.entries.get_mut(&task) {
+            entry.completion = Completion::Partial;
+            // Completeness and the whole-file digests must be established again.
+            entry.state.send_modify(|state| {
+                state.completed = None;
+                state.digests.clear();
+            });
+        }
+        tracker.handle_block_damaged(now, &task, block);
+    }
+}
+
+/// Reports the file's digests of the `wanted` kinds, or else its damaged blocks.
+async fn check(context: &Context, task: TaskId, meta: Meta, wanted: &[Digest]) {
+    let found = whole_digest::of_task(&context.store, task, &meta, wanted).await;
+    let differs = |got: &Digest| wanted.iter().any(|one| same_kind(got, one) && got != one);
+    let is_wrong = found.as_ref().is_ok_and(|found| found.iter().any(differs));
+    // Rule out local disk damage before suspecting a signer.
+    if is_wrong && report_damage(context, task).await.unwrap_or_default() {
+        return;
+    }
+    let report = Report::Checked {
+        task,
+        version: meta.version,
+        found: found.map_err(|error| error.to_string()),
+    };
+    context.report(report).await;
+}
+
+/// Audits the whole file. Returns whether any block was damaged.
+async fn report_damage(context: &Context, task: TaskId) -> Result<bool, ReadError> {
+    let damaged = context.store.audit(task, 0..u64::MAX).await?;
+    for &block in &damaged {
+        context.report(Report::Damaged { task, block }).await;
+    }
+    Ok(!damaged.is_empty())
+}

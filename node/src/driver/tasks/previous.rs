@@ -1,0 +1,144 @@
+//! Records when a version was confirmed, and keeps a complete version until its successor is here.
+
+use std::time::Duration;
+
+use dfnode_base::ambient::unix_millis;
+use dfnode_gossip::Now;
+use dfnode_tracker::{LocalTracker, TaskFailure, TaskId, VersionId};
+use tracing::info;
+
+use super::Tasks;
+use crate::driver::access::is_denial;
+use crate::driver::context::Machines;
+
+impl Tasks {
+    /// Records in the store when the source last confirmed the task's version.
+    pub(in crate::driver) fn note_confirmed(&self, now: Now, tracker: &LocalTracker, task: TaskId) {
+        if let Some(entry) = self.entries.get(&task).filter(|entry| !entry.is_content()) {
+            let version = entry.meta.as_ref().map(|meta| meta.version);
+            self.context
+                .store
+                .note_confirmed(task, version, confirmed_unix_ms(now, tracker, task));
+        }
+    }
+
+    /// The task under which this node keeps the previous version of `task`. No other node asks for it.
+    pub(in crate::driver) fn previous_of(&self, task: TaskId) -> TaskId {
+        let both = [*task.as_bytes(), *self.context.me.as_bytes()];
+        TaskId::from_bytes(blake3::derive_key(
+            "dfnode 1 previous version",
+            both.as_flattened(),
+        ))
+    }
+
+    /// Prepares the previous version of `task` for callers, and returns its task.
+    pub(in crate::driver) fn open_previous(&mut self, task: TaskId) -> Option<TaskId> {
+        let previous = self.previous_of(task);
+        self.entries.get_mut(&previous)?.is_previous = true;
+        Some(previous)
+    }
+
+    /// Whether callers were moved to this task because it is the previous version of theirs.
+    pub(in crate::driver) fn is_previous(&self, task: TaskId) -> bool {
+        self.entries
+            .get(&task)
+            .is_some_and(|entry| entry.is_previous)
+    }
+
+    /// The source has a newer version, or a response that cannot be validated has expired.
+    ///
+    /// A complete public version is set aside, because its successor may never arrive.
+    pub(in crate::driver) fn handle_restarted(
+        &mut self,
+        now: Now,
+        machines: &mut Machines,
+        task: TaskId,
+    ) {
+        let is_worth = self
+            .entries
+            .get(&task)
+            .is_some_and(|entry| !entry.is_content() && entry.is_public());
+        let previous = self.previous_of(task);
+        if is_worth && let Some(stored) = self.context.store.set_aside(task, previous) {
+            self.forget(now, machines, previous);
+            self.restore(now, machines, stored);
+        }
+        info!(task = %task.short(), "the cached version is out of date; starting over");
+        if let Some(entry) = self.entries.get_mut(&task) {
+            entry.restart();
+            machines.access.restart(task);
+        }
+    }
+
+    /// Keeps the tracker from adopting a version that is older than the previous one.
+    pub(super) fn recall_previous(&self, now: Now, tracker: &mut LocalTracker, task: TaskId) {
+        let previous = self.previous_of(task);
+        if let Some((meta, about)) = self.meta(previous).zip(self.context.store.about(previous)) {
+            restore_confirmation(now, tracker, task, meta.version, about.validated_at_ms);
+        }
+    }
+
+    /// Removes the previous version of `task`, unless callers are reading it. Returns the bytes freed.
+    pub(super) fn drop_previous(
+        &mut self,
+        now: Now,
+        machines: &mut Machines,
+        task: TaskId,
+    ) -> Option<u64> {
+        let previous = self.previous_of(task);
+        let entry = self.entries.get(&previous)?;
+        entry.requests.is_empty().then(|| {
+            let freed = self.context.store.remove(previous);
+            self.forget(now, machines, previous);
+            freed
+        })
+    }
+
+    /// Removes the complete public copies of a file that the source denies to a caller without credentials.
+    pub(super) fn withdraw_if_denied(
+        &mut self,
+        now: Now,
+        machines: &mut Machines,
+        task: TaskId,
+        failure: &TaskFailure,
+    ) {
+        let Some(entry) = self.entries.get(&task) else {
+            return;
+        };
+        let has_anonymous = machines
+            .access
+            .callers_of(task)
+            .any(|(_, caller)| !caller.credential.is_secret());
+        if !matches!(failure, TaskFailure::Source(failure) if is_denial(failure))
+            || entry.is_content()
+            || !has_anonymous
+        {
+            return;
+        }
+        if entry.is_complete() && entry.is_public() {
+            info!(task = %task.short(), "the source refuses a cached file; removing it");
+            self.context.store.remove(task);
+            self.forget(now, machines, task);
+        }
+        self.drop_previous(now, machines, task);
+    }
+}
+
+/// When the source last confirmed the task's version, for the store; 0 if that is unknown.
+pub(super) fn confirmed_unix_ms(now: Now, tracker: &LocalTracker, task: TaskId) -> u64 {
+    let age = tracker.confirmation_age(now, &task);
+    let age = age.and_then(|age| u64::try_from(age.as_millis()).ok());
+    age.map_or(0, |age| unix_millis().saturating_sub(age))
+}
+
+/// Tells the tracker what the store knows of a version's last confirmation.
+pub(super) fn restore_confirmation(
+    now: Now,
+    tracker: &mut LocalTracker,
+    task: TaskId,
+    version: VersionId,
+    unix_ms: u64,
+) {
+    let age = Duration::from_millis(unix_millis().saturating_sub(unix_ms));
+    tracker.restore_confirmation(now, task, version, age);
+}

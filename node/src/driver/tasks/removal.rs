@@ -1,0 +1,123 @@
+//! Removes tasks, and restores them after a restart.
+
+use dfnode_gossip::Now;
+use dfnode_store::StoredTask;
+use dfnode_tracker::TaskId;
+use tracing::info;
+use url::Url;
+
+use super::Tasks;
+use super::entry::{Completion, Entry};
+use super::previous::restore_confirmation;
+use crate::driver::context::Machines;
+
+impl Tasks {
+    /// Whether this node has the task or its previous version.
+    pub(in crate::driver) fn has_any_version(&self, task: TaskId) -> bool {
+        self.contains(task) || self.contains(self.previous_of(task))
+    }
+
+    pub(in crate::driver) fn has_callers(&self, task: TaskId) -> bool {
+        self.entries
+            .get(&task)
+            .is_some_and(|entry| !entry.requests.is_empty())
+    }
+
+    /// Removes a task and its previous version, except what callers are reading. Returns the bytes freed.
+    pub(in crate::driver) fn remove(
+        &mut self,
+        now: Now,
+        machines: &mut Machines,
+        task: TaskId,
+    ) -> u64 {
+        let mut freed = self.drop_previous(now, machines, task).unwrap_or(0);
+        if !self.has_callers(task) {
+            // Even without an entry, the store may have a file that only a newer release can read.
+            freed += self.context.store.remove(task);
+            if self.contains(task) {
+                info!(task = %task.short(), "a task was removed");
+                self.forget(now, machines, task);
+            }
+        }
+        freed
+    }
+
+    /// Drops an evicted task. Callers may have come between the eviction and its event.
+    pub(in crate::driver) fn handle_evicted(
+        &mut self,
+        now: Now,
+        machines: &mut Machines,
+        task: TaskId,
+    ) {
+        info!(task = %task.short(), "a task was evicted");
+        self.forget(now, machines, task);
+        if let Some(entry) = self.entries.get_mut(&task) {
+            entry
+                .in_use
+                .get_or_insert_with(|| self.context.store.pin(task));
+        }
+    }
+
+    /// Drops the state of a task that is no longer stored.
+    pub(super) fn forget(&mut self, now: Now, machines: &mut Machines, task: TaskId) {
+        self.stopped.push_back(task);
+        machines.tracker.forget(now, &task);
+        if let Some(entry) = self.entries.get_mut(&task) {
+            entry.restart();
+            machines.access.restart(task);
+            if entry.requests.is_empty() {
+                self.entries.remove(&task);
+                machines.access.forget(task);
+            }
+        }
+    }
+
+    /// Restores a task that was in the store when the node started.
+    pub(in crate::driver) fn restore(
+        &mut self,
+        now: Now,
+        machines: &mut Machines,
+        stored: StoredTask,
+    ) {
+        let StoredTask {
+            task,
+            meta,
+            about,
+            mut have,
+            batches,
+            complete,
+            used_at_ms,
+        } = stored;
+        // The node may have stopped between storing a block and signing it. It could neither verify nor offer that
+        // block, and the coordinator would lease it to nobody while this node claims to hold it.
+        let mut unsigned = have.clone();
+        for batch in batches.iter().filter(|one| one.version == meta.version) {
+            unsigned.remove_run(batch.run());
+        }
+        for block in unsigned.iter() {
+            self.context.store.discard(task, block);
+        }
+        have.subtract(&unsigned);
+        let url = about.url.as_deref().and_then(|url| Url::parse(url).ok());
+        let mut entry = Entry::new(url, self.context.limits.task);
+        entry.meta = Some(meta.clone());
+        // The completion mark reaches the disk before the blocks, and a crash may have come in between.
+        if complete && meta.layout.blocks() == Some(have.len()) {
+            entry.completion = Completion::Complete;
+        }
+        entry.last_used_unix_ms = used_at_ms;
+        machines
+            .access
+            .restore(task, about.credentialed, &about.authorities);
+        self.entries.insert(task, entry);
+        let version = meta.version;
+        machines.tracker.restore(now, task, meta, have, batches);
+        restore_confirmation(
+            now,
+            &mut machines.tracker,
+            task,
+            version,
+            about.validated_at_ms,
+        );
+    }
+}

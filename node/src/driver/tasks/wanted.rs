@@ -1,0 +1,33 @@
+//! What a request wants of a file.
+
+use std::ops::Range;
+
+use dfnode_tracker::{Digest, Part};
+
+use crate::get::GetRequest;
+
+/// The range to fetch for a request. Checking a digest requires the whole file.
+pub(in crate::driver) fn part_of(request: &GetRequest) -> Option<Part> {
+    request.range.filter(|_| request.digest.is_none())
+}
+
+/// The bytes of the file that a caller asked for.
+pub(in crate::driver) fn wanted(
+    range: Option<(u64, Option<u64>)>,
+    length: Option<u64>,
+) -> Range<u64> {
+    let end = length.unwrap_or(u64::MAX);
+    let (first, last) = range.unwrap_or((0, None));
+    let stop = last.map_or(end, |last| last.saturating_add(1).min(end));
+    first.min(stop)..stop
+}
+
+/// Whether two digests are made by the same algorithm.
+pub(in crate::driver) const fn same_kind(one: &Digest, two: &Digest) -> bool {
+    matches!(
+        (one, two),
+        (Digest::Sha256(_), Digest::Sha256(_))
+            | (Digest::Md5(_), Digest::Md5(_))
+            | (Digest::Blake3(_), Digest::Blake3(_))
+    )
+}
