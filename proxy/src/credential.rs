@@ -80,6 +80,7 @@ mod tests {
         assert_ne!(of(&[("authorization", "a")]), of(&[]));
     }
 
+    /// Such a request is relayed, so its response authorizes no cached blob.
     #[test]
     fn an_unknown_header_is_not_plain() {
         assert!(is_plain(&headers(&[

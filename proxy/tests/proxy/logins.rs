@@ -154,6 +154,7 @@ fn redirecting(_: &Connection, request: &Request<Incoming>) -> Response<String> 
     respond(307, ("location", location), "")
 }
 
+/// A registry's password must reach no other upstream of the mirror.
 #[tokio::test(flavor = "multi_thread")]
 async fn relative_redirects_keep_a_password_at_home() {
     let is_plain = Kind {

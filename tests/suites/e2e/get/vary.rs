@@ -11,6 +11,7 @@ use dfnode_tests::servers::origin::Origin;
 const SIZE: usize = 200_000;
 const AS_BROWSER: &[&str] = &["-H", "User-Agent: Mozilla/5.0"];
 
+/// A response that the source selects by a header must not reach callers with another value.
 #[test]
 fn each_host_gets_what_curl_gets_there() {
     let Some(_turn) = share_turn(&["nginx", "curl"]) else {
