@@ -36,11 +36,11 @@ fn rows() -> String {
     let mut text = String::new();
     for theme in THEMES {
         writeln!(text, "\n## {}\n", theme.title).unwrap();
-        text.push_str("| | a server that | gives you | as in |\n|---|---|---|---|\n");
+        text.push_str("| case | server | result | reference |\n|---|---|---|---|\n");
         for row in theme.rows {
             writeln!(
                 text,
-                "| `{}` | {} | {}. | {} |",
+                "| `{}` | {} | {} | {} |",
                 row.name, row.server, row.expected, row.basis
             )
             .unwrap();

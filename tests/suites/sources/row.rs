@@ -132,7 +132,7 @@ impl Row {
 }
 
 impl Downloads {
-    /// One download of a file of the usual size, which must succeed at the price of one copy.
+    /// One download of a file of the usual size, which must succeed with about one copy from the source.
     pub(crate) const fn of(script: Script) -> Self {
         Self {
             script,

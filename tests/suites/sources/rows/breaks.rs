@@ -12,8 +12,8 @@ const LONG: Duration = Duration::from_mins(2);
 pub(super) const ROWS: &[Row] = &[
     Row::new(
         "breaks-once",
-        "closes the connection in the middle of the first answer; knows ranges",
-        "the file: what has come counts, and the rest is asked for",
+        "closes during the first response",
+        "the file, resumed",
         "httpie/cli#96; astropy/astropy#8793",
         Downloads {
             curl: Curl::Fails,
@@ -28,8 +28,8 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "breaks-once-with-reset",
-        "resets the connection in the middle of the first answer; knows ranges",
-        "the file: what has come counts, and the rest is asked for",
+        "resets during the first response",
+        "the file, resumed",
         "pyload/pyload#3927",
         Downloads {
             curl: Curl::Fails,
@@ -44,8 +44,8 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "breaks-once-no-ranges",
-        "closes the connection in the middle of the first answer; knows no ranges",
-        "the file, from its beginning once more",
+        "closes during the first response, and has no ranges",
+        "the file, restarted",
         "httpie/cli#96",
         Downloads {
             curl: Curl::Fails,
@@ -66,7 +66,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "breaks-each-time",
-        "closes the connection after 1 MB of each answer; knows ranges",
+        "closes after every 1 MB",
         "the file",
         "TheWaWaR/simple-http-server#126",
         Downloads {
@@ -77,7 +77,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "closes-politely",
-        "closes the connection after each answer and says so",
+        "always sends `Connection: close`",
         "the file",
         "RFC 9112, 9.6",
         Downloads {
@@ -90,8 +90,8 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "closes-silently",
-        "closes the connection after each answer without saying so",
-        "the file: a request on a connection that is gone is sent again at once",
+        "closes after each response without notice",
+        "the file, retried at once",
         "hyperium/hyper#2136",
         Downloads {
             bytes: 60_000_000,
@@ -104,8 +104,8 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "forgets-connections",
-        "is restarted: what comes by an older connection is answered with a reset",
-        "the file: the request is sent again by a new connection",
+        "resets pooled connections after a restart",
+        "the file, on a new connection",
         "hyperium/hyper#2136",
         Downloads {
             rounds: 2,
@@ -122,8 +122,8 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "late-first-byte",
-        "makes the archive first and answers after 33 s",
-        "the file, with one request for it",
+        "responds after 33 s",
+        "the file, in one request",
         "dragonflyoss/client#1889",
         Downloads {
             bytes: 1_000_000,
@@ -138,7 +138,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "slow",
-        "gives 50 KB/s and knows no ranges",
+        "sends 50 KB/s, without ranges",
         "the file",
         "dragonflyoss/dragonfly#185",
         Downloads {
@@ -155,7 +155,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "stalls",
-        "sends half of the first answer, then nothing for 15 s, then the rest",
+        "pauses for 15 s in the first response",
         "the file",
         "rockdaboot/wget2#239",
         Downloads {
@@ -177,8 +177,8 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "far-away",
-        "needs three seconds for the first byte of each answer",
-        "the file, in a few times as long as one answer takes",
+        "takes three seconds to each first byte",
+        "the file, in a few requests",
         "RFC 9110, 14.2",
         Downloads {
             bytes: 40_000_000,
@@ -191,7 +191,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "one-at-a-time",
-        "answers 503 to whoever asks while it still answers somebody",
+        "answers 503 to concurrent requests",
         "the file",
         "aria2/aria2#577",
         Downloads {
@@ -218,7 +218,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "head-in-pieces",
-        "sends the head of its answer byte by byte",
+        "sends its headers byte by byte",
         "the file",
         "RFC 9112, 2.2",
         Downloads {

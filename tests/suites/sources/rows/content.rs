@@ -10,8 +10,8 @@ use crate::row::{Downloads, Row};
 pub(super) const ROWS: &[Row] = &[
     Row::new(
         "gz-stored",
-        "calls the coding of a `.tar.gz` file `Content-Encoding: gzip`",
-        "the file as it is: it stays a `.tar.gz`",
+        "labels a `.tar.gz` with `Content-Encoding: gzip`",
+        "the file, not decoded",
         "qutebrowser/qutebrowser#4684; conan-io/conan#1901",
         Downloads {
             target: "/files/source.tar.gz",
@@ -25,8 +25,8 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "gz-stored-x-gzip",
-        "the same as `Content-Encoding: x-gzip`, with chunks instead of a length",
-        "the file as it is",
+        "the same with `x-gzip` and chunks",
+        "the file, not decoded",
         "conan-io/conan#12813",
         Downloads {
             target: "/files/source.tgz",
@@ -47,8 +47,8 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "vary",
-        "says `Vary: Accept-Encoding, User-Agent`, and is asked by each host with another `User-Agent`",
-        "the file, at the price of one copy for each `User-Agent`",
+        "sends `Vary: Accept-Encoding, User-Agent`",
+        "one copy per `User-Agent`",
         "RFC 9110, 12.5.5",
         Downloads {
             copies: [1.3, 3.8, 2.6],
@@ -57,7 +57,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "private",
-        "says `Cache-Control: private, no-store`",
+        "sends `Cache-Control: private, no-store`",
         "the file",
         "RFC 9111, 5.2.2.5",
         Downloads {
@@ -67,8 +67,8 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "no-cache",
-        "publishes new versions under one name and says `Cache-Control: no-cache`",
-        "the version that is there when somebody asks",
+        "changes a file with `Cache-Control: no-cache`",
+        "the current version",
         "RFC 9111, 5.2.2.4",
         Downloads {
             bytes: 50_000,
@@ -79,8 +79,8 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "no-cache-no-validator",
-        "writes a new page now and then, with `Cache-Control: no-cache` and neither `ETag` nor a length, as a script does",
-        "the version that is there when somebody asks",
+        "the same without ETag or length",
+        "the current version",
         "RFC 9111, 5.2.2.4",
         Downloads {
             bytes: 50_000,
@@ -101,8 +101,8 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "max-age",
-        "publishes a new version every three seconds and says `Cache-Control: max-age=2`",
-        "the version that is there when somebody asks: no copy is older than two seconds",
+        "changes a file with `Cache-Control: max-age=2`",
+        "a version at most 2 s old",
         "RFC 9111, 5.2.2.1",
         Downloads {
             bytes: 50_000,
@@ -114,8 +114,8 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "age",
-        "sends copies of a cache, which are as old as they may be: `Cache-Control: max-age=60`, `Age: 60`",
-        "the version that is there when somebody asks",
+        "sends `Cache-Control: max-age=60` and `Age: 60`",
+        "the current version",
         "RFC 9111, 4.2.3",
         Downloads {
             bytes: 50_000,
@@ -126,8 +126,8 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "polled",
-        "publishes a new version now and then and says nothing about caches; `--max-age 4s` asks every three seconds",
-        "no copy that is older than `--max-age` says",
+        "changes a file without cache headers",
+        "a version within `--max-age`",
         "RFC 9111, 4.2.2",
         Downloads {
             bytes: 50_000,

@@ -12,7 +12,7 @@ use crate::row::{Downloads, Row};
 pub(super) const ROWS: &[Row] = &[
     Row::new(
         "early-hints",
-        "sends 103 with hints for browsers before the answer",
+        "sends 103 Early Hints",
         "the file",
         "RFC 9110, 15.2",
         Downloads::of(|it| {
@@ -22,7 +22,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "continue-unasked",
-        "sends `100 Continue` though nobody waits for it, and the answer half a second later",
+        "sends an unsolicited `100 Continue`",
         "the file",
         "RFC 9110, 15.2",
         Downloads::of(|it| {
@@ -33,7 +33,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "many-headers",
-        "sends 300 lines of headers",
+        "sends 300 headers",
         "the file",
         "hyperium/hyper#3283; SergejJurecko/mio_httpc#32",
         Downloads::of(|it| {
@@ -44,7 +44,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "long-header",
-        "sends a header of 60,000 bytes",
+        "sends a 60,000-byte header",
         "the file",
         "hyperium/hyper#3283",
         Downloads::of(|it| {
@@ -54,7 +54,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "folded-header",
-        "continues a header in the next line",
+        "folds a header line",
         "the file",
         "RFC 9112, 5.2",
         Downloads::of(|it| {
@@ -66,7 +66,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "odd-spelling",
-        "writes names of headers in small letters, no space behind the colon and no reason behind the status",
+        "sends lowercase headers, without spaces or a reason phrase",
         "the file",
         "RFC 9112, 4 and 5",
         Downloads::of(|it| {
@@ -84,7 +84,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "no-reason",
-        "ends the status line behind the number: `HTTP/1.1 200`",
+        "ends the status line after the code",
         "the file",
         "RFC 9112, 4",
         Downloads::of(|it| {
@@ -96,7 +96,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "bare-line-feeds",
-        "ends the lines of its head with a line feed alone",
+        "ends header lines with bare LF",
         "the file",
         "RFC 9112, 2.2",
         Downloads::of(|it| {
@@ -108,14 +108,14 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "space-before-colon",
-        "writes a space before the colon of a header",
+        "puts a space before a header's colon",
         "the file",
         "RFC 9112, 5.1",
         Downloads::of(|it| it.file_with(&[("X-Powered-By ", "5f3c")])),
     ),
     Row::new(
         "name-in-latin-1",
-        "tells the name of the file in Latin-1",
+        "sends a Latin-1 file name",
         "the file",
         "RFC 9110, 5.5",
         Downloads::of(|it| {
@@ -136,8 +136,8 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "address-with-space",
-        "has a file whose name has a space and a percent sign: `/files/100%25%20sure.bin`",
-        "the file, asked for as the URL is written",
+        "has the path `/files/100%25%20sure.bin`",
+        "the file; the URL is unchanged",
         "RFC 9110, 4.2.3",
         Downloads {
             target: "/files/100%25%20sure.bin",
@@ -149,8 +149,8 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "address-with-signs",
-        "tells apart `+`, `%2B`, `%2f` and small letters in escapes",
-        "the file, asked for as the URL is written",
+        "distinguishes `+`, `%2B` and lowercase escapes",
+        "the file; the URL is unchanged",
         "RFC 9110, 4.2.3",
         Downloads {
             target: "/files/a+b%2Bc%2fd~e(1)!.bin?x=1+2&y=%c3%a9&z",
@@ -162,7 +162,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "address-of-2000-signs",
-        "signs its addresses with 2,000 characters",
+        "has signatures of 2,000 characters",
         "the file",
         "RFC 9110, 4.1",
         Downloads {

@@ -21,7 +21,7 @@ const NOBODY: u32 = 54_321;
 /// The rows of this theme.
 pub(super) const ROWS: &[Row] = &[Row::special(
     "no-home",
-    "is asked from a container whose user has no folder of its own: `HOME` is missing, or is `/`",
+    "is asked from a container where `HOME` is missing or `/`",
     "the file",
     "dragonflyoss/dragonfly#1172",
     no_home,

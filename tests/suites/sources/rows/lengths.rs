@@ -11,7 +11,7 @@ const FIRST_RANGE_BYTES: usize = 4 * 1024 * 1024;
 pub(super) const ROWS: &[Row] = &[
     Row::new(
         "length-missing",
-        "tells no length and closes the connection at the end of the file",
+        "delimits the body by closing",
         "the file",
         "RFC 9112, 6.3",
         Downloads::of(|it| {
@@ -23,7 +23,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "http-1.0",
-        "speaks HTTP/1.0: no ranges, one answer a connection",
+        "speaks HTTP/1.0, without ranges or keep-alive",
         "the file",
         "RFC 9112, 9.3",
         Downloads::of(|it| {
@@ -39,7 +39,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "http-1.0-no-length",
-        "speaks HTTP/1.0 and tells no length",
+        "speaks HTTP/1.0 without a length",
         "the file",
         "RFC 9112, 6.3",
         Downloads::of(|it| {
@@ -51,7 +51,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "chunked",
-        "makes the file while it sends it, in chunks and without ranges",
+        "streams chunks, without ranges",
         "the file",
         "RFC 9112, 7.1",
         Downloads::of(|it| {
@@ -64,7 +64,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "chunked-with-extras",
-        "sends chunks with extensions, and trailers behind them",
+        "sends chunk extensions and trailers",
         "the file",
         "RFC 9112, 7.1.1 and 7.1.2",
         Downloads::of(|it| {
@@ -82,8 +82,8 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "length-and-chunked",
-        "sends chunks, and a wrong `Content-Length` beside `Transfer-Encoding`",
-        "the file: `Transfer-Encoding` counts",
+        "sends chunks with a wrong `Content-Length`",
+        "the file",
         "RFC 9112, 6.1; aria2/aria2#473",
         Downloads::of(|it| {
             it.head(
@@ -101,7 +101,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "length-twice",
-        "sends `Content-Length` twice, with the same number",
+        "repeats `Content-Length`",
         "the file",
         "RFC 9112, 6.3; nodejs/node#6517",
         Downloads::of(|it| {
@@ -112,8 +112,8 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "length-too-long",
-        "announces more bytes than it has, and closes the connection",
-        "an error, as with curl: nobody can tell that nothing is missing",
+        "sends less than `Content-Length`",
+        "an error, like curl",
         "RFC 9112, 8",
         Downloads {
             ends: Ends::Failure(&[8]),
@@ -129,8 +129,8 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "length-too-short",
-        "sends more bytes than it announces, and closes the connection",
-        "the announced bytes, as with curl",
+        "sends more than `Content-Length`",
+        "the announced bytes, like curl",
         "RFC 9112, 6.3",
         Downloads {
             ends: Ends::First(4_900_000),
@@ -147,8 +147,8 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "chunked-cut",
-        "ends the connection before the last chunk, each time",
-        "an error, as with curl",
+        "always closes before the last chunk",
+        "an error, like curl",
         "RFC 9112, 8",
         Downloads {
             ends: Ends::Failure(&[8]),
@@ -163,7 +163,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "empty",
-        "has an empty file, and answers 416 to ranges of it",
+        "answers 416 for an empty file",
         "an empty file",
         "RFC 9110, 14.4",
         Downloads {
@@ -173,7 +173,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "empty-with-200",
-        "has an empty file, and ignores ranges of it",
+        "ignores `Range` for an empty file",
         "an empty file",
         "RFC 9110, 14.2",
         Downloads {
@@ -186,7 +186,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "empty-chunked",
-        "has an empty file and sends it as no chunk at all",
+        "sends an empty chunked body",
         "an empty file",
         "RFC 9112, 7.1",
         Downloads {
@@ -199,7 +199,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "one-byte",
-        "has a file of one byte",
+        "has a one-byte file",
         "that byte",
         "RFC 9110, 14.1.2",
         Downloads {
@@ -210,7 +210,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "four-mib-less-one",
-        "has a file that is one byte shorter than the first range",
+        "has a file one byte shorter than the first range",
         "the file",
         "RFC 9110, 14.1.2",
         Downloads {
@@ -220,7 +220,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "four-mib",
-        "has a file that is as long as the first range",
+        "has a file of exactly the first range",
         "the file",
         "RFC 9110, 14.1.2",
         Downloads {
@@ -230,7 +230,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "four-mib-and-one",
-        "has a file that is one byte longer than the first range",
+        "has a file one byte longer",
         "the file",
         "RFC 9110, 14.1.2",
         Downloads {
@@ -240,7 +240,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "length-wrong-in-part",
-        "tells the length of the whole file in the `Content-Length` of a part, and closes the connection",
+        "gives a range the whole file's `Content-Length`, and closes",
         "the file",
         "RFC 9110, 8.6",
         Downloads {

@@ -28,7 +28,7 @@ pub(crate) const THEMES: &[Theme] = &[
         rows: range::ROWS,
     },
     Theme {
-        title: "Tags and dates",
+        title: "Validators",
         rows: validators::ROWS,
     },
     Theme {
@@ -44,7 +44,7 @@ pub(crate) const THEMES: &[Theme] = &[
         rows: redirects::ROWS,
     },
     Theme {
-        title: "Codings and caches",
+        title: "Encodings and caching",
         rows: content::ROWS,
     },
     Theme {
@@ -52,11 +52,11 @@ pub(crate) const THEMES: &[Theme] = &[
         rows: refusals::ROWS,
     },
     Theme {
-        title: "Headers and addresses",
+        title: "Headers and URLs",
         rows: heads::ROWS,
     },
     Theme {
-        title: "Signed addresses",
+        title: "Signed URLs",
         rows: signed::ROWS,
     },
     Theme {

@@ -15,7 +15,7 @@ const UTF8_PATH: &str = "/files/%E6%A8%A1%E5%9E%8B%20caf%C3%A9.bin";
 pub(super) const ROWS: &[Row] = &[
     Row::new(
         "redirect-relative",
-        "redirects by a relative address: `Location: ../store/data.bin`",
+        "sends a relative `Location`",
         "the file",
         "RFC 9110, 10.2.2",
         Downloads::of(|it| match it.request.path() {
@@ -26,7 +26,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "redirect-kinds",
-        "redirects with 301, 302, 303, 307 and 308, one after the other",
+        "chains 301, 302, 303, 307 and 308",
         "the file",
         "RFC 9110, 15.4",
         Downloads::of(|it| match it.request.path() {
@@ -40,7 +40,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "redirect-utf8",
-        "redirects to an address in plain UTF-8: `Location: /files/模型 café.bin`",
+        "sends raw UTF-8 in `Location`",
         "the file",
         "whatwg/fetch#883; sqdshguy/wreq-js#218",
         Downloads::of(|it| match it.request.path() {
@@ -52,7 +52,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "redirect-space",
-        "redirects to an address with a plain space: `Location: /files/a b.bin`",
+        "sends a space in `Location`",
         "the file",
         "whatwg/fetch#883",
         Downloads::of(|it| match it.request.path() {
@@ -63,8 +63,8 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "redirect-cookie",
-        "gives a cookie with the redirect, and the file only to who shows it",
-        "the file, as with wget and browsers",
+        "requires the cookie that its redirect sets",
+        "the file, like wget",
         "Homebrew/brew#11790",
         Downloads {
             // curl keeps cookies between two requests only when told so.
@@ -82,8 +82,8 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "redirect-signed",
-        "redirects each request to an address of a store that counts for two seconds; the store is slow",
-        "the file: whoever asks for more goes by the first address again",
+        "redirects to a slow store, with URLs valid for two seconds",
+        "the file, redirected anew",
         "mem9-ai/drive9#138",
         Downloads {
             bytes: 24_000_000,
@@ -105,7 +105,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "redirect-signed-once",
-        "redirects each request to an address of a store that counts for one request",
+        "redirects to single-use URLs",
         "the file",
         "meta-llama/llama#682",
         Downloads {
@@ -131,7 +131,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "redirect-mirrors",
-        "redirects every request to another mirror; each mirror has a tag of its own",
+        "redirects to varying mirrors with different ETags",
         "the file",
         "videolabs/mirrorbits#85",
         Downloads {
@@ -154,7 +154,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "redirect-to-https",
-        "redirects from http to https",
+        "redirects from HTTP to HTTPS",
         "the file",
         "RFC 9110, 15.4.2",
         Downloads {
@@ -169,8 +169,8 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "redirect-without-credentials",
-        "redirects to a store that answers 400 to whoever shows the credentials of the first server there",
-        "the file: credentials go to the server that they are for, and nowhere else",
+        "redirects to a store that rejects its credentials",
+        "the file; credentials stay behind",
         "open-policy-agent/opa#6728",
         Downloads {
             headers: &["Authorization: Bearer 5f3c"],
@@ -191,8 +191,8 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "redirect-fragment",
-        "redirects to an address with a fragment: `Location: /store#part`",
-        "the file; the fragment is not sent",
+        "sends a fragment in `Location`",
+        "the file; no fragment is sent",
         "RFC 9110, 10.2.2",
         Downloads::of(|it| match it.request.target.as_str() {
             "/files/data.bin" => it.redirect("302 Found", "/store#part"),
@@ -202,7 +202,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "redirect-circle",
-        "redirects in a circle",
+        "redirects in a loop",
         "an error",
         "RFC 9110, 15.4",
         Downloads {
@@ -216,8 +216,8 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "redirect-late",
-        "takes two seconds for each redirect, as portals that look up a licence do",
-        "the file, without a redirect for each part of it",
+        "takes two seconds per redirect",
+        "the file, without a redirect per range",
         "opengisch/QFieldCloud#267",
         Downloads {
             bytes: 24_000_000,

@@ -8,8 +8,8 @@ use crate::row::{Curl, Downloads, Ends, Row};
 pub(super) const ROWS: &[Row] = &[
     Row::new(
         "not-found",
-        "has nothing at this address",
-        "exit code 4 and no file",
+        "answers 404",
+        "exit code 4",
         "RFC 9110, 15.5.5",
         Downloads {
             ends: Ends::Failure(&[4]),
@@ -18,8 +18,8 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "forbidden",
-        "answers 403 to everybody",
-        "exit code 3 and no file",
+        "answers 403",
+        "exit code 3",
         "RFC 9110, 15.5.4",
         Downloads {
             ends: Ends::Failure(&[3]),
@@ -28,8 +28,8 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "gone",
-        "answers 410: the file was there once",
-        "exit code 3 and no file",
+        "answers 410",
+        "exit code 3",
         "RFC 9110, 15.5.11",
         Downloads {
             ends: Ends::Failure(&[3]),
@@ -38,8 +38,8 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "broken",
-        "fails with 500 each time",
-        "exit code 8 and no file",
+        "always answers 500",
+        "exit code 8",
         "RFC 9110, 15.6.1",
         Downloads {
             ends: Ends::Failure(&[8]),
@@ -48,8 +48,8 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "broken-once",
-        "fails with 502 the first time",
-        "the file: curl does not try again, dfnode does",
+        "answers 502 once",
+        "the file, unlike curl",
         "RFC 9110, 15.6.3",
         Downloads {
             curl: Curl::Fails,
@@ -61,8 +61,8 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "busy-seconds",
-        "answers 429 with `Retry-After: 3`, and the file after that time",
-        "the file: dfnode waits as long as it is told",
+        "answers 429 with `Retry-After: 3`",
+        "the file, after that time",
         "RFC 9110, 10.2.3",
         Downloads {
             curl: Curl::Fails,
@@ -76,8 +76,8 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "busy-date",
-        "answers 503 with a date in `Retry-After`, and the file after that time",
-        "the file: dfnode waits as long as it is told",
+        "answers 503 with a date in `Retry-After`",
+        "the file, after that time",
         "RFC 9110, 10.2.3",
         Downloads {
             curl: Curl::Fails,
@@ -92,8 +92,8 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "few-requests",
-        "answers 429 to a host that sends more than four requests in ten seconds",
-        "the file: a download of a big file is few requests",
+        "answers 429 above four requests in ten seconds",
+        "the file",
         "aria2/aria2#518",
         Downloads {
             bytes: 40_000_000,
@@ -112,8 +112,8 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "basic",
-        "wants a name and a password, and says so with 401 first",
-        "the file, by the name and password of the URL",
+        "challenges for Basic authentication",
+        "the file, with the URL's login",
         "RFC 9110, 11.6.1",
         Downloads {
             user: "alice:s%20ecret@",
@@ -128,7 +128,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "token",
-        "gives the file to who shows a token in a header",
+        "requires a token header",
         "the file",
         "RFC 9110, 11.6.2",
         Downloads {
@@ -143,8 +143,8 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "token-wrong",
-        "answers 401 to a token that it does not know",
-        "exit code 3 and no file",
+        "answers 401 to an unknown token",
+        "exit code 3",
         "RFC 9110, 15.5.2",
         Downloads {
             headers: &["Authorization: Bearer old"],
@@ -156,8 +156,8 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "token-short-lived",
-        "judges a token when a request begins; it counts for three seconds, and the download takes longer",
-        "the file: what was allowed is sent to its end",
+        "has tokens that expire during the response",
+        "the file",
         "distribution/distribution, docs/spec/auth/token.md",
         Downloads {
             bytes: 24_000_000,

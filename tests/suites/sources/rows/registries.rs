@@ -22,7 +22,7 @@ pub(super) const ROWS: &[Row] = &[
     Row::new(
         "registry",
         "is an ordinary registry",
-        "the layer, at the price of one copy for all hosts",
+        "the layer, shared",
         "opencontainers/distribution-spec, spec.md",
         Downloads {
             target: BLOB,
@@ -32,8 +32,8 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "registry-docker-29",
-        "is asked by docker 29, whose requests bear `baggage: trigger=api`",
-        "the layer, at the price of one copy for all hosts",
+        "gets docker 29's `baggage` header",
+        "the layer, shared",
         "moby/moby, api/server/server.go",
         Downloads {
             target: BLOB,
@@ -44,8 +44,8 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "registry-mirror",
-        "is a company's mirror, of which containerd asks for blobs with `?ns=docker.io`",
-        "the layer, at the price of one copy for all hosts",
+        "is a mirror, asked with `?ns=docker.io`",
+        "the layer, shared",
         "containerd/containerd, docs/hosts.md",
         Downloads {
             target: "/v2/library/app/blobs/sha256:{digest}?ns=docker.io",
@@ -55,8 +55,8 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "registry-few-requests",
-        "redirects layers to its store, and answers 429 for a minute to a host that asks for a layer more than four times",
-        "the layer: an engine asks once, and so does dfnode",
+        "redirects layers, and answers 429 after four requests",
+        "the layer, in one request",
         "goharbor/harbor#19199",
         Downloads {
             bytes: 40_000_000,
@@ -82,8 +82,8 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::new(
         "registry-short-token",
-        "judges a token when a request begins; it counts for three seconds, and the layer takes longer",
-        "the layer: what was allowed is sent to its end",
+        "has tokens that expire during the response",
+        "the layer",
         "distribution/distribution, docs/spec/auth/token.md",
         Downloads {
             bytes: 24_000_000,
@@ -106,15 +106,15 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::special(
         "registry-foreign-manifest",
-        "lets anybody push a manifest that names the digest of a private layer of somebody else",
-        "nothing that the registry refuses to you, whatever a manifest says",
+        "accepts a manifest that names another's private layer",
+        "nothing that the registry refuses",
         "opencontainers/distribution-spec, spec.md",
         foreign_manifest,
     ),
     Row::special(
         "registry-part-of-big",
-        "has a layer of 2 GB, of which a lazy-loading snapshotter reads parts of 1000 bytes; the node's cache has 1 GB",
-        "each part within two seconds, or ten times what curl needs",
+        "serves a lazy snapshotter from a layer twice the cache's size",
+        "each range within 2 s or ten times curl's time",
         "containerd/stargz-snapshotter#81",
         part_of_big,
     ),

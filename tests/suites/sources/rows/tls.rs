@@ -25,8 +25,8 @@ const LIMIT: Duration = Duration::from_mins(1);
 pub(super) const ROWS: &[Row] = &[
     Row::new(
         "https",
-        "has a certificate of an authority that the hosts trust",
-        "the file, at the price of one copy for all hosts",
+        "has a trusted certificate",
+        "the file, shared",
         "RFC 9110, 4.3.4",
         Downloads {
             secure: true,
@@ -35,29 +35,29 @@ pub(super) const ROWS: &[Row] = &[
     ),
     Row::special(
         "https-own-certificate",
-        "has the certificate that `openssl req -x509` makes, as guides for private registries say; `--cacert` names it",
-        "the file with `--cacert`, and an error without",
+        "has a self-signed certificate from `openssl req -x509`",
+        "the file, only with `--cacert`",
         "briansmith/webpki#205",
         own_certificate,
     ),
     Row::special(
         "https-cut",
-        "tells no length and ends the connection without the word of TLS that says so",
-        "an error that names the reason: nobody can tell that nothing is missing",
+        "sends neither a length nor `close_notify`",
+        "an error that names possible truncation",
         "RFC 9112, 9.8",
         cut,
     ),
     Row::special(
         "https-old",
-        "speaks TLS 1.2 with RSA key exchange alone, which dfnode does not",
+        "offers only TLS 1.2 with RSA key exchange",
         "an error that says so",
         "rustls/rustls#512; rustls/rustls#2194",
         old,
     ),
     Row::special(
         "https-new-authority",
-        "has a certificate of an authority that the host's administrator trusts since a moment ago",
-        "the file, without a restart of the node",
+        "has a CA that the host has just begun to trust",
+        "the file, without a restart",
         "rustls/rustls-native-certs, README.md",
         new_authority,
     ),
