@@ -43,13 +43,13 @@ fn credential(request: &GetRequest) -> Credential {
     Credential::of(request, &[7; 32])
 }
 
-fn meta(public: bool, length: u64) -> Meta {
+fn meta(public: bool, etag: u8) -> Meta {
     let validators = Validators {
-        etag: Some("\"a\"".to_owned()),
+        etag: Some(format!("\"{etag}\"")),
         ..Validators::default()
     };
     let head = SourceHead {
-        length: Some(length),
+        length: Some(5),
         validators,
         ranges: true,
         public,
