@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use percent_encoding::percent_decode_str;
 use url::Url;
 
 /// The name for a URL that ends in a slash.
@@ -36,28 +37,7 @@ fn cut(name: &str) -> &str {
 
 /// Percent-decodes `part`. Invalid UTF-8 becomes the replacement character.
 pub(crate) fn unescape(part: &str) -> String {
-    let mut bytes = Vec::with_capacity(part.len());
-    let mut rest = part.as_bytes();
-    while let Some((&byte, after)) = rest.split_first() {
-        let escaped = after
-            .first_chunk()
-            .filter(|_| byte == b'%')
-            .copied()
-            .and_then(unhex);
-        bytes.push(escaped.unwrap_or(byte));
-        rest = if escaped.is_some() {
-            &after[2..]
-        } else {
-            after
-        };
-    }
-    String::from_utf8_lossy(&bytes).into_owned()
-}
-
-fn unhex(digits: [u8; 2]) -> Option<u8> {
-    let mut byte = [0];
-    hex::decode_to_slice(digits, &mut byte).ok()?;
-    Some(byte[0])
+    percent_decode_str(part).decode_utf8_lossy().into_owned()
 }
 
 #[cfg(test)]

@@ -3,6 +3,8 @@
 use std::path::Path;
 use std::time::Duration;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use dfnode_node::get::{GetRequest, SourcePolicy, check_header_count};
 use url::Url;
 
@@ -122,28 +124,8 @@ impl Login {
     /// The value of an `Authorization` header.
     fn basic(&self) -> String {
         let text = format!("{}:{}", self.user, self.password);
-        format!("Basic {}", base64(text.as_bytes()))
+        format!("Basic {}", STANDARD.encode(text))
     }
-}
-
-fn base64(bytes: &[u8]) -> String {
-    const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let mut text = String::new();
-    for group in bytes.chunks(3) {
-        let bits = group
-            .iter()
-            .fold(0, |bits, byte| bits << 8 | u32::from(*byte))
-            << (8 * (3 - group.len()));
-        for place in 0..4 {
-            let letter = LETTERS[(bits >> (18 - 6 * place)) as usize & 63];
-            text.push(if place <= group.len() {
-                char::from(letter)
-            } else {
-                '='
-            });
-        }
-    }
-    text
 }
 
 #[cfg(test)]
@@ -308,19 +290,6 @@ mod tests {
                 build_of(&[&["http://host/a"], words].concat()).is_err(),
                 "{words:?}"
             );
-        }
-    }
-
-    #[test]
-    fn base64_is_padded() {
-        for (bytes, text) in [
-            ("", ""),
-            ("f", "Zg=="),
-            ("fo", "Zm8="),
-            ("foo", "Zm9v"),
-            ("foob", "Zm9vYg=="),
-        ] {
-            assert_eq!(base64(bytes.as_bytes()), text);
         }
     }
 }

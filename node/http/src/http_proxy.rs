@@ -2,8 +2,11 @@
 
 use std::io;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use dfnode_base::locality::is_evidently_local;
 use hyper::header::HeaderValue;
+use percent_encoding::percent_decode_str;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use url::Url;
 
@@ -128,49 +131,8 @@ impl HttpProxy {
 
 /// Encodes a URL's user and password for Basic authentication.
 pub fn basic(url: &Url) -> String {
-    let decoded = |text: &str| {
-        let mut bytes = Vec::with_capacity(text.len());
-        let mut rest = text.as_bytes();
-        while let Some((first, others)) = rest.split_first() {
-            let code = others
-                .get(..2)
-                // `from_str_radix` would accept a leading `+`.
-                .filter(|digits| digits.iter().all(u8::is_ascii_hexdigit))
-                .and_then(|digits| std::str::from_utf8(digits).ok())
-                .and_then(|digits| u8::from_str_radix(digits, 16).ok())
-                .filter(|_| *first == b'%');
-            if let Some(code) = code {
-                bytes.push(code);
-                rest = &others[2..];
-            } else {
-                bytes.push(*first);
-                rest = others;
-            }
-        }
-        bytes
-    };
-    let mut login = decoded(url.username());
-    login.push(b':');
-    login.extend(decoded(url.password().unwrap_or_default()));
-    base64(&login)
-}
-
-fn base64(bytes: &[u8]) -> String {
-    const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let mut text = String::with_capacity(bytes.len().div_ceil(3) * 4);
-    for group in bytes.chunks(3) {
-        let bits = (0..3).fold(0_usize, |bits, at| {
-            bits << 8 | usize::from(group.get(at).copied().unwrap_or_default())
-        });
-        for digit in 0..4 {
-            if digit <= group.len() {
-                text.push(char::from(DIGITS[bits >> (18 - 6 * digit) & 63]));
-            } else {
-                text.push('=');
-            }
-        }
-    }
-    text
+    let login = format!("{}:{}", url.username(), url.password().unwrap_or_default());
+    STANDARD.encode(percent_decode_str(&login).collect::<Vec<u8>>())
 }
 
 #[cfg(test)]
@@ -180,12 +142,8 @@ mod tests {
     #[test]
     fn credentials_are_encoded_for_basic_auth() {
         let url = Url::parse("http://al%40ice:s%3Aecret@proxy:3128").unwrap();
-        assert_eq!(basic(&url), base64(b"al@ice:s:ecret"));
+        assert_eq!(basic(&url), STANDARD.encode(b"al@ice:s:ecret"));
         let url = Url::parse("http://al%+fice:100%@proxy:3128").unwrap();
-        assert_eq!(basic(&url), base64(b"al%+fice:100%"));
-        assert_eq!(base64(b""), "");
-        assert_eq!(base64(b"f"), "Zg==");
-        assert_eq!(base64(b"fo"), "Zm8=");
-        assert_eq!(base64(b"foobar"), "Zm9vYmFy");
+        assert_eq!(basic(&url), STANDARD.encode(b"al%+fice:100%"));
     }
 }

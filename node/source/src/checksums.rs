@@ -2,11 +2,19 @@
 //!
 //! A SHA-256 `Repr-Digest` identifies the version. Other checksums only verify the complete file.
 
+use base64::engine::general_purpose::{GeneralPurpose, NO_PAD};
+use base64::{Engine as _, alphabet};
 use dfnode_tracker::Digest;
 use hyper::header::{self, HeaderMap};
 
 use super::head::text;
 use super::held::Held;
+
+/// Ignores stray bits in the last digit. All releases must agree on which headers name a version.
+const BASE64: GeneralPurpose = GeneralPurpose::new(
+    &alphabet::STANDARD,
+    NO_PAD.with_decode_allow_trailing_bits(true),
+);
 
 /// Parses the file's SHA-256 in the RFC 9530 form `sha-256=:BASE64:`.
 ///
@@ -87,28 +95,7 @@ fn sha256_in_hex(hex: &str) -> Option<Digest> {
 
 /// Decodes exactly `N` bytes of base64.
 fn decode<const N: usize>(text: &str) -> Option<[u8; N]> {
-    let digits = text.trim_end_matches('=').as_bytes();
-    if digits.len() != (N * 4).div_ceil(3) {
-        return None;
-    }
-    let mut bytes = Vec::with_capacity(N + 2);
-    for group in digits.chunks(4) {
-        let mut bits = 0_u32;
-        for digit in group {
-            let value = match digit {
-                b'A'..=b'Z' => digit - b'A',
-                b'a'..=b'z' => digit - b'a' + 26,
-                b'0'..=b'9' => digit - b'0' + 52,
-                b'+' => 62,
-                b'/' => 63,
-                _ => return None,
-            };
-            bits = bits << 6 | u32::from(value);
-        }
-        bits <<= 6 * (4 - group.len());
-        bytes.extend_from_slice(&bits.to_be_bytes()[1..]);
-    }
-    bytes.truncate(N);
+    let bytes = BASE64.decode(text.trim_end_matches('=')).ok()?;
     bytes.try_into().ok()
 }
 
