@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use dfnode_base::backoff::Backoff;
 use dfnode_node::outbound::HttpError;
 use dfnode_node::source::{Held, held};
 use hyper::header::{ACCEPT_ENCODING, CONTENT_LENGTH, HeaderValue, RANGE};
@@ -24,7 +25,8 @@ const MAX_DRAINED_BYTES: u64 = 4096;
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Backoff between retries. The proxy retries because engines abort a pull at the first 5xx on a blob.
-const RETRY_DELAYS: [Duration; 2] = [Duration::from_millis(200), Duration::from_millis(800)];
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(330), Duration::from_secs(1));
+const MAX_RETRIES: usize = 2;
 
 /// Statuses that refuse the blob regardless of the requested range.
 const REFUSALS: &[StatusCode] = &[
@@ -63,7 +65,7 @@ pub(crate) async fn ask(
     shared.stats.authorisations.add(1);
     let known = shared.authorizations.known(key);
     let mut answered = question(shared, origin, request).await;
-    for pause in RETRY_DELAYS {
+    for pause in BACKOFF.delays().take(MAX_RETRIES) {
         if !is_transient(&answered) || known.is_some() {
             break;
         }

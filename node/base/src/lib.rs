@@ -3,6 +3,7 @@
 //! This crate is internal to dfnode and has no stable interface. `dfnode-node` exports what is public.
 
 pub mod ambient;
+pub mod backoff;
 pub mod budget;
 pub mod buffers;
 pub mod disk;

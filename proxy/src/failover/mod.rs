@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use dfnode_base::backoff::Backoff;
 use dfnode_node::get::{ByteStream, GetError, GetRequest, StreamError};
 use dfnode_node::store::{RoomWatch, WORTH_BYTES};
 use dfnode_tracker::{TaskId, VersionId};
@@ -32,10 +33,9 @@ const UPSTREAM_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 const INITIAL_FAILOVER_BYTES: u64 = 4 * 1024 * 1024;
 /// Maximum consecutive node stalls when the upstream cannot take over.
 const MAX_STALLS: u32 = 6;
-/// Initial backoff before retrying a node whose source failed; doubles each time. Retrying matters because direct reads
-/// cost the upstream an extra copy.
-const INITIAL_BACKOFF: Duration = Duration::from_secs(2);
-const MAX_BACKOFF: Duration = Duration::from_mins(1);
+/// Backoff before retrying a node whose source failed. Retrying matters because direct reads cost the upstream an extra
+/// copy.
+const NODE_BACKOFF: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_mins(1));
 
 /// Streams one response body in order.
 pub(crate) struct FailoverBody {
@@ -68,7 +68,8 @@ enum Retry {
     /// After a backoff, in which the source may recover or peers may appear.
     Later {
         at: Instant,
-        backoff: Duration,
+        /// Number of backoffs before this one.
+        earlier: u32,
     },
 }
 
@@ -235,12 +236,12 @@ impl FailoverBody {
                 | StreamError::Stalled(_),
                 before,
             ) => {
-                let backoff = match before {
-                    Retry::Later { backoff, .. } => MAX_BACKOFF.min(backoff * 2),
-                    Retry::Never | Retry::FreeSpace(_) => INITIAL_BACKOFF,
+                let earlier = match before {
+                    Retry::Later { earlier, .. } => earlier + 1,
+                    Retry::Never | Retry::FreeSpace(_) => 0,
                 };
-                let at = Instant::now() + backoff;
-                Retry::Later { at, backoff }
+                let at = Instant::now() + NODE_BACKOFF.delay(earlier);
+                Retry::Later { at, earlier }
             }
             _ => Retry::Never,
         }

@@ -8,6 +8,7 @@ use std::net::{Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use dfnode_base::backoff::Backoff;
 use dfnode_gossip::{Member, PeerId};
 use dfnode_transport::PacketKind;
 use futures::StreamExt as _;
@@ -20,9 +21,8 @@ use super::{Context, Mesh};
 
 /// The limit on peers that are tested at once. Each test opens a few sockets.
 const MAX_CONCURRENT_CHECKS: usize = 16;
-/// The delay before a failed check is repeated. It doubles each time, until the link closes.
-const FIRST_RETRY: Duration = Duration::from_secs(2);
-const MAX_RETRY: Duration = Duration::from_mins(5);
+/// The delay before a failed check is repeated, until the link closes.
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_mins(5));
 
 /// The checks under way, at most one per link.
 pub(super) struct AddressChecks {
@@ -115,8 +115,7 @@ async fn report_until_reachable(
     seen: SocketAddr,
     permits: Arc<Semaphore>,
 ) {
-    let mut pause = FIRST_RETRY;
-    loop {
+    for pause in BACKOFF.delays() {
         let permit = permits.acquire().await;
         let (reach, addr) = locate(&context, &member, seen).await;
         drop(permit);
@@ -132,7 +131,6 @@ async fn report_until_reachable(
             return;
         }
         sleep(pause).await;
-        pause = (pause * 2).min(MAX_RETRY);
     }
 }
 

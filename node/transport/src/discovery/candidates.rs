@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use dfnode_base::backoff::Backoff;
 use dfnode_gossip::{MAX_MEMBERS, Now};
 
 /// The limit on known addresses. At the limit, a new address replaces one that has failed, or else is dropped.
@@ -20,14 +21,13 @@ const MAX_ADDRS_WITHOUT_PINGS: usize = 10;
 /// Addresses pinged per [`SPACING`]. Linux keeps 1,024 unresolved neighbour entries for three seconds each, and a full
 /// table affects every program on the host.
 const PINGS: usize = 32;
-/// The initial delay between rounds of pings. It doubles up to [`MAX_BACKOFF`].
-const FIRST_PING_PAUSE: Duration = Duration::from_secs(5);
-/// The initial delay before an address is retried. It doubles with each failure.
-const FIRST_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_BACKOFF: Duration = Duration::from_mins(1);
-/// The initial backoff for mDNS addresses. It is longer because mDNS also finds unrelated nodes.
-const FIRST_MDNS_BACKOFF: Duration = Duration::from_secs(20);
-const MAX_MDNS_BACKOFF: Duration = Duration::from_mins(10);
+/// The delay between rounds of pings.
+const PING_BACKOFF: Backoff = Backoff::new(Duration::from_secs(5), MAX_BACKOFF);
+/// The delay before an address is retried.
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), MAX_BACKOFF);
+/// The same for mDNS addresses. It is longer because mDNS also finds unrelated nodes.
+const MDNS_BACKOFF: Backoff = Backoff::new(Duration::from_secs(20), Duration::from_mins(10));
 
 /// How an address was found, in order of preference.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -79,8 +79,8 @@ pub(crate) struct Candidates {
 struct Pings {
     waiting: VecDeque<SocketAddr>,
     last: Option<Now>,
-    /// How long to wait for answers before all are pinged again.
-    pause: Duration,
+    /// How often all addresses were pinged again.
+    rounds: u32,
 }
 
 #[derive(Debug)]
@@ -109,7 +109,7 @@ impl Candidates {
             pings: Pings {
                 waiting: VecDeque::new(),
                 last: None,
-                pause: FIRST_PING_PAUSE,
+                rounds: 0,
             },
             rng_state: seed | 1,
         }
@@ -149,7 +149,7 @@ impl Candidates {
                 }
             }
             self.note_due();
-            self.pings.pause = FIRST_PING_PAUSE;
+            self.pings.rounds = 0;
             self.fill_pings();
         }
         self.alone = alone;
@@ -203,7 +203,7 @@ impl Candidates {
             return Vec::new();
         }
         if self.pings.waiting.is_empty() {
-            self.pings.pause = (self.pings.pause * 2).min(MAX_BACKOFF);
+            self.pings.rounds += 1;
             self.fill_pings();
         }
         self.pings.last = Some(now);
@@ -228,7 +228,7 @@ impl Candidates {
             return None;
         }
         let pause = if self.pings.waiting.is_empty() {
-            self.pings.pause
+            PING_BACKOFF.delay(self.pings.rounds)
         } else {
             SPACING
         };
@@ -287,11 +287,11 @@ impl Candidates {
 
 impl AddressEntry {
     fn backoff(&self) -> Duration {
-        let (first, most) = match self.found_by {
-            FoundBy::Mdns => (FIRST_MDNS_BACKOFF, MAX_MDNS_BACKOFF),
-            FoundBy::Remembered | FoundBy::Join | FoundBy::JoinFile => (FIRST_BACKOFF, MAX_BACKOFF),
+        let backoff = match self.found_by {
+            FoundBy::Mdns => MDNS_BACKOFF,
+            FoundBy::Remembered | FoundBy::Join | FoundBy::JoinFile => BACKOFF,
         };
-        first.saturating_mul(1 << self.failures.min(16)).min(most)
+        backoff.delay(self.failures)
     }
 }
 

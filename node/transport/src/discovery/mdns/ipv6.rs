@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_base::ambient;
+use dfnode_base::backoff::Backoff;
 use dfnode_gossip::MAX_ADDRS;
 use hickory_proto::ProtoError;
 use hickory_proto::op::{Message, MessageType, OpCode, Query};
@@ -32,7 +33,7 @@ const TTL_SECONDS: u32 = 360;
 const MAX_PACKET_BYTES: usize = 1500;
 /// The minimum interval between responses (RFC 6762), and the first between queries, which then doubles.
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
-const MAX_QUERY_INTERVAL: Duration = Duration::from_mins(5);
+const QUERY_BACKOFF: Backoff = Backoff::new(MIN_INTERVAL, Duration::from_mins(5));
 /// How often the interfaces are listed. A router may assign the first address after the node has started.
 const REFRESH: Duration = Duration::from_secs(15);
 
@@ -84,12 +85,12 @@ async fn serve(index: u32, own: &[SocketAddr], found: &mpsc::Sender<SocketAddr>)
     let packets = Packets::new(own).map_err(io::Error::other)?;
     let mut buffer = vec![0; MAX_PACKET_BYTES];
     let (mut query_at, mut respond_at) = (Instant::now(), Instant::now());
-    let (mut interval, mut is_asked) = (MIN_INTERVAL / 2, false);
+    let (mut queries, mut interval, mut is_asked) = (0, MIN_INTERVAL / 2, false);
     loop {
         let packet = tokio::select! {
             () = sleep_until(query_at) => {
-                interval = (interval * 2).min(MAX_QUERY_INTERVAL);
-                query_at = Instant::now() + interval;
+                interval = QUERY_BACKOFF.delay(queries);
+                (queries, query_at) = (queries + 1, Instant::now() + interval);
                 &packets.query
             }
             () = sleep_until(respond_at), if is_asked => {
