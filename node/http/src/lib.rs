@@ -14,6 +14,7 @@ mod budgeted;
 mod client;
 mod client_certificate;
 mod connection_login;
+mod cookies;
 mod dial;
 mod direct_rule;
 mod engine_certificates;
@@ -33,6 +34,7 @@ mod via;
 
 pub use self::client::{Body, BodyError, HttpClient, HttpError, copy};
 pub use self::connection_login::ConnectionLogins;
+pub use self::cookies::Cookies;
 pub use self::dial::{DialConfig, DialError, Dialer};
 pub use self::direct_rule::{DirectRule, ParseDirectError};
 pub use self::host_pattern::{HostPattern, ParseHostError};

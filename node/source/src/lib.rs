@@ -14,7 +14,6 @@ mod body;
 mod checksums;
 mod client;
 mod content;
-mod cookies;
 mod failure;
 #[cfg(any(fuzzing, test))]
 pub mod fuzzing;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use dfnode_http::Cookies;
 use dfnode_tracker::SourceFailure;
 use http_body_util::BodyExt as _;
 use hyper::body::Body as _;
@@ -11,7 +12,6 @@ use tokio::time::timeout;
 use url::Url;
 
 use super::client::Client;
-use super::cookies::Cookies;
 use super::failure::{final_, transient};
 use super::headers::{is_for_one_origin, leave_origin};
 use super::redact::host_of;
