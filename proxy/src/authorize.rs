@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use dfnode_base::backoff::Backoff;
-use dfnode_node::outbound::HttpError;
+use dfnode_http::{HttpError, drain};
 use dfnode_node::source::{Held, held};
-use hyper::header::{ACCEPT_ENCODING, CONTENT_LENGTH, HeaderValue, RANGE};
+use hyper::header::{ACCEPT_ENCODING, HeaderValue, RANGE};
 use hyper::{Request, Response, StatusCode};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use tracing::debug;
 
 use crate::authorization_cache::Key;
@@ -18,11 +18,6 @@ use crate::redirect::{self, FinalResponse};
 use crate::relay;
 use crate::shared::Shared;
 use crate::upstream::{UpstreamError, copy};
-
-/// Maximum size of a body that is drained to reuse its connection.
-const MAX_DRAINED_BYTES: u64 = 4096;
-/// Timeout for draining. The client waits meanwhile.
-const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Backoff between retries. The proxy retries because engines abort a pull at the first 5xx on a blob.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(330), Duration::from_secs(1));
@@ -148,14 +143,4 @@ pub(crate) fn length_of(answer: &Response<Body>) -> Option<u64> {
     let held = held(answer.status(), answer.headers());
     let begins = matches!(held, Held::Whole { .. } | Held::Part { first: 0, .. });
     held.total().filter(|_| begins)
-}
-
-async fn drain(answer: Response<Body>) {
-    use http_body_util::BodyExt as _;
-    let length = answer.headers().get(CONTENT_LENGTH);
-    let length = length.and_then(|length| length.to_str().ok()?.parse::<u64>().ok());
-    if length.is_some_and(|length| length <= MAX_DRAINED_BYTES) {
-        // A failure only loses the connection.
-        let _ = timeout(DRAIN_TIMEOUT, answer.into_body().collect()).await;
-    }
 }

@@ -13,7 +13,7 @@ const MAX_COOKIE_BYTES: usize = 4096;
 
 /// The cookies of one request.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Cookies(Vec<Cookie>);
+pub(super) struct Cookies(Vec<Cookie>);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Cookie {
@@ -26,7 +26,7 @@ struct Cookie {
 
 impl Cookies {
     /// Stores the cookies set by a response from `url`.
-    pub fn take(&mut self, url: &Url, answer: &HeaderMap) {
+    pub(super) fn take(&mut self, url: &Url, answer: &HeaderMap) {
         let Some(host) = url.host_str() else { return };
         let values = answer.get_all(header::SET_COOKIE).into_iter();
         for text in values.filter_map(|value| value.to_str().ok()) {
@@ -52,7 +52,7 @@ impl Cookies {
     }
 
     /// Builds the `Cookie` header for `url`, with the caller's cookies first.
-    pub fn header(&self, url: &Url, own: Option<&HeaderValue>) -> Option<HeaderValue> {
+    pub(super) fn header(&self, url: &Url, own: Option<&HeaderValue>) -> Option<HeaderValue> {
         let is_for = |cookie: &&Cookie| {
             Some(cookie.host.as_str()) == url.host_str()
                 && (!cookie.is_secure || url.scheme() == "https")

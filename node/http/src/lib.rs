@@ -1,6 +1,7 @@
 //! Outgoing HTTP connections to sources and registries, for the node and its proxy.
 //!
 //! - [`HttpClient`] sends requests over pooled connections, and retries on a new connection if a pooled one is dead.
+//! - [`RedirectChain`] decides which redirects are followed, and with which headers.
 //! - [`ConnectionLogins`] keeps logged-in connections out of the pool.
 //! - [`Dialer`] resolves a name (`lookup`) and connects, through an upstream proxy if [`Routes`] says so.
 //! - `socket` detects requests that TCP never acknowledges.
@@ -17,6 +18,7 @@ mod connection_login;
 mod cookies;
 mod dial;
 mod direct_rule;
+mod drain;
 mod engine_certificates;
 mod host_pattern;
 mod http_proxy;
@@ -24,6 +26,7 @@ mod old_tls;
 pub mod origin;
 mod own_certificate;
 mod pool;
+mod redirect;
 mod routes;
 mod socket;
 mod stream;
@@ -34,12 +37,13 @@ mod via;
 
 pub use self::client::{Body, BodyError, HttpClient, HttpError, copy};
 pub use self::connection_login::ConnectionLogins;
-pub use self::cookies::Cookies;
 pub use self::dial::{DialConfig, DialError, Dialer};
 pub use self::direct_rule::{DirectRule, ParseDirectError};
+pub use self::drain::drain;
 pub use self::host_pattern::{HostPattern, ParseHostError};
 pub use self::http_proxy::LOGIN_ADVICE;
 pub use self::http_proxy::{HttpProxy, UnusableProxy, basic};
+pub use self::redirect::{RedirectChain, RedirectError, RedirectPolicy, in_ascii, leave_origin};
 pub use self::routes::Routes;
 pub use self::socket::keep_alive;
 pub use self::stream::Stream;

@@ -26,20 +26,6 @@ const RESERVED_HEADERS: &[HeaderName] = &[
     header::IF_UNMODIFIED_SINCE,
     header::ACCEPT_ENCODING,
 ];
-/// Headers kept on a cross-origin redirect. Any other header may be a secret, whatever its name.
-const FOR_ANY_ORIGIN: &[HeaderName] = &[
-    header::ACCEPT,
-    header::ACCEPT_CHARSET,
-    header::ACCEPT_ENCODING,
-    header::ACCEPT_LANGUAGE,
-    header::USER_AGENT,
-    header::RANGE,
-    header::IF_RANGE,
-    header::IF_MATCH,
-    header::IF_NONE_MATCH,
-    header::IF_MODIFIED_SINCE,
-    header::IF_UNMODIFIED_SINCE,
-];
 /// Substrings of header names that indicate a secret. Services use too many names for a full list. A false positive
 /// costs a second read, whereas a false negative exposes the secret.
 const SECRET_MARKS: &[&str] = &[
@@ -58,7 +44,7 @@ pub fn is_credentialed(url: &Url, headers: &[(String, String)]) -> bool {
     has_user_info(url) || headers.iter().any(|(name, _)| is_secret(name))
 }
 
-fn has_user_info(url: &Url) -> bool {
+pub(super) fn has_user_info(url: &Url) -> bool {
     !url.username().is_empty() || url.password().is_some()
 }
 
@@ -103,23 +89,6 @@ pub(super) fn of_caller(headers: &[(String, String)]) -> Result<HeaderMap, Sourc
     Ok(map)
 }
 
-/// Removes all headers that are not known to be safe on a cross-origin redirect.
-pub fn leave_origin(headers: &mut HeaderMap) {
-    let own: Vec<HeaderName> = headers
-        .keys()
-        .filter(|name| !FOR_ANY_ORIGIN.contains(name))
-        .cloned()
-        .collect();
-    for name in own {
-        headers.remove(name);
-    }
-}
-
-/// Whether a request has user info or headers that other origins must not see.
-pub(super) fn is_for_one_origin(url: &Url, headers: &HeaderMap) -> bool {
-    has_user_info(url) || headers.keys().any(|name| !FOR_ANY_ORIGIN.contains(name))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -151,26 +120,12 @@ mod tests {
     }
 
     #[test]
-    fn cross_origin_requests_keep_only_safe_headers() {
-        let list = headers(&[
-            ("Authorization", "Bearer x"),
-            ("Accept", "text/plain"),
-            ("User-Agent", "mine"),
-            ("X-Customer", "who I am"),
-            ("Referer", "http://intranet/"),
-            ("Host", "a"),
-            ("Range", "no"),
-        ]);
-        let mut map = of_caller(&list).expect("valid");
-        assert!(map.contains_key(header::AUTHORIZATION));
-        assert!(!map.contains_key(header::RANGE) && !map.contains_key(header::HOST));
-        let url = Url::parse("https://h/x").expect("a URL");
-        assert!(is_for_one_origin(&url, &map));
-        leave_origin(&mut map);
-        assert!(!is_for_one_origin(&url, &map));
+    fn reserved_headers_are_dropped() {
+        let list = headers(&[("X-Customer", "me"), ("Host", "a"), ("Range", "no")]);
+        let map = of_caller(&list).expect("valid");
         let mut left: Vec<&str> = map.keys().map(HeaderName::as_str).collect();
         left.sort_unstable();
-        assert_eq!(left, ["accept", "accept-encoding", "user-agent"]);
+        assert_eq!(left, ["accept-encoding", "x-customer"]);
     }
 
     #[test]

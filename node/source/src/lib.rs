@@ -52,12 +52,10 @@ pub use self::content::ContentName;
 pub use self::content::authority;
 pub use self::head::{is_chosen, named_version, validated_version};
 pub use self::header_role::HeaderRole;
-pub use self::headers::check_header_count;
-pub use self::headers::{is_credentialed, leave_origin};
+pub use self::headers::{check_header_count, is_credentialed};
 pub use self::held::{Held, held};
 pub use self::redact::Redacted;
 pub use self::schemes::{UnknownScheme, check_scheme};
-pub use self::send::in_ascii;
 pub use self::timeouts::Patience;
 pub use self::validators::settles_in;
 

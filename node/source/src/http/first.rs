@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use dfnode_http::drain;
 use dfnode_tracker::{Meta, SourceFailure, SourceHead, Validators};
 use hyper::StatusCode;
 use hyper::header::{self, HeaderMap, HeaderName};
@@ -13,7 +14,6 @@ use crate::failure::final_;
 use crate::held::{Held, held};
 use crate::hints::Strategy;
 use crate::response::Response;
-use crate::send::drain;
 use crate::validators::settles_in;
 
 /// Size of the probe's range. This is one piece for most files, so the first lease has the usual size.

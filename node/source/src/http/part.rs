@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use dfnode_http::drain;
 use dfnode_tracker::{Meta, SourceFailure, Validators};
 use hyper::header::{self, HeaderMap};
 use tracing::debug;
@@ -12,7 +13,7 @@ use crate::failure::final_;
 use crate::held::Held;
 use crate::hints::Strategy;
 use crate::redact::host_of;
-use crate::send::{Target, drain};
+use crate::send::Target;
 use crate::version_match::{Fit, Mismatches};
 
 /// Number of responses with another version after which to give up. Several servers may share one name.

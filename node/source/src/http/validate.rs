@@ -3,6 +3,7 @@
 //! The request is never conditional. Some stores answer 304 before they check the caller's rights, a 304 to a date
 //! means only "not newer", and a redirect may lead to a URL that never gave the validator.
 
+use dfnode_http::drain;
 use dfnode_tracker::{Meta, SourceFailure};
 use hyper::Method;
 use hyper::header::HeaderMap;
@@ -12,7 +13,6 @@ use crate::body::ReadError;
 use crate::failure::transient;
 use crate::held::Held;
 use crate::hints::Strategy;
-use crate::send::drain;
 use crate::version_match::is_proven_same;
 use crate::{Confirmed, SourceEvent};
 
