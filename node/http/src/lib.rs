@@ -2,6 +2,7 @@
 //!
 //! - [`HttpClient`] sends requests over pooled connections, and retries on a new connection if a pooled one is dead.
 //! - [`RedirectChain`] decides which redirects are followed, and with which headers.
+//! - [`Resume`] joins responses that break off into one range, and decides when to retry.
 //! - [`ConnectionLogins`] keeps logged-in connections out of the pool.
 //! - [`Dialer`] resolves a name (`lookup`) and connects, through an upstream proxy if [`Routes`] says so.
 //! - `socket` detects requests that TCP never acknowledges.
@@ -27,6 +28,7 @@ pub mod origin;
 mod own_certificate;
 mod pool;
 mod redirect;
+mod resume;
 mod routes;
 mod socket;
 mod stream;
@@ -44,6 +46,7 @@ pub use self::host_pattern::{HostPattern, ParseHostError};
 pub use self::http_proxy::LOGIN_ADVICE;
 pub use self::http_proxy::{HttpProxy, UnusableProxy, basic};
 pub use self::redirect::{RedirectChain, RedirectError, RedirectPolicy, in_ascii, leave_origin};
+pub use self::resume::{Resume, RetryPolicy};
 pub use self::routes::Routes;
 pub use self::socket::keep_alive;
 pub use self::stream::Stream;

@@ -121,7 +121,7 @@ impl FailoverBody {
         }
         failover.fail_over(error).ok()?;
         let upstream = failover.upstream.as_mut()?;
-        upstream.ask(&failover.source, failover.at).await.ok()?;
+        upstream.request(&failover.source).await.ok()?;
         // An upstream without range support must send the whole response.
         upstream.sends_range().then_some(failover)
     }
@@ -212,7 +212,7 @@ impl FailoverBody {
             let task = self.node.take().and_then(|node| node.task());
             self.retry = self.next_retry(error, task);
         }
-        self.upstream = Some(Upstream::new(until, self.end));
+        self.upstream = Some(Upstream::new(at..until, self.end));
         Ok(())
     }
 
@@ -324,7 +324,7 @@ impl FailoverBody {
         let Some(upstream) = &mut self.upstream else {
             return Ok(None);
         };
-        if self.at >= upstream.until() {
+        if upstream.is_done() {
             self.return_to_node();
             return Ok(None);
         }
@@ -346,7 +346,7 @@ impl FailoverBody {
                 node.skip_to(self.at);
                 select! {
                     biased;
-                    read = upstream.next(&self.source, self.at, UPSTREAM_IDLE_TIMEOUT) => read,
+                    read = upstream.next(&self.source, UPSTREAM_IDLE_TIMEOUT) => read,
                     read = next_ignoring_stalls(node) => {
                         self.return_to_node();
                         return self.handle_node_read(read);
@@ -354,7 +354,7 @@ impl FailoverBody {
                 }
             }
             // If the upstream goes silent, the node races it again.
-            Some(_) => upstream.next(&self.source, self.at, stall_timeout).await,
+            Some(_) => upstream.next(&self.source, stall_timeout).await,
             // Time out early enough for a retried node to take over.
             None => {
                 let silence = match &self.retry {
@@ -366,7 +366,7 @@ impl FailoverBody {
                         UPSTREAM_IDLE_TIMEOUT
                     }
                 };
-                upstream.next(&self.source, self.at, silence).await
+                upstream.next(&self.source, silence).await
             }
         };
         read.or_else(|HasChanged| self.stay_with_node().map(|()| None))

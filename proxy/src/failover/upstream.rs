@@ -1,8 +1,11 @@
 //! Reads part of a response directly from the upstream, on the client's behalf.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
+use dfnode_base::backoff::Backoff;
+use dfnode_http::{Resume, RetryPolicy};
 use dfnode_node::source::{Held, held};
 use http_body_util::BodyExt as _;
 use hyper::header::{ACCEPT_ENCODING, HeaderValue, IF_MATCH, IF_UNMODIFIED_SINCE, RANGE};
@@ -15,26 +18,27 @@ use crate::body::Body;
 use crate::redirect;
 use crate::upstream::copy;
 
-/// Maximum number of consecutive attempts that deliver nothing.
-const MAX_TRIES: u32 = 6;
-/// Backoff base. The first retry waits twice this long, and each later one doubles the wait.
-const FIRST_PAUSE: Duration = Duration::from_millis(100);
+/// Six attempts within about six seconds, because a client waits and the node may still recover.
+const RETRIES: RetryPolicy = RetryPolicy::new(
+    Backoff::new(Duration::from_millis(100), Duration::from_secs(4)),
+    6,
+);
 
-/// A direct read from the upstream.
+/// A direct read from the upstream. It bypasses the node, which may be stalled.
 pub(super) struct Upstream {
     part: Option<Part>,
-    /// Exclusive end of the range to read.
-    until: u64,
+    resume: Resume,
     /// Exclusive end of the client's range.
     end: u64,
-    tries: u32,
+    /// The pause before the next request; `None` if none follows.
+    pause: Option<Duration>,
 }
 
 /// An upstream response being read.
 struct Part {
     body: Body,
-    /// Number of leading bytes to discard.
-    skip: u64,
+    /// The offset of its first byte.
+    first: u64,
     /// Whether the upstream ignored the range and sends the whole resource.
     is_whole: bool,
     /// Whether any bytes were forwarded.
@@ -46,27 +50,27 @@ struct Part {
 pub(super) struct HasChanged;
 
 impl Upstream {
-    /// Reads up to `until`, or up to `end` if the upstream ignores ranges.
-    pub(super) const fn new(until: u64, end: u64) -> Self {
+    /// Reads `range`, or up to `end` if the upstream ignores ranges.
+    pub(super) fn new(range: Range<u64>, end: u64) -> Self {
         Self {
             part: None,
-            until,
+            resume: Resume::new(RETRIES, range),
             end,
-            tries: 0,
+            pause: Some(Duration::ZERO),
         }
     }
 
-    pub(super) const fn until(&self) -> u64 {
-        self.until
+    pub(super) fn is_done(&self) -> bool {
+        self.resume.wanted().is_empty()
     }
 
     pub(super) const fn is_given_up(&self) -> bool {
-        self.part.is_none() && self.tries >= MAX_TRIES
+        self.pause.is_none()
     }
 
     /// Whether the last attempt failed without delivering bytes.
     pub(super) const fn fails(&self) -> bool {
-        self.part.is_none() && self.tries > 0
+        self.part.is_none() && self.resume.is_failing()
     }
 
     /// Whether the upstream honoured the range.
@@ -84,51 +88,49 @@ impl Upstream {
         self.part.as_ref().is_some_and(|part| part.has_delivered)
     }
 
-    /// Reads the next bytes at offset `at`; `None` means call again.
+    /// Reads the next bytes; `None` means call again.
     ///
     /// # Cancel safety
-    /// Dropping the future uses up an attempt but loses no bytes.
+    /// No bytes are lost.
     pub(super) async fn next(
         &mut self,
         source: &Source,
-        at: u64,
         silence: Duration,
     ) -> Result<Option<Bytes>, HasChanged> {
         let Some(part) = &mut self.part else {
-            self.ask(source, at).await?;
-            return Ok(None);
+            return self.request(source).await.map(|()| None);
         };
-        let Ok(Some(Ok(frame))) = timeout(silence, part.body.frame()).await else {
-            self.part = None;
-            return Ok(None);
+        let frame = match timeout(silence, part.body.frame()).await {
+            Ok(Some(Ok(frame))) => frame,
+            end => {
+                (self.part, self.pause) = (None, self.resume.retry(matches!(end, Ok(None))));
+                return Ok(None);
+            }
         };
-        let Ok(mut bytes) = frame.into_data() else {
-            return Ok(None);
-        };
-        let skipped = usize::try_from(part.skip)
-            .unwrap_or(usize::MAX)
-            .min(bytes.len());
-        drop(bytes.split_to(skipped));
-        part.skip -= skipped as u64;
-        bytes.truncate(usize::try_from(self.until - at).unwrap_or(usize::MAX));
-        if bytes.is_empty() {
-            return Ok(None);
-        }
-        part.has_delivered = true;
-        self.tries = 0;
-        source.shared.stats.fallback_bytes.add(bytes.len() as u64);
-        Ok(Some(bytes))
+        let bytes = frame
+            .into_data()
+            .ok()
+            .and_then(|bytes| self.resume.accept(bytes));
+        Ok(bytes.filter(|bytes| !bytes.is_empty()).inspect(|bytes| {
+            part.has_delivered = true;
+            source.shared.stats.fallback_bytes.add(bytes.len() as u64);
+        }))
     }
 
-    pub(super) async fn ask(&mut self, source: &Source, at: u64) -> Result<(), HasChanged> {
-        if self.tries > 0 {
-            sleep(FIRST_PAUSE * (1 << self.tries)).await;
+    /// Makes one attempt to get a response with the missing bytes.
+    pub(super) async fn request(&mut self, source: &Source) -> Result<(), HasChanged> {
+        if let Some(pause) = self.pause.filter(|pause| !pause.is_zero()) {
+            sleep(pause).await;
         }
-        self.tries += 1;
-        self.part = source.ask(at, self.until).await?;
+        let wanted = self.resume.wanted();
+        self.part = source.request_range(wanted.start, wanted.end).await?;
+        match &self.part {
+            Some(part) => self.resume.begin(part.first),
+            None => self.pause = self.resume.retry(false),
+        }
         if self.sends_whole() {
             // Without range support, every further request would transfer all earlier bytes again.
-            self.until = self.end;
+            self.resume.want(wanted.start..self.end);
         }
         Ok(())
     }
@@ -136,7 +138,7 @@ impl Upstream {
 
 impl Source {
     /// Requests `at..end` from the upstream. Returns `None` if there is no usable response.
-    async fn ask(&self, at: u64, end: u64) -> Result<Option<Part>, HasChanged> {
+    async fn request_range(&self, at: u64, end: u64) -> Result<Option<Part>, HasChanged> {
         let mut request = copy(&self.request);
         let headers = request.headers_mut();
         let Ok(range) = HeaderValue::try_from(format!("bytes={at}-{}", end - 1)) else {
@@ -187,13 +189,13 @@ fn interpret(
     if !validator.holds(&answer, length) {
         return if is_named { Ok(None) } else { Err(HasChanged) };
     }
-    let skip = at.checked_sub(first.unwrap_or(0));
-    Ok(skip.map(|skip| Part {
-        is_whole: first.is_none(),
+    let part = Part {
         body: answer.into_body(),
-        skip,
+        first: first.unwrap_or(0),
+        is_whole: first.is_none(),
         has_delivered: false,
-    }))
+    };
+    Ok(Some(part).filter(|part| part.first <= at))
 }
 
 #[cfg(test)]
@@ -220,7 +222,7 @@ mod tests {
         headers: &[(&'static str, &'static str)],
     ) -> Result<Option<u64>, HasChanged> {
         let part = interpret(answer(status, headers), 10, 100, validator)?;
-        Ok(part.map(|part| part.skip))
+        Ok(part.map(|part| 10 - part.first))
     }
 
     #[test]
