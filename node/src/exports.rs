@@ -77,10 +77,11 @@ pub mod service_user {
 
 /// Reads from sources, one extent at a time.
 pub mod source {
+    pub use dfnode_http::{in_ascii, leave_origin};
     pub use dfnode_source::{
-        Confirmed, HeadAt, Held, Patience, Redacted, Source, SourceConfig, SourceEvent, SourceRead,
-        SourceRequest, SourceSetupError, UnknownScheme, check_scheme, held, in_ascii, is_chosen,
-        is_credentialed, leave_origin, named_version, settles_in, validated_version,
+        Confirmed, HeadAt, Held, Patience, ReadRequest, Redacted, Source, SourceConfig,
+        SourceEvent, SourceRead, SourceRequest, SourceSetupError, UnknownScheme, check_scheme,
+        held, is_chosen, is_credentialed, named_version, settles_in, validated_version,
     };
 }
 

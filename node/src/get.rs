@@ -6,6 +6,7 @@ mod background;
 mod delivered;
 mod download;
 mod error;
+mod fetch;
 mod stream;
 mod view;
 mod wait;
@@ -24,11 +25,12 @@ use url::Url;
 pub use dfnode_tracker::WaitReason;
 pub use download::{Download, DownloadSender, Gone};
 pub use error::{GetError, RemoveError};
+pub use fetch::Fetch;
 pub use stream::{ByteStream, StreamError};
 pub use view::{BytesView, PeerView, Role, Status, TaskView};
 pub use wait::{Retry, SourceWait, WaitReasonCell};
 
-pub use dfnode_source::{ContentName, HeaderRole};
+pub use dfnode_source::{Auth, ContentName, HeaderRole};
 
 /// Checks the number of a request's headers.
 ///
@@ -72,7 +74,7 @@ pub const NO_VALIDATOR: VersionId = VersionId::from_bytes([0; 32]);
 /// The [note](GetSummary::note) of a download whose version the source did not confirm.
 pub(crate) const UNCONFIRMED_NOTE: &str = "this version is unconfirmed: the source is down or may not be asked, so this is the newest version that the cluster has";
 
-/// The parameters of a download.
+/// The parameters of a download. [`Fetch`] adds a credential to them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GetRequest {
     /// The URL to download.

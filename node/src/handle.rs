@@ -17,8 +17,8 @@ use crate::control::Service;
 use crate::driver::{Activity, Command, DownloadJob, Stats};
 use crate::further_metrics::{FurtherMetrics, MetricRow};
 use crate::get::{
-    Caller, Download, GetError, GetRequest, PeerView, RemoveError, RemoveOutcome, RemoveRequest,
-    Status, TaskView, check_header_count,
+    Caller, Download, Fetch, GetError, GetRequest, PeerView, RemoveError, RemoveOutcome,
+    RemoveRequest, Status, TaskView, check_header_count,
 };
 use crate::ops::{
     AnnounceRemoval, Call, ListPeers, ListTasks, ListWarnings, OpError, Operation, Operations,
@@ -40,12 +40,21 @@ pub struct Handle {
 }
 
 impl Handle {
+    /// Like [`fetch`](Self::fetch), for a request whose credentials are in its URL and headers.
+    ///
+    /// # Errors
+    ///
+    /// Only if the node is stopping.
+    pub async fn get(&self, caller: Caller, request: GetRequest) -> Result<Download, GetError> {
+        self.fetch(caller, request.into()).await
+    }
+
     /// Starts a download, or joins a running one. Dropping the [`Download`] leaves it.
     ///
     /// # Errors
     ///
     /// Only if the node is stopping. The [`Download`] reports all other failures.
-    pub async fn get(&self, caller: Caller, mut request: GetRequest) -> Result<Download, GetError> {
+    pub async fn fetch(&self, caller: Caller, mut request: Fetch) -> Result<Download, GetError> {
         let (sender, download) = Download::channel();
         if let Err(error) = check_header_count(&request.headers) {
             sender.fail(error);
@@ -204,6 +213,10 @@ impl Handle {
 impl Service for Handle {
     async fn get(&self, caller: Caller, request: GetRequest) -> Result<Download, GetError> {
         Self::get(self, caller, request).await
+    }
+
+    async fn fetch(&self, caller: Caller, request: Fetch) -> Result<Download, GetError> {
+        Self::fetch(self, caller, request).await
     }
 
     async fn status(&self) -> Status {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use dfnode_base::ambient;
 use dfnode_base::locality::{is_host_local, is_name_of_host};
-use dfnode_source::Source;
+use dfnode_source::{Source, served_at};
 use tokio::time::Instant;
 use url::{Host, Url};
 
@@ -80,6 +80,7 @@ impl HostLocal {
     }
 
     async fn is_here(&self, url: &Url) -> bool {
+        let url = &served_at(url);
         match url.host() {
             None => false,
             Some(Host::Ipv4(ip)) => is_host_local(&[ip.into()]),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::anyhow;
 use dfnode_node::ambient::Clock;
 use dfnode_node::control::{Client, ClientError, RemoteDownload, RemoteError};
-use dfnode_node::get::{Caller, Download, GetError, GetEvent, GetRequest, Role, WaitReasonCell};
+use dfnode_node::get::{Caller, Download, Fetch, GetError, GetEvent, Role, WaitReasonCell};
 use dfnode_node::{service_user, trusted_path};
 use rustix::fs::{Access, access};
 use tokio::time::{sleep, timeout};
@@ -79,7 +79,7 @@ impl NodeFinder {
     /// # Errors
     ///
     /// If no node is running and none can be started.
-    pub(super) async fn begin(&mut self, request: &GetRequest) -> Result<ActiveDownload, Failure> {
+    pub(super) async fn begin(&mut self, request: &Fetch) -> Result<ActiveDownload, Failure> {
         let mut last = None;
         let began = Clock::now();
         let had_daemon = std::mem::take(&mut self.had_daemon);
@@ -172,12 +172,12 @@ impl NodeFinder {
         self.embedded
     }
 
-    async fn begin_embedded(&mut self, request: &GetRequest) -> Result<Option<Download>, Failure> {
+    async fn begin_embedded(&mut self, request: &Fetch) -> Result<Option<Download>, Failure> {
         let caller = Caller {
             uid: rustix::process::getuid().as_raw(),
         };
         while let Some(embedded) = &self.embedded {
-            match embedded.handle().get(caller, request.clone()).await {
+            match embedded.handle().fetch(caller, request.clone()).await {
                 Ok(download) => return Ok(Some(download)),
                 // The node takes a new identity, or a daemon is taking over the folder and will resume from its cache.
                 Err(GetError::Cancelled) => {
@@ -199,7 +199,7 @@ impl NodeFinder {
 async fn ask(
     data_dir: &DataDir,
     client: Client,
-    request: &GetRequest,
+    request: &Fetch,
 ) -> Result<RemoteDownload, ClientError> {
     if let Err(why) = trusted_path::check(&data_dir.socket()) {
         if request.has_credentials() {
@@ -208,7 +208,11 @@ async fn ask(
         let (folder, why) = (data_dir.folder().display(), why.to_string());
         tracing::warn!(%folder, why, "downloading through another user's node, which could return a forged file");
     }
-    client.get(request.clone()).await
+    // A daemon of an older release refuses a typed request.
+    match request.to_get_request() {
+        Some(request) => client.get(request).await,
+        None => client.fetch(request.clone()).await,
+    }
 }
 
 /// Whether the node at `data_dir` is a daemon rather than another download's embedded node.

@@ -3,9 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-use dfnode_node::get::{GetRequest, SourcePolicy, check_header_count};
+use dfnode_node::get::{Auth, Fetch, GetRequest, SourcePolicy, check_header_count};
 use url::Url;
 
 use super::checksum::Checksum;
@@ -17,20 +15,19 @@ use crate::text_file;
 use crate::value_parsers::Header;
 
 /// Builds the request for `args`. `options` are already merged with the configuration file.
-pub(super) fn build(args: &GetArgs, options: &GetOptions) -> Result<GetRequest, Failure> {
-    let mut request = GetRequest::new(args.url.clone());
+pub(super) fn build(args: &GetArgs, options: &GetOptions) -> Result<Fetch, Failure> {
+    let mut request = Fetch::new(args.url.clone());
     request.headers = headers(&args.header)?;
     let in_url = take_login(&mut request.url);
     let is_in_url = in_url.is_some();
     let login = netrc::login(&args.netrc, &request.url, in_url);
-    if let Some(login) = login.map_err(|error| Failure::new(Exit::Usage, error))? {
+    if let Some(Login { user, password }) =
+        login.map_err(|error| Failure::new(Exit::Usage, error))?
+    {
         let is_other = |(name, _): &(String, String)| !name.eq_ignore_ascii_case("authorization");
         // An explicit `Authorization` header takes precedence over the netrc file.
         if is_in_url || request.headers.iter().all(is_other) {
-            request.headers.retain(is_other);
-            request
-                .headers
-                .push(("Authorization".to_owned(), login.basic()));
+            request = request.with_auth(Auth::Basic { user, password });
         }
     }
     check_header_count(&request.headers)?;
@@ -120,14 +117,6 @@ fn take_login(url: &mut Url) -> Option<Login> {
     Some(Login { user, password })
 }
 
-impl Login {
-    /// The value of an `Authorization` header.
-    fn basic(&self) -> String {
-        let text = format!("{}:{}", self.user, self.password);
-        format!("Basic {}", STANDARD.encode(text))
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use clap::Parser;
@@ -141,7 +130,8 @@ mod tests {
         let Command::Get(args) = cli.command else {
             panic!("a get")
         };
-        build(&args, &args.options)
+        let request = build(&args, &args.options)?.to_get_request();
+        request.ok_or_else(|| Failure::usage("an older daemon would refuse this"))
     }
 
     #[test]
@@ -204,7 +194,7 @@ mod tests {
         assert_eq!(request.url.as_str(), "https://host/a");
         assert_eq!(
             request.headers,
-            [("Authorization".to_owned(), "Basic bWU6cGE6c3M=".to_owned())]
+            [("authorization".to_owned(), "Basic bWU6cGE6c3M=".to_owned())]
         );
     }
 

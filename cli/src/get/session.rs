@@ -10,7 +10,7 @@ use dfnode_gossip::Now;
 use dfnode_node::ambient::Clock;
 use dfnode_node::control::{ClientError, FrameError};
 use dfnode_node::disk::is_full;
-use dfnode_node::get::{CacheFile, GetError, GetEvent, GetProgress, GetRequest, GetSummary};
+use dfnode_node::get::{CacheFile, Fetch, GetError, GetEvent, GetProgress, GetSummary};
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -38,7 +38,7 @@ const GRACE: Duration = Duration::from_secs(5);
 /// A download with its output, progress display and report.
 #[derive(Debug)]
 pub(super) struct Session {
-    pub(super) request: GetRequest,
+    pub(super) request: Fetch,
     /// Where the file's checksum is published.
     pub(super) sums: Option<SumsPlace>,
     /// The expected digest. This process checks it unless `request` names it.
@@ -133,12 +133,7 @@ impl Session {
     }
 
     async fn remote_digest(&mut self, sums: &Url) -> Result<Checksum, Failure> {
-        let mut request = self.remaining_request()?;
-        if sums.origin() != request.url.origin() {
-            // The headers are meant only for the file's origin.
-            request.headers.clear();
-        }
-        request.url = sums.clone();
+        let mut request = self.remaining_request()?.with_url(sums.clone());
         request.pipe = false;
         // One byte more shows that the file is too long. It may never end.
         request.range = Some((0, Some(MAX_SUMS_BYTES)));
@@ -187,7 +182,7 @@ impl Session {
     }
 
     /// Returns the request with its timeout reduced by the elapsed time.
-    fn remaining_request(&self) -> Result<GetRequest, Failure> {
+    fn remaining_request(&self) -> Result<Fetch, Failure> {
         let mut request = self.request.clone();
         if let Some(limit) = request.timeout {
             let passed = Clock::now().saturating_since(self.started);
@@ -197,10 +192,7 @@ impl Session {
         Ok(request)
     }
 
-    async fn unless_stopped_begin(
-        &mut self,
-        request: &GetRequest,
-    ) -> Result<ActiveDownload, Failure> {
+    async fn unless_stopped_begin(&mut self, request: &Fetch) -> Result<ActiveDownload, Failure> {
         self.progress.waits_for_node();
         let stop = self.stop.clone();
         tokio::select! {

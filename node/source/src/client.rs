@@ -16,9 +16,11 @@ use hyper::{Method, Request, StatusCode, Uri};
 use url::Url;
 
 use super::SourceConfig;
+use super::auth::{Auth, has_user_info};
 use super::failure::{final_, transient};
 use super::redact::host_of;
 use super::response::Response;
+use super::sign::Sign;
 
 /// Maximum number of cached clients with caller-supplied roots.
 const MAX_CLIENTS: usize = 16;
@@ -111,12 +113,17 @@ impl Client {
         method: Method,
         url: &Url,
         headers: &HeaderMap,
+        signer: Option<(&Auth, Sign)>,
     ) -> Result<Response, SourceFailure> {
         let host = host_of(url);
         let request = self.request(method, url, headers);
         let request = request
             .ok_or_else(|| final_(format!("cannot build a request to {host} from this URL")));
-        match self.http.send(request?).await {
+        let (mut head, body) = request?.into_parts();
+        if let Some((auth, sign)) = signer {
+            sign(auth, &mut head).await?;
+        }
+        match self.http.send(Request::from_parts(head, body)).await {
             Ok(answer) => match proxy_error(&answer) {
                 Some(why) => Err(transient(format!("a proxy cannot reach {host}: {why}"))),
                 None => Ok(answer.map(|body| body.map_err(Into::into).boxed())),
@@ -147,7 +154,7 @@ impl Client {
         };
         usual(ACCEPT, Some(HeaderValue::from_static("*/*")));
         usual(USER_AGENT, self.user_agent.clone());
-        if !url.username().is_empty() || url.password().is_some() {
+        if has_user_info(url) {
             let login = format!("Basic {}", dfnode_http::basic(url));
             let login = HeaderValue::from_str(&login).ok().map(|mut login| {
                 login.set_sensitive(true);

@@ -88,6 +88,17 @@ const NEUTRAL_PREFIXES: &[&str] = &[
     "x-instana-",
 ];
 
+/// Words that make a header with such a prefix a credential after all, as in `X-HF-Authorization`.
+const SECRET_WORDS: &[&str] = &[
+    "auth",
+    "cookie",
+    "key",
+    "password",
+    "secret",
+    "signature",
+    "token",
+];
+
 impl HeaderRole {
     /// Returns the role of the header `name`, ignoring case.
     ///
@@ -96,7 +107,8 @@ impl HeaderRole {
     pub fn of(name: &str) -> Self {
         let name = name.trim().to_ascii_lowercase();
         let is_neutral = NEUTRAL.contains(&name.as_str())
-            || NEUTRAL_PREFIXES.iter().any(|front| name.starts_with(front));
+            || NEUTRAL_PREFIXES.iter().any(|front| name.starts_with(front))
+                && !SECRET_WORDS.iter().any(|word| name.contains(word));
         if SELECTING.contains(&name.as_str()) {
             Self::Selects
         } else if is_neutral {
@@ -143,6 +155,7 @@ mod tests {
             "If-Range",
             "X-Original-Url",
             "X-HFT",
+            "X-HF-Authorization",
             "X-Amz-Security-Token",
             "x-b3",
         ] {

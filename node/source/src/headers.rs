@@ -1,10 +1,10 @@
-//! Filters request headers and recognizes secrets among them.
+//! Filters request headers.
 
 use dfnode_tracker::SourceFailure;
 use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
-use url::Url;
 
 use super::failure::final_;
+use super::header_role::HeaderRole;
 
 /// Maximum number of headers in a request. It is well below the capacity of a [`HeaderMap`].
 const MAX_HEADERS: usize = 10_000;
@@ -26,32 +26,6 @@ const RESERVED_HEADERS: &[HeaderName] = &[
     header::IF_UNMODIFIED_SINCE,
     header::ACCEPT_ENCODING,
 ];
-/// Substrings of header names that indicate a secret. Services use too many names for a full list. A false positive
-/// costs a second read, whereas a false negative exposes the secret.
-const SECRET_MARKS: &[&str] = &[
-    "auth",
-    "cookie",
-    "token",
-    "key",
-    "secret",
-    "session",
-    "password",
-    "signature",
-];
-
-/// Whether a request carries credentials.
-pub fn is_credentialed(url: &Url, headers: &[(String, String)]) -> bool {
-    has_user_info(url) || headers.iter().any(|(name, _)| is_secret(name))
-}
-
-pub(super) fn has_user_info(url: &Url) -> bool {
-    !url.username().is_empty() || url.password().is_some()
-}
-
-fn is_secret(name: &str) -> bool {
-    let name = name.to_ascii_lowercase();
-    SECRET_MARKS.iter().any(|mark| name.contains(mark))
-}
 
 /// Checks the number of a request's headers.
 ///
@@ -78,7 +52,7 @@ pub(super) fn of_caller(headers: &[(String, String)]) -> Result<HeaderMap, Sourc
         let parsed = HeaderName::from_bytes(name.trim().as_bytes()).map_err(|_| bad())?;
         let mut value = HeaderValue::from_str(value.trim()).map_err(|_| bad())?;
         if !RESERVED_HEADERS.contains(&parsed) {
-            value.set_sensitive(is_secret(name));
+            value.set_sensitive(HeaderRole::of(name) == HeaderRole::Credential);
             map.append(parsed, value);
         }
     }
@@ -97,26 +71,6 @@ mod tests {
         list.iter()
             .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
             .collect()
-    }
-
-    #[test]
-    fn credentials_are_detected_in_headers_and_urls() {
-        let plain = Url::parse("http://h/x").expect("a URL");
-        let with_user = Url::parse("http://me@h/x").expect("a URL");
-        assert!(is_credentialed(&with_user, &[]));
-        for name in [
-            "Authorization",
-            "cookie",
-            "PRIVATE-TOKEN",
-            "X-Api-Key",
-            "Proxy-Authorization",
-        ] {
-            assert!(is_credentialed(&plain, &headers(&[(name, "x")])), "{name}");
-        }
-        assert!(!is_credentialed(
-            &plain,
-            &headers(&[("Accept", "*/*"), ("User-Agent", "a"), ("Range", "b")])
-        ));
     }
 
     #[test]

@@ -10,7 +10,7 @@ use dfnode_base::ambient::Clock;
 use dfnode_gossip::Now;
 use dfnode_tracker::VersionId;
 
-use super::SourceRequest;
+use super::request::ReadRequest;
 use super::send::Target;
 
 /// Maximum number of resources with hints.
@@ -35,20 +35,20 @@ pub(super) enum Strategy {
     Once,
 }
 
-/// Identifies equivalent requests by URL, headers and trust roots. It is a hash because these may be secret.
+/// Identifies equivalent requests by URL, headers, credential and trust roots. It is a hash because these may be secret.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Key([u8; 32]);
 
 impl Key {
-    pub(super) fn of(request: &SourceRequest) -> Self {
+    pub(super) fn of(request: &ReadRequest) -> Self {
         let mut hasher = blake3::Hasher::new();
         let mut add = |field: &[u8]| {
             hasher.update(&(field.len() as u64).to_le_bytes());
             hasher.update(field);
         };
-        add(request.url.as_str().as_bytes());
-        add(request.cacert.as_deref().unwrap_or_default());
-        for (name, value) in &request.headers {
+        add(request.what.url.as_str().as_bytes());
+        add(request.what.cacert.as_deref().unwrap_or_default());
+        for (name, value) in request.what.headers.iter().chain(&request.secrets()) {
             add(name.as_bytes());
             add(value.as_bytes());
         }

@@ -15,100 +15,91 @@ use std::time::Duration;
 use bytes::Bytes;
 use dfnode_http::Routes;
 use dfnode_tracker::{Extent, Meta, SourceFailure, SourceHead, Validators};
-use futures::FutureExt as _;
-use futures::future::BoxFuture;
 use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Method, StatusCode};
 use url::Url;
 
+use super::auth::Auth;
 use super::body::{ReadError, Sink};
 use super::client::{Client, Clients};
 use super::failure::of_status;
 use super::head::{ContentRange, is_chosen, read as read_head, restrict};
-use super::headers::{is_credentialed, of_caller};
+use super::headers::of_caller;
 use super::held::{Held, held};
 use super::hints::{Hints, Key, Strategy};
+use super::request::{ReadRequest, SourceRequest};
 use super::response::Response;
-use super::schemes::Reader;
 use super::send::{FinalResponse, Target, send};
+use super::sign::Sign;
 use super::timeouts::Patience;
 use super::version_match::{Fit, fit};
-use super::{
-    HeadAt, Redirects, SourceConfig, SourceEvent, SourceRequest, SourceSetupError, sample,
-    validators,
-};
+use super::{HeadAt, Redirects, SourceConfig, SourceEvent, SourceSetupError, validators};
 
-/// The schemes that this reader handles.
-pub(super) const SCHEMES: &[&str] = &["http", "https"];
-
-/// Creates the HTTP reader.
-pub(super) fn open(
-    config: &SourceConfig,
-    routes: &Arc<Routes>,
-) -> Result<Box<dyn Reader>, SourceSetupError> {
-    Ok(Box::new(Http {
-        patience: config.patience,
-        clients: Clients::new(config.clone(), Arc::clone(routes))?,
-        hints: Hints::default(),
-    }))
+/// Where a resource is served over HTTP(S), and how requests for it are signed.
+pub(crate) struct Endpoint {
+    pub(crate) url: Url,
+    pub(crate) sign: Sign,
 }
 
-/// State shared by all reads.
+/// The connections and hints that all reads share.
 #[derive(Debug)]
-pub(super) struct Http {
+pub(crate) struct HttpReader {
     clients: Clients,
-    patience: Patience,
+    pub(crate) patience: Patience,
     hints: Hints,
 }
 
-impl Reader for Http {
-    fn read<'a>(
-        &'a self,
-        request: &'a SourceRequest,
-        sink: &'a Sink,
-    ) -> BoxFuture<'a, Result<u64, ReadError>> {
-        async move {
-            let context = self.ask(request, Arc::clone(&sink.redirects))?;
-            Read { context, sink }.run().await
-        }
-        .boxed()
+impl HttpReader {
+    pub(crate) fn new(
+        config: &SourceConfig,
+        routes: &Arc<Routes>,
+    ) -> Result<Self, SourceSetupError> {
+        Ok(Self {
+            patience: config.patience,
+            clients: Clients::new(config.clone(), Arc::clone(routes))?,
+            hints: Hints::default(),
+        })
     }
 
-    fn sample<'a>(
-        &'a self,
-        request: &'a SourceRequest,
-        range: Range<u64>,
-    ) -> BoxFuture<'a, Result<Bytes, SourceFailure>> {
-        async move { sample::run(&self.ask(request, Redirects::default())?, range).await }.boxed()
+    /// Sends the head and then the requested bytes to `sink`. Returns the number of bytes.
+    pub(crate) async fn read(
+        &self,
+        endpoint: Endpoint,
+        request: &ReadRequest,
+        sink: &Sink,
+    ) -> Result<u64, ReadError> {
+        let context = self.context(endpoint, request, Arc::clone(&sink.redirects))?;
+        Read { context, sink }.run().await
     }
 
-    fn addresses<'a>(
-        &'a self,
-        url: &'a Url,
-        limit: Duration,
-    ) -> BoxFuture<'a, Option<Vec<IpAddr>>> {
-        self.clients.addresses(url, limit).boxed()
+    /// Resolves the host of `url`, if possible within `limit`.
+    pub(crate) async fn addresses(&self, url: &Url, limit: Duration) -> Option<Vec<IpAddr>> {
+        self.clients.addresses(url, limit).await
     }
 
-    fn is_exhausted(&self, request: &SourceRequest) -> bool {
+    /// Whether a plain GET for this request failed recently.
+    pub(crate) fn has_plain_get_failed(&self, request: &ReadRequest) -> bool {
         self.hints.has_failed(Key::of(request))
     }
-}
 
-impl Http {
-    fn ask<'a>(
+    pub(crate) fn context<'a>(
         &'a self,
-        request: &'a SourceRequest,
+        Endpoint { url, sign }: Endpoint,
+        request: &'a ReadRequest,
         redirects: Redirects,
     ) -> Result<RequestContext<'a>, SourceFailure> {
+        let ReadRequest { what, auth } = request;
         Ok(RequestContext {
             redirects,
             http: self,
-            request,
-            client: self.clients.get(request.cacert.as_deref())?,
+            request: what,
+            signer: auth.as_ref().map(|auth| (auth, sign)),
+            has_secrets: !request.secrets().is_empty(),
+            client: self.clients.get(what.cacert.as_deref())?,
             start: Target {
-                url: request.url.clone(),
-                headers: of_caller(&request.headers)?,
+                url,
+                headers: of_caller(&what.headers)?,
+                has_left_origin: false,
             },
             key: Key::of(request),
         })
@@ -117,8 +108,10 @@ impl Http {
 
 /// Context for one source request, which may take several HTTP requests.
 pub(super) struct RequestContext<'a> {
-    http: &'a Http,
+    http: &'a HttpReader,
     request: &'a SourceRequest,
+    signer: Option<(&'a Auth, Sign)>,
+    has_secrets: bool,
     client: Client,
     start: Target,
     key: Key,
@@ -179,7 +172,15 @@ impl RequestContext<'_> {
         extra: &HeaderMap,
     ) -> Result<ParsedResponse, SourceFailure> {
         let start = start.unwrap_or(&self.start);
-        let sent = send(&self.client, self.http.patience, method, start, extra).await;
+        let sent = send(
+            &self.client,
+            self.http.patience,
+            method,
+            start,
+            extra,
+            self.signer,
+        )
+        .await;
         let FinalResponse {
             response,
             host,
@@ -225,14 +226,8 @@ impl RequestContext<'_> {
 
     /// Parses the head of a response from the URL `end`. Also returns its validators as they were sent.
     fn head(&self, held: Held, headers: &HeaderMap, end: &Url) -> (SourceHead, Validators) {
-        let SourceRequest {
-            url,
-            headers: own,
-            content,
-            ..
-        } = self.request;
-        let mut told = read_head(held, headers, is_credentialed(url, own));
-        if let Some(content) = content {
+        let mut told = read_head(held, headers, self.has_secrets);
+        if let Some(content) = &self.request.content {
             // Redirects may end at different servers, whose validators differ.
             told.validators = Validators::default();
             told.digest = Some(content.digest.clone());
@@ -242,7 +237,7 @@ impl RequestContext<'_> {
         }
         let sent = validators::sent(headers);
         if told.digest.is_none() {
-            told.authority = validators::owner(&sent, url, end);
+            told.authority = validators::owner(&sent, &self.start.url, end);
         }
         (told, sent)
     }

@@ -1,6 +1,7 @@
 //! Reads from sources, one extent at a time.
 //!
-//! `schemes` lists the kinds of sources; `http` reads HTTP(S).
+//! `backends` lists the kinds of sources, and `backend` says what each provides. `http` reads HTTP(S) for them. `auth`
+//! decides which parts of a request are secret.
 //!
 //! Each read runs as a tokio task and sends a [`SourceHead`], the bytes and the result through a bounded channel, so a
 //! slow receiver applies backpressure to the source. Dropping a [`SourceRead`] cancels it.
@@ -10,6 +11,9 @@
 //!
 //! This crate is internal to dfnode and has no stable interface. `dfnode-node` exports what is public.
 
+mod auth;
+mod backend;
+mod backends;
 mod body;
 mod checksums;
 mod client;
@@ -24,10 +28,12 @@ mod held;
 mod hints;
 mod http;
 mod redact;
+mod request;
 mod response;
+mod resumable;
 mod sample;
-mod schemes;
 mod send;
+mod sign;
 #[cfg(test)]
 mod tests;
 mod timeouts;
@@ -40,27 +46,29 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use dfnode_base::limits::Limiter;
 use dfnode_http::{HttpProxy, Routes};
-use dfnode_tracker::{Extent, Freshness, SourceFailure, SourceHead};
+use dfnode_tracker::{Freshness, SourceFailure, SourceHead};
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 use url::Url;
 
+pub use self::auth::{Auth, is_credentialed, secrets};
+pub use self::backends::{UnknownScheme, check_scheme, served_at};
 pub use self::client::SourceSetupError;
 pub use self::content::ContentName;
 pub use self::content::authority;
 pub use self::head::{is_chosen, named_version, validated_version};
 pub use self::header_role::HeaderRole;
-pub use self::headers::{check_header_count, is_credentialed};
+pub use self::headers::check_header_count;
 pub use self::held::{Held, held};
 pub use self::redact::Redacted;
-pub use self::schemes::{UnknownScheme, check_scheme};
+pub use self::request::{ReadRequest, SourceRequest};
+pub use self::resumable::{ReadStep, ResumableRead};
 pub use self::timeouts::Patience;
 pub use self::validators::settles_in;
 
 use self::body::{ReadError, Sink};
-use self::schemes::Readers;
+use self::http::HttpReader;
 
 /// Capacity of a read's channel, which the [budget](dfnode_base::budget) counts on. The kernel does the reading ahead.
 const MAX_WAITING_EVENTS: usize = 1;
@@ -105,27 +113,6 @@ impl SourceConfig {
     }
 }
 
-/// A request to read from a source.
-#[derive(Debug, Clone)]
-pub struct SourceRequest {
-    /// The resource's URL.
-    pub url: Url,
-    /// The caller's own headers.
-    pub headers: Vec<(String, String)>,
-    /// The extent to read.
-    pub extent: Extent,
-    /// Offset in the resource at which to start. The extent's earlier bytes are already present.
-    pub from: u64,
-    /// Whether to use a plain GET and ignore the source's validators. This is a last resort for a single caller.
-    pub plain: bool,
-    /// The caller's additional trust roots in PEM.
-    pub cacert: Option<Vec<u8>>,
-    /// The name of content-addressed data. If set, the source's validators are ignored.
-    pub content: Option<ContentName>,
-    /// Rate limits, all of which apply.
-    pub limits: Vec<Limiter>,
-}
-
 /// The events of a read, in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SourceEvent {
@@ -162,13 +149,7 @@ pub struct Confirmed {
 /// Reads sources. Clones share their connections.
 #[derive(Debug, Clone)]
 pub struct Source {
-    shared: Arc<Shared>,
-}
-
-#[derive(Debug)]
-struct Shared {
-    readers: Readers,
-    patience: Patience,
+    http: Arc<HttpReader>,
 }
 
 impl Source {
@@ -186,22 +167,26 @@ impl Source {
         config: &SourceConfig,
         routes: &Arc<Routes>,
     ) -> Result<Self, SourceSetupError> {
-        let patience = config.patience;
-        Ok(Self {
-            shared: Arc::new(Shared {
-                readers: Readers::open(config, routes)?,
-                patience,
-            }),
-        })
+        let http = Arc::new(HttpReader::new(config, routes)?);
+        Ok(Self { http })
+    }
+
+    /// Like [`fetch`](Self::fetch), for a request whose credentials are in its URL and headers.
+    pub fn read(&self, request: SourceRequest) -> SourceRead {
+        self.fetch(request.into())
     }
 
     /// Starts a read. Must be called within a tokio runtime.
-    pub fn read(&self, request: SourceRequest) -> SourceRead {
+    pub fn fetch(&self, request: ReadRequest) -> SourceRead {
         let (sender, events) = mpsc::channel(MAX_WAITING_EVENTS);
-        let shared = Arc::clone(&self.shared);
         let redirects = Redirects::default();
-        let noted = Arc::clone(&redirects);
-        let task = tokio::spawn(async move { shared.read(&request, sender, noted).await });
+        let sink = Sink {
+            redirects: Arc::clone(&redirects),
+            events: sender,
+            limits: request.what.limits.clone(),
+            patience: self.http.patience,
+        };
+        let task = tokio::spawn(read_into(Arc::clone(&self.http), request, sink));
         SourceRead {
             redirects,
             events,
@@ -209,7 +194,7 @@ impl Source {
         }
     }
 
-    /// Reads a small range of the resource, ignoring the request's extent.
+    /// Like [`fetch_sample`](Self::fetch_sample), for a request whose credentials are in its URL and headers.
     ///
     /// # Errors
     /// If the source fails, or does not send exactly these bytes.
@@ -218,50 +203,55 @@ impl Source {
         request: &SourceRequest,
         range: Range<u64>,
     ) -> Result<Bytes, SourceFailure> {
-        let reader = self.shared.readers.of(&request.url)?;
-        reader.sample(request, range).await
+        self.fetch_sample(&request.clone().into(), range).await
+    }
+
+    /// Reads a small range of the resource, ignoring the request's extent.
+    ///
+    /// # Errors
+    /// If the source fails, or does not send exactly these bytes.
+    pub async fn fetch_sample(
+        &self,
+        request: &ReadRequest,
+        range: Range<u64>,
+    ) -> Result<Bytes, SourceFailure> {
+        let url = &request.what.url;
+        let endpoint = backends::of(url)?.resolve(url)?;
+        let context = self.http.context(endpoint, request, Redirects::default())?;
+        sample::run(&context, range).await
     }
 
     /// Resolves the host of `url`, if possible within `limit`.
     #[doc(hidden)]
     pub async fn addresses(&self, url: &Url, limit: Duration) -> Option<Vec<IpAddr>> {
-        let reader = self.shared.readers.of(url).ok()?;
-        reader.addresses(url, limit).await
+        self.http.addresses(url, limit).await
+    }
+
+    /// Like [`has_plain_get_failed`](Self::has_plain_get_failed), for a request whose credentials are in its URL and
+    /// headers.
+    pub fn is_exhausted(&self, request: &SourceRequest) -> bool {
+        self.has_plain_get_failed(&request.clone().into())
     }
 
     /// Whether a plain GET for this request failed in the last few minutes, so that no fallback is left.
-    pub fn is_exhausted(&self, request: &SourceRequest) -> bool {
-        let reader = self.shared.readers.of(&request.url);
-        reader.is_ok_and(|reader| reader.is_exhausted(request))
+    pub fn has_plain_get_failed(&self, request: &ReadRequest) -> bool {
+        self.http.has_plain_get_failed(request)
     }
 }
 
-impl Shared {
-    /// Performs the read and sends all of its events to `events`.
-    async fn read(
-        &self,
-        request: &SourceRequest,
-        events: mpsc::Sender<SourceEvent>,
-        redirects: Redirects,
-    ) {
-        let sink = Sink {
-            redirects,
-            events,
-            limits: request.limits.clone(),
-            patience: self.patience,
-        };
-        let end = match self.readers.of(&request.url) {
-            Ok(reader) => reader.read(request, &sink).await,
-            Err(failure) => Err(failure.into()),
-        };
-        let end = match end {
-            Ok(bytes) => Ok(bytes),
-            Err(ReadError::Failed(failure)) => Err(failure),
-            Err(ReadError::Cancelled) => return,
-        };
-        // The receiver may already be gone.
-        let _ = sink.emit(SourceEvent::End(end)).await;
-    }
+/// Performs a read and sends all of its events to `sink`.
+async fn read_into(http: Arc<HttpReader>, request: ReadRequest, sink: Sink) {
+    let end = match backends::of(&request.what.url) {
+        Ok(backend) => backend.read(&http, &request, &sink).await,
+        Err(failure) => Err(failure.into()),
+    };
+    let end = match end {
+        Ok(bytes) => Ok(bytes),
+        Err(ReadError::Failed(failure)) => Err(failure),
+        Err(ReadError::Cancelled) => return,
+    };
+    // The receiver may already be gone.
+    let _ = sink.emit(SourceEvent::End(end)).await;
 }
 
 /// The URLs that the last request of a read was redirected to.

@@ -7,11 +7,12 @@ use hyper::header::HeaderMap;
 use tokio::time::timeout;
 use url::Url;
 
+use super::auth::{Auth, has_user_info};
 use super::client::Client;
 use super::failure::{final_, transient};
-use super::headers::has_user_info;
 use super::redact::host_of;
 use super::response::Response;
+use super::sign::Sign;
 use super::timeouts::Patience;
 
 /// A URL and the headers that may be sent to it.
@@ -19,6 +20,8 @@ use super::timeouts::Patience;
 pub(super) struct Target {
     pub(super) url: Url,
     pub(super) headers: HeaderMap,
+    /// Whether the way here led through another origin, so that the credential is not sent.
+    pub(super) has_left_origin: bool,
 }
 
 /// The response at the end of a redirect chain, and its host.
@@ -44,16 +47,23 @@ pub(super) async fn send(
     method: Method,
     start: &Target,
     extra: &HeaderMap,
+    signer: Option<(&Auth, Sign)>,
 ) -> Result<FinalResponse, SourceFailure> {
-    let Target { url, headers } = start.clone();
-    let has_credential = has_user_info(&url);
+    let Target {
+        url,
+        headers,
+        has_left_origin,
+    } = start.clone();
+    let signer = signer.filter(|_| !has_left_origin);
+    let has_credential = signer.is_some() || has_user_info(&url);
     let mut chain = RedirectChain::new(RedirectPolicy::SOURCE, url, headers, has_credential);
     let mut hops = Vec::new();
     loop {
         let host = host_of(chain.url());
         let mut headers = chain.headers();
         headers.extend(extra.clone());
-        let sent = client.send(method.clone(), chain.url(), &headers);
+        let signer = signer.filter(|_| !chain.has_left_origin());
+        let sent = client.send(method.clone(), chain.url(), &headers, signer);
         let response = timeout(patience.answer, sent).await.map_err(|_| {
             let seconds = patience.answer.as_secs_f32();
             transient(format!("{host} did not answer within {seconds} s"))
@@ -63,6 +73,7 @@ pub(super) async fn send(
             let redirect = (!hops.is_empty()).then(|| Target {
                 url: chain.url().clone(),
                 headers: chain.headers(),
+                has_left_origin: has_left_origin || chain.has_left_origin(),
             });
             return Ok(FinalResponse {
                 response,

@@ -19,8 +19,8 @@ use super::wire::{
 use crate::Warning;
 use crate::checkup::Checkup;
 use crate::get::{
-    CacheFile, GetError, GetEvent, GetRequest, PeerView, RemoveError, RemoveOutcome, RemoveRequest,
-    Started, Status, TaskView, WaitReasonCell,
+    CacheFile, Fetch, GetError, GetEvent, GetRequest, PeerView, RemoveError, RemoveOutcome,
+    RemoveRequest, Started, Status, TaskView, WaitReasonCell,
 };
 use crate::ops::{Call, OpError, Operation};
 
@@ -234,13 +234,27 @@ impl Client {
     /// # Errors
     ///
     /// [`ClientError`] if the node could not be asked; its own errors come as events.
-    pub async fn get(mut self, request: GetRequest) -> Result<RemoteDownload, ClientError> {
+    pub async fn get(self, request: GetRequest) -> Result<RemoteDownload, ClientError> {
         let request = Request::Get {
             request: Box::new(request),
             wants_wait_reason: true,
             wants_source_wait: true,
         };
-        self.send(&request).await?;
+        self.download(&request).await
+    }
+
+    /// Begins a download with a typed request.
+    ///
+    /// # Errors
+    ///
+    /// As [`get`](Self::get). If the node is too old for the request, the first event is [`ClientError::Refused`];
+    /// [`Fetch::to_get_request`] avoids that where possible.
+    pub async fn fetch(self, request: Fetch) -> Result<RemoteDownload, ClientError> {
+        self.download(&Request::Fetch(Box::new(request))).await
+    }
+
+    async fn download(mut self, request: &Request) -> Result<RemoteDownload, ClientError> {
+        self.send(request).await?;
         Ok(RemoteDownload {
             client: self,
             ended: false,
@@ -332,6 +346,10 @@ impl RemoteDownload {
             let reply = read_reply(&mut self.client.channel)
                 .await
                 .map_err(RemoteError::Lost)?;
+            if matches!(&reply, Reply::Refused(why) if why.starts_with(NO_SUCH_REQUEST)) {
+                let why = "the running node is too old for this request; upgrade and restart it";
+                return Err(RemoteError::Lost(ClientError::Refused(why.to_owned())));
+            }
             let Reply::Download(event) = reply else {
                 return Err(RemoteError::Lost(unexpected(reply)));
             };

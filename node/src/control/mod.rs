@@ -34,8 +34,8 @@ pub use server::serve;
 use crate::Warning;
 use crate::checkup::Checkup;
 use crate::get::{
-    Caller, Download, GetError, GetRequest, PeerView, RemoveError, RemoveOutcome, RemoveRequest,
-    Status, TaskView,
+    Caller, Download, Fetch, GetError, GetRequest, PeerView, RemoveError, RemoveOutcome,
+    RemoveRequest, Status, TaskView,
 };
 use crate::ops::{Call, OpError, Principal};
 
@@ -53,6 +53,19 @@ pub trait Service: Clone + Send + Sync + 'static {
         caller: Caller,
         request: GetRequest,
     ) -> impl Future<Output = Result<Download, GetError>> + Send;
+
+    /// Like [`get`](Self::get), for a typed request. By default it fails unless `get` can do the same.
+    fn fetch(
+        &self,
+        caller: Caller,
+        request: Fetch,
+    ) -> impl Future<Output = Result<Download, GetError>> + Send {
+        async move {
+            let what = "this node does not support the request's credential".to_owned();
+            let request = request.to_get_request().ok_or(GetError::Usage { what })?;
+            self.get(caller, request).await
+        }
+    }
 
     /// Returns the node's status.
     fn status(&self) -> impl Future<Output = Status> + Send;

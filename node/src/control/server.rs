@@ -22,7 +22,7 @@ use super::wire::{
     DownloadEvent, MAX_REPLY_BYTES, MAX_REQUEST_BYTES, NO_SUCH_REQUEST, Reply, Request, decode,
     encode,
 };
-use crate::get::{Caller, GetRequest, RemoveError, RemoveRequest, SourceWait, WaitReason};
+use crate::get::{Caller, Fetch, RemoveError, RemoveRequest, SourceWait, WaitReason};
 use crate::ops::{AnnounceRemoval, Call, Principal, Right, Stop, may};
 
 /// The limit on connections of all users together.
@@ -203,6 +203,10 @@ impl Connection {
             } => {
                 self.wants_wait_reason = wants_wait_reason;
                 self.wants_source_wait = wants_source_wait;
+                self.get(service, (*request).into()).await
+            }
+            Request::Fetch(request) => {
+                (self.wants_wait_reason, self.wants_source_wait) = (true, true);
                 self.get(service, *request).await
             }
             Request::Status => {
@@ -280,13 +284,9 @@ impl Connection {
         }
     }
 
-    async fn get<S: Service>(
-        &mut self,
-        service: &S,
-        request: GetRequest,
-    ) -> Result<(), Disconnected> {
+    async fn get<S: Service>(&mut self, service: &S, request: Fetch) -> Result<(), Disconnected> {
         let _turn = self.wait_for_turn().await?;
-        let mut begin = Box::pin(service.get(self.caller, request));
+        let mut begin = Box::pin(service.fetch(self.caller, request));
         let outcome = loop {
             tokio::select! {
                 biased;

@@ -9,7 +9,7 @@ use serde_json::Value;
 use crate::Warning;
 use crate::checkup::Checkup;
 use crate::get::{
-    GetError, GetProgress, GetRequest, GetSummary, PeerView, RemoveError, RemoveOutcome,
+    Fetch, GetError, GetProgress, GetRequest, GetSummary, PeerView, RemoveError, RemoveOutcome,
     RemoveRequest, SourceWait, Status, TaskView, WaitReason,
 };
 use crate::ops::{Call, OpError};
@@ -47,6 +47,9 @@ pub(super) enum Request {
         #[serde(default)]
         wants_source_wait: bool,
     },
+    /// Like `Get`, from a caller that understands all events. An older node refuses it, whereas it would ignore a
+    /// credential in a new field of `Get`.
+    Fetch(Box<Fetch>),
     Status,
     Warnings,
     Peers,

@@ -10,44 +10,42 @@ use super::access::{Answer, is_denial, task_of, task_of_url};
 use super::context::DriverContext;
 use super::reads::{ask, for_source};
 use super::tasks::Tasks;
-use crate::get::{GetRequest, SourcePolicy};
+use crate::get::{Fetch, SourcePolicy};
 use crate::here;
 
 /// A request without its host marker, and the version that is cached for it.
 pub(super) struct Inherited {
-    request: GetRequest,
+    request: Fetch,
     meta: Meta,
 }
 
 /// Finds an unmarked task that may hold the content of `request`.
-pub(super) fn inherited(tasks: &Tasks, request: &GetRequest) -> Option<Inherited> {
+pub(super) fn inherited(tasks: &Tasks, request: &Fetch) -> Option<Inherited> {
     let tag = here::strip_host_marker(&request.tag)?.to_owned();
     if request.source == SourcePolicy::Only {
         return None;
     }
-    let request = GetRequest {
-        tag,
-        ..request.clone()
-    };
+    let mut request = request.clone();
+    request.tag = tag;
     let meta = tasks.meta(task_of(&request, None))?.clone();
     Some(Inherited { request, meta })
 }
 
 impl Inherited {
     /// Returns the request for the unmarked task, unless the source has other content or denies it.
-    pub(super) async fn confirm(self, context: &DriverContext) -> Option<GetRequest> {
-        let Self { request, meta } = self;
+    pub(super) async fn confirm(self, context: &DriverContext) -> Option<Fetch> {
+        let Self { mut request, meta } = self;
         if request.source == SourcePolicy::Never {
             return Some(request);
         }
         let (version, asked) = (meta.version, Instant::now());
         let question = for_source(&request, Extent::Validate { meta }, Vec::new());
-        let seen = match ask(context, question).await {
+        request.seen = match ask(context, question).await {
             Answer::Same => Some((version, asked)),
             Answer::Failed(failure) if !is_denial(&failure) => None,
             Answer::Other | Answer::Varies | Answer::Failed(_) => return None,
         };
-        Some(GetRequest { seen, ..request })
+        Some(request)
     }
 }
 

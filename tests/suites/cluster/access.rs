@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use dfnode_node::cluster_key::{ClusterKeys, Token};
+use dfnode_node::control::{Client, SOCKET_NAME};
 use dfnode_node::get::{
-    Caller, GetError, GetEvent, GetRequest, RemoveError, RemoveRequest, SourcePolicy, TaskName,
+    Auth, Caller, Fetch, GetError, GetEvent, GetRequest, RemoveError, RemoveRequest, SourcePolicy,
+    TaskName,
 };
 use dfnode_tests::servers::counting::{Origin, Resource, noise};
 
@@ -326,4 +328,29 @@ async fn the_proxys_check_is_not_repeated() {
     request.seen = Some((version, tokio::time::Instant::now()));
     assert!(get(&cluster.node(1), request).await.unwrap().bytes == file);
     assert_eq!(origin.requests(), before);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_typed_credential_keeps_its_file_private() {
+    let file = noise(100_000, 46);
+    let resource = Resource::file(&file).only_for("Basic bWU6cmlnaHQ=");
+    let origin = Origin::start(&[("/secret", resource)]).await;
+    let cluster = Cluster::start_with(1, |_, config| config.control = true).await;
+    let login = |password: &str| {
+        let (user, password) = ("me".to_owned(), password.to_owned());
+        Fetch::new(origin.url("/secret")).with_auth(Auth::Basic { user, password })
+    };
+    let client = Client::connect(&cluster.config(0).data.join(SOCKET_NAME)).await;
+    let mut download = client.unwrap().fetch(login("right")).await.unwrap();
+    while let Some(event) = download.next().await {
+        event.unwrap();
+    }
+    let node = cluster.node(0);
+    let fetch = async |request| collect(node.fetch(ME, request).await.unwrap()).await;
+    for stranger in [Fetch::new(origin.url("/secret")), login("wrong")] {
+        let refused = fetch(stranger).await.unwrap_err();
+        assert_eq!(refused, GetError::SourceRefused { status: 401 });
+    }
+    let got = fetch(login("right")).await.unwrap();
+    assert_eq!((got.bytes, got.summary.from_source), (file, 0));
 }

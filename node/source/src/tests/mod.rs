@@ -1,5 +1,6 @@
 //! Tests against a scripted server.
 
+mod credentials;
 mod extents;
 mod failures;
 mod servers;
@@ -8,7 +9,8 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use dfnode_tracker::{Meta, SourceHead};
+use dfnode_base::limits::Limiter;
+use dfnode_tracker::{Extent, Meta, SourceHead};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 

@@ -82,3 +82,21 @@ async fn unread_frames_mark_the_reader_as_behind() {
     }
     assert!(!one.is_behind());
 }
+
+#[tokio::test]
+async fn an_older_nodes_refusal_advises_an_upgrade() {
+    let folder = TempDir::new().unwrap();
+    let socket = folder.path().join(SOCKET_NAME);
+    let listener = tokio::net::UnixListener::bind(&socket).unwrap();
+    let client = Client::connect(&socket).await.unwrap();
+    let mut download = client.fetch(request("file").into()).await.unwrap();
+    // Both releases answer like this.
+    let refusal = Reply::Refused("no such request: unknown variant `fetch`".to_owned());
+    let (mut older, _) = listener.accept().await.unwrap();
+    older
+        .write_all(&encode(&refusal, MAX_REPLY_BYTES).unwrap())
+        .await
+        .unwrap();
+    let error = download.next().await.unwrap().unwrap_err();
+    assert!(error.to_string().contains("upgrade"), "{error}");
+}

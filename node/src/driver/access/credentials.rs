@@ -2,10 +2,11 @@
 
 use std::fmt;
 
+use dfnode_source::secrets;
 use dfnode_tracker::{Selector, Signature, TaskId};
 use url::Url;
 
-use crate::get::{GetRequest, HeaderRole};
+use crate::get::{Fetch, GetRequest, HeaderRole};
 
 /// Pseudo-header under which a caller's own root certificates enter the task id. It is not a valid header name.
 const OWN_ROOTS: &str = ":cacert";
@@ -38,23 +39,13 @@ impl Credential {
     };
 
     /// Computes the credential of `request`.
-    pub(crate) fn of(request: &GetRequest, key: &[u8; 32]) -> Self {
-        let (mut proofs, mut choices) = (Vec::new(), Vec::new());
-        for (name, value) in &request.headers {
-            let header = || (name.to_ascii_lowercase(), value.clone());
-            if HeaderRole::of(name) == HeaderRole::Credential {
-                proofs.push(header());
-            } else if request.content.is_none() && HeaderRole::may_choose(name) {
-                choices.push(header());
-            }
-        }
-        if !request.url.username().is_empty() || request.url.password().is_some() {
-            let password = request.url.password().unwrap_or_default();
-            proofs.push((
-                "userinfo".to_owned(),
-                format!("{}:{password}", request.url.username()),
-            ));
-        }
+    pub(crate) fn of(request: &Fetch, key: &[u8; 32]) -> Self {
+        let headers = request.headers.iter();
+        let mut choices: Vec<_> = headers
+            .filter(|(name, _)| request.content.is_none() && HeaderRole::may_choose(name))
+            .map(|(name, value)| (name.to_ascii_lowercase(), value.clone()))
+            .collect();
+        let mut proofs = secrets(&request.url, &request.headers, request.auth());
         proofs.extend(unselecting_query(&request.url, &request.filter));
         let proof = hash(&mut proofs, key);
         let choice = if choices.is_empty() {
@@ -100,6 +91,13 @@ impl Credential {
 }
 
 impl GetRequest {
+    /// As [`Fetch::has_credentials`].
+    pub fn has_credentials(&self) -> bool {
+        Fetch::from(self.clone()).has_credentials()
+    }
+}
+
+impl Fetch {
     /// Whether the request may identify its caller, for example by a password, a token or a signed URL.
     pub fn has_credentials(&self) -> bool {
         // Only the presence of a hash matters, so any key will do.
@@ -194,11 +192,12 @@ pub(crate) fn task_of_url(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::get::Auth;
 
     const KEY: &[u8; 32] = &[7; 32];
 
-    fn request(url: &str, headers: &[(&str, &str)]) -> GetRequest {
-        let mut request = GetRequest::new(url.parse().unwrap());
+    fn request(url: &str, headers: &[(&str, &str)]) -> Fetch {
+        let mut request = Fetch::new(url.parse().unwrap());
         request.headers = headers
             .iter()
             .map(|(n, v)| ((*n).to_owned(), (*v).to_owned()))
@@ -221,6 +220,18 @@ mod tests {
             assert!(Credential::of(&request("http://h/f", &headers), KEY).is_some());
         }
         assert!(Credential::of(&request("http://u:p@h/f", &[]), KEY).is_some());
+    }
+
+    #[test]
+    fn a_login_and_its_header_are_one_credential() {
+        let (user, password) = ("me".to_owned(), "pa:ss".to_owned());
+        let header = request("http://h/f", &[("Authorization", "Basic bWU6cGE6c3M=")]);
+        let other = request("http://h/f", &[("Authorization", "Bearer x")]);
+        let typed = other.with_auth(Auth::Basic { user, password });
+        assert!(typed.headers.is_empty() && typed.has_credentials());
+        for same in [typed.to_get_request().unwrap().into(), typed] {
+            assert_eq!(Credential::of(&same, KEY), Credential::of(&header, KEY));
+        }
     }
 
     #[test]

@@ -34,7 +34,7 @@ use dfnode_tracker::{Meta, TaskId, VersionId};
 pub(super) use self::answers::{Answer, is_denial};
 use self::authorizations::{AUTHORIZATION_TTL, AUTHORIZATION_TTL_SOURCE_DOWN, Authorizations};
 pub(super) use self::credentials::{Credential, task_of, task_of_url};
-use crate::get::{GetError, GetRequest, SourcePolicy};
+use crate::get::{Fetch, GetError, SourcePolicy};
 
 /// A local caller while it waits for one task. Later callers have higher numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -101,7 +101,7 @@ pub(super) enum Output {
 
 /// A caller, with what the source has said about it.
 pub(super) struct Applicant {
-    pub(super) request: Arc<GetRequest>,
+    pub(super) request: Arc<Fetch>,
     pub(super) credential: Credential,
     uid: u32,
     decision: Decision,
@@ -112,7 +112,7 @@ pub(super) struct Applicant {
 }
 
 impl Applicant {
-    pub(super) const fn new(request: Arc<GetRequest>, credential: Credential, uid: u32) -> Self {
+    pub(super) const fn new(request: Arc<Fetch>, credential: Credential, uid: u32) -> Self {
         Self {
             request,
             credential,

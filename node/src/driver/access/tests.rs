@@ -30,8 +30,8 @@ enum Is {
     Direct,
 }
 
-fn request(headers: &[(&str, &str)]) -> GetRequest {
-    let mut request = GetRequest::new("http://h/f".parse().unwrap());
+fn request(headers: &[(&str, &str)]) -> Fetch {
+    let mut request = Fetch::new("http://h/f".parse().unwrap());
     request.headers = headers
         .iter()
         .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
@@ -39,7 +39,7 @@ fn request(headers: &[(&str, &str)]) -> GetRequest {
     request
 }
 
-fn credential(request: &GetRequest) -> Credential {
+fn credential(request: &Fetch) -> Credential {
     Credential::of(request, &[7; 32])
 }
 
@@ -80,7 +80,7 @@ impl Scene {
     }
 
     /// Adds a caller whose uid is its number.
-    fn come(&mut self, request: GetRequest) -> Is {
+    fn come(&mut self, request: Fetch) -> Is {
         let credential = credential(&request);
         let owner = self.access.owner_of(&request, credential);
         self.last = CallerId {
@@ -176,10 +176,8 @@ fn an_authorization_expires() {
         let mut scene = Scene::given_to_alice(seconds);
         assert_eq!(scene.come(request(ALICE)), at_once, "{seconds} s");
         assert_eq!(scene.answer(DOWN), while_down, "{seconds} s");
-        let offline = GetRequest {
-            source: SourcePolicy::Never,
-            ..request(ALICE)
-        };
+        let mut offline = request(ALICE);
+        offline.source = SourcePolicy::Never;
         assert_eq!(scene.come(offline), while_down, "{seconds} s");
     }
 }
@@ -254,7 +252,7 @@ fn another_callers_single_response_is_not_shared() {
 #[test]
 fn another_authority_must_prove_its_content() {
     let from = |url: &str| {
-        let mut request = GetRequest::new(url.parse().unwrap());
+        let mut request = Fetch::new(url.parse().unwrap());
         request.content = Some(ContentName::new(Digest::Sha256([1; 32]), &request.url));
         request
     };
@@ -264,7 +262,7 @@ fn another_authority_must_prove_its_content() {
         (DOWN, Is::Failed, Is::Proving),
     ] {
         let mut scene = Scene::new(PUBLIC);
-        scene.meta.version = from("https://one/x").content.unwrap().version();
+        scene.meta.version = from("https://one/x").content.clone().unwrap().version();
         assert_eq!(scene.come(from("https://one/x")), Is::Granted);
         let first = scene.last;
         assert_eq!(scene.come(from("https://two/x")), Is::Proving);

@@ -6,11 +6,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dfnode_base::ambient::{self, Clock};
+use dfnode_base::backoff::Backoff;
 use dfnode_base::limits::{ByteRate, Limiter};
 use dfnode_gossip::Now;
-use dfnode_source::{HeadAt, SourceEvent, SourceRequest};
+use dfnode_http::RetryPolicy;
+use dfnode_source::{HeadAt, ReadStep, ResumableRead};
 use dfnode_store::whole_digest::Algorithm;
 use dfnode_store::{Returns, RoomWatch};
+use dfnode_tracker::source_retries::{
+    INITIAL_BACKOFF, MAX_DOUBLINGS, MAX_FAILURES, MIN_RETRY_TIME, NO_BYTE_TIMEOUT,
+};
 use dfnode_tracker::{Digest, Extent, Meta, SourceFailure, SourceHead, TaskId};
 use tokio::time::sleep;
 
@@ -21,16 +26,17 @@ use crate::driver::reads::for_source;
 use crate::driver::tasks::wanted;
 use crate::get::{GetError, GetEvent, GetProgress, GetRequest, GetSummary, Started};
 
-/// Maximum number of consecutive reads that fail without progress.
-const MAX_FAILURES: u32 = 5;
-/// Base of the exponential backoff between retries.
-const FIRST_BACKOFF: Duration = Duration::from_millis(200);
-/// How long all retries together may go without progress. A single read has the same timeout.
-const MAX_SILENCE: Duration = Duration::from_secs(290);
+/// The same limits as those of a coordinator.
+const RETRIES: RetryPolicy = RetryPolicy::new(
+    Backoff::new(
+        INITIAL_BACKOFF,
+        INITIAL_BACKOFF.saturating_mul(1 << MAX_DOUBLINGS),
+    ),
+    MAX_FAILURES,
+)
+.lasting(MIN_RETRY_TIME, NO_BYTE_TIMEOUT);
 /// A file that changes more often during one download is assumed to differ in every response.
 const MAX_RESTARTS: u32 = 3;
-/// The download fails if the source asks for a longer backoff.
-const MAX_BACKOFF: Duration = Duration::from_mins(1);
 
 /// A download returns to the cache only while it has delivered at most 1/N of what remains. The caller has to wait
 /// while the delivered bytes are fetched again.
@@ -89,10 +95,6 @@ struct Direct<'a> {
     limiter: Limiter,
     sink: Sink,
     meta: Option<Meta>,
-    /// The contiguous range that has been read.
-    done: Range<u64>,
-    /// The highest offset reached, including by discarded attempts.
-    furthest: u64,
     /// Whether only plain GETs are sent, because the source's responses were inconsistent.
     is_plain: bool,
     /// The digest of the first attempt, if it differed from the one that the source announced.
@@ -117,8 +119,6 @@ async fn serve(
         limiter: Limiter::of(rate.map(ByteRate::per_sec).or(context.limits.task)),
         sink: new_sink(context, &job.request).await?,
         meta: None,
-        done: 0..0,
-        furthest: 0,
         is_plain: false,
         doubted: None,
         space,
@@ -133,58 +133,21 @@ async fn serve(
 }
 
 impl Direct<'_> {
-    /// Reads all extents, with retries. Falls back to a plain GET if the source's responses are inconsistent.
+    /// Reads the caller's range. Falls back to a plain GET if the source's responses are inconsistent.
     async fn read_all(&mut self) -> Result<(), Stop> {
-        let (mut failures, mut restarts) = (0, 0);
-        let mut advanced = Clock::now();
-        while let Some(extent) = self.next_extent() {
-            let read = self.read(extent).await?;
-            let has_advanced = self.done.end > self.furthest;
-            self.furthest = self.furthest.max(self.done.end);
-            let Err(failure) = read else {
-                failures = 0;
-                advanced = Clock::now();
-                continue;
-            };
-            if has_advanced {
-                failures = 1;
-                advanced = Clock::now();
+        let mut restarts = 0;
+        while let Err(failure) = self.read().await? {
+            let is_changed = failure == SourceFailure::Changed;
+            let is_final = matches!(failure, SourceFailure::Final { .. });
+            if is_changed && restarts < MAX_RESTARTS {
+                restarts += 1;
+                sleep(INITIAL_BACKOFF).await;
+            } else if (is_changed || is_final) && self.can_try_plain_get() {
+                self.is_plain = true;
             } else {
-                failures += 1;
-            }
-            let is_silent = Clock::now().saturating_since(advanced) >= MAX_SILENCE;
-            let pause = match &failure {
-                SourceFailure::Transient { .. } => FIRST_BACKOFF * (1 << failures.min(8)),
-                SourceFailure::Busy { retry_after_ms, .. } => {
-                    Duration::from_millis(*retry_after_ms)
-                }
-                SourceFailure::Changed if restarts < MAX_RESTARTS => {
-                    restarts += 1;
-                    self.start_over().await?;
-                    FIRST_BACKOFF
-                }
-                SourceFailure::Changed | SourceFailure::Final { .. }
-                    if self.can_try_plain_get() =>
-                {
-                    self.is_plain = true;
-                    self.start_over().await?;
-                    continue;
-                }
-                SourceFailure::Changed
-                | SourceFailure::Final { .. }
-                | SourceFailure::Refused { .. }
-                | SourceFailure::NotFound => return Err(GetError::from(failure).into()),
-            };
-            if failures > MAX_FAILURES || pause > MAX_BACKOFF || is_silent {
                 return Err(GetError::from(failure).into());
             }
-            if self.meta.as_ref().is_some_and(|meta| meta.single) {
-                // Another read of it may give other bytes.
-                self.start_over().await?;
-            }
-            let wait = self.job.sender.wait_reason();
-            wait.note_failure(&self.job.request.url, &failure, MAX_FAILURES + 1);
-            sleep(pause).await;
+            self.start_over().await?;
         }
         Ok(())
     }
@@ -192,103 +155,76 @@ impl Direct<'_> {
     /// Whether a plain GET was not tried yet.
     fn can_try_plain_get(&self) -> bool {
         let request = for_source(&self.job.request, Extent::Probe, Vec::new());
-        !self.is_plain && !self.context.source.is_exhausted(&request)
+        !self.is_plain && !self.context.source.has_plain_get_failed(&request)
     }
 
-    /// The extent that remains to be read, if any.
-    fn next_extent(&self) -> Option<Extent> {
-        let Some(meta) = &self.meta else {
-            return Some(Extent::Probe);
-        };
-        let blocks = meta.layout.blocks()?;
-        let wanted = self.wanted(meta.layout.length()?);
-        let at = self.done.end.max(wanted.start);
-        if at >= wanted.end {
-            return None;
-        }
-        let first = meta.layout.block_at(at)?.0;
-        let last = meta.layout.block_at(wanted.end - 1)?.0;
-        Some(Extent::Blocks {
-            meta: meta.clone(),
-            run: first..(last + 1).min(blocks),
-        })
+    fn length(&self) -> Option<u64> {
+        self.meta.as_ref()?.layout.length()
     }
 
-    fn wanted(&self, length: u64) -> Range<u64> {
-        wanted(self.job.request.range, Some(length))
+    fn wanted(&self) -> Range<u64> {
+        wanted(self.job.request.range, self.length())
     }
 
-    /// Whether the caller's range has arrived, and more may follow. The rest of the response may never end.
-    fn is_past_range(&self) -> bool {
-        let length = self.meta.as_ref().and_then(|meta| meta.layout.length());
-        let end = wanted(self.job.request.range, length).end;
-        self.done.end >= end && length != Some(end)
-    }
-
-    /// Performs one read. The outer error ends the download; the inner one is the source's and may be retried.
-    async fn read(&mut self, extent: Extent) -> Result<Result<(), SourceFailure>, Stop> {
+    /// Reads one version, with retries. The outer error ends the download; the inner one is the source's.
+    async fn read(&mut self) -> Result<Result<(), SourceFailure>, Stop> {
         let limits = vec![self.context.limits.download.clone(), self.limiter.clone()];
-        let request = SourceRequest {
-            from: self.done.end,
-            plain: self.is_plain,
-            ..for_source(&self.job.request, extent, limits)
-        };
-        let mut answer = self.context.source.read(request);
-        let mut at = 0;
-        while let Some(event) = answer.next().await {
-            match event {
-                SourceEvent::Head(HeadAt { head, offset, .. }) => {
-                    at = offset;
-                    if self.meta.is_none() {
-                        self.begin(&head)?;
-                    }
-                    if offset > self.done.end {
-                        self.done = offset..offset;
-                    }
+        let mut request = for_source(&self.job.request, Extent::Probe, limits);
+        request.set_plain(self.is_plain);
+        let mut read = ResumableRead::new(&self.context.source, request, RETRIES);
+        let wait = self.job.sender.wait_reason();
+        loop {
+            match read.next().await {
+                Ok(ReadStep::Head(HeadAt { head, .. })) if self.meta.is_none() => {
+                    let meta = self.begin(&head)?;
+                    read.want(meta, self.wanted());
                 }
-                SourceEvent::Bytes(bytes) => {
-                    self.context.stats.from_source.add(bytes.len() as u64);
-                    self.job.sender.wait_reason().reset_source();
-                    at = self.write(at, bytes).await?;
-                    if self.is_past_range() {
-                        return Ok(Ok(()));
-                    }
-                    if self.can_come_back().await {
+                Ok(ReadStep::Head(_) | ReadStep::Unchanged(_)) => {}
+                Ok(ReadStep::Bytes {
+                    received,
+                    at,
+                    wanted,
+                }) => {
+                    self.context.stats.from_source.add(received);
+                    wait.reset_source();
+                    let end = self.write(at, wanted).await?;
+                    if self.can_come_back(end).await {
                         return Err(Stop::CacheHasRoom);
                     }
                 }
-                SourceEvent::Unchanged(_) => {}
-                SourceEvent::End(Ok(_)) => {
-                    if let Some(meta) = self
-                        .meta
-                        .as_mut()
-                        .filter(|meta| meta.layout.length().is_none())
-                    {
-                        meta.layout = meta.layout.ended_at(at);
+                Ok(ReadStep::Retrying {
+                    failure,
+                    starts_over,
+                }) => {
+                    if starts_over {
+                        self.start_over().await?;
+                    }
+                    wait.note_failure(&self.job.request.url, &failure, MAX_FAILURES);
+                }
+                Ok(ReadStep::End(length)) => {
+                    if let Some((meta, length)) = self.meta.as_mut().zip(length) {
+                        meta.layout = meta.layout.ended_at(length);
                         if self.sink.may_be_shown_again() {
                             self.tell_start()?;
                         }
                     }
                     return Ok(Ok(()));
                 }
-                SourceEvent::End(Err(failure)) => return Ok(Err(failure)),
+                Err(failure) => return Ok(Err(failure)),
             }
         }
-        Ok(Err(SourceFailure::Transient {
-            what: "the answer broke off".to_owned(),
-        }))
     }
 
-    async fn can_come_back(&mut self) -> bool {
+    async fn can_come_back(&mut self, at: u64) -> bool {
         // Without a validator, the next read would count as another version.
         let meta = self.meta.as_ref().filter(|meta| !meta.single);
         let Some(length) = meta.and_then(|meta| meta.layout.length()) else {
             return false;
         };
-        let wanted = self.wanted(length);
-        let left = wanted.end.saturating_sub(self.done.end);
-        let given = self.done.end.saturating_sub(wanted.start);
-        if given > left / MAX_GIVEN_PART {
+        let wanted = self.wanted();
+        let left = wanted.end.saturating_sub(at);
+        let given = at.saturating_sub(wanted.start);
+        if left == 0 || given > left / MAX_GIVEN_PART {
             return false;
         }
         match &mut self.space {
@@ -297,7 +233,7 @@ impl Direct<'_> {
         }
     }
 
-    fn begin(&mut self, head: &SourceHead) -> Result<(), GetError> {
+    fn begin(&mut self, head: &SourceHead) -> Result<Meta, GetError> {
         let too_large = || GetError::SourceFailed {
             what: "the file is larger than this node can handle".to_owned(),
         };
@@ -305,8 +241,8 @@ impl Direct<'_> {
         if let Some(stated) = self.stated(&meta) {
             self.sink.hash_by(Algorithm::of(stated));
         }
-        self.meta = Some(meta);
-        self.tell_start()
+        self.meta = Some(meta.clone());
+        self.tell_start().map(|()| meta)
     }
 
     fn tell_start(&self) -> Result<(), GetError> {
@@ -322,32 +258,28 @@ impl Direct<'_> {
         }))
     }
 
+    /// Delivers `bytes`, and returns the offset that follows them.
     async fn write(&mut self, at: u64, bytes: Bytes) -> Result<u64, GetError> {
-        let end = at + bytes.len() as u64;
-        let length = self.meta.as_ref().and_then(|meta| meta.layout.length());
-        let wanted = self.wanted(length.unwrap_or(u64::MAX));
+        if bytes.is_empty() {
+            return Ok(at);
+        }
+        let (wanted, fresh) = (self.wanted(), at..at + bytes.len() as u64);
+        let (end, done_bytes) = (fresh.end, fresh.end - wanted.start);
+        let progress = GetEvent::Progress(GetProgress {
+            done_bytes,
+            length: self.length().map(|_| wanted.end - wanted.start),
+            from_source: done_bytes,
+            contiguous: end,
+            runs: vec![fresh],
+            ..GetProgress::default()
+        });
         let sender = &self.job.sender;
-        let tell = |fresh: Range<u64>| {
-            let done_bytes = fresh.end - wanted.start;
-            let progress = GetProgress {
-                done_bytes,
-                length: length.map(|_| wanted.end - wanted.start),
-                from_source: done_bytes,
-                contiguous: fresh.end,
-                runs: vec![fresh],
-                ..GetProgress::default()
-            };
-            sender
-                .send(GetEvent::Progress(progress))
-                .map_err(|_| GetError::Cancelled)
-        };
-        self.sink.write(at, bytes, &wanted, tell).await?;
-        self.done.end = self.done.end.max(end);
+        let tell = || sender.send(progress).map_err(|_| GetError::Cancelled);
+        self.sink.write(at, bytes, tell).await?;
         Ok(end)
     }
 
     async fn start_over(&mut self) -> Result<(), GetError> {
-        self.done = 0..0;
         if self.meta.take().is_some() {
             self.sink = new_sink(self.context, &self.job.request).await?;
             self.tell(GetEvent::Restarted)?;
@@ -369,16 +301,15 @@ impl Direct<'_> {
     /// Verifies the download. Returns `None` if it must be repeated: its digest differs from the announced one, and
     /// only a second read shows which is wrong.
     async fn finish(&mut self, began: Now) -> Result<Option<GetSummary>, GetError> {
-        let meta = self.meta.as_ref();
-        let length = meta
-            .and_then(|meta| meta.layout.length())
-            .unwrap_or(self.done.end);
-        let wanted = self.wanted(length);
+        let (meta, wanted) = (self.meta.as_ref(), self.wanted());
         let named = expected(&self.job.request);
         let stated = meta.and_then(|meta| self.stated(meta));
         let (mut digest, mut note) = (None, None);
         if let Some(expected) = named.or(stated) {
-            let got = self.sink.digest(Algorithm::of(expected), length).await?;
+            let got = self
+                .sink
+                .digest(Algorithm::of(expected), wanted.end)
+                .await?;
             let is_right = got == *expected;
             let is_doubted = named.is_none() && !is_right;
             if is_doubted && self.doubted.is_none() {
@@ -412,8 +343,7 @@ impl Direct<'_> {
 /// Uses a pipe if the caller accepts one, because the content may be larger than this host's disk.
 async fn new_sink(context: &DriverContext, request: &GetRequest) -> Result<Sink, GetError> {
     if request.pipe {
-        let first = request.range.map_or(0, |(first, _)| first);
-        return Sink::pipe(first, expected(request));
+        return Sink::pipe(expected(request));
     }
     Sink::file(&context.data).await
 }
@@ -423,4 +353,22 @@ fn expected(request: &GetRequest) -> Option<&Digest> {
     let named = request.content.as_ref().map(|content| &content.digest);
     let expected = request.digest.as_ref().or(named);
     expected.filter(|_| request.range.is_none())
+}
+
+#[cfg(test)]
+mod tests {
+    use dfnode_http::Resume;
+    use tokio::time::Instant;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_begun_download_retries_for_fifteen_seconds() {
+        let (mut resume, began) = (Resume::new(RETRIES, 0..100), Instant::now());
+        resume.begin(0);
+        while let Some(pause) = resume.retry(false) {
+            sleep(pause).await;
+        }
+        assert!((15..18).contains(&began.elapsed().as_secs()));
+    }
 }

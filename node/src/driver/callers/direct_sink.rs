@@ -2,12 +2,11 @@
 
 use std::fs::{File, OpenOptions};
 use std::io;
-use std::ops::Range;
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::Path;
 use std::sync::Arc;
 
-use bytes::{Buf as _, Bytes};
+use bytes::Bytes;
 use dfnode_base::ambient;
 use dfnode_base::disk::is_full;
 use dfnode_store::whole_digest::{self, Algorithm, Hasher};
@@ -33,8 +32,6 @@ pub(super) enum Sink {
 pub(super) struct Pipe {
     sender: pipe::Sender,
     shown: Arc<File>,
-    /// The content offset of the next byte to write.
-    next: u64,
     hasher: Hasher,
 }
 
@@ -53,15 +50,14 @@ impl Sink {
         })
     }
 
-    /// A pipe for the content from byte `first` on, which is hashed on its way.
-    pub(super) fn pipe(first: u64, digest: Option<&Digest>) -> Result<Self, GetError> {
+    /// A pipe for the content, which is hashed on its way.
+    pub(super) fn pipe(digest: Option<&Digest>) -> Result<Self, GetError> {
         let algorithms: Vec<Algorithm> = digest.map(Algorithm::of).into_iter().collect();
         let (sender, receiver) = pipe::pipe().map_err(of_disk)?;
         let shown = receiver.into_blocking_fd().map_err(of_disk)?;
         Ok(Self::Pipe(Pipe {
             sender,
             shown: Arc::new(File::from(shown)),
-            next: first,
             hasher: Hasher::new(&algorithms),
         }))
     }
@@ -86,21 +82,15 @@ impl Sink {
         matches!(self, Self::File { .. })
     }
 
-    /// Writes `bytes` at offset `at`. A pipe gets only bytes within `wanted` that it has not had yet.
+    /// Writes `bytes` at offset `at`, which follows the last write.
     ///
-    /// `tell` is called with the new range before a write to a pipe, and after a write to a file.
+    /// `tell` is called before a write to a pipe, and after a write to a file.
     pub(super) async fn write(
         &mut self,
         at: u64,
-        mut bytes: Bytes,
-        wanted: &Range<u64>,
-        tell: impl FnOnce(Range<u64>) -> Result<(), GetError>,
+        bytes: Bytes,
+        tell: impl FnOnce() -> Result<(), GetError>,
     ) -> Result<(), GetError> {
-        let range = at..at + bytes.len() as u64;
-        let fresh = |from: u64| {
-            let fresh = range.start.max(from)..range.end.min(wanted.end);
-            (fresh.start < fresh.end).then_some(fresh)
-        };
         match self {
             Self::File { written, .. } => {
                 let file = Arc::clone(written);
@@ -109,18 +99,11 @@ impl Sink {
                     .map_err(io::Error::other)
                     .and_then(|written| written)
                     .map_err(of_disk)?;
-                fresh(wanted.start).map_or(Ok(()), tell)
+                tell()
             }
             Self::Pipe(pipe) => {
-                let Some(fresh) = fresh(pipe.next) else {
-                    return Ok(());
-                };
-                let length = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
-                bytes.advance(length(fresh.start - range.start));
-                bytes.truncate(length(fresh.end - fresh.start));
-                pipe.next = fresh.end;
                 // The caller reads only announced bytes, so announcing them after the write would deadlock.
-                tell(fresh)?;
+                tell()?;
                 pipe.hasher.update(&bytes);
                 // The write fails only if the caller has left.
                 let written = pipe.sender.write_all(&bytes).await;

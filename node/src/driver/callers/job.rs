@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use crate::get::{Caller, DownloadSender, GetRequest};
+use crate::get::{Caller, DownloadSender, Fetch};
 
 /// A request with its caller and the channel for its events.
 #[derive(Clone)]
 pub(crate) struct DownloadJob {
     pub(crate) caller: Caller,
-    pub(crate) request: Arc<GetRequest>,
+    pub(crate) request: Arc<Fetch>,
     pub(crate) sender: Arc<DownloadSender>,
 }

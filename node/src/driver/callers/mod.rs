@@ -33,7 +33,9 @@ use super::compat;
 use super::context::Machines;
 use super::reads::Reads;
 use super::tasks::{Tasks, part_of, wanted};
-use crate::get::{ContentName, GetError, GetRequest, NO_VALIDATOR, SourcePolicy, WaitReasonCell};
+use crate::get::{
+    ContentName, Fetch, GetError, GetRequest, NO_VALIDATOR, SourcePolicy, WaitReasonCell,
+};
 
 type Context = super::context::Context<Report>;
 
@@ -77,7 +79,7 @@ pub(super) struct Callers {
 
 /// A caller that waits for a task.
 struct Waiting {
-    request: Arc<GetRequest>,
+    request: Arc<Fetch>,
     has_secrets: bool,
     /// When the caller came, for the rule for versions.
     came: Now,

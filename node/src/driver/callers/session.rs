@@ -19,7 +19,7 @@ use crate::driver::access::{CallerId, Decision, Destination, Dismissal};
 use crate::driver::reads::for_source;
 use crate::driver::tasks::{Ready, TaskState, same_kind, wanted};
 use crate::get::{
-    CacheFile, DownloadSender, GetError, GetEvent, GetProgress, GetRequest, GetSummary, Gone,
+    CacheFile, DownloadSender, Fetch, GetError, GetEvent, GetProgress, GetSummary, Gone,
     SourcePolicy, Started, UNCONFIRMED_NOTE,
 };
 
@@ -39,7 +39,7 @@ pub(in crate::driver) struct Session {
     pub(super) context: Context,
     pub(super) id: String,
     pub(super) caller: CallerId,
-    pub(super) request: Arc<GetRequest>,
+    pub(super) request: Arc<Fetch>,
     pub(super) sender: Arc<DownloadSender>,
     pub(super) state: watch::Receiver<TaskState>,
     /// The caller gets bytes only of a version that both the decision and the admission name.
@@ -249,7 +249,7 @@ impl Session {
         self.request.source == SourcePolicy::Auto
             && self.request.content.is_none()
             && (self.request.digest.is_none() || can_check)
-            && !self.context.source.is_exhausted(&request)
+            && !self.context.source.has_plain_get_failed(&request)
     }
 
     /// Reports a failure to the caller, unless the cause is local storage and the caller can wait or use a pipe.

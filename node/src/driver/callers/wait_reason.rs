@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use dfnode_gossip::Now;
+use dfnode_tracker::source_retries::MAX_FAILURES;
 use dfnode_tracker::{LocalTracker, TaskId, WaitReason};
 use futures::FutureExt as _;
 use tracing::info;
@@ -16,8 +17,6 @@ use crate::driver::tasks::Tasks;
 const PUBLISH_INTERVAL: Duration = Duration::from_secs(1);
 /// A task that gains no block for this long is logged. The time doubles with each line.
 const FIRST_LOG_AFTER: Duration = Duration::from_secs(5);
-/// The number of failed reads in a row after which a coordinator gives up.
-const SOURCE_ATTEMPTS: u32 = 5;
 
 /// Measures how long a task with callers has gained no block.
 pub(super) struct Stall {
@@ -85,7 +84,7 @@ impl Callers {
             let (wait, url) = (&caller.wait_reason, &caller.request.url);
             match notice {
                 Notice::Sending(_) => wait.reset_source(),
-                Notice::Failed(_, failure) => wait.note_failure(url, failure, SOURCE_ATTEMPTS),
+                Notice::Failed(_, failure) => wait.note_failure(url, failure, MAX_FAILURES),
             }
         }
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dfnode_base::ambient;
-use dfnode_source::SourceRequest;
+use dfnode_source::ReadRequest;
 use dfnode_tracker::{BlockIndex, Meta, SourceFailure, TaskId};
 use tokio::time::timeout;
 
@@ -28,7 +28,7 @@ pub(super) async fn ask(
     context: &DriverContext,
     task: TaskId,
     meta: &Meta,
-    request: SourceRequest,
+    request: ReadRequest,
 ) -> Answer {
     for _ in 0..SAMPLES {
         let Some((block, range)) = pick(meta, ambient::seed()) else {
@@ -39,7 +39,7 @@ pub(super) async fn ask(
             Ok(ours) => ours,
             Err(what) => return Answer::Failed(SourceFailure::Transient { what }),
         };
-        match context.source.sample(&request, range).await {
+        match context.source.fetch_sample(&request, range).await {
             Ok(theirs) if theirs == ours => {}
             Ok(_) => return Answer::Other,
             Err(failure) => return Answer::Failed(failure),

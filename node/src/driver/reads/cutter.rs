@@ -10,10 +10,8 @@ use dfnode_tracker::{BlockIndex, Layout};
 /// Buffers bytes until a block is complete, across any number of responses.
 pub(super) struct Cutter {
     layout: Layout,
-    run: Range<u32>,
     next: u32,
-    /// Bytes to discard from the start of the current response.
-    skip: u64,
+    end: u32,
     buffer: Buffer,
     filled: usize,
 }
@@ -24,8 +22,7 @@ impl Cutter {
         let mut cutter = Self {
             layout,
             next: run.start,
-            run,
-            skip: 0,
+            end: run.end,
             buffer: Buffer::default(),
             filled: 0,
         };
@@ -35,22 +32,10 @@ impl Cutter {
         cutter
     }
 
-    /// The offset in the resource of the next byte that is needed.
-    pub(super) fn position(&self) -> u64 {
-        self.layout.range_of(BlockIndex(self.next)).start + self.filled as u64
-    }
-
-    /// Starts a response whose first byte is at `offset`. Returns `false` if that would leave a gap.
-    #[must_use]
-    pub(super) fn begin_answer(&mut self, offset: u64) -> bool {
-        let skip = self.position().checked_sub(offset);
-        self.skip = skip.unwrap_or_default();
-        skip.is_some()
-    }
-
-    /// The blocks that are still to be cut.
-    pub(super) const fn rest(&self) -> Range<u32> {
-        self.next..self.run.end
+    /// The bytes of the resource that are still to be pushed.
+    pub(super) fn missing(&self) -> Range<u64> {
+        let blocks = self.layout.range_of_run(&(self.next..self.end));
+        blocks.start + self.filled as u64..blocks.end
     }
 
     /// The buffered prefix of an incomplete block, if any.
@@ -63,11 +48,6 @@ impl Cutter {
     ///
     /// Call it until `bytes` is empty or the run [is done](Self::is_done).
     pub(super) fn push(&mut self, bytes: &mut Bytes) -> Option<(BlockIndex, Bytes)> {
-        let skipped = usize::try_from(self.skip)
-            .unwrap_or(usize::MAX)
-            .min(bytes.len());
-        let _before_the_run = bytes.split_to(skipped);
-        self.skip -= skipped as u64;
         if self.is_done() || bytes.is_empty() {
             return None;
         }
@@ -85,7 +65,7 @@ impl Cutter {
 
     /// Whether every block of the run was cut.
     pub(super) const fn is_done(&self) -> bool {
-        self.next >= self.run.end
+        self.next >= self.end
     }
 
     fn block_bytes(&self) -> usize {
@@ -151,31 +131,6 @@ mod tests {
     }
 
     #[test]
-    fn bytes_outside_the_run_are_skipped() {
-        let file = file(5_000_000);
-        let layout = Layout::of_length(5_000_000).unwrap();
-        let cut = {
-            let mut cutter = Cutter::new(layout, 3..5, &[]);
-            assert!(cutter.begin_answer(0));
-            cut_all(&mut cutter, &file, 70_001)
-        };
-        assert_eq!(
-            cut.iter().map(|(block, _)| *block).collect::<Vec<_>>(),
-            [3, 4]
-        );
-        let range = layout.range_of_run(&(3..5));
-        let (start, end) = (
-            usize::try_from(range.start).unwrap(),
-            usize::try_from(range.end).unwrap(),
-        );
-        assert!(
-            cut.iter()
-                .flat_map(|(_, bytes)| bytes)
-                .eq(&file[start..end])
-        );
-    }
-
-    #[test]
     fn ending_a_stream_flushes_its_last_block() {
         let file = file(600_000);
         let layout = Layout::of_stream();
@@ -190,13 +145,10 @@ mod tests {
         let file = file(500_000);
         let layout = Layout::of_length(500_000).unwrap();
         let mut cutter = Cutter::new(layout, 2..4, &file[65_536..70_000]);
-        assert_eq!(cutter.position(), 70_000);
-        assert!(!cutter.begin_answer(70_001), "a byte is missing");
-        assert!(cutter.begin_answer(69_000));
-        assert!(cut_all(&mut cutter, &file[69_000..80_000], 1_000).is_empty());
+        assert_eq!(cutter.missing(), 70_000..131_072);
+        assert!(cut_all(&mut cutter, &file[70_000..80_000], 1_000).is_empty());
         let (block, begun) = cutter.begun().unwrap();
         assert_eq!((block.0, begun), (2, &file[65_536..80_000]));
-        assert!(cutter.begin_answer(80_000));
         let cut = cut_all(&mut cutter, &file[80_000..], 7_000);
         assert!(
             cut.iter()

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use dfnode_gossip::Now;
-use dfnode_source::{Confirmed, HeadAt, SourceEvent, SourceRequest};
+use dfnode_source::{Confirmed, HeadAt, ReadRequest, SourceEvent};
 use dfnode_tracker::{Extent, Freshness, Meta, SourceFailure, VersionId};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
@@ -98,7 +98,7 @@ impl Reads {
         };
         let context = self.context.clone();
         self.context.spawn(async move {
-            let mut response = context.source.read(request);
+            let mut response = context.source.fetch(request);
             let event = timeout(time_limit, response.next())
                 .await
                 .unwrap_or_else(|_| {
@@ -143,8 +143,8 @@ impl Reads {
 }
 
 /// Sends a validation request to learn whether the source would give that version to this caller.
-pub(in crate::driver) async fn ask(context: &DriverContext, request: SourceRequest) -> Answer {
-    answer_of(context.source.read(request).next().await)
+pub(in crate::driver) async fn ask(context: &DriverContext, request: ReadRequest) -> Answer {
+    answer_of(context.source.fetch(request).next().await)
 }
 
 /// Interprets the first event of a response for a validation lease.

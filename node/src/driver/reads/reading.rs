@@ -3,13 +3,15 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use dfnode_base::backoff::Backoff;
 use dfnode_gossip::Now;
-use dfnode_source::{Confirmed, HeadAt, SourceEvent, SourceRequest};
+use dfnode_http::RetryPolicy;
+use dfnode_source::{Confirmed, HeadAt, ReadRequest, ReadStep, ResumableRead};
 use dfnode_tracker::{
     BlockDigest, BlockIndex, Extent, Freshness, Meta, ReadPlan, SourceFailure, SourceHead,
 };
 use tokio::sync::{Semaphore, oneshot};
-use tokio::time::{Duration, Instant, sleep};
+use tokio::time::{Duration, Instant};
 use tracing::debug;
 use url::Url;
 
@@ -19,11 +21,12 @@ use super::requests::{Context, CutBlock, ReadEnd, ReadKey, Report};
 
 /// Maximum number of unverified blocks per read. The read pauses at the limit.
 const BLOCKS_AHEAD: usize = 16;
-/// Initial backoff before resuming a truncated response. It doubles while responses make little progress.
-const FIRST_BACKOFF: Duration = Duration::from_millis(50);
-const MAX_BACKOFF: Duration = Duration::from_secs(5);
-/// A response of at least this size resets the backoff.
-const WORTH_A_REQUEST_BYTES: u64 = 64 * 1024;
+/// A response without progress ends the read, because the coordinator decides on retries.
+const RETRIES: RetryPolicy = RetryPolicy::new(
+    Backoff::new(Duration::from_millis(50), Duration::from_secs(5)),
+    1,
+)
+.worthwhile_from(64 * 1024);
 /// Interval for saving an incomplete block. A crash loses at most this much of its progress.
 const KEEP_PERIOD: Duration = Duration::from_secs(4);
 /// Minimum interval between progress reports to the tracker.
@@ -51,16 +54,6 @@ pub(super) struct Reading<'a> {
 struct Cutting {
     meta: Meta,
     cutter: Cutter,
-    /// The offset at which the last response began.
-    offset: u64,
-}
-
-/// How one response ended.
-enum Ended {
-    /// The read is over.
-    Read(ReadEnd),
-    /// The response is over, but bytes may still be missing.
-    Answer(Result<u64, SourceFailure>),
 }
 
 impl<'a> Reading<'a> {
@@ -82,7 +75,7 @@ impl<'a> Reading<'a> {
 
     pub(super) async fn run(
         &mut self,
-        mut request: SourceRequest,
+        mut request: ReadRequest,
         check: Option<SharedCheck>,
     ) -> ReadEnd {
         if let Some(check) = check
@@ -91,120 +84,78 @@ impl<'a> Reading<'a> {
             self.confirm(outcome?, Some(asked)).await;
             return Ok(None);
         }
-        if let Extent::Blocks { meta, run } = &request.extent
+        if let Extent::Blocks { meta, run } = request.extent()
             && !meta.single
         {
             let block = BlockIndex(run.start);
             let begun = self.context.store.begun(self.key.task, meta.version, block);
             self.begun = begun.await.unwrap_or_default();
-            request.from = meta.layout.range_of(block).start + self.begun.len() as u64;
+            let from = meta.layout.range_of(block).start + self.begun.len() as u64;
+            request.set_from(from);
         }
-        let mut pause = FIRST_BACKOFF;
+        let is_validation = matches!(request.extent(), Extent::Validate { .. });
+        let mut read = ResumableRead::new(&self.context.source, request, RETRIES);
         loop {
-            let before = request.from;
-            let ended = match self.read_answer(request.clone()).await {
-                Ended::Read(end) => return end,
-                Ended::Answer(ended) => ended,
-            };
-            let Some(Cutting {
-                meta,
-                cutter,
-                offset,
-            }) = &mut self.cutting
-            else {
-                return ended.map(|_| None);
-            };
-            if let (Ok(bytes), None) = (&ended, meta.layout.length()) {
-                let length = *offset + bytes;
-                if let Some((block, bytes)) = cutter.finish() {
-                    self.hand_over(block, bytes).await;
-                }
-                return Ok(Some(length));
-            }
-            let gained = cutter.position().saturating_sub(before);
-            let broke = ended.clone().err();
-            match ended {
-                Ok(_) | Err(SourceFailure::Transient { .. }) if gained > 0 && !meta.single => {}
-                Ok(_) => {
-                    let what = "the source sends less than it was asked for".to_owned();
-                    return Err(SourceFailure::Transient { what });
-                }
-                Err(failure) => return Err(failure),
-            }
-            request.from = cutter.position();
-            request.extent = Extent::Blocks {
-                meta: meta.clone(),
-                run: cutter.rest(),
-            };
-            pause = if gained >= WORTH_A_REQUEST_BYTES {
-                FIRST_BACKOFF
-            } else {
-                (pause * 2).min(MAX_BACKOFF)
-            };
-            debug!(task = %self.key.task.short(), at = request.from, "the source's response ended early; resuming");
-            if let Some(failure) = broke {
-                let task = self.key.task;
-                self.context.report(Report::Resumes { task, failure }).await;
-            }
-            sleep(pause).await;
-        }
-    }
-
-    async fn read_answer(&mut self, request: SourceRequest) -> Ended {
-        let is_question = matches!(request.extent, Extent::Validate { .. });
-        let mut answer = self.context.source.read(request);
-        while let Some(event) = answer.next().await {
-            if matches!(event, SourceEvent::Head(_) | SourceEvent::Unchanged(_)) {
-                self.check_redirects(answer.redirects()).await;
-            }
-            match event {
-                SourceEvent::Head(HeadAt {
-                    head,
-                    offset,
-                    is_chosen,
+            match read.next().await? {
+                ReadStep::Head(HeadAt {
+                    head, is_chosen, ..
                 }) => {
-                    if is_chosen {
-                        self.report_choice().await;
-                    }
-                    if is_question {
-                        return Ended::Read(Err(SourceFailure::Changed));
+                    self.check_response(read.redirects(), is_chosen).await;
+                    if is_validation {
+                        return Err(SourceFailure::Changed);
                     }
                     if self.cutting.is_none() {
                         self.cutting = self.plan(head).await;
-                    }
-                    let Some(cutting) = &mut self.cutting else {
-                        return Ended::Read(Ok(None));
-                    };
-                    if cutting.cutter.is_done() {
-                        return Ended::Read(Ok(None));
-                    }
-                    cutting.offset = offset;
-                    if !cutting.cutter.begin_answer(offset) {
-                        let what = "the source skips a part of the file".to_owned();
-                        return Ended::Answer(Err(SourceFailure::Transient { what }));
+                        let cutting = self.cutting.as_ref();
+                        let Some(Cutting { meta, cutter }) =
+                            cutting.filter(|it| !it.cutter.is_done())
+                        else {
+                            return Ok(None);
+                        };
+                        read.want(meta.clone(), cutter.missing());
                     }
                 }
-                SourceEvent::Bytes(bytes) => {
-                    if self.cut(bytes).await {
-                        return Ended::Read(Ok(None));
-                    }
-                }
-                SourceEvent::Unchanged(Confirmed {
+                ReadStep::Unchanged(Confirmed {
                     freshness,
                     is_chosen,
                 }) => {
-                    if is_chosen {
-                        self.report_choice().await;
-                    }
+                    self.check_response(read.redirects(), is_chosen).await;
                     self.confirm(freshness, None).await;
-                    return Ended::Read(Ok(None));
+                    return Ok(None);
                 }
-                SourceEvent::End(end) => return Ended::Answer(end),
+                ReadStep::Bytes {
+                    received, wanted, ..
+                } => {
+                    if self.cut(received, wanted).await {
+                        return Ok(None);
+                    }
+                }
+                ReadStep::Retrying {
+                    failure,
+                    starts_over: true,
+                } => return Err(failure),
+                ReadStep::Retrying { failure, .. } => {
+                    let task = self.key.task;
+                    debug!(task = %task.short(), %failure, "the source's response ended early; resuming");
+                    self.context.report(Report::Resumes { task, failure }).await;
+                }
+                ReadStep::End(length) => {
+                    let cutting = self.cutting.as_mut().filter(|_| length.is_some());
+                    if let Some((block, bytes)) = cutting.and_then(|it| it.cutter.finish()) {
+                        self.hand_over(block, bytes).await;
+                    }
+                    return Ok(length);
+                }
             }
         }
-        Ended::Answer(Err(SourceFailure::Transient {
-            what: "the answer broke off".to_owned(),
-        }))
+    }
+
+    /// Returns only if a response with these redirects, which `varies` or not, is valid for this task.
+    async fn check_response(&self, redirects: Vec<Url>, varies: bool) {
+        self.check_redirects(redirects).await;
+        if varies {
+            self.report_choice().await;
+        }
     }
 
     /// Reports that the response varies on the caller's headers. Returns only if it is still valid for this task;
@@ -248,17 +199,14 @@ impl<'a> Reading<'a> {
         Some(Cutting {
             cutter: Cutter::new(meta.layout, run, &self.begun),
             meta,
-            offset: 0,
         })
     }
 
-    /// Splits received bytes into blocks. Returns whether the extent is complete.
-    async fn cut(&mut self, mut bytes: Bytes) -> bool {
+    /// Counts the `received` bytes, and splits the wanted ones into blocks. Returns whether the extent is complete.
+    async fn cut(&mut self, received: u64, mut bytes: Bytes) -> bool {
         // Apply backpressure while the disk is behind.
         self.context.store.room().await;
-        self.heartbeat
-            .show(self.context, self.key, bytes.len())
-            .await;
+        self.heartbeat.show(self.context, self.key, received).await;
         loop {
             let Some(Cutting { cutter, .. }) = &mut self.cutting else {
                 return false;
@@ -318,8 +266,8 @@ struct Heartbeat {
 }
 
 impl Heartbeat {
-    async fn show(&mut self, context: &Context, key: ReadKey, more: usize) {
-        self.bytes += more as u64;
+    async fn show(&mut self, context: &Context, key: ReadKey, more: u64) {
+        self.bytes += more;
         if self
             .last
             .is_none_or(|last| last.elapsed() >= HEARTBEAT_PERIOD)

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use dfnode_base::limits::Limiter;
 use dfnode_gossip::Now;
-use dfnode_source::SourceRequest;
+use dfnode_source::{ReadRequest, SourceRequest};
 use dfnode_tracker::{
     BlockDigest, BlockIndex, Extent, Freshness, ReadPlan, SourceFailure, SourceHead, TaskId,
     VersionId,
@@ -11,7 +11,7 @@ use dfnode_tracker::{
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 use crate::driver::access::{Answer, CallerId};
-use crate::get::GetRequest;
+use crate::get::Fetch;
 
 pub(super) type Context = crate::driver::context::Context<Report>;
 
@@ -76,11 +76,11 @@ pub(in crate::driver) type ReadEnd = Result<Option<u64>, SourceFailure>;
 
 /// Builds a source request on behalf of a caller.
 pub(in crate::driver) fn for_source(
-    request: &GetRequest,
+    request: &Fetch,
     extent: Extent,
     limits: Vec<Limiter>,
-) -> SourceRequest {
-    SourceRequest {
+) -> ReadRequest {
+    let what = SourceRequest {
         url: request.url.clone(),
         headers: request.headers.clone(),
         extent,
@@ -89,5 +89,6 @@ pub(in crate::driver) fn for_source(
         cacert: request.cacert.clone(),
         content: request.content.clone(),
         limits,
-    }
+    };
+    ReadRequest::new(what, request.auth().cloned())
 }

@@ -13,7 +13,7 @@ use url::Url;
 
 use super::state::TaskState;
 use super::wanted::same_kind;
-use crate::get::GetRequest;
+use crate::get::Fetch;
 
 /// One task.
 pub(super) struct Entry {
@@ -23,7 +23,7 @@ pub(super) struct Entry {
     /// The digest that names the task. It overrides a digest in a peer's metadata.
     pub(super) named: Option<Digest>,
     /// What the callers want, by their number.
-    pub(super) requests: BTreeMap<u64, Arc<GetRequest>>,
+    pub(super) requests: BTreeMap<u64, Arc<Fetch>>,
     pub(super) meta: Option<Meta>,
     pub(super) file: FileState,
     /// Protects the task from eviction while it has callers.

@@ -28,7 +28,7 @@ pub(super) use self::state::{Ready, TaskState};
 pub(super) use self::wanted::{part_of, same_kind, wanted};
 use super::access::CallerId;
 use super::context::Machines;
-use crate::get::GetRequest;
+use crate::get::Fetch;
 
 type Context = super::context::Context<Report>;
 
@@ -96,7 +96,7 @@ impl Tasks {
         now: Now,
         machines: &mut Machines,
         caller: CallerId,
-        request: Arc<GetRequest>,
+        request: Arc<Fetch>,
     ) -> watch::Receiver<TaskState> {
         let (task, store) = (caller.task, self.context.store.clone());
         let entry = self.entry(task);

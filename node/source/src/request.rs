@@ -1,0 +1,77 @@
+//! Requests to read from a source.
+
+use std::fmt;
+
+use dfnode_base::limits::Limiter;
+use dfnode_tracker::Extent;
+use url::Url;
+
+use super::auth::{Auth, secrets};
+use super::content::ContentName;
+use super::redact::Redacted;
+
+/// A request to read from a source.
+#[derive(Debug, Clone)]
+pub struct SourceRequest {
+    /// The resource's URL.
+    pub url: Url,
+    /// The caller's own headers.
+    pub headers: Vec<(String, String)>,
+    /// The extent to read.
+    pub extent: Extent,
+    /// Offset in the resource at which to start. The extent's earlier bytes are already present.
+    pub from: u64,
+    /// Whether to use a plain GET and ignore the source's validators. This is a last resort for a single caller.
+    pub plain: bool,
+    /// The caller's additional trust roots in PEM.
+    pub cacert: Option<Vec<u8>>,
+    /// The name of content-addressed data. If set, the source's validators are ignored.
+    pub content: Option<ContentName>,
+    /// Rate limits, all of which apply.
+    pub limits: Vec<Limiter>,
+}
+
+/// A [`SourceRequest`] with the caller's credential, if any. It prints no secret.
+#[derive(Clone)]
+pub struct ReadRequest {
+    pub(crate) what: SourceRequest,
+    pub(crate) auth: Option<Auth>,
+}
+
+impl ReadRequest {
+    /// Creates a request to read `what` with this credential.
+    pub const fn new(what: SourceRequest, auth: Option<Auth>) -> Self {
+        Self { what, auth }
+    }
+
+    /// The extent to read.
+    pub const fn extent(&self) -> &Extent {
+        &self.what.extent
+    }
+
+    /// Sets [`SourceRequest::from`].
+    pub const fn set_from(&mut self, from: u64) {
+        self.what.from = from;
+    }
+
+    /// Sets [`SourceRequest::plain`].
+    pub const fn set_plain(&mut self, plain: bool) {
+        self.what.plain = plain;
+    }
+
+    pub(crate) fn secrets(&self) -> Vec<(String, String)> {
+        secrets(&self.what.url, &self.what.headers, self.auth.as_ref())
+    }
+}
+
+impl From<SourceRequest> for ReadRequest {
+    fn from(what: SourceRequest) -> Self {
+        Self::new(what, None)
+    }
+}
+
+impl fmt::Debug for ReadRequest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "ReadRequest({})", Redacted(&self.what.url))
+    }
+}

@@ -1,0 +1,149 @@
+//! The typed request for a download.
+
+use std::fmt;
+use std::ops::{Deref, DerefMut};
+
+use dfnode_source::{Auth, Redacted};
+use serde::{Deserialize, Serialize};
+use url::{Position, Url};
+
+use super::GetRequest;
+
+/// What to download, with which credential and which options. It prints no secret.
+///
+/// It dereferences to the [`GetRequest`] that it was made from. The fields of that type are fixed, so further options
+/// belong here.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+// A daemon must refuse an option that it does not know.
+#[serde(deny_unknown_fields)]
+pub struct Fetch {
+    request: GetRequest,
+    auth: Option<Auth>,
+}
+
+impl Fetch {
+    /// Creates a request for all of `url` with default options.
+    pub fn new(url: Url) -> Self {
+        GetRequest::new(url).into()
+    }
+
+    /// Sets the credential. It goes only to the URL's origin, and replaces an equivalent header.
+    #[must_use]
+    pub fn with_auth(mut self, auth: Auth) -> Self {
+        if let Some((header, _)) = auth.to_header() {
+            let headers = &mut self.request.headers;
+            headers.retain(|(name, _)| !name.trim().eq_ignore_ascii_case(header));
+        }
+        self.auth = Some(auth);
+        self
+    }
+
+    /// Changes the URL. Headers and credential are dropped unless the origin stays the same.
+    #[must_use]
+    pub fn with_url(mut self, url: Url) -> Self {
+        // `Url::origin` is equal for no two URLs of a scheme that browsers do not know.
+        let origin = |url: &Url| {
+            let authority = &url[Position::BeforeHost..Position::AfterPort];
+            format!("{}://{authority}", url.scheme())
+        };
+        if origin(&url) != origin(&self.url) {
+            self.request.headers.clear();
+            self.auth = None;
+        }
+        self.request.url = url;
+        self
+    }
+
+    /// The credential, apart from those in the URL and the headers.
+    pub const fn auth(&self) -> Option<&Auth> {
+        self.auth.as_ref()
+    }
+
+    /// The same request in the form that every release understands. `None` if a part of it would be lost.
+    pub fn to_get_request(&self) -> Option<GetRequest> {
+        let Self { request, auth } = self;
+        let mut request = request.clone();
+        if let Some(auth) = auth {
+            let (name, value) = auth.to_header()?;
+            request.headers.push((name.to_owned(), value));
+        }
+        Some(request)
+    }
+}
+
+impl From<GetRequest> for Fetch {
+    fn from(request: GetRequest) -> Self {
+        Self {
+            request,
+            auth: None,
+        }
+    }
+}
+
+impl Deref for Fetch {
+    type Target = GetRequest;
+
+    fn deref(&self) -> &GetRequest {
+        &self.request
+    }
+}
+
+impl DerefMut for Fetch {
+    fn deref_mut(&mut self) -> &mut GetRequest {
+        &mut self.request
+    }
+}
+
+impl fmt::Debug for Fetch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Fetch({})", Redacted(&self.url))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn signed(url: &str) -> Fetch {
+        let (user, password) = ("hidden".to_owned(), "hidden".to_owned());
+        let mut fetch = Fetch::new(url.parse().unwrap());
+        fetch.headers = vec![("Cookie".to_owned(), "hidden".to_owned())];
+        fetch.with_auth(Auth::Basic { user, password })
+    }
+
+    #[test]
+    fn no_secret_is_printed() {
+        let fetch = signed("https://me:hidden@h/f?sig=hidden");
+        let printed = format!("{fetch:?} {:?}", fetch.auth());
+        assert_eq!(printed, "Fetch(https://h/f?…) Some(Auth(…))");
+    }
+
+    #[test]
+    fn another_origin_gets_no_credential() {
+        for (from, to, is_kept) in [
+            ("https://h/a", "https://h:443/b", true),
+            ("s3://bucket/a", "s3://bucket/b", true),
+            ("https://h/a", "http://h/a", false),
+            ("https://h/a", "https://h:444/a", false),
+            ("s3://bucket/a", "s3://other/a", false),
+        ] {
+            let moved = signed(from).with_url(to.parse().unwrap());
+            let kept = (moved.auth().is_some(), !moved.headers.is_empty());
+            assert_eq!(kept, (is_kept, is_kept), "{to}");
+        }
+    }
+
+    #[test]
+    fn unknown_credentials_and_options_are_refused() {
+        let text = serde_json::to_string(&signed("https://h/f")).unwrap();
+        let read = |text: &str| serde_json::from_str::<Fetch>(text).ok();
+        assert_eq!(read(&text), Some(signed("https://h/f")));
+        for (known, newer) in [
+            (r#""basic""#, r#""newer""#),
+            (r#""user""#, r#""newer":1,"user""#),
+            (r#""auth""#, r#""newer":1,"auth""#),
+        ] {
+            assert_eq!(read(&text.replace(known, newer)), None, "{newer}");
+        }
+    }
+}
