@@ -3,7 +3,6 @@
 mod command_line;
 mod flags;
 mod folder;
-mod index_page;
 mod selection;
 mod translate;
 

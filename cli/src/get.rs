@@ -27,7 +27,7 @@ use crate::print;
 use crate::signals;
 
 pub(crate) use checksum::Checksum;
-pub(crate) use name::unescape;
+use name::unescape;
 use node::NodeFinder;
 use output::Output;
 use progress::Progress;

@@ -6,11 +6,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
+use dfnode_source::index_page;
 use tokio::task::JoinHandle;
 use url::Url;
 
 use super::command_line::CommandLine;
-use super::index_page;
 use super::selection::Selection;
 use crate::args::GetArgs;
 use crate::exit::{Exit, Failure};

@@ -36,7 +36,7 @@ fn cut(name: &str) -> &str {
 }
 
 /// Percent-decodes `part`. Invalid UTF-8 becomes the replacement character.
-pub(crate) fn unescape(part: &str) -> String {
+pub(super) fn unescape(part: &str) -> String {
     percent_decode_str(part).decode_utf8_lossy().into_owned()
 }
 

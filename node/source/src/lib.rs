@@ -27,6 +27,7 @@ mod headers;
 mod held;
 mod hints;
 mod http;
+pub mod index_page;
 mod redact;
 mod request;
 mod response;

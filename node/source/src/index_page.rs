@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
+use percent_encoding::percent_decode_str;
 use regex::Regex;
 use url::Url;
-
-use crate::get::unescape;
 
 static LINK: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(r#"(?i)<a\s(?:[^>]*?\s)?href\s*=\s*(?:"([^"]*)"|'([^']*)'|([^\s>]+))"#)
@@ -25,7 +24,7 @@ const ENTITIES: [(&str, &str); 5] = [
 /// Returns the names and URLs of the direct children of `folder` to which `page` links. A folder's name ends in `/`.
 ///
 /// Other links are dropped, so the caller's headers go to no other server, and no name leads out of the output.
-pub(super) fn entries(folder: &Url, page: &str) -> BTreeMap<String, Url> {
+pub fn entries(folder: &Url, page: &str) -> BTreeMap<String, Url> {
     let entry = |found: regex::Captures<'_>| {
         let (_, [link]) = found.extract();
         let decode = |link: String, (entity, text)| link.replace::<&str>(entity, text);
@@ -42,8 +41,8 @@ pub(super) fn entries(folder: &Url, page: &str) -> BTreeMap<String, Url> {
 }
 
 fn child_name(folder: &Url, url: &Url) -> Option<String> {
-    let path = unescape(url.path());
-    let name = path.strip_prefix(&unescape(folder.path()))?;
+    let path = percent_decode_str(url.path()).decode_utf8_lossy();
+    let name = path.strip_prefix(&*percent_decode_str(folder.path()).decode_utf8_lossy())?;
     let bare = name.strip_suffix('/').unwrap_or(name);
     let is_plain =
         !matches!(bare, "" | "." | "..") && !bare.contains(|c: char| c == '/' || c.is_control());
