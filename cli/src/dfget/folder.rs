@@ -1,4 +1,4 @@
-//! `dfget -r`: lists a folder through its index pages, then downloads the files one after another.
+//! `dfget -r`: lets the URL's backend list a folder, then downloads the files one after another.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -6,7 +6,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
-use dfnode_source::index_page;
+use dfnode_source::{FolderEntry, ListError, Pages};
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
 use tokio::task::JoinHandle;
 use url::Url;
 
@@ -70,10 +72,13 @@ impl Folder {
         let (mut files, mut seen) = (BTreeMap::new(), 0);
         let mut pending = vec![(String::new(), self.args.url.clone())];
         while let Some((parent, url)) = pending.pop() {
-            let page = self.page(&url).await;
-            let page =
-                page.map_err(|it| about(it, format!("-r needs an index page at {}", url.path())))?;
-            let entries = index_page::entries(&url, &page);
+            let entries = dfnode_source::list(&url, self).await.map_err(|error| {
+                let failure = match error.downcast::<PageFailure>() {
+                    Ok(page) => page.0,
+                    Err(other) => Failure::new(Exit::SourceFailed, anyhow!(other)),
+                };
+                about(failure, format!("-r needs an index page at {}", url.path()))
+            })?;
             seen += entries.len();
             if seen > MAX_ENTRIES || parent.matches('/').count() > MAX_DEPTH {
                 let limits = format!("{MAX_ENTRIES} entries or {MAX_DEPTH} levels");
@@ -81,7 +86,7 @@ impl Folder {
                     anyhow!("the folder has over {limits}; use --level or --reject-regex").into(),
                 );
             }
-            for (name, url) in entries {
+            for FolderEntry { name, url, .. } in entries {
                 let path = format!("{parent}{name}");
                 if name.ends_with('/') {
                     pending.extend(selection.enters(&path, &url).then_some((path, url)));
@@ -132,6 +137,17 @@ impl Folder {
         Ok(args)
     }
 }
+
+impl Pages for Folder {
+    fn read<'a>(&'a self, url: &'a Url) -> BoxFuture<'a, Result<String, ListError>> {
+        async move { Ok(self.page(url).await.map_err(PageFailure)?) }.boxed()
+    }
+}
+
+/// Carries the exit code of a page's download through the backend.
+#[derive(Debug, thiserror::Error)]
+#[error("{:#}", .0.error)]
+struct PageFailure(Failure);
 
 fn about(failure: Failure, what: String) -> Failure {
     Failure::new(failure.exit, failure.error.context(what))

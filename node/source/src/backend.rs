@@ -1,5 +1,7 @@
 //! What a kind of source must provide. `backends` lists the kinds.
 
+use std::error::Error;
+
 use dfnode_tracker::SourceFailure;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -34,4 +36,30 @@ pub(crate) trait Backend: Sync {
         }
         .boxed()
     }
+
+    /// Lists the files and folders in `folder`, whose path ends in `/`. Reads what it needs for that through `pages`.
+    fn list<'a>(
+        &'a self,
+        folder: &'a Url,
+        pages: &'a dyn Pages,
+    ) -> BoxFuture<'a, Result<Vec<FolderEntry>, ListError>>;
+}
+
+/// A file or folder in a listing.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct FolderEntry {
+    /// Its name within the folder. That of a folder ends in `/`.
+    pub name: String,
+    /// Its URL.
+    pub url: Url,
+}
+
+/// Why a folder cannot be listed. An error of [`Pages`] is passed on unchanged.
+pub type ListError = Box<dyn Error + Send + Sync>;
+
+/// Reads the documents that list a folder, on behalf of the caller who wants the listing.
+pub trait Pages: Sync {
+    /// Reads the text at `url` from its source, up to a bounded size.
+    fn read<'a>(&'a self, url: &'a Url) -> BoxFuture<'a, Result<String, ListError>>;
 }

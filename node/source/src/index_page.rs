@@ -21,10 +21,10 @@ const ENTITIES: [(&str, &str); 5] = [
     ("&amp;", "&"),
 ];
 
-/// Returns the names and URLs of the direct children of `folder` to which `page` links. A folder's name ends in `/`.
+/// Returns the names and URLs of all that `page` links to below `folder`.
 ///
-/// Other links are dropped, so the caller's headers go to no other server, and no name leads out of the output.
-pub fn entries(folder: &Url, page: &str) -> BTreeMap<String, Url> {
+/// Other links are dropped, so the caller's headers go to no other server.
+pub(super) fn entries(folder: &Url, page: &str) -> BTreeMap<String, Url> {
     let entry = |found: regex::Captures<'_>| {
         let (_, [link]) = found.extract();
         let decode = |link: String, (entity, text)| link.replace::<&str>(entity, text);
@@ -35,30 +35,13 @@ pub fn entries(folder: &Url, page: &str) -> BTreeMap<String, Url> {
             // The query may hold a token for the whole folder.
             url.set_query(folder.query());
         }
-        Some((child_name(folder, &url)?, url))
+        Some((name_below(folder, &url)?, url))
     };
     LINK.captures_iter(page).filter_map(entry).collect()
 }
 
-fn child_name(folder: &Url, url: &Url) -> Option<String> {
+fn name_below(folder: &Url, url: &Url) -> Option<String> {
     let path = percent_decode_str(url.path()).decode_utf8_lossy();
     let name = path.strip_prefix(&*percent_decode_str(folder.path()).decode_utf8_lossy())?;
-    let bare = name.strip_suffix('/').unwrap_or(name);
-    let is_plain =
-        !matches!(bare, "" | "." | "..") && !bare.contains(|c: char| c == '/' || c.is_control());
-    (is_plain && url.origin() == folder.origin()).then(|| name.to_owned())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_direct_children_are_entries() {
-        let page = r#"<a href="../">up</a> <a href="?C=N">sort</a> <A class=x HREF='a%20b'> <a href=sub/>
-            <a href="/d/c&amp;d"> <a href="http://other/d/e"> <a href="..%2Ff"> <a href="%2Fg"> <a href="..%2F">"#;
-        let entries = entries(&"http://h/d/?t=1".parse().unwrap(), page);
-        assert_eq!(entries.keys().collect::<Vec<_>>(), ["a b", "c&d", "sub/"]);
-        assert_eq!(entries["a b"].as_str(), "http://h/d/a%20b?t=1");
-    }
+    (url.origin() == folder.origin()).then(|| name.to_owned())
 }

@@ -27,7 +27,7 @@ mod headers;
 mod held;
 mod hints;
 mod http;
-pub mod index_page;
+mod index_page;
 mod redact;
 mod request;
 mod response;
@@ -54,7 +54,8 @@ use tokio::task::AbortHandle;
 use url::Url;
 
 pub use self::auth::{Auth, is_credentialed, secrets};
-pub use self::backends::{UnknownScheme, check_scheme, served_at};
+pub use self::backend::{FolderEntry, ListError, Pages};
+pub use self::backends::{UnknownScheme, check_scheme, list, served_at};
 pub use self::client::SourceSetupError;
 pub use self::content::ContentName;
 pub use self::content::authority;

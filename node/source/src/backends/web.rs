@@ -1,11 +1,13 @@
-//! Web servers.
+//! Web servers, whose folders are listed by their index pages.
 
 use dfnode_tracker::SourceFailure;
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
 use url::Url;
 
-use crate::backend::Backend;
+use crate::backend::{Backend, FolderEntry, ListError, Pages};
 use crate::http::Endpoint;
-use crate::sign;
+use crate::{index_page, sign};
 
 pub(super) struct Web;
 
@@ -19,5 +21,17 @@ impl Backend for Web {
             url: url.clone(),
             sign: sign::with_header,
         })
+    }
+
+    fn list<'a>(
+        &'a self,
+        folder: &'a Url,
+        pages: &'a dyn Pages,
+    ) -> BoxFuture<'a, Result<Vec<FolderEntry>, ListError>> {
+        async move {
+            let links = index_page::entries(folder, &pages.read(folder).await?).into_iter();
+            Ok(links.map(|(name, url)| FolderEntry { name, url }).collect())
+        }
+        .boxed()
     }
 }
