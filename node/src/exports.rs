@@ -54,9 +54,9 @@ pub mod limits {
 pub mod outbound {
     pub use dfnode_http::{
         Body, BodyError, ConnectionLogins, DialConfig, DialError, Dialer, DirectRule, HostPattern,
-        HttpClient, HttpError, HttpProxy, OWN_AUTHORITY, ParseDirectError, ParseHostError, Routes,
-        Stream, TlsError, TlsTrust, TrustError, UnusableProxy, Via, basic, copy, keep_alive,
-        trusting,
+        HttpClient, HttpError, HttpProxy, OWN_CA_NAME, OWN_CA_NAME as OWN_AUTHORITY,
+        ParseDirectError, ParseHostError, Routes, Stream, TlsError, TlsTrust, TrustError,
+        UnusableProxy, Via, basic, copy, keep_alive, trusting,
     };
 
     /// DNS lookups through the system resolver.
@@ -81,7 +81,8 @@ pub mod source {
     pub use dfnode_source::{
         Confirmed, HeadAt, Held, Patience, ReadRequest, Redacted, Source, SourceConfig,
         SourceEvent, SourceRead, SourceRequest, SourceSetupError, UnknownScheme, check_scheme,
-        held, is_chosen, is_credentialed, named_version, settles_in, validated_version,
+        held, is_credentialed, named_version, settles_in, validated_version, varies,
+        varies as is_chosen,
     };
 }
 

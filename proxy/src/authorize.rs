@@ -16,7 +16,7 @@ use crate::error_response;
 use crate::origin::Origin;
 use crate::redirect::{self, FinalResponse};
 use crate::relay;
-use crate::shared::Shared;
+use crate::shared::ProxyContext;
 use crate::upstream::{UpstreamError, copy};
 
 /// Backoff between retries. The proxy retries because engines abort a pull at the first 5xx on a blob.
@@ -44,8 +44,8 @@ pub(crate) enum Verdict {
 }
 
 /// Authorizes a request from the cache or with the registry. Checks for the same key run one at a time.
-pub(crate) async fn ask(
-    shared: &Shared,
+pub(crate) async fn check(
+    shared: &ProxyContext,
     origin: &Origin,
     request: &Request<()>,
     key: Key,
@@ -59,13 +59,13 @@ pub(crate) async fn ask(
     }
     shared.stats.authorisations.add(1);
     let known = shared.authorizations.known(key);
-    let mut answered = question(shared, origin, request).await;
+    let mut answered = request_first_byte(shared, origin, request).await;
     for pause in BACKOFF.delays().take(MAX_RETRIES) {
         if !is_transient(&answered) || known.is_some() {
             break;
         }
         sleep(pause).await;
-        answered = question(shared, origin, request).await;
+        answered = request_first_byte(shared, origin, request).await;
     }
     match (answered, known) {
         (Ok(last), Some(length)) if last.answer.status().is_server_error() => {
@@ -93,7 +93,7 @@ fn is_transient(answered: &Result<FinalResponse, UpstreamError>) -> bool {
     }
 }
 
-async fn interpret(shared: &Shared, key: Key, last: FinalResponse) -> Verdict {
+async fn interpret(shared: &ProxyContext, key: Key, last: FinalResponse) -> Verdict {
     let FinalResponse {
         mut answer,
         was_redirected,
@@ -123,8 +123,8 @@ async fn interpret(shared: &Shared, key: Key, last: FinalResponse) -> Verdict {
 
 /// Requests the blob's first byte. HEAD is unsuitable: some registries treat it differently, and a refusal needs its
 /// body. Redirects are followed, because they may lead to either the blob or a login page.
-async fn question(
-    shared: &Shared,
+async fn request_first_byte(
+    shared: &ProxyContext,
     origin: &Origin,
     request: &Request<()>,
 ) -> Result<FinalResponse, UpstreamError> {

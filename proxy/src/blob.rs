@@ -16,7 +16,7 @@ use crate::failover::Validator;
 use crate::origin::Origin;
 use crate::range::RequestedRange;
 use crate::relay;
-use crate::shared::Shared;
+use crate::shared::ProxyContext;
 use crate::upstream;
 
 const DIGEST: HeaderName = HeaderName::from_static("docker-content-digest");
@@ -24,7 +24,7 @@ const API_VERSION: HeaderName = HeaderName::from_static("docker-distribution-api
 
 /// Serves a blob request.
 pub(crate) async fn serve(
-    shared: &Arc<Shared>,
+    shared: &Arc<ProxyContext>,
     origin: &Origin,
     request: Request<Body>,
     digest: Digest,
@@ -44,7 +44,7 @@ pub(crate) async fn serve(
     let target = target.map_or("", |target| target.as_str());
     let key = shared.authorizations.key(credential, origin, target);
     let head = upstream::head(&request);
-    let length = match authorize::ask(shared, origin, &head, key).await {
+    let length = match authorize::check(shared, origin, &head, key).await {
         Verdict::Allowed { length } => length,
         Verdict::Denied(answer) => return *answer,
         Verdict::Unclear => return relay::relay(shared, origin, request).await,

@@ -10,7 +10,7 @@ use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as
 use std::path::{Path, PathBuf};
 
 use dfnode_node::ambient;
-use dfnode_node::outbound::OWN_AUTHORITY;
+use dfnode_node::outbound::OWN_CA_NAME;
 use dfnode_node::{service_user, trusted_path};
 use rcgen::{
     BasicConstraints, Certificate, CertificateParams, DistinguishedName, DnType,
@@ -188,8 +188,8 @@ impl Ca {
 /// Whether `pem` is the certificate of a CA that dfnode created.
 pub fn is_own_certificate(pem: &[u8]) -> bool {
     CertificateDer::from_pem_slice(pem).is_ok_and(|der| {
-        der.windows(OWN_AUTHORITY.len())
-            .any(|window| window == OWN_AUTHORITY.as_bytes())
+        der.windows(OWN_CA_NAME.len())
+            .any(|window| window == OWN_CA_NAME.as_bytes())
     })
 }
 
@@ -204,7 +204,7 @@ fn issuer(key: &KeyPair) -> Result<Certificate, CaError> {
     let mut params = CertificateParams::default();
     params.distinguished_name = DistinguishedName::new();
     let mark = blake3::hash(&key.public_key_der()).to_hex();
-    let name = format!("{OWN_AUTHORITY} {}", &mark[..8]);
+    let name = format!("{OWN_CA_NAME} {}", &mark[..8]);
     params.distinguished_name.push(DnType::CommonName, name);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];

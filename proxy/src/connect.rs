@@ -25,7 +25,7 @@ use crate::leaf::LeafCache;
 use crate::origin::{Authority, Origin, Scheme};
 use crate::probe;
 use crate::server;
-use crate::shared::Shared;
+use crate::shared::ProxyContext;
 use crate::test_image::TEST_REGISTRY;
 use crate::tunnel;
 use crate::upstream::UpstreamError;
@@ -42,7 +42,10 @@ enum Route {
 }
 
 /// Answers a CONNECT.
-pub(crate) async fn serve(shared: &Arc<Shared>, mut request: Request<Incoming>) -> Response<Body> {
+pub(crate) async fn serve(
+    shared: &Arc<ProxyContext>,
+    mut request: Request<Incoming>,
+) -> Response<Body> {
     let Some(target) = target(&request) else {
         return error_response::error(StatusCode::BAD_REQUEST, "CONNECT needs a host and a port");
     };
@@ -85,7 +88,7 @@ pub(crate) fn target<B>(request: &Request<B>) -> Option<Authority> {
 }
 
 async fn choose(
-    shared: &Shared,
+    shared: &ProxyContext,
     target: &Authority,
     headers: &HeaderMap,
 ) -> Result<Route, UpstreamError> {
@@ -110,7 +113,10 @@ async fn choose(
 
 /// Whether to intercept connections to `target`. It must serve TLS with a trusted certificate. Otherwise clients would
 /// see the proxy's errors instead of the target's, and would not fall back to plain HTTP.
-async fn should_intercept(shared: &Shared, target: &Authority) -> Result<bool, UpstreamError> {
+async fn should_intercept(
+    shared: &ProxyContext,
+    target: &Authority,
+) -> Result<bool, UpstreamError> {
     let hosts = &shared.hosts;
     let verdict = hosts.verdict(target);
     if matches!(verdict, Some(Verdict::Other | Verdict::Unclear)) {
@@ -147,14 +153,19 @@ async fn should_intercept(shared: &Shared, target: &Authority) -> Result<bool, U
         scheme: Scheme::Https,
         authority: target.clone(),
     };
-    let verdict = probe::ask(&shared.upstream, &origin).await;
+    let verdict = probe::classify(&shared.upstream, &origin).await;
     debug!(host = %target, ?verdict, "asked whether it is a registry");
     hosts.set_verdict(target.clone(), verdict);
     Ok(verdict == Verdict::Registry)
 }
 
 /// Terminates the client's TLS as `target`, then serves its requests.
-async fn intercept(shared: &Arc<Shared>, target: Authority, leaves: &LeafCache, client: OnUpgrade) {
+async fn intercept(
+    shared: &Arc<ProxyContext>,
+    target: Authority,
+    leaves: &LeafCache,
+    client: OnUpgrade,
+) {
     let client = match client.await {
         Ok(client) => client,
         Err(error) => return debug!(%error, "a client left before its connection was open"),
@@ -179,7 +190,7 @@ async fn intercept(shared: &Arc<Shared>, target: Authority, leaves: &LeafCache, 
 }
 
 /// Serves an intercepted connection to `origin` until it closes.
-async fn serve_intercepted<T>(shared: &Arc<Shared>, origin: Origin, stream: T)
+async fn serve_intercepted<T>(shared: &Arc<ProxyContext>, origin: Origin, stream: T)
 where
     T: Read + Write + Unpin + Send + 'static,
 {

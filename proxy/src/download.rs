@@ -15,7 +15,7 @@ use crate::body::{self, Body};
 use crate::failover::{FailoverBody, Source, Validator};
 use crate::origin::Origin;
 use crate::range::RequestedRange;
-use crate::shared::Shared;
+use crate::shared::ProxyContext;
 
 /// Returns the URL for the node to download, or `None` if a `Url` cannot represent the request exactly.
 pub(crate) fn url_of(origin: &Origin, request: &Request<Body>) -> Option<Url> {
@@ -34,7 +34,7 @@ pub(crate) fn url_of(origin: &Origin, request: &Request<Body>) -> Option<Url> {
 
 /// Starts a download on the node and waits for its length.
 pub(crate) async fn open(
-    shared: &Shared,
+    shared: &ProxyContext,
     get: GetRequest,
     wanted: RequestedRange,
 ) -> Result<Started, OpenError> {
@@ -105,7 +105,7 @@ pub(crate) struct Whole {
 /// Builds the response for the requested range. Returns `None` if the node is not ready and the upstream does not serve
 /// a first range that the node could continue.
 pub(crate) async fn part(
-    shared: &Arc<Shared>,
+    shared: &Arc<ProxyContext>,
     origin: &Origin,
     request: Request<()>,
     get: GetRequest,

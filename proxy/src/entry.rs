@@ -19,10 +19,10 @@ use crate::mirror;
 use crate::origin::{Origin, Scheme};
 use crate::relay;
 use crate::server;
-use crate::shared::Shared;
+use crate::shared::ProxyContext;
 
 /// Serves a connection to the proxy's listener until it closes.
-pub(crate) async fn serve_connection(shared: &Arc<Shared>, stream: TcpStream) {
+pub(crate) async fn serve_connection(shared: &Arc<ProxyContext>, stream: TcpStream) {
     let service = |request: Request<Incoming>| {
         let shared = Arc::clone(shared);
         async move { Ok::<_, Infallible>(answer(&shared, request).await) }
@@ -32,7 +32,7 @@ pub(crate) async fn serve_connection(shared: &Arc<Shared>, stream: TcpStream) {
     }
 }
 
-async fn answer(shared: &Arc<Shared>, request: Request<Incoming>) -> Response<Body> {
+async fn answer(shared: &Arc<ProxyContext>, request: Request<Incoming>) -> Response<Body> {
     if ends_loop(shared, &request) {
         return error_response::error(
             StatusCode::LOOP_DETECTED,
@@ -78,7 +78,7 @@ async fn answer(shared: &Arc<Shared>, request: Request<Incoming>) -> Response<Bo
 }
 
 /// Records a loop if this node sent the request, and returns whether to respond with 508.
-fn ends_loop(shared: &Shared, request: &Request<Incoming>) -> bool {
+fn ends_loop(shared: &ProxyContext, request: &Request<Incoming>) -> bool {
     let routes = shared.node.routes();
     if !routes.via().is_in(request.headers()) {
         return false;

@@ -10,7 +10,7 @@ use tracing::debug;
 use crate::body::{self, Body};
 use crate::origin::Origin;
 use crate::path;
-use crate::shared::Shared;
+use crate::shared::ProxyContext;
 use crate::{blob, error_response, file, relay, test_image, token};
 
 /// Marks a request that the client sends to the registry itself if the proxy refuses it.
@@ -19,7 +19,7 @@ pub(crate) struct HasFallback;
 
 /// Serves a request for `origin`, unless a [drain](crate::drain) refuses it.
 pub(crate) async fn serve(
-    shared: &Arc<Shared>,
+    shared: &Arc<ProxyContext>,
     origin: &Origin,
     request: Request<Body>,
 ) -> Response<Body> {
@@ -38,7 +38,7 @@ pub(crate) async fn serve(
 }
 
 async fn route(
-    shared: &Arc<Shared>,
+    shared: &Arc<ProxyContext>,
     origin: &Origin,
     mut request: Request<Body>,
 ) -> Response<Body> {

@@ -4,9 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_node::get::{GetRequest, NO_VALIDATOR, RemoveRequest, SourcePolicy, TaskName};
-use dfnode_node::source::{
-    is_chosen, is_credentialed, named_version, settles_in, validated_version,
-};
+use dfnode_node::source::{is_credentialed, named_version, settles_in, validated_version, varies};
 use dfnode_tracker::{Signature, VersionId};
 use hyper::header::{
     ACCEPT_ENCODING, CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_ENCODING, CONTENT_LANGUAGE,
@@ -26,7 +24,7 @@ use crate::failover::Validator;
 use crate::origin::Origin;
 use crate::range::RequestedRange;
 use crate::relay;
-use crate::shared::Shared;
+use crate::shared::ProxyContext;
 use crate::upstream::{UpstreamError, copy, head};
 
 /// From this length on, a file that has just changed is requested once its validator is strong, so that hosts share it.
@@ -45,7 +43,7 @@ const CONTENT_HEADERS: &[HeaderName] = &[
 ];
 
 /// Whether a rule matches the request's URL.
-pub(crate) fn is_shared(shared: &Shared, origin: &Origin, request: &Request<Body>) -> bool {
+pub(crate) fn is_shared(shared: &ProxyContext, origin: &Origin, request: &Request<Body>) -> bool {
     !shared.rules.is_empty()
         && url_of(origin, request)
             .is_some_and(|url| shared.rules.iter().any(|rule| rule.matches(&url)))
@@ -53,7 +51,7 @@ pub(crate) fn is_shared(shared: &Shared, origin: &Origin, request: &Request<Body
 
 /// Serves a file request.
 pub(crate) async fn serve(
-    shared: &Arc<Shared>,
+    shared: &Arc<ProxyContext>,
     origin: &Origin,
     request: Request<Body>,
 ) -> Response<Body> {
@@ -70,7 +68,7 @@ pub(crate) async fn serve(
     let mut get = GetRequest::new(url);
     get.headers = for_source(request.headers());
     let is_private = is_credentialed(&get.url, &get.headers) || Signature::of(&get.url).is_there();
-    let (asked, answer) = ask(shared, origin, &head(&request)).await;
+    let (asked, answer) = request_first_byte(shared, origin, &head(&request)).await;
     if !is_private
         && let Some(response) = without_source(
             shared,
@@ -109,7 +107,7 @@ pub(crate) async fn serve(
     get.seen = seen
         .or_else(|| dated().filter(|_| !is_private))
         .or_else(|| (!has_validator).then_some(NO_VALIDATOR))
-        .filter(|_| !is_chosen(&about, &get.headers))
+        .filter(|_| !varies(&about, &get.headers))
         .map(|version| (version, asked));
     let named = seen.or_else(dated);
     let started = match open(shared, get.clone(), wanted).await {
@@ -155,8 +153,8 @@ pub(crate) async fn serve(
 }
 
 /// Requests one byte with the client's headers, to authorize the client and get the metadata. Also returns when it asked.
-async fn ask(
-    shared: &Shared,
+async fn request_first_byte(
+    shared: &ProxyContext,
     origin: &Origin,
     request: &Request<()>,
 ) -> (Instant, Result<Response<Body>, UpstreamError>) {
@@ -167,7 +165,10 @@ async fn ask(
         headers.insert(RANGE, HeaderValue::from_static("bytes=0-0"));
         headers.insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
         shared.stats.authorisations.add(1);
-        (Instant::now(), relay::ask(shared, origin, question).await)
+        (
+            Instant::now(),
+            relay::send_in_time(shared, origin, question).await,
+        )
     };
     let (asked, answer) = once().await;
     let is_worth = |answer: &&Response<Body>| {
@@ -187,7 +188,7 @@ async fn ask(
 /// Serves the newest public version in the cluster if the source is down, and forgets the file if the source refuses it.
 /// Returns `None` if the source's answer stands.
 async fn without_source(
-    shared: &Arc<Shared>,
+    shared: &Arc<ProxyContext>,
     origin: &Origin,
     request: Request<()>,
     get: &GetRequest,

@@ -12,14 +12,17 @@ use crate::error_response;
 use crate::exchange;
 use crate::mirror_links::Links;
 use crate::origin::{Authority, Origin, Scheme};
-use crate::shared::Shared;
+use crate::shared::ProxyContext;
 
 /// Aliases of Docker Hub, and its registry host.
 const HUB_NAMES: &[&str] = &["docker.io", "index.docker.io", "registry.hub.docker.com"];
 const HUB: &str = "registry-1.docker.io";
 
 /// Serves a request addressed to the proxy itself.
-pub(crate) async fn serve(shared: &Arc<Shared>, mut request: Request<Body>) -> Response<Body> {
+pub(crate) async fn serve(
+    shared: &Arc<ProxyContext>,
+    mut request: Request<Body>,
+) -> Response<Body> {
     let host = request.headers().get(HOST);
     let mirror = host.and_then(|host| Authority::parse(host.to_str().ok()?, Some(80)));
     // This protects a loopback listener from DNS rebinding.

@@ -21,7 +21,7 @@ const MAX_BODY_BYTES: usize = 4096;
 const API_VERSION: &str = "docker-distribution-api-version";
 
 /// Classifies `origin` by its response to `GET /v2/`.
-pub(crate) async fn ask(upstream: &Upstream, origin: &Origin) -> Verdict {
+pub(crate) async fn classify(upstream: &Upstream, origin: &Origin) -> Verdict {
     let Some(uri) = origin.uri("/v2/") else {
         return Verdict::Other;
     };

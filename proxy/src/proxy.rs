@@ -16,7 +16,7 @@ use crate::ca::{Ca, CaError};
 use crate::config::Config;
 use crate::entry;
 use crate::origin::Origin;
-use crate::shared::Shared;
+use crate::shared::ProxyContext;
 use crate::upstream::{Upstream, dial_config};
 
 /// Delay after a failed `accept`, for example when file descriptors run out.
@@ -52,7 +52,7 @@ pub enum StartError {
 /// A running proxy. Dropping it stops it immediately.
 #[derive(Debug)]
 pub struct Proxy {
-    shared: Arc<Shared>,
+    shared: Arc<ProxyContext>,
     addr: SocketAddr,
 }
 
@@ -60,7 +60,7 @@ fn mirror(config: &Config) -> Result<Origin, StartError> {
     Origin::of_url(&config.mirror_upstream).ok_or(StartError::MirrorUpstream)
 }
 
-fn state(shared: &Shared) -> ProxyState {
+fn state(shared: &ProxyContext) -> ProxyState {
     let mut tunnelled = shared.hosts.rejected();
     tunnelled.retain(|host| host.host() != crate::TEST_REGISTRY);
     ProxyState {
@@ -101,7 +101,9 @@ impl Proxy {
         let ca = Ca::load(&config.data)?;
         let upstream = Upstream::new(dialer, trust);
         let mirror = mirror(&config)?;
-        let shared = Arc::new(Shared::new(config, node, listen, upstream, mirror, ca));
+        let shared = Arc::new(ProxyContext::new(
+            config, node, listen, upstream, mirror, ca,
+        ));
         let stats = Arc::clone(&shared.stats);
         shared.node.show_metrics(move || stats.rows());
         let weak = Arc::downgrade(&shared);
@@ -152,7 +154,7 @@ impl Drop for Proxy {
     }
 }
 
-async fn accept(shared: Arc<Shared>, listener: TcpListener) {
+async fn accept(shared: Arc<ProxyContext>, listener: TcpListener) {
     loop {
         let accepted = tokio::select! {
             biased;

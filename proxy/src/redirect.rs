@@ -9,7 +9,7 @@ use url::{Position, Url};
 use crate::body::Body;
 use crate::origin::Origin;
 use crate::relay;
-use crate::shared::Shared;
+use crate::shared::ProxyContext;
 use crate::upstream::{UpstreamError, copy};
 
 /// The end of a redirect chain.
@@ -22,13 +22,13 @@ pub(crate) struct FinalResponse {
 
 /// Sends a request without a body and follows redirects. Each hop has a timeout.
 pub(crate) async fn send(
-    shared: &Shared,
+    shared: &ProxyContext,
     origin: &Origin,
     mut request: Request<Body>,
 ) -> Result<FinalResponse, UpstreamError> {
     request.headers_mut().remove(HOST);
     let mut last = FinalResponse {
-        answer: relay::ask(shared, origin, copy(&request)).await?,
+        answer: relay::send_in_time(shared, origin, copy(&request)).await?,
         was_redirected: false,
     };
     let path = request.uri().path_and_query();
@@ -42,7 +42,7 @@ pub(crate) async fn send(
     {
         *request.uri_mut() = uri;
         *request.headers_mut() = chain.headers();
-        match relay::ask(shared, &origin, copy(&request)).await {
+        match relay::send_in_time(shared, &origin, copy(&request)).await {
             Ok(answer) => (last.answer, last.was_redirected) = (answer, true),
             Err(error) => {
                 debug!(host = %origin.authority, %error, "cannot follow a redirect");

@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use crate::body::{self, Body};
 use crate::error_response;
 use crate::origin::Origin;
-use crate::shared::Shared;
+use crate::shared::ProxyContext;
 use crate::tunnel;
 use crate::upstream::UpstreamError;
 
@@ -31,7 +31,7 @@ const HOP_BY_HOP_NAMES: &[&str] = &["keep-alive", "proxy-connection"];
 
 /// Relays a request to `origin` and returns the response.
 pub(crate) async fn relay(
-    shared: &Shared,
+    shared: &ProxyContext,
     origin: &Origin,
     mut request: Request<Body>,
 ) -> Response<Body> {
@@ -54,7 +54,7 @@ pub(crate) async fn relay(
 
 /// Forwards a request without its hop-by-hop headers and returns the response unchanged.
 pub(crate) async fn send(
-    shared: &Shared,
+    shared: &ProxyContext,
     origin: &Origin,
     request: Request<Body>,
     upgrade: Option<HeaderValue>,
@@ -85,8 +85,8 @@ pub(crate) async fn send(
 }
 
 /// Sends a request on a client's behalf, with a timeout because other clients may be waiting for the result.
-pub(crate) async fn ask(
-    shared: &Shared,
+pub(crate) async fn send_in_time(
+    shared: &ProxyContext,
     origin: &Origin,
     mut question: Request<Body>,
 ) -> Result<Response<Body>, UpstreamError> {
@@ -104,7 +104,7 @@ pub(crate) async fn ask(
 /// Prepares the response for the client. For an upgrade, `client` holds the connection and a permit for the tunnel,
 /// because the connection's own permit is released with the request.
 fn finish(
-    shared: &Shared,
+    shared: &ProxyContext,
     mut answer: Response<Body>,
     client: Option<(OnUpgrade, OwnedSemaphorePermit)>,
 ) -> Response<Body> {

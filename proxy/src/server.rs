@@ -16,7 +16,7 @@ use tokio::time::sleep;
 
 use crate::body::{Body, BodyError};
 use crate::config::Timeouts;
-use crate::shared::Shared;
+use crate::shared::ProxyContext;
 
 /// Maximum size of a request head.
 const MAX_HEAD_BYTES: usize = 64 * 1024;
@@ -28,7 +28,7 @@ const MAX_UNSENT_BYTES: usize = 64 * 1024;
 /// Serves a connection until it closes, or until its first request is overdue. hyper has no timeout for the initial
 /// bytes that determine the HTTP version. A drain closes the connection after the responses under way.
 pub(crate) async fn serve<T, F>(
-    shared: &Shared,
+    shared: &ProxyContext,
     stream: T,
     service: impl Fn(Request<Incoming>) -> F,
 ) -> Result<(), BodyError>

@@ -25,7 +25,7 @@ use crate::token_state::Tokens;
 use crate::upstream::Upstream;
 
 /// State shared by all connections.
-pub(crate) struct Shared {
+pub(crate) struct ProxyContext {
     pub(crate) node: Handle,
     /// The identity used for requests to the node.
     pub(crate) caller: Caller,
@@ -49,9 +49,9 @@ pub(crate) struct Shared {
     pub(crate) stop: CancellationToken,
 }
 
-impl std::fmt::Debug for Shared {
+impl std::fmt::Debug for ProxyContext {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Shared")
+        f.debug_struct("ProxyContext")
             .field("listen", &self.listen)
             .finish_non_exhaustive()
     }
@@ -64,7 +64,7 @@ struct Certificates {
     leaves: Option<Arc<LeafCache>>,
 }
 
-impl Shared {
+impl ProxyContext {
     pub(crate) fn new(
         config: Config,
         node: Handle,

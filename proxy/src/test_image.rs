@@ -12,7 +12,7 @@ use serde_json::json;
 use crate::body::{self, Body};
 use crate::error_response;
 use crate::origin::Origin;
-use crate::shared::Shared;
+use crate::shared::ProxyContext;
 
 /// The registry that only the proxy serves. Names under `.invalid` never resolve.
 pub const TEST_REGISTRY: &str = "dfnode-doctor.invalid";
@@ -31,7 +31,7 @@ pub fn test_image_name(registry: &str, peer: &str) -> String {
 
 /// Answers a request for a test image or the test registry. Returns `None` for all other requests.
 pub(crate) fn serve(
-    shared: &Shared,
+    shared: &ProxyContext,
     origin: &Origin,
     request: &Request<Body>,
 ) -> Option<Response<Body>> {
@@ -47,7 +47,7 @@ pub(crate) fn serve(
 }
 
 /// Returns the manifest or blob at `path`.
-fn part(shared: &Shared, path: &str) -> Option<Response<Body>> {
+fn part(shared: &ProxyContext, path: &str) -> Option<Response<Body>> {
     let path = path.strip_prefix("/v2/")?.strip_prefix(NAMESPACE)?;
     let path = path
         .strip_prefix(&shared.node.peer().short())?

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use crate::body::{self, Body, BodyError};
 use crate::origin::Origin;
 use crate::relay;
-use crate::shared::Shared;
+use crate::shared::ProxyContext;
 use crate::token_state::Token;
 
 /// Maximum size of a request body that is compared. Larger requests are relayed individually.
@@ -23,7 +23,7 @@ const MAX_TOKEN_BYTES: usize = 256 * 1024;
 
 /// Serves a token request.
 pub(crate) async fn serve(
-    shared: &Arc<Shared>,
+    shared: &Arc<ProxyContext>,
     origin: &Origin,
     request: Request<Body>,
 ) -> Response<Body> {
@@ -78,7 +78,7 @@ pub(crate) async fn serve(
 
 /// Relays the request and buffers the response up to the size limit for sharing.
 async fn fetch(
-    shared: &Shared,
+    shared: &ProxyContext,
     origin: &Origin,
     request: Request<Bytes>,
 ) -> (hyper::http::response::Parts, Gathered) {

@@ -69,11 +69,11 @@ pub enum HttpError {
 /// Sends requests. Clones share their connections.
 #[derive(Debug, Clone)]
 pub struct HttpClient {
-    shared: Arc<Shared>,
+    connector: Arc<Connector>,
 }
 
 #[derive(Debug)]
-struct Shared {
+struct Connector {
     dialer: Arc<Dialer>,
     trust: TlsTrust,
     pool: Pool,
@@ -93,7 +93,7 @@ impl HttpClient {
     /// Creates a client with an empty pool.
     pub fn new(dialer: Arc<Dialer>, trust: TlsTrust) -> Self {
         Self {
-            shared: Arc::new(Shared {
+            connector: Arc::new(Connector {
                 dialer,
                 trust,
                 pool: Pool::default(),
@@ -103,7 +103,7 @@ impl HttpClient {
 
     /// Returns the client's dialer.
     pub fn dialer(&self) -> &Dialer {
-        &self.shared.dialer
+        &self.connector.dialer
     }
 
     /// Connects to `origin` and pools the connection. Fails if the server asks for a client certificate, because a
@@ -117,7 +117,7 @@ impl HttpClient {
         if request.was_sent() {
             return Err(HttpError::WantsCertificate(origin.authority.clone()));
         }
-        self.shared.pool.keep(origin.clone(), connection);
+        self.connector.pool.keep(origin.clone(), connection);
         Ok(())
     }
 
@@ -131,7 +131,7 @@ impl HttpClient {
         authority: &Authority,
         client: &HeaderMap,
     ) -> Result<Stream, DialError> {
-        let Shared { dialer, trust, .. } = &*self.shared;
+        let Connector { dialer, trust, .. } = &*self.connector;
         dialer.open(authority, client, Some(trust)).await
     }
 
@@ -175,11 +175,11 @@ impl HttpClient {
             Some(logins) => logins.take(&origin).await,
             None => None,
         };
-        let idle = own.or_else(|| self.shared.pool.take(&origin));
+        let idle = own.or_else(|| self.connector.pool.take(&origin));
         if let Some(mut connection) = idle.filter(is_usable) {
             let copy = is_repeatable(&request).then(|| copy(&request));
             match connection
-                .ask(request, routes.via(), POOLED_ACK_TIMEOUT)
+                .send(request, routes.via(), POOLED_ACK_TIMEOUT)
                 .await
             {
                 Ok(answer) => {
@@ -194,11 +194,13 @@ impl HttpClient {
                 }
             }
             // The likely causes, a server restart or a DNS change, affect the other pooled connections too.
-            self.shared.pool.clear(&origin);
-            self.shared.dialer.forget(&origin.authority);
+            self.connector.pool.clear(&origin);
+            self.connector.dialer.forget(&origin.authority);
         }
         let mut connection = self.connect(&origin, None).await?;
-        let answer = connection.ask(request, routes.via(), NEW_ACK_TIMEOUT).await;
+        let answer = connection
+            .send(request, routes.via(), NEW_ACK_TIMEOUT)
+            .await;
         let answer = answer.map_err(|(error, _unsent)| self.broken(&origin, &error))?;
         self.keep(origin, connection, logins);
         Ok(answer)
@@ -207,7 +209,7 @@ impl HttpClient {
     /// Keeps a connection for the requests that may use it next.
     fn keep(&self, origin: Origin, connection: Connection, logins: Option<&ConnectionLogins>) {
         if !connection.is_logged_in {
-            self.shared.pool.keep_when_ready(origin, connection);
+            self.connector.pool.keep_when_ready(origin, connection);
         } else if let Some(logins) = logins {
             logins.keep(origin, connection);
         }
@@ -230,7 +232,7 @@ impl HttpClient {
     fn broken(&self, origin: &Origin, error: &hyper::Error) -> HttpError {
         let io = error.source().and_then(<dyn Error>::downcast_ref);
         match io.and_then(tls_error) {
-            Some(error) => self.shared.trust.failed(&origin.authority, error).into(),
+            Some(error) => self.connector.trust.failed(&origin.authority, error).into(),
             None => broken(origin, error),
         }
     }
@@ -240,7 +242,7 @@ impl HttpClient {
         origin: &Origin,
         request: Option<&Arc<CertificateRequest>>,
     ) -> Result<Connection, HttpError> {
-        let Shared { dialer, trust, .. } = &*self.shared;
+        let Connector { dialer, trust, .. } = &*self.connector;
         let dialed = dialer.dial_origin(origin, trust).await?;
         let socket = dialed.stream;
         let ack_deadline = socket.ack_deadline();
@@ -284,7 +286,7 @@ async fn start(
 
 impl Connection {
     /// Sends a request with an absolute URI. The error includes the request if none of it was sent.
-    async fn ask(
+    async fn send(
         &mut self,
         mut request: Request<Body>,
         via: &Via,

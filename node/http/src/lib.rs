@@ -51,5 +51,5 @@ pub use self::routes::Routes;
 pub use self::socket::keep_alive;
 pub use self::stream::Stream;
 pub use self::tls::{TlsError, TlsTrust};
-pub use self::trust::{OWN_AUTHORITY, TrustError, trusting};
+pub use self::trust::{OWN_CA_NAME, TrustError, trusting};
 pub use self::via::Via;

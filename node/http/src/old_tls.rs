@@ -75,11 +75,11 @@ struct Offer {
 
 /// Probes `host` and explains to the user why its TLS is unsupported. Returns `None` if the probe is inconclusive.
 pub(super) async fn explain(client: &HttpClient, host: &Authority) -> Option<String> {
-    let answer = timeout(LIMIT, ask(client, host)).await.ok()??;
+    let answer = timeout(LIMIT, send_hello(client, host)).await.ok()??;
     read_offer(&answer)?.explain()
 }
 
-async fn ask(client: &HttpClient, host: &Authority) -> Option<Vec<u8>> {
+async fn send_hello(client: &HttpClient, host: &Authority) -> Option<Vec<u8>> {
     let mut stream = client.tunnel(host, &hyper::HeaderMap::new()).await.ok()?;
     stream.write_all(&client_hello(host.host())).await.ok()?;
     stream.flush().await.ok()?;

@@ -23,7 +23,7 @@ use super::system_store::{self, SystemStore};
 ///
 /// Programs on a host may trust such a CA so that the proxy can intercept their connections. A node does not, because
 /// anyone with the key could then impersonate a source.
-pub const OWN_AUTHORITY: &str = "dfnode proxy CA";
+pub const OWN_CA_NAME: &str = "dfnode proxy CA";
 
 /// Why the trust roots cannot be set up.
 #[derive(Debug, thiserror::Error)]
@@ -83,8 +83,8 @@ pub(super) fn trusting_named(
 /// Whether dfnode made this certificate for its proxies.
 pub(super) fn is_own(certificate: &[u8]) -> bool {
     certificate
-        .windows(OWN_AUTHORITY.len())
-        .any(|window| window == OWN_AUTHORITY.as_bytes())
+        .windows(OWN_CA_NAME.len())
+        .any(|window| window == OWN_CA_NAME.as_bytes())
 }
 
 /// Verifies server certificates, and reloads the system store before it rejects one as untrusted.
@@ -100,7 +100,7 @@ struct Verifier {
 struct TrustSnapshot {
     system: Arc<SystemStore>,
     /// `None` if there are no roots.
-    authorities: Option<Arc<WebPkiServerVerifier>>,
+    ca_verifier: Option<Arc<WebPkiServerVerifier>>,
 }
 
 impl TrustSnapshot {
@@ -112,10 +112,10 @@ impl TrustSnapshot {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(system.certificates.iter().chain(named).cloned());
         let provider = Arc::clone(provider);
-        let authorities = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider);
+        let ca_verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider);
         Self {
             system,
-            authorities: authorities.build().ok(),
+            ca_verifier: ca_verifier.build().ok(),
         }
     }
 }
@@ -160,10 +160,10 @@ impl ServerCertVerifier for Verifier {
             if known.any(|known| known == certificate) {
                 return own_certificate::verify(certificate, name, now);
             }
-            let authorities = snapshot.authorities.as_ref();
-            let authorities = authorities.ok_or(CertificateError::UnknownIssuer)?;
+            let ca_verifier = snapshot.ca_verifier.as_ref();
+            let ca_verifier = ca_verifier.ok_or(CertificateError::UnknownIssuer)?;
             let verified =
-                authorities.verify_server_cert(certificate, intermediates, name, ocsp, now);
+                ca_verifier.verify_server_cert(certificate, intermediates, name, ocsp, now);
             verified.map_err(|error| {
                 // Report an untrusted self-issued certificate as an unknown issuer, whatever else is wrong with it.
                 if is_distrust(&error) && own_certificate::is_self_issued(certificate) {
@@ -249,19 +249,19 @@ mod tests {
     }
 
     /// As `openssl req -x509` does.
-    fn calls_itself_an_authority(params: &mut CertificateParams) {
+    fn calls_itself_a_ca(params: &mut CertificateParams) {
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     }
 
     #[test]
     fn a_configured_server_certificate_is_trusted() {
-        let named = certificate(&["a.example", "10.0.0.1"], calls_itself_an_authority);
+        let named = certificate(&["a.example", "10.0.0.1"], calls_itself_a_ca);
         verify(&named, &named, "a.example").unwrap();
         verify(&named, &named, "10.0.0.1").unwrap();
         let other = verify(&named, &named, "b.example").unwrap_err();
         assert!(other.to_string().contains("b.example"), "{other}");
         // The same names with a different key.
-        let alike = certificate(&["a.example", "10.0.0.1"], calls_itself_an_authority);
+        let alike = certificate(&["a.example", "10.0.0.1"], calls_itself_a_ca);
         let stranger = verify(&named, &alike, "a.example").unwrap_err();
         assert_eq!(stranger, CertificateError::UnknownIssuer.into());
     }
@@ -270,7 +270,7 @@ mod tests {
     fn a_named_certificate_counts_while_it_is_valid() {
         for (first, last, right) in [(2000, 2001, false), (4000, 4001, false), (2000, 4000, true)] {
             let named = certificate(&["a.example"], |params| {
-                calls_itself_an_authority(params);
+                calls_itself_a_ca(params);
                 params.not_before = rcgen::date_time_ymd(first, 1, 1);
                 params.not_after = rcgen::date_time_ymd(last, 1, 1);
             });

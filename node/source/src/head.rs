@@ -175,16 +175,16 @@ fn lists(headers: &HeaderMap, name: header::HeaderName, words: &[&str]) -> bool 
 
 /// Whether the response varies on a header that the caller supplied, other than standard credentials and headers that
 /// already distinguish tasks.
-pub fn is_chosen(answer: &HeaderMap, own: &[(String, String)]) -> bool {
+pub fn varies(answer: &HeaderMap, own: &[(String, String)]) -> bool {
     let values = answer.get_all(header::VARY).into_iter();
     let named = values.flat_map(|value| value.to_str().unwrap_or_default().split(','));
-    let mut chosen_by = named.map(str::trim).filter(|name| {
+    let mut varies_on = named.map(str::trim).filter(|name| {
         let is_proof = ["authorization", "cookie", "proxy-authorization"]
             .iter()
             .any(|proof| name.eq_ignore_ascii_case(proof));
         HeaderRole::may_choose(name) || HeaderRole::of(name) == HeaderRole::Credential && !is_proof
     });
-    chosen_by.any(|name| {
+    varies_on.any(|name| {
         own.iter()
             .any(|(own, _)| own.trim().eq_ignore_ascii_case(name))
     })
@@ -278,7 +278,7 @@ mod tests {
     fn vary_on_caller_headers_is_detected() {
         let own = ["User-Agent", "X-Device", "Authorization", "X-Request-Id"]
             .map(|name| (name.to_owned(), "x".to_owned()));
-        let of = |vary: &str| is_chosen(&headers(&[("vary", vary)]), &own);
+        let of = |vary: &str| varies(&headers(&[("vary", vary)]), &own);
         for vary in [
             "User-Agent",
             "accept-encoding, user-agent",
@@ -286,7 +286,7 @@ mod tests {
             "X-Request-Id",
         ] {
             assert!(of(vary), "{vary}");
-            assert!(!is_chosen(&headers(&[("vary", vary)]), &[]), "{vary}");
+            assert!(!varies(&headers(&[("vary", vary)]), &[]), "{vary}");
         }
         for vary in ["Accept-Encoding", "Authorization", "Origin", "*"] {
             assert!(!of(vary), "{vary}");

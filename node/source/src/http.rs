@@ -23,7 +23,7 @@ use super::auth::Auth;
 use super::body::{ReadError, Sink};
 use super::client::{Client, Clients};
 use super::failure::of_status;
-use super::head::{ContentRange, is_chosen, read as read_head, restrict};
+use super::head::{ContentRange, read as read_head, restrict, varies};
 use super::headers::of_caller;
 use super::held::{Held, held};
 use super::hints::{Hints, Key, Strategy};
@@ -127,7 +127,7 @@ pub(super) struct ParsedResponse {
     pub(super) host: String,
     pub(super) held: Held,
     /// Whether the response varies on the caller's headers.
-    is_chosen: bool,
+    varies: bool,
     redirect: Option<Target>,
 }
 
@@ -195,14 +195,14 @@ impl RequestContext<'_> {
         let held = held(response.status(), response.headers());
         let end = &redirect.as_ref().unwrap_or(start).url;
         let (mut told, sent) = self.head(held, response.headers(), end);
-        let mut is_chosen_by_hop = false;
+        let mut any_hop_varies = false;
         if self.request.content.is_none() {
             for hop in &hops {
                 restrict(&mut told, &hop.headers);
             }
             let redirects = hops.iter().map(|hop| &hop.headers);
             let mut all = redirects.chain([response.headers()]);
-            is_chosen_by_hop = all.any(|headers| is_chosen(headers, &self.request.headers));
+            any_hop_varies = all.any(|headers| varies(headers, &self.request.headers));
         }
         *self
             .redirects
@@ -211,7 +211,7 @@ impl RequestContext<'_> {
         let mut answer = ParsedResponse {
             head: told,
             sent,
-            is_chosen: is_chosen_by_hop,
+            varies: any_hop_varies,
             response,
             host,
             held,
@@ -276,13 +276,13 @@ impl Read<'_> {
 
     async fn emit_head(
         &self,
-        (head, is_chosen): (SourceHead, bool),
+        (head, varies): (SourceHead, bool),
         offset: u64,
     ) -> Result<(), ReadError> {
         let head = HeadAt {
             head,
             offset,
-            is_chosen,
+            is_chosen: varies,
         };
         self.sink.emit(SourceEvent::Head(head)).await
     }

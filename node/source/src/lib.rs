@@ -59,7 +59,7 @@ pub use self::backends::{UnknownScheme, check_scheme, list, served_at};
 pub use self::client::SourceSetupError;
 pub use self::content::ContentName;
 pub use self::content::authority;
-pub use self::head::{is_chosen, named_version, validated_version};
+pub use self::head::{named_version, validated_version, varies};
 pub use self::header_role::HeaderRole;
 pub use self::headers::check_header_count;
 pub use self::held::{Held, held};

@@ -24,7 +24,7 @@ use self::upstream::{HasChanged, Upstream};
 pub(crate) use self::validator::Validator;
 use crate::body::{Body, BodyError};
 use crate::origin::Origin;
-use crate::shared::Shared;
+use crate::shared::ProxyContext;
 
 /// How long an upstream may send nothing before the request is retried.
 const UPSTREAM_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -75,7 +75,7 @@ enum Retry {
 
 /// The data needed to request the content again, from the upstream or the node.
 pub(crate) struct Source {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<ProxyContext>,
     pub(crate) origin: Origin,
     /// The client's request, for requests on its behalf.
     pub(crate) request: Request<()>,

@@ -45,7 +45,7 @@ impl Server {
         server
     }
 
-    async fn ask(&self, client: &HttpClient, method: Method) -> Result<Bytes, HttpError> {
+    async fn request(&self, client: &HttpClient, method: Method) -> Result<Bytes, HttpError> {
         let mut request = copy(&Request::new(()));
         *request.method_mut() = method;
         *request.uri_mut() = self.url.parse().unwrap();
@@ -85,7 +85,7 @@ async fn open_connections_are_reused() {
     let server = Server::start(Then::Serve).await;
     let client = client();
     for _ in 0..5 {
-        assert_eq!(server.ask(&client, Method::GET).await.unwrap(), "ok");
+        assert_eq!(server.request(&client, Method::GET).await.unwrap(), "ok");
         // A background task returns the connection to the pool.
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
@@ -99,7 +99,7 @@ async fn requests_on_dead_connections_are_retried() {
         let server = Server::start(then).await;
         let client = client();
         for _ in 0..20 {
-            assert_eq!(server.ask(&client, Method::GET).await.unwrap(), "ok");
+            assert_eq!(server.request(&client, Method::GET).await.unwrap(), "ok");
         }
     }
 }
@@ -108,9 +108,9 @@ async fn requests_on_dead_connections_are_retried() {
 async fn a_sent_post_is_not_retried() {
     let server = Server::start(Then::Reset).await;
     let client = client();
-    server.ask(&client, Method::POST).await.unwrap();
+    server.request(&client, Method::POST).await.unwrap();
     tokio::time::sleep(Duration::from_millis(50)).await;
-    let second = server.ask(&client, Method::POST).await;
+    let second = server.request(&client, Method::POST).await;
     assert!(
         matches!(second, Err(HttpError::Broken { .. })),
         "{second:?}"

@@ -89,7 +89,7 @@ impl Read<'_> {
     /// Delivers the first `have` bytes of a version that is either resumable or no longer than that.
     async fn begin(&self, answer: ParsedResponse, have: u64) -> Result<u64, ReadError> {
         self.note_given(&answer);
-        self.emit_head((answer.head, answer.is_chosen), 0).await?;
+        self.emit_head((answer.head, answer.varies), 0).await?;
         let window = Window {
             can_resume: true,
             ..Window::all(Some(have))
@@ -101,7 +101,7 @@ impl Read<'_> {
     async fn whole(&self, answer: ParsedResponse) -> Result<u64, ReadError> {
         let length = answer.head.length;
         self.note_given(&answer);
-        self.emit_head((answer.head, answer.is_chosen), 0).await?;
+        self.emit_head((answer.head, answer.varies), 0).await?;
         let window = Window::all(length);
         self.sink.pump(answer.response, window, &answer.host).await
     }
@@ -211,7 +211,7 @@ impl Read<'_> {
             ranges: false,
             ..first.head
         };
-        self.emit_head((head, first.is_chosen), 0).await?;
+        self.emit_head((head, first.varies), 0).await?;
         let mut seam = Tail::of(usize::try_from(have - from).unwrap_or(usize::MAX));
         let window = Window::all(Some(have));
         let given = self

@@ -109,8 +109,7 @@ impl Read<'_> {
     ) -> Result<u64, ReadError> {
         let (hints, key) = self.hints();
         hints.record_version(key, meta.version, answer.redirect.or(redirect));
-        self.emit_head((answer.head, answer.is_chosen), offset)
-            .await?;
+        self.emit_head((answer.head, answer.varies), offset).await?;
         self.sink.pump(answer.response, window, &answer.host).await
     }
 

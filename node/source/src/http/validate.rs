@@ -51,7 +51,7 @@ impl Read<'_> {
             return self.confirm(meta, answer).await;
         }
         drain(answer.response).await;
-        self.emit_head((answer.head, answer.is_chosen), 0).await?;
+        self.emit_head((answer.head, answer.varies), 0).await?;
         Err(SourceFailure::Changed.into())
     }
 
@@ -62,7 +62,7 @@ impl Read<'_> {
         hints.record_version(key, meta.version, answer.redirect);
         let confirmed = Confirmed {
             freshness: answer.head.freshness,
-            is_chosen: answer.is_chosen,
+            is_chosen: answer.varies,
         };
         self.sink.emit(SourceEvent::Unchanged(confirmed)).await?;
         Ok(0)
