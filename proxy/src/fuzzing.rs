@@ -21,20 +21,20 @@ use tokio::runtime::Runtime;
 use tokio::time::timeout;
 use url::Url;
 
+use crate::accept::exchange::is_for;
+use crate::accept::mirror;
+use crate::accept::server;
 use crate::body::{self, Body};
 use crate::config::{Rule, Timeouts};
-use crate::credential::{Credential, for_source, is_plain};
-use crate::download::url_of;
-use crate::exchange::is_for;
-use crate::hosts::{Hosts, Verdict};
-use crate::mirror;
+use crate::intercept::hosts::{Hosts, Verdict};
+use crate::intercept::probe::is_registry;
 use crate::origin::{Authority, Origin, Scheme};
-use crate::path;
-use crate::probe::is_registry;
-use crate::range::RequestedRange;
-use crate::relay;
-use crate::server;
-use crate::token_state::{Tokens, is_same_domain, realm_of};
+use crate::registry::credential::{Credential, for_source, is_plain};
+use crate::registry::path;
+use crate::registry::token_state::{Tokens, is_same_domain, realm_of};
+use crate::serve::download::url_of;
+use crate::serve::range::RequestedRange;
+use crate::serve::relay;
 
 use dfnode_testkit::input::Input;
 

@@ -13,47 +13,26 @@
 //! - `drain` lets the pulls under way finish before the proxy stops.
 //! - `upstream` sends requests through [`dfnode_node::outbound`].
 
-mod authorization_cache;
-mod authorize;
-mod blob;
+mod accept;
 mod body;
-mod ca;
 mod config;
-mod connect;
-mod credential;
-mod download;
 mod drain;
-mod entry;
 mod error_response;
-mod exchange;
-mod failover;
-mod file;
 #[cfg(any(fuzzing, test))]
 pub mod fuzzing;
-mod hosts;
+mod intercept;
 mod keyed_lock;
-mod leaf;
-mod mirror;
-mod mirror_links;
-mod path;
-mod probe;
 mod proxy;
-mod range;
-mod redirect;
-mod relay;
-mod server;
+mod registry;
+mod serve;
 mod shared;
 mod stats;
-mod test_image;
-mod token;
-mod token_state;
-mod tunnel;
 mod upstream;
 
-pub use ca::{Ca, CaError, is_own_certificate};
 pub use config::{Config, PROXY_PORT, ParseRuleError, Rule, Timeouts};
 pub use dfnode_node::outbound::{HostPattern, ParseHostError};
+pub use intercept::ca::{Ca, CaError, is_own_certificate};
 pub use proxy::{Proxy, StartError};
-pub use test_image::{TEST_REGISTRY, test_image_name};
+pub use serve::test_image::{TEST_REGISTRY, test_image_name};
 
 use dfnode_node::outbound::origin;

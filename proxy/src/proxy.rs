@@ -12,9 +12,9 @@ use tokio::net::TcpListener;
 use tokio::time::sleep;
 use tracing::{info, warn};
 
-use crate::ca::{Ca, CaError};
+use crate::accept::entry;
 use crate::config::Config;
-use crate::entry;
+use crate::intercept::ca::{Ca, CaError};
 use crate::origin::Origin;
 use crate::shared::ProxyContext;
 use crate::upstream::{Upstream, dial_config};

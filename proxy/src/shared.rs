@@ -12,16 +12,16 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{debug, info};
 
-use crate::authorization_cache::{AuthorizationCache, Key};
-use crate::ca::Ca;
 use crate::config::{Config, Rule, Timeouts};
 use crate::drain::Drain;
-use crate::hosts::Hosts;
+use crate::intercept::ca::Ca;
+use crate::intercept::hosts::Hosts;
+use crate::intercept::leaf::LeafCache;
 use crate::keyed_lock::KeyedLocks;
-use crate::leaf::LeafCache;
 use crate::origin::{Authority, Origin};
+use crate::registry::authorization_cache::{AuthorizationCache, Key};
+use crate::registry::token_state::Tokens;
 use crate::stats::Stats;
-use crate::token_state::Tokens;
 use crate::upstream::Upstream;
 
 /// State shared by all connections.

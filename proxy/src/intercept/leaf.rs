@@ -9,7 +9,7 @@ use rustls::ServerConfig;
 use rustls::crypto::CryptoProvider;
 use tokio::time::Instant;
 
-use crate::ca::Ca;
+use crate::intercept::ca::Ca;
 
 /// Maximum number of cached certificates.
 const MAX_HOSTS: usize = 1024;

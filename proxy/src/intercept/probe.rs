@@ -9,7 +9,7 @@ use hyper::{Method, Request, Response};
 use tokio::time::timeout;
 
 use crate::body;
-use crate::hosts::{Verdict, is_registry_response};
+use crate::intercept::hosts::{Verdict, is_registry_response};
 use crate::origin::Origin;
 use crate::upstream::Upstream;
 

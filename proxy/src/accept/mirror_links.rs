@@ -12,7 +12,7 @@ use hyper::header::{
 use regex::Regex;
 use url::{Url, form_urlencoded};
 
-use crate::mirror::{is_loopback, split};
+use crate::accept::mirror::{is_loopback, split};
 use crate::origin::{Authority, Origin};
 
 /// Each pattern captures the URLs in a header's value.

@@ -8,7 +8,7 @@ use url::{Position, Url};
 
 use crate::body::Body;
 use crate::origin::Origin;
-use crate::relay;
+use crate::serve::relay;
 use crate::shared::ProxyContext;
 use crate::upstream::{UpstreamError, copy};
 

@@ -10,7 +10,7 @@ use hyper::header::{CONNECTION, HeaderMap, HeaderName, TE, USER_AGENT, WWW_AUTHE
 use tokio::sync::watch;
 use url::Url;
 
-use crate::hosts::{Hosts, Verdict};
+use crate::intercept::hosts::{Hosts, Verdict};
 use crate::origin::{Authority, Origin, Scheme};
 
 /// Maximum number of token endpoints remembered.

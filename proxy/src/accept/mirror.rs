@@ -7,10 +7,10 @@ use hyper::header::{HOST, HeaderMap, HeaderValue, ORIGIN};
 use hyper::{Request, Response, StatusCode, Uri};
 use url::form_urlencoded;
 
+use crate::accept::exchange;
+use crate::accept::mirror_links::Links;
 use crate::body::Body;
 use crate::error_response;
-use crate::exchange;
-use crate::mirror_links::Links;
 use crate::origin::{Authority, Origin, Scheme};
 use crate::shared::ProxyContext;
 

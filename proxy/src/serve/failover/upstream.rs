@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 use super::Source;
 use super::validator::Validator;
 use crate::body::Body;
-use crate::redirect;
+use crate::serve::redirect;
 use crate::upstream::copy;
 
 /// Six attempts within about six seconds, because a client waits and the node may still recover.

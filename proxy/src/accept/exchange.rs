@@ -8,10 +8,11 @@ use hyper::{Method, Request, Response};
 use tracing::debug;
 
 use crate::body::{self, Body};
+use crate::error_response;
 use crate::origin::Origin;
-use crate::path;
+use crate::registry::path;
+use crate::serve::{blob, file, relay, test_image, token};
 use crate::shared::ProxyContext;
-use crate::{blob, error_response, file, relay, test_image, token};
 
 /// Marks a request that the client sends to the registry itself if the proxy refuses it.
 #[derive(Clone, Copy)]

@@ -7,8 +7,8 @@ use std::time::Duration;
 use dfnode_node::ambient;
 use tokio::time::Instant;
 
-use crate::credential::Credential;
 use crate::origin::Origin;
+use crate::registry::credential::Credential;
 
 /// How long an authorization for one client and blob is valid.
 const BLOB_AGE: Duration = Duration::from_mins(1);

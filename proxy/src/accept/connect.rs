@@ -17,17 +17,17 @@ use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 use tracing::{debug, info, warn};
 
+use crate::accept::exchange;
+use crate::accept::server;
 use crate::body::{self, Body};
 use crate::error_response;
-use crate::exchange;
-use crate::hosts::Verdict;
-use crate::leaf::LeafCache;
+use crate::intercept::hosts::Verdict;
+use crate::intercept::leaf::LeafCache;
+use crate::intercept::probe;
 use crate::origin::{Authority, Origin, Scheme};
-use crate::probe;
-use crate::server;
+use crate::serve::test_image::TEST_REGISTRY;
+use crate::serve::tunnel;
 use crate::shared::ProxyContext;
-use crate::test_image::TEST_REGISTRY;
-use crate::tunnel;
 use crate::upstream::UpstreamError;
 
 /// Timeout for a client's TLS handshake.

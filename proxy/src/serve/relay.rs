@@ -14,8 +14,8 @@ use tokio::time::timeout;
 use crate::body::{self, Body};
 use crate::error_response;
 use crate::origin::Origin;
+use crate::serve::tunnel;
 use crate::shared::ProxyContext;
-use crate::tunnel;
 use crate::upstream::UpstreamError;
 
 /// Hop-by-hop headers.

@@ -12,9 +12,9 @@ use tokio::time::timeout;
 
 use crate::body::{self, Body, BodyError};
 use crate::origin::Origin;
-use crate::relay;
+use crate::registry::token_state::Token;
+use crate::serve::relay;
 use crate::shared::ProxyContext;
-use crate::token_state::Token;
 
 /// Maximum size of a request body that is compared. Larger requests are relayed individually.
 const MAX_FORM_BYTES: usize = 16 * 1024;

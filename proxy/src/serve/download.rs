@@ -12,9 +12,9 @@ use thiserror::Error;
 use url::Url;
 
 use crate::body::{self, Body};
-use crate::failover::{FailoverBody, Source, Validator};
 use crate::origin::Origin;
-use crate::range::RequestedRange;
+use crate::serve::failover::{FailoverBody, Source, Validator};
+use crate::serve::range::RequestedRange;
 use crate::shared::ProxyContext;
 
 /// Returns the URL for the node to download, or `None` if a `Url` cannot represent the request exactly.

@@ -10,12 +10,12 @@ use hyper::{Request, Response, StatusCode};
 use tokio::time::sleep;
 use tracing::debug;
 
-use crate::authorization_cache::Key;
 use crate::body::Body;
 use crate::error_response;
 use crate::origin::Origin;
-use crate::redirect::{self, FinalResponse};
-use crate::relay;
+use crate::registry::authorization_cache::Key;
+use crate::serve::redirect::{self, FinalResponse};
+use crate::serve::relay;
 use crate::shared::ProxyContext;
 use crate::upstream::{UpstreamError, copy};
 

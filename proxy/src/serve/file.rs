@@ -15,15 +15,15 @@ use hyper::{Request, Response, StatusCode};
 use tokio::time::{Instant, sleep};
 use tracing::{debug, warn};
 
-use crate::authorize;
 use crate::body::Body;
-use crate::credential::{for_source, is_plain};
-use crate::download::{Whole, open, part, url_of};
 use crate::error_response;
-use crate::failover::Validator;
 use crate::origin::Origin;
-use crate::range::RequestedRange;
-use crate::relay;
+use crate::registry::credential::{for_source, is_plain};
+use crate::serve::authorize;
+use crate::serve::download::{Whole, open, part, url_of};
+use crate::serve::failover::Validator;
+use crate::serve::range::RequestedRange;
+use crate::serve::relay;
 use crate::shared::ProxyContext;
 use crate::upstream::{UpstreamError, copy, head};
 

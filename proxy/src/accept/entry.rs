@@ -11,14 +11,14 @@ use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 use tracing::debug;
 
+use crate::accept::connect;
+use crate::accept::exchange;
+use crate::accept::mirror;
+use crate::accept::server;
 use crate::body::{self, Body};
-use crate::connect;
 use crate::error_response;
-use crate::exchange;
-use crate::mirror;
 use crate::origin::{Origin, Scheme};
-use crate::relay;
-use crate::server;
+use crate::serve::relay;
 use crate::shared::ProxyContext;
 
 /// Serves a connection to the proxy's listener until it closes.

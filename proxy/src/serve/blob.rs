@@ -8,14 +8,14 @@ use hyper::header::{CONTENT_TYPE, ETAG, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Request, Response};
 use tracing::debug;
 
-use crate::authorize::{self, Verdict};
 use crate::body::Body;
-use crate::credential::{Credential, for_source, is_plain};
-use crate::download::{Whole, open, part, url_of};
-use crate::failover::Validator;
 use crate::origin::Origin;
-use crate::range::RequestedRange;
-use crate::relay;
+use crate::registry::credential::{Credential, for_source, is_plain};
+use crate::serve::authorize::{self, Verdict};
+use crate::serve::download::{Whole, open, part, url_of};
+use crate::serve::failover::Validator;
+use crate::serve::range::RequestedRange;
+use crate::serve::relay;
 use crate::shared::ProxyContext;
 use crate::upstream;
 

@@ -1,0 +1,8 @@
+//! Takes connections and requests from clients, and routes them.
+
+pub(crate) mod connect;
+pub(crate) mod entry;
+pub(crate) mod exchange;
+pub(crate) mod mirror;
+pub(crate) mod mirror_links;
+pub(crate) mod server;

@@ -1,0 +1,6 @@
+//! Decides which TLS connections are intercepted, and issues their certificates.
+
+pub(crate) mod ca;
+pub(crate) mod hosts;
+pub(crate) mod leaf;
+pub(crate) mod probe;

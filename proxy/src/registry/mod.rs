@@ -1,0 +1,6 @@
+//! What the proxy knows about registries: their paths, credentials, authorizations and tokens.
+
+pub(crate) mod authorization_cache;
+pub(crate) mod credential;
+pub(crate) mod path;
+pub(crate) mod token_state;

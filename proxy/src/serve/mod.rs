@@ -1,0 +1,13 @@
+//! Responds to requests, from the node or from the upstream.
+
+pub(crate) mod authorize;
+pub(crate) mod blob;
+pub(crate) mod download;
+pub(crate) mod failover;
+pub(crate) mod file;
+pub(crate) mod range;
+pub(crate) mod redirect;
+pub(crate) mod relay;
+pub(crate) mod test_image;
+pub(crate) mod token;
+pub(crate) mod tunnel;
