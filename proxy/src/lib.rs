@@ -5,11 +5,10 @@
 //! the client's own headers. The node then streams verified bytes in order while it downloads. If the node fails, the
 //! upstream continues the same response.
 //!
-//! - [`Proxy`] listens. `entry` dispatches CONNECT, absolute URLs and mirror paths.
-//! - `connect` intercepts TLS (`hosts`, `probe`, `leaf`) or tunnels it (`tunnel`).
-//! - `exchange` routes each request to `blob`, `file`, `token`, `test_image` or `relay`.
-//! - `download` builds the responses that come from the node, and `failover` streams their bodies.
-//! - `shared` holds the state that all handlers use, and `server` speaks HTTP to clients.
+//! - [`Proxy`] listens. `accept` dispatches CONNECT, absolute URLs and mirror paths, and routes each request.
+//! - `intercept` decides which TLS connections are intercepted, and issues their certificates.
+//! - `serve` has a handler for each kind of request, and fails over from the node to the upstream.
+//! - `registry` holds what is known about registries, and `shared` the context that all handlers use.
 //! - `drain` lets the pulls under way finish before the proxy stops.
 //! - `upstream` sends requests through [`dfnode_node::outbound`].
 
