@@ -12,7 +12,7 @@ use super::close::Close;
 use super::handshakes::{Decision, HandshakePermit};
 use super::link::Link;
 use super::links::{Entered, KEPT, MAX_LINKS};
-use super::{Shared, admission, demux, endpoint, probe};
+use super::{Shared, admission, demux, endpoint, exchange, probe, tls};
 
 /// How often links are checked for unresponsive peers.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
@@ -87,6 +87,10 @@ impl Shared {
             .map_err(|error| error.to_string())?;
         if probe::is_visit(&connection) {
             tokio::spawn(probe::answer(Arc::clone(self), admitted));
+            return Ok(());
+        }
+        if exchange::speaks(&connection, tls::REQUEST_PROTOCOL) {
+            self.requests.enqueue(admitted);
             return Ok(());
         }
         match self.establish(admitted).await {

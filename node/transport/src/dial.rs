@@ -21,7 +21,7 @@ const MAX_ADDRS: usize = 16;
 /// The delay before the next address is dialled in parallel.
 const HEAD_START: Duration = Duration::from_millis(150);
 /// How long an address may take to finish the handshake.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
+pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long to wait for the winning link after a dial was closed as a duplicate.
 const OTHER_LINK_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -87,7 +87,7 @@ impl ConnectError {
     }
 }
 
-/// Dials all of `addrs`, each with a head start before the next; the first link wins.
+/// Returns the open link to `expect`, or the first link that one of `addrs` leads to.
 pub(super) async fn connect(
     shared: &Arc<Shared>,
     addrs: &[SocketAddr],
@@ -96,26 +96,30 @@ pub(super) async fn connect(
     if let Some(link) = expect.and_then(|peer| shared.links.get(&peer)) {
         return Ok(link);
     }
+    let linked = race(addrs, |addr| dial(shared, addr, expect)).await;
+    linked.map_err(|errors| {
+        let worst = errors.into_iter().rev().max_by_key(ConnectError::weight);
+        worst.unwrap_or(ConnectError::NoAddress)
+    })
+}
+
+/// Dials all of `addrs`, each with a head start before the next. Returns the first success, or all errors.
+pub(crate) async fn race<T, E, F: Future<Output = Result<T, E>>>(
+    addrs: &[SocketAddr],
+    dial: impl Fn(SocketAddr) -> F,
+) -> Result<T, Vec<E>> {
     let mut waiting = addrs.iter().take(MAX_ADDRS);
     let mut dials = FuturesUnordered::new();
-    let mut worst = ConnectError::NoAddress;
-    let mut next = waiting.next();
+    let mut errors = Vec::new();
     loop {
-        if let Some(addr) = next.take() {
-            dials.push(dial(shared, *addr, expect));
-        }
+        dials.extend(waiting.next().copied().map(&dial));
         tokio::select! {
             ended = dials.next() => match ended {
-                Some(Ok(link)) => return Ok(link),
-                Some(Err(error)) => {
-                    if error.weight() > worst.weight() {
-                        worst = error;
-                    }
-                    next = waiting.next();
-                }
-                None => return Err(worst),
+                Some(Ok(won)) => return Ok(won),
+                Some(Err(error)) => errors.push(error),
+                None => return Err(errors),
             },
-            () = tokio::time::sleep(HEAD_START), if waiting.len() > 0 => next = waiting.next(),
+            () = tokio::time::sleep(HEAD_START), if waiting.len() > 0 => {}
         }
     }
 }

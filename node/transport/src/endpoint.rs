@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quinn::congestion::CubicConfig;
+use quinn::crypto::rustls::QuicClientConfig;
 use quinn::{
     AckFrequencyConfig, ClientConfig, Connection, Endpoint, EndpointConfig, MtuDiscoveryConfig,
     ServerConfig, TokioRuntime, TransportConfig, VarInt,
@@ -66,7 +67,7 @@ pub(crate) fn start(
     tls: TlsConfigs,
     identity: &Identity,
 ) -> io::Result<Endpoint> {
-    let client = client_config(&tls);
+    let client = client_config(&tls.client);
     let mut server = ServerConfig::with_crypto(tls.server);
     server
         .transport_config(Arc::new(transport_config()))
@@ -84,8 +85,8 @@ pub(crate) fn start(
 }
 
 /// The configuration of outgoing connections.
-pub(super) fn client_config(tls: &TlsConfigs) -> ClientConfig {
-    let mut client = ClientConfig::new(Arc::clone(&tls.client) as _);
+pub(super) fn client_config(tls: &Arc<QuicClientConfig>) -> ClientConfig {
+    let mut client = ClientConfig::new(Arc::clone(tls) as _);
     client.transport_config(Arc::new(transport_config()));
     client
 }

@@ -20,6 +20,7 @@ mod demux;
 mod dial;
 pub mod discovery;
 mod endpoint;
+mod exchange;
 mod frame;
 #[cfg(any(fuzzing, test))]
 pub mod fuzzing;
@@ -34,6 +35,7 @@ mod reach;
 mod receiving;
 mod refused;
 mod replay;
+pub mod requests;
 mod seal;
 mod socket;
 mod sync_stream;
@@ -146,6 +148,7 @@ struct Shared {
     handshakes: Arc<HandshakeLimiter>,
     refused: Refused,
     visitors: probe::Visitors,
+    requests: requests::Requests,
     twins: Twins,
     arrivals: Arrivals,
     stop: CancellationToken,
@@ -248,6 +251,7 @@ impl Transport {
         let tls = TlsConfigs::speaking(protocols, &identity, allow.map(Arc::new))?;
         let lanes = lane::Opener::new(tls.lanes.clone());
         let twins = Twins::new(tls.certificate.clone());
+        let requests = requests::Requests::new(endpoint::client_config(&tls.requests));
         let endpoint = endpoint::start(Arc::clone(&demux), tls, &identity).map_err(listen_error)?;
         let shared = Arc::new(Shared {
             me: identity.peer(),
@@ -263,6 +267,7 @@ impl Transport {
             handshakes: Arc::default(),
             refused: Refused::default(),
             visitors: probe::Visitors::new(),
+            requests,
             twins,
             arrivals,
             stop,

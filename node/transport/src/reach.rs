@@ -31,7 +31,7 @@ async fn peer_at(me: &Identity, addr: SocketAddr) -> Option<PeerId> {
         SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
         SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
     };
-    let config = endpoint::client_config(&TlsConfigs::new(me, None).ok()?);
+    let config = endpoint::client_config(&TlsConfigs::new(me, None).ok()?.client);
     let endpoint = Endpoint::client(SocketAddr::new(any, 0)).ok()?;
     let connecting = endpoint.connect_with(config, addr, SERVER_NAME).ok()?;
     let connection = connecting.await.ok()?;

@@ -11,6 +11,7 @@ mod blocks;
 mod lanes;
 mod links;
 mod packets;
+mod requests;
 mod strangers;
 mod syncs;
 

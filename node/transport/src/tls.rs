@@ -24,6 +24,7 @@ use crate::identity::Identity;
 /// Older protocols stay in the lists as long as released nodes speak nothing newer.
 pub(super) const SUPPORTED: Protocols = Protocols {
     links: &["dfnode/1"],
+    exchanges: &[PROBE_PROTOCOL, REQUEST_PROTOCOL],
     lanes: &[LANE_4_AEGIS, LANE_4_GCM, LANE_3_AEGIS, LANE_3_GCM, LANE_1],
 };
 
@@ -43,6 +44,7 @@ pub(super) const STANDARD_TLS: Protocols = Protocols {
 #[cfg(test)]
 pub(super) const RELEASED: Protocols = Protocols {
     links: &["dfnode/1"],
+    exchanges: &[],
     lanes: &["dfnode-lane/1"],
 };
 
@@ -50,11 +52,14 @@ pub(super) const RELEASED: Protocols = Protocols {
 #[cfg(test)]
 pub(super) const SECOND_RELEASE: Protocols = Protocols {
     links: &["dfnode/1"],
+    exchanges: &["dfnode-probe/1"],
     lanes: &["dfnode-lane/3-aegis", "dfnode-lane/3-gcm", "dfnode-lane/1"],
 };
 
 /// The protocol of [probes](super::probe). Every node accepts it, and only a prober offers it.
 pub(super) const PROBE_PROTOCOL: &str = "dfnode-probe/1";
+/// The protocol of [requests](crate::requests).
+pub(crate) const REQUEST_PROTOCOL: &str = "dfnode-request/1";
 /// The lane protocols with records of their own, by version and cipher.
 pub(super) const LANE_4_AEGIS: &str = "dfnode-lane/4-aegis";
 pub(super) const LANE_4_GCM: &str = "dfnode-lane/4-gcm";
@@ -67,6 +72,8 @@ const LANE_1: &str = "dfnode-lane/1";
 pub(super) struct Protocols {
     /// By QUIC.
     links: &'static [&'static str],
+    /// By QUIC, accepted but not offered for a link.
+    exchanges: &'static [&'static str],
     /// By TCP.
     lanes: &'static [&'static str],
 }
@@ -77,6 +84,7 @@ pub(crate) const SERVER_NAME: &str = "dfnode";
 /// The client and server TLS configurations.
 pub(crate) struct TlsConfigs {
     pub(crate) client: Arc<QuicClientConfig>,
+    pub(crate) requests: Arc<QuicClientConfig>,
     pub(crate) server: Arc<QuicServerConfig>,
     pub(crate) lanes: LaneTls,
     pub(super) certificate: CertificateDer<'static>,
@@ -151,13 +159,15 @@ impl TlsConfigs {
             .map_err(|error| failed(&error))?
             .with_client_cert_verifier(verifier)
             .with_cert_resolver(resolver);
-        server.alpn_protocols = alpn(&[&[PROBE_PROTOCOL], protocols.links].concat());
+        server.alpn_protocols = alpn(&[protocols.exchanges, protocols.links].concat());
         // Nothing may follow the handshake, because a lane leaves TLS after it.
         server.send_tls13_tickets = 0;
 
         let (mut lane_client, mut lane_server) = (client.clone(), server.clone());
         lane_client.alpn_protocols = alpn(protocols.lanes);
         lane_server.alpn_protocols = alpn(protocols.lanes);
+        let mut asker = client.clone();
+        asker.alpn_protocols = alpn(&[REQUEST_PROTOCOL]);
         Ok(Self {
             certificate: cert,
             lanes: LaneTls {
@@ -165,6 +175,7 @@ impl TlsConfigs {
                 acceptor: Arc::new(lane_server).into(),
             },
             client: Arc::new(QuicClientConfig::try_from(client).map_err(|error| failed(&error))?),
+            requests: Arc::new(QuicClientConfig::try_from(asker).map_err(|error| failed(&error))?),
             server: Arc::new(QuicServerConfig::try_from(server).map_err(|error| failed(&error))?),
         })
     }

@@ -116,7 +116,7 @@ impl Transport {
         Ok(Prober {
             transport: self.clone(),
             me: identity.peer(),
-            endpoint: endpoint::start_client(socket, endpoint::client_config(&tls))?,
+            endpoint: endpoint::start_client(socket, endpoint::client_config(&tls.client))?,
             connector: Arc::new(anonymous).into(),
         })
     }

@@ -1,7 +1,7 @@
 //! A visit: a probe that goes on to compare keys and clocks, and asks the visited node to probe others.
 //!
-//! After admission, each side sends one JSON value on the admission stream and finishes it. A node that does not know
-//! the protocol picks that of links in the handshake; the visit then ends after admission.
+//! A visit is an [exchange]. A node that does not know the protocol picks that of links in the handshake; the visit
+//! then ends after admission.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -11,8 +11,6 @@ use std::time::Duration;
 use dfnode_base::ambient::{self, Clock};
 use futures::future::join_all;
 use quinn::Connection;
-use quinn::crypto::rustls::HandshakeData;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -20,7 +18,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::{PathProbe, Prober, Target};
 use crate::admission::{self, AdmissionError, Admitted, Me};
 use crate::tls::PROBE_PROTOCOL;
-use crate::{Close, Shared, Transport};
+use crate::{Close, Shared, Transport, exchange};
 
 /// The limit on nodes that a visitor can have probed.
 pub const MAX_TARGETS: usize = 8;
@@ -150,10 +148,11 @@ impl Prober {
             Err(AdmissionError::WrongClusterKey) => Some(false),
             Err(_) => None,
         };
-        let mut admitted = admitted.ok().filter(|_| is_visit(&connection))?;
+        let admitted = admitted.ok().filter(|_| is_visit(&connection))?;
         let (targets, asked) = (onward.to_vec(), ambient::unix_millis());
-        write(&mut admitted, &Request { targets }).await?;
-        let response: Response = read(&mut admitted).await?;
+        let request = serde_json::to_vec(&Request { targets }).ok()?;
+        let response = exchange::ask(admitted, &request, MAX_MESSAGE_BYTES);
+        let response: Response = response.await.ok()?;
         visit.clock_ahead_ms = Some(response.clock_ahead_ms(asked, ambient::unix_millis()));
         visit.onward = response.paths;
         visit.onward.truncate(onward.len());
@@ -163,25 +162,25 @@ impl Prober {
 
 /// Whether the handshake has chosen the protocol of visits.
 pub(crate) fn is_visit(connection: &Connection) -> bool {
-    let data = connection.handshake_data();
-    let protocol = data.and_then(|data| data.downcast::<HandshakeData>().ok()?.protocol);
-    protocol.is_some_and(|protocol| protocol == PROBE_PROTOCOL.as_bytes())
+    exchange::speaks(connection, PROBE_PROTOCOL)
 }
 
 /// Serves a visitor that has proved that it holds the cluster key.
-pub(crate) async fn answer(shared: Arc<Shared>, mut admitted: Admitted) {
+pub(crate) async fn answer(shared: Arc<Shared>, admitted: Admitted) {
     let Ok(_permit) = shared.visitors.permits.try_acquire() else {
         return Close::Busy.close(&admitted.connection);
     };
-    let responding = timeout(
-        VISIT_TIMEOUT,
-        respond(Transport(Arc::clone(&shared)), &mut admitted),
-    );
-    shared.stop.run_until_cancelled(responding).await;
+    let transport = Transport(Arc::clone(&shared));
+    let responding = exchange::answer(admitted, MAX_MESSAGE_BYTES, |request| {
+        respond(transport, request)
+    });
+    shared
+        .stop
+        .run_until_cancelled(timeout(VISIT_TIMEOUT, responding))
+        .await;
 }
 
-async fn respond(transport: Transport, admitted: &mut Admitted) -> Option<()> {
-    let request: Request = read(admitted).await?;
+async fn respond(transport: Transport, request: Request) -> Option<Response> {
     let received_unix_ms = ambient::unix_millis();
     let prober = transport.prober().ok()?;
     let mut pending = Vec::new();
@@ -189,26 +188,11 @@ async fn respond(transport: Transport, admitted: &mut Admitted) -> Option<()> {
         pending.push(async { Some(prober.probe(target).await?.0) });
     }
     let paths = join_all(pending).await.into_iter().flatten().collect();
-    let response = Response {
+    Some(Response {
         received_unix_ms,
         sent_unix_ms: ambient::unix_millis(),
         paths,
-    };
-    write(admitted, &response).await?;
-    // Closing first would discard the response.
-    admitted.connection.closed().await;
-    Some(())
-}
-
-async fn write(admitted: &mut Admitted, message: &(impl Serialize + Sync)) -> Option<()> {
-    let bytes = serde_json::to_vec(message).ok()?;
-    admitted.send.write_all(&bytes).await.ok()?;
-    admitted.send.finish().ok()
-}
-
-async fn read<T: DeserializeOwned>(admitted: &mut Admitted) -> Option<T> {
-    let bytes = admitted.recv.read_to_end(MAX_MESSAGE_BYTES).await.ok()?;
-    serde_json::from_slice(&bytes).ok()
+    })
 }
 
 #[cfg(test)]
