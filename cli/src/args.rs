@@ -227,7 +227,8 @@ pub(crate) struct RmArgs {
     #[arg(value_name = "URL|ID")]
     pub(crate) what: crate::value_parsers::RemoveTarget,
 
-    /// Remove the file from every node of the cluster
+    /// Remove the file from every node of the cluster; for a URL without --tag, every copy, whatever its tag, query or
+    /// login
     #[arg(long)]
     pub(crate) cluster: bool,
 

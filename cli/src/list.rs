@@ -1,14 +1,14 @@
 //! `dfnode status`, `peers`, `tasks` and `rm`.
 
+mod removal;
 mod table;
 mod view;
 
 use anyhow::anyhow;
 use dfnode_node::control::{Client, ClientError};
-use dfnode_node::get::{RemoveError, RemoveRequest, TaskName, TaskView};
+use dfnode_node::get::{TaskName, TaskView};
 use dfnode_node::json;
 use dfnode_tracker::TaskId;
-use serde_json::json;
 
 use crate::args::{DataDirArgs, ListArgs, RmArgs};
 use crate::data_dir::{DataDir, find};
@@ -49,7 +49,7 @@ pub(crate) async fn tasks(args: &ListArgs) -> Result<Exit, Failure> {
 
 /// `dfnode rm`.
 pub(crate) async fn remove(args: RmArgs) -> Result<Exit, Failure> {
-    let (_, mut client) = node(&args.data_dir).await?;
+    let (data_dir, mut client) = node(&args.data_dir).await?;
     let what = match args.what {
         RemoveTarget::Url(url) => TaskName::Url {
             url,
@@ -58,35 +58,11 @@ pub(crate) async fn remove(args: RmArgs) -> Result<Exit, Failure> {
         },
         RemoveTarget::Id(id) => TaskName::Id(find_task(&ids(&client.tasks().await?), &id)?),
     };
-    let cluster = args.cluster;
-    let request = RemoveRequest { what, cluster };
-    let outcome = client.remove(request).await?.map_err(|error| {
-        let exit = if error == RemoveError::NotFound {
-            Exit::NotFound
-        } else {
-            Exit::Other
-        };
-        Failure::new(exit, error)
-    })?;
+    let (outcome, hosts) = removal::remove(&data_dir, client, what, args.cluster).await?;
     if args.json {
-        return print::json(&json!({
-            "task": outcome.task.to_string(),
-            "was_here": outcome.was_here,
-            "freed_bytes": outcome.freed_bytes,
-            "announced": outcome.announced,
-        }));
+        return print::json(&removal::json(&outcome, hosts.as_deref()));
     }
-    let freed = if outcome.was_here {
-        format!("freed {}", view::size(outcome.freed_bytes))
-    } else {
-        "not cached on this host".to_owned()
-    };
-    let announced = if outcome.announced {
-        "; removal announced to the cluster"
-    } else {
-        ""
-    };
-    print::line(format!("{freed}{announced}"))
+    print::line(removal::text(&outcome, hosts.as_deref()))
 }
 
 fn ids(tasks: &[TaskView]) -> Vec<TaskId> {

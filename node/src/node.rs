@@ -45,6 +45,8 @@ const FOLDER_MODE: u32 = 0o711;
 pub(crate) const CACHE_FOLDER: &str = "cache";
 /// Key derivation context for hashing credentials.
 const CREDENTIAL_PURPOSE: &str = "dfnode 1 credential hash";
+/// Key derivation context for hashing URLs.
+const URL_PURPOSE: &str = "dfnode 1 url hash";
 /// How long shutdown waits for background tasks.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -194,6 +196,11 @@ impl Node {
             commands,
             checker: Checker::new(&config),
             host_local: Arc::clone(&context.here),
+            url_keys: config
+                .keys
+                .accepted()
+                .map(|key| key.derive(URL_PURPOSE))
+                .collect(),
             has_twin: context.transport.twins().found.clone(),
             leave: context.leave.clone(),
             further_warnings: OnceLock::new(),
@@ -215,6 +222,7 @@ impl Node {
         let discovery = start_discovery(&config, &joining, &resources.transport);
         let (store, transport) = (resources.store, resources.transport);
         let (tasks, stop) = (context.tasks.clone(), context.stop.clone());
+        tasks.spawn(ops::serve_peers(Arc::clone(&handle.ops), transport.clone()));
         if let Some(listener) = control {
             let owner = Caller {
                 uid: rustix::process::geteuid().as_raw(),

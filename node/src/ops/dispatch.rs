@@ -28,6 +28,8 @@ pub(crate) struct Operations {
     pub(crate) commands: mpsc::Sender<Command>,
     pub(crate) checker: Checker,
     pub(crate) host_local: Arc<HostLocal>,
+    /// The keys for hashes of URLs, one for each accepted cluster key.
+    pub(crate) url_keys: Vec<[u8; 32]>,
     pub(crate) has_twin: CancellationToken,
     pub(crate) leave: CancellationToken,
     pub(crate) further_warnings: OnceLock<Box<dyn Fn() -> Vec<Warning> + Send + Sync>>,

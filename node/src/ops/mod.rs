@@ -3,12 +3,18 @@
 //! The control socket, the HTTP server, the [`Handle`](crate::Handle) and requests of peers are fronts: each names a
 //! [`Principal`] and passes the request on. They carry any operation, so a new one needs only a row here.
 
+mod cluster;
 mod dispatch;
+mod everywhere;
 mod local;
 mod operation;
 mod removal;
 
+pub use self::cluster::HostReply;
+pub(crate) use self::cluster::serve_peers;
 pub(crate) use self::dispatch::Operations;
+use self::everywhere::RemoveCopies;
+pub use self::everywhere::{ClusterRemoval, RemoveEverywhere, Removed};
 pub(crate) use self::local::{ListPeers, ListTasks, ListWarnings, RunCheckup, ShowStatus, Stop};
 pub use self::operation::{Call, OpError, OpErrorKind, Operation, may};
 pub(crate) use self::removal::{AnnounceRemoval, Remove};
@@ -49,6 +55,8 @@ operations! {
     "stop":             Stop            => (),                                 Manage, local::stop;
     "remove":           Remove          => Result<RemoveOutcome, RemoveError>, Use,    removal::remove;
     "announce-removal": AnnounceRemoval => Result<RemoveOutcome, RemoveError>, Manage, removal::announce;
+    "remove-everywhere": RemoveEverywhere => Result<ClusterRemoval, RemoveError>, Manage, everywhere::remove;
+    "remove-copies": RemoveCopies => Removed, Member, everywhere::remove_copies;
 }
 
 #[cfg(test)]
@@ -65,7 +73,7 @@ mod tests {
         let user = allowed(Principal::User(Caller { uid: 1000 }));
         assert_eq!(user, [&views[..], &["checkup", "remove"]].concat());
         let peer = allowed(Principal::Peer(PeerId::from_bytes([1; 32])));
-        assert_eq!(peer, [""; 0]);
+        assert_eq!(peer, ["remove-copies"]);
     }
 
     #[test]

@@ -65,6 +65,8 @@ pub enum OpErrorKind {
     Forbidden,
     /// The node's release does not know the operation. Nothing was done.
     TooOld,
+    /// Another node did not answer in time. It may have acted.
+    Silent,
     /// Any other failure, which the message describes.
     #[serde(other)]
     Failed,

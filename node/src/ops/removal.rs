@@ -34,7 +34,7 @@ pub(super) async fn announce(
     remove_task(&node, Principal::Program, what, true).await
 }
 
-async fn remove_task(
+pub(super) async fn remove_task(
     node: &Operations,
     who: Principal,
     mut what: TaskName,

@@ -14,6 +14,7 @@ mod fixture;
 mod forgers;
 mod liars;
 mod operations;
+mod removal;
 mod restart;
 mod single_responses;
 mod sizes;

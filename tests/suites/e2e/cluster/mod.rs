@@ -9,4 +9,5 @@ mod joining;
 mod liars;
 mod membership;
 mod pauses;
+mod removal;
 mod strangers;

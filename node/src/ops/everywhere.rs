@@ -1,0 +1,200 @@
+//! `dfnode rm --cluster`: removes every copy of a URL on all members, and reports what each did.
+//!
+//! Members are asked directly. Gossip also announces the removed tasks by id, for older releases and absent hosts.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use dfnode_tracker::TaskId;
+use serde::{Deserialize, Serialize};
+use url::{Position, Url};
+
+use super::cluster::{HostReply, ask_all};
+use super::dispatch::Operations;
+use super::operation::OpError;
+use super::removal::remove_task;
+use crate::driver::Command;
+use crate::get::{RemoveError, RemoveOutcome, TaskName};
+use crate::principal::Principal;
+
+/// The limit on tasks that one removal announces in addition to the named one.
+const MAX_ANNOUNCED: usize = 64;
+
+/// Removes a file from all members, whichever users it is private to.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct RemoveEverywhere(TaskName);
+
+impl RemoveEverywhere {
+    /// A URL without a tag names every copy, whatever its tag, query, headers or credentials. An id, or a URL with a
+    /// tag, names one task.
+    pub const fn new(what: TaskName) -> Self {
+        Self(what)
+    }
+}
+
+/// The result of [`RemoveEverywhere`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ClusterRemoval {
+    /// The named task, and what all its copies took on this node.
+    pub outcome: RemoveOutcome,
+    /// What each live member did, this node first.
+    pub hosts: Vec<HostReply<Removed>>,
+}
+
+/// What one member did.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Removed {
+    /// The number of copies that it keeps, because callers are downloading them.
+    pub in_use: u32,
+    freed_bytes: u64,
+    /// Up to [`MAX_ANNOUNCED`] of the tasks that it removed.
+    tasks: Vec<TaskId>,
+}
+
+/// One member's part of the removal.
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum RemoveCopies {
+    Task(TaskId),
+    Url {
+        /// The URL's hash under each of the asker's keys, of which the member shares at least one.
+        hashes: BTreeSet<String>,
+        /// The marker of the asker's host, if the URL means another server on every host.
+        host: Option<String>,
+    },
+}
+
+pub(super) async fn remove(
+    node: Arc<Operations>,
+    _: Principal,
+    RemoveEverywhere(what): RemoveEverywhere,
+) -> Result<Result<ClusterRemoval, RemoveError>, OpError> {
+    let mut outcome = match remove_task(&node, Principal::Program, what.clone(), true).await? {
+        Ok(outcome) => outcome,
+        Err(error) => return Ok(Err(error)),
+    };
+    let copies = match what {
+        TaskName::Url { url, tag, .. } if tag.is_empty() => {
+            let is_local = node
+                .host_local
+                .is_any_here(std::slice::from_ref(&url))
+                .await;
+            let host = is_local.then(|| node.host_local.tag(""));
+            RemoveCopies::of(url, &node.url_keys, host)
+        }
+        TaskName::Url { .. } | TaskName::Id(_) => RemoveCopies::Task(outcome.task),
+    };
+    let mut hosts = ask_all(&node, copies).await?;
+    if let Ok(own) = &hosts[0].reply {
+        outcome.was_here |= !own.tasks.is_empty();
+        outcome.freed_bytes += own.freed_bytes;
+    }
+    let replies = hosts.iter_mut().filter_map(|host| host.reply.as_mut().ok());
+    let mut found: BTreeSet<TaskId> = replies
+        .flat_map(|removed| std::mem::take(&mut removed.tasks))
+        .collect();
+    found.remove(&outcome.task);
+    for task in found.into_iter().take(MAX_ANNOUNCED) {
+        // This fails only for a task in use here, which this node's reply counts.
+        let _ = remove_task(&node, Principal::Program, TaskName::Id(task), true).await?;
+    }
+    Ok(Ok(ClusterRemoval { outcome, hosts }))
+}
+
+pub(super) async fn remove_copies(
+    node: Arc<Operations>,
+    _: Principal,
+    copies: RemoveCopies,
+) -> Result<Removed, OpError> {
+    let tasks = match copies {
+        RemoveCopies::Task(task) => vec![task],
+        RemoveCopies::Url {
+            host: Some(host), ..
+        } if host != node.host_local.tag("") => Vec::new(),
+        RemoveCopies::Url { hashes, .. } => {
+            let mut views = node.ask_driver(Command::Tasks).await?;
+            views.retain(|view| {
+                node.url_keys
+                    .iter()
+                    .any(|key| hashes.contains(&hash(key, &view.url)))
+            });
+            views.into_iter().map(|view| view.task).collect()
+        }
+    };
+    let mut removed = Removed::default();
+    for task in tasks {
+        match remove_task(&node, Principal::Program, TaskName::Id(task), false).await? {
+            Ok(outcome) => {
+                removed.freed_bytes += outcome.freed_bytes;
+                removed.tasks.push(task);
+            }
+            Err(RemoveError::InUse) => removed.in_use += 1,
+            // A previous version goes with its successor, and the announcement may have come first.
+            Err(RemoveError::NotFound) => {}
+            Err(error) => return Err(OpError::failed(error.to_string())),
+        }
+    }
+    removed.tasks.truncate(MAX_ANNOUNCED);
+    Ok(removed)
+}
+
+impl RemoveCopies {
+    fn of(mut url: Url, keys: &[[u8; 32]], host: Option<String>) -> Self {
+        // These fail only for URLs that have no user info.
+        let _ = url.set_username("");
+        let _ = url.set_password(None);
+        let url = &url[..Position::AfterPath];
+        let hashes = keys.iter().map(|key| hash(key, url)).collect();
+        Self::Url { hashes, host }
+    }
+}
+
+/// Hashes a URL that has neither user info nor fragment. Its query does not count.
+fn hash(key: &[u8; 32], url: &str) -> String {
+    let url = url.split_once('?').map_or(url, |(url, _)| url);
+    blake3::keyed_hash(key, url.as_bytes()).to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_str, to_string};
+
+    use super::*;
+    use crate::ops::Call;
+
+    #[test]
+    fn the_request_holds_only_keyed_hashes() {
+        let url = "https://me:secret@example.org/a.iso?token=1#part"
+            .parse()
+            .unwrap();
+        let request = RemoveCopies::of(url, &[[1; 32], [2; 32]], None);
+        assert_eq!(
+            to_string(&Call::of(&request).unwrap()).unwrap(),
+            r#"{"name":"remove-copies","request":{"url":{"hashes":["859db939d5a67ab8704f47df925a8d0e0f9dfe8bf7f236b3cc38514bfe10e674","acbc05271ed9b47ea349d00a43ce83b275a6140e0dc27a80aa66799b945d4eae"],"host":null}}}"#
+        );
+    }
+
+    #[test]
+    fn requests_by_id_and_replies_keep_their_bytes() {
+        let (task, id) = (TaskId::from_bytes([7; 32]), ["7"; 32].join(","));
+        let request = format!(r#"{{"task":[{id}]}}"#);
+        assert_eq!(to_string(&RemoveCopies::Task(task)).unwrap(), request);
+        let removed = Removed {
+            in_use: 1,
+            freed_bytes: 2,
+            tasks: vec![task],
+        };
+        for (reply, bytes) in [
+            (Ok(removed), format!(r#"{{"Ok":{{"in_use":1,"freed_bytes":2,"tasks":[[{id}]]}}}}"#)),
+            (
+                Err(OpError::too_old("x")),
+                r#"{"Err":{"kind":"too-old","message":"the node is too old for `x`; upgrade and restart it"}}"#.to_owned(),
+            ),
+        ] {
+            assert_eq!(to_string(&reply).unwrap(), bytes);
+            assert_eq!(from_str::<Result<Removed, OpError>>(&bytes).unwrap(), reply);
+        }
+    }
+}
