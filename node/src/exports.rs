@@ -89,9 +89,9 @@ pub mod source {
 /// The crash-safe block cache on disk.
 pub mod store {
     pub use dfnode_store::{
-        About, MAX_FRESH_TIME, OpenError, Opened, Pin, PlaceWatch, Progress, PutError, ReadError,
-        ReserveError, RoomWatch, Store, StoreConfig, StoreEvent, StoreStats, StoredTask,
-        TaskSummary, WORTH_BYTES, WriteFailure, disk_bytes,
+        About, MAX_FRESH_TIME, OpenError, Opened, Pin, Progress, PutError, ReadError, ReserveError,
+        SpaceWatch, SpaceWatch as PlaceWatch, SpaceWatch as RoomWatch, Store, StoreConfig,
+        StoreEvent, StoreStats, StoredTask, TaskSummary, WORTH_BYTES, WriteFailure, disk_bytes,
     };
 }
 
@@ -103,10 +103,10 @@ pub mod text {
 /// The transport between nodes. One port carries QUIC links and sealed packets over UDP, and blocks over TCP.
 pub mod transport {
     pub use dfnode_transport::{
-        Arrival, BindError, BlockHeader, Close, ConnectError, DEFAULT_PORT, Incoming, Link,
-        MAX_PACKET_BODY_BYTES, PacketKind, PathProbe, Reach, Room, SEAL_BYTES, SendBlockError,
-        SendMessageError, SyncAnswer, SyncError, SyncReply, TlsError, Transport, TransportConfig,
-        Visit, is_lost,
+        Arrival, BindError, BlockHeader, BlockPermit, BlockPermit as Room, Close, ConnectError,
+        DEFAULT_PORT, Incoming, Link, MAX_PACKET_BODY_BYTES, PacketKind, PathProbe, Reach,
+        SEAL_BYTES, SendBlockError, SendMessageError, SyncAnswer, SyncError, SyncReply, TlsError,
+        Transport, TransportConfig, Visit, is_lost,
     };
 }
 

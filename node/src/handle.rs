@@ -6,7 +6,7 @@ use std::time::Duration;
 use dfnode_base::ambient::Clock;
 use dfnode_gossip::PeerId;
 use dfnode_http::Routes;
-use dfnode_store::{Returns, RoomWatch, RoomWatches};
+use dfnode_store::{Returns, SpaceWatch, SpaceWatches};
 use dfnode_tracker::TaskId;
 use serde_json::Value;
 use tokio_util::sync::CancellationToken;
@@ -32,7 +32,7 @@ pub struct Handle {
     pub(crate) me: PeerId,
     pub(crate) activity: Arc<Activity>,
     pub(crate) stats: Arc<Stats>,
-    pub(crate) places: RoomWatches,
+    pub(crate) space_watches: SpaceWatches,
     pub(crate) joined: CancellationToken,
     pub(crate) stopping: CancellationToken,
     pub(crate) metrics: Arc<FurtherMetrics>,
@@ -106,8 +106,13 @@ impl Handle {
     }
 
     /// Watches for free space on behalf of a download that bypasses the full cache. Pass its `task` if known.
-    pub fn watch_place(&self, task: Option<TaskId>) -> RoomWatch {
-        self.places.watch(task, Returns::default())
+    pub fn watch_space(&self, task: Option<TaskId>) -> SpaceWatch {
+        self.space_watches.watch(task, Returns::default())
+    }
+
+    /// Another name of [`Self::watch_space`].
+    pub fn watch_place(&self, task: Option<TaskId>) -> SpaceWatch {
+        self.watch_space(task)
     }
 
     /// Returns the node's status, or the default value if the node is stopping.

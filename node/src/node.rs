@@ -212,7 +212,7 @@ impl Node {
             me: context.me,
             activity: Arc::clone(&context.activity),
             stats: Arc::clone(&context.stats),
-            places: context.store.places(),
+            space_watches: context.store.space_watches(),
             joined: context.joined.clone(),
             metrics: Arc::default(),
             routes: Arc::clone(&options.routes),

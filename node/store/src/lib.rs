@@ -31,8 +31,8 @@ mod record;
 mod reopen;
 mod reserve;
 mod room;
-mod room_watch;
 mod set_aside;
+mod space_watch;
 #[cfg(test)]
 mod tests;
 mod view;
@@ -56,10 +56,8 @@ pub use self::error::{OpenError, PutError, ReadError, ReserveError};
 pub use self::progress::{Progress, WriteFailure};
 pub use self::reopen::{clear, remove_oldest_file};
 pub use self::reserve::Pin;
-/// The name of [`RoomWatch`] in the first release.
-pub use self::room_watch::RoomWatch as PlaceWatch;
-pub use self::room_watch::{Returns, RoomWatches};
-pub use self::room_watch::{RoomWatch, WORTH_BYTES};
+pub use self::space_watch::{Returns, SpaceWatches};
+pub use self::space_watch::{SpaceWatch, WORTH_BYTES};
 pub use self::view::{Opened, StoreEvent, StoreStats, StoredTask, TaskSummary};
 
 use self::entry::Entry;

@@ -8,11 +8,11 @@ use super::entry::Opening;
 use super::writer::{Job, Part};
 use super::{About, PutError, Store};
 
-/// [`Store::room`] waits while this many bytes are queued for writing.
+/// [`Store::write_capacity`] waits while this many bytes are queued for writing.
 const MAX_WAITING_BYTES: u64 = 32 * 1024 * 1024;
 
 impl Store {
-    /// Stores a verified block, which is readable at once. Never waits; [`room`](Self::room) provides backpressure.
+    /// Stores a verified block, which is readable at once. Never waits; [`Self::write_capacity`] provides backpressure.
     ///
     /// A block that is there already is replaced, and [`Progress::epoch`](super::Progress::epoch) grows.
     ///
@@ -72,7 +72,7 @@ impl Store {
     }
 
     /// Waits until the write queue is below its limit. Producers await this before they fetch more.
-    pub async fn room(&self) {
+    pub async fn write_capacity(&self) {
         // The sender lives as long as the store does.
         let _ = self
             .inner()
@@ -80,6 +80,11 @@ impl Store {
             .waiting()
             .wait_for(|bytes| *bytes < MAX_WAITING_BYTES)
             .await;
+    }
+
+    /// Another name of [`Self::write_capacity`].
+    pub async fn room(&self) {
+        self.write_capacity().await;
     }
 
     /// Keeps signed digests with the task.

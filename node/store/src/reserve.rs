@@ -8,7 +8,7 @@ use tokio::task::spawn_blocking;
 
 use super::entry::Opening;
 use super::inner::Inner;
-use super::{About, ReserveError, RoomWatches, Store};
+use super::{About, ReserveError, SpaceWatches, Store};
 
 impl Store {
     /// Reserves space and creates the file for a version of a task.
@@ -75,8 +75,8 @@ impl Store {
 
     /// Returns a factory of free-space watches, for downloads that bypass a full cache.
     #[doc(hidden)]
-    pub fn places(&self) -> RoomWatches {
-        RoomWatches(Arc::downgrade(self.inner()))
+    pub fn space_watches(&self) -> SpaceWatches {
+        SpaceWatches(Arc::downgrade(self.inner()))
     }
 
     /// Keeps a task from being evicted while the pin lives, and counts as a use of it. It need not be in the

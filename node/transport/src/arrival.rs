@@ -68,7 +68,7 @@ pub enum Arrival {
         /// Their digest.
         digest: BlockDigest,
         /// The block's memory reservation, released on drop.
-        room: Room,
+        room: BlockPermit,
     },
     /// A complete block arrived compressed. It has not been decoded.
     Compressed {
@@ -79,7 +79,7 @@ pub enum Arrival {
         /// The zstd frame, which is shorter than the block.
         frame: Bytes,
         /// The block's memory reservation, released on drop.
-        room: Room,
+        room: BlockPermit,
     },
     /// A peer opens a push/pull.
     Sync {
@@ -95,12 +95,12 @@ pub enum Arrival {
 struct Waiting {
     arrival: Arrival,
     /// A message's memory reservation, released when the event loop receives it.
-    _room: Option<OwnedSemaphorePermit>,
+    _permit: Option<OwnedSemaphorePermit>,
 }
 
 /// A block's reservation in the memory budget for incoming blocks.
 #[derive(Debug)]
-pub struct Room {
+pub struct BlockPermit {
     _of_all: OwnedSemaphorePermit,
     _of_link: OwnedSemaphorePermit,
 }
@@ -162,7 +162,7 @@ impl Arrivals {
         };
         let waiting = Waiting {
             arrival,
-            _room: room,
+            _permit: room,
         };
         self.queue.send(waiting).await.map_err(|_| Close::Shutdown)
     }
@@ -173,17 +173,21 @@ impl Arrivals {
             // Packets are unreliable, so dropping one is fine.
             let _ = self.queue.try_send(Waiting {
                 arrival: packet,
-                _room: None,
+                _permit: None,
             });
         }
     }
 
     /// Reserves memory for a block of `length` bytes, from the link's `share` and from the total.
-    pub(crate) async fn room_for(&self, share: &Share, length: u32) -> Result<Room, Close> {
+    pub(crate) async fn permit_for(
+        &self,
+        share: &Share,
+        length: u32,
+    ) -> Result<BlockPermit, Close> {
         // Take the link's share first, so that waiting for it does not block other links.
         let of_link = take(&share.0, length as usize).await?;
         let of_all = take(&self.room, length as usize).await?;
-        Ok(Room {
+        Ok(BlockPermit {
             _of_all: of_all,
             _of_link: of_link,
         })
@@ -265,17 +269,17 @@ mod tests {
         let (arrivals, _incoming) = new_queue();
         let (greedy, other) = (Share::default(), Share::default());
         let mut held = Vec::new();
-        while let Ok(room) = timeout(SOON, arrivals.room_for(&greedy, MAX_BLOCK_BYTES)).await {
+        while let Ok(room) = timeout(SOON, arrivals.permit_for(&greedy, MAX_BLOCK_BYTES)).await {
             held.push(room.unwrap());
         }
         let bytes = held.len() * MAX_BLOCK_BYTES as usize;
         assert_eq!(bytes, MAX_LINK_ROOM_BYTES);
         for _ in 0..held.len() {
-            let room = timeout(SOON, arrivals.room_for(&other, MAX_BLOCK_BYTES)).await;
+            let room = timeout(SOON, arrivals.permit_for(&other, MAX_BLOCK_BYTES)).await;
             held.push(room.expect("there is room for others").unwrap());
         }
         held.remove(0);
-        let room = timeout(SOON, arrivals.room_for(&greedy, MAX_BLOCK_BYTES)).await;
+        let room = timeout(SOON, arrivals.permit_for(&greedy, MAX_BLOCK_BYTES)).await;
         assert!(room.is_ok(), "what was let go is there again");
     }
 

@@ -81,7 +81,10 @@ impl Outbox {
     }
 
     /// Reserves window space until the block is acknowledged. Waiters are served in order.
-    async fn room_for(&self, header: &BlockHeader) -> Result<SemaphorePermit<'_>, SendBlockError> {
+    async fn permit_for(
+        &self,
+        header: &BlockHeader,
+    ) -> Result<SemaphorePermit<'_>, SendBlockError> {
         // One unit more for the header.
         let units = header.length.div_ceil(WINDOW_UNIT_BYTES).saturating_add(1);
         let room = self.room.acquire_many(units).await;
@@ -96,8 +99,8 @@ pub(crate) async fn send(
     header: BlockHeader,
     body: Bytes,
 ) -> Result<(), SendBlockError> {
-    let _room = tokio::select! {
-        room = outbox.room_for(&header) => room?,
+    let _permit = tokio::select! {
+        room = outbox.permit_for(&header) => room?,
         _ = connection.closed() => return Err(SendBlockError::Closed),
     };
     let stream = connection
@@ -216,7 +219,7 @@ mod tests {
             length: MAX_BLOCK_BYTES,
         };
         let mut held = Vec::new();
-        while let Some(room) = outbox.room_for(&header).now_or_never() {
+        while let Some(room) = outbox.permit_for(&header).now_or_never() {
             held.push(room.unwrap());
         }
         let held_bytes = held.len() * MAX_BLOCK_BYTES as usize;
@@ -225,6 +228,6 @@ mod tests {
             "{held_bytes}"
         );
         held.pop();
-        assert!(outbox.room_for(&header).now_or_never().is_some());
+        assert!(outbox.permit_for(&header).now_or_never().is_some());
     }
 }

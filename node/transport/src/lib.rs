@@ -59,7 +59,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::admission::{Me, StartId};
 use self::arrival::Arrivals;
-pub use self::arrival::{Arrival, Incoming, Room};
+pub use self::arrival::{Arrival, BlockPermit, Incoming};
 pub use self::block_header::BlockHeader;
 pub use self::block_stream::SendBlockError;
 pub use self::close::Close;

@@ -104,7 +104,7 @@ async fn read_body(
     arrivals.send(Arrival::Flow { from, header }).await?;
     let mut last_reported = Clock::now();
     let room = arrivals
-        .room_for(&link.receiving().share, header.length)
+        .permit_for(&link.receiving().share, header.length)
         .await?;
     let body = incomplete.insert(Body::new(block.payload_bytes(), block.compressed.is_none()));
     let mut deadline = pin!(sleep(STREAM_TIMEOUT));

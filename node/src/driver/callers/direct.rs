@@ -12,7 +12,7 @@ use dfnode_gossip::Now;
 use dfnode_http::RetryPolicy;
 use dfnode_source::{HeadAt, ReadStep, ResumableRead};
 use dfnode_store::whole_digest::Algorithm;
-use dfnode_store::{Returns, RoomWatch};
+use dfnode_store::{Returns, SpaceWatch};
 use dfnode_tracker::source_retries::{
     INITIAL_BACKOFF, MAX_DOUBLINGS, MAX_FAILURES, MIN_RETRY_TIME, NO_BYTE_TIMEOUT,
 };
@@ -50,7 +50,7 @@ pub(super) async fn run(
     task: TaskId,
     id: String,
     job: &DownloadJob,
-    mut space: Option<RoomWatch>,
+    mut space: Option<SpaceWatch>,
 ) -> Option<Returns> {
     let (request, sender) = (Arc::clone(&job.request), &job.sender);
     let timeout = request.timeout.unwrap_or(Duration::MAX);
@@ -99,7 +99,7 @@ struct Direct<'a> {
     is_plain: bool,
     /// The digest of the first attempt, if it differed from the one that the source announced.
     doubted: Option<Digest>,
-    space: Option<&'a mut RoomWatch>,
+    space: Option<&'a mut SpaceWatch>,
 }
 
 async fn serve(
@@ -107,7 +107,7 @@ async fn serve(
     task: TaskId,
     id: String,
     job: &DownloadJob,
-    space: Option<&mut RoomWatch>,
+    space: Option<&mut SpaceWatch>,
 ) -> Result<GetSummary, Stop> {
     let began = Clock::now();
     let rate = job.request.local_limit.and_then(std::num::NonZeroU64::new);

@@ -87,8 +87,12 @@ impl Serving {
                 let (id, task) = (short_id(caller), caller.task);
                 info!(id, task = %task.short(), "download from the source alone begins");
                 job.sender.wait_reason().set(Some(WaitReason::Source));
-                let space =
-                    may_return.then(|| context.store.places().watch(Some(task), self.returns));
+                let space = may_return.then(|| {
+                    context
+                        .store
+                        .space_watches()
+                        .watch(Some(task), self.returns)
+                });
                 self.returns = Box::pin(direct::run(context, task, id, job, space)).await?;
                 self.has_waited = true;
                 Some(Stage::Route(None))

@@ -67,7 +67,7 @@ impl Callers {
         };
         // A transfer may be slow for a local reason.
         if matches!(reason, WaitReason::Source | WaitReason::Peers) {
-            if self.context.store.room().now_or_never().is_none() {
+            if self.context.store.write_capacity().now_or_never().is_none() {
                 return Some(WaitReason::Room);
             }
             if tasks.limiter(&task).is_exhausted() || self.context.limits.download.is_exhausted() {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dfnode_gossip::{Now, PeerId};
 use dfnode_tracker::{BlockDigest, LocalTracker, PieceReport, Tracker as _, Verdict};
-use dfnode_transport::{BlockHeader, Room};
+use dfnode_transport::{BlockHeader, BlockPermit};
 use futures::FutureExt as _;
 use tokio::time::timeout;
 use tracing::debug;
@@ -24,7 +24,7 @@ pub(in crate::driver) struct Received {
     digest: BlockDigest,
     /// The bytes that compression kept off the wire.
     saved: u64,
-    _room: Room,
+    _permit: BlockPermit,
 }
 
 impl Received {
@@ -33,7 +33,7 @@ impl Received {
         header: BlockHeader,
         body: Bytes,
         digest: BlockDigest,
-        room: Room,
+        permit: BlockPermit,
     ) -> Self {
         Self {
             from,
@@ -41,7 +41,7 @@ impl Received {
             body,
             digest,
             saved: 0,
-            _room: room,
+            _permit: permit,
         }
     }
 }
@@ -54,7 +54,7 @@ impl Exchange {
         from: PeerId,
         header: BlockHeader,
         frame: Bytes,
-        room: Room,
+        permit: BlockPermit,
     ) {
         let context = self.context.clone();
         self.context.spawn(async move {
@@ -71,7 +71,7 @@ impl Exchange {
                 body,
                 digest,
                 saved,
-                _room: room,
+                _permit: permit,
             };
             context.report(Report::Decoded(received)).await;
         });
@@ -95,8 +95,8 @@ impl Exchange {
         let bytes = received.body.len() as u64;
         let of_node = self.context.limits.download.begin(bytes);
         let of_task = tasks.limiter(&header.task).begin(bytes);
-        let has_room = self.context.store.room().now_or_never().is_some();
-        if of_node.is_over() && of_task.is_over() && has_room {
+        let can_write = self.context.store.write_capacity().now_or_never().is_some();
+        if of_node.is_over() && of_task.is_over() && can_write {
             self.admit_block(now, tracker, tasks, received);
             return;
         }
@@ -104,7 +104,7 @@ impl Exchange {
         self.context.spawn(async move {
             let free = async {
                 tokio::join!(of_node.pass(), of_task.pass());
-                context.store.room().await;
+                context.store.write_capacity().await;
             };
             tokio::pin!(free);
             while timeout(HEARTBEAT_PERIOD, &mut free).await.is_err() {

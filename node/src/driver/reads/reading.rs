@@ -205,7 +205,7 @@ impl<'a> Reading<'a> {
     /// Counts the `received` bytes, and splits the wanted ones into blocks. Returns whether the extent is complete.
     async fn cut(&mut self, received: u64, mut bytes: Bytes) -> bool {
         // Apply backpressure while the disk is behind.
-        self.context.store.room().await;
+        self.context.store.write_capacity().await;
         self.heartbeat.show(self.context, self.key, received).await;
         loop {
             let Some(Cutting { cutter, .. }) = &mut self.cutting else {

@@ -62,13 +62,13 @@ const NOT_TAKEN: u8 = 2;
 #[derive(Clone, Debug)]
 pub(crate) struct Opener {
     pub(super) tls: LaneTls,
-    room: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
 }
 
 /// An authenticated TCP connection.
 pub(crate) struct Lane {
     wire: Wire,
-    _room: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 /// A lane's connection, by protocol.
@@ -78,7 +78,7 @@ enum Wire {
 }
 
 impl Lane {
-    async fn start(stream: Stream, room: OwnedSemaphorePermit) -> io::Result<Self> {
+    async fn start(stream: Stream, permit: OwnedSemaphorePermit) -> io::Result<Self> {
         let protocol = stream.get_ref().1.alpn_protocol();
         let protocol = protocol.and_then(|name| str::from_utf8(name).ok());
         tracing::debug!(protocol, "a lane is open");
@@ -88,7 +88,10 @@ impl Lane {
         } else {
             Wire::V1(Box::new(stream))
         };
-        Ok(Self { wire, _room: room })
+        Ok(Self {
+            wire,
+            _permit: permit,
+        })
     }
 }
 
@@ -96,13 +99,13 @@ impl Opener {
     pub(super) fn new(tls: LaneTls) -> Self {
         Self {
             tls,
-            room: Arc::new(Semaphore::new(MAX_LANES)),
+            permits: Arc::new(Semaphore::new(MAX_LANES)),
         }
     }
 
     /// Opens a lane to `addr` and checks that it leads to `peer`.
     async fn connect(&self, addr: SocketAddr, peer: PeerId) -> io::Result<Lane> {
-        let room = self.room()?;
+        let permit = self.permit()?;
         let stream = TcpStream::connect(addr).await?;
         prepare(&stream)?;
         // This end reads only one byte for each block.
@@ -112,7 +115,7 @@ impl Opener {
         if tls::peer_behind(stream.get_ref().1) != Some(peer) {
             return Err(io::Error::other("another peer is there"));
         }
-        Lane::start(stream, room).await
+        Lane::start(stream, permit).await
     }
 
     /// Completes the handshake of an incoming lane and identifies the peer.
@@ -123,13 +126,13 @@ impl Opener {
         let peer = tls::peer_behind(stream.get_ref().1);
         let peer = peer.ok_or_else(|| io::Error::other("it shows no peer's certificate"))?;
         // Take the permit last, so that unfinished handshakes cannot exhaust the lanes.
-        let room = self.room()?;
-        Ok((peer, Lane::start(stream, room).await?))
+        let permit = self.permit()?;
+        Ok((peer, Lane::start(stream, permit).await?))
     }
 
-    fn room(&self) -> io::Result<OwnedSemaphorePermit> {
-        let room = Arc::clone(&self.room).try_acquire_owned();
-        room.map_err(|_| io::Error::other("there are too many lanes"))
+    fn permit(&self) -> io::Result<OwnedSemaphorePermit> {
+        let permit = Arc::clone(&self.permits).try_acquire_owned();
+        permit.map_err(|_| io::Error::other("there are too many lanes"))
     }
 }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dfnode_base::backoff::Backoff;
 use dfnode_node::get::{ByteStream, GetError, GetRequest, StreamError};
-use dfnode_node::store::{RoomWatch, WORTH_BYTES};
+use dfnode_node::store::{SpaceWatch, WORTH_BYTES};
 use dfnode_tracker::{TaskId, VersionId};
 use futures::stream;
 use http_body_util::{BodyExt as _, StreamBody};
@@ -64,7 +64,7 @@ pub(crate) struct FailoverBody {
 enum Retry {
     Never,
     /// Once this host has free space for the file.
-    FreeSpace(RoomWatch),
+    FreeSpace(SpaceWatch),
     /// After a backoff, in which the source may recover or peers may appear.
     Later {
         at: Instant,
@@ -224,7 +224,7 @@ impl FailoverBody {
                 Retry::FreeSpace(space)
             }
             (StreamError::Get(GetError::NoSpace), _) => {
-                Retry::FreeSpace(self.source.shared.node.watch_place(task))
+                Retry::FreeSpace(self.source.shared.node.watch_space(task))
             }
             (
                 // This client's token may have expired while other clients have fresh ones.

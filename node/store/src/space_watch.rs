@@ -20,13 +20,13 @@ const MAX_RETURNS: u32 = 3;
 
 /// Creates watches without keeping the store open.
 #[derive(Debug, Clone)]
-pub struct RoomWatches(pub(super) Weak<Inner>);
+pub struct SpaceWatches(pub(super) Weak<Inner>);
 
-impl RoomWatches {
+impl SpaceWatches {
     /// Creates a watch that continues the count in `returns`. Pass `task` if it is known, because the store may still
     /// hold its reservation.
-    pub fn watch(&self, task: Option<TaskId>, returns: Returns) -> RoomWatch {
-        RoomWatch {
+    pub fn watch(&self, task: Option<TaskId>, returns: Returns) -> SpaceWatch {
+        SpaceWatch {
             store: self.clone(),
             task,
             next_check: Instant::now() + CHECK_INTERVAL,
@@ -59,15 +59,15 @@ impl Returns {
 /// Periodically checks whether a download that reads the source directly can return to the cache and its peers, which
 /// saves the source an extra copy.
 #[derive(Debug)]
-pub struct RoomWatch {
-    store: RoomWatches,
+pub struct SpaceWatch {
+    store: SpaceWatches,
     task: Option<TaskId>,
     next_check: Instant,
     seen: u32,
     returns: Returns,
 }
 
-impl RoomWatch {
+impl SpaceWatch {
     /// The download's returns so far, to pass to its next watch.
     #[doc(hidden)]
     pub const fn returns(&self) -> Returns {
