@@ -17,8 +17,9 @@ use crate::driver::Command;
 use crate::get::{RemoveError, RemoveOutcome, TaskName};
 use crate::principal::Principal;
 
-/// The limit on tasks that one removal announces in addition to the named one.
-const MAX_ANNOUNCED: usize = 64;
+/// The limit on tasks that one removal announces in addition to the named one. Each takes one of this node's gossip
+/// slots for a day.
+const MAX_ANNOUNCED: usize = 16;
 
 /// Removes a file from all members, whichever users it is private to.
 #[derive(Debug, Clone, Serialize, Deserialize)]
