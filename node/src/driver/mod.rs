@@ -328,6 +328,8 @@ impl Driver {
         }
         if cluster {
             let subject = Subject::from_bytes(*task.as_bytes());
+            // Gossip ignores an unchanged event, but hosts may have the task again since an earlier removal.
+            self.mesh.withdraw(now, subject, EventKind::FileRemove);
             let published = self
                 .mesh
                 .publish(now, subject, EventKind::FileRemove, Bytes::new());

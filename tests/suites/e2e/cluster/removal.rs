@@ -85,16 +85,19 @@ fn released_nodes_are_named_and_still_remove() {
             origin.publish(name, b"content");
             origin.url(name)
         });
-        for node in cluster.nodes() {
-            cache(node, &first, &["--tag", "one"]);
-            cache(node, &second, &[]);
+        // The second round repeats an announcement.
+        for _ in 0..2 {
+            for node in cluster.nodes() {
+                cache(node, &first, &["--tag", "one"]);
+                cache(node, &second, &[]);
+            }
+            let (said, _) = remove(&cluster.nodes()[0], &first, &[]);
+            assert!(
+                said.contains("removed on 1 of 2 hosts") && said.contains("too old"),
+                "{said}"
+            );
+            wait_until("the removal by gossip", || tasks(&cluster.nodes()[1]) == 1);
         }
-        let (said, _) = remove(&cluster.nodes()[0], &first, &[]);
-        assert!(
-            said.contains("removed on 1 of 2 hosts") && said.contains("too old"),
-            "{said}"
-        );
-        wait_until("the removal by gossip", || tasks(&cluster.nodes()[1]) == 1);
 
         cluster.node_mut(1).set_program(dfnode_path().as_ref());
         let (said, warned) = remove(&cluster.nodes()[1], &second, &[]);
