@@ -24,7 +24,9 @@ pub mod discovery {
 
     /// Saves how to find the cluster, so that a restarted node can rejoin without `--join` or mDNS.
     pub mod remembered {
-        pub use dfnode_transport::discovery::remembered::{MAX_REMEMBERED, MEMBERS_FILE};
+        pub use dfnode_transport::discovery::remembered::{
+            MAX_REMEMBERED, MEMBERS_FILE, load, save,
+        };
     }
 }
 
@@ -78,6 +80,8 @@ pub mod service_user {
 /// Reads from sources, one extent at a time.
 pub mod source {
     pub use dfnode_http::{in_ascii, leave_origin};
+    // The first release has these here.
+    pub use dfnode_http::{OWN_CA_NAME as OWN_AUTHORITY, TrustError, trusting};
     pub use dfnode_source::{
         Confirmed, HeadAt, Held, Patience, ReadRequest, Redacted, Source, SourceConfig,
         SourceEvent, SourceRead, SourceRequest, SourceSetupError, UnknownScheme, check_scheme,

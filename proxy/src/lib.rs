@@ -28,6 +28,8 @@ mod shared;
 mod stats;
 mod upstream;
 
+/// The name of [`Timeouts`] in the first release.
+pub use config::Timeouts as Patience;
 pub use config::{Config, PROXY_PORT, ParseRuleError, Rule, Timeouts};
 pub use dfnode_node::outbound::{HostPattern, ParseHostError};
 pub use intercept::ca::{Ca, CaError, is_own_certificate};

@@ -68,3 +68,9 @@ pub use tracker::{PieceReport, Tracker};
 pub use version_rule::{Need, Ruling};
 pub use view::best_coordinators;
 pub use wait_reason::WaitReason;
+
+// The names of the first release.
+pub use self::{
+    CoordinatorProbe as HomeProbe, CoordinatorState as HomeState, DownloadRequest as Wish,
+    UploadOffer as Grant, Verdict as Arrival, best_coordinators as best_homes,
+};

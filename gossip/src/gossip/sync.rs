@@ -50,6 +50,16 @@ impl Gossip {
         self.schedule.in_contact_with(from);
     }
 
+    /// The name of [`Self::state_hash`] in the first release.
+    pub fn glance(&self) -> [u8; 16] {
+        self.state_hash()
+    }
+
+    /// The name of [`Self::state_hash_matched`] in the first release.
+    pub fn saw_the_same(&mut self, from: PeerId) {
+        self.state_hash_matched(from);
+    }
+
     /// Answers a push/pull that `from` opened.
     ///
     /// # Errors

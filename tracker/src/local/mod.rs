@@ -442,6 +442,11 @@ impl LocalTracker {
         self.coordinators.acting()
     }
 
+    /// The name of [`Self::acting_coordinators`] in the first release.
+    pub fn acting_homes(&self) -> usize {
+        self.acting_coordinators()
+    }
+
     /// Processes the internal effects of an input: messages to this node and peers to isolate.
     fn settle(&mut self, now: Now) {
         loop {

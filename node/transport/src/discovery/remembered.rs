@@ -113,6 +113,25 @@ impl Remembered {
     }
 }
 
+/// Returns the saved addresses of all clusters, newest first. A missing or damaged file counts as empty.
+pub fn load(data: &Path) -> Vec<SocketAddr> {
+    let sections = read(&data.join(MEMBERS_FILE)).unwrap_or_default();
+    let addrs = sections.into_iter().flat_map(|section| section.addrs);
+    addrs.take(MAX_REMEMBERED).collect()
+}
+
+/// Replaces the file with the first [`MAX_REMEMBERED`] of `addrs`, which a node of any cluster then tries. Blocking.
+///
+/// # Errors
+///
+/// If the file cannot be written. It is then unchanged.
+pub fn save(data: &Path, addrs: &[SocketAddr]) -> io::Result<()> {
+    let mut lines = vec![HEADER.to_owned()];
+    lines.extend(addrs.iter().take(MAX_REMEMBERED).map(ToString::to_string));
+    let text = lines.join("\n") + "\n";
+    private_file::replace(&data.join(MEMBERS_FILE), text.as_bytes())
+}
+
 /// Names a cluster without revealing its key.
 fn id(key: &Token) -> String {
     hex::encode(&key.derive("dfnode 1 remembered cluster")[..8])

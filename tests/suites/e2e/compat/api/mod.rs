@@ -121,6 +121,7 @@ macro_rules! methods {
 
 mod control;
 mod discovery;
+mod first_release;
 mod get;
 mod gossip;
 mod keys;
