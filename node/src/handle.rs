@@ -132,7 +132,7 @@ impl Handle {
 
     /// Waits until another running node turns out to have this node's identity, as hosts from one image do.
     ///
-    /// Such nodes share no files. Call [`Identity::replace`](identity::Identity::replace) and restart the node.
+    /// Such nodes share no files. Call [`Identity::replace`](crate::identity::Identity::replace) and restart the node.
     pub async fn identity_is_shared(&self) {
         self.ops.has_twin.cancelled().await;
     }
