@@ -14,6 +14,7 @@ use std::path::PathBuf;
 use clap::{ArgMatches, Args, Parser, Subcommand, ValueEnum};
 use serde::{Deserialize, Serialize};
 
+use crate::setup::engine::{Engine, Mode};
 use crate::value_parsers::StatusAddr;
 
 pub(crate) use doctor::DoctorArgs;
@@ -167,28 +168,6 @@ pub(crate) struct SetupArgs {
     /// With --watch, also take the changes back while this name does not resolve
     #[arg(long, value_name = "NAME", requires = "watch")]
     pub(crate) watch_dns: Option<String>,
-}
-
-/// A container engine.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Engine {
-    /// dockerd.
-    Docker,
-    /// containerd, including Kubernetes and nerdctl.
-    Containerd,
-    /// podman and buildah.
-    Podman,
-    /// CRI-O.
-    Crio,
-}
-
-/// How an engine uses the node.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Mode {
-    /// Through `HTTPS_PROXY`, for all registries. Pulls fail while the node is down.
-    Proxy,
-    /// As a registry mirror (with docker's classic image store, for Docker Hub only). Pulls go to the registry while the node is down.
-    Mirror,
 }
 
 /// Subcommands of `dfnode config`.

@@ -7,6 +7,8 @@
 mod containerd;
 mod docker;
 mod documents;
+pub(crate) mod engine;
+mod finding;
 pub(crate) mod host;
 mod hosts_dir;
 mod hosts_file;
@@ -14,7 +16,6 @@ pub(crate) mod inspect;
 mod journal;
 mod plan;
 mod podman;
-mod podman_build;
 mod probe;
 mod process;
 mod proxy_mode;
@@ -28,12 +29,13 @@ mod watch;
 use std::net::SocketAddr;
 use std::path::{Component, PathBuf};
 
-use crate::args::{Engine, Mode, SetupArgs};
+use crate::args::SetupArgs;
 use crate::config::{node_folder, read_default_file};
 use crate::exit::{Exit, Failure};
 use crate::value_parsers::StatusAddr;
 use crate::{ca, print};
 
+use engine::{Engine, HOSTS_FILE, Mode};
 use host::Host;
 use inspect::Survey;
 use journal::Journal;
@@ -150,11 +152,11 @@ fn undo(args: &SetupArgs) -> Result<Exit, Failure> {
     if restored.is_empty() {
         print::note("nothing to undo: found no files written by dfnode");
     } else if args.engine == Engine::Podman
-        || restored.iter().all(|path| path.ends_with(hosts_dir::FILE))
+        || restored.iter().all(|path| path.ends_with(HOSTS_FILE))
     {
         print::note("There is nothing to restart.");
     } else {
-        let service = service::Service::load(&host, inspect::name(args.engine));
+        let service = service::Service::load(&host, engine::name(args.engine));
         print::note(format!("Then: {}", service.restart()));
     }
     Ok(Exit::Ok)

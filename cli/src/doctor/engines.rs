@@ -9,7 +9,7 @@ use futures::future::join_all;
 use super::node::Subject;
 use super::page::Check;
 use super::pull::{Outcome, Puller};
-use crate::args::{Engine, Mode};
+use crate::setup::engine::{self, Engine, Mode};
 use crate::setup::inspect::{self, EngineReport};
 
 /// Reads the configuration of this host's engines, or of those under `root`.
@@ -48,7 +48,7 @@ pub(super) async fn check(
 }
 
 fn without_proxy(report: &EngineReport) -> Check {
-    let name = inspect::name(report.engine);
+    let name = engine::name(report.engine);
     if report.route.is_none() {
         return Check::note(
             &report.name,
@@ -109,7 +109,7 @@ fn findings(report: &EngineReport) -> impl Iterator<Item = Check> {
 
 fn puller(report: &EngineReport) -> Option<Puller> {
     Some(match report.engine {
-        Engine::Docker | Engine::Podman => Puller::Program(inspect::name(report.engine)),
+        Engine::Docker | Engine::Podman => Puller::Program(engine::name(report.engine)),
         Engine::Containerd if !report.has_cri => Puller::Ctr {
             socket: report.socket.clone()?,
             hosts_dir: report.hosts_dir.clone()?,

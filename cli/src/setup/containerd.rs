@@ -3,22 +3,21 @@
 mod config;
 mod endpoints;
 mod installation;
+mod planner;
 
 use std::path::{Path, PathBuf};
 
 use toml_edit::Value;
 
-use self::config::{Config, File};
+use self::config::File;
 use self::installation::{Installation, SNAP_DATA};
+use self::planner::Planner;
+use super::engine::{CONTAINERD_HOSTS_DIR, DOCKER_HOSTS_DIR, Engine, Mode};
+use super::finding::Finding;
 use super::host::Host;
 use super::hosts_dir::HostsDir;
-use super::inspect::Finding;
-use super::plan::{Change, Context, Plan, Scope};
-use super::{docker, proxy_mode};
-use crate::args::{Engine, Mode};
-
-/// The usual folder of `hosts.toml` files.
-pub(super) const HOSTS_DIR: &str = "/etc/containerd/certs.d";
+use super::plan::{Context, Plan, Scope};
+use super::proxy_mode;
 
 /// Whether a Kubernetes distribution on the host brings its own containerd.
 pub(super) fn is_bundled(host: &Host) -> bool {
@@ -76,8 +75,8 @@ fn folders(root: &Path, roots: Vec<PathBuf>) -> HostsDir {
         .skip(1)
         .collect();
     // nerdctl reads docker's folder second, whatever `config_path` is.
-    if root == Path::new(HOSTS_DIR) {
-        later.push(docker::HOSTS_DIR.into());
+    if root == Path::new(CONTAINERD_HOSTS_DIR) {
+        later.push(DOCKER_HOSTS_DIR.into());
     }
     HostsDir {
         root: root.to_owned(),
@@ -86,36 +85,7 @@ fn folders(root: &Path, roots: Vec<PathBuf>) -> HostsDir {
     }
 }
 
-struct Planner<'a> {
-    context: &'a Context<'a>,
-    installation: &'a Installation,
-    config: Config,
-    plan: Plan,
-}
-
-impl<'a> Planner<'a> {
-    fn new(
-        context: &'a Context<'a>,
-        installation: &'a Installation,
-        mode: Mode,
-    ) -> Result<Self, Finding> {
-        let config = Config::load(&context.host, installation)?;
-        let owner = installation
-            .distribution
-            .map(|name| format!(" of {name}"))
-            .unwrap_or_default();
-        let mut plan = Plan::new(&format!("containerd{owner}"), mode);
-        plan.has_cri = config.has_cri();
-        let socket = config.socket().filter(|path| path.starts_with('/'));
-        plan.socket = Some(socket.map_or_else(|| installation.socket.clone(), PathBuf::from));
-        Ok(Self {
-            context,
-            installation,
-            config,
-            plan,
-        })
-    }
-
+impl Planner<'_> {
     fn proxy(&mut self) -> Result<(), Finding> {
         let Installation {
             distribution,
@@ -191,7 +161,7 @@ impl<'a> Planner<'a> {
     fn roots(&self) -> Vec<PathBuf> {
         let named = self.config.config_path().replace("${SNAP_DATA}", SNAP_DATA);
         if named.is_empty() && self.config.version >= (2, 2) {
-            return vec![HOSTS_DIR.into(), docker::HOSTS_DIR.into()];
+            return vec![CONTAINERD_HOSTS_DIR.into(), DOCKER_HOSTS_DIR.into()];
         }
         named
             .split(':')
@@ -261,32 +231,6 @@ impl<'a> Planner<'a> {
         }
         self.check_running();
         self.check_passwords();
-    }
-
-    fn generated_remedy(&self) -> Option<String> {
-        let Installation {
-            generated_from,
-            restart,
-            ..
-        } = self.installation;
-        let (source, url) = (generated_from.as_ref()?, self.context.url());
-        Some(format!(
-            "make {url} the first endpoint of the mirror \"*\" and of every other mirror in {source}, then: {restart}"
-        ))
-    }
-
-    fn change(&mut self, file: File, problem: String, excerpt: String) {
-        if let Some(remedy) = self.generated_remedy() {
-            return self.plan.lacks(Scope::All, problem, remedy);
-        }
-        let change = Change {
-            text: file.document.to_string(),
-            path: file.path,
-            scope: Scope::All,
-            problem,
-            excerpt,
-        };
-        self.plan.needs(&self.context.host, change);
     }
 
     /// Reports a daemon that has not loaded its configuration. It reads `hosts.toml` at each pull.

@@ -6,26 +6,16 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use self::settings::Docker;
+use self::settings::{COMMAND_LINE, Docker, PROXIES};
+use super::engine::{DOCKER_HOSTS_DIR, Engine, Mode};
+use super::finding::Finding;
 use super::host::Host;
 use super::hosts_dir::{self, HostsDir};
 use super::hosts_file::Obstacle;
-use super::inspect::Finding;
 use super::plan::{Change, Context, Plan, Scope};
 use super::process::flag;
 use super::proxy_mode;
 use super::variables::Variables;
-use crate::args::{Engine, Mode};
-
-pub(super) const SETTINGS: &str = "/etc/docker/daemon.json";
-pub(super) const HOSTS_DIR: &str = "/etc/docker/certs.d";
-/// The keys in `proxies`, which are flags too, and the variables that they override.
-const PROXIES: [(&str, &str); 3] = [
-    ("http-proxy", "HTTP_PROXY"),
-    ("https-proxy", "HTTPS_PROXY"),
-    ("no-proxy", "NO_PROXY"),
-];
-const COMMAND_LINE: &str = "dockerd's command line";
 
 /// Plans for dockerd. Without `mode`, it uses a mirror if that covers all registries.
 pub(super) fn plan(context: &Context<'_>, mode: Option<Mode>) -> Result<Plan, Finding> {
@@ -110,7 +100,7 @@ impl Docker {
         for registry in self.insecure() {
             plan.manual.push((Scope::Some, Finding::new(
                 format!("{registry} is in insecure-registries, and the node shares nothing from a registry whose certificate it cannot verify"),
-                format!("put the registry's certificate authority in {HOSTS_DIR}/REGISTRY/ca.crt, and remove that entry"),
+                format!("put the registry's certificate authority in {DOCKER_HOSTS_DIR}/REGISTRY/ca.crt, and remove that entry"),
             )));
         }
         Ok(())
@@ -129,7 +119,7 @@ impl Docker {
             .into_iter()
             .filter(|url| !context.is_node(url));
         let folder = HostsDir {
-            root: HOSTS_DIR.into(),
+            root: DOCKER_HOSTS_DIR.into(),
             later: Vec::new(),
             hub_mirrors: others.map(str::to_owned).collect(),
             excluded: self.insecure().into_iter().map(str::to_owned).collect(),

@@ -5,7 +5,7 @@ use std::path::Path;
 use serde_json::{Map, Value};
 use toml_edit::{DocumentMut, Item, Table, TomlError};
 
-use super::inspect::Finding;
+use super::finding::Finding;
 
 /// Parses TOML, and keeps its comments and layout.
 pub(super) fn toml(path: &Path, text: &str) -> Result<DocumentMut, Finding> {

@@ -9,7 +9,7 @@ use std::process::Command;
 
 use anyhow::anyhow;
 
-use super::inspect::Finding;
+use super::finding::Finding;
 
 /// The longest file that is read.
 const MAX_FILE_BYTES: u64 = 16 << 20;

@@ -6,9 +6,9 @@ use toml_edit::{Array, DocumentMut, Item, TableLike, Value};
 use url::Url;
 
 use super::documents::{self, entries, strings};
+use super::engine::HOSTS_FILE;
+use super::finding::Finding;
 use super::host::Host;
-use super::hosts_dir::FILE;
-use super::inspect::Finding;
 use super::plan::Context;
 
 /// Why the node cannot serve a registry.
@@ -55,7 +55,7 @@ pub(super) struct HostsFile {
 impl HostsFile {
     /// Reads a folder. Its certificate files count only without a `hosts.toml`, so they become settings.
     pub(super) fn load(host: &Host, folder: &Path) -> Result<Self, Finding> {
-        let path = folder.join(FILE);
+        let path = folder.join(HOSTS_FILE);
         let mut document = documents::toml(&path, &host.read(&path)?.unwrap_or_default())?;
         let name = |path: &PathBuf| path.display().to_string();
         let pair = |certificate: &PathBuf| -> Array {
@@ -188,7 +188,7 @@ impl HostsFile {
             Err(_) => Err(Finding::new(
                 format!(
                     "cannot add a mirror to {}",
-                    self.folder.join(FILE).display()
+                    self.folder.join(HOSTS_FILE).display()
                 ),
                 "write each of its mirrors as a table, [host.\"URL\"]",
             )),

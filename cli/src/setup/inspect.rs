@@ -5,28 +5,12 @@ use std::path::{Path, PathBuf};
 
 use clap::ValueEnum as _;
 
+use super::engine::{DOCKER_SETTINGS, Engine, Mode, drop_in, name};
+use super::finding::Finding;
 use super::host::Host;
 use super::journal::Journal;
 use super::plan::{Context, Plan, Scope};
 use super::{containerd, docker, podman, proxy_mode, report};
-use crate::args::{Engine, Mode};
-
-/// A problem and how to solve it.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{problem}; {remedy}")]
-pub(crate) struct Finding {
-    pub(crate) problem: String,
-    pub(crate) remedy: String,
-}
-
-impl Finding {
-    pub(super) fn new(problem: impl Into<String>, remedy: impl Into<String>) -> Self {
-        Self {
-            problem: problem.into(),
-            remedy: remedy.into(),
-        }
-    }
-}
 
 /// The state of one engine.
 #[derive(Debug)]
@@ -111,27 +95,17 @@ fn summarize(engine: Engine, plan: Plan) -> EngineReport {
     }
 }
 
-/// Returns the engine's name on the command line.
-pub(crate) const fn name(engine: Engine) -> &'static str {
-    match engine {
-        Engine::Docker => "docker",
-        Engine::Containerd => "containerd",
-        Engine::Podman => "podman",
-        Engine::Crio => "crio",
-    }
-}
-
 /// Whether the host has the engine. A mounted host may show only its settings.
 fn is_installed(host: &Host, engine: Engine) -> bool {
     let (program, settings) = match engine {
         Engine::Containerd if containerd::is_bundled(host) => return true,
         Engine::Containerd => ("containerd", "/etc/containerd"),
-        Engine::Docker => ("dockerd", docker::SETTINGS),
+        Engine::Docker => ("dockerd", DOCKER_SETTINGS),
         Engine::Podman => ("podman", "/etc/containers/containers.conf"),
         Engine::Crio => ("crio", "/etc/crio"),
     };
     host.program(program).is_some()
-        || !host.is_local() && (host.has(settings) || host.has(proxy_mode::drop_in(engine)))
+        || !host.is_local() && (host.has(settings) || host.has(drop_in(engine)))
 }
 
 /// The host to inspect, and its node.

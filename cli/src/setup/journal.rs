@@ -6,15 +6,11 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
+use super::engine::{self, CONTAINERD_HOSTS_DIR, DEFAULT_HOSTS, Engine, HOSTS_FILE, MARK};
+use super::finding::Finding;
 use super::host::Host;
-use super::inspect::{self, Finding};
-use super::{containerd, hosts_dir, proxy_mode, revert};
-use crate::args::Engine;
+use super::revert;
 use crate::print;
-
-/// The first line of the files that dfnode creates.
-pub(super) const MARK: &str =
-    "# Written by `dfnode setup`; `dfnode setup ENGINE --undo` takes it back.";
 
 /// Holds one folder for each journal. It is outside the data folder, because the node's user may write there.
 const JOURNALS: &str = "/etc/dfnode-setup";
@@ -58,11 +54,11 @@ impl<'a> Journal<'a> {
         if let Some(folder) = hosts_dir {
             return Self::open(host, folder.join(".dfnode"));
         }
-        let mut journal = Self::named(host, inspect::name(engine))?;
-        journal.adopt(proxy_mode::drop_in(engine));
-        let folder = Path::new(containerd::HOSTS_DIR);
+        let mut journal = Self::named(host, engine::name(engine))?;
+        journal.adopt(engine::drop_in(engine));
+        let folder = Path::new(CONTAINERD_HOSTS_DIR);
         if engine == Engine::Containerd && !host.has(folder.join(".dfnode")) {
-            journal.adopt(folder.join(hosts_dir::DEFAULT).join(hosts_dir::FILE));
+            journal.adopt(folder.join(DEFAULT_HOSTS).join(HOSTS_FILE));
         }
         Ok(journal)
     }

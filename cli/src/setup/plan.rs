@@ -3,9 +3,9 @@
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use super::engine::Mode;
+use super::finding::Finding;
 use super::host::Host;
-use super::inspect::Finding;
-use crate::args::Mode;
 
 /// The input of every engine's planner.
 pub(super) struct Context<'a> {

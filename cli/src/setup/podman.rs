@@ -3,69 +3,21 @@
 //! They take variables from `engine.env` in `containers.conf`. The last file with that key replaces the whole list,
 //! and a variable that the user already has stays as it is.
 
+mod build;
+mod settings;
+
 use std::path::{Path, PathBuf};
 
-use toml_edit::{Array, DocumentMut, Item};
+use toml_edit::Array;
 
-use super::documents::{self, strings};
+use self::settings::{ENV, Settings};
+use super::documents;
+use super::engine::{self, Engine, MARK, Mode};
+use super::finding::Finding;
 use super::host::Host;
-use super::inspect::Finding;
-use super::journal::MARK;
 use super::plan::{Change, Context, Plan, Scope};
 use super::variables::Variables;
-use super::{podman_build, proxy_mode, trust};
-use crate::args::{Engine, Mode};
-
-const ENV: [&str; 2] = ["engine", "env"];
-
-/// Configuration files in the order in which podman reads them.
-pub(super) struct Settings(Vec<(PathBuf, DocumentMut)>);
-
-impl Settings {
-    fn load(host: &Host, folders: &[&Path]) -> Result<Self, Finding> {
-        let mut files = Vec::new();
-        for folder in folders {
-            for path in [
-                vec![folder.join("containers.conf")],
-                host.list(folder.join("containers.conf.d"), ".conf"),
-            ]
-            .concat()
-            {
-                let document = documents::toml(&path, &host.read(&path)?.unwrap_or_default())?;
-                files.push((path, document));
-            }
-        }
-        Ok(Self(files))
-    }
-
-    /// Returns the effective value of a key, and its file.
-    pub(super) fn get(&self, keys: &[&str]) -> Option<(&Path, &Item)> {
-        self.0.iter().rev().find_map(|(path, document)| {
-            Some((path.as_path(), documents::get(document.as_item(), keys)?))
-        })
-    }
-
-    /// Applies the files' `engine.env` to the variables of earlier files.
-    fn variables(&self, mut variables: Variables) -> Variables {
-        for (path, document) in &self.0 {
-            let Some(list) = documents::get(document.as_item(), &ENV) else {
-                continue;
-            };
-            let earlier =
-                std::mem::replace(&mut variables, Variables::of(strings(Some(list)), path));
-            let mut options = list
-                .as_array()
-                .into_iter()
-                .flatten()
-                .filter_map(|item| item.as_inline_table()?.get("append")?.as_bool());
-            // Within a list, the first assignment counts.
-            if options.any(|appends| appends) {
-                variables.extend(earlier);
-            }
-        }
-        variables
-    }
-}
+use super::{proxy_mode, trust};
 
 /// Plans for podman.
 pub(super) fn plan(context: &Context<'_>) -> Result<Plan, Finding> {
@@ -113,8 +65,8 @@ fn configure(
     wanted: &[String],
 ) -> Result<(), Finding> {
     let host = &context.host;
-    let drop_in = proxy_mode::drop_in(Engine::Podman);
-    let mut edits = podman_build::plan(context, plan, settings);
+    let drop_in = engine::drop_in(Engine::Podman);
+    let mut edits = build::plan(context, plan, settings);
     let mut variables = settings.variables(Variables::default());
     if !proxy_mode::uses_node(context, &variables) {
         variables

@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-use super::inspect::Finding;
+use super::finding::Finding;
 
 /// The connect and read timeout.
 const TIMEOUT: Duration = Duration::from_secs(3);

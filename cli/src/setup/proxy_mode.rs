@@ -3,15 +3,14 @@
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
+use super::engine::{Engine, MARK, Mode, drop_in};
+use super::finding::Finding;
 use super::host::Host;
-use super::inspect::{self, Finding};
-use super::journal::MARK;
 use super::plan::{Change, Context, Plan, Scope};
 use super::process::{Process, flag};
 use super::service::Service;
 use super::trust::{self, Store};
 use super::variables::{Setting, Variables};
-use crate::args::{Engine, Mode};
 use crate::config::read_default_file;
 
 /// Hosts that always bypass the proxy.
@@ -21,18 +20,6 @@ const LOCAL: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 const CLUSTER: [&str; 7] = [
     ".svc", ".cluster.local", "10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10", "fc00::/7",
 ];
-
-/// Returns the file in which setup sets an engine's variables.
-pub(super) fn drop_in(engine: Engine) -> PathBuf {
-    if engine == Engine::Podman {
-        return "/etc/containers/containers.conf.d/60-dfnode.conf".into();
-    }
-    format!(
-        "/etc/systemd/system/{}.service.d/dfnode.conf",
-        inspect::name(engine)
-    )
-    .into()
-}
 
 /// Plans for CRI-O, which needs only its variables.
 pub(super) fn crio(context: &Context<'_>) -> Result<Plan, Finding> {

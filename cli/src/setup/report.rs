@@ -1,7 +1,7 @@
 //! Describes a plan to the administrator.
 
+use super::engine::Mode;
 use super::plan::{Plan, Scope};
-use crate::args::Mode;
 
 /// The problem of a plan that lacks trust.
 pub(super) const UNTRUSTED: &str = "this host does not trust the node's certificate authority";

@@ -6,8 +6,8 @@ use serde_json::Value;
 use toml_edit::{Item, TableLike};
 
 use super::documents;
-use super::inspect::Finding;
-use super::journal::MARK;
+use super::engine::MARK;
+use super::finding::Finding;
 
 /// Returns `current` without the change from `before` to `after`, or `None` if the file is no longer needed.
 pub(super) fn edited(

@@ -9,11 +9,10 @@ use anyhow::{Context as _, ensure};
 use clap::ValueEnum as _;
 use dfnode_proxy::{Ca, is_own_certificate};
 
+use super::engine::{Engine, drop_in};
 use super::host::Host;
 use super::journal::Journal;
 use super::plan::{Context, Plan, Scope};
-use super::proxy_mode;
-use crate::args::Engine;
 use crate::print;
 
 /// The stores of SUSE, Debian, Red Hat and Arch, each with the command that applies a change.
@@ -167,7 +166,7 @@ pub(super) fn add(host: &Host, pem: &str) -> anyhow::Result<()> {
 pub(super) fn remove_if_unused(host: &Host) -> anyhow::Result<()> {
     let is_used = Engine::value_variants()
         .iter()
-        .any(|engine| host.has(proxy_mode::drop_in(*engine)));
+        .any(|engine| host.has(drop_in(*engine)));
     if is_used || Journal::named(host, JOURNAL)?.undo()?.is_empty() {
         return Ok(());
     }

@@ -7,9 +7,9 @@ use toml_edit::{DocumentMut, Item, Value};
 
 use super::installation::{CONFIG, Installation};
 use crate::setup::documents::{self, entries, strings};
+use crate::setup::engine::MARK;
+use crate::setup::finding::Finding;
 use crate::setup::host::{Host, Version, file_name};
-use crate::setup::inspect::Finding;
-use crate::setup::journal::MARK;
 
 /// The plugin that pulls for Kubernetes, in files of version 1, 2, and 3 or later.
 const PLUGINS: [&str; 3] = [

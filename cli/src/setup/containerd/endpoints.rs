@@ -4,11 +4,11 @@ use std::path::Path;
 
 use toml_edit::{Array, Item};
 
-use super::Planner;
+use super::planner::Planner;
 use crate::setup::documents::{self, strings};
+use crate::setup::finding::Finding;
 use crate::setup::hosts_dir;
 use crate::setup::hosts_file::{Obstacle, is_plain_http, is_registry};
-use crate::setup::inspect::Finding;
 use crate::setup::plan::Scope;
 
 impl Planner<'_> {

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use super::HOSTS_DIR;
+use crate::setup::engine::CONTAINERD_HOSTS_DIR;
 use crate::setup::host::{Host, Version};
 use crate::setup::process::{Process, flag};
 use crate::setup::service::Service;
@@ -78,7 +78,7 @@ impl Installation {
             distribution: None,
             generated_from: is_of_k0s.then(|| "a file in /etc/k0s/containerd.d".to_owned()),
             config,
-            hosts_dir: HOSTS_DIR.into(),
+            hosts_dir: CONTAINERD_HOSTS_DIR.into(),
             socket: flag(args, &["--address", "-a"])
                 .pop()
                 .unwrap_or(SOCKET)

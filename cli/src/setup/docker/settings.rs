@@ -7,13 +7,20 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::{COMMAND_LINE, PROXIES, SETTINGS};
 use crate::setup::documents;
+use crate::setup::engine::DOCKER_SETTINGS;
+use crate::setup::finding::Finding;
 use crate::setup::host::{Host, parse_version};
-use crate::setup::inspect::Finding;
 use crate::setup::process::{Process, flag};
 use crate::setup::service::Service;
 
+/// The keys in `proxies`, which are flags too, and the variables that they override.
+pub(super) const PROXIES: [(&str, &str); 3] = [
+    ("http-proxy", "HTTP_PROXY"),
+    ("https-proxy", "HTTPS_PROXY"),
+    ("no-proxy", "NO_PROXY"),
+];
+pub(super) const COMMAND_LINE: &str = "dockerd's command line";
 const INFO_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_INFO_BYTES: u64 = 1 << 20;
 
@@ -36,7 +43,11 @@ impl Docker {
         let process = Process::daemons(host, "dockerd").next();
         let mut args = service.args.clone();
         args.extend(process.iter().flat_map(|process| process.args.clone()));
-        let path = PathBuf::from(flag(&args, &["--config-file"]).pop().unwrap_or(SETTINGS));
+        let path = PathBuf::from(
+            flag(&args, &["--config-file"])
+                .pop()
+                .unwrap_or(DOCKER_SETTINGS),
+        );
         let settings = documents::json(&path, &host.read(&path)?.unwrap_or_default())?;
         for (key, name) in PROXIES {
             if let Some(value) = settings["proxies"][key]

@@ -7,10 +7,10 @@ use std::path::Path;
 
 use toml_edit::{Array, Value};
 
-use super::documents::strings;
-use super::journal::MARK;
-use super::plan::{Change, Context, Plan, Scope};
-use super::podman::Settings;
+use super::settings::Settings;
+use crate::setup::documents::strings;
+use crate::setup::engine::MARK;
+use crate::setup::plan::{Change, Context, Plan, Scope};
 
 const SCRIPTS: &str = "/etc/containers/dfnode";
 /// Where podman looks for a runtime, in its order.
