@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow};
-use dfnode_proxy::Ca;
+use dfnode_proxy::{Ca, is_own_certificate};
 
 use crate::args::{CaArgs, CaCommand};
 use crate::config::node_folder;
@@ -55,7 +55,7 @@ fn install(data: &Path) -> Result<Exit, Failure> {
     let ca = load_or_create(data)?;
     let certificate = Ca::certificate_path(data);
     print::note(format!("the certificate is {}", certificate.display()));
-    let host = Host::new(Path::new("/"));
+    let host = Host::new(Path::new("/"), print::note);
     let store = Store::of(&host);
     if !rustix::process::geteuid().is_root() {
         let what = format!(
@@ -64,7 +64,7 @@ fn install(data: &Path) -> Result<Exit, Failure> {
         );
         return Err(Failure::new(Exit::Other, anyhow!(what)));
     }
-    store.install(&host, ca.pem())?;
+    store.install(&host, ca.pem(), is_own_certificate)?;
     print::note(
         "added it to the system's trust store; running programs may need a restart \
          (dockerd and containerd do)",
@@ -73,8 +73,8 @@ fn install(data: &Path) -> Result<Exit, Failure> {
 }
 
 fn remove(data: &Path) -> Result<Exit, Failure> {
-    let host = Host::new(Path::new("/"));
-    Store::of(&host).remove(&host)?;
+    let host = Host::new(Path::new("/"), print::note);
+    Store::of(&host).remove(&host, is_own_certificate)?;
     for path in [Ca::key_path(data), Ca::certificate_path(data)] {
         match fs::remove_file(&path) {
             Ok(()) => print::note(format!("removed {}", path.display())),

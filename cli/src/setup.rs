@@ -1,9 +1,10 @@
 //! `dfnode setup`: configures a container engine to pull through this host's node.
 //!
 //! Each engine's module reads the effective configuration from a [`host::Host`] and fills a [`Plan`]. `--write` applies
-//! the plan through a [`Journal`], then inspects the host again and reports what it finds. No engine is restarted,
+//! the plan through a journal, then inspects the host again and reports what it finds. No engine is restarted,
 //! because that can stop containers.
 
+mod apply;
 mod containerd;
 mod docker;
 mod documents;
@@ -27,7 +28,9 @@ mod variables;
 mod watch;
 
 use std::net::SocketAddr;
-use std::path::{Component, PathBuf};
+use std::path::{Component, Path, PathBuf};
+
+use dfnode_proxy::{Ca, is_own_certificate};
 
 use crate::args::SetupArgs;
 use crate::config::{node_folder, read_default_file};
@@ -35,17 +38,18 @@ use crate::exit::{Exit, Failure};
 use crate::value_parsers::StatusAddr;
 use crate::{ca, print};
 
-use engine::{Engine, HOSTS_FILE, Mode};
+use engine::{Engine, Mode};
 use host::Host;
 use inspect::Survey;
-use journal::Journal;
-use plan::{Plan, Scope};
+use plan::Plan;
 
 /// `dfnode setup …`.
 pub(crate) fn command(args: &SetupArgs) -> Result<Exit, Failure> {
     check(args)?;
     if args.undo {
-        return undo(args);
+        let host = Host::new(&args.root, print::note);
+        print::note(apply::undo(&host, args.engine, args.hosts_dir.as_deref())?);
+        return Ok(Exit::Ok);
     }
     let in_file = read_default_file()?.and_then(|values| values.proxy);
     let proxy = proxy_addr(args.proxy, in_file)?;
@@ -55,22 +59,20 @@ pub(crate) fn command(args: &SetupArgs) -> Result<Exit, Failure> {
         None => (node_folder(args.data.as_deref())?, probe::check(proxy)),
     };
     let survey = Survey {
-        root: &args.root,
-        proxy,
-        data: &data,
-        hosts_dir: args.hosts_dir.as_deref(),
+        hosts_dir: args.hosts_dir.clone(),
+        ..survey(&args.root, proxy, &data)
     };
     if args.watch {
-        return watch::run(args, &survey);
+        return watch::run(args, &survey, || write(args, &survey, &data));
     }
     if args.write {
         answer?;
-        return write(args, &survey);
+        return write(args, &survey, &data);
     }
     let mut plans = survey.plans(args.engine, args.mode)?;
     for plan in &mut plans {
         if let Err(silent) = &answer {
-            plan.lacks(Scope::All, &silent.problem, &silent.remedy);
+            plan.block(silent);
         }
         print::line(report::describe(plan))?;
     }
@@ -119,20 +121,29 @@ fn proxy_addr(
     }
 }
 
-fn write(args: &SetupArgs, survey: &Survey<'_>) -> Result<Exit, Failure> {
-    let host = Host::new(&args.root);
-    let mut journal = Journal::of_engine(&host, args.engine, survey.hosts_dir)?;
-    let plans = survey.plans(args.engine, args.mode)?;
-    // An engine that uses the proxy without trusting it cannot pull, so trust comes first.
-    if plans.iter().any(|plan| plan.untrusted) {
-        trust::add(&host, ca::load_or_create(survey.data)?.pem())?;
+/// Describes the host under `root`, whose node has this proxy address and data folder.
+pub(crate) fn survey(root: &Path, proxy: SocketAddr, data: &Path) -> Survey {
+    Survey {
+        host: Host::new(root, print::note),
+        proxy,
+        certificate: Ca::certificate_path(data),
+        has_upstream: matches!(read_default_file(), Ok(Some(file)) if file.upstream_proxy.is_some()),
+        hosts_dir: None,
     }
-    for change in plans.iter().flat_map(|plan| &plan.changes) {
-        journal.write(&change.path, &change.text)?;
-    }
-    for path in plans.iter().flat_map(|plan| &plan.obsolete) {
-        journal.restore(path)?;
-    }
+}
+
+fn write(args: &SetupArgs, survey: &Survey, data: &Path) -> Result<Exit, Failure> {
+    let authority = || match ca::load_or_create(data) {
+        Ok(ca) => Ok(ca.pem().to_owned()),
+        Err(failure) => Err(failure.error),
+    };
+    apply::write(
+        survey,
+        args.engine,
+        args.mode,
+        authority,
+        is_own_certificate,
+    )?;
     let mut exit = Exit::Ok;
     for plan in survey.plans(args.engine, args.mode)? {
         print::note(report::describe(&plan));
@@ -141,25 +152,6 @@ fn write(args: &SetupArgs, survey: &Survey<'_>) -> Result<Exit, Failure> {
         }
     }
     Ok(exit)
-}
-
-fn undo(args: &SetupArgs) -> Result<Exit, Failure> {
-    let host = Host::new(&args.root);
-    let restored = Journal::of_engine(&host, args.engine, args.hosts_dir.as_deref())?.undo()?;
-    if args.hosts_dir.is_none() {
-        trust::remove_if_unused(&host)?;
-    }
-    if restored.is_empty() {
-        print::note("nothing to undo: found no files written by dfnode");
-    } else if args.engine == Engine::Podman
-        || restored.iter().all(|path| path.ends_with(HOSTS_FILE))
-    {
-        print::note("There is nothing to restart.");
-    } else {
-        let service = service::Service::load(&host, engine::name(args.engine));
-        print::note(format!("Then: {}", service.restart()));
-    }
-    Ok(Exit::Ok)
 }
 
 #[cfg(test)]

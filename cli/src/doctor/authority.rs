@@ -9,6 +9,7 @@ use x509_parser::pem::parse_x509_pem;
 
 use super::node::{RESTART, Subject};
 use super::page::{Check, list};
+use crate::print;
 use crate::setup::host::Host;
 use crate::setup::trust;
 
@@ -89,13 +90,15 @@ fn certificate(text: &str, needs_trust: bool) -> Option<Check> {
     if !needs_trust {
         return Some(Check::ok(TOPIC, valid));
     }
-    Some(if trust::is_trusted(&Host::new(Path::new("/")), text) {
-        Check::ok(TOPIC, format!("{valid}, and this system trusts it"))
-    } else {
-        Check::fail(
-            TOPIC,
-            "this system does not trust the node's certificate authority",
-            "run `sudo dfnode ca install`, then restart the engines; `dfnode ca remove` deletes an unused one",
-        )
-    })
+    Some(
+        if trust::is_trusted(&Host::new(Path::new("/"), print::note), text) {
+            Check::ok(TOPIC, format!("{valid}, and this system trusts it"))
+        } else {
+            Check::fail(
+                TOPIC,
+                "this system does not trust the node's certificate authority",
+                "run `sudo dfnode ca install`, then restart the engines; `dfnode ca remove` deletes an unused one",
+            )
+        },
+    )
 }

@@ -15,7 +15,8 @@ use crate::setup::inspect::{self, EngineReport};
 /// Reads the configuration of this host's engines, or of those under `root`.
 pub(super) fn find(subject: &Subject, root: Option<&Path>) -> Vec<EngineReport> {
     let proxy = subject.proxy().unwrap_or(super::node::DEFAULT_PROXY);
-    inspect::engines(root.unwrap_or_else(|| Path::new("/")), proxy, &subject.data)
+    let root = root.unwrap_or_else(|| Path::new("/"));
+    inspect::engines(&crate::setup::survey(root, proxy, &subject.data))
 }
 
 /// Whether there are engines, and none of them needs the certificate authority.

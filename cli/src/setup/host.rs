@@ -28,6 +28,8 @@ pub(super) type Version = (u32, u32);
 #[derive(Clone, Debug)]
 pub(crate) struct Host {
     root: PathBuf,
+    /// Tells the administrator of a change.
+    pub(super) note: fn(String),
     /// Contents to show instead of those on disk. `None` hides a file.
     pub(super) overlay: BTreeMap<PathBuf, Option<String>>,
     /// Folders to hide while they show no files.
@@ -35,10 +37,11 @@ pub(crate) struct Host {
 }
 
 impl Host {
-    /// The host whose folders are mounted under `root`, as it is on disk.
-    pub(crate) fn new(root: &Path) -> Self {
+    /// The host whose folders are mounted under `root`, as it is on disk. `note` gets a line for each change.
+    pub(crate) fn new(root: &Path, note: fn(String)) -> Self {
         Self {
             root: root.to_owned(),
+            note,
             overlay: BTreeMap::new(),
             hidden_if_empty: BTreeSet::new(),
         }

@@ -1,7 +1,7 @@
 //! Finds a host's engines and how each reaches the node. It changes nothing.
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::ValueEnum as _;
 
@@ -34,19 +34,13 @@ pub(crate) struct EngineReport {
     pub(crate) findings: Vec<Finding>,
 }
 
-/// Lists the engines of the host under `root`, for the node with this proxy address and data folder.
-pub(crate) fn engines(root: &Path, proxy: SocketAddr, data: &Path) -> Vec<EngineReport> {
-    let survey = Survey {
-        root,
-        proxy,
-        data,
-        hosts_dir: None,
-    };
-    let host = Host::new(root);
+/// Lists the engines of the surveyed host.
+pub(crate) fn engines(survey: &Survey) -> Vec<EngineReport> {
+    let host = &survey.host;
     let mut reports = Vec::new();
     for &engine in Engine::value_variants()
         .iter()
-        .filter(|engine| is_installed(&host, **engine))
+        .filter(|engine| is_installed(host, **engine))
     {
         let plans = survey
             .in_use(engine)
@@ -58,7 +52,7 @@ pub(crate) fn engines(root: &Path, proxy: SocketAddr, data: &Path) -> Vec<Engine
         });
         let pulling = plans
             .into_iter()
-            .filter(|plan| !only_serves_docker(&host, engine, plan));
+            .filter(|plan| !only_serves_docker(host, engine, plan));
         reports.extend(pulling.map(|plan| summarize(engine, plan)));
     }
     reports
@@ -109,14 +103,21 @@ fn is_installed(host: &Host, engine: Engine) -> bool {
 }
 
 /// The host to inspect, and its node.
-pub(super) struct Survey<'a> {
-    pub(super) root: &'a Path,
-    pub(super) proxy: SocketAddr,
-    pub(super) data: &'a Path,
-    pub(super) hosts_dir: Option<&'a Path>,
+#[derive(Debug)]
+pub(crate) struct Survey {
+    /// The host as it is on disk.
+    pub(crate) host: Host,
+    /// The address on which the node's proxy listens.
+    pub(crate) proxy: SocketAddr,
+    /// The file of the node's certificate authority, which need not exist.
+    pub(crate) certificate: PathBuf,
+    /// Whether the node's configuration file names an upstream proxy.
+    pub(crate) has_upstream: bool,
+    /// The only folder that may be changed.
+    pub(crate) hosts_dir: Option<PathBuf>,
 }
 
-impl Survey<'_> {
+impl Survey {
     /// Returns a plan for each installation of an engine. Without `mode`, one that covers all registries is kept.
     pub(super) fn plans(&self, engine: Engine, mode: Option<Mode>) -> Result<Vec<Plan>, Finding> {
         if mode.is_none()
@@ -138,14 +139,15 @@ impl Survey<'_> {
     }
 
     fn in_mode(&self, engine: Engine, mode: Option<Mode>) -> Result<Vec<Plan>, Finding> {
-        let host = Host::new(self.root);
+        let (host, hosts_dir) = (&self.host, self.hosts_dir.as_deref());
         // Only root can read a journal. Other users see setup's changes as the administrator's.
-        let journal = Journal::of_engine(&host, engine, self.hosts_dir);
+        let journal = Journal::of_engine(host, engine, hosts_dir);
         let context = Context {
             host: journal.map_or_else(|_| host.clone(), |journal| journal.original_host()),
             proxy: reachable(self.proxy),
-            data: self.data,
-            hosts_dir: self.hosts_dir,
+            certificate: &self.certificate,
+            has_upstream: self.has_upstream,
+            hosts_dir,
         };
         let mut plans = match engine {
             Engine::Containerd => containerd::plans(&context, mode.unwrap_or(Mode::Mirror))?,

@@ -10,7 +10,6 @@ use super::engine::{self, CONTAINERD_HOSTS_DIR, DEFAULT_HOSTS, Engine, HOSTS_FIL
 use super::finding::Finding;
 use super::host::Host;
 use super::revert;
-use crate::print;
 
 /// Holds one folder for each journal. It is outside the data folder, because the node's user may write there.
 const JOURNALS: &str = "/etc/dfnode-setup";
@@ -121,7 +120,7 @@ impl<'a> Journal<'a> {
         let shown = self.host.locate(path).display().to_string();
         let current = self.host.read(path)?;
         if current.as_deref() == Some(text) {
-            print::note(format!("{shown} is up to date"));
+            (self.host.note)(format!("{shown} is up to date"));
             return Ok(());
         }
         let before = self.original(path)?;
@@ -152,7 +151,7 @@ impl<'a> Journal<'a> {
             self.save()?;
             return Err(error);
         }
-        print::note(done);
+        (self.host.note)(done);
         Ok(())
     }
 
@@ -163,14 +162,14 @@ impl<'a> Journal<'a> {
             original if original == self.host.read(path)? => {}
             Some(text) => {
                 self.host.write(path, &text, mode_for(&text))?;
-                print::note(format!("restored {shown}"));
+                (self.host.note)(format!("restored {shown}"));
             }
             None => {
                 self.host.remove(path)?;
                 // The first release keeps its backup next to the file.
                 self.host
                     .remove(Path::new(&format!("{}.dfnode-backup", path.display())))?;
-                print::note(format!("removed {shown}"));
+                (self.host.note)(format!("removed {shown}"));
             }
         }
         self.forget(path)

@@ -13,8 +13,10 @@ pub(super) struct Context<'a> {
     pub(super) host: Host,
     /// The address at which engines reach the node.
     pub(super) proxy: SocketAddr,
-    /// The node's data folder.
-    pub(super) data: &'a Path,
+    /// The file of the node's certificate authority.
+    pub(super) certificate: &'a Path,
+    /// Whether the node's configuration file names an upstream proxy.
+    pub(super) has_upstream: bool,
     /// The only folder that may be changed.
     pub(super) hosts_dir: Option<&'a Path>,
 }
@@ -115,6 +117,11 @@ impl Plan {
         if !self.manual.contains(&step) {
             self.manual.push(step);
         }
+    }
+
+    /// Adds a problem that keeps all pulls from the node.
+    pub(super) fn block(&mut self, finding: &Finding) {
+        self.lacks(Scope::All, &finding.problem, &finding.remedy);
     }
 
     /// Records that the running engine has not loaded its settings.

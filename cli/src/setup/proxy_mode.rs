@@ -11,7 +11,6 @@ use super::process::{Process, flag};
 use super::service::Service;
 use super::trust::{self, Store};
 use super::variables::{Setting, Variables};
-use crate::config::read_default_file;
 
 /// Hosts that always bypass the proxy.
 const LOCAL: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
@@ -218,7 +217,7 @@ fn node_has_upstream(context: &Context<'_>) -> bool {
         .iter()
         .filter(|node| node.args.iter().any(|arg| arg == "run"))
         .any(has_upstream)
-        || matches!(read_default_file(), Ok(Some(file)) if file.upstream_proxy.is_some())
+        || context.has_upstream
 }
 
 /// Reports the entries of `NO_PROXY` that can name a registry.

@@ -7,13 +7,11 @@ use std::process::Command;
 
 use anyhow::{Context as _, ensure};
 use clap::ValueEnum as _;
-use dfnode_proxy::{Ca, is_own_certificate};
 
 use super::engine::{Engine, drop_in};
 use super::host::Host;
 use super::journal::Journal;
 use super::plan::{Context, Plan, Scope};
-use crate::print;
 
 /// The stores of SUSE, Debian, Red Hat and Arch, each with the command that applies a change.
 const STORES: [(&str, &str); 4] = [
@@ -35,6 +33,9 @@ const GO_BUNDLES: [&str; 3] = [
 ];
 /// The engines share the certificate, so it has its own journal.
 const JOURNAL: &str = "trust";
+
+/// Tells whether a PEM text is the certificate of one of dfnode's authorities.
+pub(crate) type IsOwn = fn(&[u8]) -> bool;
 
 /// A host's trust store.
 pub(crate) struct Store {
@@ -70,8 +71,8 @@ impl Store {
     }
 
     /// Installs a certificate, which `setup --undo` then leaves in place.
-    pub(crate) fn install(&self, host: &Host, pem: &str) -> anyhow::Result<()> {
-        self.prepare(host)?;
+    pub(crate) fn install(&self, host: &Host, pem: &str, is_own: IsOwn) -> anyhow::Result<()> {
+        self.prepare(host, is_own)?;
         if host.text(&self.path) != pem {
             host.write(&self.path, pem, 0o644)?;
         }
@@ -80,26 +81,22 @@ impl Store {
     }
 
     /// Removes dfnode's certificate.
-    pub(crate) fn remove(&self, host: &Host) -> anyhow::Result<()> {
-        if !self.holds_ours(host) {
+    pub(crate) fn remove(&self, host: &Host, is_own: IsOwn) -> anyhow::Result<()> {
+        if !is_own(host.text(&self.path).as_bytes()) {
             return Ok(());
         }
         host.remove(&self.path)?;
         self.update(host)
     }
 
-    fn holds_ours(&self, host: &Host) -> bool {
-        is_own_certificate(host.text(&self.path).as_bytes())
-    }
-
-    fn prepare(&self, host: &Host) -> anyhow::Result<()> {
+    fn prepare(&self, host: &Host, is_own: IsOwn) -> anyhow::Result<()> {
         let path = self.path.display();
         ensure!(
-            !host.has(&self.path) || self.holds_ours(host),
+            !host.has(&self.path) || is_own(host.text(&self.path).as_bytes()),
             "{path} already exists and was not written by dfnode"
         );
         if self.update.is_none() {
-            print::note(format!(
+            (host.note)(format!(
                 "this system's trust store is of an unknown kind; container engines read {path}, but other programs may not"
             ));
         }
@@ -137,7 +134,7 @@ pub(super) fn check(context: &Context<'_>, plan: &mut Plan) {
     let host = &context.host;
     let store = Store::of(host);
     let installed = host.text(&store.path);
-    let pem = match fs::read_to_string(Ca::certificate_path(context.data)) {
+    let pem = match fs::read_to_string(context.certificate) {
         Err(error) if error.kind() == ErrorKind::PermissionDenied => installed.clone(),
         read => read.unwrap_or_default(),
     };
@@ -155,9 +152,9 @@ pub(super) fn check(context: &Context<'_>, plan: &mut Plan) {
 }
 
 /// Installs a certificate for as long as an engine uses the proxy.
-pub(super) fn add(host: &Host, pem: &str) -> anyhow::Result<()> {
+pub(super) fn add(host: &Host, pem: &str, is_own: IsOwn) -> anyhow::Result<()> {
     let store = Store::of(host);
-    store.prepare(host)?;
+    store.prepare(host, is_own)?;
     Journal::named(host, JOURNAL)?.write(&store.path, pem)?;
     store.update(host)
 }

@@ -10,11 +10,9 @@ use tokio::runtime::Builder;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
-use super::host::Host;
 use super::inspect::Survey;
-use super::journal::Journal;
 use super::plan::Plan;
-use super::{probe, write};
+use super::{apply, probe};
 use crate::args::SetupArgs;
 use crate::exit::{Exit, Failure};
 use crate::{print, run_on, signals};
@@ -23,21 +21,31 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Allows for one lost query, which the resolver repeats after five seconds.
 const DNS_TIMEOUT: Duration = Duration::from_secs(7);
 
-/// Follows the node until a signal or an error, then takes the changes back.
-pub(super) fn run(args: &SetupArgs, survey: &Survey<'_>) -> Result<Exit, Failure> {
+/// Follows the node until a signal or an error, then takes back the changes that `write` made.
+pub(super) fn run(
+    args: &SetupArgs,
+    survey: &Survey,
+    write: impl Fn() -> Result<Exit, Failure>,
+) -> Result<Exit, Failure> {
     let runtime = Builder::new_current_thread().enable_all().build()?;
     run_on(runtime, async {
         let outcome = tokio::select! {
             biased;
             () = signals::shutdown_requested() => Ok(Exit::Ok),
-            failure = follow(args, survey) => failure,
+            failure = follow(args, survey, write) => failure,
         };
-        let restored = restore(args);
-        outcome.and(restored)
+        let restored = apply::restore(&survey.host, args.engine, survey.hosts_dir.as_deref());
+        outcome?;
+        restored?;
+        Ok(Exit::Ok)
     })
 }
 
-async fn follow(args: &SetupArgs, survey: &Survey<'_>) -> Result<Exit, Failure> {
+async fn follow(
+    args: &SetupArgs,
+    survey: &Survey,
+    write: impl Fn() -> Result<Exit, Failure>,
+) -> Result<Exit, Failure> {
     let mut last = None;
     loop {
         let health = check(survey.proxy, args.watch_dns.as_deref()).await;
@@ -51,10 +59,10 @@ async fn follow(args: &SetupArgs, survey: &Survey<'_>) -> Result<Exit, Failure> 
                         .iter()
                         .any(Plan::has_work) =>
             {
-                write(args, survey)?;
+                write()?;
             }
             Err(problem) if has_changed => {
-                restore(args)?;
+                apply::restore(&survey.host, args.engine, survey.hosts_dir.as_deref())?;
                 print::note(format!(
                     "Waiting: {problem}; pulls go straight to the registry."
                 ));
@@ -77,10 +85,4 @@ async fn check(proxy: SocketAddr, name: Option<&str>) -> Result<(), String> {
         Ok(Ok(_)) => Ok(()),
         Ok(Err(_)) | Err(_) => Err(format!("cannot resolve {name}, so DNS does not work")),
     }
-}
-
-fn restore(args: &SetupArgs) -> Result<Exit, Failure> {
-    let host = Host::new(&args.root);
-    Journal::of_engine(&host, args.engine, args.hosts_dir.as_deref())?.undo()?;
-    Ok(Exit::Ok)
 }
