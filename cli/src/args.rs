@@ -12,9 +12,9 @@ mod node;
 use std::path::PathBuf;
 
 use clap::{ArgMatches, Args, Parser, Subcommand, ValueEnum};
+use dfnode_engines::engine::{Engine, Mode};
 use serde::{Deserialize, Serialize};
 
-use crate::setup::engine::{Engine, Mode};
 use crate::value_parsers::StatusAddr;
 
 pub(crate) use doctor::DoctorArgs;

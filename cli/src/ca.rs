@@ -5,14 +5,14 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow};
+use dfnode_engines::Host;
+use dfnode_engines::trust::Store;
 use dfnode_proxy::{Ca, is_own_certificate};
 
 use crate::args::{CaArgs, CaCommand};
 use crate::config::node_folder;
 use crate::exit::{Exit, Failure};
 use crate::print;
-use crate::setup::host::Host;
-use crate::setup::trust::Store;
 use crate::start::make_folder;
 
 /// `dfnode ca …`.

@@ -5,14 +5,12 @@
 mod authority;
 mod clock;
 mod cluster;
-mod cri;
 mod disk;
 mod engines;
 mod key;
 mod node;
 mod page;
 mod paths;
-mod pull;
 
 use std::path::Path;
 

@@ -1,35 +1,13 @@
 //! `dfnode setup`: configures a container engine to pull through this host's node.
-//!
-//! Each engine's module reads the effective configuration from a [`host::Host`] and fills a [`Plan`]. `--write` applies
-//! the plan through a journal, then inspects the host again and reports what it finds. No engine is restarted,
-//! because that can stop containers.
 
-mod apply;
-mod containerd;
-mod docker;
-mod documents;
-pub(crate) mod engine;
-mod finding;
-pub(crate) mod host;
-mod hosts_dir;
-mod hosts_file;
-pub(crate) mod inspect;
-mod journal;
-mod plan;
-mod podman;
-mod probe;
-mod process;
-mod proxy_mode;
-mod report;
-mod revert;
-mod service;
-pub(crate) mod trust;
-mod variables;
 mod watch;
 
 use std::net::SocketAddr;
 use std::path::{Component, Path, PathBuf};
 
+use dfnode_engines::engine::{Engine, Mode};
+use dfnode_engines::inspect::Survey;
+use dfnode_engines::{Host, Plan, apply, probe, report};
 use dfnode_proxy::{Ca, is_own_certificate};
 
 use crate::args::SetupArgs;
@@ -37,11 +15,6 @@ use crate::config::{node_folder, read_default_file};
 use crate::exit::{Exit, Failure};
 use crate::value_parsers::StatusAddr;
 use crate::{ca, print};
-
-use engine::{Engine, Mode};
-use host::Host;
-use inspect::Survey;
-use plan::Plan;
 
 /// `dfnode setup …`.
 pub(crate) fn command(args: &SetupArgs) -> Result<Exit, Failure> {

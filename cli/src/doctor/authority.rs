@@ -3,6 +3,8 @@
 use std::path::Path;
 use std::{fs, io};
 
+use dfnode_engines::Host;
+use dfnode_engines::trust;
 use dfnode_node::ambient;
 use dfnode_proxy::{Ca, CaError};
 use x509_parser::pem::parse_x509_pem;
@@ -10,8 +12,6 @@ use x509_parser::pem::parse_x509_pem;
 use super::node::{RESTART, Subject};
 use super::page::{Check, list};
 use crate::print;
-use crate::setup::host::Host;
-use crate::setup::trust;
 
 const TOPIC: &str = "ca";
 const RENEW: &str =

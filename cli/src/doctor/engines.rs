@@ -3,14 +3,14 @@
 use std::io;
 use std::path::Path;
 
+use dfnode_engines::engine::{self, Engine, Mode};
+use dfnode_engines::inspect::{self, EngineReport};
+use dfnode_engines::pull::{Outcome, Puller};
 use dfnode_proxy::{TEST_REGISTRY, test_image_name};
 use futures::future::join_all;
 
 use super::node::Subject;
 use super::page::Check;
-use super::pull::{Outcome, Puller};
-use crate::setup::engine::{self, Engine, Mode};
-use crate::setup::inspect::{self, EngineReport};
 
 /// Reads the configuration of this host's engines, or of those under `root`.
 pub(super) fn find(subject: &Subject, root: Option<&Path>) -> Vec<EngineReport> {

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::anyhow;
+use dfnode_engines::inspect::reachable;
 use dfnode_node::Warning;
 use dfnode_node::checkup::Checkup;
 use dfnode_node::control::{Client, ClientError};
@@ -21,7 +22,6 @@ use crate::args::DoctorArgs;
 use crate::config::{SYSTEM_DATA, Settings};
 use crate::data_dir::{DataDir, find};
 use crate::exit::Failure;
-use crate::setup::inspect::reachable;
 use crate::value_parsers::StatusAddr;
 
 const TOPIC: &str = "node";

@@ -5,14 +5,13 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use dfnode_engines::inspect::Survey;
+use dfnode_engines::{Plan, apply, probe};
 use tokio::net::lookup_host;
 use tokio::runtime::Builder;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
-use super::inspect::Survey;
-use super::plan::Plan;
-use super::{apply, probe};
 use crate::args::SetupArgs;
 use crate::exit::{Exit, Failure};
 use crate::{print, run_on, signals};

@@ -1,0 +1,66 @@
+//! The plan for one containerd, while it is being made.
+
+use std::path::PathBuf;
+
+use super::config::{Config, File};
+use super::installation::Installation;
+use crate::engine::Mode;
+use crate::finding::Finding;
+use crate::plan::{Change, Context, Plan, Scope};
+
+pub(super) struct Planner<'a> {
+    pub(super) context: &'a Context<'a>,
+    pub(super) installation: &'a Installation,
+    pub(super) config: Config,
+    pub(super) plan: Plan,
+}
+
+impl<'a> Planner<'a> {
+    pub(super) fn new(
+        context: &'a Context<'a>,
+        installation: &'a Installation,
+        mode: Mode,
+    ) -> Result<Self, Finding> {
+        let config = Config::load(&context.host, installation)?;
+        let owner = installation
+            .distribution
+            .map(|name| format!(" of {name}"))
+            .unwrap_or_default();
+        let mut plan = Plan::new(&format!("containerd{owner}"), mode);
+        plan.has_cri = config.has_cri();
+        let socket = config.socket().filter(|path| path.starts_with('/'));
+        plan.socket = Some(socket.map_or_else(|| installation.socket.clone(), PathBuf::from));
+        Ok(Self {
+            context,
+            installation,
+            config,
+            plan,
+        })
+    }
+
+    pub(super) fn generated_remedy(&self) -> Option<String> {
+        let Installation {
+            generated_from,
+            restart,
+            ..
+        } = self.installation;
+        let (source, url) = (generated_from.as_ref()?, self.context.url());
+        Some(format!(
+            "make {url} the first endpoint of the mirror \"*\" and of every other mirror in {source}, then: {restart}"
+        ))
+    }
+
+    pub(super) fn change(&mut self, file: File, problem: String, excerpt: String) {
+        if let Some(remedy) = self.generated_remedy() {
+            return self.plan.lacks(Scope::All, problem, remedy);
+        }
+        let change = Change {
+            text: file.document.to_string(),
+            path: file.path,
+            scope: Scope::All,
+            problem,
+            excerpt,
+        };
+        self.plan.needs(&self.context.host, change);
+    }
+}

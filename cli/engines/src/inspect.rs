@@ -1,0 +1,181 @@
+//! Finds a host's engines and how each reaches the node. It changes nothing.
+
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::path::PathBuf;
+
+use clap::ValueEnum as _;
+
+use crate::engine::{DOCKER_SETTINGS, Engine, Mode, drop_in, name};
+use crate::finding::Finding;
+use crate::host::Host;
+use crate::journal::Journal;
+use crate::plan::{Context, Plan, Scope};
+use crate::{containerd, docker, podman, proxy_mode, report};
+
+/// The state of one engine.
+#[derive(Debug)]
+pub struct EngineReport {
+    /// Its kind.
+    pub engine: Engine,
+    /// Such as `docker` or `containerd of k3s`.
+    pub name: String,
+    /// How it reaches the node, if it does.
+    pub route: Option<Mode>,
+    /// Whether only Docker Hub images use that route.
+    pub hub_only: bool,
+    /// Whether some pulls may bypass the node even if a test pull does not.
+    pub has_exceptions: bool,
+    /// The daemon's socket on the host.
+    pub socket: Option<PathBuf>,
+    /// Whether that socket serves the Container Runtime Interface.
+    pub has_cri: bool,
+    /// The folder of its `hosts.toml` files on the host.
+    pub hosts_dir: Option<PathBuf>,
+    /// Empty if all pulls go through the node.
+    pub findings: Vec<Finding>,
+}
+
+/// Lists the engines of the surveyed host.
+pub fn engines(survey: &Survey) -> Vec<EngineReport> {
+    let host = &survey.host;
+    let mut reports = Vec::new();
+    for &engine in Engine::value_variants()
+        .iter()
+        .filter(|engine| is_installed(host, **engine))
+    {
+        let plans = survey
+            .in_use(engine)
+            .map_or_else(|| survey.in_mode(engine, None), Ok);
+        let plans = plans.unwrap_or_else(|refusal| {
+            let mut plan = Plan::new(name(engine), Mode::Proxy);
+            plan.manual.push((Scope::All, refusal));
+            vec![plan]
+        });
+        let pulling = plans
+            .into_iter()
+            .filter(|plan| !only_serves_docker(host, engine, plan));
+        reports.extend(pulling.map(|plan| summarize(engine, plan)));
+    }
+    reports
+}
+
+/// Whether this is the containerd that comes with docker, and never pulls.
+fn only_serves_docker(host: &Host, engine: Engine, plan: &Plan) -> bool {
+    engine == Engine::Containerd
+        && plan.hosts_dir.is_some()
+        && !plan.has_cri
+        && is_installed(host, Engine::Docker)
+        && host.program("nerdctl").is_none()
+}
+
+fn summarize(engine: Engine, plan: Plan) -> EngineReport {
+    let remedy = format!("run as root: dfnode setup {} --write", name(engine));
+    let findings = plan
+        .pending()
+        .map(|change| change.problem.as_str())
+        .chain(plan.untrusted.then_some(report::UNTRUSTED))
+        .map(|problem| Finding::new(problem, &remedy))
+        .chain(plan.manual.iter().map(|(_, step)| step.clone()))
+        .collect();
+    EngineReport {
+        engine,
+        route: plan.reaches_node().then_some(plan.mode),
+        has_exceptions: plan.misses(Scope::Some) || plan.misses(Scope::Reload),
+        name: plan.name,
+        hub_only: plan.hub_only,
+        socket: plan.socket,
+        has_cri: plan.has_cri,
+        hosts_dir: plan.hosts_dir,
+        findings,
+    }
+}
+
+/// Whether the host has the engine. A mounted host may show only its settings.
+fn is_installed(host: &Host, engine: Engine) -> bool {
+    let (program, settings) = match engine {
+        Engine::Containerd if containerd::is_bundled(host) => return true,
+        Engine::Containerd => ("containerd", "/etc/containerd"),
+        Engine::Docker => ("dockerd", DOCKER_SETTINGS),
+        Engine::Podman => ("podman", "/etc/containers/containers.conf"),
+        Engine::Crio => ("crio", "/etc/crio"),
+    };
+    host.program(program).is_some()
+        || !host.is_local() && (host.has(settings) || host.has(drop_in(engine)))
+}
+
+/// The host to inspect, and its node.
+#[derive(Debug)]
+pub struct Survey {
+    /// The host as it is on disk.
+    pub host: Host,
+    /// The address on which the node's proxy listens.
+    pub proxy: SocketAddr,
+    /// The file of the node's certificate authority, which need not exist.
+    pub certificate: PathBuf,
+    /// Whether the node's configuration file names an upstream proxy.
+    pub has_upstream: bool,
+    /// The only folder that may be changed.
+    pub hosts_dir: Option<PathBuf>,
+}
+
+impl Survey {
+    /// Returns a plan for each installation of an engine. Without `mode`, one that covers all registries is kept.
+    ///
+    /// # Errors
+    /// If its settings cannot be read, or rule the mode out.
+    pub fn plans(&self, engine: Engine, mode: Option<Mode>) -> Result<Vec<Plan>, Finding> {
+        if mode.is_none()
+            && self.hosts_dir.is_none()
+            && let Some(plans) = self.in_use(engine)
+            && !plans.iter().any(|plan| plan.hub_only)
+        {
+            return Ok(plans);
+        }
+        self.in_mode(engine, mode)
+    }
+
+    /// Returns the plans for the mode that the engine's files are set to.
+    fn in_use(&self, engine: Engine) -> Option<Vec<Plan>> {
+        [Mode::Proxy, Mode::Mirror]
+            .into_iter()
+            .filter_map(|mode| self.in_mode(engine, Some(mode)).ok())
+            .find(|plans| !plans.iter().any(|plan| plan.misses(Scope::All)))
+    }
+
+    fn in_mode(&self, engine: Engine, mode: Option<Mode>) -> Result<Vec<Plan>, Finding> {
+        let (host, hosts_dir) = (&self.host, self.hosts_dir.as_deref());
+        // Only root can read a journal. Other users see setup's changes as the administrator's.
+        let journal = Journal::of_engine(host, engine, hosts_dir);
+        let context = Context {
+            host: journal.map_or_else(|_| host.clone(), |journal| journal.original_host()),
+            proxy: reachable(self.proxy),
+            certificate: &self.certificate,
+            has_upstream: self.has_upstream,
+            hosts_dir,
+        };
+        let mut plans = match engine {
+            Engine::Containerd => containerd::plans(&context, mode.unwrap_or(Mode::Mirror))?,
+            Engine::Docker => vec![docker::plan(&context, mode)?],
+            Engine::Podman => vec![podman::plan(&context)?],
+            Engine::Crio => vec![proxy_mode::crio(&context)?],
+        };
+        let mut obsolete = context.host.overlay;
+        for change in plans.iter().flat_map(|plan| &plan.changes) {
+            obsolete.remove(&change.path);
+        }
+        if let Some(first) = plans.first_mut() {
+            first.obsolete = obsolete.into_keys().collect();
+        }
+        Ok(plans)
+    }
+}
+
+/// Replaces a wildcard listen address by loopback.
+pub fn reachable(mut proxy: SocketAddr) -> SocketAddr {
+    match &mut proxy {
+        SocketAddr::V4(any) if any.ip().is_unspecified() => any.set_ip(Ipv4Addr::LOCALHOST),
+        SocketAddr::V6(any) if any.ip().is_unspecified() => any.set_ip(Ipv6Addr::LOCALHOST),
+        SocketAddr::V4(_) | SocketAddr::V6(_) => {}
+    }
+    proxy
+}

@@ -1,0 +1,174 @@
+//! The changes that one engine needs, and the problems that setup cannot solve itself.
+
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+
+use crate::engine::Mode;
+use crate::finding::Finding;
+use crate::host::Host;
+
+/// The input of every engine's planner.
+pub(crate) struct Context<'a> {
+    /// The host without setup's earlier changes.
+    pub(crate) host: Host,
+    /// The address at which engines reach the node.
+    pub(crate) proxy: SocketAddr,
+    /// The file of the node's certificate authority.
+    pub(crate) certificate: &'a Path,
+    /// Whether the node's configuration file names an upstream proxy.
+    pub(crate) has_upstream: bool,
+    /// The only folder that may be changed.
+    pub(crate) hosts_dir: Option<&'a Path>,
+}
+
+impl Context<'_> {
+    /// Returns the node's URL.
+    pub(crate) fn url(&self) -> String {
+        format!("http://{}", self.proxy)
+    }
+
+    /// Whether a mirror's or proxy's URL names the node.
+    pub(crate) fn is_node(&self, url: &str) -> bool {
+        let url = url.trim_end_matches('/').trim_end_matches("/v2");
+        url.replace("//localhost:", "//127.0.0.1:") == self.url()
+    }
+}
+
+/// Which pulls a problem keeps from the node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Scope {
+    /// All pulls.
+    All,
+    /// All pulls, until a command loads files that are already correct.
+    Reload,
+    /// Those of some registries or users.
+    Some,
+}
+
+/// A file that the engine needs.
+#[derive(Debug)]
+pub(crate) struct Change {
+    pub(crate) path: PathBuf,
+    pub(crate) text: String,
+    pub(crate) scope: Scope,
+    /// What is wrong without the change.
+    pub(crate) problem: String,
+    /// The essential lines. The whole text is never shown, because it may hold passwords.
+    pub(crate) excerpt: String,
+}
+
+/// The state of one engine.
+#[derive(Debug)]
+pub struct Plan {
+    pub(crate) name: String,
+    pub(crate) mode: Mode,
+    pub(crate) hub_only: bool,
+    pub(crate) socket: Option<PathBuf>,
+    pub(crate) has_cri: bool,
+    pub(crate) hosts_dir: Option<PathBuf>,
+    /// All changes in the order of writing, including those already made.
+    pub(crate) changes: Vec<Change>,
+    /// The indexes of the changes that are not made yet.
+    pending: Vec<usize>,
+    /// Files with earlier changes that are no longer needed.
+    pub(crate) obsolete: Vec<PathBuf>,
+    /// Whether the node's certificate authority must be added to the trust store.
+    pub(crate) untrusted: bool,
+    /// The steps that are left to the administrator.
+    pub(crate) manual: Vec<(Scope, Finding)>,
+    pub(crate) notes: Vec<String>,
+}
+
+impl Plan {
+    /// An empty plan.
+    pub(crate) fn new(name: &str, mode: Mode) -> Self {
+        Self {
+            name: name.to_owned(),
+            mode,
+            hub_only: false,
+            socket: None,
+            has_cri: false,
+            hosts_dir: None,
+            changes: Vec::new(),
+            pending: Vec::new(),
+            obsolete: Vec::new(),
+            untrusted: false,
+            manual: Vec::new(),
+            notes: Vec::new(),
+        }
+    }
+
+    /// Adds a change.
+    pub(crate) fn needs(&mut self, host: &Host, change: Change) {
+        if host.read_from_disk(&change.path).ok().flatten().as_ref() != Some(&change.text) {
+            self.pending.push(self.changes.len());
+        }
+        self.changes.push(change);
+    }
+
+    /// Adds a problem that the administrator must solve.
+    pub(crate) fn lacks(
+        &mut self,
+        scope: Scope,
+        problem: impl Into<String>,
+        remedy: impl Into<String>,
+    ) {
+        let step = (scope, Finding::new(problem, remedy));
+        if !self.manual.contains(&step) {
+            self.manual.push(step);
+        }
+    }
+
+    /// Adds a problem that keeps all pulls from the node.
+    pub fn block(&mut self, finding: &Finding) {
+        self.lacks(Scope::All, &finding.problem, &finding.remedy);
+    }
+
+    /// Records that the running engine has not loaded its settings.
+    pub(crate) fn needs_restart(&mut self, command: &str) {
+        let problem = format!(
+            "the running {} has older settings and needs a restart",
+            self.name
+        );
+        self.lacks(Scope::Reload, problem, command);
+    }
+
+    /// Records that the engine reads its settings only when it starts, and was not seen running.
+    pub(crate) fn needs_start(&mut self, host: &Host, command: &str) {
+        let problem = if host.has("/proc/1") {
+            format!("{} is not running", self.name)
+        } else {
+            format!(
+                "cannot see whether {} has been restarted with these settings",
+                self.name
+            )
+        };
+        self.lacks(Scope::Reload, problem, command);
+    }
+
+    /// Returns the changes that are not made yet.
+    pub(crate) fn pending(&self) -> impl Iterator<Item = &Change> {
+        self.pending.iter().map(|index| &self.changes[*index])
+    }
+
+    /// Whether `--write` would change anything.
+    pub fn has_work(&self) -> bool {
+        self.untrusted || !self.pending.is_empty() || !self.obsolete.is_empty()
+    }
+
+    /// Whether a change or manual step of this scope is left.
+    pub(crate) fn misses(&self, scope: Scope) -> bool {
+        self.pending().any(|change| change.scope == scope)
+            || self.manual.iter().any(|(other, _)| *other == scope)
+    }
+
+    /// Whether no pull would use the node, even after a restart.
+    pub fn is_blocked(&self) -> bool {
+        self.untrusted || self.misses(Scope::All)
+    }
+
+    /// Whether pulls go through the node, possibly with exceptions.
+    pub(crate) fn reaches_node(&self) -> bool {
+        !self.is_blocked() && !self.misses(Scope::Reload)
+    }
+}

@@ -1,0 +1,37 @@
+//! Checks that the proxy responds before an engine is configured to depend on it.
+
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::time::Duration;
+
+use crate::finding::Finding;
+
+/// The connect and read timeout.
+const TIMEOUT: Duration = Duration::from_secs(3);
+/// How much of the response is read.
+const MAX_ANSWER_BYTES: u64 = 4096;
+
+/// Requests an unknown path and recognizes dfnode by the reason phrase of the 404.
+///
+/// # Errors
+/// If nothing or something else answers.
+pub fn check(proxy: SocketAddr) -> Result<(), Finding> {
+    let answer = ask(proxy).map_err(|error| {
+        let what = format!("nothing answers on {proxy} ({error})");
+        Finding::new(what, "start `dfnode run` first")
+    })?;
+    if answer.starts_with("HTTP/1.1 404 dfnode:") {
+        return Ok(());
+    }
+    let what = format!("the server on {proxy} is not dfnode's proxy");
+    Err(Finding::new(what, "give the proxy's address with --proxy"))
+}
+
+fn ask(proxy: SocketAddr) -> std::io::Result<String> {
+    let mut stream = TcpStream::connect_timeout(&proxy, TIMEOUT)?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
+    stream.write_all(b"GET /self-test HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")?;
+    let mut answer = Vec::new();
+    stream.take(MAX_ANSWER_BYTES).read_to_end(&mut answer)?;
+    Ok(String::from_utf8_lossy(&answer).into_owned())
+}
