@@ -14,12 +14,13 @@ use tokio_util::sync::CancellationToken;
 use crate::Warning;
 use crate::checkup::{Checkup, ProxyState};
 use crate::control::Service;
-use crate::driver::{Activity, Command, DownloadJob, Stats};
-use crate::further_metrics::{FurtherMetrics, MetricRow};
+use crate::counters::MetricRow;
+use crate::driver::{Activity, Command, DownloadJob};
 use crate::get::{
     Caller, Download, Fetch, GetError, GetRequest, PeerView, RemoveError, RemoveOutcome,
     RemoveRequest, Status, TaskView, check_header_count,
 };
+use crate::metrics::Metrics;
 use crate::ops::{
     AnnounceRemoval, Call, ListPeers, ListTasks, ListWarnings, OpError, Operation, Operations,
     Principal, Remove, RunCheckup, ShowStatus,
@@ -31,11 +32,10 @@ pub struct Handle {
     pub(crate) ops: Arc<Operations>,
     pub(crate) me: PeerId,
     pub(crate) activity: Arc<Activity>,
-    pub(crate) stats: Arc<Stats>,
     pub(crate) space_watches: SpaceWatches,
     pub(crate) joined: CancellationToken,
     pub(crate) stopping: CancellationToken,
-    pub(crate) metrics: Arc<FurtherMetrics>,
+    pub(crate) metrics: Metrics,
     pub(crate) routes: Arc<Routes>,
 }
 
@@ -56,6 +56,7 @@ impl Handle {
     /// Only if the node is stopping. The [`Download`] reports all other failures.
     pub async fn fetch(&self, caller: Caller, mut request: Fetch) -> Result<Download, GetError> {
         let (sender, download) = Download::channel();
+        download.measure(&self.metrics);
         if let Err(error) = check_header_count(&request.headers) {
             sender.fail(error);
             return Ok(download);
@@ -185,9 +186,14 @@ impl Handle {
         self.ops.leave.cancel();
     }
 
-    /// Adds counters to `/metrics`, which prefixes their names with `dfnode_`. Only the first call has an effect.
+    /// Adds counters to `/metrics`, which prefixes their names with `dfnode_`. Rows of the same name are summed.
     pub fn show_metrics(&self, rows: impl Fn() -> Vec<MetricRow> + Send + Sync + 'static) {
-        self.metrics.set(Box::new(rows));
+        self.metrics.add_rows(rows);
+    }
+
+    /// Returns the registry behind `/metrics`.
+    pub const fn metrics(&self) -> &Metrics {
+        &self.metrics
     }
 
     /// Adds the proxy's state to checkups. Only the first call has an effect.

@@ -3,25 +3,26 @@
 pub mod checkup;
 pub mod config;
 pub mod control;
+mod counters;
 mod driver;
 mod exports;
 mod full_disk;
-mod further_metrics;
 #[cfg(any(fuzzing, test))]
 pub mod fuzzing;
 pub mod get;
 mod handle;
 mod here;
 pub mod json;
+pub mod metrics;
 mod node;
 pub mod ops;
 mod principal;
 mod web;
 
 pub use config::Config;
+pub use counters::{Counter, MetricRow};
 pub use dfnode_base::{Warning, WarningKind};
 pub use driver::Fault;
 pub use exports::*;
-pub use further_metrics::{Counter, MetricRow};
 pub use handle::Handle;
 pub use node::{Node, StartError, StartOptions};

@@ -36,6 +36,7 @@ use crate::full_disk;
 use crate::get::{Caller, Role};
 use crate::handle::Handle;
 use crate::here::HostLocal;
+use crate::metrics::Metrics;
 use crate::ops::{self, Operations};
 use crate::web::StatusPage;
 
@@ -211,10 +212,9 @@ impl Node {
             ops,
             me: context.me,
             activity: Arc::clone(&context.activity),
-            stats: Arc::clone(&context.stats),
             space_watches: context.store.space_watches(),
             joined: context.joined.clone(),
-            metrics: Arc::default(),
+            metrics: context.metrics.clone(),
             routes: Arc::clone(&options.routes),
         };
         let (gossip, tracker) = resources.machines(&config, now);
@@ -383,6 +383,9 @@ impl Resources {
         about: NodeInfo,
         compresses: Arc<AtomicBool>,
     ) -> DriverContext {
+        let (stats, metrics) = (Arc::<Stats>::default(), Metrics::new());
+        let counted = Arc::clone(&stats);
+        metrics.add_rows(move || counted.rows());
         DriverContext {
             me: self.identity.peer(),
             identity: self.identity.clone(),
@@ -401,7 +404,8 @@ impl Resources {
             max_age: config.max_age,
             activity: Arc::new(Activity::new(about.began)),
             about,
-            stats: Arc::new(Stats::default()),
+            stats,
+            metrics,
             faults: Faults::new(config.fault),
             tasks: TaskTracker::new(),
             joined: CancellationToken::new(),

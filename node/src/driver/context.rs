@@ -28,6 +28,7 @@ use super::faults::Faults;
 use super::stats::Stats;
 use crate::get::Role;
 use crate::here::HostLocal;
+use crate::metrics::Metrics;
 
 /// Handles to the sockets, the disk and the counters.
 pub(crate) struct DriverContext {
@@ -46,6 +47,7 @@ pub(crate) struct DriverContext {
     pub(crate) max_age: Duration,
     pub(crate) about: NodeInfo,
     pub(crate) stats: Arc<Stats>,
+    pub(crate) metrics: Metrics,
     pub(crate) activity: Arc<Activity>,
     pub(crate) faults: Faults,
     pub(crate) tasks: TaskTracker,

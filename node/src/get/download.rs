@@ -4,12 +4,21 @@
 
 use std::collections::VecDeque;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
+use dfnode_base::ambient::Clock;
+use dfnode_gossip::Now;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use super::{GetError, GetEvent, GetProgress, WaitReasonCell};
+use crate::metrics::{Metric, Metrics};
+
+const DURATION: Metric = Metric::new(
+    "download_duration_seconds",
+    "Time from a local caller's request to its end",
+);
+const DURATION_BUCKETS: &[f64] = &[0.01, 0.05, 0.25, 1.0, 2.5, 10.0, 30.0, 120.0, 600.0, 3600.0];
 
 /// A download under way: dropping it leaves the download, and what was verified stays in the cache.
 #[derive(Debug)]
@@ -36,6 +45,8 @@ struct Shared {
     ready: Notify,
     fetched: Notify,
     left: CancellationToken,
+    /// Where to record the duration, and when it began.
+    measured: OnceLock<(Metrics, Now)>,
 }
 
 /// At most a restart, a start, one merged progress and an end.
@@ -80,6 +91,11 @@ impl Download {
             }
             ready.await;
         }
+    }
+
+    /// Records the time from this call to the download's end in `metrics`.
+    pub(crate) fn measure(&self, metrics: &Metrics) {
+        let _ = self.shared.measured.set((metrics.clone(), Clock::now()));
     }
 
     /// What the download waits for.
@@ -194,6 +210,15 @@ impl Shared {
 
     fn end(&self, event: Result<GetEvent, GetError>) {
         let mut queue = self.lock();
+        if let Some((metrics, began)) = self.measured.get().filter(|_| !queue.ended) {
+            let outcome = match &event {
+                Ok(_) => "done",
+                Err(_) if self.left.is_cancelled() => "abandoned",
+                Err(_) => "failed",
+            };
+            let seconds = (Clock::now() - *began).as_secs_f64();
+            metrics.observe(DURATION, DURATION_BUCKETS, &[("outcome", outcome)], seconds);
+        }
         queue.push(event);
         queue.ended = true;
         drop(queue);
@@ -304,6 +329,29 @@ mod tests {
             Some(Err(GetError::Cancelled))
         ));
         assert!(download.next().await.is_none());
+    }
+
+    #[test]
+    fn each_download_is_measured_once_by_outcome() {
+        let metrics = Metrics::new();
+        let [done, failed, left] = [(); 3].map(|()| {
+            let (sender, download) = Download::channel();
+            download.measure(&metrics);
+            (sender, download)
+        });
+        done.0
+            .send(GetEvent::Done(super::super::GetSummary::default()))
+            .unwrap();
+        failed.0.fail(GetError::NotFound);
+        drop((done, failed, left.1, left.0));
+        let page = metrics.render();
+        let counts: Vec<_> = page
+            .lines()
+            .filter(|line| line.contains("_count"))
+            .collect();
+        let once =
+            |outcome| format!("dfnode_download_duration_seconds_count{{outcome=\"{outcome}\"}} 1");
+        assert_eq!(counts, ["abandoned", "done", "failed"].map(once));
     }
 
     #[tokio::test]

@@ -1,30 +1,18 @@
-//! Renders the node's metrics for Prometheus.
-
-use prometheus_client::encoding::text::encode;
-use prometheus_client::metrics::counter::ConstCounter;
-use prometheus_client::metrics::gauge::ConstGauge;
-use prometheus_client::registry::Registry;
+//! The gauges that each scrape takes from the node's status.
 
 use crate::get::Status;
 use crate::handle::Handle;
+use crate::metrics::Metric;
 
 /// A metric's name, help text and value.
 type Row<T> = (&'static str, &'static str, T);
 
 /// Renders the current values.
 pub(super) fn render(status: &Status, handle: &Handle) -> String {
-    let mut registry = Registry::with_prefix("dfnode");
-    let further = handle.metrics.rows();
-    for (name, help, value) in handle.stats.rows().into_iter().chain(further) {
-        registry.register(name, help, ConstCounter::new(value));
-    }
     for (name, help, value) in gauges(status) {
-        registry.register(name, help, ConstGauge::new(value));
+        handle.metrics().set(Metric::new(name, help), &[], value);
     }
-    let mut text = String::new();
-    // Writing to a string does not fail.
-    let _ = encode(&mut text, &registry);
-    text
+    handle.metrics().render()
 }
 
 fn gauges(status: &Status) -> Vec<Row<i64>> {

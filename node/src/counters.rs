@@ -1,7 +1,5 @@
-//! Declares counters, and collects those of other components in the process, such as the proxy.
+//! Counters without labels, which are cheap enough to count every packet.
 
-use std::fmt;
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// A counter's name, help text and value.
@@ -45,28 +43,5 @@ impl Counter {
     /// Returns the current value.
     pub fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
-    }
-}
-
-type Rows = Box<dyn Fn() -> Vec<MetricRow> + Send + Sync>;
-
-/// The callback that supplies another component's counters.
-#[derive(Default)]
-pub(crate) struct FurtherMetrics(OnceLock<Rows>);
-
-impl FurtherMetrics {
-    pub(crate) fn set(&self, rows: Rows) {
-        // Only one component registers counters, so later calls are ignored.
-        let _ = self.0.set(rows);
-    }
-
-    pub(crate) fn rows(&self) -> Vec<MetricRow> {
-        self.0.get().map(|rows| rows()).unwrap_or_default()
-    }
-}
-
-impl fmt::Debug for FurtherMetrics {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("FurtherMetrics(…)")
     }
 }
