@@ -20,9 +20,7 @@ use crate::config::{Settings, absolute};
 use crate::data_dir::DataDir;
 use crate::exit::{Exit, Failure};
 use crate::key::{self, Membership};
-use crate::start::{
-    is_folder_in_use, make_folder, node_config, proxy_config, set_switches, start_options,
-};
+use crate::start::{is_folder_in_use, make_folder, node_config, proxy_config, start_options};
 use crate::{identity, signals};
 
 /// The retry interval while another node is releasing the data folder.
@@ -195,7 +193,8 @@ async fn start(config: Config, settings: &Settings, is_restart: bool) -> Result<
     for _ in 0..MAX_ATTEMPTS {
         match Node::start_with(config.clone(), options.clone()).await {
             Ok(node) => {
-                set_switches(&node, settings);
+                let live = settings.values.live(&config);
+                node.handle().update(|settings| *settings = live).await;
                 return Ok(node);
             }
             // The last connections of the previous node may still hold its port.

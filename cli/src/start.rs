@@ -12,7 +12,7 @@ use dfnode_node::folder;
 use dfnode_node::get::Role;
 use dfnode_node::identity::IdentityError;
 use dfnode_node::store::{OpenError, StoreConfig};
-use dfnode_node::{Config, Node, StartError, StartOptions};
+use dfnode_node::{Config, StartError, StartOptions};
 use dfnode_proxy::Config as ProxyConfig;
 use rustix::io::Errno;
 
@@ -37,11 +37,6 @@ pub(crate) fn start_options(settings: &Settings, role: Role) -> Result<StartOpti
     let mut options = StartOptions::new(routes(settings, role)?);
     options.standard_tls = settings.values.standard_tls == Some(true);
     Ok(options)
-}
-
-/// Applies the settings that are not in [`Config`], whose fields are fixed because programs may list them all.
-pub(crate) fn set_switches(node: &Node, settings: &Settings) {
-    node.set_compresses(settings.values.no_compression != Some(true));
 }
 
 /// The configuration of a node that `settings` describe.

@@ -9,6 +9,7 @@ use dfnode_http::Routes;
 use dfnode_store::{Returns, SpaceWatch, SpaceWatches};
 use dfnode_tracker::TaskId;
 use serde_json::Value;
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::Warning;
@@ -25,6 +26,7 @@ use crate::ops::{
     AnnounceRemoval, Call, ListPeers, ListTasks, ListWarnings, OpError, Operation, Operations,
     Principal, Remove, RunCheckup, ShowStatus,
 };
+use crate::settings::Settings;
 
 /// A handle to a running node. It is cheap to clone, and dropping it does not stop the node.
 #[derive(Debug, Clone)]
@@ -36,6 +38,7 @@ pub struct Handle {
     pub(crate) joined: CancellationToken,
     pub(crate) stopping: CancellationToken,
     pub(crate) metrics: Metrics,
+    pub(crate) settings: watch::Sender<Settings>,
     pub(crate) routes: Arc<Routes>,
 }
 
@@ -99,6 +102,21 @@ impl Handle {
     {
         self.ops
             .offer(move |_, who, request: O| handler(who, request));
+    }
+
+    /// Returns the settings in effect.
+    pub fn settings(&self) -> Settings {
+        self.settings.borrow().clone()
+    }
+
+    /// Changes settings, for running downloads too. Later calls of this handle find them in effect.
+    ///
+    /// `change` runs under a lock, so it must not call the node. It does not run if the node has stopped.
+    pub async fn update(&self, change: impl FnOnce(&mut Settings)) {
+        if let Ok(permit) = self.ops.commands.reserve().await {
+            self.settings.send_modify(change);
+            permit.send(Command::SettingsChanged);
+        }
     }
 
     /// Returns the node's upstream proxies, which its own proxy uses too.

@@ -17,6 +17,7 @@ pub mod metrics;
 mod node;
 pub mod ops;
 mod principal;
+mod settings;
 mod web;
 
 pub use config::Config;
@@ -26,3 +27,4 @@ pub use driver::Fault;
 pub use exports::*;
 pub use handle::Handle;
 pub use node::{Node, StartError, StartOptions};
+pub use settings::Settings;

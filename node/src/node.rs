@@ -3,13 +3,11 @@
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, RwLock};
 use std::time::Duration;
 
 use dfnode_base::ambient::{self, Clock};
 use dfnode_base::folder;
-use dfnode_base::limits::Limiter;
 use dfnode_gossip::{Gossip, Member, Now};
 use dfnode_http::Routes;
 use dfnode_source::{Source, SourceSetupError};
@@ -19,7 +17,7 @@ use dfnode_transport::compression::Compression;
 use dfnode_transport::discovery::{Discovery, DiscoveryConfig, MdnsConfig};
 use dfnode_transport::identity::{Identity, IdentityError, libp2p_peer_of};
 use dfnode_transport::{BindError, Incoming, Transport, TransportConfig};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -38,6 +36,7 @@ use crate::handle::Handle;
 use crate::here::HostLocal;
 use crate::metrics::Metrics;
 use crate::ops::{self, Operations};
+use crate::settings::Settings;
 use crate::web::StatusPage;
 
 /// Other users can reach the socket in the node's folder but cannot list the folder or read keys and cache.
@@ -116,7 +115,6 @@ pub struct Node {
     handle: Handle,
     store: Store,
     transport: Transport,
-    compresses: Arc<AtomicBool>,
     looping: JoinHandle<()>,
     tasks: TaskTracker,
     stop: CancellationToken,
@@ -190,8 +188,8 @@ impl Node {
             has_fixed_addrs: !config.advertise.is_empty(),
         };
         let (commands, commanded) = mpsc::channel(COMMANDS_AHEAD);
-        let compresses = Arc::new(AtomicBool::new(true));
-        let context = resources.context(&config, about, Arc::clone(&compresses));
+        let (settings, watched) = watch::channel(Settings::of(&config));
+        let context = resources.context(&config, about, watched);
         let ops = Arc::new(Operations {
             rows: RwLock::default(),
             commands,
@@ -215,6 +213,7 @@ impl Node {
             space_watches: context.store.space_watches(),
             joined: context.joined.clone(),
             metrics: context.metrics.clone(),
+            settings,
             routes: Arc::clone(&options.routes),
         };
         let (gossip, tracker) = resources.machines(&config, now);
@@ -249,7 +248,6 @@ impl Node {
             handle,
             store,
             transport,
-            compresses,
             looping,
             tasks,
             stop,
@@ -268,7 +266,8 @@ impl Node {
 
     /// Sets whether blocks for peers are compressed where the link is the limit. Default: yes.
     pub fn set_compresses(&self, compresses: bool) {
-        self.compresses.store(compresses, Ordering::Relaxed);
+        let settings = &self.handle.settings;
+        settings.send_modify(|settings| settings.set_compresses(compresses));
     }
 
     /// The address on which the node listens for peers.
@@ -381,27 +380,24 @@ impl Resources {
         &self,
         config: &Config,
         about: NodeInfo,
-        compresses: Arc<AtomicBool>,
+        settings: watch::Receiver<Settings>,
     ) -> DriverContext {
         let (stats, metrics) = (Arc::<Stats>::default(), Metrics::new());
         let counted = Arc::clone(&stats);
         metrics.add_rows(move || counted.rows());
+        let read = settings.clone();
         DriverContext {
             me: self.identity.peer(),
             identity: self.identity.clone(),
             data: config.data.clone(),
             transport: self.transport.clone(),
             store: self.store.clone(),
-            compression: Arc::new(Compression::new(compresses)),
+            compression: Arc::new(Compression::new(move || read.borrow().compresses())),
             source: self.source.clone(),
             here: Arc::new(HostLocal::new(self.source.clone())),
-            limits: Limits {
-                download: Limiter::of(config.limits.total),
-                upload: Limiter::of(config.limits.total),
-                task: config.limits.task,
-            },
+            limits: Limits::new(&config.limits),
             credential_key: config.keys.current().derive(CREDENTIAL_PURPOSE),
-            max_age: config.max_age,
+            settings,
             activity: Arc::new(Activity::new(about.began)),
             about,
             stats,

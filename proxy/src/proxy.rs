@@ -130,6 +130,12 @@ impl Proxy {
         self.addr
     }
 
+    /// Applies the registries and rules of `config` to new connections and requests. Its other fields are ignored.
+    pub fn update(&self, config: &Config) {
+        self.shared.hosts.list(&config.registries);
+        self.shared.rules.send_replace(config.rules.clone());
+    }
+
     /// Refuses new pulls, and resolves when those under way have finished and all connections are closed.
     ///
     /// Clients decide how long that takes, so use a timeout and then [`stop`](Self::stop).

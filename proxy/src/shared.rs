@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use dfnode_node::Handle;
 use dfnode_node::get::{ByteStream, Caller, GetError, GetRequest};
 use rustls::crypto::CryptoProvider;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{debug, info};
@@ -36,7 +36,7 @@ pub(crate) struct ProxyContext {
     pub(crate) authorizations: AuthorizationCache,
     pub(crate) authorizing: KeyedLocks<Key>,
     pub(crate) tokens: Tokens,
-    pub(crate) rules: Vec<Rule>,
+    pub(crate) rules: watch::Sender<Vec<Rule>>,
     pub(crate) prefetch: bool,
     pub(crate) timeouts: Timeouts,
     pub(crate) mirror: Origin,
@@ -83,7 +83,7 @@ impl ProxyContext {
             authorizations: AuthorizationCache::new(),
             authorizing: KeyedLocks::default(),
             tokens: Tokens::new(),
-            rules: config.rules,
+            rules: watch::Sender::new(config.rules),
             prefetch: config.prefetch,
             timeouts: config.timeouts,
             mirror,

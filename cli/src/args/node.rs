@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use clap::Args;
 use dfnode_node::limits::ByteSize;
 use dfnode_node::outbound::DirectRule;
+use dfnode_node::{Config, Settings};
 use dfnode_proxy::{HostPattern, Rule};
 use serde::{Deserialize, Serialize};
 use url::Url;
@@ -244,4 +245,13 @@ pub(crate) struct NodeArgs {
     #[arg(skip)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) get: Option<GetOptions>,
+}
+
+impl NodeArgs {
+    /// Returns the live settings of a node with these values. `config` carries those that it has fields for.
+    pub(crate) fn live(&self, config: &Config) -> Settings {
+        let mut settings = Settings::of(config);
+        settings.set_compresses(self.no_compression != Some(true));
+        settings
+    }
 }

@@ -16,9 +16,7 @@ use crate::args::EmbeddedArgs;
 use crate::config::{Origin, Settings, fallback_folders};
 use crate::exit::{Exit, Failure};
 use crate::key::{self, Membership};
-use crate::start::{
-    is_folder_in_use, is_folder_unusable, make_folder, node_config, set_switches, start_options,
-};
+use crate::start::{is_folder_in_use, is_folder_unusable, make_folder, node_config, start_options};
 use crate::threads::Threads;
 use crate::{identity, signals};
 
@@ -156,6 +154,7 @@ impl Embedded {
             }
         })?;
         let config = node_config(&settings, plan.membership.clone(), Role::Embedded)?;
+        let live = settings.values.live(&config);
         let options = start_options(&settings, Role::Embedded)?;
         let threads = Threads::of_node().map_err(Failure::from)?;
         refuse_folder_of_service(&settings)?;
@@ -165,8 +164,8 @@ impl Embedded {
             .map_err(Failure::from)?;
         match started {
             Ok(node) => {
-                set_switches(&node, &settings);
                 let handle = node.handle();
+                handle.update(|settings| *settings = live).await;
                 let stopped = threads.spawn(run(node, settings.data));
                 Ok(Self {
                     threads,

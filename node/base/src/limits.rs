@@ -2,7 +2,7 @@
 
 mod sizes;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use dfnode_gossip::Now;
@@ -69,53 +69,67 @@ pub struct Limiter(Option<Arc<Shared>>);
 
 #[derive(Debug)]
 struct Shared {
-    bucket: Mutex<Option<TokenBucket>>,
+    /// Siblings share the rate. A change wakes their waiters.
+    rate: watch::Sender<Option<ByteRate>>,
+    /// The bucket, and the last rate that it has seen.
+    bucket: Mutex<(Option<TokenBucket>, watch::Receiver<Option<ByteRate>>)>,
     origin: Instant,
-    /// Wakes waiters when the rate changes.
-    changed: watch::Sender<()>,
 }
 
 /// How long bytes that were taken have to wait, unless the rate changes.
 #[derive(Debug)]
 pub struct Wait {
     length: Duration,
-    changed: Option<watch::Receiver<()>>,
+    changed: Option<watch::Receiver<Option<ByteRate>>>,
 }
 
 impl Limiter {
-    /// Creates a limiter without a limit. This is the default.
+    /// Creates a limiter that never has a limit. This is the default.
     pub const fn unlimited() -> Self {
         Self(None)
     }
 
     /// Creates a limiter for `rate`. It uses the runtime's clock, which tests can pause.
     pub fn new(rate: ByteRate) -> Self {
-        Self::adjustable(Some(rate))
+        Self::of(Some(rate))
     }
 
-    /// A limiter for an optional rate.
+    /// A limiter for an optional rate, which may change later.
     pub fn of(rate: Option<ByteRate>) -> Self {
-        rate.map_or_else(Self::unlimited, Self::new)
+        Self::following(watch::Sender::new(rate))
     }
 
-    /// Creates a limiter whose rate can be changed with [`set`](Self::set).
+    /// Creates a limiter with a bucket of its own, whose rate is always this one's.
     #[doc(hidden)]
-    pub fn adjustable(rate: Option<ByteRate>) -> Self {
+    #[must_use]
+    pub fn sibling(&self) -> Self {
+        let shared = self.0.as_ref();
+        shared.map_or_else(Self::unlimited, |shared| {
+            Self::following(shared.rate.clone())
+        })
+    }
+
+    fn following(rate: watch::Sender<Option<ByteRate>>) -> Self {
+        let mut seen = rate.subscribe();
+        seen.mark_changed();
         Self(Some(Arc::new(Shared {
-            bucket: Mutex::new(rate.map(TokenBucket::new)),
+            rate,
+            bucket: Mutex::new((None, seen)),
             origin: Instant::now(),
-            changed: watch::Sender::new(()),
         })))
     }
 
-    /// Changes the rate for all clones of this limiter and releases current waiters.
+    /// Changes the rate for all clones and siblings, and releases their waiters.
     #[doc(hidden)]
     pub fn set(&self, rate: Option<ByteRate>) {
-        let Some(shared) = &self.0 else { return };
-        let mut bucket = shared.lock();
-        if bucket.as_ref().map(|bucket| bucket.rate) != rate {
-            *bucket = rate.map(TokenBucket::new);
-            shared.changed.send_replace(());
+        debug_assert!(
+            self.0.is_some(),
+            "`Limiter::unlimited` stays so; use `Limiter::of(None)`"
+        );
+        if let Some(shared) = &self.0 {
+            shared
+                .rate
+                .send_if_modified(|old| std::mem::replace(old, rate) != rate);
         }
     }
 
@@ -128,7 +142,7 @@ impl Limiter {
     /// The current rate, if there is a limit.
     #[doc(hidden)]
     pub fn rate(&self) -> Option<ByteRate> {
-        self.0.as_ref()?.lock().as_ref().map(|bucket| bucket.rate)
+        *self.0.as_ref()?.rate.borrow()
     }
 
     /// Whether there is no limit.
@@ -157,14 +171,16 @@ impl Limiter {
             length: Duration::ZERO,
             changed: None,
         };
-        if let Some(shared) = &self.0
-            && let Some(bucket) = shared.lock().as_mut()
-        {
+        let Some(shared) = &self.0 else { return wait };
+        let (bucket, seen) = &mut *shared.bucket.lock().unwrap_or_else(PoisonError::into_inner);
+        if seen.has_changed().unwrap_or_default() {
+            *bucket = seen.borrow_and_update().map(TokenBucket::new);
+        }
+        if let Some(bucket) = bucket {
             let micros = u64::try_from(shared.origin.elapsed().as_micros()).unwrap_or(u64::MAX);
             let now = Now::from_micros(micros);
             wait.length = bucket.take(now, bytes) - now;
-            // Subscribe under the lock, so that no rate change is missed.
-            wait.changed = (!wait.length.is_zero()).then(|| shared.changed.subscribe());
+            wait.changed = (!wait.length.is_zero()).then(|| seen.clone());
         }
         wait
     }
@@ -185,12 +201,6 @@ impl Wait {
             () = sleep(self.length) => {}
             Ok(()) = changed.changed() => {}
         }
-    }
-}
-
-impl Shared {
-    fn lock(&self) -> MutexGuard<'_, Option<TokenBucket>> {
-        self.bucket.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -216,6 +226,23 @@ mod tests {
         let seconds = start.elapsed().as_secs_f64();
         assert!((1.9..=2.0).contains(&seconds), "{seconds}");
         Limiter::unlimited().take(u64::MAX).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn siblings_follow_a_rate_with_separate_buckets() {
+        let first = Limiter::of(None);
+        let second = first.sibling();
+        assert_eq!(second.claim(1 << 30), Duration::ZERO);
+        first.set(Some(rate(1000)));
+        let waits = [&first, &second].map(|limiter| limiter.claim(10_200));
+        assert_eq!(waits, [Duration::from_secs(10); 2]);
+        let (start, wait) = (Instant::now(), second.begin(1000));
+        first.set(None);
+        wait.pass().await;
+        assert_eq!(start.elapsed(), Duration::ZERO);
+        // What was taken at an earlier rate is forgiven.
+        first.set(Some(rate(1000)));
+        assert_eq!(second.claim(200), Duration::ZERO);
     }
 
     /// Simulates consumers that saturate one bucket. Returns the time, consumer and size of each transfer.

@@ -5,9 +5,8 @@ use std::net::SocketAddr;
 use std::ops::Deref;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
-use dfnode_base::limits::{ByteRate, Limiter};
+use dfnode_base::limits::Limiter;
 use dfnode_gossip::{Now, PeerId};
 use dfnode_source::Source;
 use dfnode_store::Store;
@@ -16,7 +15,7 @@ use dfnode_transport::Transport;
 use dfnode_transport::compression::Compression;
 use dfnode_transport::identity::Identity;
 use futures::future::BoxFuture;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::AbortHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -26,9 +25,11 @@ use super::access::Access;
 use super::activity::Activity;
 use super::faults::Faults;
 use super::stats::Stats;
+use crate::config::LimitsConfig;
 use crate::get::Role;
 use crate::here::HostLocal;
 use crate::metrics::Metrics;
+use crate::settings::Settings;
 
 /// Handles to the sockets, the disk and the counters.
 pub(crate) struct DriverContext {
@@ -43,8 +44,8 @@ pub(crate) struct DriverContext {
     pub(crate) limits: Limits,
     /// Keys the hashes of callers' credentials; equal in the whole cluster.
     pub(crate) credential_key: [u8; 32],
-    /// Maximum age of a validation, unless the caller sets one.
-    pub(crate) max_age: Duration,
+    /// The live settings. Never hold a borrow across an `await`.
+    pub(crate) settings: watch::Receiver<Settings>,
     pub(crate) about: NodeInfo,
     pub(crate) stats: Arc<Stats>,
     pub(crate) metrics: Metrics,
@@ -72,17 +73,37 @@ pub(crate) struct NodeInfo {
 }
 
 /// Bandwidth limits.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 pub(crate) struct Limits {
     /// The host's total download rate.
     pub(crate) download: Limiter,
     /// The host's total upload rate.
     pub(crate) upload: Limiter,
-    /// The download rate of one task, unless its caller sets one.
-    pub(crate) task: Option<ByteRate>,
+    /// The download rate of one task, unless its caller sets one. Only its siblings take bytes.
+    pub(crate) task: Limiter,
+}
+
+impl Limits {
+    pub(crate) fn new(config: &LimitsConfig) -> Self {
+        let download = Limiter::of(config.total);
+        Self {
+            upload: download.sibling(),
+            download,
+            task: Limiter::of(config.task),
+        }
+    }
 }
 
 impl DriverContext {
+    /// Brings the limiters and the store in line with the settings, and returns those.
+    pub(crate) fn apply_settings(&self) -> Settings {
+        let settings = self.settings.borrow().clone();
+        self.limits.download.set(settings.total_limit());
+        self.limits.task.set(settings.task_limit());
+        self.store.set_limits(settings.store());
+        settings
+    }
+
     /// Runs `work` in the background until it ends or the node stops.
     pub(crate) fn spawn<F>(&self, work: F) -> AbortHandle
     where

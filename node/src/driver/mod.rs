@@ -92,6 +92,8 @@ pub(crate) enum Command {
     NewestTasks(Principal, usize, oneshot::Sender<Vec<TaskView>>),
     /// Describe the cluster for a checkup.
     ClusterView(oneshot::Sender<ClusterView>),
+    /// Apply the live settings.
+    SettingsChanged,
     /// Forget a task.
     Remove(
         Principal,
@@ -289,6 +291,11 @@ impl Driver {
                 drop(reply.send(views.task_views(newest)));
             }
             Command::ClusterView(reply) => drop(reply.send(self.mesh.cluster_view())),
+            Command::SettingsChanged => {
+                let settings = self.context.apply_settings();
+                self.mesh.set_targets(&settings, &mut self.inputs.discovery);
+                self.tasks.adjust_limits();
+            }
             Command::Remove(who, request, reply) => {
                 drop(reply.send(self.remove(now, who, &request)));
             }

@@ -97,6 +97,17 @@ impl Catalog {
         }
     }
 
+    /// Changes the quota, and with it which tasks are large.
+    pub(super) fn set_quota(&mut self, quota: u64) {
+        let mut large = ByUse::default();
+        for &(used_at_ms, task) in &self.evictable.order {
+            if let Some((bytes, _)) = self.share_of(task).filter(|(bytes, _)| *bytes > quota) {
+                large.insert(used_at_ms, task, bytes);
+            }
+        }
+        (self.quota, self.large) = (quota, large);
+    }
+
     /// Applies a change to one task and updates the totals.
     fn change<T>(&mut self, task: TaskId, change: impl FnOnce(&mut Self) -> T) -> T {
         if let Some((bytes, used_at_ms)) = self.share_of(task) {

@@ -28,7 +28,8 @@ use super::{StoreConfig, StoreEvent};
 
 pub(super) struct Inner {
     pub(super) folder: PathBuf,
-    pub(super) config: StoreConfig,
+    /// No other lock is taken while this one is held.
+    config: Mutex<StoreConfig>,
     pub(super) queue: WriteQueue,
     pub(super) committer: Committer,
     pub(super) index: Index,
@@ -50,7 +51,7 @@ impl Inner {
         let catalog = Mutex::new(Catalog::new(config.cache_bytes));
         Self {
             folder,
-            config,
+            config: Mutex::new(config),
             queue: WriteQueue::new(),
             committer: Committer::new(),
             index,
@@ -64,6 +65,19 @@ impl Inner {
 
     pub(super) fn catalog(&self) -> MutexGuard<'_, Catalog> {
         self.catalog.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn config(&self) -> StoreConfig {
+        self.config
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
+    }
+
+    pub(super) fn set_config(&self, config: StoreConfig) {
+        let mut catalog = self.catalog();
+        catalog.set_quota(config.cache_bytes);
+        *self.config.lock().unwrap_or_else(PoisonError::into_inner) = config;
     }
 
     pub(super) fn path_of(&self, task: TaskId, generation: u64) -> PathBuf {
@@ -152,7 +166,9 @@ impl Inner {
             .unwrap_or_else(PoisonError::into_inner);
         loop {
             let free = self.free_bytes();
-            let room = self.catalog().try_reserve(&self.config, entry, need, free);
+            let room = self
+                .catalog()
+                .try_reserve(&self.config(), entry, need, free);
             match room {
                 SpaceDecision::Enough => return Ok(()),
                 // If the task was pinned meanwhile, the next iteration picks another.
@@ -165,7 +181,7 @@ impl Inner {
     /// Whether a task of this size would fit. Blocking.
     pub(super) fn would_fit(&self, task: Option<TaskId>, bytes: u64) -> bool {
         let free = self.free_bytes();
-        self.catalog().would_fit(&self.config, task, bytes, free)
+        self.catalog().would_fit(&self.config(), task, bytes, free)
     }
 
     pub(super) fn free_bytes(&self) -> u64 {
@@ -183,8 +199,9 @@ impl Inner {
             let victim = {
                 let mut catalog = self.catalog();
                 catalog.measure_streams();
-                let quota = self.config.cache_bytes;
-                match self.config.spare_bytes {
+                let config = self.config();
+                let quota = config.cache_bytes;
+                match config.spare_bytes {
                     Some(_) => catalog.victim_beyond(quota),
                     None if catalog.used_bytes() > quota => {
                         catalog.least_used().map(|one| one.task)

@@ -60,7 +60,7 @@ fn copy_blocks(inner: &Inner, path: &Path, found: &Indexed, kept: &mut BlockSet)
     }
     let allocated = own.metadata()?.blocks() * SECTOR_BYTES;
     let needed = layout.length().unwrap_or(0).saturating_sub(allocated);
-    if inner.free_bytes() < needed.saturating_add(inner.config.free_floor_bytes) {
+    if inner.free_bytes() < needed.saturating_add(inner.config().free_floor_bytes) {
         return Err(io::ErrorKind::StorageFull.into());
     }
     // The owner could block a normal `open` with a file lease.

@@ -101,7 +101,7 @@ impl Store {
             path: folder.to_owned(),
             source,
         };
-        let writers = (0..inner.config.writers.max(1))
+        let writers = (0..inner.config().writers.max(1))
             .map(|number| spawn(&inner, format!("store-write-{number}"), writer::run))
             .collect::<io::Result<Vec<_>>>()
             .map_err(failed)?;
@@ -131,6 +131,11 @@ impl Store {
         let _ = spawn_blocking(move || drop(self)).await;
     }
 
+    /// Changes the limits, but not the number of writers. The next [`evict_idle`](Self::evict_idle) enforces them.
+    pub fn set_limits(&self, config: StoreConfig) {
+        self.inner().set_config(config);
+    }
+
     /// Every task in the store.
     pub fn list(&self) -> Vec<TaskSummary> {
         let catalog = self.inner().catalog();
@@ -158,7 +163,7 @@ impl Store {
         let catalog = inner.catalog();
         StoreStats {
             used_bytes: catalog.used_bytes(),
-            cache_bytes: inner.config.cache_bytes,
+            cache_bytes: inner.config().cache_bytes,
             tasks: catalog.entries().len(),
             waiting_bytes: *inner.queue.waiting().borrow(),
             written_bytes: inner.written_bytes.load(Ordering::Relaxed),

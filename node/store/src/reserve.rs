@@ -114,7 +114,7 @@ impl Store {
     /// [`idle_ttl`](super::StoreConfig::idle_ttl). Call this periodically.
     pub fn evict_idle(&self) {
         self.inner().enforce_quota();
-        if let Some(ttl) = self.inner().config.idle_ttl {
+        if let Some(ttl) = self.inner().config().idle_ttl {
             let ttl = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
             let oldest = ambient::unix_millis().saturating_sub(ttl);
             self.inner().evict_unused_since(oldest);

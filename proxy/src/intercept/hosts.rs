@@ -7,6 +7,7 @@ use std::time::Duration;
 use dfnode_node::outbound::HostPattern;
 use hyper::StatusCode;
 use serde::Deserialize;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::origin::Authority;
@@ -59,9 +60,9 @@ pub(crate) enum Verdict {
 }
 
 /// Listed registries and cached probe results.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Hosts {
-    listed: Vec<HostPattern>,
+    listed: watch::Sender<Vec<HostPattern>>,
     known: Mutex<Known>,
 }
 
@@ -75,16 +76,24 @@ struct Known {
 impl Hosts {
     /// Lists the public registries and the hosts in `further`.
     pub(crate) fn new(further: &[HostPattern]) -> Self {
+        let hosts = Self::default();
+        hosts.list(further);
+        hosts
+    }
+
+    /// Replaces the hosts that are listed besides the public registries.
+    pub(crate) fn list(&self, further: &[HostPattern]) {
         let public = PUBLIC.iter().filter_map(|host| host.parse().ok());
-        Self {
-            listed: public.chain(further.iter().cloned()).collect(),
-            known: Mutex::default(),
-        }
+        self.listed
+            .send_replace(public.chain(further.iter().cloned()).collect());
     }
 
     /// Whether the host is a built-in or configured registry.
     pub(crate) fn is_listed(&self, host: &Authority) -> bool {
-        self.listed.iter().any(|pattern| pattern.matches(host))
+        self.listed
+            .borrow()
+            .iter()
+            .any(|pattern| pattern.matches(host))
     }
 
     /// Whether interception failed recently for this host.
@@ -195,7 +204,7 @@ mod tests {
     #[test]
     fn public_registries_are_known() {
         let hosts = Hosts::new(&["r.example:5000".parse().unwrap()]);
-        assert_eq!(Hosts::new(&[]).listed.len(), PUBLIC.len());
+        assert_eq!(Hosts::new(&[]).listed.borrow().len(), PUBLIC.len());
         for name in ["registry-1.docker.io", "eu.gcr.io", "r.example:5000"] {
             assert_eq!(
                 hosts.verdict(&host(name)),
@@ -204,6 +213,12 @@ mod tests {
             );
         }
         assert_eq!(hosts.verdict(&host("bank.example")), None);
+        hosts.list(&["bank.example".parse().unwrap()]);
+        let names = ["bank.example", "ghcr.io", "r.example:5000"];
+        assert_eq!(
+            names.map(|name| hosts.is_listed(&host(name))),
+            [true, true, false]
+        );
     }
 
     #[test]

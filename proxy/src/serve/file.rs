@@ -44,9 +44,9 @@ const CONTENT_HEADERS: &[HeaderName] = &[
 
 /// Whether a rule matches the request's URL.
 pub(crate) fn is_shared(shared: &ProxyContext, origin: &Origin, request: &Request<Body>) -> bool {
-    !shared.rules.is_empty()
-        && url_of(origin, request)
-            .is_some_and(|url| shared.rules.iter().any(|rule| rule.matches(&url)))
+    let rules = shared.rules.borrow();
+    !rules.is_empty()
+        && url_of(origin, request).is_some_and(|url| rules.iter().any(|rule| rule.matches(&url)))
 }
 
 /// Serves a file request.

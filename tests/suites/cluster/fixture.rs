@@ -13,7 +13,7 @@ use tempfile::TempDir;
 use url::Url;
 
 /// The timeout of every wait.
-const TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The default caller.
 pub(crate) const ME: Caller = Caller { uid: 1000 };

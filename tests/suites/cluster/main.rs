@@ -16,6 +16,7 @@ mod liars;
 mod operations;
 mod removal;
 mod restart;
+mod settings;
 mod single_responses;
 mod sizes;
 mod status;

@@ -69,14 +69,17 @@ impl Callers {
         task: TaskId,
         waiting: &Waiting,
     ) -> (Ruling, Option<VersionId>) {
-        let max_age = waiting.request.max_age.unwrap_or(self.context.max_age);
+        let max_age = waiting
+            .request
+            .max_age
+            .unwrap_or_else(|| self.context.settings.borrow().max_age());
         let of = |max_age| tracker.ruling(&task, Need::new(waiting.came, max_age));
         let joins_others = waiting
             .request
             .seen
             .is_some_and(|(seen, _)| seen == NO_VALIDATOR);
         match of(max_age) {
-            (Ruling::Unshared, _) if joins_others => of(self.context.max_age),
+            (Ruling::Unshared, _) if joins_others => of(self.context.settings.borrow().max_age()),
             ruling => ruling,
         }
     }

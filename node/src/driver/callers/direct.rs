@@ -116,7 +116,9 @@ async fn serve(
         job,
         task,
         id,
-        limiter: Limiter::of(rate.map(ByteRate::per_sec).or(context.limits.task)),
+        limiter: rate
+            .map(ByteRate::per_sec)
+            .map_or_else(|| context.limits.task.sibling(), Limiter::new),
         sink: new_sink(context, &job.request).await?,
         meta: None,
         is_plain: false,

@@ -309,7 +309,9 @@ impl Callers {
             credentialed: waiting.has_secrets,
             named: named.or_else(|| previous.map(|meta| meta.version)),
             seen: just_seen(request).map(|(version, _)| version),
-            max_age: request.max_age.unwrap_or(self.context.max_age),
+            max_age: request
+                .max_age
+                .unwrap_or_else(|| self.context.settings.borrow().max_age()),
             part,
         };
         machines

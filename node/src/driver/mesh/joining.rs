@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId};
@@ -13,6 +14,7 @@ use tracing::{info, warn};
 
 use super::{Mesh, Report};
 use crate::get::Role;
+use crate::settings::Settings;
 use crate::{Config, Warning};
 
 /// Maximum number of concurrent dials to members that answered a ping.
@@ -32,8 +34,8 @@ pub(crate) struct Joining {
     answered: BTreeSet<SocketAddr>,
     /// The dials whose push/pull is under way.
     syncing: BTreeMap<PeerId, Candidate>,
-    /// Whether the settings name members.
-    is_configured: bool,
+    /// `--join` and `--join-file`.
+    configured: (Vec<JoinTarget>, Option<PathBuf>),
     /// The targets of `--join`. A daemon that is given no members uses those of its last start.
     pub(crate) targets: Vec<JoinTarget>,
     pub(crate) remembered: Remembered,
@@ -62,7 +64,7 @@ impl Joining {
         Self {
             answered: BTreeSet::new(),
             syncing: BTreeMap::new(),
-            is_configured,
+            configured: (config.join.clone(), config.join_file.clone()),
             targets,
             remembered,
             give_up_at,
@@ -84,6 +86,20 @@ impl Joining {
 }
 
 impl Mesh {
+    /// Looks for the members that `settings` name, if those have changed.
+    pub(in crate::driver) fn set_targets(
+        &mut self,
+        settings: &Settings,
+        discovery: &mut Discovery,
+    ) {
+        let configured = (settings.join(), settings.join_file());
+        if configured != self.joining.configured {
+            self.joining.configured = configured;
+            self.joining.targets = settings.join();
+            discovery.set_targets(settings.join(), settings.join_file());
+        }
+    }
+
     /// Dials a discovered address unless it belongs to a known member.
     pub(in crate::driver) fn handle_candidate(
         &mut self,
@@ -153,7 +169,7 @@ impl Mesh {
 
     /// Explains why the node has not joined. Targets from an earlier start matter only while it is alone.
     pub(super) fn join_warnings(&self, discovery: &Discovery) -> Vec<Warning> {
-        if !self.joining.is_configured && !self.is_alone() {
+        if self.joining.configured == (Vec::new(), None) && !self.is_alone() {
             return Vec::new();
         }
         let addrs = self.gossip.members().flat_map(|member| &member.addrs);

@@ -75,7 +75,7 @@ impl Entry {
             state: watch::Sender::new(TaskState::default()),
             completion: Completion::Partial,
             disputed: None,
-            limiter: Limiter::adjustable(limit),
+            limiter: Limiter::of(limit),
             suppliers: BTreeSet::new(),
             compression_saved: 0,
             last_used_unix_ms: unix_millis(),

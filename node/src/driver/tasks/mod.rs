@@ -143,7 +143,7 @@ impl Tasks {
     }
 
     fn entry(&mut self, task: TaskId) -> &mut Entry {
-        let new = || Entry::new(None, self.context.limits.task);
+        let new = || Entry::new(None, self.context.limits.task.rate());
         self.entries.entry(task).or_insert_with(new)
     }
 
@@ -174,12 +174,19 @@ impl Tasks {
             .map_or_else(Limiter::unlimited, |entry| entry.limiter.clone())
     }
 
+    /// Applies a changed default rate limit to all tasks.
+    pub(super) fn adjust_limits(&self) {
+        for task in self.entries.keys() {
+            self.adjust_limit(*task);
+        }
+    }
+
     /// Sets a task's rate limit to the highest among its callers, so that one caller cannot slow down the others.
     fn adjust_limit(&self, task: TaskId) {
         let Some(entry) = self.entries.get(&task) else {
             return;
         };
-        let (default, mut limit) = (self.context.limits.task, None);
+        let (default, mut limit) = (self.context.limits.task.rate(), None);
         for request in entry.requests.values() {
             let own = request.local_limit.and_then(NonZeroU64::new);
             let Some(own) = own.map(ByteRate::per_sec).or(default) else {

@@ -99,7 +99,7 @@ impl Tasks {
         }
         have.subtract(&unsigned);
         let url = about.url.as_deref().and_then(|url| Url::parse(url).ok());
-        let mut entry = Entry::new(url, self.context.limits.task);
+        let mut entry = Entry::new(url, self.context.limits.task.rate());
         entry.meta = Some(meta.clone());
         // The completion mark reaches the disk before the blocks, and a crash may have come in between.
         if complete && meta.layout.blocks() == Some(have.len()) {

@@ -27,6 +27,7 @@ enum Step {
     Data(Data),
     MeasureStreams,
     FollowClock,
+    Quota(u64),
 }
 
 /// Changes to a task that bypass the catalog.
@@ -64,6 +65,7 @@ fn steps() -> impl Strategy<Value = Vec<(u8, Step)>> {
         12 => data().prop_map(Step::Data),
         1 => Just(Step::MeasureStreams),
         1 => Just(Step::FollowClock),
+        1 => (0..2 * QUOTA).prop_map(Step::Quota),
     ];
     proptest::collection::vec((0_u8..4, step), 1..80)
 }
@@ -97,6 +99,7 @@ fn apply(catalog: &mut Catalog, task: TaskId, step: &Step) {
         Step::Touch => drop(catalog.touch(task)),
         Step::Use { at_ms } => catalog.set_used_at_ms(task, at_ms),
         Step::MeasureStreams => catalog.measure_streams(),
+        Step::Quota(bytes) => catalog.set_quota(bytes),
         Step::FollowClock => {
             catalog.last_use_ms += 3_600_000;
             catalog.follow_clock();

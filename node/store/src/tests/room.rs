@@ -84,6 +84,26 @@ async fn a_reserved_task_needs_no_further_quota() {
 }
 
 #[tokio::test]
+async fn a_changed_quota_evicts_and_admits() {
+    let folder = tempfile::tempdir().unwrap();
+    let store = open(folder.path()).store;
+    let quota = |blocks: u64| StoreConfig {
+        cache_bytes: blocks * SIXTEEN,
+        ..config()
+    };
+    let forty = meta(Some(40 * SIXTEEN), "\"1\"");
+    for number in [1, 2] {
+        fill(&store, task(number), &forty, 1).await;
+    }
+    store.set_limits(quota(50));
+    store.evict_idle();
+    assert!(store.progress(task(1)).is_none());
+    store.set_limits(quota(200));
+    fill(&store, task(3), &meta(Some(150 * SIXTEEN), "\"3\""), 3).await;
+    assert!(store.progress(task(2)).is_some());
+}
+
+#[tokio::test]
 async fn oversized_files_stay_for_a_grace_period() {
     let folder = tempfile::tempdir().unwrap();
     let spare = |spare_bytes| StoreConfig {

@@ -9,7 +9,6 @@ mod sampling;
 #[cfg(test)]
 mod tests;
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::available_parallelism;
 
@@ -31,7 +30,7 @@ const MIN_SAVING: usize = 10;
 
 /// A node's state for compression, shared by its uploads.
 pub struct Compression {
-    is_enabled: Arc<AtomicBool>,
+    is_enabled: Box<dyn Fn() -> bool + Send + Sync>,
     processors: Arc<Semaphore>,
     state: Mutex<State>,
 }
@@ -45,10 +44,10 @@ struct State {
 
 impl Compression {
     /// Unless `is_enabled`, the node sends only plain blocks. It still accepts compressed ones.
-    pub fn new(is_enabled: Arc<AtomicBool>) -> Self {
+    pub fn new(is_enabled: impl Fn() -> bool + Send + Sync + 'static) -> Self {
         let processors = available_parallelism().map_or(1, usize::from);
         Self {
-            is_enabled,
+            is_enabled: Box::new(is_enabled),
             processors: Arc::new(Semaphore::new(processors.div_ceil(2))),
             state: Mutex::default(),
         }
@@ -72,7 +71,7 @@ impl Compression {
     }
 
     fn slot_for(&self, task: TaskId, digest: BlockDigest, length: usize) -> Option<Slot> {
-        if !self.is_enabled.load(Ordering::Relaxed) || length < MIN_BLOCK_BYTES as usize {
+        if !(self.is_enabled)() || length < MIN_BLOCK_BYTES as usize {
             return None;
         }
         let mut state = self.lock();
@@ -94,7 +93,7 @@ impl Compression {
         let (block, digest) = self
             .in_background(move || decompress(&input, length))
             .await?;
-        if self.is_enabled.load(Ordering::Relaxed) {
+        if (self.is_enabled)() {
             let mut state = self.lock();
             state.sampling.note(task, true);
             // The key is the digest of what the frame really holds, so a wrong block is never passed on.

@@ -32,7 +32,7 @@ fn measure(link: &mut LinkSpeed, mbit: u64) {
 }
 
 fn node_at(mbit: u64, is_enabled: bool) -> Compression {
-    let node = Compression::new(Arc::new(is_enabled.into()));
+    let node = Compression::new(move || is_enabled);
     measure(&mut node.lock().link, mbit);
     node
 }
@@ -43,7 +43,7 @@ async fn frame(node: &Compression, block: &Bytes) -> Option<Bytes> {
 
 #[tokio::test]
 async fn only_slow_links_get_compressed_blocks() {
-    let node = Compression::new(Arc::new(true.into()));
+    let node = Compression::new(|| true);
     for (seed, mbit, is_compressed) in [(1, 100, true), (2, 10_000, false), (3, 1000, true)] {
         measure(&mut node.lock().link, mbit);
         assert_eq!(

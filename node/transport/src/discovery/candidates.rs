@@ -138,6 +138,14 @@ impl Candidates {
         true
     }
 
+    /// Forgets the addresses of `--join` and `--join-file`, and lets the next dial start at once.
+    pub(crate) fn forget_targets(&mut self) {
+        let is_target = |found_by| matches!(found_by, FoundBy::Join | FoundBy::JoinFile);
+        self.entries.retain(|_, entry| !is_target(entry.found_by));
+        self.last_try = None;
+        self.note_due();
+    }
+
     /// Records whether the node has no other member. When it loses the last one, former members are dialled again.
     pub(crate) fn set_alone(&mut self, now: Now, alone: bool) {
         if alone && !self.alone {

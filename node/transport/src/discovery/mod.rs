@@ -204,6 +204,17 @@ impl Discovery {
         self.candidates.set_alone(Clock::now(), alone);
     }
 
+    /// Replaces `--join` and `--join-file`. Former targets are dialled only if they are still named.
+    pub fn set_targets(&mut self, join: Vec<JoinTarget>, join_file: Option<PathBuf>) {
+        self.targets = join.into_iter().collect();
+        self.file = join_file.map(JoinFile::new);
+        self.file_targets.clear();
+        self.outcomes = Outcomes::default();
+        self.candidates.forget_targets();
+        (self.lookups, self.looked_up) = (JoinSet::new(), None);
+        self.look();
+    }
+
     /// Whether `--join` or `--join-file` was given.
     pub fn has_targets(&self) -> bool {
         !self.targets.is_empty() || self.file.is_some()
@@ -338,6 +349,22 @@ mod tests {
         assert!(more.is_err());
         discovery.set_alone(true);
         assert_eq!(next_dial(&mut discovery).await.addr, remembered);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_the_current_targets_are_dialled() {
+        let mut discovery = Discovery::start(DiscoveryConfig {
+            join: vec!["10.0.0.1".parse().unwrap()],
+            ..DiscoveryConfig::default()
+        });
+        let first = next_dial(&mut discovery).await;
+        discovery.tried(first, Tried::Failed);
+        discovery.set_targets(vec!["10.0.0.2:7".parse().unwrap()], None);
+        for _ in 0..3 {
+            let candidate = next_dial(&mut discovery).await;
+            assert_eq!(candidate.addr.to_string(), "10.0.0.2:7");
+            discovery.tried(candidate, Tried::Failed);
+        }
     }
 
     #[tokio::test(start_paused = true)]

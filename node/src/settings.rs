@@ -1,0 +1,62 @@
+//! The settings that can change while a node runs.
+//!
+//! Code that reads its setting where it uses it, from `DriverContext::settings` or [`Handle::settings`], follows every
+//! change by itself. State that derives from a setting is updated where the driver handles `Command::SettingsChanged`.
+//!
+//! [`Handle::settings`]: crate::Handle::settings
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use dfnode_base::limits::ByteRate;
+use dfnode_store::StoreConfig;
+use dfnode_transport::discovery::JoinTarget;
+
+use crate::config::Config;
+
+/// Declares [`Settings`]. An entry reads `getter, setter: Type = value at the start;`.
+macro_rules! settings {
+    (|$config:ident| $($(#[$doc:meta])* $field:ident, $setter:ident: $kind:ty = $first:expr;)+) => {
+        /// The settings that [`Handle::update`](crate::Handle::update) changes in a running node.
+        #[derive(Debug, Clone, PartialEq, Eq)]
+        pub struct Settings {
+            $($field: $kind,)+
+        }
+
+        impl Settings {
+            /// The settings with which a node of this configuration starts.
+            pub fn of($config: &Config) -> Self {
+                Self { $($field: $first,)+ }
+            }
+
+            $(
+                $(#[$doc])*
+                pub fn $field(&self) -> $kind {
+                    Clone::clone(&self.$field)
+                }
+
+                #[doc = concat!("Sets [`", stringify!($field), "`](Self::", stringify!($field), ").")]
+                pub fn $setter(&mut self, value: $kind) {
+                    self.$field = value;
+                }
+            )+
+        }
+    };
+}
+
+settings! { |config|
+    /// The rate limit for the whole node, in each direction.
+    total_limit, set_total_limit: Option<ByteRate> = config.limits.total;
+    /// The rate limit for each download whose caller sets none.
+    task_limit, set_task_limit: Option<ByteRate> = config.limits.task;
+    /// How long a validation by the source stays fresh, unless the caller overrides it.
+    max_age, set_max_age: Duration = config.max_age;
+    /// Whether blocks for peers are compressed where the link is the limit. Default: yes.
+    compresses, set_compresses: bool = true;
+    /// The cache's limits. Unused files beyond them are evicted within seconds. The number of writers stays.
+    store, set_store: StoreConfig = config.store.clone();
+    /// The members to join. Removing one does not part the node from its cluster.
+    join, set_join: Vec<JoinTarget> = config.join.clone();
+    /// A file of members to join.
+    join_file, set_join_file: Option<PathBuf> = config.join_file.clone();
+}
