@@ -53,6 +53,8 @@ pub(crate) enum Command {
     Tasks(ListArgs),
     /// Remove a file from the cache
     Rm(RmArgs),
+    /// Make the running node apply its configuration file, and say what needs a restart
+    Reload(ListArgs),
     /// Generate or show a cluster key
     #[command(subcommand)]
     Key(KeyCommand),
@@ -179,7 +181,7 @@ pub(crate) enum ConfigCommand {
     Print(Box<NodeArgs>),
 }
 
-/// Arguments of `dfnode status`, `peers` and `tasks`.
+/// Arguments of `dfnode status`, `peers`, `tasks` and `reload`.
 #[derive(Debug, Args)]
 pub(crate) struct ListArgs {
     /// Print JSON

@@ -25,6 +25,7 @@ use crate::args::{Cli, Command, LogArgs, NodeArgs, ignore_empty_variables, leaf}
 use crate::exit::{Exit, Failure};
 
 pub(crate) use certificates::certificates;
+pub(crate) use file::DEFAULT_PATH;
 use folders::data_folder;
 pub(crate) use folders::{FOLDER_MODE, SYSTEM_DATA, fallback_folders, user_folders};
 pub(crate) use upstream::{Choice, ProxyVariables, Upstream, routes, without_login};
@@ -60,6 +61,8 @@ pub(crate) struct Settings {
     pub(crate) values: NodeArgs,
     /// The origin of each value, by key.
     origins: BTreeMap<String, Origin>,
+    /// The keys to which the file gives another value than a flag or variable does.
+    pub(crate) overridden: Vec<String>,
     /// The usual proxy variables, which apply where `values` say nothing.
     proxy_variables: ProxyVariables,
     /// The file that was read.
@@ -110,6 +113,11 @@ impl Settings {
         for key in typed.keys() {
             origins.insert(key.clone(), origin_of(key, matches));
         }
+        let overridden = from_file
+            .iter()
+            .filter(|(key, value)| typed.get(*key).is_some_and(|typed| typed != *value))
+            .map(|(key, _)| key.clone())
+            .collect();
         let values: NodeArgs = overlay(from_file, typed)?;
         let data = match &values.data {
             Some(data) => data.clone(),
@@ -118,6 +126,7 @@ impl Settings {
         Ok(Self {
             values,
             origins,
+            overridden,
             proxy_variables: ProxyVariables::read(),
             file,
             data,

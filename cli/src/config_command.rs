@@ -17,7 +17,7 @@ use crate::start::node_config;
 use crate::value_parsers::{Span, StatusAddr};
 use crate::{log, print};
 
-pub(crate) use check::check as faults;
+pub(crate) use check::{check as faults, without_key as faults_without_key};
 
 /// `dfnode config check`.
 pub(crate) fn check(args: &NodeArgs, log: &LogArgs, matches: &ArgMatches) -> Result<Exit, Failure> {

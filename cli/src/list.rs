@@ -88,7 +88,7 @@ fn find_task(tasks: &[TaskId], id: &str) -> Result<TaskId, Failure> {
 }
 
 /// Connects to the running node.
-async fn node(args: &DataDirArgs) -> Result<(DataDir, Client), Failure> {
+pub(crate) async fn node(args: &DataDirArgs) -> Result<(DataDir, Client), Failure> {
     let missed = match find(args.data.as_deref(), None).await {
         Ok(found) => return Ok(found),
         Err(missed) => missed,

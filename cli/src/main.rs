@@ -16,6 +16,7 @@ mod log;
 mod manual;
 mod print;
 mod rate;
+mod reload;
 mod run;
 mod setup;
 mod signals;
@@ -35,7 +36,8 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::runtime::{Builder, Runtime};
 
 use args::{
-    Cli, Command, ConfigCommand, LogArgs, habits, ignore_empty_variables, leaf, with_examples,
+    Cli, Command, ConfigCommand, LogArgs, NodeArgs, habits, ignore_empty_variables, leaf,
+    with_examples,
 };
 use config::Settings;
 use exit::{Exit, Failure};
@@ -87,7 +89,14 @@ fn raise_file_limit() {
 fn dispatch(cli: Cli, matches: &ArgMatches) -> Result<Exit, Failure> {
     match cli.command {
         Command::Run(args) => {
-            let settings = Settings::load(&args, &cli.log, matches)?;
+            let load = |config| {
+                let args = NodeArgs {
+                    config,
+                    ..(*args).clone()
+                };
+                Settings::load(&args, &cli.log, matches)
+            };
+            let settings = load(args.config.clone())?;
             let values = &settings.values;
             log::start(
                 values.log_format,
@@ -97,7 +106,7 @@ fn dispatch(cli: Cli, matches: &ArgMatches) -> Result<Exit, Failure> {
             for warning in &settings.warnings {
                 tracing::warn!("{warning}");
             }
-            run_on(threads::of_node()?, run::command(settings))
+            run_on(threads::of_node()?, run::command(settings, &load))
         }
         Command::Get(args) => {
             print::warnings(config::warnings::of_get(&args));
@@ -107,6 +116,7 @@ fn dispatch(cli: Cli, matches: &ArgMatches) -> Result<Exit, Failure> {
         Command::Peers(args) => run_on(one_thread(&cli.log)?, list::peers(&args)),
         Command::Tasks(args) => run_on(one_thread(&cli.log)?, list::tasks(&args)),
         Command::Rm(args) => run_on(one_thread(&cli.log)?, list::remove(args)),
+        Command::Reload(args) => run_on(one_thread(&cli.log)?, reload::command(&args)),
         Command::Completions { shell } => manual::print_completions(shell),
         Command::Man { folder } => manual::write_pages(&folder),
         Command::Doctor(args) => run_on(one_thread(&cli.log)?, doctor::command(&args)),

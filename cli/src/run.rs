@@ -1,7 +1,7 @@
 //! `dfnode run`: the daemon.
 
+use std::convert::Infallible;
 use std::io;
-use std::path::Path;
 use std::pin::{Pin, pin};
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use dfnode_node::transport::BindError;
 use dfnode_node::trusted_path::writable_key;
 use dfnode_node::{Config, Handle, Node, StartError};
 use dfnode_proxy::Proxy;
+use tokio::signal::unix::Signal;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
@@ -20,6 +21,7 @@ use crate::config::{Settings, absolute};
 use crate::data_dir::DataDir;
 use crate::exit::{Exit, Failure};
 use crate::key::{self, Membership};
+use crate::reload::{self, Load, Running};
 use crate::start::{is_folder_in_use, make_folder, node_config, proxy_config, start_options};
 use crate::{identity, signals};
 
@@ -38,24 +40,22 @@ const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The timeout for notifying peers and flushing the store, after the drain.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Runs a node until it is stopped.
-pub(crate) async fn command(settings: Settings) -> Result<Exit, Failure> {
+/// Runs a node until it is stopped. Each reload calls `load`.
+pub(crate) async fn command(settings: Settings, load: Load<'_>) -> Result<Exit, Failure> {
+    let mut hangups = signals::hangups()?;
     // Check the key first, so that a node that cannot join leaves no folder behind.
     let membership = key::membership(&settings)?;
     make_folder(&settings.data)?;
     let membership = key::membership_of_daemon(&settings, membership)?;
     announce(&membership, &settings);
-    let limit = settings
-        .values
-        .drain_timeout
-        .map_or(DRAIN_TIMEOUT, |span| span.0);
+    let mut running = Running::new(settings, &membership, load);
     // One listener serves all runs, so that no signal is lost between two of them.
     let mut signal = pin!(signals::shutdown_requested());
     let mut is_restart = false;
     loop {
-        let (node, proxy) = start_serving(&settings, &membership, is_restart).await?;
-        let running = run_until_stopped(node, proxy, limit, &settings.data, signal.as_mut());
-        if let Some(exit) = running.await? {
+        let (node, proxy) = start_serving(&running.settings, &membership, is_restart).await?;
+        let run = run_until_stopped(node, proxy, &mut running, &mut hangups, signal.as_mut());
+        if let Some(exit) = run.await? {
             return Ok(exit);
         }
         is_restart = true;
@@ -92,7 +92,6 @@ async fn start_serving(
             }
         },
     };
-    crate::systemd::report_ready(node.handle());
     info!(
         listen = %node.listen_addr(),
         proxy = proxy.as_ref().map(|proxy| format!("http://{}/", proxy.addr())),
@@ -107,27 +106,35 @@ async fn start_serving(
 async fn run_until_stopped(
     node: Node,
     proxy: Option<Proxy>,
-    drain_timeout: Duration,
-    data: &Path,
+    running: &mut Running<'_>,
+    hangups: &mut Signal,
     signal: Pin<&mut impl Future<Output = ()>>,
 ) -> Result<Option<Exit>, Failure> {
     let handle = node.handle();
     let mut stopped = Box::pin(node.stopped());
     let too_slow = |_| Failure::new(Exit::Other, anyhow!("the node did not stop in time"));
-    tokio::select! {
+    let data = running.settings.data.clone();
+    let is_renewed = tokio::select! {
         biased;
-        () = signal => {}
+        () = signal => false,
         // The node was stopped through the control socket.
         () = &mut stopped => return Ok(Some(Exit::Ok)),
-        () = identity::renewed(&handle, data) => {
-            // Only pulls are waited for, because `get` resumes by itself and can then share.
-            if let Some(proxy) = proxy {
-                let _ = timeout(drain_timeout, proxy.drain()).await;
-                proxy.stop().await;
-            }
-            handle.shutdown();
-            return timeout(STOP_TIMEOUT, stopped).await.map(|()| None).map_err(too_slow);
+        () = identity::renewed(&handle, &data) => true,
+        never = serve_reloads(&handle, proxy.as_ref(), running, hangups) => match never {},
+    };
+    let drain_timeout = running.settings.values.drain_timeout;
+    let drain_timeout = drain_timeout.map_or(DRAIN_TIMEOUT, |span| span.0);
+    if is_renewed {
+        // Only pulls are waited for, because `get` resumes by itself and can then share.
+        if let Some(proxy) = proxy {
+            let _ = timeout(drain_timeout, proxy.drain()).await;
+            proxy.stop().await;
         }
+        handle.shutdown();
+        return timeout(STOP_TIMEOUT, stopped)
+            .await
+            .map(|()| None)
+            .map_err(too_slow);
     }
     let stop = async {
         handle.announce_stop();
@@ -140,6 +147,29 @@ async fn run_until_stopped(
         biased;
         () = signals::shutdown_requested() => Ok(Some(Exit::Interrupted)),
         outcome = stop => outcome.map(|()| Some(Exit::Ok)).map_err(too_slow),
+    }
+}
+
+/// Reloads the configuration on `SIGHUP` and for `dfnode reload`.
+async fn serve_reloads(
+    node: &Handle,
+    proxy: Option<&Proxy>,
+    running: &mut Running<'_>,
+    hangups: &mut Signal,
+) -> Infallible {
+    let mut requests = reload::requests(node);
+    // systemd may ask for a reload as soon as the service is ready.
+    crate::systemd::report_ready(node.clone());
+    loop {
+        let reply = tokio::select! {
+            _ = hangups.recv() => None,
+            Some(reply) = requests.recv() => Some(reply),
+        };
+        let outcome = running.reload(node, proxy).await;
+        if let Some(reply) = reply {
+            // The client may have left.
+            let _ = reply.send(outcome);
+        }
     }
 }
 

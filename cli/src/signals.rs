@@ -1,7 +1,9 @@
 //! Signal handling.
 
+use std::io;
+
 use rustix::process::Signal;
-use tokio::signal::unix::{SignalKind, signal};
+use tokio::signal::unix::{self, SignalKind, signal};
 
 /// Handles `SIGXFSZ`, so that a write beyond `ulimit -f` fails instead of killing the process.
 ///
@@ -9,6 +11,11 @@ use tokio::signal::unix::{SignalKind, signal};
 pub(crate) fn ignore_sigxfsz() {
     // The handler outlives the dropped stream. On failure the default action stays.
     let _ = signal(SignalKind::from_raw(Signal::XFSZ.as_raw()));
+}
+
+/// Returns the stream of `SIGHUP`s. From this call on, that signal does not terminate the process.
+pub(crate) fn hangups() -> io::Result<unix::Signal> {
+    signal(SignalKind::hangup())
 }
 
 /// Resolves on `SIGINT` or `SIGTERM`.

@@ -35,6 +35,7 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("tasks --json", "the same for scripts"),
     ("rm https://example.org/a.iso", "remove it from this host's cache"),
     ("rm URL --cluster", "remove it from every host's cache"),
+    ("reload", "apply the edited configuration file (as root)"),
     ("key new", "print a key for a new cluster"),
     ("key show", "print this host's key, to copy it to another host"),
     ("ca install", "make this host trust the proxy (as root)"),

@@ -248,6 +248,22 @@ pub(crate) struct NodeArgs {
 }
 
 impl NodeArgs {
+    /// The keys that `dfnode reload` applies. All others need a restart.
+    pub(crate) const LIVE: &[&str] = &[
+        "join",
+        "join-file",
+        "no-compression",
+        "total-limit",
+        "local-limit",
+        "cache-size",
+        "cache-ttl",
+        "drain-timeout",
+        "max-age",
+        "registry",
+        "proxy-rule",
+        "log-level",
+    ];
+
     /// Returns the live settings of a node with these values. `config` carries those that it has fields for.
     pub(crate) fn live(&self, config: &Config) -> Settings {
         let mut settings = Settings::of(config);

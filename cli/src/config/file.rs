@@ -12,7 +12,7 @@ use crate::exit::Failure;
 use crate::text_file::MAX_FILE_BYTES;
 
 /// The default path of the file.
-pub(super) const DEFAULT_PATH: &str = "/etc/dfnode/dfnode.toml";
+pub(crate) const DEFAULT_PATH: &str = "/etc/dfnode/dfnode.toml";
 
 /// Reads the named file, or else the default file if it exists and is readable.
 ///

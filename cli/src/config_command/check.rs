@@ -19,6 +19,13 @@ use crate::start::proxy_config;
 
 /// Returns all errors in the settings.
 pub(crate) fn check(settings: &Settings) -> Vec<Failure> {
+    let mut faults = without_key(settings);
+    faults.extend(key::membership(settings).err());
+    faults
+}
+
+/// Like [`check`], but does not read the cluster key, which may come from a pipe.
+pub(crate) fn without_key(settings: &Settings) -> Vec<Failure> {
     let values = &settings.values;
     let files = [
         values.cacert.as_deref().map(trusted),
@@ -48,7 +55,6 @@ pub(crate) fn check(settings: &Settings) -> Vec<Failure> {
             .and_then(|level| log::check(level).err()),
     );
     faults.extend(values.join_file.iter().flat_map(|path| members(path)));
-    faults.extend(key::membership(settings).err());
     faults.extend(proxy(settings).err());
     faults
 }

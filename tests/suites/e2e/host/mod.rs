@@ -4,5 +4,6 @@ mod configuration;
 mod doctor;
 mod multi_user;
 mod no_home;
+mod reload;
 mod restricted;
 mod user_namespace;

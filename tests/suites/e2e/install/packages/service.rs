@@ -31,6 +31,7 @@ fn the_deb_serves_from_installation_to_removal() {
     unit_is_valid_and_hardened(&host);
     has_man_pages_and_completions(&host);
     reads_files_that_root_wrote(&host);
+    reload_applies_or_fails(&host);
     everybody_downloads_with_and_without_the_service(&host);
     upgrade_restarts_and_keeps_everything(&host, INSTALL_DEB);
     watchdog_replaces_a_frozen_node(&host);
@@ -143,6 +144,19 @@ fn reads_files_that_root_wrote(host: &Systemd) {
     host.wait_until(r#"dfnode status --json | grep '"members": 2'"#);
     host.sh("systemctl stop other; chmod 755 /etc/dfnode; chmod 644 /etc/dfnode/dfnode.toml");
     host.sh(&format!("{AS_NOBODY} test ! -r /etc/dfnode/cluster.key"));
+}
+
+fn reload_applies_or_fails(host: &Systemd) {
+    let run = host.property("InvocationID");
+    host.sh(&format!(
+        r#"cd /etc/dfnode; mv dfnode.toml /kept.toml
+           (umask 077; echo 'cache-size = "7G"' >dfnode.toml); systemctl reload dfnode
+           echo 'cache-size = "much"' >dfnode.toml; if systemctl reload dfnode; then exit 1; fi
+           mv /kept.toml dfnode.toml
+           {AS_NOBODY} dfnode reload 2>&1 | grep 'only root'
+           dfnode status --json | grep '"cache_limit": 7000000000'"#
+    ));
+    assert_eq!(host.property("InvocationID"), run);
 }
 
 fn everybody_downloads_with_and_without_the_service(host: &Systemd) {

@@ -1,0 +1,60 @@
+//! `dfnode reload` and `SIGHUP`: the daemon reads its configuration file again and applies the live settings.
+
+mod running;
+
+use dfnode_node::Handle;
+use dfnode_node::get::Role;
+use dfnode_node::ops::{OpError, Operation, Right};
+use serde::{Deserialize, Serialize};
+use tokio::sync::{mpsc, oneshot};
+
+use self::running::Changes;
+pub(crate) use self::running::{Load, Running};
+use crate::args::ListArgs;
+use crate::exit::{Exit, Failure};
+use crate::{list, print};
+
+/// What a reload has changed, or why it has changed nothing.
+pub(crate) type Outcome = Result<Changes, String>;
+
+/// Asks a daemon to reload.
+#[derive(Serialize, Deserialize)]
+struct Reload;
+
+impl Operation for Reload {
+    const NAME: &'static str = "reload";
+    const RIGHT: Right = Right::Manage;
+    type Reply = Outcome;
+}
+
+/// Offers the operation on `node`. Each request arrives as the channel for its reply.
+pub(crate) fn requests(node: &Handle) -> mpsc::Receiver<oneshot::Sender<Outcome>> {
+    let (requests, received) = mpsc::channel(1);
+    node.offer(move |_, Reload| {
+        let requests = requests.clone();
+        async move {
+            let (reply, outcome) = oneshot::channel();
+            // A failed send drops `reply`.
+            let _ = requests.send(reply).await;
+            outcome
+                .await
+                .map_err(|_| OpError::failed("the node is stopping"))
+        }
+    });
+    received
+}
+
+/// `dfnode reload`.
+pub(crate) async fn command(args: &ListArgs) -> Result<Exit, Failure> {
+    let (_, mut client) = list::node(&args.data_dir).await?;
+    if client.status().await?.role == Role::Embedded {
+        let what = "the node belongs to a download and ends with it; only `dfnode run` reloads";
+        return Err(Failure::new(Exit::Other, anyhow::anyhow!(what)));
+    }
+    let changes = client.call(&Reload).await??.map_err(Failure::usage)?;
+    if args.json {
+        return print::json(&changes);
+    }
+    print::warnings(&changes.warnings);
+    print::line(changes.lines().join("\n"))
+}
