@@ -1,5 +1,8 @@
 //! `dfnode man` and `dfnode completions`, both generated from the definition of the command line.
 
+#[cfg(test)]
+mod reference;
+
 use std::path::Path;
 use std::{fs, io};
 
