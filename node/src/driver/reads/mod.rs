@@ -9,16 +9,17 @@ mod reading;
 mod requests;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use dfnode_gossip::Now;
 use dfnode_tracker::{Extent, Lease, ReadPlan, SourceFailure, SourceHead, TaskId};
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, oneshot};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::{debug, info};
 
 use self::questions::SharedCheck;
 pub(super) use self::questions::ask;
-use self::reading::Reading;
+use self::reading::{MAX_UNVERIFIED_BYTES, Reading};
 use self::requests::{Context, CutBlock, ReadEnd, ReadKey};
 pub(super) use self::requests::{Report, for_source};
 use super::access::CallerId;
@@ -32,6 +33,7 @@ pub(super) struct Reads {
     running: BTreeMap<ReadKey, Running>,
     /// Recent authorization requests, until a validation lease takes them.
     checks: BTreeMap<CallerId, SharedCheck>,
+    permits: Arc<Semaphore>,
 }
 
 struct Running {
@@ -50,11 +52,12 @@ pub(super) enum Notice {
 }
 
 impl Reads {
-    pub(super) const fn new(context: Context) -> Self {
+    pub(super) fn new(context: Context) -> Self {
         Self {
             context,
             running: BTreeMap::new(),
             checks: BTreeMap::new(),
+            permits: Arc::new(Semaphore::new(MAX_UNVERIFIED_BYTES as usize)),
         }
     }
 
@@ -91,7 +94,7 @@ impl Reads {
         let is_for_other_hosts =
             request.content.is_none() && here::strip_host_marker(&request.tag).is_none();
         let request = for_source(request, lease.extent, limits);
-        let context = self.context.clone();
+        let (context, permits) = (self.context.clone(), Arc::clone(&self.permits));
         let stop = CancellationToken::new();
         let running = Running {
             _stop: stop.clone().drop_guard(),
@@ -101,7 +104,7 @@ impl Reads {
         // This cancels an earlier read with the same key.
         self.running.insert(key, running);
         self.context.spawn(async move {
-            let mut reading = Reading::new(&context, key, is_for_other_hosts);
+            let mut reading = Reading::new(&context, key, is_for_other_hosts, permits);
             let end = stop.run_until_cancelled(reading.run(request, check)).await;
             reading.keep_begun().await;
             if let Some(end) = end {

@@ -17,10 +17,10 @@ use url::Url;
 
 use super::cutter::Cutter;
 use super::questions::SharedCheck;
-use super::requests::{Context, CutBlock, ReadEnd, ReadKey, Report};
+use super::requests::{Context, CutBlock, Permit, ReadEnd, ReadKey, Report};
 
-/// Maximum number of unverified blocks per read. The read pauses at the limit.
-const BLOCKS_AHEAD: usize = 16;
+/// The bytes of all reads' blocks that may wait for the loop. Reads pause at the limit.
+pub(super) const MAX_UNVERIFIED_BYTES: u32 = 16 * 1024 * 1024;
 /// A response without progress ends the read, because the coordinator decides on retries.
 const RETRIES: RetryPolicy = RetryPolicy::new(
     Backoff::new(Duration::from_millis(50), Duration::from_secs(5)),
@@ -41,6 +41,7 @@ pub(super) struct Reading<'a> {
     key: ReadKey,
     /// Whether other hosts take the response for that of the same URL.
     is_for_other_hosts: bool,
+    /// One permit for each of [`MAX_UNVERIFIED_BYTES`].
     permits: Arc<Semaphore>,
     heartbeat: Heartbeat,
     cutting: Option<Cutting>,
@@ -57,12 +58,17 @@ struct Cutting {
 }
 
 impl<'a> Reading<'a> {
-    pub(super) fn new(context: &'a Context, key: ReadKey, is_for_other_hosts: bool) -> Self {
+    pub(super) fn new(
+        context: &'a Context,
+        key: ReadKey,
+        is_for_other_hosts: bool,
+        permits: Arc<Semaphore>,
+    ) -> Self {
         Self {
             is_for_other_hosts,
             context,
             key,
-            permits: Arc::new(Semaphore::new(BLOCKS_AHEAD)),
+            permits,
             heartbeat: Heartbeat {
                 bytes: 0,
                 last: None,
@@ -142,7 +148,8 @@ impl<'a> Reading<'a> {
                 ReadStep::End(length) => {
                     let cutting = self.cutting.as_mut().filter(|_| length.is_some());
                     if let Some((block, bytes)) = cutting.and_then(|it| it.cutter.finish()) {
-                        self.hand_over(block, bytes).await;
+                        let permit = self.permit(bytes.len()).await;
+                        self.hand_over(block, bytes, permit).await;
                     }
                     return Ok(length);
                 }
@@ -204,8 +211,11 @@ impl<'a> Reading<'a> {
 
     /// Counts the `received` bytes, and splits the wanted ones into blocks. Returns whether the extent is complete.
     async fn cut(&mut self, received: u64, mut bytes: Bytes) -> bool {
-        // Apply backpressure while the disk is behind.
-        self.context.store.write_capacity().await;
+        // One permit covers all blocks of a chunk, so that they reach the loop together and share a signature.
+        let begun = self.cutting.as_ref().and_then(|it| it.cutter.begun());
+        let permit = self
+            .permit(bytes.len() + begun.map_or(0, |(_, begun)| begun.len()))
+            .await;
         self.heartbeat.show(self.context, self.key, received).await;
         loop {
             let Some(Cutting { cutter, .. }) = &mut self.cutting else {
@@ -215,10 +225,11 @@ impl<'a> Reading<'a> {
                 break;
             }
             if let Some((block, bytes)) = cutter.push(&mut bytes) {
-                self.hand_over(block, bytes).await;
+                self.hand_over(block, bytes, permit.clone()).await;
                 self.kept = Instant::now();
             }
         }
+        drop(permit);
         if self.kept.elapsed() >= KEEP_PERIOD {
             self.keep_begun().await;
         }
@@ -242,11 +253,18 @@ impl<'a> Reading<'a> {
         }
     }
 
-    /// Waits for a permit, then hashes a block and sends it to the loop.
-    async fn hand_over(&self, block: BlockIndex, bytes: Bytes) {
-        let Ok(permit) = Arc::clone(&self.permits).acquire_owned().await else {
-            return;
-        };
+    /// Waits until the loop and the disk can take so many more bytes.
+    async fn permit(&self, bytes: usize) -> Permit {
+        let bytes = u32::try_from(bytes)
+            .unwrap_or(u32::MAX)
+            .min(MAX_UNVERIFIED_BYTES);
+        let permit = Arc::clone(&self.permits).acquire_many_owned(bytes).await;
+        self.context.store.write_capacity().await;
+        permit.ok().map(Arc::new)
+    }
+
+    /// Hashes a block and sends it to the loop.
+    async fn hand_over(&self, block: BlockIndex, bytes: Bytes, permit: Permit) {
         let bytes = self.context.faults.on_source(bytes);
         let digest = BlockDigest::of(&bytes);
         let cut = CutBlock {

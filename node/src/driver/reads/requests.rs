@@ -1,5 +1,7 @@
 //! What a request to the source is made from, and what it reports to the loop.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use dfnode_base::limits::Limiter;
 use dfnode_gossip::Now;
@@ -68,8 +70,11 @@ pub(in crate::driver) struct CutBlock {
     pub(super) block: BlockIndex,
     pub(super) digest: BlockDigest,
     pub(super) bytes: Bytes,
-    pub(super) permit: OwnedSemaphorePermit,
+    pub(super) permit: Permit,
 }
+
+/// Counts blocks as waiting for the loop, until the last of them has been handled.
+pub(super) type Permit = Option<Arc<OwnedSemaphorePermit>>;
 
 /// How a read ended: the length of a stream that ended, or why it failed.
 pub(in crate::driver) type ReadEnd = Result<Option<u64>, SourceFailure>;
