@@ -43,6 +43,8 @@ pub(super) struct Validations {
 struct Survey {
     began: Now,
     unanswered: BTreeSet<PeerId>,
+    /// Whether the question was sent a second time, because a packet may be lost.
+    is_repeated: bool,
     /// The latest confirmation of the table's version that a node reported.
     ours: Option<Moment>,
     /// The other version with the latest confirmation.
@@ -189,6 +191,7 @@ impl Table {
         self.validations.survey = Some(Box::new(Survey {
             began: cx.now,
             unanswered,
+            is_repeated: false,
             ours: None,
             other: None,
         }));
@@ -262,10 +265,15 @@ impl Table {
         self.registrants.hold_nothing();
     }
 
-    /// When the survey ends, or else when the running validation is overdue.
+    /// When the survey is repeated or ends, or else when the running validation is overdue.
     pub(super) fn validation_timeout(&self) -> Option<Now> {
         if let Some(survey) = &self.validations.survey {
-            return Some(survey.began + REPORT_TIMEOUT);
+            let wait = if survey.is_repeated {
+                REPORT_TIMEOUT
+            } else {
+                REPORT_TIMEOUT / 2
+            };
+            return Some(survey.began + wait);
         }
         let overdue = self.leases.validation_due();
         let overdue = overdue.filter(|_| self.role == Role::Active)?;
@@ -278,8 +286,14 @@ impl Table {
         if !is_due(self) {
             return;
         }
-        if self.validations.survey.is_some() {
-            return self.end_survey(cx, limits);
+        if let Some(survey) = &mut self.validations.survey {
+            if std::mem::replace(&mut survey.is_repeated, true) {
+                return self.end_survey(cx, limits);
+            }
+            for peer in survey.unanswered.clone() {
+                self.send_outcome(cx, peer, 0, Outcome::Report);
+            }
+            return;
         }
         self.serve_withheld(cx, limits);
         if is_due(self) {

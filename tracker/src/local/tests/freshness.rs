@@ -228,3 +228,18 @@ fn a_returning_coordinator_brings_no_old_version_back() {
         cluster.pass(SECOND);
     }
 }
+
+#[test]
+fn a_survey_repeats_a_lost_question() {
+    let (mut cluster, ranks) = with_file(3, Some(Duration::ZERO));
+    let (caller, holder, came) = (ranks[1], ranks[2], cluster.now);
+    cluster.nodes[holder].service_down(cluster.now, &task());
+    cluster.want(caller);
+    cluster.dead.insert(holder);
+    cluster.fail_read(caller, outage());
+    cluster.pass(SECOND / 10);
+    assert_eq!(ruling(&cluster, caller, came), Ruling::Wait);
+    cluster.dead.clear();
+    cluster.pass(SECOND / 4);
+    assert_eq!(ruling(&cluster, caller, came), Ruling::Unconfirmed);
+}
