@@ -12,7 +12,7 @@ use dfnode_store::StoreConfig;
 use dfnode_transport::cluster_key::ClusterKeys;
 use dfnode_transport::discovery::JoinTarget;
 
-use crate::driver::Fault;
+use crate::faults::Fault;
 use crate::get::Role;
 
 /// The port for peers, UDP and TCP.

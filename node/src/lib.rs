@@ -6,6 +6,7 @@ pub mod control;
 mod counters;
 mod driver;
 mod exports;
+mod faults;
 mod full_disk;
 #[cfg(any(fuzzing, test))]
 pub mod fuzzing;
@@ -18,13 +19,15 @@ mod node;
 pub mod ops;
 mod principal;
 mod settings;
+mod start_error;
 mod web;
 
 pub use config::Config;
 pub use counters::{Counter, MetricRow};
 pub use dfnode_base::{Warning, WarningKind};
-pub use driver::Fault;
 pub use exports::*;
+pub use faults::Fault;
 pub use handle::Handle;
-pub use node::{Node, StartError, StartOptions};
+pub use node::{Node, StartOptions};
 pub use settings::Settings;
+pub use start_error::StartError;

@@ -10,12 +10,12 @@ use dfnode_base::ambient::{self, Clock};
 use dfnode_base::folder;
 use dfnode_gossip::{Gossip, Member, Now};
 use dfnode_http::Routes;
-use dfnode_source::{Source, SourceSetupError};
-use dfnode_store::{OpenError, Opened, Store, StoreEvent, StoredTask, clear, remove_oldest_file};
+use dfnode_source::Source;
+use dfnode_store::{Opened, Store, StoreEvent, StoredTask, clear, remove_oldest_file};
 use dfnode_tracker::LocalTracker;
 use dfnode_transport::compression::Compression;
 use dfnode_transport::discovery::{Discovery, DiscoveryConfig, MdnsConfig};
-use dfnode_transport::identity::{Identity, IdentityError, libp2p_peer_of};
+use dfnode_transport::identity::{Identity, libp2p_peer_of};
 use dfnode_transport::{BindError, Incoming, Transport, TransportConfig};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
@@ -27,9 +27,10 @@ use crate::checkup::Checker;
 use crate::config::Config;
 use crate::control::{self, ControlListener, Guests, ListenError, SOCKET_NAME};
 use crate::driver::{
-    Activity, COMMANDS_AHEAD, Driver, DriverContext, Faults, GENERATION_FILE, Inputs, Joining,
-    Limits, NodeInfo, Stats, next_generation,
+    Activity, COMMANDS_AHEAD, Driver, DriverContext, GENERATION_FILE, Inputs, Joining, Limits,
+    NodeInfo, Stats, next_generation,
 };
+use crate::faults::Faults;
 use crate::full_disk;
 use crate::get::{Caller, Role};
 use crate::handle::Handle;
@@ -37,6 +38,7 @@ use crate::here::HostLocal;
 use crate::metrics::Metrics;
 use crate::ops::{self, Operations};
 use crate::settings::Settings;
+use crate::start_error::StartError;
 use crate::web::StatusPage;
 
 /// Other users can reach the socket in the node's folder but cannot list the folder or read keys and cache.
@@ -49,44 +51,6 @@ const CREDENTIAL_PURPOSE: &str = "dfnode 1 credential hash";
 const URL_PURPOSE: &str = "dfnode 1 url hash";
 /// How long shutdown waits for background tasks.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Why a node does not start. Nothing of it is left running.
-#[derive(Debug, thiserror::Error)]
-pub enum StartError {
-    /// The node's folder cannot be made or written.
-    #[error("cannot use {path} as the node's folder")]
-    Folder {
-        /// The folder, or the file in it.
-        path: PathBuf,
-        /// The underlying error.
-        #[source]
-        source: io::Error,
-    },
-    /// The node's key is unusable or cannot be created.
-    #[error(transparent)]
-    Identity(#[from] IdentityError),
-    /// The cache does not open: another node may be using it.
-    #[error(transparent)]
-    Store(#[from] OpenError),
-    /// The port for peers cannot be bound.
-    #[error(transparent)]
-    Bind(#[from] BindError),
-    /// The source client cannot be set up: a certificate file is missing or invalid.
-    #[error(transparent)]
-    Source(#[from] SourceSetupError),
-    /// The socket for local callers cannot be opened.
-    #[error(transparent)]
-    Control(#[from] ListenError),
-    /// The port of the status page cannot be bound.
-    #[error("cannot show the status page on {addr}")]
-    Status {
-        /// The configured address.
-        addr: SocketAddr,
-        /// The underlying error.
-        #[source]
-        source: io::Error,
-    },
-}
 
 /// Settings that must hold from a node's first connection and are not in [`Config`].
 #[derive(Debug, Clone)]

@@ -23,9 +23,9 @@ use tracing::{Instrument as _, Span};
 
 use super::access::Access;
 use super::activity::Activity;
-use super::faults::Faults;
 use super::stats::Stats;
 use crate::config::LimitsConfig;
+use crate::faults::Faults;
 use crate::get::Role;
 use crate::here::HostLocal;
 use crate::metrics::Metrics;

@@ -6,6 +6,7 @@ mod dispatch;
 mod footprint;
 mod holders;
 mod inputs;
+mod interface;
 mod inventories;
 mod isolation;
 mod rate_limits;
@@ -30,13 +31,12 @@ use crate::inventory::{Churn, Index, Outbox, Rounds};
 use crate::ledger::Verify;
 use crate::message::{Message, SignedBatch};
 use crate::meta::Meta;
-use crate::output::{BlameReason, Output, Verdict};
+use crate::output::{BlameReason, Output};
 use crate::pauses::Pauses;
 use crate::reads::Unsigned;
 use crate::rng::Rng;
 use crate::slots::{SlotPool, Slots};
 use crate::task::{DownloadRequest, Task};
-use crate::tracker::{PieceReport, Tracker};
 use crate::view::View;
 use crate::wait_reason::WaitReason;
 
@@ -275,7 +275,7 @@ impl LocalTracker {
         self.settle(now);
     }
 
-    /// Like [`Tracker::register`], for a caller that came at `came`. If the caller has [seen](DownloadRequest::seen) a
+    /// Like [`Tracker::register`](crate::Tracker::register), for a caller that came at `came`. If the caller has [seen](DownloadRequest::seen) a
     /// version, it asked the source no earlier than that.
     pub fn register_since(&mut self, now: Now, id: TaskId, wish: DownloadRequest, came: Now) {
         if self.tasks.len() >= MAX_TASKS
@@ -467,48 +467,6 @@ impl LocalTracker {
                 return;
             }
         }
-    }
-}
-
-impl Tracker for LocalTracker {
-    fn register(&mut self, now: Now, id: TaskId, wish: DownloadRequest) {
-        self.register_since(now, id, wish, now);
-    }
-
-    fn report_piece(&mut self, now: Now, report: PieceReport) -> Verdict {
-        self.note_flow(now, &report.from);
-        let mut cx = context!(self, now);
-        let PieceReport {
-            from,
-            task: id,
-            version,
-            block,
-            digest,
-        } = report;
-        let verdict = if let Some(task) = self.tasks.get_mut(&id) {
-            task.handle_block(&mut cx, from, version, block, digest)
-        } else {
-            Verdict::Useless
-        };
-        self.settle(now);
-        verdict
-    }
-
-    fn service_down(&mut self, now: Now, id: &TaskId) {
-        if self.tasks.get(id).is_some_and(Task::holds_nothing) {
-            // The task has no data, so no eviction would ever remove it.
-            self.forget(now, id);
-            return;
-        }
-        let mut cx = context!(self, now);
-        if let Some(task) = self.tasks.get_mut(id) {
-            task.service_down(&mut cx);
-        }
-        self.settle(now);
-    }
-
-    fn report_error(&mut self, now: Now, peer: PeerId, reason: BlameReason) {
-        self.set_isolated(now, peer, Some(reason));
     }
 }
 

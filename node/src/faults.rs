@@ -41,7 +41,7 @@ impl Faults {
     }
 
     /// Applies the fault to a block that is being uploaded.
-    pub(super) fn on_upload(self, block: Bytes) -> Bytes {
+    pub(crate) fn on_upload(self, block: Bytes) -> Bytes {
         if self.0 == Fault::FlipRelay {
             flipped(&block)
         } else {
@@ -50,7 +50,7 @@ impl Faults {
     }
 
     /// Applies the fault to a block from the source, before it is hashed.
-    pub(super) fn on_source(self, block: Bytes) -> Bytes {
+    pub(crate) fn on_source(self, block: Bytes) -> Bytes {
         if self.0 == Fault::SignWrong {
             flipped(&block)
         } else {
