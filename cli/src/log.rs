@@ -20,6 +20,17 @@ pub(crate) const QUIET_LEVEL: &str = "error";
 /// Replaces the filter of the running log.
 static FILTER: OnceLock<reload::Handle<EnvFilter, Registry>> = OnceLock::new();
 
+/// The public paths of modules that log under the name of an internal crate.
+const INTERNAL_TARGETS: &[(&str, &str)] = &[
+    ("dfnode_node::store", "dfnode_store"),
+    ("dfnode_node::transport", "dfnode_transport"),
+    ("dfnode_node::discovery", "dfnode_transport::discovery"),
+    ("dfnode_node::cluster_key", "dfnode_transport::cluster_key"),
+    ("dfnode_node::identity", "dfnode_transport::identity"),
+    ("dfnode_node::outbound", "dfnode_http"),
+    ("dfnode_node::source", "dfnode_source"),
+];
+
 /// Initializes logging. The level comes from `level`, else from `RUST_LOG`, else from the given default.
 pub(crate) fn start(
     format: Option<LogFormat>,
@@ -61,6 +72,39 @@ pub(crate) fn check(directives: &str) -> Result<(), Failure> {
 }
 
 fn filter(directives: &str) -> Result<EnvFilter, Failure> {
-    EnvFilter::try_new(directives)
+    EnvFilter::try_new(with_internal_crates(directives))
         .map_err(|error| Failure::usage(format!("`{directives}` is not a log level: {error}")))
+}
+
+/// Lets a directive for `dfnode_node`, or for one of its modules, also apply to the internal crate that has the code.
+fn with_internal_crates(directives: &str) -> String {
+    let mut all = Vec::new();
+    for directive in directives.split(',') {
+        let (target, level) = directive.split_at(directive.find('=').unwrap_or(directive.len()));
+        for (public, internal) in INTERNAL_TARGETS {
+            let whole = (target == "dfnode_node" && !internal.contains("::")).then_some("");
+            if let Some(module) = target.strip_prefix(public).or(whole) {
+                all.push(format!("{internal}{module}{level}"));
+            }
+        }
+        all.push(directive.to_owned());
+    }
+    all.join(",")
+}
+
+#[test]
+fn directives_reach_the_internal_crates() {
+    for (given, added) in [
+        ("warn,dfnode_proxy=debug", ""),
+        (
+            "dfnode_node::outbound::dial=trace",
+            "dfnode_http::dial=trace,",
+        ),
+        (
+            "dfnode_node=off",
+            "dfnode_store=off,dfnode_transport=off,dfnode_http=off,dfnode_source=off,",
+        ),
+    ] {
+        assert_eq!(with_internal_crates(given), format!("{added}{given}"));
+    }
 }
