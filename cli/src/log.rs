@@ -28,6 +28,8 @@ const INTERNAL_TARGETS: &[(&str, &str)] = &[
     ("dfnode_node::cluster_key", "dfnode_transport::cluster_key"),
     ("dfnode_node::identity", "dfnode_transport::identity"),
     ("dfnode_node::outbound", "dfnode_http"),
+    ("dfnode_node::driver::access", "dfnode_api::access"),
+    ("dfnode_node::get", "dfnode_api"),
     ("dfnode_node::source", "dfnode_source"),
 ];
 
@@ -102,7 +104,7 @@ fn directives_reach_the_internal_crates() {
         ),
         (
             "dfnode_node=off",
-            "dfnode_store=off,dfnode_transport=off,dfnode_http=off,dfnode_source=off,",
+            "dfnode_store=off,dfnode_transport=off,dfnode_http=off,dfnode_api=off,dfnode_source=off,",
         ),
     ] {
         assert_eq!(with_internal_crates(given), format!("{added}{given}"));

@@ -5,6 +5,7 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use dfnode_api::get::Role;
 use dfnode_base::limits::ByteRate;
 use dfnode_gossip::{Labels, PeerId};
 use dfnode_source::SourceConfig;
@@ -13,7 +14,6 @@ use dfnode_transport::cluster_key::ClusterKeys;
 use dfnode_transport::discovery::JoinTarget;
 
 use crate::faults::Fault;
-use crate::get::Role;
 
 /// The port for peers, UDP and TCP.
 pub const PEER_PORT: u16 = 65000;

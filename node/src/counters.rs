@@ -2,9 +2,6 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// A counter's name, help text and value.
-pub type MetricRow = (&'static str, &'static str, u64);
-
 /// Declares a struct of [`Counter`]s, with a method `rows` that returns a [`MetricRow`] for each.
 ///
 /// An entry reads `field: "name" => "Help text",` and appears in `/metrics` as `dfnode_name_total`. Other crates

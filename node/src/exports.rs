@@ -40,6 +40,17 @@ pub mod folder {
     pub use dfnode_base::folder::{make, make_trusted};
 }
 
+/// Requests to a node, and the events of a download.
+pub mod get {
+    pub use dfnode_api::get::{
+        Auth, ByteStream, BytesView, CacheFile, Caller, ContentName, Download, DownloadSender,
+        Fetch, GetError, GetEvent, GetProgress, GetRequest, GetSummary, Gone, HeaderRole,
+        NO_VALIDATOR, PeerView, RemoveError, RemoveOutcome, RemoveRequest, Retry, Role,
+        SourcePolicy, SourceWait, Started, Status, StreamError, TaskName, TaskView, WaitReason,
+        WaitReasonCell, check_header_count,
+    };
+}
+
 /// The node's identity: a persistent ed25519 key.
 pub mod identity {
     pub use dfnode_transport::identity::{
@@ -50,6 +61,11 @@ pub mod identity {
 /// Byte counts and rate limiting.
 pub mod limits {
     pub use dfnode_base::limits::{ByteRate, ByteSize, Limiter, ParseBytesError, TokenBucket};
+}
+
+/// The registry behind `/metrics`.
+pub mod metrics {
+    pub use dfnode_base::metrics::{Label, Metric, Metrics};
 }
 
 /// Outgoing HTTP connections to sources and registries, for the node and its proxy.

@@ -3,7 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dfnode_api::get::{
+    Caller, Download, Fetch, GetError, GetRequest, PeerView, RemoveError, RemoveOutcome,
+    RemoveRequest, Status, TaskView, check_header_count,
+};
 use dfnode_base::ambient::Clock;
+use dfnode_base::metrics::MetricRow;
+use dfnode_base::metrics::Metrics;
 use dfnode_gossip::PeerId;
 use dfnode_http::Routes;
 use dfnode_store::{Returns, SpaceWatch, SpaceWatches};
@@ -15,13 +21,7 @@ use tokio_util::sync::CancellationToken;
 use crate::Warning;
 use crate::checkup::{Checkup, ProxyState};
 use crate::control::Service;
-use crate::counters::MetricRow;
 use crate::driver::{Activity, Command, DownloadJob};
-use crate::get::{
-    Caller, Download, Fetch, GetError, GetRequest, PeerView, RemoveError, RemoveOutcome,
-    RemoveRequest, Status, TaskView, check_header_count,
-};
-use crate::metrics::Metrics;
 use crate::ops::{
     AnnounceRemoval, Call, ListPeers, ListTasks, ListWarnings, OpError, Operation, Operations,
     Principal, Remove, RunCheckup, ShowStatus,

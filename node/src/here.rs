@@ -6,13 +6,12 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use dfnode_api::get::{GetRequest, TaskName};
 use dfnode_base::ambient;
 use dfnode_base::locality::{is_host_local, is_name_of_host};
 use dfnode_source::{Source, served_at};
 use tokio::time::Instant;
 use url::{Host, Url};
-
-use crate::get::{GetRequest, TaskName};
 
 /// The DNS timeout. A name that has never resolved in time is treated as global.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -147,7 +146,7 @@ mod tests {
     use dfnode_tracker::Digest;
 
     use super::*;
-    use crate::get::ContentName;
+    use dfnode_api::get::ContentName;
     use dfnode_source::SourceConfig;
 
     fn here() -> HostLocal {

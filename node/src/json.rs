@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
+use dfnode_api::get::{PeerView, Status, TaskView, WaitReason};
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::Warning;
-use crate::get::{PeerView, Status, TaskView, WaitReason};
 
 /// Returns the node's status as JSON. `data` is its data folder.
 pub fn status(status: &Status, warnings: &[Warning], data: &Path) -> Value {

@@ -10,20 +10,18 @@ mod faults;
 mod full_disk;
 #[cfg(any(fuzzing, test))]
 pub mod fuzzing;
-pub mod get;
 mod handle;
 mod here;
 pub mod json;
-pub mod metrics;
 mod node;
 pub mod ops;
-mod principal;
 mod settings;
 mod start_error;
 mod web;
 
 pub use config::Config;
-pub use counters::{Counter, MetricRow};
+pub use counters::Counter;
+pub use dfnode_base::metrics::MetricRow;
 pub use dfnode_base::{Warning, WarningKind};
 pub use exports::*;
 pub use faults::Fault;

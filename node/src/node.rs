@@ -6,8 +6,10 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock, RwLock};
 use std::time::Duration;
 
+use dfnode_api::get::{Caller, Role};
 use dfnode_base::ambient::{self, Clock};
 use dfnode_base::folder;
+use dfnode_base::metrics::Metrics;
 use dfnode_gossip::{Gossip, Member, Now};
 use dfnode_http::Routes;
 use dfnode_source::Source;
@@ -32,10 +34,8 @@ use crate::driver::{
 };
 use crate::faults::Faults;
 use crate::full_disk;
-use crate::get::{Caller, Role};
 use crate::handle::Handle;
 use crate::here::HostLocal;
-use crate::metrics::Metrics;
 use crate::ops::{self, Operations};
 use crate::settings::Settings;
 use crate::start_error::StartError;

@@ -11,6 +11,7 @@ pub mod folder;
 pub mod limits;
 pub mod locality;
 pub mod lookup;
+pub mod metrics;
 pub mod private_file;
 pub mod service_user;
 pub mod text;

@@ -6,6 +6,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dfnode_api::get::{
+    CacheFile, Fetch, GetError, GetEvent, GetRequest, PeerView, RemoveError, RemoveOutcome,
+    RemoveRequest, Started, Status, TaskView, WaitReasonCell,
+};
 use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType};
 use tokio::net::UnixStream;
 use tokio::time::{sleep, timeout};
@@ -18,10 +22,6 @@ use super::wire::{
 };
 use crate::Warning;
 use crate::checkup::Checkup;
-use crate::get::{
-    CacheFile, Fetch, GetError, GetEvent, GetRequest, PeerView, RemoveError, RemoveOutcome,
-    RemoveRequest, Started, Status, TaskView, WaitReasonCell,
-};
 use crate::ops::{Call, OpError, Operation};
 
 /// A node that sends nothing for this long, not even a keep-alive, is considered dead.

@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use dfnode_api::get::Caller;
 use tokio::sync::Notify;
-
-use crate::get::Caller;
 
 /// A semaphore that also limits the permits of each user.
 #[derive(Debug)]

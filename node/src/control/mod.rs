@@ -24,6 +24,10 @@ mod tests;
 
 use std::future::Future;
 
+use dfnode_api::get::{
+    Caller, Download, Fetch, GetError, GetRequest, PeerView, RemoveError, RemoveOutcome,
+    RemoveRequest, Status, TaskView,
+};
 use serde_json::Value;
 
 pub use channel::FrameError;
@@ -33,10 +37,6 @@ pub use server::serve;
 
 use crate::Warning;
 use crate::checkup::Checkup;
-use crate::get::{
-    Caller, Download, Fetch, GetError, GetRequest, PeerView, RemoveError, RemoveOutcome,
-    RemoveRequest, Status, TaskView,
-};
 use crate::ops::{Call, OpError, Principal};
 
 /// The name of the socket in a node's folder.

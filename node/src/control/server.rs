@@ -7,6 +7,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dfnode_api::get::{Caller, Fetch, RemoveError, RemoveRequest, SourceWait, WaitReason};
 use tokio::net::UnixStream;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -22,7 +23,6 @@ use super::wire::{
     DownloadEvent, MAX_REPLY_BYTES, MAX_REQUEST_BYTES, NO_SUCH_REQUEST, Reply, Request, decode,
     encode,
 };
-use crate::get::{Caller, Fetch, RemoveError, RemoveRequest, SourceWait, WaitReason};
 use crate::ops::{AnnounceRemoval, Call, Principal, Right, Stop, may};
 
 /// The limit on connections of all users together.

@@ -12,6 +12,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dfnode_api::get::{
+    CacheFile, DownloadSender, GetEvent, GetProgress, GetSummary, Started, TaskName,
+};
 use dfnode_tracker::{TaskId, VersionId};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -26,7 +29,6 @@ use super::wire::{
     VERSION, decode, encode,
 };
 use super::*;
-use crate::get::{CacheFile, DownloadSender, GetEvent, GetProgress, GetSummary, Started, TaskName};
 
 const CONTENT: &[u8] = b"the content";
 const OWNER: Caller = Caller { uid: 4_000 };

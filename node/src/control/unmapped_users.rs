@@ -7,7 +7,7 @@ use std::fs;
 use std::ops::Range;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use crate::get::Caller;
+use dfnode_api::get::Caller;
 
 /// Holds the id that the kernel reports for unmapped users.
 const NOBODY: &str = "/proc/sys/kernel/overflowuid";

@@ -8,11 +8,11 @@ use serde_json::Value;
 
 use crate::Warning;
 use crate::checkup::Checkup;
-use crate::get::{
+use crate::ops::{Call, OpError};
+use dfnode_api::get::{
     Fetch, GetError, GetProgress, GetRequest, GetSummary, PeerView, RemoveError, RemoveOutcome,
     RemoveRequest, SourceWait, Status, TaskView, WaitReason,
 };
-use crate::ops::{Call, OpError};
 use dfnode_tracker::{TaskId, VersionId};
 
 /// The version that this program speaks.

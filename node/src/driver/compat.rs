@@ -3,14 +3,14 @@
 //! Another host may use the same id for a different file. Such a task is therefore used only if the local source
 //! confirms its version or is unreachable.
 
+use dfnode_api::access::{Answer, is_denial, task_of, task_of_url};
+use dfnode_api::get::{Fetch, SourcePolicy};
 use dfnode_tracker::{Extent, Meta, TaskId};
 use tokio::time::Instant;
 
-use super::access::{Answer, is_denial, task_of, task_of_url};
 use super::context::DriverContext;
 use super::reads::{ask, for_source};
 use super::tasks::Tasks;
-use crate::get::{Fetch, SourcePolicy};
 use crate::here;
 
 /// A request without its host marker, and the version that is cached for it.

@@ -6,7 +6,10 @@ use std::ops::Deref;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use dfnode_api::access::Access;
+use dfnode_api::get::Role;
 use dfnode_base::limits::Limiter;
+use dfnode_base::metrics::Metrics;
 use dfnode_gossip::{Now, PeerId};
 use dfnode_source::Source;
 use dfnode_store::Store;
@@ -21,14 +24,11 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{Instrument as _, Span};
 
-use super::access::Access;
 use super::activity::Activity;
 use super::stats::Stats;
 use crate::config::LimitsConfig;
 use crate::faults::Faults;
-use crate::get::Role;
 use crate::here::HostLocal;
-use crate::metrics::Metrics;
 use crate::settings::Settings;
 
 /// Handles to the sockets, the disk and the counters.

@@ -7,14 +7,13 @@
 //!
 //! | part | owns |
 //! |---|---|
-//! | `access` | who may read what; a pure state machine |
+//! | [`Access`] | who may read what; a pure state machine |
 //! | `mesh` | gossip, links, joining and addresses |
 //! | `tasks` | each task's version, file and completion |
 //! | `exchange` | blocks to and from peers |
 //! | `reads` | requests to the source |
 //! | `callers` | local downloads, cached or direct |
 
-mod access;
 mod activity;
 mod callers;
 mod compat;
@@ -31,6 +30,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use dfnode_api::access::{Access, task_of_url};
+use dfnode_api::get::{
+    PeerView, RemoveError, RemoveOutcome, RemoveRequest, Status, TaskName, TaskView,
+};
+use dfnode_api::principal::Principal;
 use dfnode_base::ambient::Clock;
 use dfnode_gossip::{EventKind, Gossip, Now, Subject};
 use dfnode_store::{StoreEvent, StoredTask};
@@ -43,7 +47,6 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep_until;
 
-use self::access::{Access, task_of_url};
 pub(crate) use self::activity::Activity;
 use self::callers::Callers;
 pub(crate) use self::callers::DownloadJob;
@@ -59,8 +62,6 @@ use self::tasks::Tasks;
 use self::views::Views;
 use crate::Warning;
 use crate::checkup::ClusterView;
-use crate::get::{PeerView, RemoveError, RemoveOutcome, RemoveRequest, Status, TaskName, TaskView};
-use crate::principal::Principal;
 
 /// Capacity of the channel for callers' commands.
 pub(crate) const COMMANDS_AHEAD: usize = 256;

@@ -1,5 +1,6 @@
 //! Routes the outputs of the state machines, and the events of the store and the transport, to the driver's parts.
 
+use dfnode_api::access::Output as AccessOutput;
 use dfnode_gossip::{EventKind, Now};
 use dfnode_store::StoreEvent;
 use dfnode_tracker::{Output, TaskEvent, TaskId};
@@ -7,7 +8,6 @@ use dfnode_transport::Arrival;
 use tracing::{info, warn};
 
 use super::Driver;
-use super::access::Output as AccessOutput;
 use super::exchange::{Received, SendKey};
 use super::tasks::News;
 

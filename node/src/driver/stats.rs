@@ -1,4 +1,4 @@
-//! The node's counters. A line added here appears in `/metrics`; for labels and histograms see [`crate::metrics`].
+//! The node's counters. A line added here appears in `/metrics`; for labels and histograms see [`dfnode_base::metrics`].
 
 crate::counters! {
     /// Totals since the node started.

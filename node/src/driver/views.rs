@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use dfnode_api::get::{BytesView, PeerView, Status, TaskView};
 use dfnode_gossip::{Now, PeerId};
 use dfnode_tracker::TaskId;
 
@@ -10,7 +11,6 @@ use super::context::{DriverContext, Machines};
 use super::exchange::Exchange;
 use super::mesh::Mesh;
 use super::tasks::Tasks;
-use crate::get::{BytesView, PeerView, Status, TaskView};
 
 /// A look at all parts of the driver.
 pub(super) struct Views<'a> {

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dfnode_api::principal::Principal;
 use dfnode_gossip::{Member, PeerId};
 use dfnode_transport::Transport;
 use dfnode_transport::requests::{self, RequestError};
@@ -14,7 +15,6 @@ use tokio::time::{Instant, timeout_at};
 use super::dispatch::Operations;
 use super::operation::{Call, OpError, OpErrorKind, Operation};
 use crate::driver::Command;
-use crate::principal::Principal;
 
 /// The limit on members that one operation asks at once.
 const MAX_ASKED: usize = 64;

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 
+use dfnode_api::principal::Principal;
 use futures::future::BoxFuture;
 use serde_json::Value;
 use tokio::sync::{mpsc, oneshot};
@@ -15,7 +16,6 @@ use crate::Warning;
 use crate::checkup::Checker;
 use crate::driver::Command;
 use crate::here::HostLocal;
-use crate::principal::Principal;
 
 /// A handler of requests `O` with replies `R`.
 type Handler<O, R> = Arc<

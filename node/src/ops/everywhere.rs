@@ -5,6 +5,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use dfnode_api::get::{RemoveError, RemoveOutcome, TaskName};
+use dfnode_api::principal::Principal;
 use dfnode_tracker::TaskId;
 use serde::{Deserialize, Serialize};
 use url::{Position, Url};
@@ -14,8 +16,6 @@ use super::dispatch::Operations;
 use super::operation::OpError;
 use super::removal::remove_task;
 use crate::driver::Command;
-use crate::get::{RemoveError, RemoveOutcome, TaskName};
-use crate::principal::Principal;
 
 /// The limit on tasks that one removal announces in addition to the named one. Each takes one of this node's gossip
 /// slots for a day.

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use dfnode_api::get::{PeerView, Status, TaskView};
+use dfnode_api::principal::Principal;
 use dfnode_transport::identity;
 use serde::{Deserialize, Serialize};
 
@@ -9,8 +11,6 @@ use super::dispatch::Operations;
 use super::operation::OpError;
 use crate::checkup::Checkup;
 use crate::driver::Command;
-use crate::get::{PeerView, Status, TaskView};
-use crate::principal::Principal;
 use crate::{Warning, WarningKind};
 
 #[derive(Serialize, Deserialize)]

@@ -13,6 +13,8 @@ mod removal;
 pub use self::cluster::HostReply;
 pub(crate) use self::cluster::serve_peers;
 pub(crate) use self::dispatch::Operations;
+use dfnode_api::get::{PeerView, RemoveError, RemoveOutcome, Status, TaskView};
+
 use self::everywhere::RemoveCopies;
 pub use self::everywhere::{ClusterRemoval, RemoveEverywhere, Removed};
 pub(crate) use self::local::{ListPeers, ListTasks, ListWarnings, RunCheckup, ShowStatus, Stop};
@@ -20,8 +22,7 @@ pub use self::operation::{Call, OpError, OpErrorKind, Operation, may};
 pub(crate) use self::removal::{AnnounceRemoval, Remove};
 use crate::Warning;
 use crate::checkup::Checkup;
-use crate::get::{PeerView, RemoveError, RemoveOutcome, Status, TaskView};
-pub use crate::principal::{Principal, Right};
+pub use dfnode_api::principal::{Principal, Right};
 
 /// Defines operations from rows of the form `name: request => reply, right, handler;`.
 macro_rules! operations {
@@ -64,7 +65,7 @@ mod tests {
     use dfnode_gossip::PeerId;
 
     use super::*;
-    use crate::get::Caller;
+    use dfnode_api::get::Caller;
 
     #[test]
     fn untrusted_principals_get_only_these_operations() {

@@ -1,10 +1,9 @@
 //! What an operation is, who may ask for it, and how it travels.
 
+use dfnode_api::principal::{Principal, Right};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-
-use crate::principal::{Principal, Right};
 
 /// A request to a node that has one reply.
 pub trait Operation: Serialize + DeserializeOwned + Send + Sync + 'static {

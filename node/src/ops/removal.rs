@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
+use dfnode_api::get::{RemoveError, RemoveOutcome, RemoveRequest, TaskName};
+use dfnode_api::principal::Principal;
 use serde::{Deserialize, Serialize};
 
 use super::dispatch::Operations;
 use super::operation::OpError;
 use crate::driver::Command;
-use crate::get::{RemoveError, RemoveOutcome, RemoveRequest, TaskName};
-use crate::principal::Principal;
 
 /// Removes a task from this node, if the principal may see it.
 #[derive(Serialize, Deserialize)]

@@ -1,8 +1,9 @@
 //! The gauges that each scrape takes from the node's status.
 
-use crate::get::Status;
+use dfnode_api::get::Status;
+use dfnode_base::metrics::Metric;
+
 use crate::handle::Handle;
-use crate::metrics::Metric;
 
 /// A metric's name, help text and value.
 type Row<T> = (&'static str, &'static str, T);

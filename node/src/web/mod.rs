@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use dfnode_api::get::PeerView;
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::header::{CACHE_CONTROL, CONTENT_TYPE, HOST, HeaderValue};
@@ -28,7 +29,6 @@ use tokio_util::task::TaskTracker;
 use tracing::{debug, warn};
 use url::form_urlencoded;
 
-use crate::get::PeerView;
 use crate::handle::Handle;
 use crate::json;
 use crate::ops::Principal::Viewer;

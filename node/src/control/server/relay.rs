@@ -3,13 +3,13 @@
 use std::os::fd::AsFd;
 use std::time::Duration;
 
+use dfnode_api::get::{Download, GetEvent};
 use tokio::time::{sleep, timeout};
 
 use super::{Connection, Disconnected, KEEPALIVE_INTERVAL, WRITE_TIMEOUT};
 use crate::control::wire::{
     DownloadEvent, MAX_HANDLED_BYTES, MAX_REPLY_BYTES, Reply, Request, decode, encode,
 };
-use crate::get::{Download, GetEvent};
 
 /// How often to check whether a slow caller has caught up.
 const CATCH_UP_INTERVAL: Duration = Duration::from_millis(100);

@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
+use dfnode_api::access::{Decision, Destination, Dismissal};
+use dfnode_api::get::{GetError, NO_VALIDATOR, SourcePolicy};
 use dfnode_gossip::Now;
 use dfnode_tracker::{LocalTracker, Need, Ruling, SourceFailure, TaskFailure, TaskId, VersionId};
 use tracing::{info, warn};
 
 use super::session::Admission;
 use super::{Callers, Waiting};
-use crate::driver::access::{Decision, Destination, Dismissal};
 use crate::driver::context::Machines;
 use crate::driver::tasks::Tasks;
-use crate::get::{GetError, NO_VALIDATOR, SourcePolicy};
 
 impl Callers {
     /// Admits the callers that the rule lets have the task's version.

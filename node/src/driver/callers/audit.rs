@@ -6,12 +6,12 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
+use dfnode_api::get::{DownloadSender, GetError};
 use dfnode_store::ReadError;
 use dfnode_tracker::{BlockIndex, TaskId};
 use tokio::task::JoinHandle;
 
 use super::{Context, Report};
-use crate::get::{DownloadSender, GetError};
 
 /// Bytes verified at a time. Slices are small and paced by the caller, so that it finds them in the page cache.
 const SLICE_BYTES: u64 = 8 * 1024 * 1024;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use dfnode_api::get::{GetError, GetEvent, GetProgress, GetRequest, GetSummary, Started};
 use dfnode_base::ambient::{self, Clock};
 use dfnode_base::backoff::Backoff;
 use dfnode_base::limits::{ByteRate, Limiter};
@@ -24,7 +25,6 @@ use super::job::DownloadJob;
 use crate::driver::context::DriverContext;
 use crate::driver::reads::for_source;
 use crate::driver::tasks::wanted;
-use crate::get::{GetError, GetEvent, GetProgress, GetRequest, GetSummary, Started};
 
 /// The same limits as those of a coordinator.
 const RETRIES: RetryPolicy = RetryPolicy::new(

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use dfnode_api::get::{CacheFile, GetError};
 use dfnode_base::ambient;
 use dfnode_base::disk::is_full;
 use dfnode_store::whole_digest::{self, Algorithm, Hasher};
@@ -14,8 +15,6 @@ use dfnode_tracker::Digest;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::unix::pipe;
 use tokio::task::spawn_blocking;
-
-use crate::get::{CacheFile, GetError};
 
 /// The destination of a download's bytes.
 pub(super) enum Sink {

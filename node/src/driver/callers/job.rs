@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::get::{Caller, DownloadSender, Fetch};
+use dfnode_api::get::{Caller, DownloadSender, Fetch};
 
 /// A request with its caller and the channel for its events.
 #[derive(Clone)]

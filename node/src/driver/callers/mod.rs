@@ -14,6 +14,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use dfnode_api::access::{Applicant, CallerId, Credential, Decision, Destination, task_of};
+use dfnode_api::get::{
+    ContentName, Fetch, GetError, GetRequest, NO_VALIDATOR, SourcePolicy, WaitReasonCell,
+};
 use dfnode_base::ambient::Clock;
 use dfnode_gossip::Now;
 use dfnode_source::check_scheme;
@@ -28,14 +32,10 @@ use self::runs::clip;
 use self::serve::Stage;
 use self::session::{Admission, LastReported, Session};
 use self::wait_reason::Stall;
-use super::access::{Applicant, CallerId, Credential, Decision, Destination, task_of};
 use super::compat;
 use super::context::Machines;
 use super::reads::Reads;
 use super::tasks::{Tasks, part_of, wanted};
-use crate::get::{
-    ContentName, Fetch, GetError, GetRequest, NO_VALIDATOR, SourcePolicy, WaitReasonCell,
-};
 
 type Context = super::context::Context<Report>;
 

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dfnode_api::access::{CallerId, Destination};
+use dfnode_api::get::GetError;
 use dfnode_store::Returns;
 use dfnode_tracker::{TaskId, WaitReason};
 use tokio::time::sleep;
@@ -10,10 +12,8 @@ use tracing::{Instrument as _, info, info_span};
 
 use super::session::{Exit, Session};
 use super::{Context, DownloadJob, Report, direct, short_id};
-use crate::driver::access::{CallerId, Destination};
 use crate::driver::compat::Inherited;
 use crate::driver::tasks::{part_of, wanted};
-use crate::get::GetError;
 
 /// A caller waits for free space as long as its download would take at this rate, up to [`MAX_SPACE_WAIT`]. Waiting
 /// pays because a direct download costs the source another full copy.

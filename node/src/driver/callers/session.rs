@@ -4,6 +4,11 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dfnode_api::access::{CallerId, Decision, Destination, Dismissal};
+use dfnode_api::get::{
+    CacheFile, DownloadSender, Fetch, GetError, GetEvent, GetProgress, GetSummary, Gone,
+    SourcePolicy, Started, UNCONFIRMED_NOTE,
+};
 use dfnode_base::ambient::Clock;
 use dfnode_gossip::Now;
 use dfnode_store::Progress;
@@ -15,13 +20,8 @@ use tracing::info;
 use super::Context;
 use super::audit::{Audit, Audited};
 use super::runs::{beyond, bytes_in, clip};
-use crate::driver::access::{CallerId, Decision, Destination, Dismissal};
 use crate::driver::reads::for_source;
 use crate::driver::tasks::{Ready, TaskState, same_kind, wanted};
-use crate::get::{
-    CacheFile, DownloadSender, Fetch, GetError, GetEvent, GetProgress, GetSummary, Gone,
-    SourcePolicy, Started, UNCONFIRMED_NOTE,
-};
 
 /// Minimum interval between progress events.
 const PROGRESS_PERIOD: Duration = Duration::from_millis(100);

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use dfnode_api::access::Decision;
 use dfnode_gossip::Now;
 use dfnode_tracker::source_retries::MAX_FAILURES;
 use dfnode_tracker::{LocalTracker, TaskId, WaitReason};
@@ -9,7 +10,6 @@ use futures::FutureExt as _;
 use tracing::info;
 
 use super::Callers;
-use crate::driver::access::Decision;
 use crate::driver::reads::Notice;
 use crate::driver::tasks::Tasks;
 

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use dfnode_api::get::Role;
 use dfnode_gossip::{Now, PeerId};
 use dfnode_tracker::LocalTracker;
 use dfnode_transport::discovery::remembered::Remembered;
@@ -13,7 +14,6 @@ use dfnode_transport::{ConnectError, Link};
 use tracing::{info, warn};
 
 use super::{Mesh, Report};
-use crate::get::Role;
 use crate::settings::Settings;
 use crate::{Config, Warning};
 

@@ -7,12 +7,12 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
+use dfnode_api::access::Answer;
 use dfnode_base::ambient;
 use dfnode_source::ReadRequest;
 use dfnode_tracker::{BlockIndex, Meta, SourceFailure, TaskId};
 use tokio::time::timeout;
 
-use crate::driver::access::Answer;
 use crate::driver::context::DriverContext;
 
 /// Number of samples that are compared.

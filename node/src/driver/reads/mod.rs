@@ -1,6 +1,6 @@
 //! Reads the source for the tracker's leases, and asks it about callers. Each request runs in a background task.
 //!
-//! [`Access`](super::access::Access) says whose request a read uses, and the source's response authorizes that caller.
+//! [`Access`](dfnode_api::access::Access) says whose request a read uses, and the source's response authorizes that caller.
 
 mod content_proof;
 mod cutter;
@@ -11,6 +11,7 @@ mod requests;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use dfnode_api::access::CallerId;
 use dfnode_gossip::Now;
 use dfnode_tracker::{Extent, Lease, ReadPlan, SourceFailure, SourceHead, TaskId};
 use tokio::sync::{Semaphore, oneshot};
@@ -22,7 +23,6 @@ pub(super) use self::questions::ask;
 use self::reading::{MAX_UNVERIFIED_BYTES, Reading};
 use self::requests::{Context, CutBlock, ReadEnd, ReadKey};
 pub(super) use self::requests::{Report, for_source};
-use super::access::CallerId;
 use super::context::Machines;
 use super::tasks::Tasks;
 use crate::here;

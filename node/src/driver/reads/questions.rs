@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use dfnode_api::access::{Access, Answer, CallerId};
 use dfnode_gossip::Now;
 use dfnode_source::{Confirmed, HeadAt, ReadRequest, SourceEvent};
 use dfnode_tracker::{Extent, Freshness, Meta, SourceFailure, VersionId};
@@ -12,7 +13,6 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use super::{Reads, Report, content_proof, for_source};
-use crate::driver::access::{Access, Answer, CallerId};
 use crate::driver::context::DriverContext;
 
 /// How long a caller without secrets waits to learn whether the source varies on its headers. Most sources do not.

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use dfnode_api::access::{Answer, CallerId};
+use dfnode_api::get::Fetch;
 use dfnode_base::limits::Limiter;
 use dfnode_gossip::Now;
 use dfnode_source::{ReadRequest, SourceRequest};
@@ -11,9 +13,6 @@ use dfnode_tracker::{
     VersionId,
 };
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
-
-use crate::driver::access::{Answer, CallerId};
-use crate::get::Fetch;
 
 pub(super) type Context = crate::driver::context::Context<Report>;
 

@@ -1,5 +1,6 @@
 //! Completes a task once its whole-file digests are right.
 
+use dfnode_api::get::GetError;
 use dfnode_gossip::Now;
 use dfnode_store::{ReadError, whole_digest};
 use dfnode_tracker::{BlockIndex, Digest, LocalTracker, Meta, TaskId, VersionId};
@@ -8,7 +9,6 @@ use tracing::{info, warn};
 use super::entry::{Completion, FileState};
 use super::{Context, Report, Tasks, same_kind};
 use crate::driver::context::Machines;
-use crate::get::GetError;
 
 impl Tasks {
     /// Whether the tracker is investigating a digest mismatch.

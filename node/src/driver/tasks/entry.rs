@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use dfnode_api::get::Fetch;
 use dfnode_base::ambient::unix_millis;
 use dfnode_base::limits::{ByteRate, Limiter};
 use dfnode_gossip::PeerId;
@@ -13,7 +14,6 @@ use url::Url;
 
 use super::state::TaskState;
 use super::wanted::same_kind;
-use crate::get::Fetch;
 
 /// One task.
 pub(super) struct Entry {

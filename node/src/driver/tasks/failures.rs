@@ -1,5 +1,6 @@
 //! Fails a task for all of its callers.
 
+use dfnode_api::get::GetError;
 use dfnode_gossip::Now;
 use dfnode_tracker::{BlockSet, SourceFailure, TaskFailure, TaskId, Tracker as _};
 use tracing::info;
@@ -7,7 +8,6 @@ use tracing::info;
 use super::entry::{Completion, Entry, FileState};
 use super::{Tasks, same_kind};
 use crate::driver::context::Machines;
-use crate::get::GetError;
 
 impl Tasks {
     /// Handles a task that the tracker reports as failed.

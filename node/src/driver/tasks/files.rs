@@ -5,6 +5,7 @@ use std::fs::File;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use dfnode_api::get::GetError;
 use dfnode_gossip::{Now, PeerId};
 use dfnode_source::authority;
 use dfnode_store::{About, Progress, ReserveError};
@@ -17,7 +18,6 @@ use super::entry::{Completion, FileState};
 use super::previous::confirmed_unix_ms;
 use super::{Context, Ready, Report, Tasks, part_of, wanted};
 use crate::driver::context::Machines;
-use crate::get::GetError;
 
 /// An encoded ellipsis that replaces a query, which may hold secrets.
 const HIDDEN_QUERY: &str = "?%E2%80%A6";

@@ -14,6 +14,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::num::NonZeroU64;
 use std::sync::Arc;
 
+use dfnode_api::access::CallerId;
+use dfnode_api::get::Fetch;
 use dfnode_base::ambient::unix_millis;
 use dfnode_base::limits::{ByteRate, Limiter};
 use dfnode_gossip::Now;
@@ -26,9 +28,7 @@ pub(super) use self::files::News;
 use self::files::ReservedFile;
 pub(super) use self::state::{Ready, TaskState};
 pub(super) use self::wanted::{part_of, same_kind, wanted};
-use super::access::CallerId;
 use super::context::Machines;
-use crate::get::Fetch;
 
 type Context = super::context::Context<Report>;
 

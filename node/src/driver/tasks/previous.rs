@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use dfnode_api::access::is_denial;
 use dfnode_base::ambient::unix_millis;
 use dfnode_gossip::Now;
 use dfnode_tracker::{LocalTracker, TaskFailure, TaskId, VersionId};
 use tracing::info;
 
 use super::Tasks;
-use crate::driver::access::is_denial;
 use crate::driver::context::Machines;
 
 impl Tasks {

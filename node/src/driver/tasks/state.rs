@@ -3,11 +3,10 @@
 use std::fs::File;
 use std::sync::Arc;
 
+use dfnode_api::get::GetError;
 use dfnode_store::Progress;
 use dfnode_tracker::{Digest, Meta};
 use tokio::sync::watch;
-
-use crate::get::GetError;
 
 /// The state shared by all callers of a task.
 #[derive(Debug, Clone, Default)]

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use dfnode_api::get::TaskView;
+use dfnode_api::principal::Principal;
 use dfnode_tracker::{TaskId, WaitReason};
 
 use super::Tasks;
 use super::files::storable;
 use crate::driver::context::Machines;
-use crate::get::TaskView;
-use crate::principal::Principal;
 
 impl Tasks {
     pub(in crate::driver) fn ids(&self) -> Vec<TaskId> {

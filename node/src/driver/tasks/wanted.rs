@@ -2,9 +2,8 @@
 
 use std::ops::Range;
 
+use dfnode_api::get::GetRequest;
 use dfnode_tracker::{Digest, Part};
-
-use crate::get::GetRequest;
 
 /// The range to fetch for a request. Checking a digest requires the whole file.
 pub(in crate::driver) fn part_of(request: &GetRequest) -> Option<Part> {

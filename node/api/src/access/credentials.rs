@@ -14,7 +14,7 @@ const OWN_ROOTS: &str = ":cacert";
 /// Keyed hashes of the request fields that may make the source's response specific to a caller. They are equal on all
 /// hosts that share the cluster key.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) struct Credential {
+pub struct Credential {
     /// Hash of the caller's secrets.
     proof: Hash,
     /// Hash of the secrets and of the headers that a source may vary on. Equals `proof` without such headers.
@@ -27,7 +27,7 @@ const NOTHING: Hash = [0; 32];
 impl Credential {
     /// An anonymous caller.
     #[cfg(test)]
-    pub(crate) const NONE: Self = Self {
+    const NONE: Self = Self {
         proof: NOTHING,
         choice: NOTHING,
     };
@@ -39,7 +39,7 @@ impl Credential {
     };
 
     /// Computes the credential of `request`.
-    pub(crate) fn of(request: &Fetch, key: &[u8; 32]) -> Self {
+    pub fn of(request: &Fetch, key: &[u8; 32]) -> Self {
         let headers = request.headers.iter();
         let mut choices: Vec<_> = headers
             .filter(|(name, _)| request.content.is_none() && HeaderRole::may_choose(name))
@@ -58,17 +58,18 @@ impl Credential {
     }
 
     /// Whether the caller sent secrets, or headers that the source may vary on.
-    pub(crate) fn is_some(self) -> bool {
+    pub fn is_some(self) -> bool {
         self.choice != NOTHING
     }
 
     /// Whether the caller sent secrets.
-    pub(crate) fn is_secret(self) -> bool {
+    pub fn is_secret(self) -> bool {
         self.proof != NOTHING
     }
 
     /// The credential of the secrets alone.
-    pub(crate) const fn without_choice(self) -> Self {
+    #[must_use]
+    pub const fn without_choice(self) -> Self {
         Self {
             proof: self.proof,
             choice: self.proof,
@@ -76,7 +77,8 @@ impl Credential {
     }
 
     /// The credential that names this caller's private task.
-    pub(crate) fn as_owner(self) -> Self {
+    #[must_use]
+    pub fn as_owner(self) -> Self {
         if self.is_some() {
             self
         } else {
@@ -85,7 +87,7 @@ impl Credential {
     }
 
     /// The bytes that enter the id of a private task.
-    pub(crate) const fn as_bytes(&self) -> &[u8; 32] {
+    pub const fn as_bytes(&self) -> &[u8; 32] {
         &self.choice
     }
 }
@@ -141,7 +143,7 @@ fn unselecting_query(url: &Url, filter: &[String]) -> Vec<(String, String)> {
 }
 
 /// The task that a request belongs to. With `owner`, the private task of that credential.
-pub(crate) fn task_of(request: &GetRequest, owner: Option<Credential>) -> TaskId {
+pub fn task_of(request: &GetRequest, owner: Option<Credential>) -> TaskId {
     if let Some(content) = &request.content {
         return TaskId::of_digest(&content.digest);
     }
@@ -166,7 +168,7 @@ fn is_selecting(name: &str, value: &str) -> bool {
 }
 
 /// The task of a URL. `headers` must contain only headers that select content.
-pub(crate) fn task_of_url(
+pub fn task_of_url(
     url: &Url,
     filter: &[String],
     tag: &str,

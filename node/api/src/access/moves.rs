@@ -13,11 +13,7 @@ const MAX_REDIRECTED_HERE: usize = 4096;
 
 impl Access {
     /// The credential that names a caller's private task, if the source is known to give it different content.
-    pub(in crate::driver) fn owner_of(
-        &self,
-        request: &GetRequest,
-        credential: Credential,
-    ) -> Option<Credential> {
+    pub fn owner_of(&self, request: &GetRequest, credential: Credential) -> Option<Credential> {
         if request.content.is_some() {
             return None;
         }
@@ -28,7 +24,7 @@ impl Access {
     }
 
     /// Whether the source is known to redirect the URL of `task` to a host-local one.
-    pub(in crate::driver) fn is_redirected_here(&self, task: TaskId) -> bool {
+    pub fn is_redirected_here(&self, task: TaskId) -> bool {
         self.redirected_here.contains(&task)
     }
 
@@ -36,11 +32,7 @@ impl Access {
     ///
     /// Returns whether the read may go on, because the task is private to exactly these headers. Otherwise the caller
     /// moves to such a task.
-    pub(in crate::driver) fn handle_varies(
-        &mut self,
-        caller: CallerId,
-        meta: Option<&Meta>,
-    ) -> bool {
+    pub fn handle_varies(&mut self, caller: CallerId, meta: Option<&Meta>) -> bool {
         let owner = self.owner(caller.task);
         let Some(applicant) = self.callers.get_mut(&caller) else {
             return false;
@@ -55,7 +47,7 @@ impl Access {
     }
 
     /// Moves a caller to a task of this host, because the source redirects it to a host-local URL.
-    pub(in crate::driver) fn move_to_this_host(&mut self, caller: CallerId) {
+    pub fn move_to_this_host(&mut self, caller: CallerId) {
         let Some(applicant) = self.callers.get_mut(&caller) else {
             return;
         };
@@ -69,7 +61,7 @@ impl Access {
     }
 
     /// Moves a caller to the private task of its secrets, ignoring its other headers.
-    pub(in crate::driver) fn move_by_secrets(&mut self, caller: CallerId, meta: Option<&Meta>) {
+    pub fn move_by_secrets(&mut self, caller: CallerId, meta: Option<&Meta>) {
         if let Some(applicant) = self.callers.get(&caller) {
             self.move_to_private_task(caller, applicant.credential.without_choice(), meta);
         }

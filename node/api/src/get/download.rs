@@ -7,12 +7,12 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use dfnode_base::ambient::Clock;
+use dfnode_base::metrics::{Metric, Metrics};
 use dfnode_gossip::Now;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use super::{GetError, GetEvent, GetProgress, WaitReasonCell};
-use crate::metrics::{Metric, Metrics};
 
 const DURATION: Metric = Metric::new(
     "download_duration_seconds",
@@ -94,7 +94,8 @@ impl Download {
     }
 
     /// Records the time from this call to the download's end in `metrics`.
-    pub(crate) fn measure(&self, metrics: &Metrics) {
+    #[doc(hidden)]
+    pub fn measure(&self, metrics: &Metrics) {
         let _ = self.shared.measured.set((metrics.clone(), Clock::now()));
     }
 
@@ -119,7 +120,8 @@ impl Download {
     pub async fn confirm_link(&mut self) {}
 
     /// Sets whether the caller that events are forwarded to is still processing earlier ones.
-    pub(crate) fn hold(&self, is_busy: bool) {
+    #[doc(hidden)]
+    pub fn hold(&self, is_busy: bool) {
         self.shared.lock().held = is_busy;
         if !is_busy {
             self.shared.fetched.notify_one();
@@ -148,7 +150,8 @@ impl DownloadSender {
     }
 
     /// The cell that the caller reads.
-    pub(crate) fn wait_reason(&self) -> WaitReasonCell {
+    #[doc(hidden)]
+    pub fn wait_reason(&self) -> WaitReasonCell {
         self.shared.wait_reason.clone()
     }
 
@@ -167,7 +170,8 @@ impl DownloadSender {
     /// # Cancel safety
     ///
     /// Dropping the future loses nothing.
-    pub(crate) async fn caught_up(&self) {
+    #[doc(hidden)]
+    pub async fn caught_up(&self) {
         while self.shared.lock().is_behind() {
             self.shared.fetched.notified().await;
         }

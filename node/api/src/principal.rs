@@ -62,7 +62,8 @@ impl Principal {
 
 impl Right {
     /// Names those who have this right, for a refusal.
-    pub(crate) const fn holders(self) -> &'static str {
+    #[doc(hidden)]
+    pub const fn holders(self) -> &'static str {
         match self {
             Self::View => "users of this host and clients of the status page",
             Self::Use => "users of this host",

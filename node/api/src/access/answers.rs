@@ -10,7 +10,7 @@ use crate::get::GetError;
 
 /// The source's response to an authorization request or a content proof.
 #[derive(Debug, Clone)]
-pub(in crate::driver) enum Answer {
+pub enum Answer {
     /// The version that the task holds.
     Same,
     /// Another version: the content differs per caller, or has just changed.
@@ -23,7 +23,7 @@ pub(in crate::driver) enum Answer {
 
 impl Access {
     /// Handles the answer about version `asked`. `meta` is the task's version by now. A review must follow.
-    pub(in crate::driver) fn handle_answer(
+    pub fn handle_answer(
         &mut self,
         now: Now,
         caller: CallerId,
@@ -112,11 +112,7 @@ impl Access {
     }
 
     /// Handles the failure of a read on a caller's behalf. After a refusal, reads use other callers' requests.
-    pub(in crate::driver) fn handle_read_failure(
-        &mut self,
-        caller: CallerId,
-        failure: &SourceFailure,
-    ) {
+    pub fn handle_read_failure(&mut self, caller: CallerId, failure: &SourceFailure) {
         let (Some(known), Some(applicant)) = (
             self.tasks.get_mut(&caller.task),
             self.callers.get_mut(&caller),
@@ -131,7 +127,7 @@ impl Access {
 }
 
 /// Whether the source denied the request, as opposed to failing to serve it.
-pub(in crate::driver) const fn is_denial(failure: &SourceFailure) -> bool {
+pub const fn is_denial(failure: &SourceFailure) -> bool {
     matches!(
         failure,
         SourceFailure::Refused { .. } | SourceFailure::NotFound

@@ -31,21 +31,23 @@ use std::sync::Arc;
 use dfnode_gossip::Now;
 use dfnode_tracker::{Meta, TaskId, VersionId};
 
-pub(super) use self::answers::{Answer, is_denial};
+pub use self::answers::{Answer, is_denial};
 use self::authorizations::{AUTHORIZATION_TTL, AUTHORIZATION_TTL_SOURCE_DOWN, Authorizations};
-pub(super) use self::credentials::{Credential, task_of, task_of_url};
+pub use self::credentials::{Credential, task_of, task_of_url};
 use crate::get::{Fetch, GetError, SourcePolicy};
 
 /// A local caller while it waits for one task. Later callers have higher numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct CallerId {
-    pub(super) task: TaskId,
-    pub(super) number: u64,
+pub struct CallerId {
+    /// The task.
+    pub task: TaskId,
+    /// Unique within the node.
+    pub number: u64,
 }
 
 impl CallerId {
     /// The ids that callers of `task` can have.
-    pub(super) const fn all_of(task: TaskId) -> RangeInclusive<Self> {
+    pub const fn all_of(task: TaskId) -> RangeInclusive<Self> {
         Self { task, number: 0 }..=Self {
             task,
             number: u64::MAX,
@@ -55,7 +57,7 @@ impl CallerId {
 
 /// Whether a caller may read its task.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Decision {
+pub enum Decision {
     /// The source has not responded yet.
     Pending,
     /// The caller may read this version, and no other.
@@ -66,7 +68,7 @@ pub(super) enum Decision {
 
 /// Why a caller gets nothing from its task.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Dismissal {
+pub enum Dismissal {
     /// The download fails for this caller only.
     Failed(GetError),
     /// The caller belongs to another task.
@@ -77,7 +79,7 @@ pub(super) enum Dismissal {
 
 /// The task that a moved caller belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Destination {
+pub enum Destination {
     /// The private task of its credential.
     Private,
     /// The task with this host's marker.
@@ -88,7 +90,7 @@ pub(super) enum Destination {
 
 /// What the loop must do.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Output {
+pub enum Output {
     /// Tell the caller.
     Decided(CallerId, Decision),
     /// Ask the source whether it gives this version to the caller, and pass on its [`Answer`].
@@ -100,9 +102,11 @@ pub(super) enum Output {
 }
 
 /// A caller, with what the source has said about it.
-pub(super) struct Applicant {
-    pub(super) request: Arc<Fetch>,
-    pub(super) credential: Credential,
+pub struct Applicant {
+    /// What it asks for.
+    pub request: Arc<Fetch>,
+    /// What identifies it to the source.
+    pub credential: Credential,
     uid: u32,
     decision: Decision,
     /// Whether the source was asked about this caller already.
@@ -112,7 +116,8 @@ pub(super) struct Applicant {
 }
 
 impl Applicant {
-    pub(super) const fn new(request: Arc<Fetch>, credential: Credential, uid: u32) -> Self {
+    /// A caller about whom nothing is known yet. `uid` is its local user.
+    pub const fn new(request: Arc<Fetch>, credential: Credential, uid: u32) -> Self {
         Self {
             request,
             credential,
@@ -126,7 +131,7 @@ impl Applicant {
 
 /// Everything that decides who may read what.
 #[derive(Default)]
-pub(super) struct Access {
+pub struct Access {
     callers: BTreeMap<CallerId, Applicant>,
     tasks: BTreeMap<TaskId, Authorizations>,
     /// The shared tasks, and the credentials to which the source gives other content than those hold.
@@ -137,17 +142,13 @@ pub(super) struct Access {
 }
 
 impl Access {
-    pub(super) fn poll_output(&mut self) -> Option<Output> {
+    /// The next thing to do.
+    pub fn poll_output(&mut self) -> Option<Output> {
         self.outputs.pop_front()
     }
 
     /// Adds a caller. `owner` is the credential that the id of its task includes, if any.
-    pub(super) fn enter(
-        &mut self,
-        caller: CallerId,
-        applicant: Applicant,
-        owner: Option<Credential>,
-    ) {
+    pub fn enter(&mut self, caller: CallerId, applicant: Applicant, owner: Option<Credential>) {
         let known = self.tasks.entry(caller.task).or_default();
         known.owner = known.owner.or(owner);
         if applicant.credential.is_secret() {
@@ -160,18 +161,14 @@ impl Access {
         self.callers.insert(caller, applicant);
     }
 
-    pub(super) fn leave(&mut self, caller: CallerId) {
+    /// Removes a caller.
+    pub fn leave(&mut self, caller: CallerId) {
         self.callers.remove(&caller);
     }
 
     /// Starts over with what the store knows of a task. Users are not stored, so only root sees a credentialed task
     /// until the source authorizes a caller.
-    pub(super) fn restore(
-        &mut self,
-        task: TaskId,
-        is_credentialed: bool,
-        authorities: &BTreeSet<String>,
-    ) {
+    pub fn restore(&mut self, task: TaskId, is_credentialed: bool, authorities: &BTreeSet<String>) {
         let mut known = Authorizations::default();
         if is_credentialed {
             known.mark_credentialed();
@@ -183,7 +180,7 @@ impl Access {
     }
 
     /// Withdraws all grants, because the task's version is obsolete.
-    pub(super) fn restart(&mut self, task: TaskId) {
+    pub fn restart(&mut self, task: TaskId) {
         if let Some(known) = self.tasks.get_mut(&task) {
             known.clear_authorities();
         }
@@ -197,12 +194,12 @@ impl Access {
     }
 
     /// Drops all knowledge of a task that has no callers.
-    pub(super) fn forget(&mut self, task: TaskId) {
+    pub fn forget(&mut self, task: TaskId) {
         self.tasks.remove(&task);
     }
 
     /// Records that the source gave `version` to a caller's own request.
-    pub(super) fn authorize(&mut self, now: Now, caller: CallerId, version: VersionId) {
+    pub fn authorize(&mut self, now: Now, caller: CallerId, version: VersionId) {
         if let (Some(known), Some(applicant)) =
             (self.tasks.get_mut(&caller.task), self.callers.get(&caller))
         {
@@ -213,7 +210,7 @@ impl Access {
     /// Grants `meta` to the pending callers that are authorized, and asks the source about the others.
     ///
     /// A caller on whose behalf the source `is_read` is not asked about, because that read will authorize it.
-    pub(super) fn review(
+    pub fn review(
         &mut self,
         now: Now,
         task: TaskId,
@@ -267,7 +264,7 @@ impl Access {
     }
 
     /// Makes a caller leave its task.
-    pub(super) fn dismiss(&mut self, caller: CallerId, why: Dismissal) {
+    pub fn dismiss(&mut self, caller: CallerId, why: Dismissal) {
         self.decide(caller, Decision::Dismissed(why));
     }
 
@@ -279,11 +276,7 @@ impl Access {
     }
 
     /// Picks the caller whose request is used to read the source. `meta` is the task's version, if known.
-    pub(super) fn reader_of(
-        &self,
-        task: TaskId,
-        meta: Option<&Meta>,
-    ) -> Option<(CallerId, &Applicant)> {
+    pub fn reader_of(&self, task: TaskId, meta: Option<&Meta>) -> Option<(CallerId, &Applicant)> {
         let may = |Applicant {
                        request,
                        is_refused,
@@ -308,17 +301,18 @@ impl Access {
 
     /// Whether the response to a caller's request can be public. A signed URL is a secret too, and a caller that has
     /// left may have had one.
-    pub(super) fn may_publish(&self, caller: CallerId) -> bool {
+    pub fn may_publish(&self, caller: CallerId) -> bool {
         self.applicant(caller)
             .is_some_and(|applicant| !applicant.credential.is_secret())
     }
 
-    pub(super) fn applicant(&self, caller: CallerId) -> Option<&Applicant> {
+    /// A caller, unless it has left.
+    pub fn applicant(&self, caller: CallerId) -> Option<&Applicant> {
         self.callers.get(&caller)
     }
 
     /// The callers of a task, the oldest first.
-    pub(super) fn callers_of(
+    pub fn callers_of(
         &self,
         task: TaskId,
     ) -> impl DoubleEndedIterator<Item = (CallerId, &Applicant)> {
@@ -327,22 +321,18 @@ impl Access {
     }
 
     /// The credential that names a private task.
-    pub(super) fn owner(&self, task: TaskId) -> Option<Credential> {
+    pub fn owner(&self, task: TaskId) -> Option<Credential> {
         self.tasks.get(&task)?.owner
     }
 
     /// The local users to whom a task with this version is private, or `None` if it is not private.
-    pub(super) fn private_users(
-        &self,
-        task: TaskId,
-        meta: Option<&Meta>,
-    ) -> Option<&BTreeSet<u32>> {
+    pub fn private_users(&self, task: TaskId, meta: Option<&Meta>) -> Option<&BTreeSet<u32>> {
         let is_private = meta.is_none_or(|meta| !meta.public);
         self.tasks.get(&task)?.users().filter(|_| is_private)
     }
 
     /// The known authorities whose callers may read `version` of a task.
-    pub(super) fn authorities(&self, task: TaskId, version: VersionId) -> BTreeSet<String> {
+    pub fn authorities(&self, task: TaskId, version: VersionId) -> BTreeSet<String> {
         let named = self.callers_of(task).filter_map(|(_, applicant)| {
             let content = applicant.request.content.as_ref()?;
             (content.version() == version).then_some(&content.authority)

@@ -72,7 +72,7 @@ pub enum SourcePolicy {
 pub const NO_VALIDATOR: VersionId = VersionId::from_bytes([0; 32]);
 
 /// The [note](GetSummary::note) of a download whose version the source did not confirm.
-pub(crate) const UNCONFIRMED_NOTE: &str = "this version is unconfirmed: the source is down or may not be asked, so this is the newest version that the cluster has";
+pub const UNCONFIRMED_NOTE: &str = "this version is unconfirmed: the source is down or may not be asked, so this is the newest version that the cluster has";
 
 /// The parameters of a download. [`Fetch`] adds a credential to them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,7 +3,7 @@
 //! A component declares a [`Metric`] beside the code that it measures. The first value registers it:
 //!
 //! ```
-//! use dfnode_node::metrics::{Metric, Metrics};
+//! use dfnode_base::metrics::{Metric, Metrics};
 //!
 //! const LOOKUPS: Metric = Metric::new("lookup_duration_seconds", "How long names took to resolve");
 //!
@@ -24,7 +24,8 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 
-use crate::counters::MetricRow;
+/// A counter's name, help text and value.
+pub type MetricRow = (&'static str, &'static str, u64);
 
 /// A label's name and value. Both are constants of the program, so no remote can add series.
 pub type Label = (&'static str, &'static str);
@@ -63,7 +64,9 @@ type Table<M> = BTreeMap<&'static str, (&'static str, BTreeMap<Vec<Label>, M>)>;
 type Rows = Box<dyn Fn() -> Vec<MetricRow> + Send + Sync>;
 
 impl Metrics {
-    pub(crate) fn new() -> Self {
+    /// Creates an empty registry.
+    #[doc(hidden)]
+    pub fn new() -> Self {
         let values = Arc::<Values>::default();
         let mut registry = Registry::with_prefix("dfnode");
         registry.register_collector(Box::new(Arc::clone(&values)));
@@ -100,12 +103,14 @@ impl Metrics {
     }
 
     /// Registers counters that `rows` reads at each scrape. Rows of the same name are summed.
-    pub(crate) fn add_rows(&self, rows: impl Fn() -> Vec<MetricRow> + Send + Sync + 'static) {
+    #[doc(hidden)]
+    pub fn add_rows(&self, rows: impl Fn() -> Vec<MetricRow> + Send + Sync + 'static) {
         lock(&self.values.rows).push(Box::new(rows));
     }
 
     /// Renders all metrics in the text format of Prometheus.
-    pub(crate) fn render(&self) -> String {
+    #[doc(hidden)]
+    pub fn render(&self) -> String {
         let mut page = String::new();
         // Writing to a string does not fail.
         let _ = text::encode(&mut page, &self.registry);

@@ -61,11 +61,13 @@ impl WaitReasonCell {
         Some(source)
     }
 
-    pub(crate) fn set(&self, reason: Option<WaitReason>) {
+    #[doc(hidden)]
+    pub fn set(&self, reason: Option<WaitReason>) {
         self.lock().reason = reason;
     }
 
-    pub(crate) fn set_source(&self, source: Option<SourceWait>) {
+    #[doc(hidden)]
+    pub fn set_source(&self, source: Option<SourceWait>) {
         let is_retry = source.as_ref().is_some_and(|source| source.retry.is_some());
         self.lock().source = source.map(|source| (source, Clock::now()));
         if is_retry {
@@ -74,12 +76,14 @@ impl WaitReasonCell {
     }
 
     /// Restarts the silence and the count of attempts.
-    pub(crate) fn reset_source(&self) {
+    #[doc(hidden)]
+    pub fn reset_source(&self) {
         self.set_source(Some(SourceWait::default()));
     }
 
     /// Counts a failed read of `url`, if such a failure is retried, against `of` attempts.
-    pub(crate) fn note_failure(&self, url: &Url, failure: &SourceFailure, of: u32) {
+    #[doc(hidden)]
+    pub fn note_failure(&self, url: &Url, failure: &SourceFailure, of: u32) {
         let cause = match failure {
             SourceFailure::Transient { what } => what.clone(),
             SourceFailure::Busy {

@@ -1,0 +1,7 @@
+//! What callers ask of a node, what they get back, and who may have what.
+//!
+//! This crate is internal to dfnode and has no stable interface. `dfnode-node` exports what is public.
+
+pub mod access;
+pub mod get;
+pub mod principal;
