@@ -112,7 +112,9 @@ impl RedirectChain {
     /// The headers to send to it.
     pub fn headers(&self) -> HeaderMap {
         let mut headers = self.headers.clone();
-        headers.extend(self.cookie().map(|cookie| (header::COOKIE, cookie)));
+        if let Some(cookie) = self.cookie() {
+            headers.insert(header::COOKIE, cookie);
+        }
         headers
     }
 
@@ -227,6 +229,19 @@ mod tests {
             assert_eq!(chain.headers().len(), headers, "{to}");
             assert_eq!(chain.has_left_origin(), headers == 1, "{to}");
             assert!(chain.headers().contains_key("accept"));
+        }
+    }
+
+    #[test]
+    fn all_cookies_travel_in_one_header() {
+        let mut chain = chain(RedirectPolicy::SOURCE, &["cookie"]);
+        for expected in ["x", "x; c=1"] {
+            let headers = chain.headers();
+            assert_eq!(Vec::from_iter(headers.get_all("cookie")), [expected]);
+            assert_eq!(
+                redirect(&mut chain, format!("/{}", expected.len())),
+                Ok(true)
+            );
         }
     }
 
