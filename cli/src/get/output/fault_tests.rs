@@ -4,7 +4,7 @@ use dfnode_testkit::forced::{again, expect_success};
 
 const OUTPUTS: &str = "get::output::tests::";
 const REPLACED: &str = "get::output::tests::a_replaced_file_";
-const OLD: &str = "get::output::tests::an_old_file_outlives_";
+const OLD: &str = "get::output::tests::pipes::an_old_file_outlives_";
 const MADE_MEANWHILE: &str = "get::output::tests::a_file_that_another_user_makes_meanwhile_";
 
 #[test]
