@@ -9,7 +9,7 @@ use dfnode_node::{Handle, text};
 use dfnode_proxy::Proxy;
 use serde::{Deserialize, Serialize};
 use toml::Table;
-use tracing::{info, warn};
+use tracing::{error, info, warn};
 
 use crate::args::NodeArgs;
 use crate::config::{DEFAULT_PATH, Settings, keys, overlay, table_of};
@@ -87,7 +87,7 @@ impl<'a> Running<'a> {
     ) -> Result<Changes, String> {
         let changes = self.apply(node, proxy).await.map_err(|failure| {
             let why = format!("the configuration was not reloaded: {:#}", failure.error);
-            warn!("{why}");
+            error!("{why}");
             why
         })?;
         let summary = changes.lines().join("; ");
