@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Declares a struct of [`Counter`]s, with a method `rows` that returns a [`MetricRow`] for each.
+/// Declares a struct of [`Counter`]s, with a method `rows` that returns a [`MetricRow`](crate::MetricRow) for each.
 ///
 /// An entry reads `field: "name" => "Help text",` and appears in `/metrics` as `dfnode_name_total`. Other crates
 /// publish their rows with [`Handle::show_metrics`](crate::Handle::show_metrics).

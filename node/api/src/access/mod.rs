@@ -7,8 +7,8 @@
 //! - The version is public, and the caller sends neither credentials nor headers that the source may vary on.
 //! - The task's id includes the caller's [`Credential`]. A caller moves to such a private task when the source gives it
 //!   other content than the shared task holds.
-//! - The source gave this version to the same credential within [`AUTHORIZATION_TTL`], or within
-//!   [`AUTHORIZATION_TTL_SOURCE_DOWN`] if it cannot be asked. A denial revokes the authorization at once.
+//! - The source gave this version to the same credential within `AUTHORIZATION_TTL`, or within
+//!   `AUTHORIZATION_TTL_SOURCE_DOWN` if it cannot be asked. A denial revokes the authorization at once.
 //!
 //! Otherwise the node asks the source on the caller's behalf. If the source is down, a public version is served.
 //!
