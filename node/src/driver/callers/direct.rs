@@ -15,7 +15,7 @@ use dfnode_source::{HeadAt, ReadStep, ResumableRead};
 use dfnode_store::whole_digest::Algorithm;
 use dfnode_store::{Returns, SpaceWatch};
 use dfnode_tracker::source_retries::{
-    INITIAL_BACKOFF, MAX_DOUBLINGS, MAX_FAILURES, MIN_RETRY_TIME, NO_BYTE_TIMEOUT,
+    INITIAL_BACKOFF, MAX_FAILURES, MIN_RETRY_TIME, NO_BYTE_TIMEOUT,
 };
 use dfnode_tracker::{Digest, Extent, Meta, SourceFailure, SourceHead, TaskId};
 use tokio::time::sleep;
@@ -26,11 +26,11 @@ use crate::driver::context::DriverContext;
 use crate::driver::reads::for_source;
 use crate::driver::tasks::wanted;
 
-/// The same limits as those of a coordinator.
+/// The limits of a coordinator, but with longer pauses: each attempt may cost the source a whole copy.
 const RETRIES: RetryPolicy = RetryPolicy::new(
     Backoff::new(
         INITIAL_BACKOFF,
-        INITIAL_BACKOFF.saturating_mul(1 << MAX_DOUBLINGS),
+        INITIAL_BACKOFF.saturating_mul(1 << MAX_FAILURES),
     ),
     MAX_FAILURES,
 )
