@@ -58,7 +58,7 @@ impl Tasks {
         }
     }
 
-    /// Drops the state of a task that is no longer stored.
+    /// Drops the state of a task that has left the store.
     pub(super) fn forget(&mut self, now: Now, machines: &mut Machines, task: TaskId) {
         self.stopped.push_back(task);
         machines.tracker.forget(now, &task);
