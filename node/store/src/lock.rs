@@ -19,7 +19,14 @@ const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 /// An exclusive lock on a folder. The kernel releases it even if the process crashes.
 #[derive(Debug)]
 pub(super) struct FolderLock {
-    _file: File,
+    file: File,
+}
+
+impl Drop for FolderLock {
+    /// Closing alone keeps the lock while a child process, between its fork and its exec, shares the descriptor.
+    fn drop(&mut self) {
+        let _ = flock(&self.file, FlockOperation::Unlock);
+    }
 }
 
 impl FolderLock {
@@ -46,7 +53,7 @@ impl FolderLock {
             Err(error) if is_full(error.kind()) => {}
             written => written.map_err(failed)?,
         }
-        Ok(Self { _file: file })
+        Ok(Self { file })
     }
 }
 
@@ -72,5 +79,20 @@ fn in_use(folder: &Path, holder: &str) -> OpenError {
     match lines.next() {
         Some(boot) if boot != boot_id() => OpenError::InUseElsewhere { path, pid },
         _ => OpenError::InUse { path, pid },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_inherited_descriptor_keeps_no_lock() {
+        let folder = tempfile::tempdir().unwrap();
+        let lock = FolderLock::take(folder.path()).unwrap();
+        let _inherited = lock.file.try_clone().unwrap();
+        assert!(FolderLock::take(folder.path()).is_err());
+        drop(lock);
+        assert!(FolderLock::take(folder.path()).is_ok());
     }
 }
