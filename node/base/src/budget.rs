@@ -10,9 +10,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 ///
 /// A stalled transfer keeps the chunks of a larger share until it continues. The sum of those grows only with the
 /// logarithm of their number.
-const BUDGET_BYTES: usize = 96 * 1024 * 1024;
+const BUDGET_BYTES: usize = 120 * 1024 * 1024;
+/// What a transfer holds beside its chunks: its connection, its task and the block that it fills.
+const FIXED_BYTES: usize = 96 * 1024;
 /// Smaller chunks would cost too many system calls.
-const MIN_SHARE_BYTES: usize = 64 * 1024;
+const MIN_SHARE_BYTES: usize = 48 * 1024;
 /// Larger chunks would leave the processor's cache before they are used.
 const MAX_SHARE_BYTES: usize = 1024 * 1024;
 
@@ -44,7 +46,8 @@ pub fn chunk_bytes(chunks: usize) -> usize {
 }
 
 fn share_bytes(transfers: usize) -> usize {
-    (BUDGET_BYTES / transfers.max(1)).clamp(MIN_SHARE_BYTES, MAX_SHARE_BYTES)
+    let share = (BUDGET_BYTES / transfers.max(1)).saturating_sub(FIXED_BYTES);
+    share.clamp(MIN_SHARE_BYTES, MAX_SHARE_BYTES)
 }
 
 #[cfg(test)]
@@ -54,8 +57,8 @@ mod tests {
     #[test]
     fn shares_fit_the_budget_and_never_vanish() {
         assert_eq!(share_bytes(1), MAX_SHARE_BYTES);
-        for transfers in 1..=BUDGET_BYTES / MIN_SHARE_BYTES {
-            assert!(transfers * share_bytes(transfers) <= BUDGET_BYTES);
+        for transfers in 1..=BUDGET_BYTES / (MIN_SHARE_BYTES + FIXED_BYTES) {
+            assert!(transfers * (share_bytes(transfers) + FIXED_BYTES) <= BUDGET_BYTES);
         }
         assert_eq!(share_bytes(1_000_000), MIN_SHARE_BYTES);
     }
