@@ -45,7 +45,8 @@ impl Access {
         // These callers may read the cached version unless the source varies on their headers. The tracker decides
         // whether it is fresh enough.
         let is_open = meta.public && !credential.is_secret();
-        let is_theirs = is_open || self.owner(caller.task) == Some(credential.without_choice());
+        let owner = credential.without_choice().as_owner();
+        let is_theirs = is_open || self.owner(caller.task) == Some(owner);
         match answer {
             Answer::Same => self.authorize(now, caller, asked),
             Answer::Other if is_theirs => self.authorize(now, caller, asked),

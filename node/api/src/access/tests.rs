@@ -165,6 +165,19 @@ fn the_sources_answer_decides() {
 }
 
 #[test]
+fn a_change_fails_nobody_in_their_own_task() {
+    for headers in [ANONYMOUS, ALICE] {
+        let mut scene = Scene::new(PRIVATE);
+        scene.come(request(headers));
+        assert_eq!(scene.answer(Answer::Other), Is::Moved);
+        scene.come(request(headers));
+        scene.answer(Answer::Other);
+        let decision = &scene.access.applicant(scene.last).unwrap().decision;
+        assert_eq!(*decision, Decision::Granted(scene.meta.version));
+    }
+}
+
+#[test]
 fn an_authorization_expires() {
     // What Alice gets at once; after the source was found down; and with `--no-source`.
     for (seconds, at_once, while_down) in [
