@@ -37,6 +37,10 @@ impl Delivered {
         self.runs.is_empty()
     }
 
+    pub(super) fn bytes(&self) -> u64 {
+        self.runs.iter().map(|run| run.end - run.start).sum()
+    }
+
     /// Whether `runs` cover all delivered ranges.
     pub(super) fn is_covered_by(&self, runs: &[Range<u64>]) -> bool {
         let is_there = |delivered: &Range<u64>| {

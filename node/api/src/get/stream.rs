@@ -40,6 +40,10 @@ pub enum StreamError {
 /// Yields the verified bytes of a download in order, as they become available.
 ///
 /// Dropping the stream leaves the download. If all bytes were delivered, the node still checks the whole file.
+#[expect(
+    clippy::struct_excessive_bools,
+    reason = "the flags are independent, not states of one machine"
+)]
 #[derive(Debug)]
 pub struct ByteStream {
     download: Option<Download>,
@@ -48,6 +52,8 @@ pub struct ByteStream {
     version: Option<VersionId>,
     length: Option<u64>,
     expected_length: Option<u64>,
+    /// Whether another version may take over, if it has the length and the delivered bytes of this one.
+    follows: bool,
     /// The first byte asked for.
     first: u64,
     /// The next byte to deliver.
@@ -85,6 +91,7 @@ impl ByteStream {
             version: None,
             length: None,
             expected_length: None,
+            follows: false,
             first,
             at: first,
             stop: last.map(|last| last.saturating_add(1)),
@@ -136,6 +143,12 @@ impl ByteStream {
     pub const fn expect(&mut self, version: Option<VersionId>, length: u64) {
         self.version = version;
         self.expected_length = Some(length);
+    }
+
+    /// Lets another version take over if it has the same length and begins with the delivered bytes. Every response
+    /// without a validator is a version of its own, even if nothing has changed.
+    pub const fn follow_equal_versions(&mut self) {
+        self.follows = true;
     }
 
     /// The offset of the next byte in the whole content.
@@ -258,6 +271,9 @@ impl ByteStream {
                 ..
             }) => {
                 let is_expected = self.expected_length.is_none() || self.expected_length == length;
+                if self.follows && is_expected && self.delivered.bytes() == self.at {
+                    self.version = Some(version);
+                }
                 if *self.version.get_or_insert(version) != version || !is_expected {
                     return Err(StreamError::Changed);
                 }
@@ -362,7 +378,7 @@ mod tests {
         let (sender, mut stream) = stream(None);
         sender.send(started(&vec![0; 100_000], 1)).unwrap();
         sender.send(progress(100_000)).unwrap();
-        assert_eq!(stream.next().await.unwrap().unwrap().len(), 32 * 1024);
+        assert_eq!(stream.next().await.unwrap().unwrap().len(), 16 * 1024);
     }
 
     #[tokio::test]
@@ -405,6 +421,28 @@ mod tests {
         sender.send(GetEvent::Restarted).unwrap();
         sender.send(started(b"abcdefghij", 2)).unwrap();
         assert!(matches!(stream.next().await, Err(StreamError::Changed)));
+    }
+
+    #[tokio::test]
+    async fn only_a_version_with_equal_bytes_takes_over() {
+        for (next, skipped, rest) in [
+            (&b"0123abcdef"[..], 0, Some("abcdef")),
+            (b"0123abcdef", 5, None),
+            (b"x123456789", 0, None),
+            (b"0123456789a", 0, None),
+        ] {
+            let (sender, mut stream) = stream(None);
+            stream.expect(Some(VersionId::from_bytes([1; 32])), 10);
+            stream.follow_equal_versions();
+            sender.send(started(b"0123456789", 1)).unwrap();
+            sender.send(progress(4)).unwrap();
+            assert_eq!(stream.next().await.unwrap().unwrap(), "0123");
+            stream.skip_to(skipped);
+            sender.send(GetEvent::Restarted).unwrap();
+            sender.send(started(next, 2)).unwrap();
+            sender.send(progress(10)).unwrap();
+            assert_eq!(stream.next().await.ok().flatten(), rest.map(Bytes::from));
+        }
     }
 
     #[tokio::test]

@@ -91,6 +91,9 @@ pub(crate) struct Source {
 impl FailoverBody {
     pub(crate) fn new(source: Source, mut node: Box<ByteStream>, range: Range<u64>) -> Self {
         node.expect(source.version, source.length);
+        if matches!(source.validator, Validator::Unknown) {
+            node.follow_equal_versions();
+        }
         Self {
             source,
             node: Some(node),
