@@ -345,15 +345,10 @@ impl Leases {
         let (Some(out), Some(meta)) = (out, &self.meta) else {
             return;
         };
-        // The lifetime may have been lost on the way, which costs a validation. A single response would cost a copy.
-        let assumed = if meta.single {
-            Duration::MAX
-        } else {
-            Duration::ZERO
-        };
         let reply = Reply {
             asked: out.granted.into(),
-            lifetime: out.lifetime.unwrap_or(assumed),
+            // The lifetime may have been lost on the way, and may have been zero.
+            lifetime: out.lifetime.unwrap_or_default(),
         };
         self.knowledge
             .accept(Evidence::of_reply(meta.version, reply, now));

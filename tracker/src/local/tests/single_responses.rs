@@ -59,6 +59,20 @@ fn an_uncacheable_response_is_read_for_each_caller() {
 }
 
 #[test]
+fn a_lost_lifetime_admits_no_later_caller() {
+    let mut cluster = Cluster::new(5);
+    (cluster.etag, cluster.file_bytes) = (None, 1000);
+    cluster.freshness.lifetime = Some(Duration::ZERO);
+    cluster.loses = |message| matches!(message, Message::ReadDetail(_));
+    let ranks = cluster.by_rank();
+    cluster.want(ranks[4]);
+    read_whole(&mut cluster, ranks[4]);
+    cluster.nodes[ranks[4]].service_down(cluster.now, &task());
+    cluster.pass(MOMENT);
+    assert!(is_read_for(&mut cluster, ranks[3]));
+}
+
+#[test]
 fn late_callers_neither_join_nor_restart_running_downloads() {
     for rank in [2, 3] {
         let (mut cluster, ranks) = with_response(Some(Duration::ZERO), &[3]);
