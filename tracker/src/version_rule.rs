@@ -199,6 +199,12 @@ impl Knowledge {
             .is_some_and(|known| known.is_newer_than(evidence))
     }
 
+    /// Whether giving out `version` after that of `other` may be a step back.
+    pub(crate) fn may_precede(&self, version: VersionId, other: &Evidence) -> bool {
+        let is_newer = |known: &Evidence| known.is_newer_than(other);
+        version != other.version && !self.of(version).is_some_and(is_newer)
+    }
+
     /// Takes evidence from another node. Another version counts only if it is certainly newer.
     pub(crate) fn learn(&mut self, evidence: Evidence) {
         let counts =
@@ -346,6 +352,20 @@ mod tests {
         }
         assert!(known.supersedes(&reply(ONE, 5, 6, None)));
         assert!(!known.supersedes(&reply(ONE, 5, 11, None)));
+    }
+
+    #[test]
+    fn only_the_same_or_a_later_version_may_follow() {
+        let knowledge = knowing(reply(ONE, 10, 12, None));
+        for (other, second, may_precede) in [
+            (TWO, 9, false),
+            (TWO, 11, true),
+            (TWO, 13, true),
+            (ONE, 13, false),
+        ] {
+            let other = Evidence::dated(other, at(second).into());
+            assert_eq!(knowledge.may_precede(ONE, &other), may_precede, "{other:?}");
+        }
     }
 
     #[test]

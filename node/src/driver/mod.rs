@@ -183,7 +183,7 @@ impl Driver {
             let deadline = self.deadline();
             select! {
                 biased;
-                () = stop.cancelled() => return,
+                () = stop.cancelled() => return self.callers.save(),
                 () = leave.cancelled() => break,
                 input = self.next() => {
                     let Some(input) = input else { break };
@@ -200,6 +200,7 @@ impl Driver {
         let now = Clock::now();
         self.mesh.leave(now);
         self.drain(now);
+        self.callers.save();
     }
 
     /// Waits for the next input. Commands from local callers have priority.

@@ -104,6 +104,25 @@ async fn an_outage_yields_the_newest_version_unconfirmed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_direct_download_keeps_older_versions_away() {
+    for (seed, is_served) in [(1, true), (2, false)] {
+        let origin = Origin::start(&[("/f", Resource::file(&noise(1000, 1)))]).await;
+        let mut cluster = Cluster::start(2).await;
+        cluster.get_all(&origin.url("/f")).await;
+        origin.put("/f", Resource::file(&noise(1000, seed)));
+        let mut request = current(&origin, "/f");
+        request.source = SourcePolicy::Only;
+        get(&cluster.node(0), request.clone()).await.unwrap();
+        cluster.stop(0).await;
+        cluster.restart(0).await;
+        request.source = SourcePolicy::Never;
+        let got = get(&cluster.node(0), request.clone()).await;
+        assert_eq!(got.is_ok(), is_served);
+        assert!(get(&cluster.node(1), request).await.is_ok());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_complete_version_outlives_an_incomplete_successor() {
     let old = noise(2 << 20, 1);
     let origin = Origin::start(&[("/f", Resource::file(&old))]).await;

@@ -67,6 +67,21 @@ impl LocalTracker {
         self.tasks.get(id)?.confirmation_age(now)
     }
 
+    /// Whether the version that this node has may be older than `other`, which the source named `age` ago.
+    pub fn may_precede(&self, now: Now, id: &TaskId, other: VersionId, age: Duration) -> bool {
+        let task = self.tasks.get(id);
+        task.is_some_and(|task| task.may_precede(now, other, age))
+    }
+
+    /// Ends the task's reads without a failure, because no remaining caller lets this node read the source.
+    pub fn stop_reading(&mut self, now: Now, id: &TaskId) {
+        let mut cx = context!(self, now);
+        if let Some(task) = self.tasks.get_mut(id) {
+            task.stop_reading(&mut cx);
+        }
+        self.settle(now);
+    }
+
     /// Restores a [confirmation age](Self::confirmation_age) from the store. It orders versions and admits no caller.
     pub fn restore_confirmation(
         &mut self,

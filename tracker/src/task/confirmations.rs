@@ -86,6 +86,13 @@ impl Task {
         Some(known.earliest.age(now)).filter(|age| *age != Duration::MAX)
     }
 
+    /// Whether the version may be older than `other`, which the source named `age` ago.
+    pub(crate) fn may_precede(&self, now: Now, other: VersionId, age: Duration) -> bool {
+        let other = Evidence::dated(other, Moment::from(now).before(age));
+        self.version()
+            .is_some_and(|version| self.knowledge.may_precede(version, &other))
+    }
+
     /// Records a confirmation that is only known from the store.
     pub(crate) fn remember(&mut self, now: Now, version: VersionId, age: Duration) {
         let evidence = Evidence::dated(version, Moment::from(now).before(age));

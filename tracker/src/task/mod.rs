@@ -245,11 +245,16 @@ impl Task {
         self.ask_if_due(cx, 0);
     }
 
-    /// Stops the download after the last local caller left.
-    pub(crate) fn service_down(&mut self, cx: &mut Context<'_>) {
-        self.wish = None;
-        self.inquiry = None;
-        self.session.unwant(cx);
+    /// Goes on without the source, because none of the remaining callers lets this node read it.
+    pub(crate) fn stop_reading(&mut self, cx: &mut Context<'_>) {
+        if let Some(wish) = &mut self.wish {
+            wish.can_read = false;
+        }
+        self.return_leases(cx);
+        self.registration.register_now(cx.now);
+    }
+
+    fn return_leases(&mut self, cx: &mut Context<'_>) {
         let disputes = |read: &Read| read.purpose == Purpose::Arbitration;
         if self.reads.values().any(disputes) {
             self.dispute = Dispute::default();
@@ -262,6 +267,14 @@ impl Task {
                 lease,
             });
         }
+    }
+
+    /// Stops the download after the last local caller left.
+    pub(crate) fn service_down(&mut self, cx: &mut Context<'_>) {
+        self.wish = None;
+        self.inquiry = None;
+        self.session.unwant(cx);
+        self.return_leases(cx);
         if self.session.have.is_empty() {
             if let Some(coordinator) = self.registration.coordinator() {
                 cx.send(coordinator, Message::Leave(self.id));

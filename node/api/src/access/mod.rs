@@ -299,6 +299,13 @@ impl Access {
         anonymous.or_else(|| readers().next())
     }
 
+    /// Whether the source has refused a caller that still waits for the task.
+    pub fn has_refused_caller(&self, task: TaskId) -> bool {
+        self.callers_of(task).any(|(_, applicant)| {
+            applicant.is_refused && !matches!(applicant.decision, Decision::Dismissed(_))
+        })
+    }
+
     /// Whether the response to a caller's request can be public. A signed URL is a secret too, and a caller that has
     /// left may have had one.
     pub fn may_publish(&self, caller: CallerId) -> bool {

@@ -34,14 +34,28 @@ impl Callers {
                 .meta(task)
                 .filter(|meta| Some(meta.version) == version);
             let is_dismissed = matches!(*waiting.decision.borrow(), Decision::Dismissed(_));
+            let is_confirmed = ruling == Ruling::Confirmed && !tasks.is_previous(task);
+            let goes_back = || {
+                let last = self.bypassed.last(waiting.asked_for);
+                last.is_some_and(|(other, age)| tracker.may_precede(now, &task, other, age))
+            };
             match (ruling, meta) {
+                (Ruling::Confirmed | Ruling::Unconfirmed, Some(_))
+                    if !is_confirmed && goes_back() =>
+                {
+                    info!(task = %task.short(), "the cached version is older than one that a direct download delivered");
+                    let why = match waiting.request.source {
+                        SourcePolicy::Never => Dismissal::Failed(GetError::NoSource),
+                        SourcePolicy::Auto | SourcePolicy::Only => Dismissal::Direct,
+                    };
+                    access.dismiss(caller, why);
+                }
                 (Ruling::Unconfirmed, Some(meta)) if !meta.public && !may_be_stale(waiting) => {
                     let what = "it cannot be reached, and allows no use of its earlier response";
                     let what = what.to_owned();
                     access.dismiss(caller, Dismissal::Failed(GetError::SourceFailed { what }));
                 }
                 (Ruling::Confirmed | Ruling::Unconfirmed, Some(meta)) => {
-                    let is_confirmed = ruling == Ruling::Confirmed && !tasks.is_previous(task);
                     let admission = Admission {
                         version: meta.version,
                         is_confirmed,

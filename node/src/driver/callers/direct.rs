@@ -18,10 +18,11 @@ use dfnode_tracker::source_retries::{
     INITIAL_BACKOFF, MAX_FAILURES, MIN_RETRY_TIME, NO_BYTE_TIMEOUT,
 };
 use dfnode_tracker::{Digest, Extent, Meta, SourceFailure, SourceHead, TaskId};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::direct_sink::Sink;
 use super::job::DownloadJob;
+use super::{Context, Report};
 use crate::driver::context::DriverContext;
 use crate::driver::reads::for_source;
 use crate::driver::tasks::wanted;
@@ -46,7 +47,7 @@ const MAX_GIVEN_PART: u64 = 4;
 ///
 /// If `space` finds free space in the cache first, returns the caller's record of failed returns to the cache.
 pub(super) async fn run(
-    context: &DriverContext,
+    context: &Context,
     task: TaskId,
     id: String,
     job: &DownloadJob,
@@ -95,6 +96,8 @@ struct Direct<'a> {
     limiter: Limiter,
     sink: Sink,
     meta: Option<Meta>,
+    /// When the source named that version.
+    named: Instant,
     /// Whether only plain GETs are sent, because the source's responses were inconsistent.
     is_plain: bool,
     /// The digest of the first attempt, if it differed from the one that the source announced.
@@ -103,7 +106,7 @@ struct Direct<'a> {
 }
 
 async fn serve(
-    context: &DriverContext,
+    context: &Context,
     task: TaskId,
     id: String,
     job: &DownloadJob,
@@ -121,6 +124,7 @@ async fn serve(
             .map_or_else(|| context.limits.task.sibling(), Limiter::new),
         sink: new_sink(context, &job.request).await?,
         meta: None,
+        named: Instant::now(),
         is_plain: false,
         doubted: None,
         space,
@@ -128,6 +132,10 @@ async fn serve(
     loop {
         direct.read_all().await?;
         if let Some(summary) = direct.finish(began).await? {
+            if let Some(meta) = direct.meta.filter(|_| job.request.content.is_none()) {
+                let report = Report::Bypassed(task, meta.version, direct.named);
+                context.report(report).await;
+            }
             return Ok(summary);
         }
         direct.start_over().await?;
@@ -243,7 +251,7 @@ impl Direct<'_> {
         if let Some(stated) = self.stated(&meta) {
             self.sink.hash_by(Algorithm::of(stated));
         }
-        self.meta = Some(meta.clone());
+        (self.meta, self.named) = (Some(meta.clone()), Instant::now());
         self.tell_start().map(|()| meta)
     }
 
@@ -360,7 +368,6 @@ fn expected(request: &GetRequest) -> Option<&Digest> {
 #[cfg(test)]
 mod tests {
     use dfnode_http::Resume;
-    use tokio::time::Instant;
 
     use super::*;
 

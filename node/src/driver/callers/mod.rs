@@ -2,6 +2,7 @@
 
 mod admission;
 mod audit;
+mod bypassed;
 mod direct;
 mod direct_sink;
 mod job;
@@ -27,6 +28,7 @@ use tokio::time::Instant;
 use tracing::info;
 
 use self::audit::Audit;
+use self::bypassed::Bypassed;
 pub(crate) use self::job::DownloadJob;
 use self::runs::clip;
 use self::serve::Stage;
@@ -56,6 +58,8 @@ pub(super) enum Report {
     IsAlone(oneshot::Sender<bool>),
     /// The caller has left its task.
     Left(CallerId),
+    /// A direct download has delivered this version, which the source named at that time.
+    Bypassed(TaskId, VersionId, Instant),
     /// The caller's download has ended.
     Ended,
     /// The store found a block damaged.
@@ -73,6 +77,7 @@ pub(super) struct Callers {
     joined: VecDeque<TaskId>,
     /// The number of downloads, including the direct ones and those that wait for free space.
     running: usize,
+    bypassed: Bypassed,
     last_number: u64,
     wait_reasons_published: Now,
 }
@@ -80,6 +85,8 @@ pub(super) struct Callers {
 /// A caller that waits for a task.
 struct Waiting {
     request: Arc<Fetch>,
+    /// The task that it asks for. It may wait for the previous version of that.
+    asked_for: TaskId,
     has_secrets: bool,
     /// When the caller came, for the rule for versions.
     came: Now,
@@ -89,8 +96,9 @@ struct Waiting {
 }
 
 impl Callers {
-    pub(super) const fn new(context: Context, now: Now) -> Self {
+    pub(super) fn new(context: Context, now: Now) -> Self {
         Self {
+            bypassed: Bypassed::load(&context.data),
             context,
             waiting: BTreeMap::new(),
             active: BTreeMap::new(),
@@ -99,6 +107,11 @@ impl Callers {
             last_number: 0,
             wait_reasons_published: now,
         }
+    }
+
+    /// Saves what the next start must know. Blocking.
+    pub(super) fn save(&self) {
+        self.bypassed.save();
     }
 
     /// The number of callers that are in a task.
@@ -176,6 +189,7 @@ impl Callers {
                 machines.access.leave(caller);
                 tasks.leave(now, machines, caller);
             }
+            Report::Bypassed(task, version, named) => self.bypassed.add(task, version, named),
             Report::Ended => self.running -= 1,
             Report::Damaged { task, block } => {
                 tasks.handle_damaged(now, &mut machines.tracker, task, block);
@@ -225,9 +239,12 @@ impl Callers {
         }
         let applicant = Applicant::new(Arc::clone(&job.request), credential, job.caller.uid);
         machines.access.enter(caller, applicant, owner);
-        Stage::Cached(Box::new(
-            self.join(now, machines, tasks, caller, credential, job),
-        ))
+        let asked_for = match moved {
+            Some((from, Destination::Previous)) => from,
+            Some(_) | None => task,
+        };
+        let session = self.join(now, machines, tasks, (caller, asked_for), credential, job);
+        Stage::Cached(Box::new(session))
     }
 
     /// Adds a caller to its task.
@@ -236,7 +253,7 @@ impl Callers {
         now: Now,
         machines: &mut Machines,
         tasks: &mut Tasks,
-        caller: CallerId,
+        (caller, asked_for): (CallerId, TaskId),
         credential: Credential,
         job: DownloadJob,
     ) -> Session {
@@ -262,6 +279,7 @@ impl Callers {
         let (admit, admission) = watch::channel(None);
         let waiting = Waiting {
             request: Arc::clone(request),
+            asked_for,
             has_secrets: credential.is_secret(),
             came: seen.map_or(now, |(_, asked)| Clock::at(asked).min(now)),
             admission: admit,

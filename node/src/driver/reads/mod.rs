@@ -76,6 +76,9 @@ impl Reads {
             lease: lease.id,
         };
         let Some((caller, applicant)) = access.reader_of(task, tasks.meta(task)) else {
+            if !access.has_refused_caller(task) {
+                return tracker.stop_reading(now, &task);
+            }
             let nobody = SourceFailure::Refused { status: 403 };
             return tracker.handle_source_end(now, &task, lease.id, Err(nobody));
         };

@@ -85,6 +85,20 @@ fn the_freshness_lifetime_applies_to_other_hosts() {
 }
 
 #[test]
+fn callers_that_may_not_read_keep_the_copy() {
+    let (mut cluster, ranks) = with_file(3, Some(Duration::ZERO));
+    let (node, need) = (ranks[2], Need::new(cluster.now, Duration::ZERO));
+    cluster.want(node);
+    assert_eq!(validations(&cluster), 1);
+    cluster.nodes[node].stop_reading(cluster.now, &task());
+    cluster.pass(SECOND);
+    let (ruling, _) = cluster.nodes[node].ruling(&task(), need);
+    assert_eq!((ruling, cluster.failure(node)), (Ruling::Unconfirmed, None));
+    cluster.want(node);
+    assert_eq!(validations(&cluster), 2);
+}
+
+#[test]
 fn one_validation_serves_all_waiting_nodes() {
     let (mut cluster, ranks) = with_file(6, Some(SECOND));
     cluster.pass(SECOND);
