@@ -49,9 +49,6 @@ fn defaults(settings: &Settings) -> Result<NodeArgs, Failure> {
     let config = node_config(&unset, alone, Role::Daemon)?;
     let proxy = dfnode_proxy::Config::new(settings.data.clone());
     Ok(NodeArgs {
-        no_mdns: Some(false),
-        no_hard_links: Some(false),
-        open: Some(false),
         data: Some(settings.data.clone()),
         listen: Some(config.listen),
         status: config.status.map(StatusAddr::At),
@@ -59,8 +56,6 @@ fn defaults(settings: &Settings) -> Result<NodeArgs, Failure> {
         prefetch: Some(proxy.prefetch),
         mirror_upstream: Some(proxy.mirror_upstream),
         leech: Some(config.labels.leech),
-        no_compression: Some(false),
-        standard_tls: Some(false),
         cache_size: Some(ByteSize(config.store.cache_bytes)),
         source_concurrency: u8::try_from(config.tracker.source_readers)
             .ok()
@@ -69,7 +64,7 @@ fn defaults(settings: &Settings) -> Result<NodeArgs, Failure> {
         max_age: Some(Span(config.max_age)),
         log_format: Some(LogFormat::default()),
         log_level: Some(log::DEFAULT_LEVEL.to_owned()),
-        ..NodeArgs::default()
+        ..NodeArgs::constant_defaults()
     })
 }
 

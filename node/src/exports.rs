@@ -101,7 +101,7 @@ pub mod source {
     pub use dfnode_source::{
         Confirmed, HeadAt, Held, Patience, ReadRequest, Redacted, Source, SourceConfig,
         SourceEvent, SourceRead, SourceRequest, SourceSetupError, UnknownScheme, check_scheme,
-        held, is_credentialed, named_version, settles_in, validated_version, varies,
+        held, is_credentialed, known_schemes, named_version, settles_in, validated_version, varies,
         varies as is_chosen,
     };
 }

@@ -4,6 +4,8 @@ use std::fmt::Write as _;
 
 use clap::Command;
 
+use super::EXAMPLES;
+
 /// The examples of `dfnode --help`: arguments, and what they do.
 const OVERVIEW: &[(&str, &str)] = &[
     ("run", "run this host's node"),
@@ -14,45 +16,6 @@ const OVERVIEW: &[(&str, &str)] = &[
     ("setup docker --write", "pull images through the node"),
     ("status", "see what the node does"),
     ("doctor", "find out what is wrong"),
-];
-
-/// The examples of all subcommands. Each shows those that begin with its name.
-#[rustfmt::skip]
-const EXAMPLES: &[(&str, &str)] = &[
-    ("run", "find peers on this network"),
-    ("run --join host-a --cluster-key FILE", "join the cluster of host-a"),
-    ("run --cache-size 50G --total-limit 100M", "limit disk and bandwidth"),
-    ("get https://example.org/a.iso", "save as a.iso"),
-    ("get URL -o b.iso", "choose the name"),
-    ("get URL --digest-from SHA256SUMS", "verify the published checksum"),
-    ("get URL --netrc", "log in with ~/.netrc"),
-    ("get URL -o - | tar -xz", "unpack during the download"),
-    ("status", "show the node, its cluster and its cache"),
-    ("status --json", "the same for scripts"),
-    ("peers", "list the other hosts"),
-    ("peers --json", "the same for scripts"),
-    ("tasks", "list files, and what downloads wait for"),
-    ("tasks --json", "the same for scripts"),
-    ("rm https://example.org/a.iso", "remove it from this host's cache"),
-    ("rm URL --cluster", "remove it from every host's cache"),
-    ("reload", "apply the edited configuration file (as root)"),
-    ("key new", "print a key for a new cluster"),
-    ("key show", "print this host's key, to copy it to another host"),
-    ("ca install", "make this host trust the proxy (as root)"),
-    ("ca path", "show where the certificate is"),
-    ("ca print > dfnode.crt", "save the certificate"),
-    ("ca remove", "undo the installation (as root)"),
-    ("setup containerd", "show what would change"),
-    ("setup docker --write", "configure docker (as root)"),
-    ("setup docker --undo", "take the change back"),
-    ("doctor", "check everything (as root, to test all engines)"),
-    ("doctor --json", "the same for scripts; exit code 1 if a check fails"),
-    ("config check", "check this host's configuration"),
-    ("config check --config new.toml", "check a file before installing it"),
-    ("config print", "show each setting and its origin"),
-    ("doctor", "check this host, its cluster and its engines"),
-    ("completions bash > ~/.dfnode.bash", "a script for .bashrc to source"),
-    ("man ~/.local/share/man/man1", "install the man pages for this user"),
 ];
 
 /// Puts examples at the top of the help of `dfnode` and all its subcommands.

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{ArgAction, Args};
+use dfnode_node::source::known_schemes;
 use serde::{Deserialize, Serialize};
 use url::Url;
 
@@ -16,8 +17,10 @@ use crate::value_parsers::{self, Endpoint, Filter, Range, Span};
 #[derive(Debug, Clone, Args)]
 #[command(after_help = exit::HELP)]
 pub(crate) struct GetArgs {
-    /// The URL to download: http://… or https://…
-    #[arg(value_parser = value_parsers::source_url)]
+    #[arg(
+        value_parser = value_parsers::source_url,
+        help = format!("The URL to download; {} are supported", known_schemes())
+    )]
     pub(crate) url: Url,
 
     /// The output file, or `-` for stdout [default: the last segment of the URL's path, in the current folder]

@@ -264,6 +264,18 @@ impl NodeArgs {
         "log-level",
     ];
 
+    /// The defaults that follow neither from the host nor from the library, for `dfnode config print`.
+    pub(crate) fn constant_defaults() -> Self {
+        Self {
+            no_mdns: Some(false),
+            no_hard_links: Some(false),
+            open: Some(false),
+            no_compression: Some(false),
+            standard_tls: Some(false),
+            ..Self::default()
+        }
+    }
+
     /// Returns the live settings of a node with these values. `config` carries those that it has fields for.
     pub(crate) fn live(&self, config: &Config) -> Settings {
         let mut settings = Settings::of(config);

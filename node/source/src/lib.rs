@@ -55,7 +55,7 @@ use url::Url;
 
 pub use self::auth::{Auth, is_credentialed, secrets};
 pub use self::backend::{FolderEntry, ListError, Pages};
-pub use self::backends::{UnknownScheme, check_scheme, list, served_at};
+pub use self::backends::{UnknownScheme, check_scheme, known_schemes, list, served_at};
 pub use self::client::SourceSetupError;
 pub use self::content::ContentName;
 pub use self::content::authority;

@@ -14,7 +14,7 @@ const BACKENDS: &[&dyn Backend] = &[&web::Web];
 
 /// The URL's scheme is not supported.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("cannot download {scheme}:// URLs, only {}", known())]
+#[error("cannot download {scheme}:// URLs, only {}", known_schemes())]
 pub struct UnknownScheme {
     /// The URL's scheme.
     pub scheme: String,
@@ -60,7 +60,8 @@ fn find(url: &Url) -> Result<&'static dyn Backend, UnknownScheme> {
     })
 }
 
-fn known() -> String {
+/// The supported schemes, as words for a message.
+pub fn known_schemes() -> String {
     let schemes = BACKENDS.iter().flat_map(|backend| backend.schemes());
     let names: Vec<String> = schemes.map(|scheme| format!("{scheme}://")).collect();
     match names.split_last() {
