@@ -167,6 +167,15 @@ impl Registrants {
         self.bytes = self.bytes + known.bytes() - before;
     }
 
+    /// Like [`Self::note`], for a registrant's own blocks alone.
+    pub(super) fn note_holds(&mut self, peer: &PeerId, holds: BlockSet) {
+        if let Some(known) = self.by_peer.get_mut(peer) {
+            let before = known.bytes();
+            known.holds = holds;
+            self.bytes = self.bytes + known.bytes() - before;
+        }
+    }
+
     /// Clears all recorded blocks after a version change.
     pub(super) fn hold_nothing(&mut self) {
         for known in self.by_peer.values_mut() {

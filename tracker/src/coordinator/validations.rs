@@ -48,7 +48,16 @@ struct Survey {
     /// The latest confirmation of the table's version that a node reported.
     ours: Option<Moment>,
     /// The other version with the latest confirmation.
-    other: Option<(Meta, Moment)>,
+    other: Option<Found>,
+}
+
+/// A version that a node has reported.
+#[derive(Debug)]
+struct Found {
+    meta: Meta,
+    confirmed: Moment,
+    holder: PeerId,
+    holds: Holds,
 }
 
 impl Table {
@@ -198,7 +207,7 @@ impl Table {
     }
 
     /// Takes a registration as an answer to the running survey.
-    pub(super) fn note_answer(&mut self, register: &Register) {
+    pub(super) fn note_answer(&mut self, from: PeerId, register: &Register) {
         let (Some(survey), Some(ours)) = (&mut self.validations.survey, &self.leases.meta) else {
             return;
         };
@@ -207,10 +216,16 @@ impl Table {
         let is_usable = (theirs.public || !ours.public)
             && register.holds != Holds::Nothing
             && (!theirs.single || register.holds == Holds::All);
+        let is_earlier = |other: &Found| other.confirmed < confirmed;
         if theirs.version == ours.version {
             survey.ours = survey.ours.max(Some(confirmed));
-        } else if is_usable && survey.other.as_ref().is_none_or(|(_, at)| *at < confirmed) {
-            survey.other = Some((theirs.clone(), confirmed));
+        } else if is_usable && survey.other.as_ref().is_none_or(is_earlier) {
+            survey.other = Some(Found {
+                meta: theirs.clone(),
+                confirmed,
+                holder: from,
+                holds: register.holds.clone(),
+            });
         }
     }
 
@@ -235,11 +250,18 @@ impl Table {
         };
         let known = self.leases.knowledge.newest();
         let mut confirmed = survey.ours.max(known.map(|known| known.earliest));
-        if let Some((meta, at)) = survey.other.filter(|(_, at)| Some(*at) > confirmed) {
+        if let Some(found) = survey
+            .other
+            .filter(|found| Some(found.confirmed) > confirmed)
+        {
             self.drop_version(cx);
-            self.leases.adopt_meta(meta);
-            confirmed = Some(at);
-            // The holders' blocks were not recorded under the other version. Nobody may lease them meanwhile.
+            // A census would take a single response without a holder for lost.
+            let holds = found.holds.unpack(found.meta.layout.blocks());
+            self.registrants
+                .note_holds(&found.holder, holds.unwrap_or_default());
+            self.leases.adopt_meta(found.meta);
+            confirmed = Some(found.confirmed);
+            // Other holders' blocks were not recorded under the other version. Nobody may lease them meanwhile.
             self.leases.not_before = Some(cx.now + REPORT_TIMEOUT);
             let holders = self.registrants.iter().map(|(peer, _)| *peer);
             for peer in holders.take(MAX_SURVEYED).collect::<Vec<_>>() {

@@ -40,6 +40,8 @@ pub(super) struct Inquiry {
     contradicted: Option<Now>,
     /// The last failed validation, and by when a caller must have come for it to count.
     outage: Option<(Moment, SourceFailure)>,
+    /// Whether the cluster was asked for its newest version, after the coordinator gave up on the source.
+    has_searched: bool,
 }
 
 impl Task {
@@ -54,6 +56,7 @@ impl Task {
                 is_disputed: false,
                 contradicted: None,
                 outage: None,
+                has_searched: false,
             })
         });
         inquiry.need = inquiry.need.and(need);
@@ -282,8 +285,19 @@ impl Task {
         self.serve_unconfirmed(cx, moment);
     }
 
+    /// Handles the coordinator's word that the source is down, while this node has a copy. A peer may have a newer one,
+    /// which the coordinator looks for on behalf of a node that may not read.
+    pub(super) fn settle_for_a_copy(&mut self, cx: &mut Context<'_>) {
+        let inquiry = self.inquiry.as_mut();
+        if inquiry.is_some_and(|inquiry| !std::mem::replace(&mut inquiry.has_searched, true)) {
+            self.stop_reading(cx);
+        } else {
+            self.serve_unconfirmed(cx, cx.now.into());
+        }
+    }
+
     /// Gives the version that this node has to the callers that came by `moment`.
-    pub(super) fn serve_unconfirmed(&mut self, cx: &mut Context<'_>, moment: Moment) {
+    fn serve_unconfirmed(&mut self, cx: &mut Context<'_>, moment: Moment) {
         self.knowledge.note_unanswered(moment);
         self.knowledge_changed(cx);
         self.finish_if_done(cx);

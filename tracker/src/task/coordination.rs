@@ -174,7 +174,7 @@ impl Task {
             // The source has another version, but failed before any node learnt which.
             Outcome::Failed { failure } if is_outage(&failure) && self.has_public_copy() => {
                 self.registration.failed(cx.now);
-                self.serve_unconfirmed(cx, cx.now.into());
+                self.settle_for_a_copy(cx);
             }
             Outcome::Failed { failure } => {
                 self.registration.failed(cx.now);

@@ -245,7 +245,7 @@ impl Task {
         self.ask_if_due(cx, 0);
     }
 
-    /// Goes on without the source, because none of the remaining callers lets this node read it.
+    /// Goes on without the source, until a caller comes that lets this node read it.
     pub(crate) fn stop_reading(&mut self, cx: &mut Context<'_>) {
         if let Some(wish) = &mut self.wish {
             wish.can_read = false;

@@ -73,6 +73,38 @@ fn a_lost_lifetime_admits_no_later_caller() {
 }
 
 #[test]
+fn an_outage_yields_the_newest_response_of_any_host() {
+    for (old, new) in [(4, 0), (4, 3), (0, 4)] {
+        let mut cluster = Cluster::new(5);
+        (cluster.etag, cluster.file_bytes) = (None, 1000);
+        cluster.freshness.lifetime = Some(Duration::ZERO);
+        let [old, new] = [old, new].map(|rank| cluster.by_rank()[rank]);
+        for node in [old, new] {
+            cluster.want(node);
+            read_whole(&mut cluster, node);
+            cluster.nodes[node].service_down(cluster.now, &task());
+            cluster.pass(Duration::from_secs(2));
+        }
+        let (need, mut failed) = (
+            Need::new(cluster.now, Duration::ZERO),
+            cluster.reads().len(),
+        );
+        cluster.want(old);
+        for _ in 0..500 {
+            if cluster.reads().len() > failed {
+                let what = "the source is down".to_owned();
+                cluster.fail_read(old, SourceFailure::Transient { what });
+                failed += 1;
+            }
+            cluster.pass(MOMENT);
+        }
+        let newest = cluster.nodes[new].task(&task()).and_then(|view| view.meta);
+        let expected = (Ruling::Unconfirmed, newest.map(|meta| meta.version));
+        assert_eq!(cluster.nodes[old].ruling(&task(), need), expected);
+    }
+}
+
+#[test]
 fn late_callers_neither_join_nor_restart_running_downloads() {
     for rank in [2, 3] {
         let (mut cluster, ranks) = with_response(Some(Duration::ZERO), &[3]);
