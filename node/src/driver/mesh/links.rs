@@ -14,6 +14,9 @@ use super::{Mesh, Report};
 
 /// The longest message that travels in a sealed packet instead of on a connection.
 const MAX_PACKET_MESSAGE_BYTES: usize = 1100;
+/// A link paces its messages by its round trip. After a node's pause that seems to take seconds, and falls only slowly,
+/// so messages that fit go in packets while it is longer than this.
+const MAX_LINK_RTT: Duration = Duration::from_millis(300);
 /// Maximum number of messages queued for one link. At the limit the oldest is dropped; the tracker retries.
 const MAX_WAITING_MESSAGES: usize = 64;
 /// Maximum number of peers with queued messages.
@@ -186,6 +189,7 @@ impl Mesh {
         if let Some(link) = self.links.open(&to)
             // A peer that was heard at another address gets a packet at both.
             && !(fits && self.context.transport.elsewhere(&to).is_some())
+            && !(fits && link.rtt() > MAX_LINK_RTT)
         {
             // A closed link is reported separately, and the tracker retries lost messages.
             let _ = link.try_send(bytes);
