@@ -42,6 +42,8 @@ pub(super) struct Stream {
     /// After a restart, the hash of the node's copy of those bytes. Writing resumes once both hashes match.
     replayed: Option<blake3::Hasher>,
     source: Option<(CacheFile, VersionId)>,
+    /// The length of the whole content, if known.
+    length: Option<u64>,
     /// Set if the node sends the data through a pipe.
     pipe_reader: Option<PipeReader>,
 }
@@ -67,6 +69,7 @@ impl Stream {
             written: blake3::Hasher::new(),
             replayed: None,
             source: None,
+            length: None,
             pipe_reader: None,
         }
     }
@@ -76,16 +79,19 @@ impl Stream {
         self.position > self.first
     }
 
-    /// Continues from the file of `started`. Returns `false` if bytes of another version were already written.
-    /// Otherwise the written bytes are compared with the file before more are written.
+    /// Continues from the file of `started`. Returns `false` if bytes of content with another length were written.
+    /// Otherwise the written bytes are compared with the file before more are written: every response without a
+    /// validator is a version of its own, even if nothing has changed.
     pub(super) fn start(&mut self, started: &Started) -> bool {
         let same = self
             .source
             .as_ref()
             .is_some_and(|(_, version)| *version == started.version);
-        if self.has_begun() && !same {
+        let lengths = self.length.zip(started.length);
+        if self.has_begun() && !same && lengths.is_some_and(|(old, new)| old != new) {
             return false;
         }
+        self.length = started.length;
         // A written block may have turned out to be corrupt, or another node may have different data.
         self.replayed = self.has_begun().then(blake3::Hasher::new);
         self.source = Some((started.file.clone(), started.version));

@@ -294,18 +294,18 @@ fn special_files_are_written_in_order() {
 }
 
 #[test]
-fn a_stream_resumes_only_with_the_same_version() {
+fn a_stream_resumes_only_with_the_same_length() {
     let folder = TempDir::new().unwrap();
     let (mut output, mut reader) = pipe(&folder);
     output.start(&started(&folder, CONTENT, 1)).unwrap();
     output.advance(&progress(0..0, 4)).unwrap();
     output.start(&started(&folder, CONTENT, 1)).unwrap();
     output.restart();
-    output.start(&started(&folder, CONTENT, 1)).unwrap();
+    output.start(&started(&folder, CONTENT, 2)).unwrap();
     output.advance(&progress(0..0, 6)).unwrap();
     output.restart();
     assert!(matches!(
-        output.start(&started(&folder, CONTENT, 2)),
+        output.start(&started(&folder, b"0123456789a", 3)),
         Err(OutputError::Changed)
     ));
     drop(output);
