@@ -1,7 +1,7 @@
 //! The table of everything that a node can be asked to do, apart from downloads, which are streams.
 //!
 //! The control socket, the HTTP server, the [`Handle`](crate::Handle) and requests of peers are fronts: each names a
-//! [`Principal`] and passes the request on. They carry any operation, so a new one needs only a row here.
+//! [`Principal`] and passes the request on. They carry any operation, so a new one needs only a handler and a row here.
 
 mod cluster;
 mod dispatch;
