@@ -20,6 +20,8 @@ pub struct SourceRequest {
     /// The extent to read.
     pub extent: Extent,
     /// Offset in the resource at which to start. The extent's earlier bytes are already present.
+    ///
+    /// A probe always starts at the first byte, but may end sooner if this lies beyond it.
     pub from: u64,
     /// Whether to use a plain GET and ignore the source's validators. This is a last resort for a single caller.
     pub plain: bool,

@@ -18,6 +18,8 @@ use crate::validators::settles_in;
 
 /// Size of the probe's range. This is one piece for most files, so the first lease has the usual size.
 const PROBE_BYTES: u64 = 4 * 1024 * 1024;
+/// The size for content whose first piece is not wanted. A shorter response would not count as progress.
+const SHORT_PROBE_BYTES: u64 = 64 * 1024;
 /// From this length on, a file that has just changed is requested again once its validator is strong. That wastes less
 /// than 2 %, and lets several hosts read it and resume it.
 const WORTH_SETTLING_BYTES: u64 = 64 * PROBE_BYTES;
@@ -40,7 +42,14 @@ impl Read<'_> {
             Strategy::Conditional | Strategy::Unconditional => {}
             strategy @ (Strategy::Whole | Strategy::Once) => return self.plain(strategy).await,
         }
-        let asked = range_header(&(0..PROBE_BYTES));
+        let request = self.context.request;
+        let is_short = request.content.is_some() && request.from >= PROBE_BYTES;
+        let length = if is_short {
+            SHORT_PROBE_BYTES
+        } else {
+            PROBE_BYTES
+        };
+        let asked = range_header(&(0..length));
         let mut answer = match self.context.get(None, &asked).await {
             Ok(answer) => answer,
             // Some servers close the connection on a range request.

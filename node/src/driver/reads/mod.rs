@@ -24,7 +24,7 @@ use self::reading::{MAX_UNVERIFIED_BYTES, Reading};
 use self::requests::{Context, CutBlock, ReadEnd, ReadKey};
 pub(super) use self::requests::{Report, for_source};
 use super::context::Machines;
-use super::tasks::Tasks;
+use super::tasks::{Tasks, part_of};
 use crate::here;
 
 /// The reads under way, and on whose behalf each runs.
@@ -96,7 +96,9 @@ impl Reads {
         let check = self.take_shared_check(now, access, caller, &extent);
         let is_for_other_hosts =
             request.content.is_none() && here::strip_host_marker(&request.tag).is_none();
-        let request = for_source(request, lease.extent, limits);
+        let wanted_from = part_of(request).filter(|_| extent == Extent::Probe);
+        let mut request = for_source(request, lease.extent, limits);
+        request.set_from(wanted_from.map_or(0, |(first, _)| first));
         let (context, permits) = (self.context.clone(), Arc::clone(&self.permits));
         let stop = CancellationToken::new();
         let running = Running {
