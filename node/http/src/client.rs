@@ -22,6 +22,7 @@ use super::dial::{DialError, Dialer, Forwarding};
 use super::old_tls;
 use super::origin::{Authority, Origin, Scheme};
 use super::pool::Pool;
+use super::reads_on::ReadsOn;
 use super::socket::AckDeadline;
 use super::stream::Stream;
 use super::tls::{TlsError, TlsErrorKind, TlsTrust, tls_error};
@@ -104,6 +105,10 @@ impl HttpClient {
     /// Returns the client's dialer.
     pub fn dialer(&self) -> &Dialer {
         &self.connector.dialer
+    }
+
+    pub(super) fn trust(&self) -> &TlsTrust {
+        &self.connector.trust
     }
 
     /// Connects to `origin` and pools the connection. Fails if the server asks for a client certificate, because a
@@ -229,7 +234,7 @@ impl HttpClient {
     }
 
     /// Classifies a request error. With TLS 1.3, a server's rejection can arrive after the handshake.
-    fn broken(&self, origin: &Origin, error: &hyper::Error) -> HttpError {
+    pub(super) fn broken(&self, origin: &Origin, error: &hyper::Error) -> HttpError {
         let io = error.source().and_then(<dyn Error>::downcast_ref);
         match io.and_then(tls_error) {
             Some(error) => self.connector.trust.failed(&origin.authority, error).into(),
@@ -250,8 +255,12 @@ impl HttpClient {
             Scheme::Http => start(origin, socket).await?,
             Scheme::Https => {
                 let limit = dialer.connect_limit();
+                let watch = |config: Arc<_>| match request {
+                    Some(request) => request.watch(&config),
+                    None => config,
+                };
                 let stream = trust
-                    .handshake(&origin.authority, socket, limit, request)
+                    .handshake(&origin.authority, socket, limit, watch)
                     .await?;
                 start(origin, stream).await?
             }
@@ -276,7 +285,9 @@ async fn start(
         // Old servers send both, and browsers accept them.
         .allow_spaces_after_header_name_in_responses(true)
         .allow_obsolete_multiline_headers_in_responses(true)
-        .handshake(TokioIo::new(Budgeted(stream)))
+        // Some programs expect their own spelling of header names.
+        .preserve_header_case(true)
+        .handshake(TokioIo::new(Budgeted(ReadsOn::new(stream))))
         .await;
     let (requests, connection) = started.map_err(|error| broken(origin, &error))?;
     // Connection errors are reported through the pending request.

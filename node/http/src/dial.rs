@@ -253,7 +253,7 @@ impl Dialer {
         let trust = trust.ok_or_else(|| needs_tls(proxy))?;
         let limit = self.config.connect_limit;
         let secured = trust
-            .handshake(proxy, Socket::new(stream), limit, None)
+            .handshake(proxy, Socket::new(stream), limit, |config| config)
             .await;
         let failed = |error| DialError::Refused(proxy.to_string(), io::Error::other(error));
         secured.map(Stream::tls).map_err(failed)

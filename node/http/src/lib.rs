@@ -1,12 +1,14 @@
 //! Outgoing HTTP connections to sources and registries, for the node and its proxy.
 //!
 //! - [`HttpClient`] sends requests over pooled connections, and retries on a new connection if a pooled one is dead.
+//! - [`Http2Link`] carries the requests of one client that needs HTTP/2.
 //! - [`RedirectChain`] decides which redirects are followed, and with which headers.
 //! - [`Resume`] joins responses that break off into one range, and decides when to retry.
 //! - [`ConnectionLogins`] keeps logged-in connections out of the pool.
 //! - [`Dialer`] resolves a name (`lookup`) and connects, through an upstream proxy if [`Routes`] says so.
 //! - `socket` detects requests that TCP never acknowledges.
 //! - `budgeted` limits each read to the response's share of memory.
+//! - `reads_on` saves a response that came before the end of its request.
 //! - `trust` verifies server certificates; `engine_certificates` adds those that container engines trust per registry.
 //! - `old_tls` diagnoses servers that reject all safe TLS 1.2 and 1.3 parameters.
 //!
@@ -22,11 +24,13 @@ mod direct_rule;
 mod drain;
 mod engine_certificates;
 mod host_pattern;
+mod http2;
 mod http_proxy;
 mod old_tls;
 pub mod origin;
 mod own_certificate;
 mod pool;
+mod reads_on;
 mod redirect;
 mod resume;
 mod routes;
@@ -45,6 +49,7 @@ pub use self::drain::drain;
 pub use self::host_pattern::{HostPattern, ParseHostError};
 pub use self::http_proxy::LOGIN_ADVICE;
 pub use self::http_proxy::{HttpProxy, UnusableProxy, basic};
+pub use self::http2::Http2Link;
 pub use self::redirect::{RedirectChain, RedirectError, RedirectPolicy, in_ascii, leave_origin};
 pub use self::resume::{Resume, RetryPolicy};
 pub use self::routes::Routes;

@@ -13,7 +13,6 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use super::client_certificate::CertificateRequest;
 use super::engine_certificates;
 use super::origin::Authority;
 use super::system_store;
@@ -74,13 +73,13 @@ impl TlsTrust {
         })
     }
 
-    /// Performs the TLS handshake with `authority`.
+    /// Performs the TLS handshake with `authority`. `adapt` may change the configuration for this handshake.
     pub(super) async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         authority: &Authority,
         socket: S,
         limit: Duration,
-        request: Option<&Arc<CertificateRequest>>,
+        adapt: impl FnOnce(Arc<ClientConfig>) -> Arc<ClientConfig>,
     ) -> Result<TlsStream<S>, TlsError> {
         let failed = |what, kind| TlsError {
             host: authority.clone(),
@@ -94,11 +93,7 @@ impl TlsTrust {
         let config = self
             .config_for(authority)
             .map_err(|error| failed(error.to_string(), TlsErrorKind::Untrusted))?;
-        let config = match request {
-            Some(request) => request.watch(&config),
-            None => config,
-        };
-        let shaken = TlsConnector::from(config).connect(name, socket);
+        let shaken = TlsConnector::from(adapt(config)).connect(name, socket);
         match timeout(limit, shaken).await {
             Ok(Ok(stream)) => Ok(stream),
             Ok(Err(error)) => Err(match tls_error(&error) {
