@@ -29,8 +29,10 @@ use crate::config::{Rule, Timeouts};
 use crate::intercept::hosts::{Hosts, Verdict};
 use crate::intercept::probe::is_registry;
 use crate::origin::{Authority, Origin, Scheme};
-use crate::registry::credential::{Credential, for_source, is_plain};
-use crate::registry::path;
+use crate::registry::credential::{
+    Credential, check_for_content, for_source, is_plain, may_identify,
+};
+use crate::registry::path::ContentPath;
 use crate::registry::token_state::{Tokens, is_same_domain, realm_of};
 use crate::serve::download::url_of;
 use crate::serve::range::RequestedRange;
@@ -42,21 +44,24 @@ fn text(bytes: &[u8]) -> &str {
     str::from_utf8(bytes).unwrap_or_default()
 }
 
-/// Checks that every accepted blob path is unambiguous.
+/// Checks that every accepted path of a blob or manifest is unambiguous.
 pub fn path(bytes: &[u8]) {
     let path = text(bytes);
-    let Some(digest) = path::blob(path) else {
+    let Some(parts) = ContentPath::of(path).filter(|_| path.starts_with('/')) else {
         return;
     };
-    assert!(matches!(digest, Digest::Sha256(_)));
-    let repository = path
-        .strip_prefix("/v2/")
-        .and_then(|rest| rest.strip_suffix(&format!("/blobs/{digest}")))
-        .expect("a repository and the digest");
-    for part in repository.split('/') {
+    assert!(matches!(parts.digest(), None | Some(Digest::Sha256(_))));
+    let kind = if parts.is_manifest {
+        "manifests"
+    } else {
+        "blobs"
+    };
+    let (prefix, repository, reference) = (parts.prefix, parts.repository, parts.reference);
+    assert_eq!(format!("{prefix}/v2/{repository}/{kind}/{reference}"), path);
+    for part in path.split('/').skip(1) {
         assert!(!part.is_empty() && part != "." && part != "..");
     }
-    assert!(!repository.contains(['%', '?', '#', '\\', ' ']));
+    assert!(!path.contains(['%', '?', '#', '\\', ' ']));
     let url = Url::parse(&format!("https://h{path}")).expect("a plain path");
     assert_eq!(url.path(), path, "a URL would mean another path");
 }
@@ -409,10 +414,9 @@ fn exchanged(origin: &Origin, request: &Request<Body>) {
 
 /// Checks the credential hash and the headers passed to the node.
 fn credentials(headers: &HeaderMap) {
-    const CREDENTIAL_HEADERS: [&str; 2] = ["authorization", "cookie"];
     let proofs: HeaderMap = headers
         .iter()
-        .filter(|(name, _)| CREDENTIAL_HEADERS.contains(&name.as_str()))
+        .filter(|(name, _)| may_identify(name))
         .map(|(name, value)| (name.clone(), value.clone()))
         .collect();
     assert!(Credential::of(headers, &[3; 32]) == Credential::of(&proofs, &[3; 32]));
@@ -420,7 +424,7 @@ fn credentials(headers: &HeaderMap) {
     assert_eq!(is_bare, proofs.is_empty());
     let sent = for_source(headers);
     assert!(sent.len() <= headers.len());
-    if is_plain(headers) {
+    if is_plain(headers) || check_for_content(headers).is_ok() {
         assert!(!headers.contains_key("if-range") && !headers.contains_key("x-original-url"));
     }
 }

@@ -1,7 +1,7 @@
 //! The HTTP(S) proxy that container engines pull through, with image names unchanged.
 //!
 //! The proxy uses [`dfnode_node`]'s handle, like the command line. It relays requests unchanged, streaming both ways,
-//! except for GETs of blobs and of URLs that match a rule. For those, the upstream first authorizes the client using
+//! except for GETs of blobs, manifests and URLs that match a rule. For those, the upstream first authorizes the client using
 //! the client's own headers. The node then streams verified bytes in order while it downloads. If the node fails, the
 //! upstream continues the same response.
 //!
@@ -9,11 +9,13 @@
 //! - `intercept` decides which TLS connections are intercepted, and issues their certificates.
 //! - `serve` has a handler for each kind of request, and fails over from the node to the upstream.
 //! - `registry` holds what is known about registries, and `shared` the context that all handlers use.
+//! - `bypass` counts what is relayed or tunnelled, by its reason.
 //! - `drain` lets the pulls under way finish before the proxy stops.
 //! - `upstream` sends requests through [`dfnode_node::outbound`].
 
 mod accept;
 mod body;
+mod bypass;
 mod config;
 mod drain;
 mod error_response;
@@ -28,6 +30,7 @@ mod shared;
 mod stats;
 mod upstream;
 
+pub use bypass::{ListUnshared, Unshared};
 /// The name of [`Timeouts`] in the first release.
 pub use config::Timeouts as Patience;
 pub use config::{Config, PROXY_PORT, ParseRuleError, Rule, Timeouts};

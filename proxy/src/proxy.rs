@@ -13,9 +13,10 @@ use tokio::time::sleep;
 use tracing::{info, warn};
 
 use crate::accept::entry;
+use crate::bypass::ListUnshared;
 use crate::config::Config;
 use crate::intercept::ca::{Ca, CaError};
-use crate::origin::Origin;
+use crate::registry::base::Base;
 use crate::shared::ProxyContext;
 use crate::upstream::{Upstream, dial_config};
 
@@ -56,13 +57,13 @@ pub struct Proxy {
     addr: SocketAddr,
 }
 
-fn mirror(config: &Config) -> Result<Origin, StartError> {
-    Origin::of_url(&config.mirror_upstream).ok_or(StartError::MirrorUpstream)
+fn mirror(config: &Config) -> Result<Base, StartError> {
+    Base::of_url(&config.mirror_upstream).ok_or(StartError::MirrorUpstream)
 }
 
 fn state(shared: &ProxyContext) -> ProxyState {
-    let mut tunnelled = shared.hosts.rejected();
-    tunnelled.retain(|host| host.host() != crate::TEST_REGISTRY);
+    let mut tunnelled = shared.distrust.recent_hosts();
+    tunnelled.extend(shared.hosts.wanting_certificates());
     ProxyState {
         addr: shared.listen,
         authority: shared.leaves().map(|leaves| leaves.ca().pem().to_owned()),
@@ -106,6 +107,9 @@ impl Proxy {
         ));
         let stats = Arc::clone(&shared.stats);
         shared.node.show_metrics(move || stats.rows());
+        let bypasses = Arc::clone(&shared.bypasses);
+        let list = move |_, _: ListUnshared| std::future::ready(Ok(bypasses.unshared()));
+        shared.node.offer(list);
         let weak = Arc::downgrade(&shared);
         shared
             .node

@@ -12,14 +12,18 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{debug, info};
 
+use crate::bypass::Bypasses;
 use crate::config::{Config, Rule, Timeouts};
 use crate::drain::Drain;
 use crate::intercept::ca::Ca;
+use crate::intercept::distrust::Distrust;
 use crate::intercept::hosts::Hosts;
 use crate::intercept::leaf::LeafCache;
 use crate::keyed_lock::KeyedLocks;
-use crate::origin::{Authority, Origin};
+use crate::origin::Authority;
 use crate::registry::authorization_cache::{AuthorizationCache, Key};
+use crate::registry::base::Base;
+use crate::registry::sha512::CorruptBlobs;
 use crate::registry::token_state::Tokens;
 use crate::stats::Stats;
 use crate::upstream::Upstream;
@@ -32,15 +36,19 @@ pub(crate) struct ProxyContext {
     pub(crate) listen: SocketAddr,
     pub(crate) upstream: Upstream,
     pub(crate) hosts: Hosts,
+    pub(crate) distrust: Distrust,
     pub(crate) probing: KeyedLocks<Authority>,
     pub(crate) authorizations: AuthorizationCache,
     pub(crate) authorizing: KeyedLocks<Key>,
+    pub(crate) corrupt_blobs: CorruptBlobs,
     pub(crate) tokens: Tokens,
     pub(crate) rules: watch::Sender<Vec<Rule>>,
     pub(crate) prefetch: bool,
     pub(crate) timeouts: Timeouts,
-    pub(crate) mirror: Origin,
+    /// The upstream of mirror requests that name none.
+    pub(crate) mirror: Base,
     pub(crate) stats: Arc<Stats>,
+    pub(crate) bypasses: Arc<Bypasses>,
     /// Permits for client connections and tunnels.
     permits: Arc<Semaphore>,
     leaves: Mutex<Certificates>,
@@ -70,7 +78,7 @@ impl ProxyContext {
         node: Handle,
         listen: SocketAddr,
         upstream: Upstream,
-        mirror: Origin,
+        mirror: Base,
         ca: Option<Ca>,
     ) -> Self {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
@@ -79,15 +87,18 @@ impl ProxyContext {
             listen,
             upstream,
             hosts: Hosts::new(&config.registries),
+            distrust: Distrust::default(),
             probing: KeyedLocks::default(),
             authorizations: AuthorizationCache::new(),
             authorizing: KeyedLocks::default(),
+            corrupt_blobs: CorruptBlobs::default(),
             tokens: Tokens::new(),
             rules: watch::Sender::new(config.rules),
             prefetch: config.prefetch,
             timeouts: config.timeouts,
             mirror,
             stats: Arc::default(),
+            bypasses: Arc::new(Bypasses::new(node.metrics().clone())),
             permits: Arc::new(Semaphore::new(config.max_connections)),
             leaves: Mutex::new(Certificates {
                 leaves: ca.map(|ca| Arc::new(LeafCache::new(ca, Arc::clone(&provider)))),

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dfnode_http::Http2Link;
 use dfnode_node::outbound::{
     DialConfig, DialError, Dialer, HttpClient, HttpError, Stream, TlsTrust,
 };
@@ -38,6 +39,11 @@ impl UpstreamError {
     /// Whether the upstream was reached but TLS failed.
     pub(crate) const fn is_tls(&self) -> bool {
         matches!(self, Self::Http(HttpError::Tls(_)))
+    }
+
+    /// Whether no connection came about, so that another request would fail too.
+    pub(crate) const fn is_unreachable(&self) -> bool {
+        matches!(self, Self::Dial(_) | Self::Http(HttpError::Dial(_)))
     }
 }
 
@@ -82,12 +88,15 @@ impl Upstream {
         Ok(opened?)
     }
 
-    /// Sends a request whose URI is absolute.
+    /// Sends a request whose URI is absolute, over its [`Http2Link`] if it has one.
     pub(crate) async fn send(
         &self,
-        request: Request<Body>,
+        mut request: Request<Body>,
     ) -> Result<Response<Incoming>, UpstreamError> {
-        Ok(self.client.send(request).await?)
+        Ok(match request.extensions_mut().remove::<Http2Link>() {
+            Some(link) => Box::pin(link.send(&self.client, request)).await?,
+            None => self.client.send(request).await?,
+        })
     }
 }
 

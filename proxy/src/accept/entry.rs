@@ -7,7 +7,6 @@ use dfnode_node::outbound::{ConnectionLogins, Via};
 use hyper::body::{Body as _, Incoming};
 use hyper::header::{HOST, HeaderValue};
 use hyper::{Method, Request, Response, StatusCode};
-use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 use tracing::debug;
 
@@ -16,23 +15,30 @@ use crate::accept::exchange;
 use crate::accept::mirror;
 use crate::accept::server;
 use crate::body::{self, Body};
+use crate::bypass::Bypass;
 use crate::error_response;
+use crate::intercept::client::ClientSocket;
 use crate::origin::{Origin, Scheme};
 use crate::serve::relay;
 use crate::shared::ProxyContext;
 
 /// Serves a connection to the proxy's listener until it closes.
 pub(crate) async fn serve_connection(shared: &Arc<ProxyContext>, stream: TcpStream) {
+    let socket = ClientSocket::of(&stream);
     let service = |request: Request<Incoming>| {
         let shared = Arc::clone(shared);
-        async move { Ok::<_, Infallible>(answer(&shared, request).await) }
+        async move { Ok::<_, Infallible>(answer(&shared, socket, request).await) }
     };
-    if let Err(error) = server::serve(shared, TokioIo::new(stream), service).await {
+    if let Err(error) = server::serve(shared, stream, service).await {
         debug!(%error, "a client's connection broke");
     }
 }
 
-async fn answer(shared: &Arc<ProxyContext>, request: Request<Incoming>) -> Response<Body> {
+async fn answer(
+    shared: &Arc<ProxyContext>,
+    socket: Option<ClientSocket>,
+    request: Request<Incoming>,
+) -> Response<Body> {
     if ends_loop(shared, &request) {
         return error_response::error(
             StatusCode::LOOP_DETECTED,
@@ -40,7 +46,7 @@ async fn answer(shared: &Arc<ProxyContext>, request: Request<Incoming>) -> Respo
         );
     }
     if request.method() == Method::CONNECT {
-        return Box::pin(connect::serve(shared, request)).await;
+        return Box::pin(connect::serve(shared, socket, request)).await;
     }
     if request.uri().scheme().is_none() {
         return Box::pin(mirror::serve(shared, request.map(body::incoming))).await;
@@ -65,7 +71,7 @@ async fn answer(shared: &Arc<ProxyContext>, request: Request<Incoming>) -> Respo
     let mut answer = if is_from_node {
         // That node may be reading the source for the cluster, so a shared download would wait for itself.
         shared.stats.requests.add(1);
-        Box::pin(relay::relay(shared, &origin, request)).await
+        Box::pin(relay::relay(shared, &origin, request, Bypass::FromNode)).await
     } else {
         Box::pin(exchange::serve(shared, &origin, request)).await
     };

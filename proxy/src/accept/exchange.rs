@@ -2,17 +2,23 @@
 
 use std::sync::Arc;
 
+use dfnode_http::Http2Link;
 use dfnode_node::outbound::ConnectionLogins;
-use hyper::header::HOST;
-use hyper::{Method, Request, Response};
-use tracing::debug;
+use hyper::body::Body as _;
+use hyper::header::{CONTENT_LENGTH, HOST};
+use hyper::{Method, Request, Response, Version};
 
 use crate::body::{self, Body};
+use crate::bypass::Bypass;
 use crate::error_response;
 use crate::origin::Origin;
-use crate::registry::path;
-use crate::serve::{blob, file, relay, test_image, token};
+use crate::registry::path::{self, ContentPath};
+use crate::serve::{blob, file, manifest, relay, test_image, token};
 use crate::shared::ProxyContext;
+use crate::upstream::head;
+
+/// The beginning of the headers that hosts and snapshotters address to Dragonfly's proxy.
+const DRAGONFLY: &str = "x-dragonfly-";
 
 /// Marks a request that the client sends to the registry itself if the proxy refuses it.
 #[derive(Clone, Copy)]
@@ -27,7 +33,7 @@ pub(crate) async fn serve(
     let path = request.uri().path();
     let is_token = shared.tokens.is_realm(origin, path);
     let has_fallback = request.extensions().get::<HasFallback>().is_some();
-    let depends_on_proxy = !has_fallback && (is_token || path.starts_with("/v2/"));
+    let depends_on_proxy = !has_fallback && (is_token || path.contains("/v2/"));
     // A push ends with the PUT of its manifest.
     let continues = is_token || path::is_image_content(path) || request.method() == Method::PUT;
     if shared.drain.has_begun() && !(depends_on_proxy && continues) {
@@ -47,29 +53,67 @@ async fn route(
     if let Some(response) = test_image::serve(shared, origin, &request) {
         return response;
     }
+    let link = request.extensions_mut().remove::<Http2Link>();
     // The headers of such a request do not say who asks, so its response is for this client alone. The other handlers
     // share responses, and never get the client's connections.
     if let Some(logins) = request.extensions_mut().remove::<ConnectionLogins>()
         && logins.apply_to(origin, request.headers())
     {
-        debug!(host = %origin.authority, "the client's login counts for its connection; relaying the request");
         shared.stats.connection_logins.add(1);
         request.extensions_mut().insert(logins);
-        return relay::relay(shared, origin, request).await;
+        return relay::relay(shared, origin, request, Bypass::ConnectionLogin).await;
     }
-    let is_get = request.method() == Method::GET;
     let is_theirs = is_for(origin, &request);
-    let digest = path::blob(request.uri().path()).filter(|_| is_get && is_theirs);
-    match digest {
-        Some(digest) => blob::serve(shared, origin, request, digest).await,
-        None if is_theirs && shared.tokens.is_realm(origin, request.uri().path()) => {
-            token::serve(shared, origin, request).await
-        }
-        None if is_get && is_theirs && file::is_shared(shared, origin, &request) => {
-            file::serve(shared, origin, request).await
-        }
-        None => relay::relay(shared, origin, request).await,
+    if is_theirs && shared.tokens.is_realm(origin, request.uri().path()) {
+        return token::serve(shared, origin, request).await;
     }
+    let why = if request.method() == Method::GET && request.body().is_end_stream() {
+        let head = for_sharing(&request);
+        match share(shared, origin, &head, is_theirs).await {
+            Ok(answer) => return answer,
+            Err(why) => why,
+        }
+    } else {
+        Bypass::NoContent
+    };
+    // Registries need no HTTP/2, and their requests share the pooled connections.
+    let may_need_http2 =
+        request.version() == Version::HTTP_2 && !request.uri().path().starts_with("/v2/");
+    if let Some(link) = link.filter(|_| may_need_http2) {
+        request.extensions_mut().insert(link);
+    }
+    relay::relay(shared, origin, request, why).await
+}
+
+/// Serves a GET from the node, or says why it must be relayed.
+async fn share(
+    shared: &Arc<ProxyContext>,
+    origin: &Origin,
+    request: &Request<()>,
+    is_theirs: bool,
+) -> Result<Response<Body>, Bypass> {
+    let has_rule = || file::is_shared(shared, origin, request);
+    // A file can have a path like that of a tag.
+    let path = ContentPath::of(request.uri().path());
+    match path.filter(|path| path.digest().is_some() || !has_rule()) {
+        None if !has_rule() => Err(Bypass::NoContent),
+        _ if !is_theirs => Err(Bypass::OtherTarget),
+        None => file::serve(shared, origin, request).await,
+        Some(path) if path.is_manifest => manifest::serve(shared, origin, request, path).await,
+        Some(path) => blob::serve(shared, origin, request, path).await,
+    }
+}
+
+/// The head of a GET, without the headers that are addressed to a proxy.
+fn for_sharing(request: &Request<Body>) -> Request<()> {
+    let mut head = head(request);
+    relay::strip(head.headers_mut());
+    let names = request.headers().keys();
+    for name in names.filter(|name| *name == CONTENT_LENGTH || name.as_str().starts_with(DRAGONFLY))
+    {
+        head.headers_mut().remove(name);
+    }
+    head
 }
 
 /// Whether the URI and `Host` name only `origin`. Otherwise another virtual host could respond, and its authorization

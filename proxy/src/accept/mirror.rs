@@ -5,18 +5,21 @@ use std::sync::Arc;
 
 use hyper::header::{HOST, HeaderMap, HeaderValue, ORIGIN};
 use hyper::{Request, Response, StatusCode, Uri};
-use url::form_urlencoded;
+use url::{Url, form_urlencoded};
 
 use crate::accept::exchange;
 use crate::accept::mirror_links::Links;
 use crate::body::Body;
 use crate::error_response;
 use crate::origin::{Authority, Origin, Scheme};
+use crate::registry::base::Base;
 use crate::shared::ProxyContext;
 
 /// Aliases of Docker Hub, and its registry host.
 const HUB_NAMES: &[&str] = &["docker.io", "index.docker.io", "registry.hub.docker.com"];
 const HUB: &str = "registry-1.docker.io";
+/// Names the registry's URL in the `hosts.toml` files that Dragonfly writes.
+const DRAGONFLY_REGISTRY: &str = "x-dragonfly-registry";
 
 /// Serves a request addressed to the proxy itself.
 pub(crate) async fn serve(
@@ -38,6 +41,7 @@ pub(crate) async fn serve(
             "a web page may not use the mirror of this host",
         );
     }
+    let named = request.headers_mut().remove(DRAGONFLY_REGISTRY);
     let uri = request.uri();
     if uri.path() != "/v2" && !uri.path().starts_with("/v2/") {
         return error_response::error(
@@ -48,18 +52,20 @@ pub(crate) async fn serve(
     let (namespace, query) = split(uri.query().unwrap_or_default());
     // Only containerd names the registry.
     let fallback = namespace.is_some().then_some(exchange::HasFallback);
-    let origin = match &namespace {
-        None => Some(shared.mirror.clone()),
-        Some(namespace) => upstream_of(namespace),
+    let base = match (named, &namespace) {
+        (Some(url), _) => base_of(&url),
+        (None, Some(namespace)) => upstream_of(namespace).map(|origin| Base {
+            origin,
+            prefix: String::new(),
+        }),
+        (None, None) => Some(shared.mirror.clone()),
     };
-    let Some(origin) = origin else {
-        return error_response::error(StatusCode::NOT_FOUND, "ns names no registry");
+    let Some(Base { origin, prefix }) = base else {
+        let what = "`ns` or `X-Dragonfly-Registry` names no registry";
+        return error_response::error(StatusCode::NOT_FOUND, what);
     };
-    let path = if query.is_empty() {
-        uri.path().to_owned()
-    } else {
-        format!("{}?{query}", uri.path())
-    };
+    let separator = if query.is_empty() { "" } else { "?" };
+    let path = format!("{prefix}{}{separator}{query}", uri.path());
     let (Some(asked), Ok(path)) = (origin.url(&path), path.parse::<Uri>()) else {
         return error_response::error(StatusCode::BAD_REQUEST, "the path is invalid");
     };
@@ -71,6 +77,7 @@ pub(crate) async fn serve(
     let mut answer = exchange::serve(shared, &origin, request).await;
     let links = Links {
         asked,
+        prefix,
         namespace,
         mirror,
     };
@@ -104,6 +111,14 @@ pub(crate) fn split(query: &str) -> (Option<String>, String) {
         }
     }
     (namespace, rest.join("&"))
+}
+
+fn base_of(value: &HeaderValue) -> Option<Base> {
+    let mut url = Url::parse(value.to_str().ok()?).ok()?;
+    if HUB_NAMES.contains(&url.host_str()?) {
+        url.set_host(Some(HUB)).ok()?;
+    }
+    Base::of_url(&url)
 }
 
 pub(crate) fn upstream_of(namespace: &str) -> Option<Origin> {

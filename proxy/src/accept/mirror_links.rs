@@ -30,6 +30,8 @@ fn pattern(text: &str) -> Regex {
 pub(crate) struct Links {
     /// The URL that the registry is asked for.
     pub(crate) asked: Url,
+    /// The beginning of its path that the client does not see.
+    pub(crate) prefix: String,
     /// The client's value of `ns`.
     pub(crate) namespace: Option<String>,
     /// The address by which the client knows the mirror.
@@ -89,7 +91,7 @@ impl Links {
             // A signature may cover the exact bytes.
             return Some(reference.to_owned());
         }
-        let path = target.path();
+        let path = target.path().strip_prefix(&self.prefix).unwrap_or_default();
         if !may_use_mirror || target.origin() != self.asked.origin() || !path.starts_with("/v2/") {
             return Some(target.into());
         }
@@ -116,6 +118,7 @@ mod tests {
     fn translated(namespace: Option<&str>, name: &'static str, value: &str) -> Option<String> {
         let links = Links {
             asked: "https://r.example/v2/a/tags/list?n=1".parse().ok()?,
+            prefix: String::new(),
             namespace: namespace.map(str::to_owned),
             mirror: Authority::parse("127.0.0.1:65001", None),
         };
@@ -145,6 +148,19 @@ mod tests {
         }
         let of_default = translated(None, "location", "/v2/b?ns=other");
         assert_eq!(of_default.as_deref(), Some("/v2/b"));
+    }
+
+    #[test]
+    fn the_upstreams_prefix_stays_hidden() {
+        let links = Links {
+            asked: "https://r.example/hub/v2/a/tags/list".parse().unwrap(),
+            prefix: "/hub".to_owned(),
+            namespace: None,
+            mirror: None,
+        };
+        for (location, expected) in [("/hub/v2/b", "/v2/b"), ("/v2/b", "https://r.example/v2/b")] {
+            assert_eq!(links.for_client(location, true).unwrap(), expected);
+        }
     }
 
     #[test]

@@ -3,6 +3,8 @@
 pub(crate) mod connect;
 pub(crate) mod entry;
 pub(crate) mod exchange;
+mod half_close;
+mod intercepted;
 pub(crate) mod mirror;
 pub(crate) mod mirror_links;
 pub(crate) mod server;

@@ -7,14 +7,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use dfnode_node::outbound::ConnectionLogins;
 use hyper::body::Incoming;
-use hyper::rt::{Read, Write};
 use hyper::service::service_fn;
 use hyper::{Request, Response};
-use hyper_util::rt::{TokioExecutor, TokioTimer};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::sleep;
 
-use crate::body::{Body, BodyError};
+use crate::accept::half_close::HalfClosing;
+use crate::body::{self, Body, BodyError};
 use crate::config::Timeouts;
 use crate::shared::ProxyContext;
 
@@ -33,19 +34,23 @@ pub(crate) async fn serve<T, F>(
     service: impl Fn(Request<Incoming>) -> F,
 ) -> Result<(), BodyError>
 where
-    T: Read + Write + Unpin + Send + 'static,
+    T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     F: Future<Output = Result<Response<Body>, Infallible>> + Send + 'static,
 {
     let has_asked = Arc::new(AtomicBool::new(false));
     let asked = Arc::clone(&has_asked);
     let logins = ConnectionLogins::default();
+    let (stream, requests) = HalfClosing::new(stream);
     let service = service_fn(move |mut request: Request<Incoming>| {
         request.extensions_mut().insert(logins.clone());
         asked.store(true, Ordering::Relaxed);
-        service(request)
+        let awaited = requests.begin(&request);
+        let answer = service(request);
+        async move { Ok::<_, Infallible>(answer.await?.map(|body| body::holding(body, awaited))) }
     });
     let serving = builder(shared.timeouts);
-    let mut connection = pin!(serving.serve_connection_with_upgrades(stream, service));
+    let mut connection =
+        pin!(serving.serve_connection_with_upgrades(TokioIo::new(stream), service));
     let overdue = async {
         sleep(shared.timeouts.head).await;
         !has_asked.load(Ordering::Relaxed)
@@ -65,10 +70,11 @@ where
 
 pub(crate) fn builder(timeouts: Timeouts) -> auto::Builder<TokioExecutor> {
     let mut server = auto::Builder::new(TokioExecutor::new());
-    // `half_close` stays off, so that a disconnected client releases its locks immediately.
+    // `half_close` stays off, so that a disconnected client releases its locks immediately. See `HalfClosing`.
     server
         .http1()
         .timer(TokioTimer::new())
+        .preserve_header_case(true)
         .header_read_timeout(timeouts.head)
         .max_buf_size(MAX_HEAD_BYTES);
     server

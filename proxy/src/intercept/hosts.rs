@@ -43,8 +43,8 @@ const MAX_HOSTS: usize = 4096;
 const OTHER_AGE: Duration = Duration::from_hours(1);
 /// The same after a failed probe.
 const UNKNOWN_AGE: Duration = Duration::from_mins(1);
-/// How long a host is tunnelled after a client rejected the proxy's certificate, or the host asked for the client's.
-const REJECTED_AGE: Duration = Duration::from_mins(10);
+/// How long a host is tunnelled after it asked for a client's certificate.
+const CERTIFICATE_AGE: Duration = Duration::from_mins(10);
 /// How long a successful TLS handshake with a host is remembered.
 const HANDSHAKE_AGE: Duration = Duration::from_mins(10);
 
@@ -69,7 +69,7 @@ pub(crate) struct Hosts {
 #[derive(Debug, Default)]
 struct Known {
     verdicts: BTreeMap<Authority, (Instant, Verdict)>,
-    rejected: BTreeMap<Authority, Instant>,
+    certificate_requests: BTreeMap<Authority, Instant>,
     handshakes: BTreeMap<Authority, Instant>,
 }
 
@@ -96,23 +96,23 @@ impl Hosts {
             .any(|pattern| pattern.matches(host))
     }
 
-    /// Whether interception failed recently for this host.
-    pub(crate) fn is_rejected(&self, host: &Authority) -> bool {
+    /// Whether the host has recently asked for a client's certificate.
+    pub(crate) fn wants_certificate(&self, host: &Authority) -> bool {
         let known = self.lock();
-        let at = known.rejected.get(host);
-        at.is_some_and(|at| at.elapsed() < REJECTED_AGE)
+        let at = known.certificate_requests.get(host);
+        at.is_some_and(|at| at.elapsed() < CERTIFICATE_AGE)
     }
 
-    /// Lists the hosts for which interception failed recently.
-    pub(crate) fn rejected(&self) -> Vec<Authority> {
-        let mut hosts: Vec<Authority> = self.lock().rejected.keys().cloned().collect();
-        hosts.retain(|host| self.is_rejected(host));
+    /// Lists the hosts that have.
+    pub(crate) fn wanting_certificates(&self) -> Vec<Authority> {
+        let mut hosts: Vec<Authority> = self.lock().certificate_requests.keys().cloned().collect();
+        hosts.retain(|host| self.wants_certificate(host));
         hosts
     }
 
-    /// Records that interception failed: a client rejected the proxy's certificate, or the host asked for the client's.
-    pub(crate) fn reject(&self, host: Authority) {
-        remember(&mut self.lock().rejected, host, Instant::now(), |at| *at);
+    pub(crate) fn record_certificate_request(&self, host: Authority) {
+        let requests = &mut self.lock().certificate_requests;
+        remember(requests, host, Instant::now(), |at| *at);
     }
 
     /// Returns the host's classification, or `None` if it must be probed.
@@ -244,16 +244,16 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn negative_verdicts_and_rejections_expire() {
+    async fn negative_verdicts_and_certificate_requests_expire() {
         let hosts = Hosts::new(&[]);
         hosts.set_verdict(host("a"), Verdict::Registry);
         hosts.set_verdict(host("b"), Verdict::Other);
-        hosts.reject(host("a"));
-        assert!(hosts.is_rejected(&host("a")) && !hosts.is_rejected(&host("b")));
+        hosts.record_certificate_request(host("a"));
+        assert!(hosts.wants_certificate(&host("a")) && !hosts.wants_certificate(&host("b")));
         tokio::time::advance(OTHER_AGE).await;
         assert_eq!(hosts.verdict(&host("a")), Some(Verdict::Registry));
         assert_eq!(hosts.verdict(&host("b")), None);
-        assert!(!hosts.is_rejected(&host("a")));
+        assert!(!hosts.wants_certificate(&host("a")));
     }
 
     #[test]

@@ -3,25 +3,27 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
 
+use dfnode_node::ambient::unix_millis;
 use rustls::ServerConfig;
 use rustls::crypto::CryptoProvider;
-use tokio::time::Instant;
 
 use crate::intercept::ca::Ca;
 
 /// Maximum number of cached certificates.
 const MAX_HOSTS: usize = 1024;
-/// How long a certificate is cached. This is far shorter than its validity.
-const MAX_AGE: Duration = Duration::from_hours(24);
+/// How long a certificate is cached, in milliseconds. This is far shorter than its validity.
+const MAX_AGE_MS: u64 = 24 * 3600 * 1000;
+/// The protocols that an intercepted connection may speak, the preferred first.
+pub(crate) const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
 
 /// Certificates by host.
 #[derive(Debug)]
 pub(crate) struct LeafCache {
     ca: Ca,
     provider: Arc<CryptoProvider>,
-    ready: Mutex<BTreeMap<String, (Instant, Arc<ServerConfig>)>>,
+    /// Each with the wall clock's time of its making, because that decides its validity and can be corrected.
+    ready: Mutex<BTreeMap<String, (u64, Arc<ServerConfig>)>>,
 }
 
 impl LeafCache {
@@ -40,10 +42,10 @@ impl LeafCache {
 
     /// Returns the TLS server configuration for `host`, a name or an address.
     pub(crate) fn get(&self, host: &str) -> io::Result<Arc<ServerConfig>> {
-        let now = Instant::now();
+        let now = unix_millis();
         let mut ready = self.ready.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((made, config)) = ready.get(host)
-            && now - *made < MAX_AGE
+            && now.checked_sub(*made).is_some_and(|age| age < MAX_AGE_MS)
         {
             return Ok(Arc::clone(config));
         }
@@ -66,7 +68,7 @@ impl LeafCache {
             .with_no_client_auth()
             .with_single_cert(leaf.chain, leaf.key)
             .map_err(io::Error::other)?;
-        config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+        config.alpn_protocols = PROTOCOLS.map(<[u8]>::to_vec).into();
         Ok(config)
     }
 }

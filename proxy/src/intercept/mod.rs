@@ -1,6 +1,8 @@
 //! Decides which TLS connections are intercepted, and issues their certificates.
 
 pub(crate) mod ca;
+pub(crate) mod client;
+pub(crate) mod distrust;
 pub(crate) mod hosts;
 pub(crate) mod leaf;
 pub(crate) mod probe;

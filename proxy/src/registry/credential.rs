@@ -5,21 +5,40 @@ use hyper::header::{
     ACCEPT, ACCEPT_LANGUAGE, AUTHORIZATION, COOKIE, HeaderMap, HeaderName, USER_AGENT,
 };
 
-/// Credential headers, which the node forwards.
+use crate::bypass::Bypass;
+
+/// The usual credential headers.
 const CREDENTIAL_HEADERS: &[HeaderName] = &[AUTHORIZATION, COOKIE];
 
-/// Headers that mark a request as made on behalf of a third party. The node does not forward them.
+/// Headers that mark a request as made on behalf of a third party.
 const FORWARDING_HEADERS: &[&str] = &["forwarded", "x-forwarded-for"];
+
+/// Words in the names of headers with which gateways rewrite a request, such as `X-Original-URL` and `X-Forwarded-Host`.
+/// The registry would then authorize another resource.
+const REWRITING_WORDS: &[&str] = &[
+    "forwarded",
+    "host",
+    "method",
+    "original",
+    "override",
+    "path",
+    "prefix",
+    "rewrite",
+    "uri",
+    "url",
+];
 
 /// A keyed hash of a client's credentials. The key is per process, so the hash is useless elsewhere.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Credential([u8; 32]);
 
 impl Credential {
-    /// Hashes the credential headers.
+    /// Hashes the headers that may identify the client.
     pub(crate) fn of(headers: &HeaderMap, key: &[u8; 32]) -> Self {
         let mut hasher = blake3::Hasher::new_keyed(key);
-        for name in CREDENTIAL_HEADERS {
+        let mut names: Vec<_> = headers.keys().filter(|name| may_identify(name)).collect();
+        names.sort_unstable_by_key(|name| name.as_str());
+        for name in names {
             for value in headers.get_all(name) {
                 for field in [name.as_str().as_bytes(), value.as_bytes()] {
                     hasher.update(&(field.len() as u64).to_le_bytes());
@@ -35,23 +54,57 @@ impl Credential {
     }
 }
 
+/// Whether the upstream may tell clients apart by this header. That holds for every unknown one.
+pub(crate) fn may_identify(name: &HeaderName) -> bool {
+    HeaderRole::of(name.as_str()) == HeaderRole::Credential
+        || FORWARDING_HEADERS.contains(&name.as_str())
+}
+
 /// Whether the proxy understands every header.
 ///
-/// An unknown header could make the upstream respond for a different resource or user. Such a request is relayed, and
-/// its response authorizes nothing.
+/// An unknown header could make the upstream respond with other content for a URL.
 pub(crate) fn is_plain(headers: &HeaderMap) -> bool {
-    headers.keys().all(|name| {
-        let is_harmless = HeaderRole::of(name.as_str()) != HeaderRole::Credential;
-        CREDENTIAL_HEADERS.contains(name)
-            || (is_harmless && !FORWARDING_HEADERS.contains(&name.as_str()))
-    })
+    let mut names = headers.keys();
+    names.all(|name| CREDENTIAL_HEADERS.contains(name) || !may_identify(name))
+}
+
+/// Checks that a request for content by digest can be shared. Unknown headers cannot change such content.
+pub(crate) fn check_for_content(headers: &HeaderMap) -> Result<(), Bypass> {
+    for name in headers.keys().filter(|name| may_identify(name)) {
+        let name = name.as_str();
+        if name.starts_with("if-") {
+            return Err(Bypass::Header);
+        }
+        let rewrites = |word| REWRITING_WORDS.contains(&word);
+        if name != "x-forwarded-for" && name.split(['-', '_']).any(rewrites) {
+            return Err(Bypass::OtherTarget);
+        }
+    }
+    Ok(())
+}
+
+/// A hash of the unknown headers that is equal on all hosts, or nothing if there are none. A gateway may choose the
+/// registry by them, so they are part of the authority.
+pub(crate) fn route_of(headers: &HeaderMap) -> String {
+    let mut unknown = headers.clone();
+    for name in CREDENTIAL_HEADERS {
+        unknown.remove(name);
+    }
+    unknown.remove("x-forwarded-for");
+    if !unknown.keys().any(may_identify) {
+        return String::new();
+    }
+    let key = blake3::derive_key("dfnode 1 unknown headers", &[]);
+    format!("#{}", hex::encode(Credential::of(&unknown, &key).0))
 }
 
 /// Returns the headers that the node may send on this client's behalf.
 pub(crate) fn for_source(headers: &HeaderMap) -> Vec<(String, String)> {
-    let kept = [ACCEPT, ACCEPT_LANGUAGE, AUTHORIZATION, COOKIE, USER_AGENT];
-    kept.iter()
-        .flat_map(|name| headers.get_all(name).iter().map(move |value| (name, value)))
+    let is_kept = |name: &&HeaderName| {
+        [ACCEPT, ACCEPT_LANGUAGE, USER_AGENT].contains(name) || may_identify(name)
+    };
+    let kept = headers.keys().filter(is_kept);
+    kept.flat_map(|name| headers.get_all(name).iter().map(move |value| (name, value)))
         .filter_map(|(name, value)| Some((name.to_string(), value.to_str().ok()?.to_owned())))
         .collect()
 }
@@ -69,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn only_credential_headers_affect_the_hash() {
+    fn only_identifying_headers_affect_the_hash() {
         let of = |list: &[(&'static str, &str)]| Credential::of(&headers(list), KEY);
         assert_eq!(
             of(&[("user-agent", "a")]),
@@ -78,9 +131,25 @@ mod tests {
         assert_ne!(of(&[("authorization", "a")]), of(&[("authorization", "b")]));
         assert_ne!(of(&[("authorization", "a")]), of(&[("cookie", "a")]));
         assert_ne!(of(&[("authorization", "a")]), of(&[]));
+        assert_ne!(of(&[("x-tenant", "a")]), of(&[("x-tenant", "b")]));
     }
 
-    /// Such a request is relayed, so its response authorizes no cached blob.
+    #[test]
+    fn only_conditions_and_rewrites_keep_content_unshared() {
+        for (name, expected) in [
+            ("x-meta-source-client", Ok(())),
+            ("x-forwarded-for", Ok(())),
+            ("host", Ok(())),
+            ("if-range", Err(Bypass::Header)),
+            ("x-original-url", Err(Bypass::OtherTarget)),
+            ("x_forwarded_host", Err(Bypass::OtherTarget)),
+            ("x-http-method-override", Err(Bypass::OtherTarget)),
+        ] {
+            let found = check_for_content(&headers(&[(name, "1")]));
+            assert_eq!(found, expected, "{name}");
+        }
+    }
+
     #[test]
     fn an_unknown_header_is_not_plain() {
         assert!(is_plain(&headers(&[

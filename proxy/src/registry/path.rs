@@ -1,30 +1,84 @@
 //! Parses registry paths of the distribution specification.
 
+use dfnode_node::get::ContentName;
 use dfnode_tracker::Digest;
+use hyper::HeaderMap;
+use url::Url;
+
+use crate::registry::credential::route_of;
 
 /// Maximum length of a repository name.
 const MAX_NAME_BYTES: usize = 512;
+/// Maximum length of a tag.
+const MAX_TAG_BYTES: usize = 128;
 
-/// Returns the digest in a blob path, `/v2/NAME/blobs/sha256:HEX`.
-///
-/// Paths that registries could interpret differently are rejected. Authorization applies to the whole path; the digest
-/// identifies the content.
-pub(crate) fn blob(path: &str) -> Option<Digest> {
-    let rest = path.strip_prefix("/v2/")?;
-    let (name, last) = rest.rsplit_once("/blobs/")?;
-    let digits = last
-        .strip_prefix("sha256:")
-        .filter(|_| is_repository(name))?;
-    // Accept only the canonical lowercase form.
-    let is_plain = digits
-        .bytes()
-        .all(|byte| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte));
-    is_plain.then(|| last.parse().ok())?
+/// The parts of `PREFIX/v2/NAME/blobs/DIGEST` or `PREFIX/v2/NAME/manifests/REFERENCE`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct ContentPath<'a> {
+    /// The path below which the registry is served; mostly empty.
+    pub(crate) prefix: &'a str,
+    pub(crate) repository: &'a str,
+    pub(crate) is_manifest: bool,
+    /// A digest, or a manifest's tag.
+    pub(crate) reference: &'a str,
+}
+
+impl<'a> ContentPath<'a> {
+    /// Rejects paths that registries could interpret differently. Authorization applies to the whole path; the digest
+    /// identifies the content.
+    pub(crate) fn of(path: &'a str) -> Option<Self> {
+        let (prefix, rest) = path.split_once("/v2/")?;
+        let (rest, reference) = rest.rsplit_once('/')?;
+        let (repository, kind) = rest.rsplit_once('/')?;
+        let is_known = match kind {
+            "blobs" => is_digest(reference),
+            "manifests" => is_digest(reference) || is_tag(reference),
+            _ => false,
+        };
+        let is_plain = prefix.split('/').skip(1).all(is_tag) && is_repository(repository);
+        (is_known && is_plain).then_some(Self {
+            prefix,
+            repository,
+            is_manifest: kind == "manifests",
+            reference,
+        })
+    }
+
+    /// The digest, if the node can name content by it.
+    pub(crate) fn digest(&self) -> Option<Digest> {
+        let is_sha256 = self.reference.starts_with("sha256:");
+        is_sha256.then(|| self.reference.parse().ok())?
+    }
+
+    /// Names the content at `url`. A prefix or an unknown header may lead to another registry, so each makes an
+    /// authority of its own.
+    pub(crate) fn content(&self, digest: Digest, url: &Url, headers: &HeaderMap) -> ContentName {
+        let mut content = ContentName::new(digest, url);
+        content.authority.extend([self.prefix, &route_of(headers)]);
+        content
+    }
 }
 
 /// Whether the path is of a blob, an upload or a manifest by digest, which clients request after a pull or push began.
 pub(crate) fn is_image_content(path: &str) -> bool {
-    path.starts_with("/v2/") && (path.contains("/blobs/") || path.contains("/manifests/sha256:"))
+    path.contains("/v2/") && (path.contains("/blobs/") || path.contains("/manifests/sha"))
+}
+
+/// Accepts only the canonical lowercase form.
+fn is_digest(text: &str) -> bool {
+    let is_digit = |byte: u8| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte);
+    text.split_once(':').is_some_and(|(algorithm, digits)| {
+        matches!((algorithm, digits.len()), ("sha256", 64) | ("sha512", 128))
+            && digits.bytes().all(is_digit)
+    })
+}
+
+fn is_tag(text: &str) -> bool {
+    let is_word = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
+    let is_allowed = |byte: u8| is_word(byte) || matches!(byte, b'.' | b'-');
+    text.len() <= MAX_TAG_BYTES
+        && text.bytes().next().is_some_and(is_word)
+        && text.bytes().all(is_allowed)
 }
 
 fn is_repository(name: &str) -> bool {
@@ -47,6 +101,30 @@ mod tests {
     use super::*;
 
     const HEX: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
+
+    fn blob(path: &str) -> Option<Digest> {
+        ContentPath::of(path)
+            .filter(|path| !path.is_manifest)?
+            .digest()
+    }
+
+    #[test]
+    fn each_prefix_is_an_authority() {
+        let url = "https://r.example/".parse().unwrap();
+        let authority = |prefix: &str| {
+            let path = format!("{prefix}/v2/a/manifests/sha256:{HEX}");
+            let path = ContentPath::of(&path)?;
+            Some(
+                path.content(path.digest()?, &url, &HeaderMap::new())
+                    .authority,
+            )
+        };
+        assert_eq!(authority("").unwrap(), "https://r.example:443");
+        assert_eq!(authority("/x/y").unwrap(), "https://r.example:443/x/y");
+        for prefix in ["/..", "/x/.", "/", "/x%2f", "/x;y"] {
+            assert_eq!(authority(prefix), None, "{prefix}");
+        }
+    }
 
     #[test]
     fn a_blob_is_known_by_its_path() {

@@ -1,13 +1,15 @@
-//! Checks with the registry that a client is authorized to read a blob.
+//! Checks with the registry that a client is authorized to read a blob or manifest.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use dfnode_base::backoff::Backoff;
 use dfnode_http::{HttpError, drain};
+use dfnode_node::ambient;
 use dfnode_node::source::{Held, held};
-use hyper::header::{ACCEPT_ENCODING, HeaderValue, RANGE};
+use hyper::header::{ACCEPT_ENCODING, HeaderValue, RANGE, RETRY_AFTER};
 use hyper::{Request, Response, StatusCode};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tracing::debug;
 
 use crate::body::Body;
@@ -17,18 +19,15 @@ use crate::registry::authorization_cache::Key;
 use crate::serve::redirect::{self, FinalResponse};
 use crate::serve::relay;
 use crate::shared::ProxyContext;
-use crate::upstream::{UpstreamError, copy};
+use crate::upstream::{UpstreamError, copy, head};
 
 /// Backoff between retries. The proxy retries because engines abort a pull at the first 5xx on a blob.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(330), Duration::from_secs(1));
 const MAX_RETRIES: usize = 2;
-
-/// Statuses that refuse the blob regardless of the requested range.
-const REFUSALS: &[StatusCode] = &[
-    StatusCode::UNAUTHORIZED,
-    StatusCode::NOT_FOUND,
-    StatusCode::TOO_MANY_REQUESTS,
-];
+/// How long a registry's `Retry-After` is waited out in all. containerd gives up on a response after 30 s.
+const MAX_BUSY_TIME: Duration = Duration::from_secs(20);
+/// A random time of this range is added to a `Retry-After`, so that hosts do not come back together.
+const JITTER_MS: Range<u64> = 100..600;
 
 /// The result of an authorization check.
 pub(crate) enum Verdict {
@@ -53,22 +52,24 @@ pub(crate) async fn check(
     if let Some(length) = shared.authorizations.fresh(key) {
         return Verdict::Allowed { length };
     }
+    let deadline = busy_deadline();
     let _guard = shared.authorizing.enter(key).await;
     if let Some(length) = shared.authorizations.fresh(key) {
         return Verdict::Allowed { length };
     }
     shared.stats.authorisations.add(1);
     let known = shared.authorizations.known(key);
-    let mut answered = request_first_byte(shared, origin, request).await;
+    let deadline = known.map_or(deadline, |_| Instant::now());
+    let mut answered = request_first_byte(shared, origin, request, deadline).await;
     for pause in BACKOFF.delays().take(MAX_RETRIES) {
         if !is_transient(&answered) || known.is_some() {
             break;
         }
         sleep(pause).await;
-        answered = request_first_byte(shared, origin, request).await;
+        answered = request_first_byte(shared, origin, request, deadline).await;
     }
     match (answered, known) {
-        (Ok(last), Some(length)) if last.answer.status().is_server_error() => {
+        (Ok(last), Some(length)) if is_unavailable(last.answer.status()) => {
             Verdict::Allowed { length }
         }
         (Ok(last), _) => interpret(shared, key, last).await,
@@ -83,6 +84,18 @@ pub(crate) async fn check(
             Verdict::Denied(Box::new(error_response::unreachable(&error.to_string())))
         }
     }
+}
+
+fn is_unavailable(status: StatusCode) -> bool {
+    status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS
+}
+
+/// Whether a status refuses the content, whatever the method and range.
+pub(crate) const fn is_refusal(status: StatusCode) -> bool {
+    matches!(
+        status,
+        StatusCode::UNAUTHORIZED | StatusCode::NOT_FOUND | StatusCode::TOO_MANY_REQUESTS
+    )
 }
 
 /// Whether the registry is reachable but failed in a way that a retry may fix.
@@ -111,7 +124,7 @@ async fn interpret(shared: &ProxyContext, key: Key, last: FinalResponse) -> Verd
         status => {
             shared.authorizations.remove(key);
             // The client must see redirects itself. Other statuses may apply only to the one-byte range.
-            if was_redirected || !REFUSALS.contains(&status) {
+            if was_redirected || !is_refusal(status) {
                 return Verdict::Unclear;
             }
             shared.stats.refusals.add(1);
@@ -127,15 +140,47 @@ async fn request_first_byte(
     shared: &ProxyContext,
     origin: &Origin,
     request: &Request<()>,
+    deadline: Instant,
 ) -> Result<FinalResponse, UpstreamError> {
-    let mut question = copy(request);
+    let mut question = head(request);
     question
         .headers_mut()
         .insert(RANGE, HeaderValue::from_static("bytes=0-0"));
     question
         .headers_mut()
         .insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
-    redirect::send(shared, origin, question).await
+    ask(shared, origin, &question, deadline).await
+}
+
+/// Until when a client that comes now may wait for a busy registry.
+pub(crate) fn busy_deadline() -> Instant {
+    Instant::now() + MAX_BUSY_TIME
+}
+
+/// Sends a check and follows its redirects. Waits for a busy registry, because the cluster may have the content.
+pub(crate) async fn ask(
+    shared: &ProxyContext,
+    origin: &Origin,
+    question: &Request<()>,
+    deadline: Instant,
+) -> Result<FinalResponse, UpstreamError> {
+    loop {
+        let last = redirect::send(shared, origin, copy(question)).await?;
+        let jitter = JITTER_MS.start + ambient::seed() % (JITTER_MS.end - JITTER_MS.start);
+        let pause = retry_after(&last.answer).map(|pause| pause + Duration::from_millis(jitter));
+        let Some(pause) = pause.filter(|pause| Instant::now() + *pause <= deadline) else {
+            return Ok(last);
+        };
+        drain(last.answer).await;
+        sleep(pause).await;
+    }
+}
+
+fn retry_after(answer: &Response<Body>) -> Option<Duration> {
+    let seconds = answer.headers().get(RETRY_AFTER)?.to_str().ok()?;
+    let seconds: u32 = seconds.trim().parse().ok()?;
+    let is_busy = answer.status() == StatusCode::TOO_MANY_REQUESTS;
+    is_busy.then(|| Duration::from_secs(seconds.max(1).into()))
 }
 
 /// Returns the resource's length from the response to a first-byte request, if given.

@@ -1,92 +1,174 @@
 //! Blob GETs: the registry authorizes the client, and the node supplies the bytes.
 
+use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
-use dfnode_node::get::{ContentName, GetRequest};
-use dfnode_tracker::Digest;
-use hyper::header::{CONTENT_TYPE, ETAG, HeaderMap, HeaderName, HeaderValue};
+use dfnode_node::get::GetRequest;
+use dfnode_node::source::{Held, held};
+use hyper::header::{
+    ACCEPT, ACCEPT_ENCODING, CONTENT_TYPE, ETAG, HeaderMap, HeaderName, HeaderValue, LOCATION,
+    RANGE, USER_AGENT,
+};
 use hyper::{Request, Response};
 use tracing::debug;
 
 use crate::body::Body;
+use crate::bypass::Bypass;
 use crate::origin::Origin;
-use crate::registry::credential::{Credential, for_source, is_plain};
+use crate::registry::authorization_cache::Key;
+use crate::registry::credential::{
+    Credential, check_for_content, for_source, may_identify, route_of,
+};
+use crate::registry::path::ContentPath;
 use crate::serve::authorize::{self, Verdict};
-use crate::serve::download::{Whole, open, part, url_of};
+use crate::serve::download::{Whole, open, part, set, url_of};
 use crate::serve::failover::Validator;
 use crate::serve::range::RequestedRange;
-use crate::serve::relay;
+use crate::serve::{multipart, redirect};
 use crate::shared::ProxyContext;
-use crate::upstream;
+use crate::upstream::{copy, head};
 
-const DIGEST: HeaderName = HeaderName::from_static("docker-content-digest");
+pub(crate) const DIGEST: HeaderName = HeaderName::from_static("docker-content-digest");
 const API_VERSION: HeaderName = HeaderName::from_static("docker-distribution-api-version");
+/// The `max-age` of a blob that the node shares by its URL, because it cannot name content by that kind of digest.
+const IMMUTABLE: Duration = Duration::from_hours(365 * 24);
+
+/// A blob that the registry lets one client read.
+pub(crate) struct Blob {
+    shared: Arc<ProxyContext>,
+    origin: Origin,
+    request: Request<()>,
+    get: GetRequest,
+    digest: String,
+    authorization: Key,
+    pub(crate) length: u64,
+}
 
 /// Serves a blob request.
 pub(crate) async fn serve(
     shared: &Arc<ProxyContext>,
     origin: &Origin,
-    request: Request<Body>,
-    digest: Digest,
-) -> Response<Body> {
+    request: &Request<()>,
+    path: ContentPath<'_>,
+) -> Result<Response<Body>, Bypass> {
     let headers = request.headers();
-    let wanted = match RequestedRange::of(headers) {
-        Some(wanted @ (RequestedRange::All | RequestedRange::From(..))) if is_plain(headers) => {
-            wanted
-        }
-        Some(_) | None => return relay::relay(shared, origin, request).await,
-    };
-    let Some(url) = url_of(origin, &request) else {
-        return relay::relay(shared, origin, request).await;
-    };
+    check_for_content(headers)?;
+    let wanted = RequestedRange::all_of(headers).ok_or(Bypass::Range)?;
+    let url = url_of(origin, request).ok_or(Bypass::OtherTarget)?;
+    let wants_location = wants_location(headers);
+    if wants_location && headers.keys().any(may_identify) {
+        return Err(Bypass::WantsRedirect);
+    }
     let credential = Credential::of(headers, shared.authorizations.hash_key());
     let target = request.uri().path_and_query();
     let target = target.map_or("", |target| target.as_str());
-    let key = shared.authorizations.key(credential, origin, target);
-    let head = upstream::head(&request);
-    let length = match authorize::check(shared, origin, &head, key).await {
+    let authorization = shared.authorizations.key(credential, origin, target);
+    let length = match authorize::check(shared, origin, request, authorization).await {
         Verdict::Allowed { length } => length,
-        Verdict::Denied(answer) => return *answer,
-        Verdict::Unclear => return relay::relay(shared, origin, request).await,
+        Verdict::Denied(answer) => return Ok(*answer),
+        Verdict::Unclear => return Err(Bypass::Response),
     };
-    let mut get = GetRequest::new(url.clone());
-    get.headers = for_source(head.headers());
-    get.content = Some(ContentName::new(digest.clone(), &url));
-    let started = match open(shared, get.clone(), wanted).await {
-        Ok(started) => started,
-        Err(error) => {
-            debug!(%digest, %error, "the node cannot serve the blob; relaying the request");
-            shared.stats.fallbacks.add(1);
-            return relay::relay(shared, origin, request).await;
+    let mut get = GetRequest::new(url);
+    get.headers = for_source(headers);
+    get.content = path
+        .digest()
+        .map(|digest| path.content(digest, &get.url, headers));
+    if get.content.is_none() {
+        // Engines differ in `Accept`, which is part of a URL's task.
+        get.headers.retain(|(name, _)| ACCEPT != name.as_str());
+        (get.tag, get.max_age) = (route_of(headers), Some(IMMUTABLE));
+        if shared.corrupt_blobs.contains(path.reference) {
+            return Err(Bypass::NodeFailed);
         }
-    };
-    if started.length.is_some_and(|found| found != length) {
-        debug!(%digest, "the registry authorized a blob of another length; relaying the request");
-        shared.authorizations.remove(key);
-        shared.stats.fallbacks.add(1);
-        return relay::relay(shared, origin, request).await;
     }
-    let mut about = HeaderMap::new();
-    about.insert(
-        CONTENT_TYPE,
-        HeaderValue::from_static("application/octet-stream"),
-    );
-    about.insert(API_VERSION, HeaderValue::from_static("registry/2.0"));
-    if let (Ok(name), Ok(tag)) = (
-        HeaderValue::from_str(&digest.to_string()),
-        HeaderValue::from_str(&format!("\"{digest}\"")),
-    ) {
-        about.insert(DIGEST, name);
-        about.insert(ETAG, tag);
-    }
-    let whole = Whole {
+    let blob = Blob {
+        shared: Arc::clone(shared),
+        origin: origin.clone(),
+        request: head(request),
+        get,
+        digest: path.reference.to_owned(),
+        authorization,
         length,
-        validator: Validator::Digest,
-        version: started.stream.version(),
-        about,
     };
-    match part(shared, origin, head, get, started, wanted, whole).await {
-        Some(answer) => answer,
-        None => relay::relay(shared, origin, request).await,
+    let within = wanted.iter().filter_map(|wanted| wanted.within(length));
+    let ranges: Vec<_> = within.map(|(first, end)| first..end).collect();
+    let mut answer = match (&wanted[..], &ranges[..]) {
+        (&[only @ (RequestedRange::All | RequestedRange::From(..))], _) => blob.respond(only).await,
+        (_, [only]) => {
+            let wanted = RequestedRange::From(only.start, Some(only.end - 1));
+            blob.respond(wanted).await
+        }
+        _ => multipart::respond(blob, ranges).await,
+    }?;
+    if wants_location {
+        set(answer.headers_mut(), LOCATION, target.to_owned());
+    }
+    Ok(answer)
+}
+
+/// Whether the client asks only to learn `Location`, from which it then reads ranges without its login.
+fn wants_location(headers: &HeaderMap) -> bool {
+    let agent = headers.get(USER_AGENT);
+    agent.is_some_and(|agent| agent.as_bytes().starts_with(b"ollama/"))
+}
+
+impl Blob {
+    /// Responds with all of the blob, or a range that is no suffix.
+    pub(crate) async fn respond(&self, wanted: RequestedRange) -> Result<Response<Body>, Bypass> {
+        let (shared, digest, length) = (&self.shared, &self.digest, self.length);
+        let started = open(shared, self.get.clone(), wanted).await;
+        let started = started.map_err(|error| {
+            debug!(digest, %error, "the node cannot serve the blob");
+            shared.stats.fallbacks.add(1);
+            Bypass::NodeFailed
+        })?;
+        if started.length.is_some_and(|found| found != length) {
+            debug!(digest, "the registry authorized a blob of another length");
+            shared.authorizations.remove(self.authorization);
+            shared.stats.fallbacks.add(1);
+            return Err(Bypass::NodeFailed);
+        }
+        let mut about = HeaderMap::new();
+        about.insert(
+            CONTENT_TYPE,
+            HeaderValue::from_static("application/octet-stream"),
+        );
+        about.insert(API_VERSION, HeaderValue::from_static("registry/2.0"));
+        set(&mut about, DIGEST, digest.clone());
+        set(&mut about, ETAG, format!("\"{digest}\""));
+        let whole = Whole {
+            length,
+            validator: Validator::Digest,
+            version: started.stream.version(),
+            about,
+        };
+        let (request, get) = (head(&self.request), self.get.clone());
+        let answer = part(shared, &self.origin, request, get, started, wanted, whole);
+        let answer = answer.await.ok_or(Bypass::NodeFailed)?;
+        if self.get.content.is_some() || wanted != RequestedRange::All {
+            return Ok(answer);
+        }
+        Ok(answer.map(|body| shared.corrupt_blobs.check(body, digest.clone(), length)))
+    }
+
+    /// Reads a range from the registry alone.
+    pub(crate) async fn read_upstream(&self, range: &Range<u64>) -> Option<Body> {
+        let (mut request, last) = (copy(&self.request), range.end - 1);
+        let asked = format!("bytes={}-{last}", range.start);
+        set(request.headers_mut(), RANGE, asked);
+        set(
+            request.headers_mut(),
+            ACCEPT_ENCODING,
+            "identity".to_owned(),
+        );
+        let answer = redirect::send(&self.shared, &self.origin, request).await;
+        let answer = answer.ok()?.answer;
+        let expected = Held::Part {
+            first: range.start,
+            last,
+            total: Some(self.length),
+        };
+        (held(answer.status(), answer.headers()) == expected).then(|| answer.into_body())
     }
 }

@@ -18,7 +18,7 @@ use crate::serve::range::RequestedRange;
 use crate::shared::ProxyContext;
 
 /// Returns the URL for the node to download, or `None` if a `Url` cannot represent the request exactly.
-pub(crate) fn url_of(origin: &Origin, request: &Request<Body>) -> Option<Url> {
+pub(crate) fn url_of<B>(origin: &Origin, request: &Request<B>) -> Option<Url> {
     let path = request.uri().path_and_query()?;
     let mut url = origin.url(path.as_str())?;
     // `Url` resolves `..` and re-encodes some characters, which could select another resource upstream.
@@ -164,7 +164,8 @@ pub(crate) async fn part(
     Some(answer)
 }
 
-fn set(headers: &mut HeaderMap, name: HeaderName, value: String) {
+/// Sets a header to a value that the proxy has formatted.
+pub(crate) fn set(headers: &mut HeaderMap, name: HeaderName, value: String) {
     if let Ok(value) = HeaderValue::try_from(value) {
         headers.insert(name, value);
     }

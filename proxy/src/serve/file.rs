@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep};
 use tracing::{debug, warn};
 
 use crate::body::Body;
+use crate::bypass::Bypass;
 use crate::error_response;
 use crate::origin::Origin;
 use crate::registry::credential::{for_source, is_plain};
@@ -43,7 +44,7 @@ const CONTENT_HEADERS: &[HeaderName] = &[
 ];
 
 /// Whether a rule matches the request's URL.
-pub(crate) fn is_shared(shared: &ProxyContext, origin: &Origin, request: &Request<Body>) -> bool {
+pub(crate) fn is_shared(shared: &ProxyContext, origin: &Origin, request: &Request<()>) -> bool {
     let rules = shared.rules.borrow();
     !rules.is_empty()
         && url_of(origin, request).is_some_and(|url| rules.iter().any(|rule| rule.matches(&url)))
@@ -53,34 +54,31 @@ pub(crate) fn is_shared(shared: &ProxyContext, origin: &Origin, request: &Reques
 pub(crate) async fn serve(
     shared: &Arc<ProxyContext>,
     origin: &Origin,
-    request: Request<Body>,
-) -> Response<Body> {
-    let headers = request.headers();
-    let wanted = match RequestedRange::of(headers) {
-        Some(wanted @ (RequestedRange::All | RequestedRange::From(..))) if is_plain(headers) => {
-            wanted
-        }
-        Some(_) | None => return relay::relay(shared, origin, request).await,
-    };
-    let Some(url) = url_of(origin, &request) else {
-        return relay::relay(shared, origin, request).await;
-    };
+    request: &Request<()>,
+) -> Result<Response<Body>, Bypass> {
+    let wanted = RequestedRange::of(request.headers());
+    let wanted = wanted.filter(|wanted| !matches!(wanted, RequestedRange::Last(_)));
+    let wanted = wanted.ok_or(Bypass::Range)?;
+    if !is_plain(request.headers()) {
+        return Err(Bypass::Header);
+    }
+    let url = url_of(origin, request).ok_or(Bypass::OtherTarget)?;
     let mut get = GetRequest::new(url);
     get.headers = for_source(request.headers());
     let is_private = is_credentialed(&get.url, &get.headers) || Signature::of(&get.url).is_there();
-    let (asked, answer) = request_first_byte(shared, origin, &head(&request)).await;
+    let (asked, answer) = request_first_byte(shared, origin, request).await;
     if !is_private
         && let Some(response) = without_source(
             shared,
             origin,
-            head(&request),
+            head(request),
             &get,
             wanted,
             answer.as_ref().map(Response::status),
         )
         .await
     {
-        return response;
+        return Ok(response);
     }
     let (about, told) = match answer {
         Ok(answer)
@@ -89,13 +87,12 @@ pub(crate) async fn serve(
         {
             (answer.headers().clone(), authorize::length_of(&answer))
         }
+        Ok(answer) if answer.status().is_client_error() => return Err(Bypass::Refused),
         // A slow upstream may still answer the original request. The client would wait without a proxy too.
-        Ok(_) | Err(UpstreamError::Silent(_)) => {
-            return relay::relay(shared, origin, request).await;
-        }
+        Ok(_) | Err(UpstreamError::Silent(_)) => return Err(Bypass::Response),
         Err(error) => {
             shared.stats.failures.add(1);
-            return error_response::unreachable(&error.to_string());
+            return Ok(error_response::unreachable(&error.to_string()));
         }
     };
     get.max_age = Some(Duration::ZERO);
@@ -113,9 +110,9 @@ pub(crate) async fn serve(
     let started = match open(shared, get.clone(), wanted).await {
         Ok(started) => started,
         Err(error) => {
-            debug!(host = %origin.authority, %error, "the node cannot serve the file; relaying the request");
+            debug!(host = %origin.authority, %error, "the node cannot serve the file");
             shared.stats.fallbacks.add(1);
-            return relay::relay(shared, origin, request).await;
+            return Err(Bypass::NodeFailed);
         }
     };
     get.seen = None;
@@ -132,7 +129,7 @@ pub(crate) async fn serve(
     };
     let Some((length, version)) = known else {
         shared.stats.fallbacks.add(1);
-        return relay::relay(shared, origin, request).await;
+        return Err(Bypass::NodeFailed);
     };
     let mut kept = HeaderMap::new();
     for name in CONTENT_HEADERS {
@@ -146,10 +143,8 @@ pub(crate) async fn serve(
         version,
         about: kept,
     };
-    match part(shared, origin, head(&request), get, started, wanted, whole).await {
-        Some(answer) => answer,
-        None => relay::relay(shared, origin, request).await,
-    }
+    let answer = part(shared, origin, head(request), get, started, wanted, whole);
+    answer.await.ok_or(Bypass::NodeFailed)
 }
 
 /// Requests one byte with the client's headers, to authorize the client and get the metadata. Also returns when it asked.

@@ -3,8 +3,11 @@
 pub(crate) mod authorize;
 pub(crate) mod blob;
 pub(crate) mod download;
+pub(crate) mod expect;
 pub(crate) mod failover;
 pub(crate) mod file;
+pub(crate) mod manifest;
+pub(crate) mod multipart;
 pub(crate) mod range;
 pub(crate) mod redirect;
 pub(crate) mod relay;

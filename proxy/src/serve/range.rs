@@ -2,6 +2,9 @@
 
 use hyper::header::{HeaderMap, RANGE};
 
+/// Maximum number of ranges in one request.
+const MAX_RANGES: usize = 4096;
+
 /// A requested byte range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RequestedRange {
@@ -14,16 +17,28 @@ pub(crate) enum RequestedRange {
 }
 
 impl RequestedRange {
-    /// Parses `Range`. Returns `None` for invalid or multiple ranges, which are left to the upstream.
+    /// Parses `Range`. Returns `None` for invalid or multiple ranges.
     pub(crate) fn of(headers: &HeaderMap) -> Option<Self> {
+        match Self::all_of(headers)?[..] {
+            [only] => Some(only),
+            _ => None,
+        }
+    }
+
+    /// Parses `Range`. Returns `None` for invalid or too many ranges, which are left to the upstream.
+    pub(crate) fn all_of(headers: &HeaderMap) -> Option<Vec<Self>> {
         let mut values = headers.get_all(RANGE).iter();
         let Some(value) = values.next() else {
-            return Some(Self::All);
+            return Some(vec![Self::All]);
         };
-        if values.next().is_some() {
+        let ranges = value.to_str().ok()?.trim().strip_prefix("bytes=")?;
+        if values.next().is_some() || ranges.split(',').count() > MAX_RANGES {
             return None;
         }
-        let range = value.to_str().ok()?.trim().strip_prefix("bytes=")?;
+        ranges.split(',').map(Self::parse).collect()
+    }
+
+    fn parse(range: &str) -> Option<Self> {
         let (first, last) = range.split_once('-')?;
         let number = |digits: &str| {
             let is_number = !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());

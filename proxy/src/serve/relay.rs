@@ -1,10 +1,11 @@
 //! Relays requests and responses unchanged, streaming both ways without caching.
 
-use dfnode_node::outbound::ConnectionLogins;
+use hyper::body::Body as _;
 use hyper::header::{
-    CONNECTION, CONTENT_LENGTH, HeaderMap, HeaderName, HeaderValue, PROXY_AUTHORIZATION, TE,
-    TRANSFER_ENCODING, UPGRADE,
+    CONNECTION, CONTENT_LENGTH, COOKIE, HOST, HeaderMap, HeaderName, HeaderValue,
+    PROXY_AUTHORIZATION, TE, TRANSFER_ENCODING, UPGRADE,
 };
+use hyper::http::request::Parts;
 use hyper::upgrade::OnUpgrade;
 use hyper::{Request, Response, StatusCode, Version};
 use hyper_util::rt::TokioIo;
@@ -12,9 +13,10 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 
 use crate::body::{self, Body};
+use crate::bypass::Bypass;
 use crate::error_response;
 use crate::origin::Origin;
-use crate::serve::tunnel;
+use crate::serve::{expect, tunnel};
 use crate::shared::ProxyContext;
 use crate::upstream::UpstreamError;
 
@@ -34,7 +36,9 @@ pub(crate) async fn relay(
     shared: &ProxyContext,
     origin: &Origin,
     mut request: Request<Body>,
+    why: Bypass,
 ) -> Response<Body> {
+    shared.bypasses.add(&origin.authority, why);
     let upgrade = protocol(request.headers());
     let client = match &upgrade {
         None => None,
@@ -43,7 +47,7 @@ pub(crate) async fn relay(
             None => return error_response::too_many_connections(),
         },
     };
-    match send(shared, origin, request, upgrade).await {
+    match send(shared, origin, expect::hold_body(request), upgrade).await {
         Ok(answer) => finish(shared, answer, client),
         Err(error) => {
             shared.stats.failures.add(1);
@@ -60,21 +64,29 @@ pub(crate) async fn send(
     upgrade: Option<HeaderValue>,
 ) -> Result<Response<Body>, UpstreamError> {
     let (mut parts, request_body) = request.into_parts();
+    if parts.version == Version::HTTP_2 {
+        as_http1(&mut parts);
+    }
+    let takes_trailers = has_word(&parts.headers, &TE, "trailers");
     let path = parts.uri.path_and_query().map_or("/", |path| path.as_str());
     let uri = origin.uri(path);
     parts.uri = uri.ok_or_else(|| UpstreamError::Broken("the path is invalid".to_owned()))?;
     parts.version = Version::HTTP_11;
     strip(&mut parts.headers);
+    if !request_body.is_end_stream() && !parts.headers.contains_key(CONTENT_LENGTH) {
+        // hyper would drop such a body of a GET.
+        let chunked = HeaderValue::from_static("chunked");
+        parts.headers.insert(TRANSFER_ENCODING, chunked);
+    }
+    if takes_trailers {
+        let trailers = HeaderValue::from_static("trailers");
+        parts.headers.insert(TE, trailers);
+    }
     if let Some(protocol) = upgrade {
         parts.headers.insert(UPGRADE, protocol);
         parts
             .headers
             .insert(CONNECTION, HeaderValue::from_static("upgrade"));
-    }
-    let logins = parts.extensions.remove::<ConnectionLogins>();
-    parts.extensions.clear();
-    if let Some(logins) = logins {
-        parts.extensions.insert(logins);
     }
     let answer = shared
         .upstream
@@ -82,6 +94,20 @@ pub(crate) async fn send(
         .await?;
     shared.tokens.learn(&shared.hosts, origin, answer.headers());
     Ok(answer.map(body::incoming))
+}
+
+/// Moves the host of an HTTP/2 request into a header, and joins its cookies (RFC 9113, section 8.2.3).
+fn as_http1(head: &mut Parts) {
+    if let Some(Ok(host)) = head.uri.authority().map(|host| host.as_str().parse()) {
+        head.headers.entry(HOST).or_insert(host);
+    }
+    let cookies = head.headers.get_all(COOKIE).iter();
+    let cookies: Vec<&[u8]> = cookies.map(HeaderValue::as_bytes).collect();
+    if cookies.len() > 1
+        && let Ok(joined) = HeaderValue::from_bytes(&cookies.join(&b"; "[..]))
+    {
+        head.headers.insert(COOKIE, joined);
+    }
 }
 
 /// Sends a request on a client's behalf, with a timeout because other clients may be waiting for the result.
@@ -151,13 +177,17 @@ pub(crate) fn strip(headers: &mut HeaderMap) {
 
 /// Returns the protocol that the client wants to upgrade to, if any.
 pub(crate) fn protocol(headers: &HeaderMap) -> Option<HeaderValue> {
-    let asks = headers
-        .get_all(CONNECTION)
-        .iter()
+    let asks = has_word(headers, &CONNECTION, "upgrade");
+    headers.get(UPGRADE).filter(|_| asks).cloned()
+}
+
+/// Whether the list in the header `name` has `word`, in any case.
+pub(crate) fn has_word(headers: &HeaderMap, name: &HeaderName, word: &str) -> bool {
+    let values = headers.get_all(name).iter();
+    values
         .filter_map(|value| value.to_str().ok())
         .flat_map(|value| value.split(','))
-        .any(|word| word.trim().eq_ignore_ascii_case("upgrade"));
-    headers.get(UPGRADE).filter(|_| asks).cloned()
+        .any(|found| found.trim().eq_ignore_ascii_case(word))
 }
 
 #[cfg(test)]

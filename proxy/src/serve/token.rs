@@ -11,6 +11,7 @@ use hyper::{Method, Request, Response};
 use tokio::time::timeout;
 
 use crate::body::{self, Body, BodyError};
+use crate::bypass::Bypass;
 use crate::origin::Origin;
 use crate::registry::token_state::Token;
 use crate::serve::relay;
@@ -28,13 +29,14 @@ pub(crate) async fn serve(
     request: Request<Body>,
 ) -> Response<Body> {
     if request.method() != Method::GET && request.method() != Method::POST {
-        return relay::relay(shared, origin, request).await;
+        return relay::relay(shared, origin, request, Bypass::NoContent).await;
     }
     let (head, form) = request.into_parts();
     let form = match gather(form, MAX_FORM_BYTES).await {
         Gathered::All(form) => form,
         Gathered::More(form) => {
-            return relay::relay(shared, origin, Request::from_parts(head, form)).await;
+            let request = Request::from_parts(head, form);
+            return relay::relay(shared, origin, request, Bypass::NoContent).await;
         }
     };
     let request = Request::from_parts(head, form);
@@ -82,7 +84,7 @@ async fn fetch(
     origin: &Origin,
     request: Request<Bytes>,
 ) -> (hyper::http::response::Parts, Gathered) {
-    let answer = relay::relay(shared, origin, request.map(body::full)).await;
+    let answer = relay::relay(shared, origin, request.map(body::full), Bypass::NoContent).await;
     let (head, token) = answer.into_parts();
     (head, gather(token, MAX_TOKEN_BYTES).await)
 }

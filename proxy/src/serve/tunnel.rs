@@ -14,17 +14,24 @@ use crate::drain::Activity;
 /// The proxy cannot see the requests in a tunnel, so a drain takes this much silence as their end.
 const SILENCE: Duration = Duration::from_secs(2);
 
-/// Connects the upgraded client connection to `there`. A half-close is forwarded, and there is no idle timeout before
-/// `closing`.
+/// Connects the upgraded client connection to `there`.
 pub(crate) async fn join(
     client: OnUpgrade,
     there: impl AsyncRead + AsyncWrite + Unpin,
     closing: CancellationToken,
 ) {
-    let here = match client.await {
-        Ok(here) => TokioIo::new(here),
-        Err(error) => return debug!(%error, "a client left before its tunnel was open"),
-    };
+    match client.await {
+        Ok(here) => copy(TokioIo::new(here), there, closing).await,
+        Err(error) => debug!(%error, "a client left before its tunnel was open"),
+    }
+}
+
+/// A half-close is forwarded, and there is no idle timeout before `closing`.
+pub(crate) async fn copy(
+    here: impl AsyncRead + AsyncWrite + Unpin,
+    there: impl AsyncRead + AsyncWrite + Unpin,
+    closing: CancellationToken,
+) {
     let bytes = Activity::default();
     let (mut here, mut there) = (counted(here, &bytes), counted(there, &bytes));
     let drained = async {

@@ -303,6 +303,8 @@ async fn a_client_that_left_holds_up_nobody() {
     })
     .await;
     registry.configure(|kind| kind.is_silent = false);
+    // An end that follows a request at once counts as a half-close.
+    tokio::time::sleep(Duration::from_millis(200)).await;
     drop(left);
     let got = timeout(SOON, world.host(0).get(&url)).await;
     assert!(got.expect("it waits behind who left").body == bytes);

@@ -2,8 +2,11 @@
 #![expect(clippy::unwrap_used, reason = "test code")]
 
 mod access;
+mod clients;
+mod differential;
 mod drain;
 mod faults;
+mod images;
 mod logins;
 mod mirrors;
 mod passing;

@@ -18,7 +18,7 @@ use crate::world::{World, collect};
 const H2_HELLO: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 
 /// Sends text to a proxy and reads the response head.
-async fn talk(addr: std::net::SocketAddr, text: &str) -> (TcpStream, String) {
+pub(crate) async fn talk(addr: std::net::SocketAddr, text: &str) -> (TcpStream, String) {
     let mut stream = TcpStream::connect(addr).await.unwrap();
     stream.write_all(text.as_bytes()).await.unwrap();
     let mut seen = Vec::new();
@@ -89,24 +89,6 @@ async fn registries_without_the_version_header_are_intercepted() {
     }
     let sent = registry.counts().blob_bytes.load(SeqCst);
     assert!(sent <= 300_001, "{sent} bytes left the registry");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn certificate_rejection_switches_the_host_to_tunnelling() {
-    let world = World::start(1).await;
-    let registry = world.registry(Kind::default()).await;
-    let untrusting_client = world.host(0).untrusting_client(&world.public_ca);
-    assert!(
-        collect(untrusting_client.get(registry.url("/v2/")))
-            .await
-            .is_err()
-    );
-    crate::world::eventually("the host is let through", async || {
-        collect(untrusting_client.get(registry.url("/v2/")))
-            .await
-            .is_ok_and(|got| got.status == StatusCode::OK)
-    })
-    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

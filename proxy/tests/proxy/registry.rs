@@ -14,7 +14,7 @@ use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::{Frame, Incoming};
 use hyper::header::{
     AUTHORIZATION, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, ETAG, LAST_MODIFIED, LOCATION,
-    RANGE, USER_AGENT, WWW_AUTHENTICATE,
+    RANGE, RETRY_AFTER, USER_AGENT, WWW_AUTHENTICATE,
 };
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
@@ -128,6 +128,12 @@ pub(crate) struct Kind {
     pub(crate) is_inverted: bool,
     /// A `Last-Modified` to send instead of an `ETag`.
     pub(crate) modified: Option<&'static str>,
+    /// The path below which it serves `/v2/`.
+    pub(crate) prefix: &'static str,
+    /// How many of its first requests get a 429, and the `Retry-After` of those.
+    pub(crate) busy: (u64, &'static str),
+    /// A header without which it refuses everything but `/v2/`.
+    pub(crate) needs_header: Option<&'static str>,
     /// Delay between 64 KiB chunks.
     pub(crate) pause: Duration,
 }
@@ -157,6 +163,7 @@ pub(crate) struct Counts {
     pub(crate) node_bytes: AtomicU64,
     pub(crate) access_checks: AtomicU64,
     pub(crate) heads: AtomicU64,
+    pub(crate) manifest_gets: AtomicU64,
     pub(crate) tokens: AtomicU64,
     pub(crate) pushed_bytes: AtomicU64,
     pub(crate) authorized_cdn: AtomicU64,
@@ -337,8 +344,14 @@ where
 async fn answer(shared: &Arc<Shared>, mut request: Request<Incoming>) -> Response<Body> {
     let mut kind = shared.kind.lock().unwrap().clone();
     let counts = &shared.counts;
-    counts.requests.fetch_add(1, Ordering::SeqCst);
-    let path = request.uri().path().to_owned();
+    if counts.requests.fetch_add(1, Ordering::SeqCst) < kind.busy.0 {
+        let mut answer = text(StatusCode::TOO_MANY_REQUESTS, "{}");
+        let seconds = kind.busy.1.parse().unwrap();
+        answer.headers_mut().insert(RETRY_AFTER, seconds);
+        return answer;
+    }
+    let path = request.uri().path().strip_prefix(kind.prefix);
+    let path = path.unwrap_or_default().to_owned();
     let authorization = request
         .headers()
         .get(AUTHORIZATION)
@@ -386,22 +399,14 @@ async fn answer(shared: &Arc<Shared>, mut request: Request<Incoming>) -> Respons
         return text(StatusCode::NOT_FOUND, "no such place");
     };
     let is_private = repository.starts_with("private");
-    if is_private && kind.reader != authorization && !kind.is_liar {
+    let lacks = |name| !request.headers().contains_key(name);
+    if is_private && kind.reader != authorization && !kind.is_liar
+        || kind.needs_header.is_some_and(lacks)
+    {
         return challenge(&kind);
     }
     match (request.method(), what) {
-        (&Method::GET | &Method::HEAD, "manifests") => {
-            let manifest = shared.manifests.lock().unwrap().get(repository).cloned();
-            match manifest {
-                Some(manifest) => {
-                    let mut answer = text(StatusCode::OK, std::str::from_utf8(&manifest).unwrap());
-                    let digest = digest_of(&manifest).parse().unwrap();
-                    answer.headers_mut().insert("docker-content-digest", digest);
-                    answer
-                }
-                None => text(StatusCode::NOT_FOUND, "no such manifest"),
-            }
-        }
+        (&Method::GET | &Method::HEAD, "manifests") => manifest(shared, &request, repository),
         (&Method::GET | &Method::HEAD, "blobs") => {
             blob(shared, &kind, &request, repository, reference)
         }
@@ -443,6 +448,23 @@ fn split(path: &str) -> Option<(&str, &str, &str)> {
         }
     }
     None
+}
+
+fn manifest(shared: &Shared, request: &Request<Incoming>, repository: &str) -> Response<Body> {
+    let Some(manifest) = shared.manifests.lock().unwrap().get(repository).cloned() else {
+        return text(StatusCode::NOT_FOUND, "no such manifest");
+    };
+    let gets = u64::from(request.method() == Method::GET);
+    let counted = &shared.counts.manifest_gets;
+    counted.fetch_add(gets, Ordering::SeqCst);
+    let mut answer = text(StatusCode::OK, std::str::from_utf8(&manifest).unwrap());
+    let headers = answer.headers_mut();
+    headers.insert(CONTENT_LENGTH, manifest.len().into());
+    headers.insert(
+        "docker-content-digest",
+        digest_of(&manifest).parse().unwrap(),
+    );
+    answer
 }
 
 fn blob(

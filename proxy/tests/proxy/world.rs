@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dfnode_node::cluster_key::{ClusterKeys, Token};
+use dfnode_node::ops::Principal;
 use dfnode_node::outbound::trusting;
 use dfnode_node::{Config as NodeConfig, Handle, Node};
-use dfnode_proxy::{Ca, Config, Proxy};
+use dfnode_proxy::{Ca, Config, ListUnshared, Proxy};
 use reqwest::{Client, RequestBuilder, Response, StatusCode};
 use tempfile::TempDir;
 
@@ -116,6 +117,18 @@ impl Host {
 
     pub(crate) const fn proxy(&self) -> &Proxy {
         &self.proxy
+    }
+
+    pub(crate) const fn ca(&self) -> &Ca {
+        &self.ca
+    }
+
+    /// The reasons for which content went past the cluster, with their counts.
+    pub(crate) async fn unshared(&self) -> Vec<(String, u64)> {
+        let request = ListUnshared::default();
+        let rows = self.handle.call(Principal::Program, request).await;
+        let rows = rows.unwrap().into_iter();
+        rows.map(|row| (row.reason, row.count)).collect()
     }
 
     pub(crate) const fn node(&self) -> &Handle {

@@ -1,0 +1,189 @@
+//! Counts the requests and connections that go past the cluster, by their reason.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use dfnode_node::metrics::{Metric, Metrics};
+use dfnode_node::ops::{Operation, Right};
+use serde::{Deserialize, Serialize};
+use tracing::info;
+
+use crate::origin::Authority;
+
+const BYPASSES: Metric = Metric::new(
+    "proxy_bypasses",
+    "Requests that were relayed and connections that were tunnelled",
+);
+/// Maximum number of pairs of host and reason that are remembered. Further ones appear only in the metric.
+const MAX_LOSSES: usize = 1024;
+
+/// Why a request is relayed, or a connection tunnelled.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Bypass {
+    /// The host is no registry, or the client does not speak HTTP.
+    NoRegistry,
+    /// The request is not a GET of a blob, a manifest or a URL that matches a rule.
+    NoContent,
+    /// The upstream refuses the client, which must see that response.
+    Refused,
+    /// Another node sent the request.
+    FromNode,
+    NoAuthority,
+    UntrustedHost,
+    ClientCertificate,
+    Distrust,
+    ConnectionLogin,
+    OtherTarget,
+    Header,
+    Range,
+    WantsRedirect,
+    Response,
+    NodeFailed,
+}
+
+impl Bypass {
+    /// The metric's label, and an explanation if content that could be shared is lost.
+    const fn words(self) -> (&'static str, Option<&'static str>) {
+        let (label, why) = match self {
+            Self::NoRegistry => return ("no-registry", None),
+            Self::NoContent => return ("no-content", None),
+            Self::Refused => return ("refused", None),
+            Self::FromNode => return ("from-node", None),
+            Self::NoAuthority => (
+                "no-authority",
+                "the node has no certificate authority; run `dfnode ca install`",
+            ),
+            Self::UntrustedHost => (
+                "untrusted-host",
+                "the node does not trust the host's certificate; pass it with --cacert",
+            ),
+            Self::ClientCertificate => (
+                "client-certificate",
+                "the host asks its clients for certificates",
+            ),
+            Self::Distrust => (
+                "distrust",
+                "a client does not trust the node's certificate authority",
+            ),
+            Self::ConnectionLogin => (
+                "connection-login",
+                "the client's NTLM or Negotiate login counts for its connection",
+            ),
+            Self::OtherTarget => (
+                "other-target",
+                "the request's path or headers may lead to another resource than its URL names",
+            ),
+            Self::Header => (
+                "header",
+                "the request has a condition, or a header that the proxy does not know",
+            ),
+            Self::Range => ("range", "the request has ranges that the node cannot serve"),
+            Self::WantsRedirect => (
+                "wants-redirect",
+                "the client has a login and must see the registry's redirect",
+            ),
+            Self::Response => (
+                "response",
+                "the upstream's response neither identifies the content nor refuses it",
+            ),
+            Self::NodeFailed => ("node-failed", "the node could not serve the content"),
+        };
+        (label, Some(why))
+    }
+}
+
+/// Asks a node with a proxy which content went past the cluster since it started.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ListUnshared;
+
+impl Operation for ListUnshared {
+    const NAME: &'static str = "proxy-unshared";
+    const RIGHT: Right = Right::Use;
+    type Reply = Vec<Unshared>;
+}
+
+/// The requests or connections to one upstream that were not shared for one reason.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Unshared {
+    /// The upstream's host and port.
+    pub host: String,
+    /// The value of `reason` in `dfnode_proxy_bypasses_total`.
+    pub reason: String,
+    /// The reason in words.
+    pub why: String,
+    /// How many there were.
+    pub count: u64,
+}
+
+/// The counts of one proxy.
+#[derive(Debug)]
+pub(crate) struct Bypasses {
+    metrics: Metrics,
+    losses: Mutex<BTreeMap<(Authority, Bypass), u64>>,
+}
+
+impl Bypasses {
+    pub(crate) fn new(metrics: Metrics) -> Self {
+        let losses = Mutex::default();
+        Self { metrics, losses }
+    }
+
+    /// Counts a bypass, and logs the first loss of its kind for `host`.
+    pub(crate) fn add(&self, host: &Authority, bypass: Bypass) {
+        let (reason, why) = bypass.words();
+        self.metrics.add(BYPASSES, &[("reason", reason)], 1);
+        let Some(why) = why else { return };
+        let (mut losses, key) = (self.lock(), (host.clone(), bypass));
+        if let Some(count) = losses.get_mut(&key) {
+            *count += 1;
+        } else if losses.len() < MAX_LOSSES {
+            info!(%host, reason, "not shared: {why}");
+            losses.insert(key, 1);
+        }
+    }
+
+    pub(crate) fn unshared(&self) -> Vec<Unshared> {
+        let losses = self.lock();
+        let rows = losses.iter().map(|((host, bypass), count)| {
+            let (reason, why) = bypass.words();
+            Unshared {
+                host: host.to_string(),
+                reason: reason.to_owned(),
+                why: why.unwrap_or_default().to_owned(),
+                count: *count,
+            }
+        });
+        rows.collect()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<(Authority, Bypass), u64>> {
+        self.losses.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn everything_is_counted_and_only_losses_are_listed() {
+        let metrics = Metrics::new();
+        let bypasses = Bypasses::new(metrics.clone());
+        let host = |number: usize| Authority::parse(&format!("h{number}"), Some(443)).unwrap();
+        bypasses.add(&host(0), Bypass::NoRegistry);
+        for number in (0..=MAX_LOSSES).chain([0]) {
+            bypasses.add(&host(number), Bypass::Range);
+        }
+        let unshared = bypasses.unshared();
+        assert_eq!(unshared.len(), MAX_LOSSES);
+        assert_eq!(
+            (unshared[0].host.as_str(), unshared[0].count),
+            ("h0:443", 2)
+        );
+        let page = metrics.render();
+        assert!(page.contains("bypasses_total{reason=\"no-registry\"} 1\n"));
+        assert!(page.contains("bypasses_total{reason=\"range\"} 1026\n"));
+    }
+}

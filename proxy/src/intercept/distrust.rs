@@ -1,0 +1,185 @@
+//! Remembers which clients reject the proxy's certificates, so that only they are tunnelled.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use dfnode_base::backoff::Backoff;
+use rustls::AlertDescription;
+use tokio::time::Instant;
+
+use crate::intercept::client::ClientKind;
+use crate::origin::Authority;
+
+/// Maximum number of pairs of host and client that are remembered. The one with the oldest news is evicted first.
+const MAX_CLIENTS: usize = 4096;
+/// How long a client is tunnelled at first. It is then tried again, because it may have learnt to trust.
+const TUNNEL_TIME: Duration = Duration::from_mins(10);
+/// Each try costs a client that still distrusts one failure.
+const TUNNEL_TIMES: Backoff = Backoff::new(TUNNEL_TIME, Duration::from_hours(24));
+/// The weight of signs in a row that outweighs an earlier request. Two programs can look alike.
+const CONVINCING_WEIGHT: u32 = 4;
+/// Engines open several connections at once, and close the spare ones within this time of using the first.
+const SPARE_TIME: Duration = Duration::from_secs(15);
+
+/// A sign that a client has rejected a certificate.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Sign {
+    /// It said so.
+    Alert,
+    /// It left without a request, as clients also do with a spare connection.
+    Silence,
+}
+
+impl Sign {
+    pub(crate) fn of_failed_handshake(error: &io::Error) -> Self {
+        match error.get_ref().and_then(|error| error.downcast_ref()) {
+            Some(rustls::Error::AlertReceived(alert))
+                if *alert != AlertDescription::CloseNotify =>
+            {
+                Self::Alert
+            }
+            Some(_) | None => Self::Silence,
+        }
+    }
+}
+
+/// What each client thinks of the certificate for each host.
+#[derive(Debug, Default)]
+pub(crate) struct Distrust(Mutex<Records>);
+
+type Records = BTreeMap<(Authority, ClientKind), Record>;
+
+#[derive(Debug, Clone, Copy)]
+struct Record {
+    noted: Instant,
+    /// Whether it has ever made a request.
+    has_trusted: bool,
+    /// The weight of the signs since its last request or tunnelling.
+    weight: u32,
+    /// How long it is tunnelled from `noted` on.
+    tunnel_time: Duration,
+    earlier_tunnellings: u32,
+}
+
+impl Record {
+    fn new(has_trusted: bool) -> Self {
+        Self {
+            noted: Instant::now(),
+            has_trusted,
+            weight: 0,
+            tunnel_time: Duration::ZERO,
+            earlier_tunnellings: 0,
+        }
+    }
+
+    fn is_tunnelled(&self) -> bool {
+        self.noted.elapsed() < self.tunnel_time
+    }
+}
+
+impl Distrust {
+    /// Whether this client's connections to `host` are to be tunnelled.
+    pub(crate) fn is_known(&self, host: &Authority, client: ClientKind) -> bool {
+        let records = self.lock();
+        let record = records.get(&(host.clone(), client));
+        record.is_some_and(Record::is_tunnelled)
+    }
+
+    /// Records that a client has accepted the certificate.
+    pub(crate) fn note_request(&self, host: &Authority, client: ClientKind) {
+        *record_of(&mut self.lock(), host, client) = Record::new(true);
+    }
+
+    /// Records a sign. Returns whether the client is tunnelled because of it.
+    pub(crate) fn note_rejection(&self, host: &Authority, client: ClientKind, sign: Sign) -> bool {
+        let mut records = self.lock();
+        let record = record_of(&mut records, host, client);
+        let is_spare =
+            sign == Sign::Silence && record.has_trusted && record.noted.elapsed() < SPARE_TIME;
+        if is_spare || record.is_tunnelled() {
+            return false;
+        }
+        record.weight += if sign == Sign::Alert { 2 } else { 1 };
+        if record.has_trusted && record.weight < CONVINCING_WEIGHT {
+            return false;
+        }
+        (record.noted, record.weight) = (Instant::now(), 0);
+        record.tunnel_time = TUNNEL_TIMES.delay(record.earlier_tunnellings);
+        record.earlier_tunnellings += u32::from(!record.has_trusted);
+        true
+    }
+
+    /// The hosts for which a client's tunnelling has just begun.
+    pub(crate) fn recent_hosts(&self) -> BTreeSet<Authority> {
+        let records = self.lock();
+        let recent = records
+            .iter()
+            .filter(|(_, record)| record.is_tunnelled() && record.noted.elapsed() < TUNNEL_TIME);
+        recent.map(|((host, _), _)| host.clone()).collect()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Records> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn record_of<'a>(records: &'a mut Records, host: &Authority, client: ClientKind) -> &'a mut Record {
+    let key = (host.clone(), client);
+    if records.len() >= MAX_CLIENTS && !records.contains_key(&key) {
+        let oldest = records.iter().min_by_key(|(_, record)| record.noted);
+        if let Some(oldest) = oldest.map(|(key, _)| key.clone()) {
+            records.remove(&oldest);
+        }
+    }
+    records.entry(key).or_insert_with(|| Record::new(false))
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::advance;
+
+    use super::*;
+
+    const ENGINE: ClientKind = ClientKind([1; 32]);
+    const NPM: ClientKind = ClientKind([2; 32]);
+
+    fn host() -> Authority {
+        Authority::parse("r.example", Some(443)).unwrap()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_distrusting_client_is_tunnelled_ever_longer() {
+        let (distrust, host) = (Distrust::default(), host());
+        for times in [1, 2, 4] {
+            assert!(distrust.note_rejection(&host, NPM, Sign::Silence));
+            assert!(!distrust.note_rejection(&host, NPM, Sign::Silence));
+            advance((TUNNEL_TIME * times).saturating_sub(Duration::from_secs(1))).await;
+            assert!(distrust.is_known(&host, NPM) && !distrust.is_known(&host, ENGINE));
+            advance(Duration::from_secs(1)).await;
+            assert!(!distrust.is_known(&host, NPM));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn spare_connections_are_no_rejections() {
+        let (distrust, host) = (Distrust::default(), host());
+        distrust.note_request(&host, ENGINE);
+        let leaves = |_| distrust.note_rejection(&host, ENGINE, Sign::Silence);
+        assert!(!(0..20).any(leaves));
+        advance(SPARE_TIME).await;
+        assert!((0..CONVINCING_WEIGHT).any(leaves));
+    }
+
+    #[test]
+    fn a_request_outweighs_a_single_rejection() {
+        let (distrust, host) = (Distrust::default(), host());
+        for _ in 0..3 {
+            distrust.note_request(&host, ENGINE);
+            assert!(!distrust.note_rejection(&host, ENGINE, Sign::Alert));
+        }
+        assert!(distrust.note_rejection(&host, ENGINE, Sign::Alert));
+        assert_eq!(distrust.recent_hosts(), [host].into());
+    }
+}

@@ -1,0 +1,37 @@
+//! Where a registry's `/v2/` is found.
+
+use url::Url;
+
+use crate::origin::Origin;
+
+/// An origin, and the path below which it serves a registry.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Base {
+    pub(crate) origin: Origin,
+    /// Empty, or segments that each begin with a slash.
+    pub(crate) prefix: String,
+}
+
+impl Base {
+    /// A final `/v2` is optional, as in the mirrors of container engines.
+    pub(crate) fn of_url(url: &Url) -> Option<Self> {
+        let path = url.path().trim_end_matches('/');
+        Some(Self {
+            origin: Origin::of_url(url)?,
+            prefix: path.strip_suffix("/v2").unwrap_or(path).to_owned(),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_prefix_ends_before_the_api() {
+        for (path, prefix) in [("", ""), ("/v2/", ""), ("/a/b/", "/a/b"), ("/a/v2", "/a")] {
+            let url = format!("https://r.example{path}").parse().unwrap();
+            assert_eq!(Base::of_url(&url).unwrap().prefix, prefix);
+        }
+    }
+}
