@@ -11,6 +11,7 @@ mod key;
 mod node;
 mod page;
 mod paths;
+mod sharing;
 
 use std::path::Path;
 
@@ -42,6 +43,7 @@ pub(crate) async fn command(args: &DoctorArgs) -> Result<Exit, Failure> {
     let reports = engines::find(&subject, root);
     let needs_trust = root.is_none() && !engines::all_use_mirrors(&reports);
     checks.extend(authority::check(&subject, needs_trust));
+    checks.extend(sharing::check(&subject.unshared));
     checks.extend(engines::check(&subject, &reports, root).await);
     let is_healthy = !checks.iter().any(page::Check::is_failure);
     let printed = if args.json {

@@ -51,7 +51,7 @@ pub(super) fn check(subject: &Subject, needs_trust: bool) -> Vec<Check> {
             format!(
                 "pulls from {hosts} are not shared: a client distrusted the authority, or the registry wants client certificates"
             ),
-            "restart that client after `dfnode ca install`, then restart the node or wait ten minutes",
+            "restart that client after `dfnode ca install`, then restart the node",
         )
     }));
     checks

@@ -12,7 +12,7 @@ use dfnode_node::Warning;
 use dfnode_node::checkup::Checkup;
 use dfnode_node::control::{Client, ClientError};
 use dfnode_node::get::{Role, Status};
-use dfnode_proxy::PROXY_PORT;
+use dfnode_proxy::{ListUnshared, PROXY_PORT, Unshared};
 use indicatif::HumanDuration;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -40,6 +40,8 @@ pub(super) struct Subject {
     pub(super) running: Option<(Status, Checkup)>,
     /// The problems that it has noticed by itself.
     pub(super) warnings: Vec<Warning>,
+    /// What went past the cluster in its proxy.
+    pub(super) unshared: Vec<Unshared>,
 }
 
 impl Subject {
@@ -56,6 +58,7 @@ impl Subject {
             settings,
             running: None,
             warnings: Vec::new(),
+            unshared: Vec::new(),
         };
         let process = match find(typed, args.config.as_deref()).await {
             Ok((data_dir, client)) => {
@@ -72,6 +75,13 @@ impl Subject {
                 absent(missed)
             }
         };
+        // A node without a proxy does not know this request, and an older one hangs up.
+        if subject.running.is_some()
+            && let Ok((_, mut client)) = find(typed, args.config.as_deref()).await
+            && let Ok(Ok(unshared)) = client.call(&ListUnshared::default()).await
+        {
+            subject.unshared = unshared;
+        }
         let mut checks = vec![process];
         checks.extend(faults.iter().map(configuration));
         checks.extend(subject.check_proxy().await);
