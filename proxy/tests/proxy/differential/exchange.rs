@@ -181,6 +181,8 @@ impl Message {
             .headers
             .contains_key(TRAILER)
             .then(|| HeaderMap::from_iter([("grpc-status".parse().unwrap(), seed.into())]));
+        // The HTTP/2 library takes many empty frames for an attack.
+        let frames = frames.filter(|frame| !frame.is_empty());
         let frames = frames.map(Frame::data).chain(trailers.map(Frame::trailers));
         StreamBody::new(stream::iter(frames.map(Ok).collect::<Vec<_>>())).boxed()
     }
