@@ -199,6 +199,14 @@ impl Knowledge {
             .is_some_and(|known| known.is_newer_than(evidence))
     }
 
+    /// Whether the other version was probably confirmed later. That must do if the source cannot be asked.
+    pub(crate) fn is_likely_older_than(&self, other: &Evidence) -> bool {
+        self.newest().is_some_and(|known| {
+            known.version == other.version
+                || known.earliest != Moment::UNKNOWN && known.latest < other.latest
+        })
+    }
+
     /// Whether giving out `version` after that of `other` may be a step back.
     pub(crate) fn may_precede(&self, version: VersionId, other: &Evidence) -> bool {
         let is_newer = |known: &Evidence| known.is_newer_than(other);
@@ -352,6 +360,22 @@ mod tests {
         }
         assert!(known.supersedes(&reply(ONE, 5, 6, None)));
         assert!(!known.supersedes(&reply(ONE, 5, 11, None)));
+    }
+
+    #[test]
+    fn without_a_beginning_the_end_orders_versions() {
+        let knowledge = knowing(reply(ONE, 10, 12, None));
+        for (latest, is_older) in [
+            (Moment::UNKNOWN, false),
+            (at(11).into(), false),
+            (at(13).into(), true),
+        ] {
+            let other = Evidence {
+                latest,
+                ..Evidence::dated(TWO, Moment::UNKNOWN)
+            };
+            assert_eq!(knowledge.is_likely_older_than(&other), is_older);
+        }
     }
 
     #[test]

@@ -255,6 +255,11 @@ impl Table {
             self.leases.note_ended(&from, &register.leases);
             self.leases.unread.subtract(&holds);
             self.leases.unread.subtract(&nearby);
+            // A read may end early because peers have the rest, so its end does not show this.
+            let known = version.and_then(|version| self.leases.knowledge.of(version));
+            if register.holds == Holds::All && known.is_some_and(|known| known.reply.is_some()) {
+                self.leases.versions = 0;
+            }
         }
         if same || unknown {
             for lease in register.leases {

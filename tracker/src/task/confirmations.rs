@@ -40,8 +40,8 @@ pub(super) struct Inquiry {
     contradicted: Option<Now>,
     /// The last failed validation, and by when a caller must have come for it to count.
     outage: Option<(Moment, SourceFailure)>,
-    /// Whether the cluster was asked for its newest version, after the coordinator gave up on the source.
-    has_searched: bool,
+    /// The failure for which the coordinator gave up on the source, if the cluster was then asked for its newest copy.
+    given_up: Option<SourceFailure>,
 }
 
 impl Task {
@@ -56,7 +56,7 @@ impl Task {
                 is_disputed: false,
                 contradicted: None,
                 outage: None,
-                has_searched: false,
+                given_up: None,
             })
         });
         inquiry.need = inquiry.need.and(need);
@@ -270,29 +270,47 @@ impl Task {
         moment: Moment,
         failure: Option<SourceFailure>,
     ) {
-        if self.version() != Some(meta.version) && !self.session.is_complete() {
-            let offered = offered.unwrap_or_else(|| Evidence::dated(meta.version, Moment::UNKNOWN));
-            if self.knowledge.supersedes(&offered) {
+        let offered = offered.unwrap_or_else(|| Evidence::dated(meta.version, Moment::UNKNOWN));
+        let is_complete = self.session.is_complete();
+        if self.version() != Some(meta.version) {
+            if !is_complete && self.knowledge.supersedes(&offered) {
                 return self.fail(
                     cx,
                     failure.map_or(TaskFailure::NoSource, TaskFailure::Source),
                 );
             }
-            self.knowledge.accept(offered);
-            self.adopt_meta(cx, meta);
+            if !is_complete || meta.public && self.knowledge.is_likely_older_than(&offered) {
+                self.knowledge.accept(offered);
+                self.adopt_meta(cx, meta);
+            }
         }
         self.set_disputed(cx, false);
         self.serve_unconfirmed(cx, moment);
     }
 
-    /// Handles the coordinator's word that the source is down, while this node has a copy. A peer may have a newer one,
-    /// which the coordinator looks for on behalf of a node that may not read.
-    pub(super) fn settle_for_a_copy(&mut self, cx: &mut Context<'_>) {
-        let inquiry = self.inquiry.as_mut();
-        if inquiry.is_some_and(|inquiry| !std::mem::replace(&mut inquiry.has_searched, true)) {
+    /// Handles the coordinator's word that the task has failed.
+    ///
+    /// If the source is down, a peer may have a newer copy than this node. The coordinator looks for one on behalf of a
+    /// node that may not read.
+    pub(super) fn handle_failure(&mut self, cx: &mut Context<'_>, failure: SourceFailure) {
+        let can_read = self.wish.is_some_and(|wish| wish.can_read);
+        let is_public = self.session.meta.as_ref().is_some_and(|meta| meta.public);
+        let has_copy = is_public && self.session.is_complete();
+        let may_find = !self.is_named()
+            && self.version().is_none()
+            && (!can_read || self.knowledge.newest().is_some());
+        let Some(inquiry) = &mut self.inquiry else {
+            return;
+        };
+        let earlier = inquiry.given_up.clone();
+        if is_outage(&failure) && earlier.is_none() && (has_copy || may_find) {
+            inquiry.given_up = Some(failure);
             self.stop_reading(cx);
-        } else {
+        } else if is_outage(&failure) && has_copy {
             self.serve_unconfirmed(cx, cx.now.into());
+        } else {
+            let known = if can_read { Some(failure) } else { earlier };
+            self.fail(cx, known.map_or(TaskFailure::NoSource, TaskFailure::Source));
         }
     }
 

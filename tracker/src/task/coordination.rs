@@ -5,14 +5,13 @@ use std::time::Duration;
 use dfnode_gossip::PeerId;
 
 use super::Task;
-use super::confirmations::is_outage;
 use crate::context::Context;
 use crate::holds::Holds;
 use crate::message::{
     Border, Extent, Lease, LeaseEnd, LeaseReport, Message, Outcome, Register, Registered,
 };
 use crate::meta::{Meta, SourceFailure};
-use crate::output::{Output, TaskFailure};
+use crate::output::Output;
 use crate::reads::Purpose;
 use crate::registration::Step;
 
@@ -171,28 +170,12 @@ impl Task {
             Outcome::Failed {
                 failure: SourceFailure::Transient { .. } | SourceFailure::Busy { .. },
             } if self.registration.retry_ranks(cx.now) => {}
-            // The source has another version, but failed before any node learnt which.
-            Outcome::Failed { failure } if is_outage(&failure) && self.has_public_copy() => {
-                self.registration.failed(cx.now);
-                self.settle_for_a_copy(cx);
-            }
             Outcome::Failed { failure } => {
                 self.registration.failed(cx.now);
-                let local = self.wish.is_some_and(|wish| !wish.can_read);
-                let failure = if local {
-                    TaskFailure::NoSource
-                } else {
-                    TaskFailure::Source(failure)
-                };
-                self.fail(cx, failure);
+                self.handle_failure(cx, failure);
             }
             Outcome::LeaseGone { .. } => {}
         }
-    }
-
-    fn has_public_copy(&self) -> bool {
-        let meta = self.session.meta.as_ref();
-        self.session.is_complete() && meta.is_some_and(|meta| meta.public)
     }
 
     /// Applies the coordinator's gateway assignment.
