@@ -219,12 +219,23 @@ impl Judge<'_> {
             } else {
                 let since = between.start.saturating_sub(REJOIN_TIME)..between.end;
                 let is_present = |node| self.absences(node, since.clone()).next().is_none();
-                if is_present(earlier.node) && is_present(download.node) {
+                // A third node that coordinates takes a message that was held up for the newest word.
+                let is_held_up = self.is_held_up(earlier.ended..download.came);
+                if is_present(earlier.node) && is_present(download.node) && !is_held_up {
                     worst = Err(Violation::OlderThanPeer);
                 }
             }
         }
         worst
+    }
+
+    /// Whether one pause or cut-off can have delayed a message for all of `span`.
+    fn is_held_up(&self, span: Range<Duration>) -> bool {
+        let absences = self.history.absences.iter();
+        let mut delays = absences
+            .filter(|one| one.cause != Cause::Slow)
+            .filter_map(delay);
+        delays.any(|delay| delay.start <= span.start && span.end <= delay.end)
     }
 
     /// The earliest confirmation of `version` that `download` can have relied on.

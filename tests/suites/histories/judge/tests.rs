@@ -234,6 +234,13 @@ fn a_reachable_peers_newer_version_counts() {
 }
 
 #[test]
+fn only_news_that_was_held_up_is_excused() {
+    let with = |during| verdict(&absent(old_after_new(1), 2, Cause::CutOff, during));
+    assert_eq!(with(19..25), Ok(Allowed::Unconfirmed));
+    assert_eq!(with(19..24), Err(Violation::OlderThanPeer));
+}
+
+#[test]
 fn a_failure_needs_a_cause() {
     let with = |node, cause, during| verdict(&absent(failure(Way::File), node, cause, during));
     let needless = Err(Violation::NeedlessFailure);
