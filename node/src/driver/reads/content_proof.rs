@@ -17,7 +17,7 @@ use crate::driver::context::DriverContext;
 
 /// Number of samples that are compared.
 const SAMPLES: usize = 3;
-/// Maximum length of a sample.
+/// Maximum length of a sample of several blocks.
 const SAMPLE_BYTES: u64 = 4096;
 
 /// How long to wait for the local copy of a sample. Equals the time that a download continues without its client.
@@ -30,7 +30,9 @@ pub(super) async fn ask(
     meta: &Meta,
     request: ReadRequest,
 ) -> Answer {
-    for _ in 0..SAMPLES {
+    // Registries count requests for manifests, so small content is compared in one.
+    let samples = if is_small(meta) { 1 } else { SAMPLES };
+    for _ in 0..samples {
         let Some((block, range)) = pick(meta, ambient::seed()) else {
             // Empty content discloses nothing.
             return Answer::Same;
@@ -48,9 +50,16 @@ pub(super) async fn ask(
     Answer::Same
 }
 
-/// Picks a random range within one block.
+fn is_small(meta: &Meta) -> bool {
+    meta.layout.blocks() == Some(1)
+}
+
+/// Picks a random range within one block, or all of small content.
 fn pick(meta: &Meta, seed: u64) -> Option<(BlockIndex, Range<u64>)> {
     let length = meta.layout.length().filter(|length| *length > 0)?;
+    if is_small(meta) {
+        return Some((BlockIndex(0), 0..length));
+    }
     let last_start = length.saturating_sub(SAMPLE_BYTES);
     let start = seed % (last_start + 1);
     let block = meta.layout.block_at(start)?;
@@ -111,9 +120,14 @@ mod tests {
         assert_eq!(pick(&meta(0), 7), None);
     }
 
+    #[test]
+    fn one_block_is_compared_whole() {
+        assert_eq!(pick(&meta(20_000), 7), Some((BlockIndex(0), 0..20_000)));
+    }
+
     proptest! {
         #[test]
-        fn a_sample_stays_within_its_block(length in 1_u64..3_000_000_000, seed: u64) {
+        fn a_sample_stays_within_its_block(length in 100_000_u64..3_000_000_000, seed: u64) {
             let meta = meta(length);
             let (block, range) = pick(&meta, seed).unwrap();
             let whole = meta.layout.range_of(block);
