@@ -1,11 +1,13 @@
 //! A common body type for requests and responses.
 
 use std::error::Error;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt as _, Empty, Full};
-use hyper::body::Incoming;
+use hyper::body::{Frame, Incoming, SizeHint};
 
 /// An error while streaming a body.
 pub(crate) type BodyError = Box<dyn Error + Send + Sync>;
@@ -27,7 +29,43 @@ pub(crate) fn full(bytes: impl Into<Bytes>) -> Body {
 
 /// Wraps a received body without buffering it.
 pub(crate) fn incoming(body: Incoming) -> Body {
-    body.map_err(Into::into).boxed_unsync()
+    Received { body, error: None }.boxed_unsync()
+}
+
+/// A body that pauses before its error. hyper would drop the head and the bytes that it has not sent yet.
+struct Received {
+    body: Incoming,
+    error: Option<hyper::Error>,
+}
+
+impl hyper::body::Body for Received {
+    type Data = Bytes;
+    type Error = BodyError;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+        if let Some(error) = self.error.take() {
+            return Poll::Ready(Some(Err(error.into())));
+        }
+        match ready!(Pin::new(&mut self.body).poll_frame(cx)).transpose() {
+            Ok(frame) => Poll::Ready(frame.map(Ok)),
+            Err(error) => {
+                self.error = Some(error);
+                cx.waker().wake_by_ref();
+                Poll::Pending
+            }
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.error.is_none() && self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
 }
 
 /// Keeps `guard` until `body` is dropped.

@@ -117,6 +117,17 @@ async fn an_early_refusal_reaches_the_client() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_truncated_response_keeps_its_status() {
+    let world = World::start(1).await;
+    let (url, _heads) = hasty_server("HTTP/1.1 412 No\r\nContent-Length: 9\r\n\r\n").await;
+    for _ in 0..20 {
+        let request = format!("GET {url} HTTP/1.1\r\n\r\n");
+        let (_, response) = talk(world.host(0).addr(), &request).await;
+        assert!(response.starts_with("HTTP/1.1 412"), "{response}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn only_the_server_asks_for_an_upload() {
     let world = World::start(1).await;
     let (url, mut heads) = hasty_server("HTTP/1.1 401 No\r\nWWW-Authenticate: Basic\r\n\r\n").await;
