@@ -34,6 +34,7 @@ pub(crate) enum Bypass {
     Distrust,
     ConnectionLogin,
     OtherTarget,
+    Condition,
     Header,
     Range,
     WantsRedirect,
@@ -71,13 +72,17 @@ impl Bypass {
             ),
             Self::OtherTarget => (
                 "other-target",
-                "the request's path or headers may lead to another resource than its URL names",
+                "the path is ambiguous, or a header like `Host` or `X-Original-URL` redirects the request",
             ),
+            Self::Condition => ("condition", "the request has an `If-` header"),
             Self::Header => (
                 "header",
-                "the request has a condition, or a header that the proxy does not know",
+                "a request for a file has a header that the proxy does not know",
             ),
-            Self::Range => ("range", "the request has ranges that the node cannot serve"),
+            Self::Range => (
+                "range",
+                "the request's ranges overlap, descend or are invalid",
+            ),
             Self::WantsRedirect => (
                 "wants-redirect",
                 "the client has a login and must see the registry's redirect",

@@ -10,13 +10,17 @@ use super::page::{Check, count, list};
 pub(super) fn check(unshared: &[Unshared]) -> Vec<Check> {
     let mut by_reason = BTreeMap::<_, Vec<_>>::new();
     for one in unshared {
-        by_reason.entry(&one.why).or_default().push(one);
+        by_reason
+            .entry((&one.reason, &one.why))
+            .or_default()
+            .push(one);
     }
-    let lines = by_reason.into_iter().map(|(why, all)| {
+    let lines = by_reason.into_iter().map(|((reason, why), all)| {
         let number: u64 = all.iter().map(|one| one.count).sum();
         let requests = count(usize::try_from(number).unwrap_or(usize::MAX), "request");
         let hosts = list(all.iter().map(|one| &one.host)).unwrap_or_default();
-        let what = format!("{requests} to {hosts} went past the cluster since the start: {why}");
+        let what =
+            format!("not shared since the start ({reason}): {requests} to {hosts}, because {why}");
         Check::note("sharing", what)
     });
     lines.collect()

@@ -111,13 +111,19 @@ impl Distrust {
         true
     }
 
-    /// The hosts for which a client's tunnelling has just begun.
+    /// The hosts for which a client's tunnelling has just begun, and no other client is intercepted.
     pub(crate) fn recent_hosts(&self) -> BTreeSet<Authority> {
         let records = self.lock();
         let recent = records
             .iter()
             .filter(|(_, record)| record.is_tunnelled() && record.noted.elapsed() < TUNNEL_TIME);
-        recent.map(|((host, _), _)| host.clone()).collect()
+        let mut hosts: BTreeSet<_> = recent.map(|((host, _), _)| host.clone()).collect();
+        for ((host, _), record) in records.iter() {
+            if record.has_trusted && !record.is_tunnelled() {
+                hosts.remove(host);
+            }
+        }
+        hosts
     }
 
     fn lock(&self) -> MutexGuard<'_, Records> {
@@ -180,6 +186,8 @@ mod tests {
             assert!(!distrust.note_rejection(&host, ENGINE, Sign::Alert));
         }
         assert!(distrust.note_rejection(&host, ENGINE, Sign::Alert));
-        assert_eq!(distrust.recent_hosts(), [host].into());
+        assert_eq!(distrust.recent_hosts(), [host.clone()].into());
+        distrust.note_request(&host, NPM);
+        assert!(distrust.recent_hosts().is_empty());
     }
 }

@@ -73,7 +73,7 @@ pub(crate) fn check_for_content(headers: &HeaderMap) -> Result<(), Bypass> {
     for name in headers.keys().filter(|name| may_identify(name)) {
         let name = name.as_str();
         if name.starts_with("if-") {
-            return Err(Bypass::Header);
+            return Err(Bypass::Condition);
         }
         let rewrites = |word| REWRITING_WORDS.contains(&word);
         if name != "x-forwarded-for" && name.split(['-', '_']).any(rewrites) {
@@ -140,7 +140,7 @@ mod tests {
             ("x-meta-source-client", Ok(())),
             ("x-forwarded-for", Ok(())),
             ("host", Ok(())),
-            ("if-range", Err(Bypass::Header)),
+            ("if-range", Err(Bypass::Condition)),
             ("x-original-url", Err(Bypass::OtherTarget)),
             ("x_forwarded_host", Err(Bypass::OtherTarget)),
             ("x-http-method-override", Err(Bypass::OtherTarget)),

@@ -19,7 +19,7 @@ use crate::body::Body;
 use crate::bypass::Bypass;
 use crate::error_response;
 use crate::origin::Origin;
-use crate::registry::credential::{for_source, is_plain};
+use crate::registry::credential::{check_for_content, for_source, is_plain};
 use crate::serve::authorize;
 use crate::serve::download::{Whole, open, part, url_of};
 use crate::serve::failover::Validator;
@@ -59,6 +59,7 @@ pub(crate) async fn serve(
     let wanted = RequestedRange::of(request.headers());
     let wanted = wanted.filter(|wanted| !matches!(wanted, RequestedRange::Last(_)));
     let wanted = wanted.ok_or(Bypass::Range)?;
+    check_for_content(request.headers())?;
     if !is_plain(request.headers()) {
         return Err(Bypass::Header);
     }

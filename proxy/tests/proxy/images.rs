@@ -150,7 +150,7 @@ async fn a_relayed_blob_is_listed_with_its_reason() {
         let got = collect(host.client().get(&url).header(name, "x")).await;
         assert_eq!(got.unwrap().body.len(), 1000);
     }
-    let expected = [("other-target".to_owned(), 1), ("header".to_owned(), 2)];
+    let expected = [("other-target".to_owned(), 1), ("condition".to_owned(), 2)];
     assert_eq!(host.unshared().await, expected);
 }
 
