@@ -42,6 +42,8 @@ pub(crate) struct Context<'a> {
     pub(crate) isolated: &'a BTreeMap<PeerId, BlameReason>,
     /// Whether this node knows the cluster well enough to act as a coordinator or to read a source.
     pub(crate) ready: bool,
+    /// Whether so many reads share this node that each would sign its blocks one by one.
+    pub(crate) has_many_reads: bool,
     pub(crate) verify: Verify,
     pub(crate) slots: &'a mut Slots,
     pub(crate) pauses: &'a mut Pauses,

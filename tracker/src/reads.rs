@@ -182,13 +182,14 @@ impl Read {
         })
     }
 
-    /// Takes the unsigned digests if [`SIGN_DELAY`] has passed.
-    pub(crate) fn due_unsigned(&mut self, now: Now) -> Option<Unsigned> {
-        if self.sign_at.is_some_and(|at| now >= at) {
-            self.take_unsigned()
-        } else {
-            None
+    /// Takes the unsigned digests if [`SIGN_DELAY`] has passed, unless they `may_wait` for a full batch.
+    pub(crate) fn due_unsigned(&mut self, now: Now, may_wait: bool) -> Option<Unsigned> {
+        self.sign_at.filter(|at| now >= *at)?;
+        if may_wait {
+            self.sign_at = Some(self.report_at.max(now + SIGN_DELAY));
+            return None;
         }
+        self.take_unsigned()
     }
 
     pub(crate) fn poll_timeout(&self) -> Now {

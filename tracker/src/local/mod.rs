@@ -105,6 +105,7 @@ pub struct LocalTracker {
     /// The accusers of each peer that is not isolated yet.
     accusations: BTreeMap<PeerId, BTreeSet<PeerId>>,
     ready: bool,
+    has_many_reads: bool,
     verify: Verify,
     tasks: Tasks,
     coordinators: Coordinators,
@@ -136,6 +137,7 @@ macro_rules! context {
             links: &$self.links,
             isolated: &$self.isolated,
             ready: $self.ready,
+            has_many_reads: $self.has_many_reads,
             verify: $self.verify,
             slots: &mut $self.slots,
             pauses: &mut $self.pauses,
@@ -158,6 +160,7 @@ impl LocalTracker {
             isolated: BTreeMap::new(),
             accusations: BTreeMap::new(),
             ready: false,
+            has_many_reads: false,
             verify: config.verify,
             tasks: Tasks::default(),
             coordinators: Coordinators::new(SourceLimits {

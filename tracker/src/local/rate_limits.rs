@@ -17,6 +17,12 @@ impl LocalTracker {
         self.settle(now);
     }
 
+    /// Sets whether so many reads share this node that each gets only a block at a time. Blocks that no neighbour waits
+    /// for are then signed in full batches, because each batch costs a signature and stays in memory.
+    pub const fn set_many_reads(&mut self, has_many: bool) {
+        self.has_many_reads = has_many;
+    }
+
     /// The limit to send just after `message`, to the same peer, if any.
     pub fn rate_limit(&self, message: &Message) -> Option<RateLimit> {
         let goes_to_coordinator = matches!(message, Message::Register(_) | Message::LeaseReport(_));

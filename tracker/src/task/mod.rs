@@ -434,10 +434,11 @@ impl Task {
         interested: usize,
     ) -> (Vec<Unsigned>, bool) {
         self.session.handle_timeout(cx);
+        let may_wait = cx.has_many_reads && self.session.neighbour_count() == 0;
         let due = self
             .reads
             .values_mut()
-            .filter_map(|read| read.due_unsigned(cx.now));
+            .filter_map(|read| read.due_unsigned(cx.now, may_wait));
         let unsigned = self.to_sign.drain(..).chain(due).collect();
         self.tick_reads(cx);
         self.end_overdue_validations(cx);

@@ -27,6 +27,9 @@ use super::context::Machines;
 use super::tasks::{Tasks, part_of};
 use crate::here;
 
+/// From this number of reads on, the tracker saves signatures.
+const MANY_READS: usize = 64;
+
 /// The reads under way, and on whose behalf each runs.
 pub(super) struct Reads {
     context: Context,
@@ -280,6 +283,9 @@ impl Reads {
             bytes,
             permit,
         } = cut;
+        machines
+            .tracker
+            .set_many_reads(self.running.len() >= MANY_READS);
         let verdict = machines
             .tracker
             .handle_source_block(now, &key.task, key.lease, block, digest);

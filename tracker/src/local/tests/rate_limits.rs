@@ -57,3 +57,22 @@ fn a_limited_host_reads_again_when_alone() {
         assert_eq!(readers(&cluster), [0, 1, 0], "dies: {dies}");
     }
 }
+
+#[test]
+fn one_of_many_lone_reads_signs_full_batches() {
+    let batches = [false, true].map(|has_many| {
+        let mut cluster = Cluster::new(1);
+        cluster.nodes[0].set_many_reads(has_many);
+        cluster.want(0);
+        cluster.head(0);
+        for block in 0..24 {
+            cluster.read_block(0, crate::BlockIndex(block));
+            cluster.pass(Duration::from_millis(100));
+        }
+        let outputs = cluster.done.iter();
+        outputs
+            .filter(|(.., output)| matches!(output, crate::Output::KeepBatch { .. }))
+            .count()
+    });
+    assert!(batches[0] == 24 && batches[1] <= 8, "{batches:?}");
+}
