@@ -4,6 +4,7 @@
 
 mod content_proof;
 mod cutter;
+mod intake;
 mod questions;
 mod reading;
 mod requests;
@@ -14,13 +15,14 @@ use std::sync::Arc;
 use dfnode_api::access::CallerId;
 use dfnode_gossip::Now;
 use dfnode_tracker::{Extent, Lease, ReadPlan, SourceFailure, SourceHead, TaskId};
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::oneshot;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::{debug, info};
 
+use self::intake::Intake;
 use self::questions::SharedCheck;
 pub(super) use self::questions::ask;
-use self::reading::{MAX_UNVERIFIED_BYTES, Reading};
+use self::reading::Reading;
 use self::requests::{Context, CutBlock, ReadEnd, ReadKey};
 pub(super) use self::requests::{Report, for_source};
 use super::context::Machines;
@@ -36,7 +38,7 @@ pub(super) struct Reads {
     running: BTreeMap<ReadKey, Running>,
     /// Recent authorization requests, until a validation lease takes them.
     checks: BTreeMap<CallerId, SharedCheck>,
-    permits: Arc<Semaphore>,
+    intake: Arc<Intake>,
 }
 
 struct Running {
@@ -60,7 +62,7 @@ impl Reads {
             context,
             running: BTreeMap::new(),
             checks: BTreeMap::new(),
-            permits: Arc::new(Semaphore::new(MAX_UNVERIFIED_BYTES as usize)),
+            intake: Arc::new(Intake::new()),
         }
     }
 
@@ -102,7 +104,7 @@ impl Reads {
         let wanted_from = part_of(request).filter(|_| extent == Extent::Probe);
         let mut request = for_source(request, lease.extent, limits);
         request.set_from(wanted_from.map_or(0, |(first, _)| first));
-        let (context, permits) = (self.context.clone(), Arc::clone(&self.permits));
+        let (context, intake) = (self.context.clone(), Arc::clone(&self.intake));
         let stop = CancellationToken::new();
         let running = Running {
             _stop: stop.clone().drop_guard(),
@@ -112,7 +114,7 @@ impl Reads {
         // This cancels an earlier read with the same key.
         self.running.insert(key, running);
         self.context.spawn(async move {
-            let mut reading = Reading::new(&context, key, is_for_other_hosts, permits);
+            let mut reading = Reading::new(&context, key, is_for_other_hosts, &intake);
             let end = stop.run_until_cancelled(reading.run(request, check)).await;
             reading.keep_begun().await;
             if let Some(end) = end {

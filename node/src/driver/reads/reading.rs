@@ -1,7 +1,5 @@
 //! Reads an extent from the source and turns the responses into hashed blocks.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use dfnode_base::backoff::Backoff;
 use dfnode_gossip::Now;
@@ -10,17 +8,16 @@ use dfnode_source::{Confirmed, HeadAt, ReadRequest, ReadStep, ResumableRead};
 use dfnode_tracker::{
     BlockDigest, BlockIndex, Extent, Freshness, Meta, ReadPlan, SourceFailure, SourceHead,
 };
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::oneshot;
 use tokio::time::{Duration, Instant};
 use tracing::debug;
 use url::Url;
 
 use super::cutter::Cutter;
+use super::intake::Intake;
 use super::questions::SharedCheck;
 use super::requests::{Context, CutBlock, Permit, ReadEnd, ReadKey, Report};
 
-/// The bytes of all reads' blocks that may wait for the loop. Reads pause at the limit.
-pub(super) const MAX_UNVERIFIED_BYTES: u32 = 16 * 1024 * 1024;
 /// A response without progress ends the read, because the coordinator decides on retries.
 const RETRIES: RetryPolicy = RetryPolicy::new(
     Backoff::new(Duration::from_millis(50), Duration::from_secs(5)),
@@ -41,8 +38,7 @@ pub(super) struct Reading<'a> {
     key: ReadKey,
     /// Whether other hosts take the response for that of the same URL.
     is_for_other_hosts: bool,
-    /// One permit for each of [`MAX_UNVERIFIED_BYTES`].
-    permits: Arc<Semaphore>,
+    intake: &'a Intake,
     heartbeat: Heartbeat,
     cutting: Option<Cutting>,
     /// The prefix of the first block that an earlier read saved.
@@ -62,13 +58,13 @@ impl<'a> Reading<'a> {
         context: &'a Context,
         key: ReadKey,
         is_for_other_hosts: bool,
-        permits: Arc<Semaphore>,
+        intake: &'a Intake,
     ) -> Self {
         Self {
             is_for_other_hosts,
             context,
             key,
-            permits,
+            intake,
             heartbeat: Heartbeat {
                 bytes: 0,
                 last: None,
@@ -100,6 +96,11 @@ impl<'a> Reading<'a> {
             request.set_from(from);
         }
         let is_validation = matches!(request.extent(), Extent::Validate { .. });
+        let _open = if is_validation {
+            None
+        } else {
+            Some(self.intake.open(*request.extent() == Extent::Probe).await)
+        };
         let mut read = ResumableRead::new(&self.context.source, request, RETRIES);
         loop {
             match read.next().await? {
@@ -253,14 +254,8 @@ impl<'a> Reading<'a> {
         }
     }
 
-    /// Waits until the loop and the disk can take so many more bytes.
     async fn permit(&self, bytes: usize) -> Permit {
-        let bytes = u32::try_from(bytes)
-            .unwrap_or(u32::MAX)
-            .min(MAX_UNVERIFIED_BYTES);
-        let permit = Arc::clone(&self.permits).acquire_many_owned(bytes).await;
-        self.context.store.write_capacity().await;
-        permit.ok().map(Arc::new)
+        self.intake.permit(&self.context.store, bytes).await
     }
 
     /// Hashes a block and sends it to the loop.
