@@ -163,7 +163,7 @@ impl Table {
         }
         let stalled = register.stalled;
         let request = register.request;
-        self.note_answer(from, &register);
+        self.note_answer(cx.now, from, &register);
         self.enter(cx, from, register);
         self.note_holders(&from, holders);
         self.holder_answered(cx, limits, &from);

@@ -3,7 +3,7 @@
 //! This only saves requests. Each node applies the [rule for versions](crate::version_rule) itself, and asks the source
 //! if it gets the version without sufficient evidence.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId};
@@ -27,6 +27,8 @@ const VALIDATION_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_VALIDATIONS: usize = 3;
 /// Maximum number of nodes that one survey asks.
 const MAX_SURVEYED: usize = 32;
+/// Maximum number of answers that a survey keeps. Nodes that were not asked register too.
+const MAX_ANSWERS: usize = 1024;
 
 /// A table's validation state.
 #[derive(Debug, Default)]
@@ -43,12 +45,10 @@ pub(super) struct Validations {
 struct Survey {
     began: Now,
     unanswered: BTreeSet<PeerId>,
-    /// Whether the question was sent a second time, because a packet may be lost.
+    /// Whether the question was sent a second time, because a packet may be lost, or an answer held up.
     is_repeated: bool,
-    /// The latest confirmation of the table's version that a node reported.
-    ours: Option<Moment>,
-    /// The other version with the latest confirmation.
-    other: Option<Found>,
+    /// The version that each node has reported last.
+    answers: BTreeMap<PeerId, Found>,
 }
 
 /// A version that a node has reported.
@@ -56,8 +56,14 @@ struct Survey {
 struct Found {
     meta: Meta,
     confirmed: Moment,
-    holder: PeerId,
     holds: Holds,
+}
+
+impl Survey {
+    fn has_other_than(&self, version: Option<VersionId>) -> bool {
+        let mut answers = self.answers.values();
+        answers.any(|found| Some(found.meta.version) != version)
+    }
 }
 
 impl Table {
@@ -201,35 +207,35 @@ impl Table {
             began: cx.now,
             unanswered,
             is_repeated: false,
-            ours: None,
-            other: None,
+            answers: BTreeMap::new(),
         }));
     }
 
     /// Takes a registration as an answer to the running survey.
-    pub(super) fn note_answer(&mut self, from: PeerId, register: &Register) {
+    pub(super) fn note_answer(&mut self, now: Now, from: PeerId, register: &Register) {
         let (Some(survey), Some(ours)) = (&mut self.validations.survey, &self.leases.meta) else {
             return;
         };
         let Some(theirs) = &register.meta else { return };
-        let confirmed = validated_at(survey.began, register.validated_ms);
         let is_usable = (theirs.public || !ours.public)
             && register.holds != Holds::Nothing
             && (!theirs.single || register.holds == Holds::All);
-        let is_earlier = |other: &Found| other.confirmed < confirmed;
-        if theirs.version == ours.version {
-            survey.ours = survey.ours.max(Some(confirmed));
-        } else if is_usable && survey.other.as_ref().is_none_or(is_earlier) {
-            survey.other = Some(Found {
-                meta: theirs.clone(),
-                confirmed,
-                holder: from,
-                holds: register.holds.clone(),
-            });
+        let earlier = survey.answers.remove(&from);
+        if !is_usable && theirs.version != ours.version || survey.answers.len() >= MAX_ANSWERS {
+            return;
         }
+        // A message that was held up makes the confirmation look later than it was.
+        let confirmed = validated_at(now, register.validated_ms);
+        let earlier = earlier.filter(|earlier| earlier.meta.version == theirs.version);
+        let found = Found {
+            meta: theirs.clone(),
+            confirmed: earlier.map_or(confirmed, |earlier| earlier.confirmed.min(confirmed)),
+            holds: register.holds.clone(),
+        };
+        survey.answers.insert(from, found);
     }
 
-    /// Ends the survey if `peer` was the last node that had not answered or left.
+    /// Ends the survey if `peer` was the last node that had not answered or left. If versions differ, all are asked twice.
     pub(super) fn survey_answered(
         &mut self,
         cx: &mut Context<'_>,
@@ -239,6 +245,7 @@ impl Table {
         if let Some(survey) = &mut self.validations.survey
             && survey.unanswered.remove(peer)
             && survey.unanswered.is_empty()
+            && (survey.is_repeated || !survey.has_other_than(self.leases.version()))
         {
             self.end_survey(cx, limits);
         }
@@ -248,17 +255,24 @@ impl Table {
         let Some(survey) = self.validations.survey.take() else {
             return;
         };
-        let known = self.leases.knowledge.newest();
-        let mut confirmed = survey.ours.max(known.map(|known| known.earliest));
-        if let Some(found) = survey
-            .other
-            .filter(|found| Some(found.confirmed) > confirmed)
+        let answers = survey.answers.into_iter();
+        let (ours, others): (Vec<_>, Vec<_>) =
+            answers.partition(|(_, found)| Some(found.meta.version) == self.leases.version());
+        // The table's own date may stem from a copy that was held up.
+        let known = self.leases.knowledge.newest().map(|known| known.earliest);
+        let reported = ours.iter().map(|(_, found)| found.confirmed).max();
+        let mut confirmed = reported
+            .filter(|at| *at != Moment::UNKNOWN)
+            .or(known)
+            .or(reported);
+        let other = others.into_iter().max_by_key(|(_, found)| found.confirmed);
+        if let Some((holder, found)) = other.filter(|(_, found)| Some(found.confirmed) > confirmed)
         {
             self.drop_version(cx);
             // A census would take a single response without a holder for lost.
             let holds = found.holds.unpack(found.meta.layout.blocks());
             self.registrants
-                .note_holds(&found.holder, holds.unwrap_or_default());
+                .note_holds(&holder, holds.unwrap_or_default());
             self.leases.adopt_meta(found.meta);
             confirmed = Some(found.confirmed);
             // Other holders' blocks were not recorded under the other version. Nobody may lease them meanwhile.
@@ -310,6 +324,11 @@ impl Table {
         }
         if let Some(survey) = &mut self.validations.survey {
             if std::mem::replace(&mut survey.is_repeated, true) {
+                return self.end_survey(cx, limits);
+            }
+            if survey.has_other_than(self.leases.version()) {
+                survey.unanswered.extend(survey.answers.keys());
+            } else if survey.unanswered.is_empty() {
                 return self.end_survey(cx, limits);
             }
             for peer in survey.unanswered.clone() {

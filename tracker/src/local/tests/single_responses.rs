@@ -105,6 +105,52 @@ fn an_outage_yields_the_newest_response_of_any_host() {
 }
 
 #[test]
+fn a_held_up_answer_makes_no_version_newer() {
+    let mut cluster = Cluster::new(5);
+    (cluster.etag, cluster.file_bytes) = (None, 1000);
+    cluster.freshness.lifetime = Some(Duration::ZERO);
+    let ranks = cluster.by_rank();
+    let (coordinator, old, new) = (ranks[0], ranks[3], ranks[4]);
+    for node in [old, new] {
+        cluster.want(node);
+        read_whole(&mut cluster, node);
+        cluster.nodes[node].service_down(cluster.now, &task());
+        cluster.pass(Duration::from_secs(2));
+    }
+    let mut sent = cluster
+        .sent
+        .iter()
+        .rev()
+        .filter(|(_, from, ..)| *from == old);
+    let held_up = sent.find(|(.., message)| matches!(message, Message::Register(_)));
+    let held_up = held_up.expect("a registration").3.clone();
+    let version = |cluster: &Cluster| cluster.nodes[new].task(&task()).and_then(|view| view.meta);
+    let (newest, need) = (version(&cluster), Need::new(cluster.now, Duration::ZERO));
+    cluster.paused.insert(old);
+    let wish = crate::DownloadRequest {
+        can_read: false,
+        credentialed: false,
+        named: None,
+        seen: None,
+        max_age: Duration::ZERO,
+        part: None,
+    };
+    cluster.nodes[new].register(cluster.now, task(), wish);
+    cluster.settle();
+    let from = cluster.peer(old);
+    cluster.nodes[coordinator]
+        .handle_message(cluster.now, from, held_up)
+        .expect("a sound message");
+    cluster.paused.clear();
+    cluster.pass(Duration::from_secs(1));
+    assert_eq!(version(&cluster), newest);
+    assert_eq!(
+        cluster.nodes[new].ruling(&task(), need).0,
+        Ruling::Unconfirmed
+    );
+}
+
+#[test]
 fn late_callers_neither_join_nor_restart_running_downloads() {
     for rank in [2, 3] {
         let (mut cluster, ranks) = with_response(Some(Duration::ZERO), &[3]);
