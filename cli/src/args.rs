@@ -100,6 +100,7 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("tasks --json", "the same for scripts"),
     ("rm https://example.org/a.iso", "remove it from this host's cache"),
     ("rm URL --cluster", "remove it from every host's cache"),
+    ("rm --all", "empty this host's cache"),
     ("reload", "apply the edited configuration file (as root)"),
     ("key new", "print a key for a new cluster"),
     ("key show", "print this host's key, to copy it to another host"),
@@ -111,6 +112,7 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("setup docker --write", "configure docker (as root)"),
     ("setup docker --undo", "take the change back"),
     ("doctor", "check everything (as root, to test all engines)"),
+    ("doctor --all", "see whether all hosts pull through their nodes"),
     ("doctor --json", "the same for scripts; exit code 1 if a check fails"),
     ("config check", "check this host's configuration"),
     ("config check --config new.toml", "check a file before installing it"),
@@ -243,8 +245,12 @@ pub(crate) struct DataDirArgs {
 pub(crate) struct RmArgs {
     /// The URL as it was downloaded, or an id from `dfnode tasks`; use the id for image blobs and for files downloaded
     /// with custom headers or certificates
-    #[arg(value_name = "URL|ID")]
-    pub(crate) what: crate::value_parsers::RemoveTarget,
+    #[arg(value_name = "URL|ID", required_unless_present = "all")]
+    pub(crate) what: Option<crate::value_parsers::RemoveTarget>,
+
+    /// Empty this host's cache, except for files in use and, unless you are root, other users' private files
+    #[arg(long, conflicts_with_all = ["what", "cluster", "filter", "tag"])]
+    pub(crate) all: bool,
 
     /// Remove the file from every node of the cluster; for a URL without --tag, every copy, whatever its tag, query or
     /// login

@@ -11,9 +11,12 @@ mod key;
 mod node;
 mod page;
 mod paths;
+mod pulls;
 mod sharing;
 
 use std::path::Path;
+
+use serde_json::{Value, json};
 
 use self::node::Subject;
 use crate::args::DoctorArgs;
@@ -22,6 +25,9 @@ use crate::print;
 
 /// Prints the page. The exit code is 1 if any check fails.
 pub(crate) async fn command(args: &DoctorArgs) -> Result<Exit, Failure> {
+    if args.all {
+        return show(args, &pulls::of_all_hosts(args).await?, json!({}));
+    }
     let root = args.root.as_deref().filter(|root| *root != Path::new("/"));
     if let Some(root) = root.filter(|root| !root.is_dir()) {
         return Err(Failure::usage(format!(
@@ -40,16 +46,24 @@ pub(crate) async fn command(args: &DoctorArgs) -> Result<Exit, Failure> {
     checks.extend(key::check(&subject));
     checks.push(clock::check(subject.checkup()));
     checks.push(disk::check(&subject));
+    checks.extend(disk::beside_kubelet(&subject, root));
     let reports = engines::find(&subject, root);
     let needs_trust = root.is_none() && !engines::all_use_mirrors(&reports);
     checks.extend(authority::check(&subject, needs_trust));
+    checks.extend(subject.pulls.as_ref().and_then(pulls::of_this_host));
     checks.extend(sharing::check(&subject.unshared));
     checks.extend(engines::check(&subject, &reports, root).await);
+    show(args, &checks, json!({ "paths": paths }))
+}
+
+/// Prints the checks. In JSON they are added to `object`.
+fn show(args: &DoctorArgs, checks: &[page::Check], mut object: Value) -> Result<Exit, Failure> {
     let is_healthy = !checks.iter().any(page::Check::is_failure);
     let printed = if args.json {
-        print::json(&serde_json::json!({ "ok": is_healthy, "checks": checks, "paths": paths }))
+        (object["ok"], object["checks"]) = (json!(is_healthy), json!(checks));
+        print::json(&object)
     } else {
-        print::text(&page::render(&checks, page::Style::of_stdout()))
+        print::text(&page::render(checks, page::Style::of_stdout()))
     };
     match printed {
         // A closed pipe must not turn failed checks into success.

@@ -6,8 +6,9 @@ use std::path::PathBuf;
 
 use anyhow::anyhow;
 use dfnode_node::cluster_key::{
-    ClusterKeys, KEY_FILE, KEY_VARIABLE, KeyError, KeyLookup, KeyOrigin, Token,
+    ClusterKeys, KEY_FILE, KEY_VARIABLE, KeyError, KeyLookup, KeyOrigin, SYSTEM_KEY_FILE, Token,
 };
+use dfnode_node::{Warning, WarningKind};
 
 use crate::args::{KeyCommand, ShowKeyArgs};
 use crate::config::{Origin, Settings, absolute, node_folder, read_default_file};
@@ -83,6 +84,25 @@ pub(crate) fn membership_of_daemon(
         return Ok(Membership::Keyed(keys, origin));
     }
     Ok(found)
+}
+
+/// Warns if the node's key comes from its data folder, although the system's key file holds another.
+pub(crate) fn hidden_system_key(membership: &Membership, settings: &Settings) -> Option<Warning> {
+    let own = settings.data.join(KEY_FILE);
+    let Membership::Keyed(keys, KeyOrigin::File(file)) = membership else {
+        return None;
+    };
+    if *file != own || settings.values.cluster_key.is_some() {
+        return None;
+    }
+    let system = KeyLookup::new(Some(SYSTEM_KEY_FILE.into()), &settings.data);
+    let (hidden, _) = system.find().ok()??;
+    let own = own.display();
+    (hidden != *keys).then(|| Warning {
+        kind: WarningKind::Other,
+        problem: format!("the key in {own} hides the different one in {SYSTEM_KEY_FILE}"),
+        remedy: format!("to use {SYSTEM_KEY_FILE}, run `mv {own} {own}.old` and restart the node"),
+    })
 }
 
 fn lookup(settings: &Settings) -> KeyLookup {

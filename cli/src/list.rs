@@ -4,6 +4,8 @@ mod removal;
 mod table;
 mod view;
 
+use std::path::Path;
+
 use anyhow::anyhow;
 use dfnode_node::control::{Client, ClientError};
 use dfnode_node::get::{TaskName, TaskView};
@@ -50,7 +52,10 @@ pub(crate) async fn tasks(args: &ListArgs) -> Result<Exit, Failure> {
 /// `dfnode rm`.
 pub(crate) async fn remove(args: RmArgs) -> Result<Exit, Failure> {
     let (data_dir, mut client) = node(&args.data_dir).await?;
-    let what = match args.what {
+    let Some(what) = args.what else {
+        return removal::remove_all(client, args.json).await;
+    };
+    let what = match what {
         RemoveTarget::Url(url) => TaskName::Url {
             url,
             filter: args.filter.map(|filter| filter.0).unwrap_or_default(),
@@ -89,7 +94,15 @@ fn find_task(tasks: &[TaskId], id: &str) -> Result<TaskId, Failure> {
 
 /// Connects to the running node.
 pub(crate) async fn node(args: &DataDirArgs) -> Result<(DataDir, Client), Failure> {
-    let missed = match find(args.data.as_deref(), None).await {
+    node_of(args, None).await
+}
+
+/// Like [`node`], with this configuration file instead of the default one.
+pub(crate) async fn node_of(
+    args: &DataDirArgs,
+    config: Option<&Path>,
+) -> Result<(DataDir, Client), Failure> {
+    let missed = match find(args.data.as_deref(), config).await {
         Ok(found) => return Ok(found),
         Err(missed) => missed,
     };

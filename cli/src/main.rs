@@ -10,6 +10,7 @@ mod doctor;
 mod exit;
 mod get;
 mod identity;
+mod keep_free;
 mod key;
 mod list;
 mod log;

@@ -5,7 +5,7 @@ use std::io;
 use std::pin::{Pin, pin};
 use std::time::Duration;
 
-use anyhow::anyhow;
+use anyhow::{Context as _, anyhow};
 use dfnode_node::cluster_key::KeyOrigin;
 use dfnode_node::control::{Client, ClientError};
 use dfnode_node::get::Role;
@@ -13,6 +13,7 @@ use dfnode_node::transport::BindError;
 use dfnode_node::trusted_path::writable_key;
 use dfnode_node::{Config, Handle, Node, StartError};
 use dfnode_proxy::Proxy;
+use tokio::net::TcpListener;
 use tokio::signal::unix::Signal;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
@@ -22,7 +23,10 @@ use crate::data_dir::DataDir;
 use crate::exit::{Exit, Failure};
 use crate::key::{self, Membership};
 use crate::reload::{self, Load, Running};
-use crate::start::{is_folder_in_use, make_folder, node_config, proxy_config, start_options};
+use crate::start::{
+    is_folder_in_use, make_folder, name_owner, node_config, proxy_config, start_options,
+};
+use crate::value_parsers::StatusAddr;
 use crate::{identity, signals};
 
 /// The retry interval while another node is releasing the data folder.
@@ -44,7 +48,8 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 pub(crate) async fn command(settings: Settings, load: Load<'_>) -> Result<Exit, Failure> {
     let mut hangups = signals::hangups()?;
     // Check the key first, so that a node that cannot join leaves no folder behind.
-    let membership = key::membership(&settings)?;
+    let membership =
+        key::membership(&settings).map_err(|failure| name_owner(failure, &settings.data))?;
     make_folder(&settings.data)?;
     let membership = key::membership_of_daemon(&settings, membership)?;
     announce(&membership, &settings);
@@ -72,6 +77,7 @@ async fn start_serving(
     let proxy = proxy_config(settings)?;
     let config = node_config(settings, membership.clone(), Role::Daemon)?;
     let node = start(config, settings, is_restart).await?;
+    dfnode_proxy::answer_without_proxy(&node.handle());
     if let Some(key) = named_key {
         key.remember(node.handle());
     }
@@ -82,7 +88,7 @@ async fn start_serving(
     }
     let proxy = match proxy {
         None => None,
-        Some(config) => match Proxy::start(config, node.handle()).await {
+        Some(config) => match start_proxy(config, settings, node.handle()).await {
             Ok(proxy) => Some(proxy),
             Err(error) => {
                 // Do not keep running without the configured proxy.
@@ -100,6 +106,31 @@ async fn start_serving(
         "serving"
     );
     Ok((node, proxy))
+}
+
+/// Starts the proxy, and its listener for pods if there is one.
+async fn start_proxy(
+    config: dfnode_proxy::Config,
+    settings: &Settings,
+    node: Handle,
+) -> anyhow::Result<Proxy> {
+    let mut proxy = Proxy::start(config.clone(), node).await?;
+    let upstreams = &settings.values.pod_upstream;
+    if let Some(StatusAddr::At(addr)) = settings.values.pod_proxy {
+        let listener = TcpListener::bind(addr).await.with_context(|| {
+            format!("cannot listen on {addr} for pods; give another address with --pod-proxy")
+        })?;
+        info!(listen = %listener.local_addr()?, "serving pods");
+        if upstreams.is_empty() {
+            warn!(
+                "pods can reach nothing through this node; name their upstreams with --pod-upstream"
+            );
+        }
+        proxy.serve_pods(listener, config, upstreams.clone())?;
+    } else if !upstreams.is_empty() {
+        warn!("--pod-upstream restricts only the clients of --pod-proxy, which is off");
+    }
+    Ok(proxy)
 }
 
 /// Returns `None` if the node has stopped in order to start again with a new identity.
@@ -210,6 +241,9 @@ fn announce(membership: &Membership, settings: &Settings) {
         Membership::Keyed(_, KeyOrigin::Variable) => info!("cluster key from DFNODE_CLUSTER_KEY"),
         Membership::Alone => {}
     }
+    if let Some(hidden) = key::hidden_system_key(membership, settings) {
+        warn!("{hidden}");
+    }
     if let Some(file) = &settings.file {
         info!("configuration from {}", file.display());
     }
@@ -259,7 +293,7 @@ fn not_started(error: StartError, settings: &Settings) -> Failure {
     } else {
         error
     };
-    Failure::new(Exit::Other, error)
+    name_owner(Failure::new(Exit::Other, error), &settings.data)
 }
 
 /// Asks an embedded node to stop. Fails if the node is a daemon.

@@ -1,17 +1,18 @@
 //! Builds the node and proxy configurations from the settings, and classifies start errors.
 
 use std::net::SocketAddr;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-use anyhow::Context;
+use anyhow::{Context, anyhow};
 use dfnode_gossip::Zone;
 use dfnode_node::cluster_key::{ClusterKeys, Token};
-use dfnode_node::control::ListenError;
+use dfnode_node::control::{ListenError, SOCKET_NAME};
 use dfnode_node::disk::is_full;
 use dfnode_node::folder;
 use dfnode_node::get::Role;
 use dfnode_node::identity::IdentityError;
-use dfnode_node::store::{OpenError, StoreConfig};
+use dfnode_node::store::{OpenError, StoreConfig, disk_bytes};
 use dfnode_node::{Config, StartError, StartOptions};
 use dfnode_proxy::Config as ProxyConfig;
 use rustix::io::Errno;
@@ -32,10 +33,39 @@ pub(crate) fn make_folder(data: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Adds the remedy if access was denied and the data folder is another user's, as when a pod follows the package.
+pub(crate) fn name_owner(mut failure: Failure, data: &Path) -> Failure {
+    let mut causes = failure.error.chain();
+    let is_denied = causes.any(|cause| {
+        let errno = cause.downcast_ref().and_then(Errno::from_io_error);
+        errno == Some(Errno::ACCESS)
+    });
+    let user = rustix::process::geteuid().as_raw();
+    let mut owners = [data.join("cache"), data.to_owned()]
+        .into_iter()
+        .filter_map(|path| Some(path.metadata().ok()?.uid()));
+    if let Some(owner) = owners.find(|owner| is_denied && *owner != user) {
+        let (error, data) = (&failure.error, data.display());
+        failure.error = anyhow!(
+            "{error:#}\nThe files in {data} belong to user {owner}, and this node runs as user {user}. \
+             Stop that user's node (the package's: `systemctl disable --now dfnode`) and run `chown -R {user} {data}` \
+             on the host, or name another folder with --data (in the chart: dataDir)."
+        );
+    }
+    failure
+}
+
 /// The settings that a node needs at its start, besides [`node_config`].
 pub(crate) fn start_options(settings: &Settings, role: Role) -> Result<StartOptions, Failure> {
     let mut options = StartOptions::new(routes(settings, role)?);
     options.standard_tls = settings.values.standard_tls == Some(true);
+    if let Some(named) = &settings.values.extra_socket
+        && role == Role::Daemon
+    {
+        // The flag may name the socket itself.
+        let folder = named.parent().filter(|_| named.ends_with(SOCKET_NAME));
+        options.extra_socket = Some(absolute(folder.unwrap_or(named)));
+    }
     Ok(options)
 }
 
@@ -104,6 +134,11 @@ pub(crate) fn proxy_config(settings: &Settings) -> Result<Option<ProxyConfig>, F
     let values = &settings.values;
     let mut config = ProxyConfig::new(settings.data.clone());
     match values.proxy {
+        Some(StatusAddr::Off) if matches!(values.pod_proxy, Some(StatusAddr::At(_))) => {
+            return Err(Failure::usage(
+                "--pod-proxy needs the proxy; leave out `--proxy off`",
+            ));
+        }
         Some(StatusAddr::Off) => return Ok(None),
         Some(StatusAddr::At(address)) => config.listen = address,
         None => {}
@@ -144,7 +179,8 @@ pub(crate) fn is_folder_unusable(error: &StartError) -> bool {
     is_full(source.kind()) || errno.is_some_and(|errno| errno != Errno::ACCESS.raw_os_error())
 }
 
-fn store_config(settings: &Settings) -> Result<StoreConfig, Failure> {
+/// The limits of the cache that `settings` describe.
+pub(crate) fn store_config(settings: &Settings) -> Result<StoreConfig, Failure> {
     // The folder may not exist yet, so use its nearest existing ancestor.
     let data = absolute(&settings.data);
     let there = data
@@ -156,6 +192,9 @@ fn store_config(settings: &Settings) -> Result<StoreConfig, Failure> {
     if let Some(size) = settings.values.cache_size {
         config.cache_bytes = size.0;
         config.spare_bytes = None;
+    }
+    if let Some(keep_free) = settings.values.keep_free {
+        config.free_floor_bytes = keep_free.of(disk_bytes(there)?.0);
     }
     config.idle_ttl = settings.values.cache_ttl.map(|span| span.0);
     Ok(config)

@@ -71,8 +71,8 @@ pub mod metrics {
 /// Outgoing HTTP connections to sources and registries, for the node and its proxy.
 pub mod outbound {
     pub use dfnode_http::{
-        Body, BodyError, ConnectionLogins, DialConfig, DialError, Dialer, DirectRule, HostPattern,
-        HttpClient, HttpError, HttpProxy, OWN_CA_NAME, OWN_CA_NAME as OWN_AUTHORITY,
+        Allowlist, Body, BodyError, ConnectionLogins, DialConfig, DialError, Dialer, DirectRule,
+        HostPattern, HttpClient, HttpError, HttpProxy, OWN_CA_NAME, OWN_CA_NAME as OWN_AUTHORITY,
         ParseDirectError, ParseHostError, Routes, Stream, TlsError, TlsTrust, TrustError,
         UnusableProxy, Via, basic, copy, keep_alive, trusting,
     };

@@ -24,7 +24,7 @@ use crate::control::Service;
 use crate::driver::{Activity, Command, DownloadJob};
 use crate::ops::{
     AnnounceRemoval, Call, ListPeers, ListTasks, ListWarnings, OpError, Operation, Operations,
-    Principal, Remove, RunCheckup, ShowStatus,
+    Principal, Remove, RunCheckup, ShowStatus, Survey, survey,
 };
 use crate::settings::Settings;
 
@@ -102,6 +102,16 @@ impl Handle {
     {
         self.ops
             .offer(move |_, who, request: O| handler(who, request));
+    }
+
+    /// Offers an operation that asks every member for another, which `request` makes. That one needs the right `Member`.
+    pub fn offer_survey<A, O>(&self, request: fn(A) -> O)
+    where
+        A: Operation<Reply = Survey<O::Reply>>,
+        O: Operation,
+    {
+        self.ops
+            .offer(move |node, _, all: A| survey(node, request(all)));
     }
 
     /// Returns the settings in effect.

@@ -61,6 +61,8 @@ pub struct StartOptions {
     /// Whether blocks travel only inside TLS, instead of in dfnode's own records. That needs more CPU time and rules
     /// out compression. Default: no.
     pub standard_tls: bool,
+    /// A folder in which the control socket is offered once more, apart from the keys and the cache. Default: none.
+    pub extra_socket: Option<PathBuf>,
 }
 
 impl StartOptions {
@@ -69,6 +71,7 @@ impl StartOptions {
         Self {
             routes,
             standard_tls: false,
+            extra_socket: None,
         }
     }
 }
@@ -140,7 +143,7 @@ impl Node {
         let now = Clock::now();
         let resources = Resources::open(&config, options)?;
         let page = status_page(&config).await?;
-        let control = bind_control_socket(&config)?;
+        let control = bind_control_sockets(&config, options)?;
         let listen = resources.transport.local_addr();
         let status = page.as_ref().map(StatusPage::addr);
         let about = NodeInfo {
@@ -157,7 +160,7 @@ impl Node {
         let ops = Arc::new(Operations {
             rows: RwLock::default(),
             commands,
-            checker: Checker::new(&config),
+            checker: Checker::new(&config, settings.subscribe()),
             host_local: Arc::clone(&context.here),
             url_keys: config
                 .keys
@@ -186,7 +189,7 @@ impl Node {
         let (store, transport) = (resources.store, resources.transport);
         let (tasks, stop) = (context.tasks.clone(), context.stop.clone());
         tasks.spawn(ops::serve_peers(Arc::clone(&handle.ops), transport.clone()));
-        if let Some(listener) = control {
+        for listener in control {
             let owner = Caller {
                 uid: rustix::process::geteuid().as_raw(),
             };
@@ -384,16 +387,26 @@ async fn status_page(config: &Config) -> Result<Option<StatusPage>, StartError> 
         .map_err(|source| StartError::Status { addr, source })
 }
 
-fn bind_control_socket(config: &Config) -> Result<Option<ControlListener>, ListenError> {
-    let path = config.data.join(SOCKET_NAME);
+fn bind_control_sockets(
+    config: &Config,
+    options: &StartOptions,
+) -> Result<Vec<ControlListener>, ListenError> {
     let guests = match config.role {
         Role::Daemon => Guests::Everybody,
         Role::Embedded => Guests::Owner,
     };
-    config
-        .control
-        .then(|| ControlListener::bind(&path, guests))
-        .transpose()
+    let bind = |folder: &PathBuf| {
+        let path = folder.join(SOCKET_NAME);
+        match folder::make_trusted(folder, FOLDER_MODE) {
+            Ok(()) => ControlListener::bind(&path, guests),
+            Err(source) => Err(ListenError::Io { path, source }),
+        }
+    };
+    let own = config.control.then_some(&config.data);
+    own.into_iter()
+        .chain(&options.extra_socket)
+        .map(bind)
+        .collect()
 }
 
 /// Opens the port for peers; an embedded node takes any if the usual one is busy.

@@ -55,6 +55,8 @@ settings! { |config|
     compresses, set_compresses: bool = true;
     /// The cache's limits. Unused files beyond them are evicted within seconds. The number of writers stays.
     store, set_store: StoreConfig = config.store.clone();
+    /// Whether the cache also shrinks when other programs leave less than its floor free. Default: no.
+    shrinks_to_floor, set_shrinks_to_floor: bool = false;
     /// The members to join. Removing one does not part the node from its cluster.
     join, set_join: Vec<JoinTarget> = config.join.clone();
     /// A file of members to join.

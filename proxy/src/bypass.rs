@@ -44,7 +44,7 @@ pub(crate) enum Bypass {
 
 impl Bypass {
     /// The metric's label, and an explanation if content that could be shared is lost.
-    const fn words(self) -> (&'static str, Option<&'static str>) {
+    pub(crate) const fn words(self) -> (&'static str, Option<&'static str>) {
         let (label, why) = match self {
             Self::NoRegistry => return ("no-registry", None),
             Self::NoContent => return ("no-content", None),

@@ -9,7 +9,7 @@
 //! - `intercept` decides which TLS connections are intercepted, and issues their certificates.
 //! - `serve` has a handler for each kind of request, and fails over from the node to the upstream.
 //! - `registry` holds what is known about registries, and `shared` the context that all handlers use.
-//! - `bypass` counts what is relayed or tunnelled, by its reason.
+//! - `bypass` counts what is relayed or tunnelled, by its reason, and `pulls` records which engines use the proxy; `survey` tells both.
 //! - `drain` lets the pulls under way finish before the proxy stops.
 //! - `upstream` sends requests through [`dfnode_node::outbound`].
 
@@ -24,10 +24,12 @@ pub mod fuzzing;
 mod intercept;
 mod keyed_lock;
 mod proxy;
+mod pulls;
 mod registry;
 mod serve;
 mod shared;
 mod stats;
+mod survey;
 mod upstream;
 
 pub use bypass::{ListUnshared, Unshared};
@@ -37,6 +39,8 @@ pub use config::{Config, PROXY_PORT, ParseRuleError, Rule, Timeouts};
 pub use dfnode_node::outbound::{HostPattern, ParseHostError};
 pub use intercept::ca::{Ca, CaError, is_own_certificate};
 pub use proxy::{Proxy, StartError};
+pub use pulls::PullRecord;
 pub use serve::test_image::{TEST_REGISTRY, test_image_name};
+pub use survey::{HostPulls, ShowPulls, SurveyPulls, answer_without_proxy};
 
 use dfnode_node::outbound::origin;

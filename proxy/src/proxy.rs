@@ -7,7 +7,10 @@ use std::time::Duration;
 
 use dfnode_node::Handle;
 use dfnode_node::checkup::ProxyState;
-use dfnode_node::outbound::{DialConfig, Dialer, TlsTrust, TrustError, keep_alive};
+use dfnode_node::outbound::{
+    Allowlist, DialConfig, Dialer, HostPattern, TlsTrust, TrustError, keep_alive,
+};
+use futures::future::join_all;
 use tokio::net::TcpListener;
 use tokio::time::sleep;
 use tracing::{info, warn};
@@ -18,12 +21,15 @@ use crate::config::Config;
 use crate::intercept::ca::{Ca, CaError};
 use crate::registry::base::Base;
 use crate::shared::ProxyContext;
+use crate::survey;
 use crate::upstream::{Upstream, dial_config};
 
 /// Delay after a failed `accept`, for example when file descriptors run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// How long shutdown waits for connections to close.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
+/// The limit on connections and tunnels of pods. It is their own, so that they cannot keep this host's engines out.
+const MAX_POD_CONNECTIONS: usize = 2048;
 
 /// Why the proxy failed to start. Nothing is left running.
 #[derive(Debug, thiserror::Error)]
@@ -54,11 +60,37 @@ pub enum StartError {
 #[derive(Debug)]
 pub struct Proxy {
     shared: Arc<ProxyContext>,
+    /// The listeners for pods. Each has its own connections to upstreams and its own authorizations.
+    pods: Vec<Arc<ProxyContext>>,
     addr: SocketAddr,
 }
 
 fn mirror(config: &Config) -> Result<Base, StartError> {
     Base::of_url(&config.mirror_upstream).ok_or(StartError::MirrorUpstream)
+}
+
+/// Makes the context of the listener at `listen`.
+fn context(
+    config: Config,
+    node: Handle,
+    listen: SocketAddr,
+    allowlist: Option<Arc<Allowlist>>,
+) -> Result<ProxyContext, StartError> {
+    let trust = TlsTrust::new(config.cacert.iter().map(Vec::as_slice))?;
+    let mut dialer = Dialer::new(DialConfig {
+        routes: Arc::clone(node.routes()),
+        own: Some(listen),
+        ..dial_config()
+    });
+    if let Some(allowlist) = &allowlist {
+        dialer = dialer.confined_to(Arc::clone(allowlist));
+    }
+    let ca = Ca::load(&config.data)?;
+    let upstream = Upstream::new(Arc::new(dialer), trust);
+    let mirror = mirror(&config)?;
+    let mut context = ProxyContext::new(config, node, listen, upstream, mirror, ca);
+    context.allowlist = allowlist;
+    Ok(context)
 }
 
 fn state(shared: &ProxyContext) -> ProxyState {
@@ -93,23 +125,13 @@ impl Proxy {
         };
         let listener = TcpListener::bind(config.listen).await.map_err(bind)?;
         let listen = listener.local_addr().map_err(bind)?;
-        let trust = TlsTrust::new(config.cacert.iter().map(Vec::as_slice))?;
-        let dialer = Arc::new(Dialer::new(DialConfig {
-            routes: Arc::clone(node.routes()),
-            own: Some(listen),
-            ..dial_config()
-        }));
-        let ca = Ca::load(&config.data)?;
-        let upstream = Upstream::new(dialer, trust);
-        let mirror = mirror(&config)?;
-        let shared = Arc::new(ProxyContext::new(
-            config, node, listen, upstream, mirror, ca,
-        ));
+        let shared = Arc::new(context(config, node, listen, None)?);
         let stats = Arc::clone(&shared.stats);
         shared.node.show_metrics(move || stats.rows());
         let bypasses = Arc::clone(&shared.bypasses);
         let list = move |_, _: ListUnshared| std::future::ready(Ok(bypasses.unshared()));
         shared.node.offer(list);
+        survey::answer_for(&shared);
         let weak = Arc::downgrade(&shared);
         shared
             .node
@@ -120,13 +142,47 @@ impl Proxy {
             );
         }
         if !listen.ip().is_loopback() {
-            warn!(%listen, "anyone who can reach this address can use this host's network through the proxy");
+            warn!(%listen, "anyone who can reach this address can use this host's network through the proxy, its loopback ports included; give pods and other hosts --pod-proxy instead");
         }
         shared.spawn(accept(Arc::clone(&shared), listener));
         Ok(Self {
             shared,
+            pods: Vec::new(),
             addr: listen,
         })
+    }
+
+    /// Also serves the untrusted clients of `listener`, such as pods, with the settings of `config`.
+    ///
+    /// They reach only `upstreams`, and never a loopback or link-local address, at any hop. They get no cached content
+    /// of other upstreams.
+    ///
+    /// # Errors
+    /// See [`StartError`]; the proxy goes on without this listener.
+    pub fn serve_pods(
+        &mut self,
+        listener: TcpListener,
+        mut config: Config,
+        upstreams: Vec<HostPattern>,
+    ) -> Result<(), StartError> {
+        let addr = config.listen;
+        let listen = listener.local_addr();
+        let listen = listen.map_err(|source| StartError::Bind { addr, source })?;
+        config.max_connections = config.max_connections.min(MAX_POD_CONNECTIONS);
+        let (node, allowlist) = (&self.shared.node, Arc::new(Allowlist::new(upstreams)));
+        let mut pods = context(config, node.clone(), listen, Some(Arc::clone(&allowlist)))?;
+        pods.stats = Arc::clone(&self.shared.stats);
+        pods.bypasses = Arc::clone(&self.shared.bypasses);
+        let help = "Upstreams that pods were not allowed to reach";
+        node.show_metrics(move || vec![("proxy_pod_refusals", help, allowlist.refusals())]);
+        let pods = Arc::new(pods);
+        pods.spawn(accept(Arc::clone(&pods), listener));
+        self.pods.push(pods);
+        Ok(())
+    }
+
+    fn contexts(&self) -> impl Iterator<Item = &Arc<ProxyContext>> {
+        self.pods.iter().chain([&self.shared])
     }
 
     /// Returns the listen address.
@@ -136,31 +192,43 @@ impl Proxy {
 
     /// Applies the registries and rules of `config` to new connections and requests. Its other fields are ignored.
     pub fn update(&self, config: &Config) {
-        self.shared.hosts.list(&config.registries);
-        self.shared.rules.send_replace(config.rules.clone());
+        for shared in self.contexts() {
+            shared.hosts.list(&config.registries);
+            shared.rules.send_replace(config.rules.clone());
+        }
     }
 
     /// Refuses new pulls, and resolves when those under way have finished and all connections are closed.
     ///
     /// Clients decide how long that takes, so use a timeout and then [`stop`](Self::stop).
     pub async fn drain(&self) {
-        self.shared.drain.finish_pulls().await;
-        self.shared.tasks.close();
-        self.shared.tasks.wait().await;
+        let drains = self.contexts().map(|shared| shared.drain.finish_pulls());
+        join_all(drains).await;
+        self.closed().await;
     }
 
     /// Cancels all connections and waits briefly for them to close.
     pub async fn stop(self) {
-        self.shared.stop.cancel();
-        self.shared.tasks.close();
+        self.cancel();
         // Tasks that outlast the timeout are dropped with the runtime.
-        let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, self.shared.tasks.wait()).await;
+        let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, self.closed()).await;
+    }
+
+    fn cancel(&self) {
+        self.contexts().for_each(|shared| shared.stop.cancel());
+    }
+
+    async fn closed(&self) {
+        for shared in self.contexts() {
+            shared.tasks.close();
+            shared.tasks.wait().await;
+        }
     }
 }
 
 impl Drop for Proxy {
     fn drop(&mut self) {
-        self.shared.stop.cancel();
+        self.cancel();
     }
 }
 

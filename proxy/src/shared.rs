@@ -5,7 +5,8 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use dfnode_node::Handle;
-use dfnode_node::get::{ByteStream, Caller, GetError, GetRequest};
+use dfnode_node::get::{ByteStream, Caller, Fetch, GetError, GetRequest};
+use dfnode_node::outbound::Allowlist;
 use rustls::crypto::CryptoProvider;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
@@ -20,7 +21,8 @@ use crate::intercept::distrust::Distrust;
 use crate::intercept::hosts::Hosts;
 use crate::intercept::leaf::LeafCache;
 use crate::keyed_lock::KeyedLocks;
-use crate::origin::Authority;
+use crate::origin::{Authority, Origin};
+use crate::pulls::Pulls;
 use crate::registry::authorization_cache::{AuthorizationCache, Key};
 use crate::registry::base::Base;
 use crate::registry::sha512::CorruptBlobs;
@@ -35,6 +37,8 @@ pub(crate) struct ProxyContext {
     pub(crate) caller: Caller,
     pub(crate) listen: SocketAddr,
     pub(crate) upstream: Upstream,
+    /// Set for the listener for pods, whose `upstream` has it too.
+    pub(crate) allowlist: Option<Arc<Allowlist>>,
     pub(crate) hosts: Hosts,
     pub(crate) distrust: Distrust,
     pub(crate) probing: KeyedLocks<Authority>,
@@ -49,6 +53,7 @@ pub(crate) struct ProxyContext {
     pub(crate) mirror: Base,
     pub(crate) stats: Arc<Stats>,
     pub(crate) bypasses: Arc<Bypasses>,
+    pub(crate) pulls: Arc<Pulls>,
     /// Permits for client connections and tunnels.
     permits: Arc<Semaphore>,
     leaves: Mutex<Certificates>,
@@ -86,6 +91,7 @@ impl ProxyContext {
             caller: Caller { uid: 0 },
             listen,
             upstream,
+            allowlist: None,
             hosts: Hosts::new(&config.registries),
             distrust: Distrust::default(),
             probing: KeyedLocks::default(),
@@ -99,6 +105,7 @@ impl ProxyContext {
             mirror,
             stats: Arc::default(),
             bypasses: Arc::new(Bypasses::new(node.metrics().clone())),
+            pulls: Arc::default(),
             permits: Arc::new(Semaphore::new(config.max_connections)),
             leaves: Mutex::new(Certificates {
                 leaves: ca.map(|ca| Arc::new(LeafCache::new(ca, Arc::clone(&provider)))),
@@ -120,7 +127,14 @@ impl ProxyContext {
     ) -> Result<ByteStream, GetError> {
         // The node fetches only the requested range, so prefetching requests everything.
         get.range = range.filter(|_| !self.prefetch);
-        let download = self.node.get(self.caller, get).await?;
+        if let Some((allowlist, origin)) = self.allowlist.as_ref().zip(Origin::of_url(&get.url))
+            && let Err(error) = allowlist.check(&origin.authority, [])
+        {
+            let what = error.to_string();
+            return Err(GetError::Usage { what });
+        }
+        let fetch = Fetch::from(get).with_allowlist(self.allowlist.clone());
+        let download = self.node.fetch(self.caller, fetch).await?;
         let mut stream = ByteStream::new(download, range, self.timeouts.node);
         stream.set_lingers(self.prefetch);
         Ok(stream)

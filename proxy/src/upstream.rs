@@ -21,6 +21,8 @@ pub(crate) use dfnode_node::outbound::copy;
 const LOOKUP_LIMIT: Duration = Duration::from_secs(9);
 /// Combined timeout for lookup, connect and handshake, for the same reason.
 const OPEN_LIMIT: Duration = Duration::from_secs(12);
+/// How long a pod's request waits for the addresses of its upstream. The cache may serve it without them.
+const CHECK_LIMIT: Duration = Duration::from_secs(1);
 
 /// Why an upstream request failed.
 #[derive(Debug, thiserror::Error)]
@@ -42,8 +44,13 @@ impl UpstreamError {
     }
 
     /// Whether no connection came about, so that another request would fail too.
-    pub(crate) const fn is_unreachable(&self) -> bool {
-        matches!(self, Self::Dial(_) | Self::Http(HttpError::Dial(_)))
+    pub(crate) fn is_unreachable(&self) -> bool {
+        matches!(self, Self::Dial(_) | Self::Http(HttpError::Dial(_))) && !self.is_forbidden()
+    }
+
+    /// Whether pods may not reach the upstream. That is no outage.
+    pub(crate) fn is_forbidden(&self) -> bool {
+        matches!(self, Self::Dial(error) | Self::Http(HttpError::Dial(error)) if error.is_forbidden())
     }
 }
 
@@ -66,6 +73,11 @@ impl Upstream {
         Self {
             client: HttpClient::new(dialer, trust),
         }
+    }
+
+    /// Checks that the clients of this proxy may reach `origin`. Every connection is checked again.
+    pub(crate) async fn check(&self, origin: &Origin) -> Result<(), DialError> {
+        self.client.dialer().check(origin, CHECK_LIMIT).await
     }
 
     /// Opens a raw byte stream to `authority` for a CONNECT with these headers.

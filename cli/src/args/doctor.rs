@@ -9,6 +9,10 @@ use super::DataDirArgs;
 /// Arguments of `dfnode doctor`.
 #[derive(Debug, Args)]
 pub(crate) struct DoctorArgs {
+    /// Instead, say for every host of the cluster whether its pulls come through its node
+    #[arg(long)]
+    pub(crate) all: bool,
+
     /// Print JSON
     #[arg(long)]
     pub(crate) json: bool,

@@ -14,6 +14,7 @@ use url::Url;
 
 use super::bool_flag::BoolFlag as _;
 use super::{GetOptions, LogFormat};
+use crate::keep_free::KeepFree;
 use crate::rate::{Rate, text_or_number};
 use crate::value_parsers::{Advertised, Endpoint, Span, StatusAddr};
 
@@ -62,6 +63,11 @@ pub(crate) struct NodeArgs {
     #[arg(long, value_name = "DIR", env = "DFNODE_DATA")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) data: Option<PathBuf>,
+
+    /// Also offer the control socket in this folder, for containers that mount it and name it in `DFNODE_DATA`
+    #[arg(long, value_name = "DIR", env = "DFNODE_EXTRA_SOCKET")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) extra_socket: Option<PathBuf>,
 
     /// The UDP and TCP address for peers [default: port 65000 on all addresses; a free port for a node started by
     /// `get`]
@@ -130,6 +136,15 @@ pub(crate) struct NodeArgs {
     )]
     pub(crate) cache_size: Option<ByteSize>,
 
+    /// Keep this share (`20%`) or size of the disk free, and shrink the cache when other programs fill the disk
+    /// [default: only stop growing at 2%, at most 1 GiB]
+    #[arg(long, value_name = "SHARE|SIZE", env = "DFNODE_KEEP_FREE")]
+    #[serde(
+        skip_serializing_if = "Option::is_none",
+        deserialize_with = "text_or_number"
+    )]
+    pub(crate) keep_free: Option<KeepFree>,
+
     /// Evict files that have been unused for this long [default: only when space is needed]
     #[arg(long, value_name = "TIME", env = "DFNODE_CACHE_TTL")]
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -169,6 +184,28 @@ pub(crate) struct NodeArgs {
     )]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) proxy: Option<StatusAddr>,
+
+    /// A second address of the proxy, for pods and other untrusted clients, which reach only --pod-upstream [default:
+    /// off]
+    #[arg(
+        long,
+        value_name = "ADDR",
+        env = "DFNODE_POD_PROXY",
+        help_heading = "Proxy"
+    )]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) pod_proxy: Option<StatusAddr>,
+
+    /// Let clients of --pod-proxy reach this host; name token servers and the targets of redirects too
+    #[arg(
+        long,
+        value_name = "HOST[:PORT]",
+        env = "DFNODE_POD_UPSTREAM",
+        value_delimiter = ',',
+        help_heading = "Proxy"
+    )]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) pod_upstream: Vec<HostPattern>,
 
     /// Intercept TLS connections to this host in addition to the public registries; `.example` matches that host and
     /// its subdomains
@@ -256,6 +293,7 @@ impl NodeArgs {
         "total-limit",
         "local-limit",
         "cache-size",
+        "keep-free",
         "cache-ttl",
         "drain-timeout",
         "max-age",
@@ -280,6 +318,7 @@ impl NodeArgs {
     pub(crate) fn live(&self, config: &Config) -> Settings {
         let mut settings = Settings::of(config);
         settings.set_compresses(self.no_compression != Some(true));
+        settings.set_shrinks_to_floor(self.keep_free.is_some());
         settings
     }
 }

@@ -119,6 +119,10 @@ fn flags_and_keys_match() {
         total-limit = '40M'
         local-limit = '10M'
         cache-size = '50G'
+        keep-free = '20%'
+        extra-socket = '/s'
+        pod-proxy = '0.0.0.0:65003'
+        pod-upstream = ['.example']
         cache-ttl = '30d'
         no-hard-links = true
         drain-timeout = '1m'

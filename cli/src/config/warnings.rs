@@ -76,9 +76,10 @@ pub(crate) fn of_get(args: &GetArgs) -> Vec<String> {
     [with_origins(&own), of_node(&node, file.as_ref())].concat()
 }
 
-fn check(values: &NodeArgs) -> [Checked; 6] {
+fn check(values: &NodeArgs) -> [Checked; 7] {
     [
         ("data", values.data.as_deref().map(path)),
+        ("extra-socket", values.extra_socket.as_deref().map(path)),
         ("join-file", values.join_file.as_deref().map(path)),
         ("cluster-key", values.cluster_key.as_deref().map(path)),
         ("cacert", values.cacert.as_deref().map(path)),

@@ -3,6 +3,7 @@
 use dfnode_node::checkup::{Checkup, Host, Relation};
 use dfnode_node::transport::Reach;
 use dfnode_node::{Warning, WarningKind};
+use indicatif::HumanDuration;
 
 use super::page::{Check, count, list};
 
@@ -60,6 +61,11 @@ fn size(checkup: &Checkup) -> Check {
         .iter()
         .filter(|host| host.relation == Relation::Member);
     let (tested, others) = (members.count(), count(checkup.members, "other member"));
+    let down = checkup.down.iter();
+    let down = list(down.map(|it| format!("{} for {}", it.addr, HumanDuration(it.down_for))));
+    if let Some(down) = down {
+        return Check::note(TOPIC, format!("{others}; down or gone: {down}"));
+    }
     match checkup.members {
         0 => Check::note(
             TOPIC,

@@ -1,9 +1,10 @@
 //! Checks that the cache's disk can be written and has space.
 
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use dfnode_node::checkup::Disk;
-use dfnode_node::store::StoreConfig;
+use dfnode_node::store::{StoreConfig, disk_bytes};
 use indicatif::BinaryBytes;
 use rustix::fs::{Access, access};
 use rustix::io::Errno;
@@ -11,8 +12,12 @@ use rustix::io::Errno;
 use super::node::Subject;
 use super::page::Check;
 use crate::config::absolute;
+use crate::start::store_config;
 
 const TOPIC: &str = "disk";
+const KUBELET: &str = "var/lib/kubelet";
+/// The share of the disk for images that the kubelet wants free by default.
+const KUBELET_PERCENT: u64 = 15;
 
 pub(super) fn check(subject: &Subject) -> Check {
     let (disk, usage) = match &subject.running {
@@ -26,9 +31,10 @@ pub(super) fn check(subject: &Subject) -> Check {
                 format!("; the cache holds {used} of at most {limit}"),
             )
         }
-        None => (measure(&absolute(&subject.data)), String::new()),
+        None => (measure(subject), String::new()),
     };
     let (folder, free) = (subject.data.display(), BinaryBytes(disk.free_bytes));
+    let floor = BinaryBytes(disk.floor_bytes);
     match disk.error {
         Some(error) => Check::fail(
             TOPIC,
@@ -38,24 +44,51 @@ pub(super) fn check(subject: &Subject) -> Check {
         None if disk.free_bytes <= disk.floor_bytes => Check::fail(
             TOPIC,
             format!(
-                "only {free} free in {folder}; the cache needs more than {}, or downloads bypass it and the peers",
-                BinaryBytes(disk.floor_bytes)
+                "only {free} free in {folder}; the cache needs more than {floor}, or downloads bypass it and the peers"
             ),
-            "free space there, or give the node another folder with --data",
+            "free space there, lower --keep-free, or give the node another folder with --data",
         ),
-        None => Check::ok(TOPIC, format!("{free} free in {folder}{usage}")),
+        None => Check::ok(
+            TOPIC,
+            format!("{free} free in {folder}, of which the cache leaves {floor}{usage}"),
+        ),
     }
 }
 
+/// Warns if the cache shares a disk with a kubelet, and may fill it until that evicts pods.
+pub(super) fn beside_kubelet(subject: &Subject, root: Option<&Path>) -> Option<Check> {
+    let (status, checkup) = subject.running.as_ref()?;
+    let kubelet = root.unwrap_or_else(|| Path::new("/")).join(KUBELET);
+    let device = |path: &Path| Some(path.metadata().ok()?.dev());
+    let threshold = disk_bytes(&subject.data).ok()?.0 / 100 * KUBELET_PERCENT;
+    if device(&kubelet)? != device(&subject.data)? || checkup.disk.floor_bytes >= threshold {
+        return None;
+    }
+    let growth = status.cache_limit.saturating_sub(status.cache_bytes);
+    let check = Check::fail(
+        TOPIC,
+        format!(
+            "the cache does not keep {KUBELET_PERCENT}% of the disk free, below which the kubelet evicts pods"
+        ),
+        "set `keep-free = \"20%\"` and run `dfnode reload`",
+    );
+    Some(check.noted_if(checkup.disk.free_bytes.saturating_sub(growth) > threshold))
+}
+
 /// Measures without a node. The folder may not exist yet, and may be another user's.
-fn measure(data: &Path) -> Disk {
+fn measure(subject: &Subject) -> Disk {
+    let data = absolute(&subject.data);
     let folder = data
         .ancestors()
         .find(|folder| folder.exists())
-        .unwrap_or(data);
+        .unwrap_or(&data);
     if access(folder, Access::WRITE_OK) == Err(Errno::ROFS) {
         return Disk::failed(&Errno::ROFS.into());
     }
-    let limits = StoreConfig::for_disk_of(folder).unwrap_or_default();
+    let limits = subject
+        .settings
+        .as_ref()
+        .and_then(|it| store_config(it).ok());
+    let limits = limits.unwrap_or_else(|| StoreConfig::for_disk_of(folder).unwrap_or_default());
     Disk::of(folder, limits.free_floor_bytes)
 }

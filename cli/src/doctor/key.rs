@@ -6,20 +6,30 @@ use std::path::{Path, PathBuf};
 use dfnode_node::checkup::{Checkup, Relation};
 use dfnode_node::cluster_key::{KEY_FILE, SYSTEM_KEY_FILE};
 use dfnode_node::trusted_path::writable_key;
-use dfnode_node::{WarningKind, identity};
+use dfnode_node::{Warning, WarningKind, identity};
 use dfnode_proxy::Ca;
 
 use super::cluster::hosts;
 use super::node::Subject;
 use super::page::Check;
 use crate::config::absolute;
-use crate::key::{Membership, membership};
+use crate::key::{Membership, hidden_system_key, membership};
 
 const TOPIC: &str = "key";
 const OPEN: &str = "there is none (--open): any host on a private network can join, read files and send wrong ones";
 
 pub(super) fn check(subject: &Subject) -> Vec<Check> {
-    let mut checks: Vec<Check> = subject.checkup().and_then(other_keys).into_iter().collect();
+    let hidden = subject.settings.as_ref().and_then(|settings| {
+        let mut settings = settings.clone();
+        settings.data.clone_from(&subject.data);
+        hidden_system_key(&membership(&settings).ok()?, &settings)
+    });
+    let others = subject.checkup();
+    let mut checks =
+        Vec::from_iter(others.and_then(|checkup| other_keys(checkup, hidden.as_ref())));
+    // A node that was once started with --cluster-key remembers that key on purpose.
+    let has_joined = subject.checkup().is_some_and(|checkup| checkup.members > 0);
+    checks.extend(hidden.map(|it| Check::fail(TOPIC, it.problem, it.remedy).noted_if(has_joined)));
     let values = subject.settings.as_ref().map(|settings| &settings.values);
     let mut files = vec![subject.data.join(KEY_FILE), PathBuf::from(SYSTEM_KEY_FILE)];
     let named = values.and_then(|values| values.cluster_key.clone());
@@ -67,21 +77,22 @@ fn own_key(subject: &Subject) -> Option<Check> {
 }
 
 /// Two clusters may share a network, so another key is a fault only if this node is alone or was told to join there.
-fn other_keys(checkup: &Checkup) -> Option<Check> {
+fn other_keys(checkup: &Checkup, hidden: Option<&Warning>) -> Option<Check> {
     let others = hosts(checkup, |host| host.visit.same_key == Some(false))?;
     let is_wanted = checkup.hosts.iter().any(|host| {
         host.visit.same_key == Some(false)
             && matches!(host.relation, Relation::Join | Relation::Member)
     });
+    let copy = format!(
+        "run `dfnode key show` on a host of the cluster, put that key into the others' {KEY_FILE}, and restart their nodes"
+    );
     let check = Check::fail(
         TOPIC,
         format!(
             "another cluster key than this node's ({}) is used by {others}",
             checkup.key_fingerprint
         ),
-        format!(
-            "run `dfnode key show` on a host of the cluster, put that key into the others' {KEY_FILE}, and restart their nodes"
-        ),
+        hidden.map_or(&copy, |hidden| &hidden.remedy),
     );
     Some(check.noted_if(checkup.members > 0 && !is_wanted))
 }

@@ -12,7 +12,7 @@ use dfnode_node::Warning;
 use dfnode_node::checkup::Checkup;
 use dfnode_node::control::{Client, ClientError};
 use dfnode_node::get::{Role, Status};
-use dfnode_proxy::{ListUnshared, PROXY_PORT, Unshared};
+use dfnode_proxy::{HostPulls, ListUnshared, PROXY_PORT, ShowPulls, Unshared};
 use indicatif::HumanDuration;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -42,6 +42,8 @@ pub(super) struct Subject {
     pub(super) warnings: Vec<Warning>,
     /// What went past the cluster in its proxy.
     pub(super) unshared: Vec<Unshared>,
+    /// The pulls that came through its proxy.
+    pub(super) pulls: Option<HostPulls>,
 }
 
 impl Subject {
@@ -59,6 +61,7 @@ impl Subject {
             running: None,
             warnings: Vec::new(),
             unshared: Vec::new(),
+            pulls: None,
         };
         let process = match find(typed, args.config.as_deref()).await {
             Ok((data_dir, client)) => {
@@ -81,6 +84,8 @@ impl Subject {
             && let Ok(Ok(unshared)) = client.call(&ListUnshared::default()).await
         {
             subject.unshared = unshared;
+            let pulls = client.call(&ShowPulls::default()).await;
+            subject.pulls = pulls.ok().and_then(Result::ok);
         }
         let mut checks = vec![process];
         checks.extend(faults.iter().map(configuration));

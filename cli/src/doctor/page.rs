@@ -30,7 +30,7 @@ pub(super) struct Check {
 impl Check {
     pub(super) fn ok(topic: &str, message: impl Display) -> Self {
         Self {
-            topic: topic.to_owned(),
+            topic: one_line(topic),
             status: Level::Ok,
             message: one_line(message),
             remedy: None,

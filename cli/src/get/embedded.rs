@@ -35,6 +35,9 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 const RENEWED: &str = "another host had this node's identity, probably because both were cloned from one image; \
     this node has taken a new identity";
 
+const ALONE_IN_POD: &str = "downloading without peers: this pod does not see its host's node; \
+    mount the folder of the node's --extra-socket and name it in DFNODE_DATA, or use curl through the node's --pod-proxy";
+
 /// An in-process node. It has its own runtime, because `get` is otherwise single-threaded.
 #[derive(Debug)]
 pub(super) struct Embedded {
@@ -96,6 +99,12 @@ impl Plan {
             excluded,
             is_renewed: false,
         })
+    }
+
+    /// Whether this is a Kubernetes pod with no cluster of its own, whose user probably counts on the host's node.
+    fn is_alone_in_pod(&self) -> bool {
+        matches!(self.membership, Membership::Alone)
+            && std::env::var_os("KUBERNETES_SERVICE_HOST").is_some()
     }
 
     /// Whether the user chose the data folder, and so should hear that it cannot be used.
@@ -166,6 +175,7 @@ impl Embedded {
             Ok(node) => {
                 let handle = node.handle();
                 handle.update(|settings| *settings = live).await;
+                dfnode_proxy::answer_without_proxy(&handle);
                 let stopped = threads.spawn(run(node, settings.data));
                 Ok(Self {
                     threads,
@@ -201,6 +211,7 @@ impl Embedded {
         joins
             .map(|warning| warning.to_string())
             .chain(self.plan.excluded.clone())
+            .chain(self.plan.is_alone_in_pod().then(|| ALONE_IN_POD.to_owned()))
             .chain(self.plan.is_renewed.then(|| RENEWED.to_owned()))
             .collect()
     }

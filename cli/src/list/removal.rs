@@ -39,6 +39,36 @@ pub(super) async fn remove(
     Ok((outcome.map_err(failure)?, None))
 }
 
+/// `dfnode rm --all`.
+pub(super) async fn remove_all(mut client: Client, is_json: bool) -> Result<Exit, Failure> {
+    let (mut removed, mut in_use, mut freed_bytes) = (0_u64, 0_u64, 0);
+    for view in client.tasks().await? {
+        let (what, cluster) = (TaskName::Id(view.task), false);
+        match client.remove(RemoveRequest { what, cluster }).await? {
+            Ok(outcome) => {
+                removed += 1;
+                freed_bytes += outcome.freed_bytes;
+            }
+            Err(RemoveError::InUse) => in_use += 1,
+            // It was evicted meanwhile, or went with its successor.
+            Err(RemoveError::NotFound) => {}
+            Err(error) => return Err(failure(error)),
+        }
+    }
+    if is_json {
+        let counts = json!({"removed": removed, "in_use": in_use, "freed_bytes": freed_bytes});
+        return print::json(&counts);
+    }
+    let left = match client.status().await?.cache_bytes {
+        0 => "the cache is empty".to_owned(),
+        bytes => format!(
+            "{} remain, in use or private to other users",
+            view::size(bytes)
+        ),
+    };
+    print::line(format!("freed {}; {left}", view::size(freed_bytes)))
+}
+
 fn failure(error: RemoveError) -> Failure {
     let exit = if error == RemoveError::NotFound {
         Exit::NotFound

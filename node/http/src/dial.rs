@@ -1,5 +1,6 @@
 //! Outgoing TCP connections, direct or through an upstream proxy.
 
+use std::error::Error;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -12,6 +13,7 @@ use hyper::header::{HeaderMap, HeaderValue};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
+use super::allowlist::{Allowlist, Forbidden};
 use super::http_proxy::HttpProxy;
 use super::origin::{Authority, Origin, Scheme};
 use super::routes::Routes;
@@ -83,6 +85,17 @@ pub enum DialError {
 }
 
 impl DialError {
+    /// Whether an [`Allowlist`] refused the host, which says nothing about the host's health.
+    #[doc(hidden)]
+    pub fn is_forbidden(&self) -> bool {
+        let Self::Refused(_, error) = self else {
+            return false;
+        };
+        error
+            .get_ref()
+            .is_some_and(<dyn Error + Send + Sync>::is::<Forbidden>)
+    }
+
     /// Whether the upstream proxy forbids the connection or is not trusted, so that a retry fails too.
     #[doc(hidden)]
     pub fn is_final(&self) -> bool {
@@ -91,7 +104,7 @@ impl DialError {
             Self::Proxy(error) => error.is_final(),
             Self::Refused(_, error) => {
                 let tls = error.get_ref().and_then(|error| error.downcast_ref());
-                tls.is_some_and(TlsError::is_final)
+                self.is_forbidden() || tls.is_some_and(TlsError::is_final)
             }
             Self::Unknown(..) | Self::Silent(..) | Self::Loop(_) => false,
         }
@@ -103,6 +116,7 @@ impl DialError {
 pub struct Dialer {
     config: DialConfig,
     names: Names,
+    allowlist: Option<Arc<Allowlist>>,
 }
 
 /// A connection for requests to one origin.
@@ -125,7 +139,31 @@ impl Dialer {
         Self {
             config,
             names: Names::default(),
+            allowlist: None,
         }
+    }
+
+    /// Creates a dialer with the same settings that connects only to the hosts that `allowlist` allows.
+    #[must_use]
+    pub fn confined_to(&self, allowlist: Arc<Allowlist>) -> Self {
+        Self {
+            allowlist: Some(allowlist),
+            ..Self::new(self.config.clone())
+        }
+    }
+
+    /// Checks `origin` against the allowlist, if there is one, with the addresses that it resolves to within `limit`.
+    ///
+    /// # Errors
+    /// If the origin is not allowed.
+    pub async fn check(&self, origin: &Origin, limit: Duration) -> Result<(), DialError> {
+        let Some(allowlist) = &self.allowlist else {
+            return Ok(());
+        };
+        // Other names are not even looked up.
+        allowlist.check(&origin.authority, [])?;
+        let found = self.addresses(origin, limit).await;
+        allowlist.check(&origin.authority, found.into_iter().flatten())
     }
 
     /// Returns the upstream proxies.
@@ -230,7 +268,8 @@ impl Dialer {
         let Some(proxy) = self.routes().proxy_for(origin) else {
             return Ok(None);
         };
-        let stream = match self.reach(&proxy.authority).await {
+        self.check(origin, self.lookup_limit()).await?;
+        let stream = match self.reach(&proxy.authority, None).await {
             // The handshake's state would enlarge the future of every request.
             Ok(stream) if proxy.is_tls => {
                 Box::pin(self.secure(&proxy.authority, stream, trust)).await
@@ -260,7 +299,7 @@ impl Dialer {
     }
 
     async fn reach_directly(&self, authority: &Authority) -> Result<Stream, DialError> {
-        let stream = self.reach(authority).await?;
+        let stream = self.reach(authority, self.allowlist.as_deref()).await?;
         if self.is_own(&stream) {
             return Err(DialError::Loop(authority.to_string()));
         }
@@ -275,9 +314,17 @@ impl Dialer {
         DialError::Silent(authority.to_string(), self.config.connect_limit)
     }
 
-    async fn reach(&self, authority: &Authority) -> Result<TcpStream, DialError> {
+    async fn reach(
+        &self,
+        authority: &Authority,
+        allowlist: Option<&Allowlist>,
+    ) -> Result<TcpStream, DialError> {
+        allowlist.map_or(Ok(()), |list| list.check(authority, []))?;
         let found = self.names.find(authority.host(), self.lookup_limit()).await;
         let found = found.map_err(|error| DialError::Unknown(authority.to_string(), error))?;
+        // These are the addresses that are dialled, so a name cannot change after its check.
+        let addresses = found.iter().map(SocketAddr::ip);
+        allowlist.map_or(Ok(()), |list| list.check(authority, addresses))?;
         let connecting = self.connect(authority, &found);
         let connected = timeout(self.config.connect_limit, connecting).await;
         let connected = connected.unwrap_or_else(|_| Err(self.silent(authority)));
@@ -354,6 +401,35 @@ mod tests {
         assert_eq!(stream.peer_addr().unwrap(), listener.local_addr().unwrap());
         let nowhere = dialer.connect(&authority, &found[..1]).await;
         assert!(matches!(nowhere, Err(DialError::Refused(..))));
+    }
+
+    #[tokio::test]
+    async fn an_allowlist_holds_behind_an_upstream_proxy() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let proxy = HttpProxy::new(&url.parse().unwrap()).ok();
+        let dialer = Dialer::new(DialConfig {
+            routes: Arc::new(Routes::new(proxy.clone(), proxy, Vec::new())),
+            ..DialConfig::default()
+        });
+        let named = ["192.0.2.1", "localhost"].map(|host| host.parse().unwrap());
+        let dialer = dialer.confined_to(Arc::new(Allowlist::new(named.into())));
+        let trust = TlsTrust::new([]).unwrap();
+        for (host, is_allowed) in [
+            ("192.0.2.1", true),
+            ("192.0.2.2", false),
+            ("localhost", false),
+        ] {
+            let url = format!("http://{host}:{}/", listener.local_addr().unwrap().port());
+            let origin = Origin::of_url(&url.parse().unwrap()).unwrap();
+            let opened = dialer.dial_origin(&origin, &trust).await;
+            let outcome = opened.map(drop).map_err(|error| error.is_forbidden());
+            assert_eq!(
+                outcome,
+                if is_allowed { Ok(()) } else { Err(true) },
+                "{host}"
+            );
+        }
     }
 
     #[tokio::test]

@@ -6,6 +6,7 @@
 //! - [`Resume`] joins responses that break off into one range, and decides when to retry.
 //! - [`ConnectionLogins`] keeps logged-in connections out of the pool.
 //! - [`Dialer`] resolves a name (`lookup`) and connects, through an upstream proxy if [`Routes`] says so.
+//! - [`Allowlist`] confines a dialer to the upstreams that pods may reach.
 //! - `socket` detects requests that TCP never acknowledges.
 //! - `budgeted` limits each read to the response's share of memory.
 //! - `reads_on` saves a response that came before the end of its request.
@@ -14,6 +15,7 @@
 //!
 //! This crate is internal to dfnode and has no stable interface. `dfnode-node` exports what is public.
 
+mod allowlist;
 mod budgeted;
 mod client;
 mod client_certificate;
@@ -41,6 +43,7 @@ mod tls;
 mod trust;
 mod via;
 
+pub use self::allowlist::Allowlist;
 pub use self::client::{Body, BodyError, HttpClient, HttpError, copy};
 pub use self::connection_login::ConnectionLogins;
 pub use self::dial::{DialConfig, DialError, Dialer};

@@ -1,4 +1,4 @@
-//! HTTP clients for sources, one per set of trust roots.
+//! HTTP clients for sources, one per set of trust roots and allowlist.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use dfnode_http::origin::Origin;
 use dfnode_http::{
-    DialConfig, Dialer, HttpClient, HttpError, Routes, TlsTrust, TrustError, UnusableProxy,
+    Allowlist, DialConfig, Dialer, HttpClient, HttpError, Routes, TlsTrust, TrustError,
+    UnusableProxy,
 };
 use dfnode_tracker::SourceFailure;
 use http_body_util::BodyExt as _;
@@ -22,7 +23,7 @@ use super::redact::host_of;
 use super::response::Response;
 use super::sign::Sign;
 
-/// Maximum number of cached clients with caller-supplied roots.
+/// Maximum number of cached clients with a caller's roots or allowlist.
 const MAX_CLIENTS: usize = 16;
 
 /// Why sources cannot be read at all.
@@ -36,14 +37,17 @@ pub enum SourceSetupError {
     Proxy(#[from] UnusableProxy),
 }
 
-/// One client per set of trusted roots.
+/// One client per set of trusted roots and allowlist.
 #[derive(Debug)]
 pub(super) struct Clients {
     config: SourceConfig,
     dialer: Arc<Dialer>,
     common: Client,
-    own: Mutex<BTreeMap<[u8; 32], Client>>,
+    own: Mutex<BTreeMap<ClientKey, Client>>,
 }
+
+/// The hash of a caller's roots, and the address of its allowlist.
+type ClientKey = (Option<[u8; 32]>, Option<usize>);
 
 /// Sends requests to sources. Clones share their connections.
 #[derive(Debug, Clone)]
@@ -74,18 +78,31 @@ impl Clients {
         self.dialer.addresses(&origin, limit).await
     }
 
-    /// Returns a client that also trusts the caller's `cacert`.
-    pub(super) fn get(&self, cacert: Option<&[u8]>) -> Result<Client, SourceFailure> {
-        let Some(pem) = cacert else {
+    /// Returns a client that also trusts the caller's `cacert`, and reaches only what its `allowlist` allows.
+    pub(super) fn get(
+        &self,
+        cacert: Option<&[u8]>,
+        allowlist: Option<&Arc<Allowlist>>,
+    ) -> Result<Client, SourceFailure> {
+        if cacert.is_none() && allowlist.is_none() {
             return Ok(self.common.clone());
-        };
-        let key = *blake3::hash(pem).as_bytes();
+        }
+        let key = (
+            cacert.map(|pem| *blake3::hash(pem).as_bytes()),
+            // The client keeps its allowlist alive, so no other gets this address.
+            allowlist.map(|list| Arc::as_ptr(list).addr()),
+        );
         let mut own = self.own.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(client) = own.get(&key) {
             return Ok(client.clone());
         }
-        let client = Client::new(&self.config, &self.dialer, Some(pem))
-            .map_err(|error| final_(error.to_string()))?;
+        let confined = allowlist.map(|list| Arc::new(self.dialer.confined_to(Arc::clone(list))));
+        let client = Client::new(
+            &self.config,
+            confined.as_ref().unwrap_or(&self.dialer),
+            cacert,
+        )
+        .map_err(|error| final_(error.to_string()))?;
         while own.len() >= MAX_CLIENTS {
             own.pop_first();
         }

@@ -88,14 +88,20 @@ impl HttpReader {
         request: &'a ReadRequest,
         redirects: Redirects,
     ) -> Result<RequestContext<'a>, SourceFailure> {
-        let ReadRequest { what, auth } = request;
+        let ReadRequest {
+            what,
+            auth,
+            allowlist,
+        } = request;
         Ok(RequestContext {
             redirects,
             http: self,
             request: what,
             signer: auth.as_ref().map(|auth| (auth, sign)),
             has_secrets: !request.secrets().is_empty(),
-            client: self.clients.get(what.cacert.as_deref())?,
+            client: self
+                .clients
+                .get(what.cacert.as_deref(), allowlist.as_ref())?,
             start: Target {
                 url,
                 headers: of_caller(&what.headers)?,

@@ -1,8 +1,10 @@
 //! Requests to read from a source.
 
 use std::fmt;
+use std::sync::Arc;
 
 use dfnode_base::limits::Limiter;
+use dfnode_http::Allowlist;
 use dfnode_tracker::Extent;
 use url::Url;
 
@@ -38,12 +40,24 @@ pub struct SourceRequest {
 pub struct ReadRequest {
     pub(crate) what: SourceRequest,
     pub(crate) auth: Option<Auth>,
+    pub(crate) allowlist: Option<Arc<Allowlist>>,
 }
 
 impl ReadRequest {
     /// Creates a request to read `what` with this credential.
     pub const fn new(what: SourceRequest, auth: Option<Auth>) -> Self {
-        Self { what, auth }
+        Self {
+            what,
+            auth,
+            allowlist: None,
+        }
+    }
+
+    /// Confines the read, with all its redirects, to the hosts that `allowlist` allows.
+    #[must_use]
+    pub fn with_allowlist(mut self, allowlist: Option<Arc<Allowlist>>) -> Self {
+        self.allowlist = allowlist;
+        self
     }
 
     /// The extent to read.

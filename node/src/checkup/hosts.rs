@@ -1,6 +1,6 @@
 //! Chooses the hosts that a checkup probes, and the paths that each of them is asked to probe.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use dfnode_transport::{MAX_TARGETS, Prober, Target, Transport};
 use futures::future::join_all;
 use tokio::time::timeout;
 
-use super::report::{Host, Relation};
+use super::report::{DownMember, Host, Relation};
 
 /// The limit on members that one checkup probes.
 const MAX_MEMBERS: usize = 64;
@@ -22,25 +22,14 @@ const MAX_OTHERS: usize = 16;
 /// The system resolver tries the second name server after five seconds.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// The members that went down most recently. A firewall looks like a crash to gossip.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct FormerMembers(VecDeque<PeerId>);
-
-impl FormerMembers {
-    pub(crate) fn add(&mut self, peer: PeerId) {
-        self.0.retain(|known| *known != peer);
-        self.0.push_front(peer);
-        self.0.truncate(MAX_OTHERS);
-    }
-}
-
 /// The driver's view of the cluster when a checkup begins.
 pub(crate) struct ClusterView {
     pub(crate) transport: Transport,
     pub(crate) me: Member,
     /// All other members.
     pub(crate) members: Vec<Member>,
-    pub(crate) former: FormerMembers,
+    /// The most recent first. A firewall looks like a crash to gossip.
+    pub(crate) down: Vec<DownMember>,
     /// The saved addresses of members.
     pub(crate) remembered: Vec<SocketAddr>,
 }
@@ -125,9 +114,9 @@ impl ClusterView {
 
     /// The addresses of strangers and former members. A lone node includes the members of its last run.
     fn others(&self) -> impl Iterator<Item = (Relation, SocketAddr)> + use<> {
-        let down = self.former.0.iter().filter(|peer| !self.is_member(peer));
+        let down = self.down.iter().take(MAX_OTHERS);
         let mut former: Vec<_> = down
-            .filter_map(|peer| self.transport.places_of(peer)[0])
+            .map(|down| self.transport.places_of(&down.peer)[0].unwrap_or(down.addr))
             .collect();
         if self.members.is_empty() && former.is_empty() {
             former.extend(self.remembered.iter().take(MAX_OTHERS));
@@ -199,7 +188,7 @@ mod tests {
             transport,
             me: member(),
             members: (0..10_000).map(|_| member()).collect(),
-            former: FormerMembers::default(),
+            down: Vec::new(),
             remembered: Vec::new(),
         };
         let (hosts, _) = view.probe(Vec::new()).await.unwrap();

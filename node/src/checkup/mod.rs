@@ -10,13 +10,13 @@ use std::{fmt, fs, io};
 
 use dfnode_base::{ambient, private_file};
 use dfnode_transport::discovery::{JoinFile, JoinTarget};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep_until, timeout};
 
-pub(crate) use self::hosts::{ClusterView, FormerMembers};
-pub use self::report::{Checkup, Disk, Host, ProxyState, Relation};
-use crate::Config;
+pub(crate) use self::hosts::ClusterView;
+pub use self::report::{Checkup, Disk, DownMember, Host, ProxyState, Relation};
+use crate::{Config, Settings};
 
 /// Key derivation context of the key's fingerprint.
 const FINGERPRINT_PURPOSE: &str = "dfnode 1 key fingerprint";
@@ -34,7 +34,7 @@ pub(crate) struct Checker {
     data: PathBuf,
     join: Vec<JoinTarget>,
     join_file: Option<PathBuf>,
-    floor_bytes: u64,
+    settings: watch::Receiver<Settings>,
     key_fingerprint: String,
     pub(crate) proxy: OnceLock<ProxySource>,
     /// The latest checkup, and when it ended.
@@ -42,12 +42,12 @@ pub(crate) struct Checker {
 }
 
 impl Checker {
-    pub(crate) fn new(config: &Config) -> Self {
+    pub(crate) fn new(config: &Config, settings: watch::Receiver<Settings>) -> Self {
         Self {
             data: config.data.clone(),
             join: config.join.clone(),
             join_file: config.join_file.clone(),
-            floor_bytes: config.store.free_floor_bytes,
+            settings,
             key_fingerprint: hex::encode(&config.keys.current().derive(FINGERPRINT_PURPOSE)[..4]),
             proxy: OnceLock::new(),
             latest: Mutex::default(),
@@ -81,6 +81,7 @@ impl Checker {
             members: view.members.len(),
             hosts,
             unresolved,
+            down: view.down,
         };
         *latest = Some((Instant::now(), checkup.clone()));
         Some(checkup)
@@ -94,7 +95,8 @@ impl Checker {
     }
 
     async fn disk(&self) -> Disk {
-        let (data, floor_bytes) = (self.data.clone(), self.floor_bytes);
+        let data = self.data.clone();
+        let floor_bytes = self.settings.borrow().store().free_floor_bytes;
         let test = spawn_blocking(move || match write_test_file(&data.join(TEST_FILE)) {
             Ok(()) => Disk::of(&data.join(crate::node::CACHE_FOLDER), floor_bytes),
             Err(error) => Disk::failed(&error),

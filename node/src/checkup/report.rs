@@ -3,7 +3,9 @@
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
+use std::time::Duration;
 
+use dfnode_gossip::PeerId;
 use dfnode_store::disk_bytes;
 use dfnode_transport::Visit;
 use serde::{Deserialize, Serialize};
@@ -26,6 +28,21 @@ pub struct Checkup {
     pub hosts: Vec<Host>,
     /// The names to join that have no address.
     pub unresolved: Vec<String>,
+    /// The members that went down within a day and have not come back, the most recent first.
+    #[serde(default)]
+    pub down: Vec<DownMember>,
+}
+
+/// A member that has left or stopped answering.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct DownMember {
+    /// Its id.
+    pub peer: PeerId,
+    /// The first address that it advertised.
+    pub addr: SocketAddr,
+    /// How long ago it went down.
+    pub down_for: Duration,
 }
 
 /// A host that was probed.

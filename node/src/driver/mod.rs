@@ -289,7 +289,7 @@ impl Driver {
                 let newest = self.tasks.newest(&self.machines, who, count);
                 drop(reply.send(views.task_views(newest)));
             }
-            Command::ClusterView(reply) => drop(reply.send(self.mesh.cluster_view())),
+            Command::ClusterView(reply) => drop(reply.send(self.mesh.cluster_view(now))),
             Command::SettingsChanged => {
                 let settings = self.context.apply_settings();
                 self.mesh.set_targets(&settings, &mut self.inputs.discovery);
@@ -379,10 +379,16 @@ impl Driver {
             self.context.compression.release_idle();
             dfnode_base::buffers::release_spare();
             let store = self.context.store.clone();
-            self.context.spawn(async move {
-                // Large files take long to remove.
-                drop(spawn_blocking(move || store.evict_idle()).await);
-            });
+            let shrinks = self.context.settings.borrow().shrinks_to_floor();
+            let evict = move || {
+                store.evict_idle();
+                if shrinks {
+                    store.evict_to_floor();
+                }
+            };
+            // Large files take long to remove.
+            self.context
+                .spawn(async move { drop(spawn_blocking(evict).await) });
             self.drain(now);
         }
         let is_busy = self.callers.is_busy() || self.exchange.sends().len() > 0;

@@ -88,9 +88,10 @@ impl Views<'_> {
         let reason = self.exchange.peers().isolation(now, peer);
         PeerView {
             peer: peer.to_string(),
-            addrs: member
-                .map(|member| member.addrs.clone())
-                .unwrap_or_default(),
+            addrs: member.map_or_else(
+                || Vec::from_iter(self.mesh.departures().addr_of(peer)),
+                |member| member.addrs.clone(),
+            ),
             zone: member
                 .map(|member| member.labels.zone.to_string())
                 .unwrap_or_default(),

@@ -14,6 +14,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::dispatch::Operations;
 use super::operation::{Call, OpError, OpErrorKind, Operation};
+use crate::checkup::DownMember;
 use crate::driver::Command;
 
 /// The limit on members that one operation asks at once.
@@ -40,6 +41,27 @@ impl<T> HostReply<T> {
         let (peer, addr) = (member.peer, member.addrs.first().copied());
         Self { peer, addr, reply }
     }
+}
+
+/// What all members said.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Survey<T> {
+    /// The live members, this node first.
+    pub hosts: Vec<HostReply<T>>,
+    /// The members that were not asked, because they are down.
+    pub down: Vec<DownMember>,
+}
+
+/// Like [`ask_all`], and also names the members that are down.
+pub(crate) async fn survey<O: Operation>(
+    node: Arc<Operations>,
+    request: O,
+) -> Result<Survey<O::Reply>, OpError> {
+    let hosts = ask_all(&node, request).await?;
+    let mut down = node.ask_driver(Command::ClusterView).await?.down;
+    down.retain(|down| hosts.iter().all(|host| host.peer != down.peer));
+    Ok(Survey { hosts, down })
 }
 
 /// Runs an operation on every live member, with this node as the principal. This node's own reply is the first.

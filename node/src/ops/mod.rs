@@ -10,8 +10,8 @@ mod local;
 mod operation;
 mod removal;
 
-pub use self::cluster::HostReply;
-pub(crate) use self::cluster::serve_peers;
+pub use self::cluster::{HostReply, Survey};
+pub(crate) use self::cluster::{serve_peers, survey};
 pub(crate) use self::dispatch::Operations;
 use dfnode_api::get::{PeerView, RemoveError, RemoveOutcome, Status, TaskView};
 

@@ -5,15 +5,22 @@ use dfnode_base::metrics::Metric;
 
 use crate::handle::Handle;
 
+const JOIN_FAILED: Metric = Metric::new(
+    "join_failed",
+    "Whether none of the members that the node was told to join can be joined",
+);
+
 /// A metric's name, help text and value.
 type Row<T> = (&'static str, &'static str, T);
 
 /// Renders the current values.
-pub(super) fn render(status: &Status, handle: &Handle) -> String {
+pub(super) fn render(status: &Status, has_failed_to_join: bool, handle: &Handle) -> String {
+    let metrics = handle.metrics();
+    metrics.set(JOIN_FAILED, &[], has_failed_to_join.into());
     for (name, help, value) in gauges(status) {
-        handle.metrics().set(Metric::new(name, help), &[], value);
+        metrics.set(Metric::new(name, help), &[], value);
     }
-    handle.metrics().render()
+    metrics.render()
 }
 
 fn gauges(status: &Status) -> Vec<Row<i64>> {
@@ -45,7 +52,7 @@ fn gauges(status: &Status) -> Vec<Row<i64>> {
         ),
         (
             "ready",
-            "Whether the node has found its cluster, or has none to look for",
+            "Whether the node has found its cluster, or has stopped waiting for it",
             i64::from(status.ready),
         ),
         (

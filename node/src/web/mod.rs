@@ -29,6 +29,7 @@ use tokio_util::task::TaskTracker;
 use tracing::{debug, warn};
 use url::form_urlencoded;
 
+use crate::WarningKind;
 use crate::handle::Handle;
 use crate::json;
 use crate::ops::Principal::Viewer;
@@ -143,6 +144,11 @@ async fn answer(request: &Request<Incoming>, handle: &Handle, data: &Path) -> An
             "text/plain",
             "stopping\n".to_owned(),
         ),
+        "/readyz" if !handle.joined.is_cancelled() && has_failed_to_join(handle).await => text(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "text/plain",
+            "cannot join the cluster; `dfnode status` says why\n".to_owned(),
+        ),
         "/readyz" => {
             if handle.view(Viewer, ShowStatus).await.ready {
                 text(StatusCode::OK, "text/plain", "ready\n".to_owned())
@@ -155,7 +161,8 @@ async fn answer(request: &Request<Incoming>, handle: &Handle, data: &Path) -> An
             }
         }
         "/metrics" => {
-            let body = metrics::render(&handle.view(Viewer, ShowStatus).await, handle);
+            let status = handle.view(Viewer, ShowStatus).await;
+            let body = metrics::render(&status, has_failed_to_join(handle).await, handle);
             text(
                 StatusCode::OK,
                 "application/openmetrics-text; version=1.0.0; charset=utf-8",
@@ -174,6 +181,11 @@ async fn answer(request: &Request<Incoming>, handle: &Handle, data: &Path) -> An
             "there is no such page\n".to_owned(),
         ),
     }
+}
+
+async fn has_failed_to_join(handle: &Handle) -> bool {
+    let warnings = handle.view(Viewer, ListWarnings).await;
+    warnings.iter().any(|one| one.kind == WarningKind::Join)
 }
 
 /// The shared schema, plus the aliases that clients of the first release read.

@@ -11,9 +11,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use dfnode_base::ambient::Clock;
+use dfnode_base::limits::ByteSize;
 use dfnode_tracker::{BlockDigest, BlockIndex, Meta, TaskId, VersionId};
 use tokio::sync::{mpsc, watch};
-use tracing::{debug, warn};
+use tracing::{debug, info, warn};
 
 use super::about::About;
 use super::catalog::Catalog;
@@ -172,7 +173,7 @@ impl Inner {
             match room {
                 SpaceDecision::Enough => return Ok(()),
                 // If the task was pinned meanwhile, the next iteration picks another.
-                SpaceDecision::Evict(task) => drop(self.evict(task)),
+                SpaceDecision::Evict(task) => _ = self.evict(task),
                 SpaceDecision::None(error) => return Err(error),
             }
         }
@@ -214,6 +215,35 @@ impl Inner {
         }
     }
 
+    /// Evicts tasks, least recently used first, until the floor is free and stays so when all reservations are written.
+    pub(super) fn enforce_floor(&self) {
+        let _one_at_a_time = self
+            .admission
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        // The disk is measured once, because some file systems show the space of a removed file only seconds later.
+        let (free, floor) = (self.free_bytes(), self.config().free_floor_bytes);
+        let mut freed = 0;
+        loop {
+            let victim = {
+                let catalog = self.catalog();
+                let wanted = floor.saturating_add(catalog.unwritten_bytes());
+                let is_short = free.saturating_add(freed) < wanted;
+                catalog.least_used().filter(|_| is_short)
+            };
+            let Some(victim) = victim else { break };
+            let entry = self.entry(victim.task);
+            let written = entry.map(|entry| entry.written_bytes());
+            if let Some(charge) = self.evict(victim.task) {
+                freed += written.unwrap_or(charge);
+            }
+        }
+        if freed > 0 {
+            let (freed, floor) = (ByteSize(freed), ByteSize(floor));
+            info!(%freed, %floor, "the disk is filling up; evicted cached files to keep its floor free");
+        }
+    }
+
     /// Evicts unpinned tasks that were last used before `unix_ms`.
     pub(super) fn evict_unused_since(&self, unix_ms: u64) {
         let stale = self.catalog().unused_since(unix_ms);
@@ -225,29 +255,27 @@ impl Inner {
     /// Evicts the least recently used evictable task. Returns whether it did.
     pub(super) fn evict_one(&self) -> bool {
         let victim = self.catalog().least_used();
-        victim.is_some_and(|one| self.evict(one.task))
+        victim.and_then(|one| self.evict(one.task)).is_some()
     }
 
-    /// Evicts a task unless it has been pinned meanwhile.
-    fn evict(&self, task: TaskId) -> bool {
+    /// Evicts a task unless it has been pinned meanwhile. Returns the bytes that it was charged.
+    fn evict(&self, task: TaskId) -> Option<u64> {
         if let Some(freed_bytes) = self.remove_newer(task) {
             self.evicted_tasks.fetch_add(1, Ordering::Relaxed);
             debug!(%task, freed_bytes, "evicted what a newer release stored");
-            return true;
+            return Some(freed_bytes);
         }
         let taken = {
             let mut catalog = self.catalog();
             let may_go = catalog.is_evictable(task);
             may_go.then(|| catalog.take(task)).flatten()
         };
-        let Some((entry, freed_bytes)) = taken else {
-            return false;
-        };
+        let (entry, freed_bytes) = taken?;
         self.delete(&entry, ReserveError::Gone);
         self.evicted_tasks.fetch_add(1, Ordering::Relaxed);
         debug!(%task, freed_bytes, "evicted");
         self.emit(StoreEvent::Evicted { task });
-        true
+        Some(freed_bytes)
     }
 
     fn emit(&self, event: StoreEvent) {

@@ -120,6 +120,12 @@ impl Store {
             self.inner().evict_unused_since(oldest);
         }
     }
+
+    /// Evicts unpinned tasks while the disk has less than
+    /// [`free_floor_bytes`](super::StoreConfig::free_floor_bytes) free, whoever filled it. Blocking.
+    pub fn evict_to_floor(&self) {
+        self.inner().enforce_floor();
+    }
 }
 
 /// Keeps a task from being evicted while it lives.

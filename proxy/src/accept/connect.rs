@@ -38,6 +38,13 @@ pub(crate) async fn serve(
     let Some(target) = target(&request) else {
         return error_response::error(StatusCode::BAD_REQUEST, "CONNECT needs a host and a port");
     };
+    let origin = Origin {
+        scheme: Scheme::Https,
+        authority: target.clone(),
+    };
+    if let Err(why) = shared.upstream.check(&origin).await {
+        return error_response::forbidden(&why);
+    }
     let Some(permit) = shared.try_permit() else {
         return error_response::too_many_connections();
     };

@@ -99,6 +99,10 @@ fn ends_loop(shared: &ProxyContext, request: &Request<Incoming>) -> bool {
     let Some(origin) = origin else {
         return true;
     };
+    // A pod could otherwise make the node bypass its upstream proxy.
+    if shared.allowlist.is_some() {
+        return true;
+    }
     routes.record_loop(origin);
     // The sender cannot repeat a body, so such a request goes direct from here.
     is_tunnel || request.body().is_end_stream()

@@ -12,6 +12,7 @@ use crate::body::{self, Body};
 use crate::bypass::Bypass;
 use crate::error_response;
 use crate::origin::Origin;
+use crate::pulls;
 use crate::registry::path::{self, ContentPath};
 use crate::serve::{blob, file, manifest, relay, test_image, token};
 use crate::shared::ProxyContext;
@@ -24,12 +25,15 @@ const DRAGONFLY: &str = "x-dragonfly-";
 #[derive(Clone, Copy)]
 pub(crate) struct HasFallback;
 
-/// Serves a request for `origin`, unless a [drain](crate::drain) refuses it.
+/// Serves a request for `origin`, unless it is forbidden or a [drain](crate::drain) refuses it.
 pub(crate) async fn serve(
     shared: &Arc<ProxyContext>,
     origin: &Origin,
     request: Request<Body>,
 ) -> Response<Body> {
+    if let Err(why) = shared.upstream.check(origin).await {
+        return error_response::forbidden(&why);
+    }
     let path = request.uri().path();
     let is_token = shared.tokens.is_realm(origin, path);
     let has_fallback = request.extensions().get::<HasFallback>().is_some();
@@ -40,7 +44,9 @@ pub(crate) async fn serve(
         return error_response::stopping();
     }
     let pull = depends_on_proxy.then(|| shared.drain.pulls.guard());
+    let client = pulls::client_of_blob(&request);
     let answer = route(shared, origin, request).await;
+    shared.pulls.record(client, &origin.authority, &answer);
     answer.map(|content| body::holding(content, pull))
 }
 

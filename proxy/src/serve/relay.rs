@@ -31,7 +31,7 @@ const HOP_BY_HOP: &[HeaderName] = &[
 /// Hop-by-hop headers for which hyper has no constant.
 const HOP_BY_HOP_NAMES: &[&str] = &["keep-alive", "proxy-connection"];
 
-/// Relays a request to `origin` and returns the response.
+/// Relays a request to `origin` and returns the response, with `why` among its extensions.
 pub(crate) async fn relay(
     shared: &ProxyContext,
     origin: &Origin,
@@ -48,7 +48,11 @@ pub(crate) async fn relay(
         },
     };
     match send(shared, origin, expect::hold_body(request), upgrade).await {
-        Ok(answer) => finish(shared, answer, client),
+        Ok(mut answer) => {
+            answer.extensions_mut().insert(why);
+            finish(shared, answer, client)
+        }
+        Err(error) if error.is_forbidden() => error_response::forbidden(&error),
         Err(error) => {
             shared.stats.failures.add(1);
             error_response::unreachable(&error.to_string())

@@ -12,12 +12,12 @@ use serde_json::json;
 use crate::body::{self, Body};
 use crate::error_response;
 use crate::origin::Origin;
+use crate::pulls::TEST_NAMESPACE as NAMESPACE;
 use crate::shared::ProxyContext;
 
 /// The registry that only the proxy serves. Names under `.invalid` never resolve.
 pub const TEST_REGISTRY: &str = "dfnode-doctor.invalid";
 
-const NAMESPACE: &str = "dfnode-doctor/";
 const MANIFEST_TYPE: &str = "application/vnd.oci.image.manifest.v1+json";
 const TAR_BLOCK_BYTES: usize = 512;
 

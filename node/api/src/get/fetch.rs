@@ -2,7 +2,9 @@
 
 use std::fmt;
 use std::ops::{Deref, DerefMut};
+use std::sync::Arc;
 
+use dfnode_http::Allowlist;
 use dfnode_source::{Auth, Redacted};
 use serde::{Deserialize, Serialize};
 use url::{Position, Url};
@@ -19,6 +21,8 @@ use super::GetRequest;
 pub struct Fetch {
     request: GetRequest,
     auth: Option<Auth>,
+    #[serde(skip)]
+    allowlist: Option<Arc<Allowlist>>,
 }
 
 impl Fetch {
@@ -36,6 +40,19 @@ impl Fetch {
         }
         self.auth = Some(auth);
         self
+    }
+
+    /// Confines every request to the source, redirects included, to the hosts that `allowlist` allows. Cached content is
+    /// not affected, so check the URL first. It cannot be set over the control socket.
+    #[must_use]
+    pub fn with_allowlist(mut self, allowlist: Option<Arc<Allowlist>>) -> Self {
+        self.allowlist = allowlist;
+        self
+    }
+
+    /// The allowlist, if any.
+    pub const fn allowlist(&self) -> Option<&Arc<Allowlist>> {
+        self.allowlist.as_ref()
     }
 
     /// Changes the URL. Headers and credential are dropped unless the origin stays the same.
@@ -61,7 +78,14 @@ impl Fetch {
 
     /// The same request in the form that every release understands. `None` if a part of it would be lost.
     pub fn to_get_request(&self) -> Option<GetRequest> {
-        let Self { request, auth } = self;
+        let Self {
+            request,
+            auth,
+            allowlist: None,
+        } = self
+        else {
+            return None;
+        };
         let mut request = request.clone();
         if let Some(auth) = auth {
             let (name, value) = auth.to_header()?;
@@ -76,6 +100,7 @@ impl From<GetRequest> for Fetch {
         Self {
             request,
             auth: None,
+            allowlist: None,
         }
     }
 }

@@ -211,6 +211,11 @@ impl Callers {
                 .access
                 .is_redirected_here(task_of(&job.request, None))
         {
+            if job.request.allowlist().is_some() {
+                let what = "it redirects to an address of this host, which pods may not reach";
+                let what = what.to_owned();
+                return Stage::Failed(GetError::Usage { what });
+            }
             Arc::make_mut(&mut job.request).tag = self.context.here.tag(&job.request.tag);
         }
         let credential = Credential::of(&job.request, &self.context.credential_key);

@@ -1,6 +1,7 @@
 //! Membership and the links to peers. Owns the gossip state machine, and knows no task.
 
 mod address_check;
+mod departures;
 pub(crate) mod generation;
 mod host_check;
 mod joining;
@@ -19,13 +20,14 @@ use tokio::sync::oneshot;
 use tracing::{debug, trace};
 
 use self::address_check::AddressChecks;
+use self::departures::Departures;
 pub(crate) use self::joining::Joining;
 use self::links::Links;
 use self::own_address::OwnAddress;
 use self::syncs::Syncs;
 use self::twins::Rivals;
 use crate::Warning;
-use crate::checkup::{ClusterView, FormerMembers};
+use crate::checkup::ClusterView;
 
 type Context = super::context::Context<Report>;
 
@@ -72,7 +74,7 @@ pub(super) struct Mesh {
     own_address: OwnAddress,
     address_checks: AddressChecks,
     rivals: Rivals,
-    former_members: FormerMembers,
+    departures: Departures,
 }
 
 impl Mesh {
@@ -87,7 +89,7 @@ impl Mesh {
             syncs: Syncs::default(),
             address_checks: AddressChecks::default(),
             rivals: Rivals::default(),
-            former_members: FormerMembers::default(),
+            departures: Departures::default(),
         };
         mesh.watch_for_twins();
         mesh
@@ -95,6 +97,10 @@ impl Mesh {
 
     pub(super) const fn gossip(&self) -> &Gossip {
         &self.gossip
+    }
+
+    pub(super) const fn departures(&self) -> &Departures {
+        &self.departures
     }
 
     pub(super) const fn links(&self) -> &Links {
@@ -139,13 +145,14 @@ impl Mesh {
                 Output::Up(member) | Output::Changed(member) => {
                     debug!(peer = %member.peer.short(), addrs = ?member.addrs, "member");
                     self.follow(now, &member);
+                    self.departures.handle_up(&member);
                     self.check_address(member.peer);
                     self.note_first_peer();
                     tracker.handle_member(now, &MemberChange::Up(member));
                 }
                 Output::Down(peer) => {
                     debug!(peer = %peer.short(), "member down");
-                    self.former_members.add(peer);
+                    self.departures.handle_down(now, peer);
                     tracker.handle_member(now, &MemberChange::Down(peer));
                 }
                 Output::Event(event) => {
@@ -230,6 +237,7 @@ impl Mesh {
         self.close_idle_links(now);
         self.remember_members();
         self.check_shared_address(now);
+        self.departures.tidy(now, &self.context.metrics);
     }
 
     /// Tells the members that this node leaves.
@@ -246,14 +254,14 @@ impl Mesh {
     }
 
     /// Describes the cluster for a checkup.
-    pub(super) fn cluster_view(&self) -> ClusterView {
+    pub(super) fn cluster_view(&self, now: Now) -> ClusterView {
         let members = self.gossip.members();
         let others = members.filter(|member| member.peer != self.context.me);
         ClusterView {
             transport: self.context.transport.clone(),
             me: self.gossip.me().clone(),
             members: others.cloned().collect(),
-            former: self.former_members.clone(),
+            down: self.departures.list(now),
             remembered: self.joining.remembered.addrs(),
         }
     }

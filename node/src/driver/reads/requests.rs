@@ -94,5 +94,5 @@ pub(in crate::driver) fn for_source(
         content: request.content.clone(),
         limits,
     };
-    ReadRequest::new(what, request.auth().cloned())
+    ReadRequest::new(what, request.auth().cloned()).with_allowlist(request.allowlist().cloned())
 }

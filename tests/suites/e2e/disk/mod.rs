@@ -3,5 +3,6 @@
 mod cache_reads;
 mod data_folders;
 mod full_disk;
+mod giving_back;
 mod output_disk;
 mod power;

@@ -1,9 +1,10 @@
-//! A node on its host: settings, users, restrictions and `doctor`.
+//! A node on its host: settings, users, restrictions, pods and `doctor`.
 
 mod configuration;
 mod doctor;
 mod multi_user;
 mod no_home;
+mod pods;
 mod reload;
 mod restricted;
 mod user_namespace;

@@ -1,7 +1,9 @@
 //! Faults of one host: no node, its configuration, key file, disk and certificate authority.
 
-use dfnode_tests::cluster::{Node, Options};
-use dfnode_tests::lab::{Job, share_turn};
+use dfnode_tests::binary::dfnode_path;
+use dfnode_tests::cluster::{Node, Options, started};
+use dfnode_tests::lab::{Job, Process, share_turn};
+use dfnode_tests::wait::wait_until;
 
 use super::{expect, expect_of, lab, shell, without_engines};
 
@@ -122,4 +124,70 @@ fn keys_that_others_can_write_are_named() {
         ("fail", "ca", "by others"),
     ];
     expect(&node, &lines);
+}
+
+#[test]
+fn a_key_that_hides_the_systems_is_named() {
+    let Some(_turn) = share_turn(&[]) else {
+        return;
+    };
+    let lab = lab(2);
+    let [a, b] = [0, 1].map(|at| &lab.hosts()[at]);
+    // Each makes a key in its data folder.
+    let (cluster, mut late) = (started(a, &[]), started(b, &[]));
+    let key = cluster.data().join("cluster.key");
+    shell(
+        b,
+        &format!(
+            "install -D -m 600 {} /etc/dfnode/cluster.key",
+            key.display()
+        ),
+    );
+    late.restart_with(&["--join", a.name()]);
+    assert!(
+        late.log().contains("hides the different one"),
+        "{}",
+        late.log()
+    );
+    let own = late.data().join("cluster.key").display().to_string();
+    let remedy = format!("mv {own} {own}.old");
+    expect(&late, &[("fail", "key", &remedy)]);
+    let page = Job::new(without_engines(&late)).run().stdout;
+    assert!(!page.contains("put that key into"), "{page}");
+
+    shell(b, &remedy);
+    late.restart_with(&["--join", a.name()]);
+    expect(&late, &[("ok", "cluster", "1 other member")]);
+}
+
+/// The chart's node is root without capabilities, and the package's has a user of its own.
+#[test]
+fn another_users_data_folder_gets_a_remedy() {
+    let Some(_turn) = share_turn(&["setpriv"]) else {
+        return;
+    };
+    let lab = lab(1);
+    let host = &lab.hosts()[0];
+    let mut node = started(host, &[]);
+    node.kill();
+    let data = node.data().display().to_string();
+    shell(host, &format!("chown -R 990:990 {data}"));
+    let run = |flags: &[&str]| {
+        let mut run = host.command("setpriv");
+        run.args(["--bounding-set=-all", "--inh-caps=-all", dfnode_path()]);
+        run.args(["run", "--no-mdns", "--data", &data]).args(flags);
+        run
+    };
+    let remedy = format!("chown -R 0 {data}");
+    // Without the flag, the key in the folder is the first file that it cannot open.
+    for flags in [&["--open"][..], &[]] {
+        let error = Job::new(run(flags)).run().stderr;
+        assert!(
+            error.contains("belong to user 990") && error.contains(&remedy),
+            "{error}"
+        );
+    }
+    shell(host, &remedy);
+    let _running = Process::start(&mut run(&[]), &host.dir().join("pod.log"));
+    wait_until("the node's start", || node.status().is_some());
 }

@@ -1,5 +1,6 @@
 //! `dfnode doctor` on hosts with real faults.
 
+mod all_hosts;
 mod engines;
 mod host;
 mod network;

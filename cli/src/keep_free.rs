@@ -1,0 +1,93 @@
+//! The value of `--keep-free`.
+
+use std::fmt;
+use std::str::FromStr;
+
+use dfnode_node::limits::ByteSize;
+use serde::{Serialize, Serializer};
+
+/// The part of a disk that the cache leaves free.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum KeepFree {
+    Percent(u8),
+    Size(ByteSize),
+}
+
+impl KeepFree {
+    /// The bytes that this means on a disk of `total` bytes.
+    pub(crate) fn of(self, total: u64) -> u64 {
+        match self {
+            Self::Percent(percent) => total / 100 * u64::from(percent),
+            Self::Size(size) => size.0,
+        }
+    }
+}
+
+impl FromStr for KeepFree {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let text = text.trim();
+        if let Some(number) = text.strip_suffix('%') {
+            let percent = number.trim().parse().ok().filter(|percent| *percent < 100);
+            let wrong = || format!("`{text}` is not a whole share from 0% to 99%");
+            return percent.map(Self::Percent).ok_or_else(wrong);
+        }
+        if text
+            .parse::<f64>()
+            .is_ok_and(|number| number > 0.0 && number <= 100.0)
+        {
+            return Err(format!(
+                "`{text}` has no unit; write a share such as 20%, or a size such as 50G"
+            ));
+        }
+        text.parse()
+            .map(Self::Size)
+            .map_err(|error| format!("{error}; a share such as 20% also works"))
+    }
+}
+
+impl fmt::Display for KeepFree {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Percent(percent) => write!(f, "{percent}%"),
+            Self::Size(size) => size.fmt(f),
+        }
+    }
+}
+
+impl Serialize for KeepFree {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn shares_and_sizes_read_back() {
+        for (text, bytes) in [
+            ("20%", 2000),
+            (" 0 % ", 0),
+            ("1Ki", 1024),
+            ("50B", 50),
+            ("0", 0),
+        ] {
+            let value: KeepFree = text.parse().unwrap();
+            assert_eq!(value.of(10_000), bytes, "{text}");
+            assert_eq!(value.to_string().parse(), Ok(value));
+        }
+    }
+
+    #[test]
+    fn ambiguous_and_impossible_shares_are_refused() {
+        for text in ["20", "0.2", "100%", "-5%", "%", "much", ""] {
+            assert!(
+                text.parse::<KeepFree>().unwrap_err().contains('%'),
+                "{text}"
+            );
+        }
+    }
+}

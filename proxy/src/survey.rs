@@ -1,0 +1,112 @@
+//! The operations that tell which pulls came through the proxy: on this host, and on all hosts.
+
+use std::cmp::Reverse;
+use std::future::ready;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dfnode_node::Handle;
+use dfnode_node::ops::{Operation, Right, Survey};
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use crate::bypass::Unshared;
+use crate::pulls::PullRecord;
+use crate::shared::ProxyContext;
+
+/// Maximum number of hosts and reasons that a reply lists as unshared. The most frequent are kept.
+const MAX_UNSHARED: usize = 16;
+
+/// What one host's proxy has seen. It names registries, but no repositories.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct HostPulls {
+    /// The host's name.
+    pub name: String,
+    /// How long its proxy has run, or `None` if it has none.
+    pub uptime: Option<Duration>,
+    /// The pulls, the most recent first.
+    pub pulls: Vec<PullRecord>,
+    /// What went past the cluster, tunnels included.
+    pub unshared: Vec<Unshared>,
+}
+
+/// Asks a node which pulls came through its proxy.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ShowPulls;
+
+impl Operation for ShowPulls {
+    const NAME: &'static str = "proxy-pulls";
+    const RIGHT: Right = Right::Use;
+    type Reply = HostPulls;
+}
+
+/// Has a node ask all members the same.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct SurveyPulls;
+
+impl Operation for SurveyPulls {
+    const NAME: &'static str = "survey-pulls";
+    const RIGHT: Right = Right::Use;
+    type Reply = Survey<HostPulls>;
+}
+
+/// One member's part of the survey.
+#[derive(Serialize, Deserialize)]
+struct MemberPulls;
+
+impl Operation for MemberPulls {
+    const NAME: &'static str = "member-pulls";
+    const RIGHT: Right = Right::Member;
+    type Reply = HostPulls;
+}
+
+/// Makes a node without a proxy take part in [`SurveyPulls`]. Otherwise it counts as too old.
+pub fn answer_without_proxy(node: &Handle) {
+    offer(node, HostPulls::default);
+}
+
+/// Makes the node of `shared` report what that listener has seen.
+pub(crate) fn answer_for(shared: &ProxyContext) {
+    let (pulls, bypasses) = (Arc::clone(&shared.pulls), Arc::clone(&shared.bypasses));
+    let began = Instant::now();
+    offer(&shared.node, move || {
+        let mut unshared = bypasses.unshared();
+        unshared.sort_by_key(|one| Reverse(one.count));
+        unshared.truncate(MAX_UNSHARED);
+        HostPulls {
+            name: String::new(),
+            uptime: Some(began.elapsed()),
+            pulls: pulls.list(),
+            unshared,
+        }
+    });
+}
+
+fn offer(node: &Handle, seen: impl Fn() -> HostPulls + Clone + Send + Sync + 'static) {
+    let reply = move || {
+        let host = rustix::system::uname();
+        let name = host.nodename().to_string_lossy().into_owned();
+        ready(Ok(HostPulls { name, ..seen() }))
+    };
+    let local = reply.clone();
+    node.offer(move |_, ShowPulls| local());
+    node.offer(move |_, MemberPulls| reply());
+    node.offer_survey(|SurveyPulls| MemberPulls);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_members_reply_keeps_its_bytes() {
+        let bytes = r#"{"name":"a","uptime":{"secs":9,"nanos":0},"pulls":[{"engine":"docker","registry":"r:443","age":{"secs":1,"nanos":0},"shared":2,"unshared":0,"why":null}],"unshared":[{"host":"r:443","reason":"range","why":"x","count":1}]}"#;
+        let reply: HostPulls = serde_json::from_str(bytes).unwrap();
+        assert_eq!(serde_json::to_string(&reply).unwrap(), bytes);
+        assert_eq!(serde_json::to_string(&MemberPulls).unwrap(), "null");
+    }
+}
