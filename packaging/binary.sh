@@ -24,7 +24,6 @@ select_architecture() {
 # Builds a static binary and sets `binary`.
 compile() {
     local target=$cpu-unknown-linux-gnu linker=CARGO_TARGET_${cpu^^}_UNKNOWN_LINUX_GNU_LINKER
-    need cargo:rustup
     [ -d "$("${RUSTC:-rustc}" --print target-libdir --target "$target")" ] ||
         fail "Rust's standard library for $arch is missing; run: rustup target add $target"
     [ -z "$cross" ] || export "$linker=${!linker:-${cross}gcc}"

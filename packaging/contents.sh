@@ -27,6 +27,21 @@ install_manual() {
     cp -r --no-preserve=mode "$repository/docs" "$1/share/doc/dfnode/"
 }
 
+# Writes the file `notices`, which the licences of the included libraries require.
+collect_notices() {
+    local file others=()
+    # Debian and Red Hat keep these in different places.
+    for file in /usr/share/{doc/libc6/copyright,common-licenses/LGPL-2.1,licenses/glibc/{LICENSES,COPYING.LIB}}; do
+        [ ! -f "$file" ] || others+=("The GNU C Library, in a static binary and in the image: ${file##*/}=$file")
+    done
+    [ ${#others[@]} -gt 0 ] || fail "found no licence of glibc under /usr/share; build on Debian, Ubuntu or Red Hat"
+    notices=$work/THIRD-PARTY-NOTICES
+    python3 "$here/notices.py" "$repository/cli/Cargo.toml" "$cpu-unknown-linux-gnu" "${others[@]}" >"$notices"
+}
+
+# Installs dfnode's licence and the libraries' notices into the folder $1.
+install_licences() { install -Dm644 -t "$1" "$repository/LICENSE" "$notices"; }
+
 # Installs the service into the root $1, with its unit in the folder $2.
 install_service() {
     install -Dm644 -t "$1/$2" "$here/systemd/dfnode.service"

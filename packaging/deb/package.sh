@@ -7,6 +7,7 @@ package_deb() {
     local deb_version=${version/-/\~}-$revision relations='Recommends: ca-certificates'
     install_program dfnode/usr vendor-completions
     install_manual dfnode/usr
+    install -m644 "$notices" dfnode/usr/share/doc/dfnode/
     install_service dfnode lib/systemd/system
     install -D -t dfnode/DEBIAN "$here"/deb/{postinst,prerm,postrm}
     echo /etc/dfnode/dfnode.toml >dfnode/DEBIAN/conffiles

@@ -23,7 +23,10 @@ package_image() {
 stage_image() {
     install -D "$binary" "$1/usr/bin/dfnode"
     [ -z "$dfget" ] || ln -s dfnode "$1/usr/bin/dfget"
-    install -Dm644 -t "$1/usr/share/licenses/dfnode" "$repository/LICENSE"
+    install_licences "$1/usr/share/licenses/dfnode"
+    if [ -z "${DFNODE_CA_BUNDLE:-}" ]; then
+        install -Dm644 -t "$1/usr/share/licenses/ca-certificates" /usr/share/doc/ca-certificates/copyright
+    fi
     install -d "$1/etc/ssl/certs"
     install -dm1777 "$1/tmp"
     install -dm711 "$1/var/lib/dfnode"

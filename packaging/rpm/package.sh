@@ -6,7 +6,7 @@ package_rpm() {
     install_program root/usr
     install_manual root/usr
     install_service root usr/lib/systemd/system
-    install -Dm644 -t root/usr/share/licenses/dfnode "$repository/LICENSE"
+    install_licences root/usr/share/licenses/dfnode
     link_dfget root/usr
     # The spec file reads these variables. A tilde sorts a pre-release before its release.
     env version="${version/-/\~}" revision="$revision" commit="$commit" maintainer="$maintainer" \

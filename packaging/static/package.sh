@@ -7,7 +7,7 @@ package_static() {
     [ -z "$glibc" ] || echo "packaging/build: the given binary is not static; it needs glibc $glibc" >&2
     install_program "$name"
     install_manual "$name"
-    install -m644 "$repository/LICENSE" "$name/share/doc/dfnode/"
+    install_licences "$name/share/doc/dfnode"
     [ -z "$dfget" ] || link_dfget "$name"
     # Without entries for folders, unpacking leaves the modes and links of existing ones alone.
     find "$name" ! -type d | LC_ALL=C sort |

@@ -1,6 +1,6 @@
 # A Python wheel that holds the binary.
 
-tools_wheel() { need python3:python3; }
+tools_wheel() { :; }
 
 package_wheel() {
     # Python writes the pre-release 1.0.0-rc.1 as 1.0.0rc.1.
@@ -10,7 +10,7 @@ package_wheel() {
     install_program "root/$name.data/data"
     mv "root/$name.data/data/bin" "root/$name.data/scripts"
     [ -z "$dfget" ] || install "$here/wheel/dfget" "root/$name.data/scripts/"
-    install -Dm644 -t "root/$name.dist-info" "$repository/LICENSE"
+    install_licences "root/$name.dist-info"
     cat - "$repository/README.md" >"root/$name.dist-info/METADATA" <<END
 Metadata-Version: 2.1
 Name: dfnode

@@ -73,6 +73,15 @@ impl Scene {
         run_script(self.lab.hosts()[0].command("env"), script)
     }
 
+    /// Asserts that `folder` has the notices of the libraries, bundled C libraries included.
+    fn assert_notices_in(&self, folder: &str) {
+        self.sh(&format!(
+            "for words in 'Frank Denis' 'Meta Platforms' '^ring .*LICENSE-BoringSSL' 'standard library' 'GNU C Library'; do
+                 grep -q \"$words\" {folder}/THIRD-PARTY-NOTICES
+             done"
+        ));
+    }
+
     /// Asserts that the node that printed `status` has read the image's layer.
     fn assert_pulled_through(&self, status: &str) {
         let status: serde_json::Value = serde_json::from_str(status).unwrap();

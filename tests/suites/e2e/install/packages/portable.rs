@@ -21,6 +21,9 @@ fn archive_wheel_and_image_install_and_download() {
         downloads(&scene, &format!("{prefix}/bin/"));
     }
     image_holds_what_a_node_needs(&scene);
+    scene.assert_notices_in("/archive/share/doc/dfnode");
+    scene.assert_notices_in("/wheel/*.dist-info");
+    scene.assert_notices_in("/image/usr/share/licenses/dfnode");
 }
 
 /// Runs both commands, with `start` before their names.

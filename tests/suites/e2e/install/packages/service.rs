@@ -26,6 +26,8 @@ fn the_deb_serves_from_installation_to_removal() {
         return;
     };
     let scene = Scene::with_packages(&["deb"]);
+    scene.sh("dpkg -x /packages/dfnode_*.deb /unpacked");
+    scene.assert_notices_in("/unpacked/usr/share/doc/dfnode");
     let host = Systemd::boot(&scene);
     pulls_with_three_commands(&scene, &host, INSTALL_DEB);
     unit_is_valid_and_hardened(&host);
@@ -48,6 +50,7 @@ fn the_rpm_serves_from_installation_to_removal() {
     };
     let scene = Scene::with_packages(&["rpm"]);
     rpm_serves_from_an_empty_root(&scene);
+    scene.assert_notices_in("/empty/usr/share/licenses/dfnode");
     let host = Systemd::boot(&scene);
     pulls_with_three_commands(&scene, &host, INSTALL_RPM);
     host.sh("test ! -e /usr/bin/dfget; rpm -i /packages/dfnode-dfget-*.rpm; dfget --help");
