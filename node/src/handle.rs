@@ -17,14 +17,16 @@ use dfnode_tracker::TaskId;
 use serde_json::Value;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
+use url::Url;
 
 use crate::Warning;
 use crate::checkup::{Checkup, ProxyState};
 use crate::control::Service;
 use crate::driver::{Activity, Command, DownloadJob};
+use crate::notes::{Found, Note, Reach};
 use crate::ops::{
     AnnounceRemoval, Call, ListPeers, ListTasks, ListWarnings, OpError, Operation, Operations,
-    Principal, Remove, RunCheckup, ShowStatus, Survey, survey,
+    Principal, Remove, RunCheckup, ShowStatus, Survey, Topic, survey,
 };
 use crate::settings::Settings;
 
@@ -112,6 +114,21 @@ impl Handle {
     {
         self.ops
             .offer(move |node, _, all: A| survey(node, request(all)));
+    }
+
+    /// Looks up the [notes](crate::notes) of each name. This takes a few seconds if members are silent.
+    pub async fn find_notes(&self, topic: &Url, names: &[String], reach: Reach) -> Vec<Found> {
+        Topic::of(&self.ops, topic).await.find(names, reach).await
+    }
+
+    /// Replaces this host's notes of these names. The topic's keepers get those that travel and have no age.
+    pub async fn write_notes(&self, topic: &Url, notes: Vec<(String, Note)>) {
+        Topic::of(&self.ops, topic).await.write(notes).await;
+    }
+
+    /// Lists the notes that this host wrote.
+    pub fn own_notes(&self) -> Vec<Note> {
+        self.ops.notes.own()
     }
 
     /// Returns the settings in effect.

@@ -36,6 +36,7 @@ use crate::faults::Faults;
 use crate::full_disk;
 use crate::handle::Handle;
 use crate::here::HostLocal;
+use crate::notes::book::Book;
 use crate::ops::{self, Operations};
 use crate::settings::Settings;
 use crate::start_error::StartError;
@@ -157,16 +158,15 @@ impl Node {
         let (commands, commanded) = mpsc::channel(COMMANDS_AHEAD);
         let (settings, watched) = watch::channel(Settings::of(&config));
         let context = resources.context(&config, about, watched);
+        let keys = config.keys.accepted();
+        let url_keys: Vec<_> = keys.map(|key| key.derive(URL_PURPOSE)).collect();
         let ops = Arc::new(Operations {
             rows: RwLock::default(),
             commands,
             checker: Checker::new(&config, settings.subscribe()),
             host_local: Arc::clone(&context.here),
-            url_keys: config
-                .keys
-                .accepted()
-                .map(|key| key.derive(URL_PURPOSE))
-                .collect(),
+            notes: Arc::new(Book::new(&config.data, url_keys.clone())),
+            url_keys,
             has_twin: context.transport.twins().found.clone(),
             leave: context.leave.clone(),
             further_warnings: OnceLock::new(),
@@ -189,6 +189,7 @@ impl Node {
         let (store, transport) = (resources.store, resources.transport);
         let (tasks, stop) = (context.tasks.clone(), context.stop.clone());
         tasks.spawn(ops::serve_peers(Arc::clone(&handle.ops), transport.clone()));
+        tasks.spawn(Arc::clone(&handle.ops.notes).save_changes(stop.clone()));
         for listener in control {
             let owner = Caller {
                 uid: rustix::process::geteuid().as_raw(),

@@ -84,7 +84,7 @@ pub(super) async fn ask_all<O: Operation>(
     Ok(hosts)
 }
 
-async fn ask<O: Operation>(
+pub(super) async fn ask<O: Operation>(
     transport: &Transport,
     member: Member,
     call: &Call,

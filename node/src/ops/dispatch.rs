@@ -16,6 +16,7 @@ use crate::Warning;
 use crate::checkup::Checker;
 use crate::driver::Command;
 use crate::here::HostLocal;
+use crate::notes::book::Book;
 
 /// A handler of requests `O` with replies `R`.
 type Handler<O, R> = Arc<
@@ -30,6 +31,7 @@ pub(crate) struct Operations {
     pub(crate) host_local: Arc<HostLocal>,
     /// The keys for hashes of URLs, one for each accepted cluster key.
     pub(crate) url_keys: Vec<[u8; 32]>,
+    pub(crate) notes: Arc<Book>,
     pub(crate) has_twin: CancellationToken,
     pub(crate) leave: CancellationToken,
     pub(crate) further_warnings: OnceLock<Box<dyn Fn() -> Vec<Warning> + Send + Sync>>,

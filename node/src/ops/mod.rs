@@ -7,6 +7,7 @@ mod cluster;
 mod dispatch;
 mod everywhere;
 mod local;
+mod notes;
 mod operation;
 mod removal;
 
@@ -18,6 +19,8 @@ use dfnode_api::get::{PeerView, RemoveError, RemoveOutcome, Status, TaskView};
 use self::everywhere::RemoveCopies;
 pub use self::everywhere::{ClusterRemoval, RemoveEverywhere, Removed};
 pub(crate) use self::local::{ListPeers, ListTasks, ListWarnings, RunCheckup, ShowStatus, Stop};
+pub(crate) use self::notes::Topic;
+use self::notes::{FindNotes, KeepNotes, SentNote};
 pub use self::operation::{Call, OpError, OpErrorKind, Operation, may};
 pub(crate) use self::removal::{AnnounceRemoval, Remove};
 use crate::Warning;
@@ -58,6 +61,8 @@ operations! {
     "announce-removal": AnnounceRemoval => Result<RemoveOutcome, RemoveError>, Manage, removal::announce;
     "remove-everywhere": RemoveEverywhere => Result<ClusterRemoval, RemoveError>, Manage, everywhere::remove;
     "remove-copies": RemoveCopies => Removed, Member, everywhere::remove_copies;
+    "find-notes": FindNotes => Vec<SentNote>, Member, notes::find_here;
+    "keep-notes": KeepNotes => (), Member, notes::keep_here;
 }
 
 #[cfg(test)]
@@ -74,7 +79,7 @@ mod tests {
         let user = allowed(Principal::User(Caller { uid: 1000 }));
         assert_eq!(user, [&views[..], &["checkup", "remove"]].concat());
         let peer = allowed(Principal::Peer(PeerId::from_bytes([1; 32])));
-        assert_eq!(peer, ["remove-copies"]);
+        assert_eq!(peer, ["remove-copies", "find-notes", "keep-notes"]);
     }
 
     #[test]

@@ -1,0 +1,305 @@
+//! The notes on this host, in memory and in a file.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
+
+use dfnode_base::ambient::unix_millis;
+use dfnode_base::private_file;
+use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+use tracing::{debug, warn};
+
+use super::{Found, MAX_NOTE_BYTES, Note};
+
+/// The file in the data folder.
+const FILE: &str = "notes";
+/// The limit on this host's own notes, and on those that it keeps for members. The oldest go first.
+const MAX_NOTES: usize = 16 * 1024;
+/// JSON takes at most six bytes for one.
+const MAX_FILE_BYTES: u64 = (2 * MAX_NOTES * (12 * MAX_NOTE_BYTES + 256)) as u64;
+/// The least time between two writes of the file.
+const SAVE_PAUSE: Duration = Duration::from_secs(10);
+
+/// A note's topic and name, hashed without a key. It never travels.
+pub(crate) type Name = [u8; 32];
+/// The keyed hash of a [`Name`].
+pub(crate) type Id = [u8; 32];
+
+/// All notes on this host.
+#[derive(Debug)]
+pub(crate) struct Book {
+    file: PathBuf,
+    /// One for each accepted cluster key, the current one first.
+    keys: Vec<[u8; 32]>,
+    /// Read at the first use.
+    pages: OnceLock<Mutex<Pages>>,
+    changed: Notify,
+}
+
+#[derive(Debug, Default)]
+struct Pages {
+    own: BTreeMap<Id, Entry>,
+    kept: BTreeMap<Id, Entry>,
+    is_changed: bool,
+}
+
+/// A note as the file has it.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+struct Entry {
+    /// The [`Name`] of an own note, so that it outlasts a change of the key; else the [`Id`]. In hex.
+    name: String,
+    own: bool,
+    text: String,
+    label: String,
+    unix_ms: u64,
+    travels: bool,
+}
+
+impl Entry {
+    fn of(name: &[u8; 32], own: bool, note: Note) -> Option<Self> {
+        let age = u64::try_from(note.age.as_millis()).ok()?;
+        (note.text.len().max(note.label.len()) <= MAX_NOTE_BYTES).then(|| Self {
+            name: to_hex(name),
+            own,
+            text: note.text,
+            label: note.label,
+            unix_ms: unix_millis().saturating_sub(age),
+            travels: note.travels,
+        })
+    }
+
+    fn note(&self) -> Note {
+        Note {
+            text: self.text.clone(),
+            label: self.label.clone(),
+            age: Duration::from_millis(unix_millis().saturating_sub(self.unix_ms)),
+            travels: self.travels,
+        }
+    }
+}
+
+pub(crate) fn to_hex(id: &Id) -> String {
+    blake3::Hash::from_bytes(*id).to_string()
+}
+
+pub(crate) fn from_hex(text: &str) -> Option<Id> {
+    blake3::Hash::from_hex(text).ok().map(Into::into)
+}
+
+impl Book {
+    pub(crate) fn new(data: &Path, keys: Vec<[u8; 32]>) -> Self {
+        Self {
+            file: data.join(FILE),
+            keys,
+            pages: OnceLock::new(),
+            changed: Notify::new(),
+        }
+    }
+
+    /// The ids under which members may have a note. This host writes the first.
+    pub(crate) fn ids(&self, name: &Name) -> impl Iterator<Item = Id> {
+        let keys = self.keys.iter();
+        keys.map(|key| blake3::keyed_hash(key, name).into())
+    }
+
+    /// Replaces this host's note of a name.
+    pub(crate) fn write(&self, name: &Name, note: Note) {
+        if let Some((id, entry)) = self.ids(name).next().zip(Entry::of(name, true, note)) {
+            self.change(|pages| insert(&mut pages.own, id, entry));
+        }
+    }
+
+    /// Keeps a member's note, unless a younger one is here.
+    pub(crate) fn keep(&self, id: Id, note: Note) {
+        let Some(entry) = Entry::of(&id, false, note) else {
+            return;
+        };
+        self.change(|pages| {
+            let had = pages.kept.get(&id).map(|had| had.unix_ms);
+            // A note from the future was written before the clock was set back.
+            if had.is_none_or(|had| had <= entry.unix_ms || had > unix_millis()) {
+                insert(&mut pages.kept, id, entry);
+            }
+        });
+    }
+
+    pub(crate) fn find(&self, name: &Name) -> Found {
+        let (pages, mut found) = (self.lock(), Found::default());
+        for id in self.ids(name) {
+            let own = pages.own.get(&id).map(Entry::note);
+            let kept = pages.kept.get(&id).map(Entry::note);
+            own.iter()
+                .cloned()
+                .chain(kept)
+                .for_each(|note| found.add(note));
+            found.own = found.own.or(own);
+        }
+        found
+    }
+
+    /// The youngest note of `id` that a member may read.
+    pub(crate) fn for_member(&self, id: &Id) -> Option<Note> {
+        let pages = self.lock();
+        let entries = [pages.own.get(id), pages.kept.get(id)]
+            .into_iter()
+            .flatten();
+        let entries = entries.filter(|entry| entry.travels);
+        entries.max_by_key(|entry| entry.unix_ms).map(Entry::note)
+    }
+
+    pub(crate) fn own(&self) -> Vec<Note> {
+        self.lock().own.values().map(Entry::note).collect()
+    }
+
+    /// Writes the file after each change, and at `stop`.
+    pub(crate) async fn save_changes(self: Arc<Self>, stop: CancellationToken) {
+        while !stop.is_cancelled() {
+            stop.run_until_cancelled(self.changed.notified()).await;
+            self.save().await;
+            stop.run_until_cancelled(sleep(SAVE_PAUSE)).await;
+        }
+        self.save().await;
+    }
+
+    async fn save(self: &Arc<Self>) {
+        if self.pages.get().is_none() || !std::mem::take(&mut self.lock().is_changed) {
+            return;
+        }
+        let book = Arc::clone(self);
+        let saved = spawn_blocking(move || {
+            let pages = book.lock();
+            let entries: Vec<_> = pages.own.values().chain(pages.kept.values()).collect();
+            let bytes = serde_json::to_vec(&entries)?;
+            drop(pages);
+            private_file::replace(&book.file, &bytes)
+        });
+        if let Ok(Err(error)) = saved.await {
+            debug!(%error, "cannot save the notes");
+            self.change(|_| {});
+        }
+    }
+
+    fn change(&self, change: impl FnOnce(&mut Pages)) {
+        let mut pages = self.lock();
+        change(&mut pages);
+        pages.is_changed = true;
+        self.changed.notify_one();
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Pages> {
+        let pages = self.pages.get_or_init(|| {
+            Mutex::new(self.load().unwrap_or_else(|error| {
+                if error.kind() != io::ErrorKind::NotFound {
+                    warn!(file = %self.file.display(), %error, "cannot read the notes; starting without");
+                }
+                Pages::default()
+            }))
+        });
+        pages.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn load(&self) -> io::Result<Pages> {
+        let text = private_file::read(&self.file, MAX_FILE_BYTES)?;
+        let mut pages = Pages::default();
+        for entry in serde_json::from_str::<Vec<Entry>>(&text)? {
+            let Some(name) = from_hex(&entry.name) else {
+                continue;
+            };
+            if !entry.own {
+                insert(&mut pages.kept, name, entry);
+            } else if let Some(id) = self.ids(&name).next() {
+                insert(&mut pages.own, id, entry);
+            }
+        }
+        Ok(pages)
+    }
+}
+
+fn insert(entries: &mut BTreeMap<Id, Entry>, id: Id, entry: Entry) {
+    if entries.len() >= MAX_NOTES && !entries.contains_key(&id) {
+        // Dropping many at once keeps inserts cheap.
+        let mut all: Vec<_> = entries.iter().map(|(id, had)| (had.unix_ms, *id)).collect();
+        all.sort_unstable();
+        for (_, id) in &all[..MAX_NOTES / 16] {
+            entries.remove(id);
+        }
+    }
+    entries.insert(id, entry);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NAME: Name = [7; 32];
+
+    fn note(text: &str, seconds: u64, travels: bool) -> Note {
+        Note {
+            age: Duration::from_secs(seconds),
+            travels,
+            ..Note::new(text.to_owned())
+        }
+    }
+
+    fn text(note: Option<Note>) -> String {
+        note.map(|note| note.text).unwrap_or_default()
+    }
+
+    #[test]
+    fn the_youngest_counts_and_private_notes_stay() {
+        let book = Book::new(Path::new("/nowhere"), vec![[1; 32]]);
+        let id = book.ids(&NAME).next().unwrap();
+        book.write(&NAME, note("own", 200, false));
+        assert_eq!(book.for_member(&id), None);
+        book.keep(id, note("young", 100, true));
+        book.keep(id, note("old", 300, true));
+        book.keep(id, note(&"x".repeat(MAX_NOTE_BYTES + 1), 0, true));
+        let found = book.find(&NAME);
+        assert_eq!([found.own, found.youngest].map(text), ["own", "young"]);
+        book.write(&NAME, note("secret", 0, false));
+        assert_eq!(text(book.for_member(&id)), "young");
+    }
+
+    #[test]
+    fn members_cannot_displace_own_notes() {
+        let book = Book::new(Path::new("/nowhere"), vec![[1; 32]]);
+        book.write(&NAME, note("own", 1_000_000, false));
+        for number in 0..=MAX_NOTES {
+            let id = blake3::hash(&number.to_le_bytes()).into();
+            book.keep(id, note("kept", 0, true));
+        }
+        assert!(book.lock().kept.len() <= MAX_NOTES);
+        assert_eq!(text(book.find(&NAME).own), "own");
+    }
+
+    #[tokio::test]
+    async fn own_notes_outlast_a_restart_with_another_key() {
+        let (data, stop) = (tempfile::tempdir().unwrap(), CancellationToken::new());
+        let book = Arc::new(Book::new(data.path(), vec![[1; 32]]));
+        book.write(&NAME, note("own", 100, false));
+        stop.cancel();
+        book.save_changes(stop).await;
+        let own = Book::new(data.path(), vec![[2; 32]]).find(&NAME).own;
+        assert!(own.is_some_and(|own| own.text == "own" && own.age.as_secs() >= 100));
+    }
+
+    #[test]
+    fn the_file_keeps_its_format() {
+        let data = tempfile::tempdir().unwrap();
+        let file = format!(
+            r#"[{{"name":"{}","own":true,"text":"a","label":"b","unix_ms":1,"travels":false}}]"#,
+            "07".repeat(32)
+        );
+        for (file, expected) in [(file.as_str(), "a"), ("[{", "")] {
+            std::fs::write(data.path().join(FILE), file).unwrap();
+            let found = Book::new(data.path(), vec![[1; 32]]).find(&NAME);
+            assert_eq!(text(found.own), expected);
+        }
+    }
+}

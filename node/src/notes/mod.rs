@@ -1,0 +1,66 @@
+//! Short texts that outlast a source's outage, such as the digest that a tag had.
+//!
+//! A note has a name within a *topic*, which is a URL. Its writer keeps it, and may send it to the topic's *keepers*:
+//! the first members in an order that follows from the topic. Names travel only as hashes under the cluster key. Of two
+//! notes with one name, the younger counts. Notes are hints: they are lost when their writers and keepers are.
+
+pub(crate) mod book;
+
+use std::time::Duration;
+
+/// The longest text and label of a note. A longer note is not kept.
+pub const MAX_NOTE_BYTES: usize = 1024;
+
+/// One note.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Note {
+    /// What it says.
+    pub text: String,
+    /// Further words, which never leave the host.
+    pub label: String,
+    /// How long ago its text was learned.
+    pub age: Duration,
+    /// Whether members may read its text.
+    pub travels: bool,
+}
+
+impl Note {
+    /// A note for this host alone, of something that was just learned.
+    pub const fn new(text: String) -> Self {
+        Self {
+            text,
+            label: String::new(),
+            age: Duration::ZERO,
+            travels: false,
+        }
+    }
+}
+
+/// The notes of one name.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Found {
+    /// The one that this host wrote.
+    pub own: Option<Note>,
+    /// The youngest of all.
+    pub youngest: Option<Note>,
+}
+
+impl Found {
+    pub(crate) fn add(&mut self, note: Note) {
+        if self.youngest.as_ref().is_none_or(|had| note.age < had.age) {
+            self.youngest = Some(note);
+        }
+    }
+}
+
+/// Which members are asked for notes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Reach {
+    /// The topic's keepers.
+    Keepers,
+    /// Further members too, if the keepers have nothing.
+    Wide,
+}

@@ -1,0 +1,218 @@
+//! Exchanges [notes](crate::notes) with members.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dfnode_api::principal::Principal;
+use dfnode_gossip::Member;
+use dfnode_transport::Transport;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, timeout_at};
+use url::Url;
+
+use super::cluster::ask;
+use super::dispatch::Operations;
+use super::operation::{Call, OpError};
+use crate::driver::Command;
+use crate::notes::book::{Name, from_hex, to_hex};
+use crate::notes::{Found, Note, Reach};
+
+/// How many members keep a topic's notes.
+const KEEPERS: usize = 4;
+/// How many members a wide search asks at most.
+const MAX_SEARCHED: usize = 64;
+/// The limit on notes in one request or reply.
+const MAX_BATCH: usize = 24;
+/// How long members have to reply.
+const TIMEOUT: Duration = Duration::from_secs(3);
+/// How long the others have to reply with a younger note, once one of each name is found.
+const LATE_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Asks a member for the notes with these ids.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct FindNotes(Vec<String>);
+
+/// Asks a member to keep notes.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct KeepNotes(Vec<SentNote>);
+
+/// A note as it travels.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct SentNote {
+    id: String,
+    text: String,
+    age_ms: u64,
+}
+
+impl SentNote {
+    fn of(id: String, note: Note) -> Self {
+        let age_ms = u64::try_from(note.age.as_millis()).unwrap_or(u64::MAX);
+        let text = note.text;
+        Self { id, text, age_ms }
+    }
+
+    fn note(self) -> Note {
+        Note {
+            age: Duration::from_millis(self.age_ms),
+            travels: true,
+            ..Note::new(self.text)
+        }
+    }
+}
+
+pub(super) fn find_here(
+    node: Arc<Operations>,
+    _: Principal,
+    FindNotes(ids): FindNotes,
+) -> impl Future<Output = Result<Vec<SentNote>, OpError>> {
+    let found = ids.into_iter().filter_map(move |id| {
+        let found = node.notes.for_member(&from_hex(&id)?)?;
+        Some(SentNote::of(id, found))
+    });
+    std::future::ready(Ok(found.take(MAX_BATCH).collect()))
+}
+
+pub(super) fn keep_here(
+    node: Arc<Operations>,
+    _: Principal,
+    KeepNotes(notes): KeepNotes,
+) -> impl Future<Output = Result<(), OpError>> {
+    let notes = notes.into_iter().take(MAX_BATCH);
+    let notes = notes.filter_map(|sent| Some((from_hex(&sent.id)?, sent.note())));
+    notes.for_each(move |(id, note)| node.notes.keep(id, note));
+    std::future::ready(Ok(()))
+}
+
+/// The notes of one topic, and the members in its order.
+pub(crate) struct Topic<'a> {
+    node: &'a Operations,
+    hash: [u8; 32],
+    transport: Option<Transport>,
+    members: Vec<Member>,
+}
+
+impl<'a> Topic<'a> {
+    /// A host-local URL is another topic on every host.
+    pub(crate) async fn of(node: &'a Operations, url: &Url) -> Self {
+        let mut text = url.to_string();
+        if node.host_local.is_any_here(std::slice::from_ref(url)).await {
+            text = node.host_local.tag(&text);
+        }
+        let hash = blake3::derive_key("dfnode 1 topic of notes", text.as_bytes());
+        let view = node.ask_driver(Command::ClusterView).await.ok();
+        let (transport, members) = view.map(|view| (view.transport, view.members)).unzip();
+        let mut members = members.unwrap_or_default();
+        let rank = |member: &Member| *blake3::keyed_hash(&hash, member.peer.as_bytes()).as_bytes();
+        members.sort_by_cached_key(rank);
+        members.truncate(MAX_SEARCHED);
+        Self {
+            node,
+            hash,
+            transport,
+            members,
+        }
+    }
+
+    fn name(&self, name: &str) -> Name {
+        blake3::keyed_hash(&self.hash, name.as_bytes()).into()
+    }
+
+    /// Returns the notes of each name.
+    pub(crate) async fn find(&self, names: &[String], reach: Reach) -> Vec<Found> {
+        let names: Vec<_> = names.iter().map(|name| self.name(name)).collect();
+        let mut found: Vec<_> = names
+            .iter()
+            .map(|name| self.node.notes.find(name))
+            .collect();
+        let (keepers, others) = self.members.split_at(KEEPERS.min(self.members.len()));
+        for (names, found) in names.chunks(MAX_BATCH).zip(found.chunks_mut(MAX_BATCH)) {
+            self.search(keepers, names, found).await;
+            if reach == Reach::Wide && !is_whole(found) {
+                self.search(others, names, found).await;
+            }
+        }
+        found
+    }
+
+    async fn search(&self, members: &[Member], names: &[Name], found: &mut [Found]) {
+        let mut places = BTreeMap::new();
+        for (place, name) in names.iter().enumerate() {
+            places.extend(self.node.notes.ids(name).map(|id| (to_hex(&id), place)));
+        }
+        let request = FindNotes(places.keys().cloned().collect());
+        let (Some(transport), Ok(call)) = (&self.transport, Call::of(&request)) else {
+            return;
+        };
+        let mut deadline = Instant::now() + TIMEOUT;
+        let mut replies = FuturesUnordered::new();
+        for member in members {
+            replies.push(ask::<FindNotes>(transport, member.clone(), &call, deadline).boxed());
+        }
+        loop {
+            if is_whole(found) {
+                deadline = deadline.min(Instant::now() + LATE_TIMEOUT);
+            }
+            let Ok(Some(host)) = timeout_at(deadline, replies.next()).await else {
+                return;
+            };
+            for sent in host.reply.unwrap_or_default() {
+                if let Some(place) = places.get(&sent.id) {
+                    found[*place].add(sent.note());
+                }
+            }
+        }
+    }
+
+    /// Writes this host's notes, and sends the keepers those that travel and have no age yet.
+    pub(crate) async fn write(&self, notes: Vec<(String, Note)>) {
+        let mut news = Vec::new();
+        for (name, note) in notes {
+            let name = self.name(&name);
+            let id = self.node.notes.ids(&name).next();
+            if let Some(id) = id.filter(|_| note.travels && note.age.is_zero()) {
+                news.push(SentNote::of(to_hex(&id), note.clone()));
+            }
+            self.node.notes.write(&name, note);
+        }
+        for batch in news.chunks(MAX_BATCH) {
+            let call = Call::of(&KeepNotes(batch.to_vec()));
+            let (Some(transport), Ok(call)) = (&self.transport, call) else {
+                return;
+            };
+            let (deadline, mut asks) = (Instant::now() + TIMEOUT, Vec::new());
+            for member in self.members.iter().take(KEEPERS) {
+                asks.push(ask::<KeepNotes>(transport, member.clone(), &call, deadline).boxed());
+            }
+            futures::future::join_all(asks).await;
+        }
+    }
+}
+
+fn is_whole(found: &[Found]) -> bool {
+    found.iter().all(|found| found.youngest.is_some())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::to_string;
+
+    use super::*;
+
+    #[test]
+    fn requests_keep_their_bytes_and_carry_no_label() {
+        let mut note = Note::new("text".to_owned());
+        (note.label, note.age) = ("secret".to_owned(), Duration::from_secs(2));
+        let keep = KeepNotes(vec![SentNote::of("ab".to_owned(), note)]);
+        assert_eq!(
+            to_string(&Call::of(&keep).unwrap()).unwrap(),
+            r#"{"name":"keep-notes","request":[{"age_ms":2000,"id":"ab","text":"text"}]}"#
+        );
+        assert_eq!(
+            to_string(&Call::of(&FindNotes(vec!["ab".to_owned()])).unwrap()).unwrap(),
+            r#"{"name":"find-notes","request":["ab"]}"#
+        );
+    }
+}
