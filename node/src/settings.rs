@@ -6,13 +6,38 @@
 //! [`Handle::settings`]: crate::Handle::settings
 
 use std::path::PathBuf;
+use std::str::FromStr;
 use std::time::Duration;
 
 use dfnode_base::limits::ByteRate;
 use dfnode_store::StoreConfig;
 use dfnode_transport::discovery::JoinTarget;
+use serde::de::{IntoDeserializer as _, value};
+use serde::{Deserialize, Serialize};
 
 use crate::config::Config;
+
+/// Which images the proxy serves from the cluster while their registry is down.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum OutagePulls {
+    /// None.
+    Off,
+    /// Those that the registry gave without a login. A tag has the digest that this host last resolved.
+    #[default]
+    Public,
+    /// Private ones too, to any client. A tag has the digest that any member last resolved.
+    All,
+}
+
+impl FromStr for OutagePulls {
+    type Err = value::Error;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        Self::deserialize(text.into_deserializer())
+    }
+}
 
 /// Declares [`Settings`]. An entry reads `getter, setter: Type = value at the start;`.
 macro_rules! settings {
@@ -53,6 +78,8 @@ settings! { |config|
     max_age, set_max_age: Duration = config.max_age;
     /// Whether blocks for peers are compressed where the link is the limit. Default: yes.
     compresses, set_compresses: bool = true;
+    /// Which images the proxy serves while their registry is down.
+    outage_pulls, set_outage_pulls: OutagePulls = OutagePulls::Public;
     /// The cache's limits. Unused files beyond them are evicted within seconds. The number of writers stays.
     store, set_store: StoreConfig = config.store.clone();
     /// Whether the cache also shrinks when other programs leave less than its floor free. Default: no.

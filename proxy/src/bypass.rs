@@ -40,6 +40,7 @@ pub(crate) enum Bypass {
     WantsRedirect,
     Response,
     NodeFailed,
+    MirrorLogin,
 }
 
 impl Bypass {
@@ -90,6 +91,10 @@ impl Bypass {
             Self::Response => (
                 "response",
                 "the upstream's response neither identifies the content nor refuses it",
+            ),
+            Self::MirrorLogin => (
+                "mirror-login",
+                "the mirror wants a login, which the engine does not give to the node",
             ),
             Self::NodeFailed => ("node-failed", "the node could not serve the content"),
         };

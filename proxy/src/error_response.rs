@@ -48,6 +48,21 @@ pub(crate) fn forbidden(why: &impl Display) -> Response<Body> {
     error(StatusCode::FORBIDDEN, &why.to_string())
 }
 
+/// Marks the failure of a request that the client may make better by itself.
+#[derive(Clone, Copy)]
+struct LeftToTheClient;
+
+/// Builds the 502 for an upstream that may serve the client, but not the node.
+pub(crate) fn left_to_the_client(what: &str) -> Response<Body> {
+    let mut answer = unreachable(what);
+    answer.extensions_mut().insert(LeftToTheClient);
+    answer
+}
+
+pub(crate) fn is_left_to_the_client(answer: &Response<Body>) -> bool {
+    answer.extensions().get::<LeftToTheClient>().is_some()
+}
+
 /// Builds the 503 for an exceeded connection limit.
 pub(crate) fn too_many_connections() -> Response<Body> {
     error(

@@ -25,6 +25,7 @@ mod intercept;
 mod keyed_lock;
 mod proxy;
 mod pulls;
+mod recent;
 mod registry;
 mod serve;
 mod shared;
@@ -40,6 +41,7 @@ pub use dfnode_node::outbound::{HostPattern, ParseHostError};
 pub use intercept::ca::{Ca, CaError, is_own_certificate};
 pub use proxy::{Proxy, StartError};
 pub use pulls::PullRecord;
+pub use registry::images::{ImagePart, ListImageParts};
 pub use serve::test_image::{TEST_REGISTRY, test_image_name};
 pub use survey::{HostPulls, ShowPulls, SurveyPulls, answer_without_proxy};
 

@@ -20,6 +20,7 @@ use crate::bypass::ListUnshared;
 use crate::config::Config;
 use crate::intercept::ca::{Ca, CaError};
 use crate::registry::base::Base;
+use crate::registry::images::{ImagePart, ListImageParts};
 use crate::shared::ProxyContext;
 use crate::survey;
 use crate::upstream::{Upstream, dial_config};
@@ -132,6 +133,11 @@ impl Proxy {
         let list = move |_, _: ListUnshared| std::future::ready(Ok(bypasses.unshared()));
         shared.node.offer(list);
         survey::answer_for(&shared);
+        let node = Arc::downgrade(&shared);
+        shared.node.offer(move |_, _: ListImageParts| {
+            let notes = node.upgrade().map(|shared| shared.node.own_notes());
+            std::future::ready(Ok(ImagePart::all_of(notes.unwrap_or_default())))
+        });
         let weak = Arc::downgrade(&shared);
         shared
             .node

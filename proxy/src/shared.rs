@@ -25,6 +25,7 @@ use crate::origin::{Authority, Origin};
 use crate::pulls::Pulls;
 use crate::registry::authorization_cache::{AuthorizationCache, Key};
 use crate::registry::base::Base;
+use crate::registry::images::Images;
 use crate::registry::sha512::CorruptBlobs;
 use crate::registry::token_state::Tokens;
 use crate::stats::Stats;
@@ -46,6 +47,7 @@ pub(crate) struct ProxyContext {
     pub(crate) authorizing: KeyedLocks<Key>,
     pub(crate) corrupt_blobs: CorruptBlobs,
     pub(crate) tokens: Tokens,
+    pub(crate) images: Images,
     pub(crate) rules: watch::Sender<Vec<Rule>>,
     pub(crate) prefetch: bool,
     pub(crate) timeouts: Timeouts,
@@ -99,6 +101,7 @@ impl ProxyContext {
             authorizing: KeyedLocks::default(),
             corrupt_blobs: CorruptBlobs::default(),
             tokens: Tokens::new(),
+            images: Images::new(),
             rules: watch::Sender::new(config.rules),
             prefetch: config.prefetch,
             timeouts: config.timeouts,

@@ -16,6 +16,7 @@ dfnode_node::counters! {
         fallback_bytes: "proxy_fallback_bytes" => "Bytes read from upstreams during failover",
         authorisations: "proxy_authorisations" => "Authorization checks sent to upstreams",
         refusals: "proxy_refusals" => "Authorization checks that were refused",
+        outage_responses: "proxy_outage_responses" => "Responses given in the place of a registry that is down or busy",
         tokens_shared: "proxy_tokens_shared" => "Token requests that waited for the answer to an identical one",
         connection_logins: "proxy_connection_logins" => "Requests relayed unshared because of an NTLM or Negotiate login",
     }

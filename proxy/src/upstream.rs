@@ -4,15 +4,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_http::Http2Link;
+use dfnode_node::outbound::lookup::LookupError;
 use dfnode_node::outbound::{
     DialConfig, DialError, Dialer, HttpClient, HttpError, Stream, TlsTrust,
 };
 use hyper::body::Incoming;
-use hyper::{HeaderMap, Request, Response};
+use hyper::{HeaderMap, Request, Response, StatusCode};
 use tokio::time::timeout;
 
 use crate::body::Body;
 use crate::origin::{Authority, Origin, Scheme};
+use crate::recent::Recent;
 
 pub(crate) use dfnode_node::outbound::copy;
 
@@ -23,6 +25,9 @@ const LOOKUP_LIMIT: Duration = Duration::from_secs(9);
 const OPEN_LIMIT: Duration = Duration::from_secs(12);
 /// How long a pod's request waits for the addresses of its upstream. The cache may serve it without them.
 const CHECK_LIMIT: Duration = Duration::from_secs(1);
+/// For this long after a timeout, an upstream gets only [`SHORT_LIMIT`], unless it responds.
+const TIMED_OUT_AGE: Duration = Duration::from_mins(1);
+const SHORT_LIMIT: Duration = Duration::from_secs(1);
 
 /// Why an upstream request failed.
 #[derive(Debug, thiserror::Error)]
@@ -35,6 +40,8 @@ pub(crate) enum UpstreamError {
     Broken(String),
     #[error("{0} does not answer in time")]
     Silent(String),
+    #[error("{0} is down or busy")]
+    Down(String),
 }
 
 impl UpstreamError {
@@ -45,13 +52,51 @@ impl UpstreamError {
 
     /// Whether no connection came about, so that another request would fail too.
     pub(crate) fn is_unreachable(&self) -> bool {
-        matches!(self, Self::Dial(_) | Self::Http(HttpError::Dial(_))) && !self.is_forbidden()
+        matches!(
+            self,
+            Self::Dial(_) | Self::Http(HttpError::Dial(_)) | Self::Down(_)
+        ) && !self.is_forbidden()
     }
 
     /// Whether pods may not reach the upstream. That is no outage.
     pub(crate) fn is_forbidden(&self) -> bool {
         matches!(self, Self::Dial(error) | Self::Http(HttpError::Dial(error)) if error.is_forbidden())
     }
+
+    /// Whether the node rejects the upstream's certificate.
+    pub(crate) fn is_untrusted(&self) -> bool {
+        matches!(self, Self::Http(HttpError::Tls(error)) if error.is_untrusted())
+    }
+
+    /// Whether the upstream is down, and not merely unusable for this node.
+    pub(crate) fn is_outage(&self) -> bool {
+        match self {
+            Self::Dial(error) | Self::Http(HttpError::Dial(error)) => {
+                !error.is_final() && !matches!(error, DialError::Loop(_))
+            }
+            Self::Http(HttpError::Tls(error)) => !error.is_final(),
+            Self::Http(HttpError::Broken { .. }) | Self::Silent(_) | Self::Down(_) => true,
+            Self::Http(HttpError::NoHost | HttpError::WantsCertificate(_)) | Self::Broken(_) => {
+                false
+            }
+        }
+    }
+
+    const fn is_timeout(&self) -> bool {
+        match self {
+            Self::Dial(error) | Self::Http(HttpError::Dial(error)) => matches!(
+                error,
+                DialError::Silent(..) | DialError::Unknown(_, LookupError::Silent(_))
+            ),
+            Self::Silent(_) => true,
+            Self::Http(_) | Self::Broken(_) | Self::Down(_) => false,
+        }
+    }
+}
+
+/// Whether a status says that the upstream is down or busy.
+pub(crate) fn is_unavailable(status: StatusCode) -> bool {
+    status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS
 }
 
 /// Returns the default dial settings for upstreams.
@@ -66,12 +111,14 @@ pub(crate) fn dial_config() -> DialConfig {
 #[derive(Debug, Clone)]
 pub(crate) struct Upstream {
     client: HttpClient,
+    timed_out: Arc<Recent<Authority>>,
 }
 
 impl Upstream {
     pub(crate) fn new(dialer: Arc<Dialer>, trust: TlsTrust) -> Self {
         Self {
             client: HttpClient::new(dialer, trust),
+            timed_out: Arc::new(Recent::new(TIMED_OUT_AGE)),
         }
     }
 
@@ -80,13 +127,52 @@ impl Upstream {
         self.client.dialer().check(origin, CHECK_LIMIT).await
     }
 
+    /// How long to wait for `authority`, which is the `usual` time unless it has timed out lately.
+    pub(crate) fn patience(&self, authority: &Authority, usual: Duration) -> Duration {
+        let short = self
+            .timed_out
+            .get(authority)
+            .map(|()| usual.min(SHORT_LIMIT));
+        short.unwrap_or(usual)
+    }
+
+    /// Missing the short limit prolongs nothing, so a slow upstream gets its usual time again.
+    pub(crate) fn note_timeout(&self, authority: &Authority) {
+        if !self.timed_out.has(authority) {
+            self.timed_out.insert(authority.clone(), ());
+        }
+    }
+
+    /// Waits for a connection, only briefly if `authority` has timed out lately.
+    async fn connect<T>(
+        &self,
+        authority: &Authority,
+        limit: Duration,
+        connecting: impl Future<Output = Result<T, impl Into<UpstreamError>>>,
+    ) -> Result<T, UpstreamError> {
+        let connected = match timeout(self.patience(authority, limit), connecting).await {
+            Ok(connected) => connected.map_err(Into::into),
+            Err(_) => Err(UpstreamError::Dial(DialError::Silent(
+                authority.to_string(),
+                self.patience(authority, limit),
+            ))),
+        };
+        if connected.as_ref().is_err_and(UpstreamError::is_timeout) {
+            self.note_timeout(authority);
+        }
+        connected
+    }
+
     /// Opens a raw byte stream to `authority` for a CONNECT with these headers.
     pub(crate) async fn tunnel(
         &self,
         authority: &Authority,
         client: &HeaderMap,
     ) -> Result<Stream, UpstreamError> {
-        Ok(self.client.tunnel(authority, client).await?)
+        let opening = Box::pin(self.client.tunnel(authority, client));
+        let stream = self.connect(authority, Duration::MAX, opening).await?;
+        self.timed_out.remove(authority);
+        Ok(stream)
     }
 
     /// Checks that `authority` serves TLS with a trusted certificate, and pools the connection.
@@ -95,9 +181,8 @@ impl Upstream {
             scheme: Scheme::Https,
             authority: authority.clone(),
         };
-        let opened = timeout(OPEN_LIMIT, self.client.open(&origin)).await;
-        let opened = opened.map_err(|_| UpstreamError::Silent(authority.to_string()))?;
-        Ok(opened?)
+        let opening = Box::pin(self.client.open(&origin));
+        self.connect(authority, OPEN_LIMIT, opening).await
     }
 
     /// Sends a request whose URI is absolute, over its [`Http2Link`] if it has one.
@@ -105,14 +190,59 @@ impl Upstream {
         &self,
         mut request: Request<Body>,
     ) -> Result<Response<Incoming>, UpstreamError> {
-        Ok(match request.extensions_mut().remove::<Http2Link>() {
-            Some(link) => Box::pin(link.send(&self.client, request)).await?,
-            None => self.client.send(request).await?,
-        })
+        let origin = Origin::of_uri(request.uri()).ok_or(HttpError::NoHost)?;
+        let host = &origin.authority;
+        if self.timed_out.has(host) {
+            let opening = Box::pin(self.client.open(&origin));
+            let opened = self.connect(host, SHORT_LIMIT, opening).await;
+            if let Some(error) = opened.err().filter(UpstreamError::is_unreachable) {
+                return Err(error);
+            }
+        }
+        let sent = match request.extensions_mut().remove::<Http2Link>() {
+            Some(link) => Box::pin(link.send(&self.client, request)).await,
+            None => self.client.send(request).await,
+        };
+        let sent = sent.map_err(UpstreamError::from);
+        match &sent {
+            Ok(_) => self.timed_out.remove(host),
+            Err(error) if error.is_timeout() => self.note_timeout(host),
+            Err(_) => {}
+        }
+        sent
     }
 }
 
 /// Copies a request's head, for use after its body has been moved.
 pub(crate) fn head<B>(request: &Request<B>) -> Request<()> {
     copy(request).map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::{Instant, advance};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_timeout_shortens_the_wait_for_a_while() {
+        let dialer = Arc::new(Dialer::new(dial_config()));
+        let upstream = Upstream::new(dialer, TlsTrust::new([]).unwrap());
+        let host = Authority::parse("silent.example", Some(443)).unwrap();
+        let wait = async || {
+            let (began, never) = (
+                Instant::now(),
+                std::future::pending::<Result<(), DialError>>(),
+            );
+            let error = upstream
+                .connect(&host, OPEN_LIMIT, never)
+                .await
+                .unwrap_err();
+            assert!(error.is_outage());
+            began.elapsed()
+        };
+        assert_eq!([wait().await, wait().await], [OPEN_LIMIT, SHORT_LIMIT]);
+        advance(TIMED_OUT_AGE.saturating_sub(SHORT_LIMIT)).await;
+        assert_eq!(wait().await, OPEN_LIMIT);
+    }
 }

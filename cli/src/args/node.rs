@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use clap::Args;
 use dfnode_node::limits::ByteSize;
 use dfnode_node::outbound::DirectRule;
-use dfnode_node::{Config, Settings};
+use dfnode_node::{Config, OutagePulls, Settings};
 use dfnode_proxy::{HostPattern, Rule};
 use serde::{Deserialize, Serialize};
 use url::Url;
@@ -245,6 +245,17 @@ pub(crate) struct NodeArgs {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) mirror_upstream: Option<Url>,
 
+    /// Which images the cluster serves while their registry is down: `public`, `off`, or `all`, which gives private
+    /// ones to any client and trusts members with tags [default: public]
+    #[arg(
+        long,
+        value_name = "WHICH",
+        env = "DFNODE_OUTAGE_PULLS",
+        help_heading = "Proxy"
+    )]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) outage_pulls: Option<OutagePulls>,
+
     /// An http:// or https:// proxy for reaching sources and registries [default: `http_proxy` and `https_proxy`]
     #[arg(
         long,
@@ -299,6 +310,7 @@ impl NodeArgs {
         "max-age",
         "registry",
         "proxy-rule",
+        "outage-pulls",
         "log-level",
     ];
 
@@ -310,6 +322,7 @@ impl NodeArgs {
             open: Some(false),
             no_compression: Some(false),
             standard_tls: Some(false),
+            outage_pulls: Some(OutagePulls::default()),
             ..Self::default()
         }
     }
@@ -319,6 +332,7 @@ impl NodeArgs {
         let mut settings = Settings::of(config);
         settings.set_compresses(self.no_compression != Some(true));
         settings.set_shrinks_to_floor(self.keep_free.is_some());
+        settings.set_outage_pulls(self.outage_pulls.unwrap_or_default());
         settings
     }
 }

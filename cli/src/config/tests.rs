@@ -130,6 +130,7 @@ fn flags_and_keys_match() {
         registry = ['registry.example']
         proxy-rule = ['^https?://mirror[.]example/']
         prefetch = true
+        outage-pulls = 'all'
         mirror-upstream = 'https://registry.example'
         upstream-proxy = 'http://proxy.example:3128'
         upstream-direct = ['registry.example']

@@ -48,11 +48,18 @@ pub(super) enum TlsErrorKind {
     Broken,
     /// This host rejected the server's certificate or handshake.
     Untrusted,
+    /// The server does not speak TLS.
+    Plain,
     /// The server supports none of the offered TLS parameters.
     Incompatible,
 }
 
 impl TlsError {
+    /// Whether this host rejected the server's certificate or handshake.
+    pub fn is_untrusted(&self) -> bool {
+        self.kind == TlsErrorKind::Untrusted
+    }
+
     /// Whether a retry would fail the same way.
     pub fn is_final(&self) -> bool {
         self.kind != TlsErrorKind::Broken
@@ -222,6 +229,8 @@ fn kind_of(error: &Error) -> TlsErrorKind {
     );
     if has_nothing_in_common {
         TlsErrorKind::Incompatible
+    } else if matches!(error, Error::InvalidMessage(_)) {
+        TlsErrorKind::Plain
     } else {
         TlsErrorKind::Untrusted
     }

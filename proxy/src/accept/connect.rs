@@ -17,7 +17,7 @@ use crate::intercept::leaf::LeafCache;
 use crate::intercept::probe;
 use crate::origin::{Authority, Origin, Scheme};
 use crate::serve::test_image::TEST_REGISTRY;
-use crate::serve::tunnel;
+use crate::serve::{outage, tunnel};
 use crate::shared::ProxyContext;
 use crate::upstream::UpstreamError;
 
@@ -132,8 +132,15 @@ async fn obstacle(
     if verdict.is_some() && hosts.has_recent_handshake(target) {
         return Ok(None);
     }
+    let origin = Origin {
+        scheme: Scheme::Https,
+        authority: target.clone(),
+    };
     match shared.upstream.handshake(target).await {
         Ok(()) => hosts.record_handshake(target.clone()),
+        Err(error) if error.is_outage() && Box::pin(outage::has_notes(shared, &origin)).await => {
+            return Ok(None);
+        }
         Err(error) if error.is_tls() => {
             debug!(host = %target, %error, "cannot intercept");
             if verdict.is_some() {
@@ -155,11 +162,10 @@ async fn obstacle(
     if let Some(verdict) = hosts.verdict(target) {
         return Ok(unless_registry(verdict));
     }
-    let origin = Origin {
-        scheme: Scheme::Https,
-        authority: target.clone(),
-    };
-    let verdict = probe::classify(&shared.upstream, &origin).await;
+    let mut verdict = probe::classify(&shared.upstream, &origin).await;
+    if verdict == Verdict::Unclear && Box::pin(outage::has_notes(shared, &origin)).await {
+        verdict = Verdict::Registry;
+    }
     debug!(host = %target, ?verdict, "asked whether it is a registry");
     hosts.set_verdict(target.clone(), verdict);
     Ok(unless_registry(verdict))

@@ -14,7 +14,8 @@ use crate::error_response;
 use crate::origin::Origin;
 use crate::pulls;
 use crate::registry::path::{self, ContentPath};
-use crate::serve::{blob, file, manifest, relay, test_image, token};
+use crate::serve::outage::HasAlternative;
+use crate::serve::{blob, file, lookup, manifest, relay, test_image, token};
 use crate::shared::ProxyContext;
 use crate::upstream::head;
 
@@ -73,14 +74,20 @@ async fn route(
     if is_theirs && shared.tokens.is_realm(origin, request.uri().path()) {
         return token::serve(shared, origin, request).await;
     }
-    let why = if request.method() == Method::GET && request.body().is_end_stream() {
-        let head = for_sharing(&request);
-        match share(shared, origin, &head, is_theirs).await {
-            Ok(answer) => return answer,
-            Err(why) => why,
+    let is_simple = request.body().is_end_stream();
+    let is_theirs_alone = is_theirs && relay::protocol(request.headers()).is_none();
+    let why = match is_simple.then(|| for_sharing(&request)) {
+        Some(question) if is_theirs_alone && lookup::takes(&question) => {
+            let original = request.map(drop);
+            return Box::pin(lookup::serve(shared, origin, &question, &original)).await;
         }
-    } else {
-        Bypass::NoContent
+        Some(head) if head.method() == Method::GET => {
+            match share(shared, origin, &head, is_theirs).await {
+                Ok(answer) => return answer,
+                Err(why) => why,
+            }
+        }
+        Some(_) | None => Bypass::NoContent,
     };
     // Registries need no HTTP/2, and their requests share the pooled connections.
     let may_need_http2 =
@@ -110,7 +117,7 @@ async fn share(
     }
 }
 
-/// The head of a GET, without the headers that are addressed to a proxy.
+/// The head of a request, without the headers that are addressed to a proxy.
 fn for_sharing(request: &Request<Body>) -> Request<()> {
     let mut head = head(request);
     relay::strip(head.headers_mut());
@@ -118,6 +125,9 @@ fn for_sharing(request: &Request<Body>) -> Request<()> {
     for name in names.filter(|name| *name == CONTENT_LENGTH || name.as_str().starts_with(DRAGONFLY))
     {
         head.headers_mut().remove(name);
+    }
+    if let Some(alternative) = request.extensions().get::<HasAlternative>() {
+        head.extensions_mut().insert(*alternative);
     }
     head
 }

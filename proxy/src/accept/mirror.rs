@@ -2,19 +2,29 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
+use dfnode_node::outbound::ConnectionLogins;
+use hyper::body::Body as _;
 use hyper::header::{HOST, HeaderMap, HeaderValue, ORIGIN};
-use hyper::{Request, Response, StatusCode, Uri};
+use hyper::{Method, Request, Response, StatusCode, Uri};
+use tokio::time::timeout;
 use url::{Url, form_urlencoded};
 
-use crate::accept::exchange;
 use crate::accept::mirror_links::Links;
+use crate::accept::{exchange, mirror_chain};
 use crate::body::Body;
+use crate::bypass::Bypass;
 use crate::error_response;
 use crate::origin::{Authority, Origin, Scheme};
 use crate::registry::base::Base;
+use crate::serve::outage::HasAlternative;
+use crate::serve::relay;
 use crate::shared::ProxyContext;
+use crate::upstream::{copy, head};
 
+/// How long a server on loopback has to show that it speaks TLS. One that does not may wait for a line's end.
+const LOCAL_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Aliases of Docker Hub, and its registry host.
 const HUB_NAMES: &[&str] = &["docker.io", "index.docker.io", "registry.hub.docker.com"];
 const HUB: &str = "registry-1.docker.io";
@@ -49,53 +59,152 @@ pub(crate) async fn serve(
             "this is a proxy; its status page is elsewhere (dfnode status)",
         );
     }
-    let (namespace, query) = split(uri.query().unwrap_or_default());
-    // Only containerd names the registry.
-    let fallback = namespace.is_some().then_some(exchange::HasFallback);
-    let base = match (named, &namespace) {
-        (Some(url), _) => base_of(&url),
+    let (namespace, _) = split(uri.query().unwrap_or_default());
+    let base = match (&named, &namespace) {
+        (Some(url), _) => base_of(url),
         (None, Some(namespace)) => upstream_of(namespace).map(|origin| Base {
             origin,
             prefix: String::new(),
         }),
         (None, None) => Some(shared.mirror.clone()),
     };
-    let Some(Base { origin, prefix }) = base else {
-        let what = "`ns` or `X-Dragonfly-Registry` names no registry";
+    let (Some(base), Some(mirrors)) = (base, mirror_chain::take(request.headers_mut())) else {
+        let what = "`ns`, `X-Dragonfly-Registry` or `X-Dfnode-Mirror` names no registry";
         return error_response::error(StatusCode::NOT_FOUND, what);
     };
-    let separator = if query.is_empty() { "" } else { "?" };
-    let path = format!("{prefix}{}{separator}{query}", uri.path());
-    let (Some(asked), Ok(path)) = (origin.url(&path), path.parse::<Uri>()) else {
-        return error_response::error(StatusCode::BAD_REQUEST, "the path is invalid");
-    };
-    *request.uri_mut() = path;
     request.headers_mut().remove(HOST);
-    if let Some(fallback) = fallback {
-        request.extensions_mut().insert(fallback);
-    }
-    let mut answer = exchange::serve(shared, &origin, request).await;
-    let links = Links {
-        asked,
-        prefix,
-        namespace,
+    // Only containerd names the registry.
+    let has_fallback = namespace.is_some();
+    let registry = Registry {
+        guesses_scheme: has_fallback && named.is_none() && base.origin.scheme == Scheme::Http,
+        base,
         mirror,
     };
-    if links.translate(answer.headers_mut()).is_none() {
-        shared.stats.failures.add(1);
-        let what = format!(
-            "{} refers to an invalid URL, or to this mirror",
-            origin.authority
+    let is_read =
+        matches!(*request.method(), Method::GET | Method::HEAD) && request.body().is_end_stream();
+    let mut answer = if is_read {
+        let (asked, logins) = (
+            head(&request),
+            request.extensions().get::<ConnectionLogins>().cloned(),
         );
-        answer = error_response::unreachable(&what);
-    }
-    if answer.status() == StatusCode::BAD_GATEWAY {
+        let ask = |alternative| registry.read(shared, &asked, logins.clone(), alternative);
+        Box::pin(mirror_chain::serve(shared, &mirrors, &asked, ask)).await
+    } else {
+        registry
+            .ask(shared, &registry.origin(shared), request)
+            .await
+    };
+    if has_fallback && error_response::is_left_to_the_client(&answer) {
+        // containerd would report any other status in the place of the registry's own response.
+        *answer.status_mut() = StatusCode::NOT_FOUND;
+    } else if answer.status() == StatusCode::BAD_GATEWAY {
         // Clients fall back to the registry sooner on a 503.
-        let (mut head, body) = answer.into_parts();
-        head.status = StatusCode::SERVICE_UNAVAILABLE;
-        return Response::from_parts(head, body);
+        *answer.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
     }
     answer
+}
+
+/// The registry that a request to the mirror means.
+struct Registry {
+    base: Base,
+    /// Whether it is on loopback, where engines try both TLS and plain HTTP.
+    guesses_scheme: bool,
+    /// The address by which the client knows the mirror.
+    mirror: Option<Authority>,
+}
+
+impl Registry {
+    fn origin(&self, shared: &ProxyContext) -> Origin {
+        let mut origin = self.base.origin.clone();
+        if self.guesses_scheme && shared.hosts.has_recent_handshake(&origin.authority) {
+            origin.scheme = Scheme::Https;
+        }
+        origin
+    }
+
+    /// Sends a request without a body, and again with TLS if the server turns out to need that.
+    async fn read(
+        &self,
+        shared: &Arc<ProxyContext>,
+        request: &Request<()>,
+        logins: Option<ConnectionLogins>,
+        alternative: Option<HasAlternative>,
+    ) -> Response<Body> {
+        let request = || {
+            let mut request = copy(request);
+            if let Some(logins) = &logins {
+                request.extensions_mut().insert(logins.clone());
+            }
+            if let Some(alternative) = alternative {
+                request.extensions_mut().insert(alternative);
+            }
+            request
+        };
+        let origin = self.origin(shared);
+        let answer = self.ask(shared, &origin, request()).await;
+        let may_need_tls = matches!(
+            answer.status(),
+            StatusCode::BAD_REQUEST | StatusCode::BAD_GATEWAY
+        );
+        if !(may_need_tls && self.guesses_scheme && origin.scheme == Scheme::Http) {
+            return answer;
+        }
+        let shaking = shared.upstream.handshake(&origin.authority);
+        match timeout(LOCAL_HANDSHAKE_TIMEOUT, shaking).await {
+            Ok(Ok(())) => shared.hosts.record_handshake(origin.authority),
+            Ok(Err(error)) if error.is_untrusted() => {
+                shared
+                    .bypasses
+                    .add(&origin.authority, Bypass::UntrustedHost);
+                return relay::failure(shared, &error);
+            }
+            Ok(Err(_)) | Err(_) => return answer,
+        }
+        self.ask(shared, &self.origin(shared), request()).await
+    }
+
+    async fn ask(
+        &self,
+        shared: &Arc<ProxyContext>,
+        origin: &Origin,
+        mut request: Request<Body>,
+    ) -> Response<Body> {
+        let whole = request.uri().query().unwrap_or_default();
+        let (namespace, mut query) = split(whole);
+        // A server that stands for other registries must learn which one is meant.
+        let meant = namespace.as_deref().and_then(upstream_of);
+        if meant.is_some_and(|meant| meant.authority.host() != origin.authority.host()) {
+            whole.clone_into(&mut query);
+        }
+        let separator = if query.is_empty() { "" } else { "?" };
+        let path = format!(
+            "{}{}{separator}{query}",
+            self.base.prefix,
+            request.uri().path()
+        );
+        let (Some(asked), Ok(path)) = (origin.url(&path), path.parse::<Uri>()) else {
+            return error_response::error(StatusCode::BAD_REQUEST, "the path is invalid");
+        };
+        *request.uri_mut() = path;
+        if namespace.is_some() {
+            request.extensions_mut().insert(exchange::HasFallback);
+        }
+        let mut answer = Box::pin(exchange::serve(shared, origin, request)).await;
+        let links = Links {
+            asked,
+            prefix: Some(self.base.prefix.clone()),
+            namespace,
+            mirror: self.mirror.clone(),
+        };
+        if links.translate(answer.headers_mut()).is_none() {
+            shared.stats.failures.add(1);
+            let host = &origin.authority;
+            return error_response::unreachable(&format!(
+                "{host} refers to an invalid URL, or to this mirror"
+            ));
+        }
+        answer
+    }
 }
 
 /// Splits a query into the value of `ns` and the other parameters.

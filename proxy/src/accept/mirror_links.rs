@@ -30,8 +30,8 @@ fn pattern(text: &str) -> Regex {
 pub(crate) struct Links {
     /// The URL that the registry is asked for.
     pub(crate) asked: Url,
-    /// The beginning of its path that the client does not see.
-    pub(crate) prefix: String,
+    /// The beginning of its path that the client does not see. Without one, no URL leads through the mirror.
+    pub(crate) prefix: Option<String>,
     /// The client's value of `ns`.
     pub(crate) namespace: Option<String>,
     /// The address by which the client knows the mirror.
@@ -39,6 +39,16 @@ pub(crate) struct Links {
 }
 
 impl Links {
+    /// For a response of another server than the registry.
+    pub(crate) const fn absolute(asked: Url) -> Self {
+        Self {
+            asked,
+            prefix: None,
+            namespace: None,
+            mirror: None,
+        }
+    }
+
     /// Rewrites the URLs in `headers`. Returns `None` if one is invalid or names the mirror itself.
     pub(crate) fn translate(&self, headers: &mut HeaderMap) -> Option<()> {
         for (name, urls) in [
@@ -91,7 +101,11 @@ impl Links {
             // A signature may cover the exact bytes.
             return Some(reference.to_owned());
         }
-        let path = target.path().strip_prefix(&self.prefix).unwrap_or_default();
+        let path = self
+            .prefix
+            .as_ref()
+            .and_then(|prefix| target.path().strip_prefix(prefix));
+        let path = path.unwrap_or_default();
         if !may_use_mirror || target.origin() != self.asked.origin() || !path.starts_with("/v2/") {
             return Some(target.into());
         }
@@ -118,7 +132,7 @@ mod tests {
     fn translated(namespace: Option<&str>, name: &'static str, value: &str) -> Option<String> {
         let links = Links {
             asked: "https://r.example/v2/a/tags/list?n=1".parse().ok()?,
-            prefix: String::new(),
+            prefix: Some(String::new()),
             namespace: namespace.map(str::to_owned),
             mirror: Authority::parse("127.0.0.1:65001", None),
         };
@@ -154,7 +168,7 @@ mod tests {
     fn the_upstreams_prefix_stays_hidden() {
         let links = Links {
             asked: "https://r.example/hub/v2/a/tags/list".parse().unwrap(),
-            prefix: "/hub".to_owned(),
+            prefix: Some("/hub".to_owned()),
             namespace: None,
             mirror: None,
         };

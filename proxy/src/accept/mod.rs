@@ -6,5 +6,6 @@ pub(crate) mod exchange;
 mod half_close;
 mod intercepted;
 pub(crate) mod mirror;
-pub(crate) mod mirror_links;
+pub(crate) mod mirror_chain;
+mod mirror_links;
 pub(crate) mod server;

@@ -1,7 +1,5 @@
 //! Tracks which hosts' TLS connections to intercept.
 
-use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use dfnode_node::outbound::HostPattern;
@@ -11,6 +9,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::origin::Authority;
+use crate::recent::Recent;
 
 /// Public registries and their token servers.
 const PUBLIC: &[&str] = &[
@@ -37,8 +36,6 @@ const PUBLIC: &[&str] = &[
 ];
 /// The distribution specification's error codes for denied access.
 const REFUSALS: &[&str] = &["UNAUTHORIZED", "DENIED"];
-/// Maximum number of hosts remembered. The oldest is evicted first.
-const MAX_HOSTS: usize = 4096;
 /// How long a host counts as a non-registry before it is probed again.
 const OTHER_AGE: Duration = Duration::from_hours(1);
 /// The same after a failed probe.
@@ -60,23 +57,23 @@ pub(crate) enum Verdict {
 }
 
 /// Listed registries and cached probe results.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Hosts {
     listed: watch::Sender<Vec<HostPattern>>,
-    known: Mutex<Known>,
-}
-
-#[derive(Debug, Default)]
-struct Known {
-    verdicts: BTreeMap<Authority, (Instant, Verdict)>,
-    certificate_requests: BTreeMap<Authority, Instant>,
-    handshakes: BTreeMap<Authority, Instant>,
+    verdicts: Recent<Authority, (Instant, Verdict)>,
+    certificate_requests: Recent<Authority>,
+    handshakes: Recent<Authority>,
 }
 
 impl Hosts {
     /// Lists the public registries and the hosts in `further`.
     pub(crate) fn new(further: &[HostPattern]) -> Self {
-        let hosts = Self::default();
+        let hosts = Self {
+            listed: watch::Sender::default(),
+            verdicts: Recent::new(Duration::MAX),
+            certificate_requests: Recent::new(CERTIFICATE_AGE),
+            handshakes: Recent::new(HANDSHAKE_AGE),
+        };
         hosts.list(further);
         hosts
     }
@@ -98,21 +95,16 @@ impl Hosts {
 
     /// Whether the host has recently asked for a client's certificate.
     pub(crate) fn wants_certificate(&self, host: &Authority) -> bool {
-        let known = self.lock();
-        let at = known.certificate_requests.get(host);
-        at.is_some_and(|at| at.elapsed() < CERTIFICATE_AGE)
+        self.certificate_requests.has(host)
     }
 
     /// Lists the hosts that have.
     pub(crate) fn wanting_certificates(&self) -> Vec<Authority> {
-        let mut hosts: Vec<Authority> = self.lock().certificate_requests.keys().cloned().collect();
-        hosts.retain(|host| self.wants_certificate(host));
-        hosts
+        self.certificate_requests.keys()
     }
 
     pub(crate) fn record_certificate_request(&self, host: Authority) {
-        let requests = &mut self.lock().certificate_requests;
-        remember(requests, host, Instant::now(), |at| *at);
+        self.certificate_requests.insert(host, ());
     }
 
     /// Returns the host's classification, or `None` if it must be probed.
@@ -120,36 +112,28 @@ impl Hosts {
         if self.is_listed(host) {
             return Some(Verdict::Registry);
         }
-        let known = self.lock();
-        let (at, verdict) = known.verdicts.get(host)?;
+        let (at, verdict) = self.verdicts.get(host)?;
         let is_current = match verdict {
             Verdict::Registry => true,
             Verdict::Other => at.elapsed() < OTHER_AGE,
             Verdict::Unclear => at.elapsed() < UNKNOWN_AGE,
         };
-        is_current.then_some(*verdict)
+        is_current.then_some(verdict)
     }
 
     /// Records a host's classification.
     pub(crate) fn set_verdict(&self, host: Authority, verdict: Verdict) {
-        let entry = (Instant::now(), verdict);
-        remember(&mut self.lock().verdicts, host, entry, |(at, _)| *at);
+        self.verdicts.insert(host, (Instant::now(), verdict));
     }
 
     /// Whether a TLS handshake with the host succeeded recently.
     pub(crate) fn has_recent_handshake(&self, host: &Authority) -> bool {
-        let known = self.lock();
-        let at = known.handshakes.get(host);
-        at.is_some_and(|at| at.elapsed() < HANDSHAKE_AGE)
+        self.handshakes.has(host)
     }
 
     /// Records a successful TLS handshake.
     pub(crate) fn record_handshake(&self, host: Authority) {
-        remember(&mut self.lock().handshakes, host, Instant::now(), |at| *at);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.handshakes.insert(host, ());
     }
 }
 
@@ -176,21 +160,6 @@ pub(crate) fn is_registry_response(status: StatusCode, body: &[u8]) -> bool {
         StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => is_error(),
         _ => false,
     }
-}
-
-fn remember<T>(
-    map: &mut BTreeMap<Authority, T>,
-    host: Authority,
-    what: T,
-    at: impl Fn(&T) -> Instant,
-) {
-    if map.len() >= MAX_HOSTS && !map.contains_key(&host) {
-        let oldest = map.iter().min_by_key(|(_, what)| at(what));
-        if let Some(oldest) = oldest.map(|(host, _)| host.clone()) {
-            map.remove(&oldest);
-        }
-    }
-    map.insert(host, what);
 }
 
 #[cfg(test)]
@@ -254,14 +223,5 @@ mod tests {
         assert_eq!(hosts.verdict(&host("a")), Some(Verdict::Registry));
         assert_eq!(hosts.verdict(&host("b")), None);
         assert!(!hosts.wants_certificate(&host("a")));
-    }
-
-    #[test]
-    fn clients_cannot_fill_the_memory() {
-        let hosts = Hosts::new(&[]);
-        for number in 0..MAX_HOSTS + 10 {
-            hosts.set_verdict(host(&format!("h{number}")), Verdict::Other);
-        }
-        assert_eq!(hosts.lock().verdicts.len(), MAX_HOSTS);
     }
 }

@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use crate::body;
 use crate::intercept::hosts::{Verdict, is_registry_response};
 use crate::origin::Origin;
-use crate::upstream::Upstream;
+use crate::upstream::{Upstream, is_unavailable};
 
 /// Timeout for the response. A client waits meanwhile.
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -34,8 +34,8 @@ pub(crate) async fn classify(upstream: &Upstream, origin: &Origin) -> Verdict {
     );
     match timeout(TIMEOUT, upstream.send(request)).await {
         Ok(Ok(answer)) if is_registry(answer.headers()) => Verdict::Registry,
-        Ok(Ok(answer)) => classify_by_body(answer).await,
-        Ok(Err(_)) | Err(_) => Verdict::Unclear,
+        Ok(Ok(answer)) if !is_unavailable(answer.status()) => classify_by_body(answer).await,
+        Ok(_) | Err(_) => Verdict::Unclear,
     }
 }
 

@@ -87,15 +87,22 @@ pub(crate) fn check_for_content(headers: &HeaderMap) -> Result<(), Bypass> {
 /// registry by them, so they are part of the authority.
 pub(crate) fn route_of(headers: &HeaderMap) -> String {
     let mut unknown = headers.clone();
-    for name in CREDENTIAL_HEADERS {
-        unknown.remove(name);
-    }
-    unknown.remove("x-forwarded-for");
+    remove_login(&mut unknown);
     if !unknown.keys().any(may_identify) {
         return String::new();
     }
     let key = blake3::derive_key("dfnode 1 unknown headers", &[]);
     format!("#{}", hex::encode(Credential::of(&unknown, &key).0))
+}
+
+/// Removes the known headers that identify a client, and returns whether there were any.
+pub(crate) fn remove_login(headers: &mut HeaderMap) -> bool {
+    let before = headers.len();
+    for name in CREDENTIAL_HEADERS {
+        headers.remove(name);
+    }
+    headers.remove("x-forwarded-for");
+    headers.len() < before
 }
 
 /// Returns the headers that the node may send on this client's behalf.

@@ -3,6 +3,7 @@
 pub(crate) mod authorization_cache;
 pub(crate) mod base;
 pub(crate) mod credential;
+pub(crate) mod images;
 pub(crate) mod path;
 pub(crate) mod sha512;
 pub(crate) mod token_state;

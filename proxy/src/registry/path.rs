@@ -44,6 +44,10 @@ impl<'a> ContentPath<'a> {
         })
     }
 
+    pub(crate) fn is_tag(&self) -> bool {
+        !self.reference.contains(':')
+    }
+
     /// The digest, if the node can name content by it.
     pub(crate) fn digest(&self) -> Option<Digest> {
         let is_sha256 = self.reference.starts_with("sha256:");

@@ -2,21 +2,28 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use bytes::Bytes;
 use dfnode_node::ambient;
 use hyper::Request;
-use hyper::header::{CONNECTION, HeaderMap, HeaderName, TE, USER_AGENT, WWW_AUTHENTICATE};
+use hyper::header::{
+    CONNECTION, HeaderMap, HeaderName, HeaderValue, TE, USER_AGENT, WWW_AUTHENTICATE,
+};
 use tokio::sync::watch;
 use url::Url;
 
 use crate::intercept::hosts::{Hosts, Verdict};
+use crate::keyed_lock::KeyedLocks;
 use crate::origin::{Authority, Origin, Scheme};
+use crate::recent::Recent;
 
 /// Maximum number of token endpoints remembered.
 const MAX_REALMS: usize = 256;
 /// Maximum length of a token endpoint's path.
 const MAX_PATH_BYTES: usize = 512;
+/// How long the node uses an anonymous token: half of the least that a token lasts.
+const ANONYMOUS_AGE: Duration = Duration::from_secs(30);
 /// Headers that do not affect the token.
 const IGNORED_HEADERS: &[HeaderName] = &[CONNECTION, TE, USER_AGENT];
 
@@ -35,6 +42,9 @@ pub(crate) struct Tokens {
     key: [u8; 32],
     realms: Mutex<BTreeSet<(Origin, String)>>,
     in_flight: Mutex<BTreeMap<[u8; 32], Awaited>>,
+    /// The node's own tokens, by registry and repository.
+    pub(crate) anonymous: Recent<(Origin, String), HeaderValue>,
+    pub(crate) fetching: KeyedLocks<(Origin, String)>,
 }
 
 impl Tokens {
@@ -43,6 +53,8 @@ impl Tokens {
             key: ambient::random_bytes(),
             realms: Mutex::default(),
             in_flight: Mutex::default(),
+            anonymous: Recent::new(ANONYMOUS_AGE),
+            fetching: KeyedLocks::default(),
         }
     }
 
@@ -156,9 +168,13 @@ pub(crate) fn realm_of(challenge: &str) -> Option<Url> {
     if !scheme.eq_ignore_ascii_case("bearer") {
         return None;
     }
-    let (_, rest) = rest.split_once("realm=\"")?;
-    let (realm, _) = rest.split_once('"')?;
-    Url::parse(realm).ok()
+    Url::parse(parameter_of(rest, "realm")?).ok()
+}
+
+/// Returns a quoted parameter of a challenge.
+pub(crate) fn parameter_of<'a>(challenge: &'a str, name: &str) -> Option<&'a str> {
+    let (_, rest) = challenge.split_once(&format!("{name}=\""))?;
+    Some(rest.split_once('"')?.0)
 }
 
 /// Whether two hosts are equal or have the same registrable domain, according to the Public Suffix List.

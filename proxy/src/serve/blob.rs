@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dfnode_node::get::GetRequest;
+use dfnode_node::get::{GetRequest, SourcePolicy};
 use dfnode_node::source::{Held, held};
 use hyper::header::{
     ACCEPT, ACCEPT_ENCODING, CONTENT_TYPE, ETAG, HeaderMap, HeaderName, HeaderValue, LOCATION,
@@ -24,12 +24,12 @@ use crate::registry::path::ContentPath;
 use crate::serve::authorize::{self, Verdict};
 use crate::serve::download::{Whole, open, part, set, url_of};
 use crate::serve::failover::Validator;
+use crate::serve::question::DIGEST;
 use crate::serve::range::RequestedRange;
 use crate::serve::{multipart, redirect};
 use crate::shared::ProxyContext;
 use crate::upstream::{copy, head};
 
-pub(crate) const DIGEST: HeaderName = HeaderName::from_static("docker-content-digest");
 const API_VERSION: HeaderName = HeaderName::from_static("docker-distribution-api-version");
 /// The `max-age` of a blob that the node shares by its URL, because it cannot name content by that kind of digest.
 const IMMUTABLE: Duration = Duration::from_hours(365 * 24);
@@ -64,13 +64,15 @@ pub(crate) async fn serve(
     let target = request.uri().path_and_query();
     let target = target.map_or("", |target| target.as_str());
     let authorization = shared.authorizations.key(credential, origin, target);
-    let length = match authorize::check(shared, origin, request, authorization).await {
-        Verdict::Allowed { length } => length,
+    let verdict = authorize::check(shared, origin, request, path, authorization);
+    let (length, source) = match Box::pin(verdict).await {
+        Verdict::Allowed { length } => (length, SourcePolicy::Auto),
+        Verdict::Noted { length } => (length, SourcePolicy::Never),
         Verdict::Denied(answer) => return Ok(*answer),
         Verdict::Unclear => return Err(Bypass::Response),
     };
     let mut get = GetRequest::new(url);
-    get.headers = for_source(headers);
+    (get.headers, get.source) = (for_source(headers), source);
     get.content = path
         .digest()
         .map(|digest| path.content(digest, &get.url, headers));

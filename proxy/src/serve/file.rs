@@ -20,9 +20,9 @@ use crate::bypass::Bypass;
 use crate::error_response;
 use crate::origin::Origin;
 use crate::registry::credential::{check_for_content, for_source, is_plain};
-use crate::serve::authorize;
 use crate::serve::download::{Whole, open, part, url_of};
 use crate::serve::failover::Validator;
+use crate::serve::question;
 use crate::serve::range::RequestedRange;
 use crate::serve::relay;
 use crate::shared::ProxyContext;
@@ -86,7 +86,7 @@ pub(crate) async fn serve(
             if can_be_shared(&answer, wanted)
                 && !varies_on_dropped(answer.headers(), request.headers(), &get) =>
         {
-            (answer.headers().clone(), authorize::length_of(&answer))
+            (answer.headers().clone(), question::length_of(&answer))
         }
         Ok(answer) if answer.status().is_client_error() => return Err(Bypass::Refused),
         // A slow upstream may still answer the original request. The client would wait without a proxy too.
@@ -169,7 +169,7 @@ async fn request_first_byte(
     let (asked, answer) = once().await;
     let is_worth = |answer: &&Response<Body>| {
         answer.status() == StatusCode::PARTIAL_CONTENT
-            && authorize::length_of(answer) >= Some(WORTH_SETTLING_BYTES)
+            && question::length_of(answer) >= Some(WORTH_SETTLING_BYTES)
     };
     let first = answer.as_ref().ok().filter(is_worth);
     match first.and_then(|first| settles_in(first.headers())) {
@@ -249,7 +249,7 @@ fn can_be_shared(answer: &Response<Body>, wanted: RequestedRange) -> bool {
         StatusCode::OK | StatusCode::PARTIAL_CONTENT
     );
     let has_name = strong_etag(headers).is_some() || headers.contains_key(LAST_MODIFIED);
-    let is_whole = wanted == RequestedRange::All && authorize::length_of(answer).is_some();
+    let is_whole = wanted == RequestedRange::All && question::length_of(answer).is_some();
     is_content && (has_name || is_whole) && !headers.contains_key(CONTENT_ENCODING)
 }
 

@@ -47,17 +47,22 @@ pub(crate) async fn relay(
             None => return error_response::too_many_connections(),
         },
     };
-    match send(shared, origin, expect::hold_body(request), upgrade).await {
-        Ok(mut answer) => {
-            answer.extensions_mut().insert(why);
-            finish(shared, answer, client)
-        }
-        Err(error) if error.is_forbidden() => error_response::forbidden(&error),
-        Err(error) => {
-            shared.stats.failures.add(1);
-            error_response::unreachable(&error.to_string())
-        }
+    let answered = send(shared, origin, expect::hold_body(request), upgrade).await;
+    let mut answer = respond(shared, answered, client);
+    answer.extensions_mut().insert(why);
+    answer
+}
+
+/// Counts a request that its upstream did not answer, and tells the client.
+pub(crate) fn failure(shared: &ProxyContext, error: &UpstreamError) -> Response<Body> {
+    if error.is_forbidden() {
+        return error_response::forbidden(error);
     }
+    shared.stats.failures.add(1);
+    if error.is_untrusted() {
+        return error_response::left_to_the_client(&error.to_string());
+    }
+    error_response::unreachable(&error.to_string())
 }
 
 /// Forwards a request without its hop-by-hop headers and returns the response unchanged.
@@ -92,10 +97,14 @@ pub(crate) async fn send(
             .headers
             .insert(CONNECTION, HeaderValue::from_static("upgrade"));
     }
-    let answer = shared
-        .upstream
-        .send(Request::from_parts(parts, request_body))
-        .await?;
+    let request = Request::from_parts(parts, request_body);
+    let answer = shared.upstream.send(request).await.inspect_err(|error| {
+        if error.is_untrusted() {
+            shared
+                .bypasses
+                .add(&origin.authority, Bypass::UntrustedHost);
+        }
+    })?;
     shared.tokens.learn(&shared.hosts, origin, answer.headers());
     Ok(answer.map(body::incoming))
 }
@@ -133,11 +142,15 @@ pub(crate) async fn send_in_time(
 
 /// Prepares the response for the client. For an upgrade, `client` holds the connection and a permit for the tunnel,
 /// because the connection's own permit is released with the request.
-fn finish(
+pub(crate) fn respond(
     shared: &ProxyContext,
-    mut answer: Response<Body>,
+    answered: Result<Response<Body>, UpstreamError>,
     client: Option<(OnUpgrade, OwnedSemaphorePermit)>,
 ) -> Response<Body> {
+    let mut answer = match answered {
+        Ok(answer) => answer,
+        Err(error) => return failure(shared, &error),
+    };
     let protocol = answer.headers().get(UPGRADE).cloned();
     strip(answer.headers_mut());
     if let (StatusCode::SWITCHING_PROTOCOLS, Some((client, permit))) = (answer.status(), client) {

@@ -89,13 +89,13 @@ async fn fetch(
     (head, gather(token, MAX_TOKEN_BYTES).await)
 }
 
-enum Gathered {
+pub(crate) enum Gathered {
     All(Bytes),
     /// The body is too long or failed. Holds the buffered bytes followed by the rest.
     More(Body),
 }
 
-async fn gather(mut body: Body, limit: usize) -> Gathered {
+pub(crate) async fn gather(mut body: Body, limit: usize) -> Gathered {
     let mut seen = BytesMut::new();
     while let Some(frame) = body.frame().await {
         let broken = match frame {

@@ -62,19 +62,19 @@ async fn responses_fail_over_when_the_node_dies() {
 async fn authorized_clients_survive_a_registry_outage() {
     let world = World::start(1).await;
     let registry = world.registry(Kind::default()).await;
+    registry.configure(|kind| kind.reader = Some("Bearer alice".to_owned()));
     let bytes = content(32, 900_000);
-    let digest = registry.put("a", &bytes);
-    let url = registry.blob_url("a", &digest);
-    let host = world.host(0);
-    let client = host.client();
-    assert!(collect(client.get(&url)).await.unwrap().body == bytes);
+    let digest = registry.put("private/a", &bytes);
+    let url = registry.blob_url("private/a", &digest);
+    let client = world.host(0).client();
+    let get = async |login| {
+        let request = client.get(&url).header("authorization", login);
+        collect(request).await.unwrap()
+    };
+    assert!(get("Bearer alice").await.body == bytes);
     registry.stop();
-    assert!(collect(client.get(&url)).await.unwrap().body == bytes);
-    let untrusting_client = client.get(&url).header("authorization", "Bearer bob");
-    assert_eq!(
-        collect(untrusting_client).await.unwrap().status,
-        StatusCode::BAD_GATEWAY
-    );
+    assert!(get("Bearer alice").await.body == bytes);
+    assert_eq!(get("Bearer bob").await.status, StatusCode::BAD_GATEWAY);
 }
 
 #[tokio::test(flavor = "multi_thread")]

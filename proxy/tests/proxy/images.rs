@@ -26,21 +26,48 @@ fn assert_one_copy(registry: &Registry) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_manifest_costs_one_get_for_all_hosts() {
-    let world = World::start(3).await;
+    let world = World::start(6).await;
     let registry = world.registry(Kind::default()).await;
+    registry.configure(|kind| kind.manifest_limit = Some(2));
     let url = |reference: &str| registry.url(&format!("/v2/a/manifests/{reference}"));
     for (version, layer) in (1..).zip(["sha256:01", "sha256:02"]) {
         registry.put_manifest("a", &[layer]);
-        for host in 0..3 {
+        let pull = async |host| {
             let by_tag = world.host(host).get(&url("latest")).await;
             assert!(String::from_utf8_lossy(&by_tag.body).contains(layer));
             assert_eq!(by_tag.headers["content-type"], "application/json");
             let named = digest_of(&by_tag.body);
             assert_eq!(by_tag.headers["docker-content-digest"], named);
             assert_eq!(world.host(host).get(&url(&named)).await.body, by_tag.body);
-        }
+        };
+        futures::future::join_all((0..6).map(pull)).await;
         assert_eq!(registry.counts().manifest_gets.load(SeqCst), version);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ranges_as_nydus_sends_them_are_shared() {
+    let world = World::start(3).await;
+    let registry = world.registry(Kind::default()).await;
+    let bytes = content(670, 3_000_000);
+    let url = registry.blob_url("a", &registry.put("a", &bytes));
+    for host in [0, 1, 2].map(|number| world.host(number)) {
+        for first in [2_000_000, 0, 1_000_000] {
+            let get = host
+                .client()
+                .get(&url)
+                .header("range", format!("bytes={first}-{}", first + 999_999));
+            let get = get
+                .header("x-dragonfly-use-p2p", "true")
+                .header("x-dragonfly-priority", "6");
+            let got = collect(get.header("x-dragonfly-prefetch", "false"))
+                .await
+                .unwrap();
+            assert!(got.body == bytes[first..first + 1_000_000]);
+        }
+        assert_eq!(host.unshared().await, []);
+    }
+    assert!(registry.counts().blob_bytes.load(SeqCst) <= 3_150_000);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -9,6 +9,7 @@ mod faults;
 mod images;
 mod logins;
 mod mirrors;
+mod outages;
 mod passing;
 mod pulls;
 mod registry;

@@ -102,6 +102,16 @@ pub(crate) struct Kind {
     pub(crate) cdn: Option<String>,
     /// The token endpoint in its challenge.
     pub(crate) realm: Option<String>,
+    /// Whether public repositories need a token too.
+    pub(crate) wants_token: bool,
+    /// Whether its token endpoint fails.
+    pub(crate) has_no_tokens: bool,
+    /// How many GETs of manifests it allows.
+    pub(crate) manifest_limit: Option<u64>,
+    /// A further private repository.
+    pub(crate) closed: &'static str,
+    /// The status with which all requests fail.
+    pub(crate) fails: Option<StatusCode>,
     /// Whether it is a CDN, which rejects `Authorization` and requires a signed URL.
     pub(crate) is_cdn: bool,
     /// Whether it authorizes every request and sends zeros.
@@ -374,6 +384,12 @@ async fn answer(shared: &Arc<Shared>, mut request: Request<Incoming>) -> Respons
         ToNodes::Failing => return text(StatusCode::INTERNAL_SERVER_ERROR, "it fails"),
         ToNodes::Quick => kind.stalls = None,
     }
+    if let Some(status) = kind.fails {
+        return text(status, "no registry");
+    }
+    if path == "/token" && kind.has_no_tokens {
+        return text(StatusCode::SERVICE_UNAVAILABLE, "it fails");
+    }
     if path == "/token" {
         counts.tokens.fetch_add(1, Ordering::SeqCst);
         sleep(Duration::from_millis(200)).await;
@@ -398,10 +414,11 @@ async fn answer(shared: &Arc<Shared>, mut request: Request<Incoming>) -> Respons
     let Some((repository, what, reference)) = split(&path) else {
         return text(StatusCode::NOT_FOUND, "no such place");
     };
-    let is_private = repository.starts_with("private");
+    let is_private = repository.starts_with("private") || repository == kind.closed;
     let lacks = |name| !request.headers().contains_key(name);
     if is_private && kind.reader != authorization && !kind.is_liar
         || kind.needs_header.is_some_and(lacks)
+        || kind.wants_token && authorization.is_none()
     {
         return challenge(&kind);
     }
@@ -456,7 +473,10 @@ fn manifest(shared: &Shared, request: &Request<Incoming>, repository: &str) -> R
     };
     let gets = u64::from(request.method() == Method::GET);
     let counted = &shared.counts.manifest_gets;
-    counted.fetch_add(gets, Ordering::SeqCst);
+    let limit = shared.kind.lock().unwrap().manifest_limit;
+    if counted.fetch_add(gets, Ordering::SeqCst) >= limit.unwrap_or(u64::MAX) && gets > 0 {
+        return text(StatusCode::TOO_MANY_REQUESTS, "{}");
+    }
     let mut answer = text(StatusCode::OK, std::str::from_utf8(&manifest).unwrap());
     let headers = answer.headers_mut();
     headers.insert(CONTENT_LENGTH, manifest.len().into());
@@ -655,7 +675,7 @@ fn text(status: StatusCode, text: &str) -> Response<Body> {
     *answer.status_mut() = status;
     let headers = answer.headers_mut();
     headers.insert(CONTENT_TYPE, "application/json".parse().unwrap());
-    if status != StatusCode::NOT_FOUND || text != "no registry" {
+    if text != "no registry" {
         headers.insert(MARK.0, MARK.1.parse().unwrap());
     }
     answer

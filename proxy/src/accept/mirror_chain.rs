@@ -1,0 +1,164 @@
+//! Reads through the mirrors that an engine had, in their order, and then from the registry.
+//!
+//! The engine has one login for the node, which is the registry's. So mirrors are asked without one.
+
+use std::sync::Arc;
+
+use hyper::header::HeaderMap;
+use hyper::http::uri::PathAndQuery;
+use hyper::{Request, Response, StatusCode};
+use url::Url;
+
+use crate::accept::exchange::{self, HasFallback};
+use crate::accept::mirror_links::Links;
+use crate::body::{self, Body};
+use crate::bypass::Bypass;
+use crate::error_response;
+use crate::origin::Origin;
+use crate::registry::credential::remove_login;
+use crate::registry::path::ContentPath;
+use crate::serve::outage::HasAlternative;
+use crate::serve::{anonymous, relay};
+use crate::shared::ProxyContext;
+use crate::upstream::{head, is_unavailable};
+
+/// Lists the roots of the mirrors' APIs. `;digests` follows one that may not resolve tags.
+const HEADER: &str = "x-dfnode-mirror";
+/// Maximum number of mirrors of one request.
+const MAX_MIRRORS: usize = 16;
+
+/// One of an engine's mirrors.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Mirror {
+    origin: Origin,
+    /// What stands in the place of `/v2`.
+    root: String,
+    resolves_tags: bool,
+}
+
+/// Takes the mirrors out of a request's headers. Returns `None` if one is invalid.
+pub(super) fn take(headers: &mut HeaderMap) -> Option<Vec<Mirror>> {
+    let mut mirrors = Vec::new();
+    for value in headers.get_all(HEADER) {
+        for text in value.to_str().ok()?.split(',').map(str::trim) {
+            let root = text.strip_suffix(";digests");
+            let url = Url::parse(root.unwrap_or(text)).ok()?;
+            mirrors.push(Mirror {
+                origin: Origin::of_url(&url)?,
+                root: url.path().trim_end_matches('/').to_owned(),
+                resolves_tags: root.is_none(),
+            });
+        }
+    }
+    headers.remove(HEADER);
+    (mirrors.len() <= MAX_MIRRORS).then_some(mirrors)
+}
+
+/// Serves a GET or HEAD as the client sent it. `registry` asks the last upstream, and is told whether others remain.
+pub(super) async fn serve<F: Future<Output = Response<Body>>>(
+    shared: &Arc<ProxyContext>,
+    mirrors: &[Mirror],
+    request: &Request<()>,
+    registry: impl Fn(Option<HasAlternative>) -> F,
+) -> Response<Body> {
+    let is_tag = ContentPath::of(request.uri().path()).is_some_and(|path| path.is_tag());
+    let mut down = Vec::new();
+    for mirror in mirrors {
+        if is_tag && !mirror.resolves_tags {
+            continue;
+        }
+        let answer = ask(shared, mirror, request, Some(HasAlternative)).await;
+        match answer.status() {
+            // The engine may have what this mirror wants.
+            _ if error_response::is_left_to_the_client(&answer) => return answer,
+            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
+                let host = &mirror.origin.authority;
+                shared.bypasses.add(host, Bypass::MirrorLogin);
+                return error_response::left_to_the_client(&format!("{host} wants a login"));
+            }
+            status if is_unavailable(status) => down.push(mirror),
+            status if status.is_client_error() && status != StatusCode::RANGE_NOT_SATISFIABLE => {}
+            _ => return answer,
+        }
+    }
+    if down.is_empty() {
+        return registry(None).await;
+    }
+    let answer = registry(Some(HasAlternative)).await;
+    if !is_unavailable(answer.status()) {
+        return answer;
+    }
+    // All are down, so their notes may stand in for them.
+    for mirror in down {
+        let answer = ask(shared, mirror, request, None).await;
+        if answer.status().is_success() {
+            return answer;
+        }
+    }
+    registry(None).await
+}
+
+async fn ask(
+    shared: &Arc<ProxyContext>,
+    mirror: &Mirror,
+    request: &Request<()>,
+    alternative: Option<HasAlternative>,
+) -> Response<Body> {
+    let target = request.uri().path_and_query().map(PathAndQuery::as_str);
+    let rest = target.and_then(|target| target.strip_prefix("/v2"));
+    let target = format!("{}{}", mirror.root, rest.unwrap_or_default());
+    let (Some(asked), Ok(uri)) = (mirror.origin.url(&target), target.parse()) else {
+        return error_response::error(StatusCode::BAD_REQUEST, "the path is invalid");
+    };
+    let mut request = head(request);
+    *request.uri_mut() = uri;
+    remove_login(request.headers_mut());
+    let send = |request: Request<()>| async move {
+        let mut request = request.map(|()| body::empty());
+        request.extensions_mut().insert(HasFallback);
+        if let Some(alternative) = alternative {
+            request.extensions_mut().insert(alternative);
+        }
+        Ok(Box::pin(exchange::serve(shared, &mirror.origin, request)).await)
+    };
+    let answer = anonymous::send(shared, &mirror.origin, &request, send).await;
+    let mut answer = answer.unwrap_or_else(|error| relay::failure(shared, &error));
+    match Links::absolute(asked).translate(answer.headers_mut()) {
+        Some(()) => answer,
+        None => error_response::unreachable("a mirror refers to an invalid URL"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn taken(values: &[&str]) -> Option<Vec<(String, bool)>> {
+        let mut headers = HeaderMap::new();
+        for value in values {
+            headers.append(HEADER, value.parse().unwrap());
+        }
+        let mirrors = take(&mut headers)?.into_iter();
+        assert!(headers.is_empty());
+        Some(
+            mirrors
+                .map(|one| (format!("{}{}", one.origin, one.root), one.resolves_tags))
+                .collect(),
+        )
+    }
+
+    #[test]
+    fn mirrors_keep_their_order_and_roots() {
+        let expected = [
+            ("https://a:443/v2", true),
+            ("http://b:80/v2/hub", false),
+            ("https://c:1", true),
+        ];
+        assert_eq!(
+            taken(&["https://a/v2/, http://b/v2/hub;digests", "https://c:1"]).unwrap(),
+            expected.map(|(root, resolves)| (root.to_owned(), resolves))
+        );
+        assert_eq!(taken(&["ftp://a"]), None);
+        assert_eq!(taken(&["https://a"; MAX_MIRRORS + 1]), None);
+    }
+}

@@ -1,0 +1,75 @@
+//! A bounded map whose entries expire.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// Maximum number of entries. The oldest is evicted first.
+const MAX_ENTRIES: usize = 4096;
+
+/// What was learned within a fixed time.
+#[derive(Debug)]
+pub(crate) struct Recent<K, V = ()> {
+    lifetime: Duration,
+    entries: Mutex<BTreeMap<K, (Instant, V)>>,
+}
+
+impl<K: Ord + Clone, V: Clone> Recent<K, V> {
+    pub(crate) const fn new(lifetime: Duration) -> Self {
+        let entries = Mutex::new(BTreeMap::new());
+        Self { lifetime, entries }
+    }
+
+    pub(crate) fn get(&self, key: &K) -> Option<V> {
+        let entries = self.lock();
+        let (at, value) = entries.get(key)?;
+        (at.elapsed() < self.lifetime).then(|| value.clone())
+    }
+
+    pub(crate) fn has(&self, key: &K) -> bool {
+        self.get(key).is_some()
+    }
+
+    pub(crate) fn keys(&self) -> Vec<K> {
+        let mut keys: Vec<K> = self.lock().keys().cloned().collect();
+        keys.retain(|key| self.has(key));
+        keys
+    }
+
+    pub(crate) fn insert(&self, key: K, value: V) {
+        let mut entries = self.lock();
+        if entries.len() >= MAX_ENTRIES && !entries.contains_key(&key) {
+            let oldest = entries.iter().min_by_key(|(_, (at, _))| *at);
+            if let Some(oldest) = oldest.map(|(key, _)| key.clone()) {
+                entries.remove(&oldest);
+            }
+        }
+        entries.insert(key, (Instant::now(), value));
+    }
+
+    pub(crate) fn remove(&self, key: &K) {
+        self.lock().remove(key);
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<K, (Instant, V)>> {
+        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn entries_expire_and_the_oldest_makes_room() {
+        let recent = Recent::new(Duration::from_secs(10));
+        recent.insert(MAX_ENTRIES, ());
+        tokio::time::advance(Duration::from_secs(1)).await;
+        (0..MAX_ENTRIES).for_each(|key| recent.insert(key, ()));
+        assert!(recent.has(&0) && !recent.has(&MAX_ENTRIES));
+        tokio::time::advance(Duration::from_secs(10)).await;
+        assert!(recent.keys().is_empty());
+    }
+}

@@ -1,0 +1,203 @@
+//! Stands in for a registry that is down, with the [notes](super::witness) of what it gave.
+
+use std::pin::pin;
+use std::sync::Arc;
+
+use dfnode_node::OutagePulls;
+use dfnode_node::notes::{Found, Reach};
+use hyper::header::{
+    ACCEPT, AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, ETAG, HeaderMap, HeaderValue, WARNING,
+};
+use hyper::{Request, Response, StatusCode};
+use tokio::time::timeout;
+use tracing::warn;
+use url::Url;
+
+use crate::body::{self, Body};
+use crate::origin::Origin;
+use crate::registry::images::{Content, Place, REGISTRY_NOTE, Record};
+use crate::registry::path::ContentPath;
+use crate::serve::anonymous::{self, NoToken};
+use crate::serve::download::set;
+use crate::serve::question::{Answered, DIGEST};
+use crate::serve::witness;
+use crate::shared::ProxyContext;
+use crate::upstream::{UpstreamError, is_unavailable};
+
+/// Marks a request that goes to another upstream if this one is down or busy.
+#[derive(Clone, Copy)]
+pub(crate) struct HasAlternative;
+
+/// Who responds to a request.
+pub(crate) enum Asked {
+    Registry(Box<Answered>),
+    Notes(Content),
+}
+
+/// What a response says about its registry.
+enum Health {
+    Up,
+    Down,
+    /// It is down if this token server is.
+    AsksForToken(Url),
+}
+
+/// Waits for the registry's response to a `request` for `/v2/`, a manifest or a blob. If it is down, looks for a note.
+pub(crate) async fn ask(
+    shared: &Arc<ProxyContext>,
+    origin: &Origin,
+    request: &Request<()>,
+    asking: impl Future<Output = Answered>,
+) -> Asked {
+    let (mut asking, host) = (pin!(asking), &origin.authority);
+    let patience = shared.upstream.patience(host, shared.timeouts.response);
+    let answered = timeout(patience, &mut asking).await.ok();
+    let health = if let Some(answered) = &answered {
+        observe(shared, origin, request, answered)
+    } else {
+        shared.upstream.note_timeout(host);
+        Health::Down
+    };
+    let noted = match health {
+        Health::Up => None,
+        Health::Down if request.extensions().get::<HasAlternative>().is_some() => {
+            return Asked::Registry(Box::new(Err(UpstreamError::Down(host.to_string()))));
+        }
+        Health::Down => recall(shared, origin, request).await,
+        Health::AsksForToken(url) => match recall(shared, origin, request).await {
+            Some(content)
+                if anonymous::fetch_token(shared, &url).await == Err(NoToken::ServerDown) =>
+            {
+                Some(content)
+            }
+            Some(_) | None => None,
+        },
+    };
+    match (noted, answered) {
+        (Some(content), _) => {
+            shared.stats.outage_responses.add(1);
+            if let Some(path) =
+                ContentPath::of(request.uri().path()).filter(|path| path.is_manifest)
+            {
+                let (image, digest) = (shared.images.name_of(origin, path), &content.digest);
+                warn!(
+                    image,
+                    digest,
+                    "the registry is down or busy: serving the image from the cluster, unconfirmed"
+                );
+            }
+            Asked::Notes(content)
+        }
+        (None, Some(answered)) => Asked::Registry(Box::new(answered)),
+        (None, None) => Asked::Registry(Box::new(asking.await)),
+    }
+}
+
+/// Judges a response, and has a refusal noted.
+fn observe(
+    shared: &Arc<ProxyContext>,
+    origin: &Origin,
+    request: &Request<()>,
+    answered: &Answered,
+) -> Health {
+    let answer = match answered {
+        Ok(last) if is_unavailable(last.answer.status()) => return Health::Down,
+        Ok(last) => &last.answer,
+        Err(error) if error.is_outage() => return Health::Down,
+        Err(_) => return Health::Up,
+    };
+    let challenging = &shared.images.challenging;
+    if request.headers().contains_key(AUTHORIZATION) {
+        challenging.remove(origin);
+    } else if let Some(url) = anonymous::token_url(shared, answer.status(), answer.headers()) {
+        // The token server is tried only after a client has failed to come back, which spares all other pulls.
+        if challenging.has(origin) {
+            return Health::AsksForToken(url);
+        }
+        challenging.insert(origin.clone(), ());
+        return Health::Up;
+    }
+    let is_content = ContentPath::of(request.uri().path()).is_some();
+    if is_content && matches!(answer.status().as_u16(), 401 | 403 | 404) {
+        witness::saw(shared, origin, request, None);
+    }
+    Health::Up
+}
+
+/// Whether the proxy can stand in for some of the images of `origin`.
+pub(crate) async fn has_notes(shared: &ProxyContext, origin: &Origin) -> bool {
+    recall(shared, origin, &Request::new(())).await.is_some()
+}
+
+async fn recall(shared: &ProxyContext, origin: &Origin, request: &Request<()>) -> Option<Content> {
+    let mode =
+        Some(shared.node.settings().outage_pulls()).filter(|mode| *mode != OutagePulls::Off)?;
+    let path = ContentPath::of(request.uri().path());
+    let names = [path.map_or_else(
+        || REGISTRY_NOTE.to_owned(),
+        |path| Place::of(request, path).name,
+    )];
+    let found = shared
+        .node
+        .find_notes(&origin.url("/")?, &names, Reach::Wide)
+        .await;
+    let is_tag = path.is_some_and(|path| path.is_tag());
+    let content = allowed(found.first()?, mode, is_tag)?;
+    // A member wrote these.
+    let is_sound = path.is_none_or(|path| is_tag || content.digest == path.reference);
+    (is_sound && (!is_tag || accepts(request.headers(), &content.media_type))).then_some(content)
+}
+
+/// The content that the setting lets a client have.
+fn allowed(found: &Found, mode: OutagePulls, is_tag: bool) -> Option<Content> {
+    let youngest = Record::of(found.youngest.as_ref()?)?;
+    if mode == OutagePulls::All {
+        return youngest.content;
+    }
+    youngest.public_in.as_ref()?;
+    let record = if is_tag {
+        Record::of(found.own.as_ref()?)?
+    } else {
+        youngest
+    };
+    record.public_in.and(record.content)
+}
+
+/// A registry may resolve a tag differently for each kind of client.
+fn accepts(headers: &HeaderMap, media_type: &str) -> bool {
+    let values = headers
+        .get_all(ACCEPT)
+        .iter()
+        .filter_map(|value| value.to_str().ok());
+    let mut types = values
+        .flat_map(|value| value.split([',', ';']))
+        .map(str::trim);
+    !headers.contains_key(ACCEPT) || types.any(|found| found == "*/*" || found == media_type)
+}
+
+/// The head that the registry would send for `content`.
+pub(crate) fn head_of(content: &Content) -> Response<Body> {
+    let mut answer = Response::new(body::empty());
+    *answer.status_mut() = StatusCode::OK;
+    let headers = answer.headers_mut();
+    headers.insert(
+        "docker-distribution-api-version",
+        HeaderValue::from_static("registry/2.0"),
+    );
+    if content.digest.is_empty() {
+        return answer;
+    }
+    let media_type = Some(content.media_type.as_str()).filter(|text| !text.is_empty());
+    set(
+        headers,
+        CONTENT_TYPE,
+        media_type.unwrap_or("application/octet-stream").to_owned(),
+    );
+    set(headers, CONTENT_LENGTH, content.length.to_string());
+    set(headers, ETAG, format!("\"{}\"", content.digest));
+    set(headers, DIGEST, content.digest.clone());
+    // Engines show warnings with this code to their users.
+    let warning = "299 - \"dfnode: the registry is down or busy; the cluster serves this image\"";
+    headers.insert(WARNING, HeaderValue::from_static(warning));
+    answer
+}

@@ -1,0 +1,119 @@
+//! The requests that learn whether a registry gives a manifest or blob, without fetching it.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use dfnode_base::backoff::Backoff;
+use dfnode_http::{HttpError, drain};
+use dfnode_node::ambient;
+use dfnode_node::source::{Held, held};
+use hyper::header::{
+    ACCEPT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, HeaderName, HeaderValue, RANGE, RETRY_AFTER,
+};
+use hyper::{Method, Request, Response, StatusCode};
+use tokio::time::{Instant, sleep};
+
+use crate::body::Body;
+use crate::registry::images::Content;
+use crate::registry::path::ContentPath;
+use crate::serve::redirect::FinalResponse;
+use crate::upstream::{UpstreamError, head};
+
+pub(crate) const DIGEST: HeaderName = HeaderName::from_static("docker-content-digest");
+/// The size that registries must accept. A manifest is held in memory, to be verified before it is sent.
+pub(crate) const MAX_MANIFEST_BYTES: u64 = 4 * 1024 * 1024;
+/// Backoff between retries. The proxy retries because engines abort a pull at the first 5xx on a blob.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(330), Duration::from_secs(1));
+const MAX_RETRIES: usize = 2;
+/// How long a registry's `Retry-After` is waited out in all. containerd gives up on a response after 30 s.
+const MAX_BUSY_TIME: Duration = Duration::from_secs(20);
+/// A random time of this range is added to a `Retry-After`, so that hosts do not come back together.
+const JITTER_MS: Range<u64> = 100..600;
+
+/// How a registry responded.
+pub(crate) type Answered = Result<FinalResponse, UpstreamError>;
+
+/// A HEAD for a manifest. For a blob, a GET of its first byte: some registries treat HEAD differently, and a refusal
+/// needs its body.
+pub(crate) fn about(request: &Request<()>, path: ContentPath<'_>) -> Request<()> {
+    let mut question = head(request);
+    let headers = question.headers_mut();
+    headers.insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
+    if path.is_manifest {
+        *question.method_mut() = Method::HEAD;
+    } else {
+        headers.insert(RANGE, HeaderValue::from_static("bytes=0-0"));
+        *question.method_mut() = Method::GET;
+    }
+    question
+}
+
+/// The content that the response to a question grants. A login page has status 200 too, but names no digest.
+pub(crate) fn granted(answer: &Response<Body>, path: ContentPath<'_>) -> Option<Content> {
+    if !path.is_manifest {
+        let is_given = matches!(
+            answer.status(),
+            StatusCode::OK | StatusCode::PARTIAL_CONTENT
+        );
+        return Some(Content {
+            digest: path.reference.to_owned(),
+            length: length_of(answer).filter(|_| is_given)?,
+            media_type: String::new(),
+        });
+    }
+    let text = |name| answer.headers().get(name)?.to_str().ok();
+    let (reference, length) = (text(DIGEST)?, text(CONTENT_LENGTH)?.parse().ok()?);
+    ContentPath { reference, ..path }.digest()?;
+    let is_asked_for = reference == path.reference || path.is_tag();
+    let is_granted = answer.status() == StatusCode::OK && is_asked_for;
+    (is_granted && (1..=MAX_MANIFEST_BYTES).contains(&length)).then(|| Content {
+        digest: reference.to_owned(),
+        length,
+        media_type: text(CONTENT_TYPE).unwrap_or_default().to_owned(),
+    })
+}
+
+/// Returns the resource's length from the response to a first-byte request, if given.
+pub(crate) fn length_of(answer: &Response<Body>) -> Option<u64> {
+    let held = held(answer.status(), answer.headers());
+    let begins = matches!(held, Held::Whole { .. } | Held::Part { first: 0, .. });
+    held.total().filter(|_| begins)
+}
+
+/// Until when a client that comes now may wait for a busy registry.
+pub(crate) fn busy_deadline() -> Instant {
+    Instant::now() + MAX_BUSY_TIME
+}
+
+/// Runs `ask` again after a passing failure, and waits for a busy registry, because the cluster may have the content.
+/// Without a `deadline` it asks once.
+pub(crate) async fn insist<F: Future<Output = Answered>>(
+    deadline: Option<Instant>,
+    ask: impl Fn() -> F,
+) -> Answered {
+    let mut pauses = BACKOFF.delays().take(MAX_RETRIES);
+    loop {
+        let answered = ask().await;
+        let pause = match &answered {
+            Ok(last) if last.answer.status().is_server_error() => pauses.next(),
+            Ok(last) => retry_after(&last.answer),
+            Err(UpstreamError::Http(HttpError::Broken { .. })) => pauses.next(),
+            Err(_) => None,
+        };
+        let Some(pause) = pause.filter(|pause| Some(Instant::now() + *pause) <= deadline) else {
+            return answered;
+        };
+        if let Ok(last) = answered {
+            drain(last.answer).await;
+        }
+        sleep(pause).await;
+    }
+}
+
+fn retry_after(answer: &Response<Body>) -> Option<Duration> {
+    let seconds = answer.headers().get(RETRY_AFTER)?.to_str().ok()?;
+    let seconds: u32 = seconds.trim().parse().ok()?;
+    let jitter = JITTER_MS.start + ambient::seed() % (JITTER_MS.end - JITTER_MS.start);
+    let is_busy = answer.status() == StatusCode::TOO_MANY_REQUESTS;
+    is_busy.then(|| Duration::from_secs(seconds.max(1).into()) + Duration::from_millis(jitter))
+}
