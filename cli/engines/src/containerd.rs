@@ -137,8 +137,7 @@ impl Planner<'_> {
             self.change(file, problem, excerpt);
         }
         if self.plan.has_cri {
-            self.check_running();
-            self.check_passwords();
+            self.check_details();
         }
         if !(self.plan.has_cri && has_endpoints) {
             folders(&root, roots).plan(self.context, &mut self.plan)?;
@@ -228,6 +227,26 @@ impl Planner<'_> {
             let why = format!("its config_path starts with {}", first.display());
             self.plan
                 .lacks(Scope::All, unread(&why), "give that folder as --hosts-dir");
+        }
+        self.check_details();
+    }
+
+    /// Reports what can keep pulls from a mirror that the configuration names.
+    fn check_details(&mut self) {
+        let host = &self.context.host;
+        let main = &self.config.files[0].path;
+        let is_read = |path: &PathBuf| self.config.files.iter().any(|file| file.path == *path);
+        for path in host.list(main.with_file_name("conf.d"), ".toml") {
+            if !is_read(&path) && host.text(&path).contains("registry") {
+                self.plan.notes.push(format!(
+                    "containerd does not read {}, because `imports` in {} does not name it",
+                    path.display(),
+                    main.display()
+                ));
+            }
+        }
+        if self.roots().len() > 1 && self.config.may_read_no_list() {
+            self.plan.notes.push("config_path names several folders; if this containerd is 2.1 or later, Kubernetes pulls use none of them".into());
         }
         self.check_running();
         self.check_passwords();

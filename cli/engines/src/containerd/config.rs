@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use toml_edit::{DocumentMut, Item, Value};
 
-use super::installation::{CONFIG, Installation};
+use super::installation::Installation;
 use crate::documents::{self, entries, strings};
 use crate::engine::MARK;
 use crate::finding::Finding;
@@ -17,19 +17,25 @@ const PLUGINS: [&str; 3] = [
     "io.containerd.grpc.v1.cri",
     "io.containerd.cri.v1.images",
 ];
+/// The plugin that has the socket, from format 4.
+const SERVER_PLUGIN: &str = "io.containerd.server.v1.grpc";
 
 /// One configuration file.
 #[derive(Clone)]
 pub(super) struct File {
     pub(super) path: PathBuf,
     pub(super) document: DocumentMut,
-    /// The plugin's name in this file. containerd ignores the other names.
+    /// The name under which `registry` counts in this file.
     pub(super) plugin: &'static str,
+    /// A second name, whose other settings containerd merges with those of the first.
+    merged: Option<&'static str>,
 }
 
 impl File {
     fn get(&self, keys: &[&str]) -> Option<&Item> {
-        documents::get(self.document.get("plugins")?.get(self.plugin)?, keys)
+        let merged = self.merged.filter(|_| keys.first() != Some(&"registry"));
+        let mut names = std::iter::once(self.plugin).chain(merged);
+        names.find_map(|name| setting(&self.document, name, keys))
     }
 
     /// Sets a value in the plugin's `registry` table.
@@ -44,6 +50,7 @@ pub(super) struct Config {
     pub(super) files: Vec<File>,
     /// containerd's version, or the most likely one.
     pub(super) version: Version,
+    is_version_known: bool,
 }
 
 impl Config {
@@ -55,10 +62,6 @@ impl Config {
                 .unwrap_or_else(|| format!("{MARK}\nversion = 2\n"));
             documents::toml(path, &text)
         };
-        let main_format = format_of(&read(&installation.config)?).unwrap_or(1);
-        let version = installation
-            .version
-            .unwrap_or(if main_format > 2 { (2, 1) } else { (1, 7) });
         let mut files: Vec<(PathBuf, DocumentMut)> = Vec::new();
         let mut pending = VecDeque::from([installation.config.clone()]);
         while let Some(path) = pending.pop_front() {
@@ -69,26 +72,28 @@ impl Config {
                 continue;
             }
             let document = read(&path)?;
+            // The `imports` that `containerd config default` shows from 2.2 apply only if a file has them.
             for pattern in strings(document.get("imports")) {
                 pending.extend(matching(host, &path.with_file_name(pattern)));
             }
-            if version >= (2, 2) && path == Path::new(CONFIG) && !document.contains_key("imports") {
-                pending.extend(host.list("/etc/containerd/conf.d", ".toml"));
-            }
             files.push((path, document));
         }
-        let last_format = files
-            .iter()
-            .rev()
-            .find_map(|(_, document)| format_of(document).filter(|format| *format > 1));
-        let file = |(path, document)| File {
-            plugin: plugin_name(&document, version, last_format),
-            path,
-            document,
+        let version = installation
+            .version
+            .unwrap_or_else(|| likely_version(&files));
+        let file = |(path, document): &(PathBuf, DocumentMut)| {
+            let (plugin, merged) = plugin_names(document, version, &files);
+            File {
+                path: path.clone(),
+                document: document.clone(),
+                plugin,
+                merged,
+            }
         };
         Ok(Self {
-            files: files.into_iter().map(file).collect(),
+            files: files.iter().map(file).collect(),
             version,
+            is_version_known: installation.version.is_some(),
         })
     }
 
@@ -136,10 +141,12 @@ impl Config {
 
     /// Returns the socket, if a file names it.
     pub(super) fn socket(&self) -> Option<&str> {
-        self.files
-            .iter()
-            .rev()
-            .find_map(|file| file.document.get("grpc")?.get("address")?.as_str())
+        self.files.iter().rev().find_map(|file| {
+            let table = setting(&file.document, SERVER_PLUGIN, &[]);
+            let table = table.filter(|_| self.version >= (2, 3));
+            let address = table.or_else(|| file.document.get("grpc"))?.get("address");
+            address?.as_str()
+        })
     }
 
     /// Whether the plugin is enabled.
@@ -166,6 +173,15 @@ impl Config {
     /// Whether `config_path` may be a list. From 2.1 the transfer service pulls, and takes a list for the name of one
     /// folder, unless a setting that it lacks turns it off.
     pub(super) fn reads_several_roots(&self) -> bool {
+        self.version < (2, 1) || self.avoids_transfer_service()
+    }
+
+    /// Whether [`reads_several_roots`](Self::reads_several_roots) rests on a guess of the version.
+    pub(super) fn may_read_no_list(&self) -> bool {
+        !self.is_version_known && self.version < (2, 1) && !self.avoids_transfer_service()
+    }
+
+    fn avoids_transfer_service(&self) -> bool {
         let is = |key, value| {
             let item = self.get(&[key]).or_else(|| self.get(&["containerd", key]));
             item.and_then(Item::as_bool) == Some(value)
@@ -173,48 +189,84 @@ impl Config {
         let downloads = self
             .get(&["max_concurrent_downloads"])
             .and_then(Item::as_integer);
-        self.version < (2, 1)
-            || is("use_local_image_pull", true) && self.registry_file().plugin == PLUGINS[2]
+        let mut local = self
+            .files
+            .iter()
+            .filter_map(|file| setting(&file.document, PLUGINS[2], &["use_local_image_pull"]));
+        local.next_back().and_then(Item::as_bool) == Some(true)
             || is("discard_unpacked_layers", true)
             || is("image_pull_with_sync_fs", true)
             || is("disable_snapshot_annotations", false)
             || downloads.is_some_and(|count| count != 3)
             || !self.registries("configs").is_empty()
+            || !self.registries("auths").is_empty()
     }
+}
+
+fn setting<'a>(document: &'a DocumentMut, plugin: &str, keys: &[&str]) -> Option<&'a Item> {
+    documents::get(document.get("plugins")?.get(plugin)?, keys)
 }
 
 fn format_of(document: &DocumentMut) -> Option<i64> {
     document.get("version")?.as_integer()
 }
 
-/// Returns the plugin name that counts in a file. `last_format` is the last `version` above 1 in any file.
-fn plugin_name(document: &DocumentMut, version: Version, last_format: Option<i64>) -> &'static str {
+/// Returns the version that these files are most likely written for.
+fn likely_version(files: &[(PathBuf, DocumentMut)]) -> Version {
+    let needed = |(_, document): &(PathBuf, DocumentMut)| {
+        let mut plugins = entries(document.get("plugins")).into_iter();
+        match format_of(document) {
+            Some(4..) => (2, 3),
+            Some(3) => (2, 1),
+            _ if plugins.any(|(name, _)| name.starts_with("io.containerd.cri.v1.")) => (2, 1),
+            _ => (1, 7),
+        }
+    };
+    files.iter().map(needed).max().unwrap_or((1, 7))
+}
+
+/// Returns [`File::plugin`] and [`File::merged`] for one of `files`.
+fn plugin_names(
+    document: &DocumentMut,
+    version: Version,
+    files: &[(PathBuf, DocumentMut)],
+) -> (&'static str, Option<&'static str>) {
     let [short, old, new] = PLUGINS;
+    let all = || files.iter().map(|(_, document)| document);
+    let last_format = all().filter_map(format_of).rfind(|format| *format > 1);
     if version < (2, 0) {
-        return if last_format.is_some() { old } else { short };
+        return (if last_format.is_some() { old } else { short }, None);
     }
     // Before 2.3, older names are converted after merging, and only if the result is of version 2.
-    let format = format_of(document).unwrap_or(1);
-    let is_converted = if version < (2, 3) {
-        last_format == Some(2)
+    let (is_converted, together) = if version < (2, 3) {
+        (last_format == Some(2), all().collect())
     } else {
-        format < 3
+        (format_of(document).unwrap_or(1) < 3, vec![document])
     };
-    let has = |keys: &[&str]| {
-        document
-            .get("plugins")
-            .and_then(|plugins| documents::get(plugins, keys))
-            .is_some()
+    if !is_converted {
+        return (new, None);
+    }
+    let older_in = |document: &DocumentMut| {
+        let is_first_format = format_of(document).unwrap_or(1) < 2;
+        if is_first_format && setting(document, short, &[]).is_some() {
+            short
+        } else {
+            old
+        }
     };
-    let older = if format < 2 && has(&[short]) {
-        short
+    let has_registry =
+        |document: &DocumentMut, name| setting(document, name, &["registry"]).is_some();
+    // The conversion replaces the whole table `registry`.
+    let older_counts = together
+        .iter()
+        .any(|other| has_registry(other, older_in(other)))
+        || !together
+            .iter()
+            .any(|other| setting(other, new, &[]).is_some());
+    if older_counts {
+        (older_in(document), Some(new))
     } else {
-        old
-    };
-    if is_converted && (has(&[older, "registry"]) || !has(&[new])) {
-        older
-    } else {
-        new
+        (new, Some(older_in(document)))
     }
 }
 
@@ -234,4 +286,19 @@ fn matches(pattern: &str, name: &str) -> bool {
             .filter_map(|at| name.get(at..))
             .any(|end| matches(rest, end))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn format_4_names_the_socket_in_a_plugin() {
+        let mut host = Host::new(Path::new("/nonexistent"), drop);
+        let text = format!("version = 4\n[plugins.'{SERVER_PLUGIN}']\naddress = '/run/own.sock'\n");
+        host.overlay
+            .insert("/etc/containerd/config.toml".into(), Some(text));
+        let config = Config::load(&host, &Installation::all(&host)[0]).unwrap();
+        assert_eq!(config.socket(), Some("/run/own.sock"));
+    }
 }

@@ -7,7 +7,7 @@ use crate::host::{Host, Version};
 use crate::process::{Process, flag};
 use crate::service::Service;
 
-pub(super) const CONFIG: &str = "/etc/containerd/config.toml";
+const CONFIG: &str = "/etc/containerd/config.toml";
 /// The value of `${SNAP_DATA}` in the settings of microk8s.
 pub(super) const SNAP_DATA: &str = "/var/snap/microk8s/current";
 const SOCKET: &str = "/run/containerd/containerd.sock";

@@ -194,23 +194,21 @@ impl Scene<'_> {
 
 /// Whether the host's engine is of the generation that the fixture names.
 fn can_run(host: &Host, fixture: &Fixture) -> bool {
-    let major = |text: &str| {
+    let parse = |text: &str| {
         text.split(' ').find_map(|word| {
-            word.trim_start_matches('v')
-                .split_once('.')?
-                .0
-                .parse::<u32>()
-                .ok()
+            let mut parts = word.trim_start_matches('v').split('.');
+            Some((parts.next()?.parse().ok()?, parts.next()?.parse().ok()?))
         })
     };
     fixture.pairs("program").all(|(program, version)| {
-        let first_of_next = match program {
-            "containerd" => Some(2),
-            "dockerd" => Some(28),
+        let firsts: &[(u32, u32)] = match program {
+            "containerd" => &[(2, 0), (2, 3)],
+            "dockerd" => &[(28, 0)],
             _ => return true,
         };
-        (major(version) < first_of_next)
-            == (major(&run(host, &format!("{program} --version"))) < first_of_next)
+        let generation = |text: &str| firsts.partition_point(|first| Some(*first) <= parse(text));
+        let installed = run(host, &format!("{program} --version"));
+        generation(version) == generation(&installed)
     })
 }
 
