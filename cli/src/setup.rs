@@ -96,11 +96,13 @@ fn proxy_addr(
 
 /// Describes the host under `root`, whose node has this proxy address and data folder.
 pub(crate) fn survey(root: &Path, proxy: SocketAddr, data: &Path) -> Survey {
+    let file = read_default_file().ok().flatten().unwrap_or_default();
     Survey {
         host: Host::new(root, print::note),
         proxy,
         certificate: Ca::certificate_path(data),
-        has_upstream: matches!(read_default_file(), Ok(Some(file)) if file.upstream_proxy.is_some()),
+        has_upstream: file.upstream_proxy.is_some(),
+        mirror_upstream: file.mirror_upstream.map(String::from),
         hosts_dir: None,
     }
 }

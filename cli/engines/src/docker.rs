@@ -7,15 +7,21 @@ use std::path::Path;
 use serde_json::Value;
 
 use self::settings::{COMMAND_LINE, Docker, PROXIES};
-use crate::engine::{DOCKER_HOSTS_DIR, Engine, Mode};
+use crate::engine::{DEFAULT_HOSTS, DOCKER_HOSTS_DIR, Engine, HOSTS_FILE, Mode};
 use crate::finding::Finding;
 use crate::host::Host;
-use crate::hosts_dir::{self, HostsDir};
-use crate::hosts_file::Obstacle;
+use crate::hosts_dir::HostsDir;
+use crate::hosts_file::{Obstacle, is_registry, server_name};
 use crate::plan::{Change, Context, Plan, Scope};
-use crate::process::flag;
+use crate::process::{Process, flag};
 use crate::proxy_mode;
 use crate::variables::Variables;
+
+/// The registries that get a mirror where there can be none for all.
+#[rustfmt::skip]
+const PUBLIC_REGISTRIES: [&str; 8] = [
+    "docker.io", "gcr.io", "ghcr.io", "mcr.microsoft.com", "nvcr.io", "public.ecr.aws", "quay.io", "registry.k8s.io",
+];
 
 /// Plans for dockerd. Without `mode`, it uses a mirror if that covers all registries.
 pub(crate) fn plan(context: &Context<'_>, mode: Option<Mode>) -> Result<Plan, Finding> {
@@ -118,11 +124,13 @@ impl Docker {
             .mirrors()
             .into_iter()
             .filter(|url| !context.is_node(url));
+        let has_default = self.may_have_default(&context.host, plan);
         let folder = HostsDir {
             root: DOCKER_HOSTS_DIR.into(),
             later: Vec::new(),
             hub_mirrors: others.map(str::to_owned).collect(),
             excluded: self.insecure().into_iter().map(str::to_owned).collect(),
+            instead_of_default: (!has_default).then_some(&PUBLIC_REGISTRIES[..]),
         };
         folder.plan(context, plan)?;
         for registry in &folder.excluded {
@@ -141,42 +149,85 @@ impl Docker {
         Ok(())
     }
 
+    /// Whether `_default` breaks no pull. The names that resolve to loopback cannot be listed to exclude them.
+    fn may_have_default(&self, host: &Host, plan: &mut Plan) -> bool {
+        let folder = Path::new(DOCKER_HOSTS_DIR).join(DEFAULT_HOSTS);
+        let Some(key) = self.older_registry_key().filter(|_| !host.has(&folder)) else {
+            return true;
+        };
+        let harm = format!(
+            "the plain HTTP that {key} allows for local names such as registry.localhost:5000"
+        );
+        if matches!(host.read_from_disk(&folder.join(HOSTS_FILE)), Ok(Some(_))) {
+            let problem = format!("{} turns off {harm}", folder.display());
+            plan.lacks(Scope::Some, problem, "dfnode setup docker --write");
+        }
+        plan.only = Some("the registries in /etc/docker/certs.d");
+        plan.notes.push(format!(
+            "only registries with a folder in {DOCKER_HOSTS_DIR} use the node, because a mirror for all would turn off {harm}; to add one, make its folder and run setup again"
+        ));
+        false
+    }
+
+    /// Plans `registry-mirrors`. The node goes behind the mirrors that it does not read from, so that they stay in use.
     fn hub_mirror(&self, context: &Context<'_>, plan: &mut Plan) -> Result<(), Finding> {
-        plan.hub_only = true;
-        let (url, mut mirrors) = (context.url(), self.mirrors());
-        if !mirrors.first().is_some_and(|first| context.is_node(first)) {
+        plan.only = Some("Docker Hub");
+        let (url, upstream) = (context.url(), mirror_upstream(context));
+        let is_upstream = |mirror: &str| {
+            let upstream = upstream.as_deref();
+            upstream.is_some_and(|upstream| is_registry(upstream, mirror))
+        };
+        let mut mirrors = self.mirrors();
+        let ahead = mirrors
+            .iter()
+            .take_while(|mirror| !context.is_node(mirror) && !is_upstream(mirror));
+        let names: Vec<_> = ahead
+            .map(|mirror| server_name(mirror).unwrap_or_default())
+            .collect();
+        let share = names.first().map(|first| {
+            format!("give the node the URL of {first} (dfnode run --mirror-upstream URL), then run setup again")
+        });
+        if !mirrors
+            .get(names.len())
+            .is_some_and(|next| context.is_node(next))
+        {
             if !flag(&self.args, &["--registry-mirror"]).is_empty() {
                 return Err(Finding::new(
                     format!(
                         "{COMMAND_LINE} has --registry-mirror, and dockerd does not start with mirrors in daemon.json too"
                     ),
                     format!(
-                        "put --registry-mirror={url} before it, in /etc/default/docker or the unit"
+                        "give that mirror to the node (dfnode run --mirror-upstream URL), and put --registry-mirror={url} before it, in /etc/default/docker or the unit"
                     ),
                 ));
             }
             mirrors.retain(|mirror| !context.is_node(mirror));
-            plan.notes.extend(
-                mirrors
-                    .first()
-                    .map(|_| hosts_dir::fallback_note("docker.io")),
-            );
-            mirrors.insert(0, &url);
+            mirrors.insert(names.len(), &url);
             let mut settings = self.settings.clone();
             settings["registry-mirrors"] = mirrors.into();
-            let excerpt = format!("\"registry-mirrors\": [\"{url}\"]");
+            let excerpt = format!(
+                "\"{url}\" as number {} of \"registry-mirrors\"",
+                names.len() + 1
+            );
             self.change(
                 context,
                 plan,
                 &settings,
-                "the node is not the first of \"registry-mirrors\"",
+                "the node is not at its place in \"registry-mirrors\"",
                 excerpt,
             );
         }
+        if let Some(remedy) = share {
+            let problem = format!(
+                "images of docker.io are not shared if they come from {}, because the node does not read from there",
+                names.join(" or ")
+            );
+            plan.lacks(Scope::Some, problem, remedy);
+        }
         let is_loaded = match &self.info {
-            Some(info) => info["RegistryConfig"]["Mirrors"][0]
+            Some(info) => info["RegistryConfig"]["Mirrors"][names.len()]
                 .as_str()
-                .is_some_and(|first| context.is_node(first)),
+                .is_some_and(|mirror| context.is_node(mirror)),
             None => !plan.has_work() && !self.has_older_settings(&context.host),
         };
         if self.process.is_none() {
@@ -215,6 +266,20 @@ impl Docker {
         };
         plan.needs(&context.host, change);
     }
+}
+
+/// Returns the URL from which the node reads the images of a client that names no registry.
+fn mirror_upstream(context: &Context<'_>) -> Option<String> {
+    let of_process = |node: Process| {
+        let typed = flag(&node.args, &["--mirror-upstream"]).pop();
+        typed.map(str::to_owned).or_else(|| {
+            let mut variables = node.variables(&context.host)?;
+            Some(variables.0.remove("DFNODE_MIRROR_UPSTREAM")?.value)
+        })
+    };
+    Process::nodes(&context.host)
+        .find_map(of_process)
+        .or_else(|| context.mirror_upstream.map(str::to_owned))
 }
 
 /// Reports the registries that users have logged in to, because docker gives a mirror no credentials.

@@ -1,4 +1,4 @@
-//! Makes the node the first mirror of every registry in a `certs.d` folder.
+//! Makes the node a mirror of every registry in a `certs.d` folder.
 //!
 //! An engine uses exactly one folder for a registry: its own, or else `_default`. With several roots, the first root
 //! that has either of them decides. So `_default` hides all later roots, and their settings must be carried over.
@@ -6,18 +6,12 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use crate::authorities;
 use crate::engine::{DEFAULT_HOSTS, HOSTS_FILE, MARK};
 use crate::finding::Finding;
 use crate::host::{Host, file_name};
-use crate::hosts_file::{self, HostsFile};
+use crate::hosts_file::{HostsFile, Route, is_registry, server_name};
 use crate::plan::{Change, Context, Plan, Scope};
-
-/// Where the node looks for a registry's certificate authorities. A new folder in the first hides no `_default`.
-const NODE_TRUSTS: [&str; 3] = [
-    "/etc/containers/certs.d",
-    "/etc/docker/certs.d",
-    "/etc/containerd/certs.d",
-];
 
 /// The folders that an engine reads.
 #[derive(Default)]
@@ -29,6 +23,8 @@ pub(crate) struct HostsDir {
     pub(crate) hub_mirrors: Vec<String>,
     /// Registries that must stay without a mirror.
     pub(crate) excluded: Vec<String>,
+    /// If there must be no `_default`, the registries that get a folder instead.
+    pub(crate) instead_of_default: Option<&'static [&'static str]>,
 }
 
 impl HostsDir {
@@ -40,7 +36,7 @@ impl HostsDir {
             .remove(DEFAULT_HOSTS)
             .unwrap_or_else(|| self.root.join(DEFAULT_HOSTS));
         for registry in &self.excluded {
-            if folders.remove(registry).is_none() {
+            if folders.remove(registry).is_none() && self.instead_of_default.is_none() {
                 let excerpt = "# This registry does not use _default.\n[host]\n".to_owned();
                 let change = Change {
                     path: self.root.join(registry).join(HOSTS_FILE),
@@ -56,6 +52,9 @@ impl HostsDir {
             if let Err(finding) = self.registry(context, plan, registry, folder) {
                 plan.manual.push((Scope::Some, finding));
             }
+        }
+        if self.instead_of_default.is_some() {
+            return Ok(());
         }
         // `_default` is written last, so that it never hides a registry's settings.
         self.registry(context, plan, DEFAULT_HOSTS, &default)
@@ -76,18 +75,17 @@ impl HostsDir {
                     folders.entry(registry_of(name)).or_insert(folder);
                 }
             }
-            if folders.contains_key(DEFAULT_HOSTS)
-                && !host
-                    .text(root.join(DEFAULT_HOSTS).join(HOSTS_FILE))
-                    .starts_with(MARK)
-            {
+            let default = root.join(DEFAULT_HOSTS).join(HOSTS_FILE);
+            if folders.contains_key(DEFAULT_HOSTS) && !is_from_setup(host, &default) {
                 break;
             }
         }
-        if !self.hub_mirrors.is_empty() {
+        let hub = self.hub_mirrors.first().map(|_| &"docker.io");
+        let named = self.instead_of_default.unwrap_or_default();
+        for registry in named.iter().chain(hub) {
             folders
-                .entry("docker.io".to_owned())
-                .or_insert_with(|| self.root.join("docker.io"));
+                .entry((*registry).to_owned())
+                .or_insert_with(|| self.root.join(registry));
         }
         folders
     }
@@ -106,69 +104,117 @@ impl HostsDir {
             (Scope::Some, registry)
         };
         let is_hidden = folder.parent() != Some(&self.root);
-        let mut file = HostsFile::load(host, folder)?;
-        let mut first = Vec::new();
-        if let Some(obstacle) = file.obstacle(registry) {
-            plan.manual.push((scope, obstacle.finding(name, folder)));
-        } else {
-            share_authorities(context, plan, registry, &file.authorities(registry));
-            first.extend((!file.starts_with_node(context)).then(|| context.url()));
-        }
-        if first.is_empty() && !is_hidden {
-            return Ok(());
-        }
         let path = self.root.join(file_name(folder)).join(HOSTS_FILE);
-        if let Some(finding) = generated(context, &path, registry) {
-            plan.manual.push((scope, finding));
+        let mut file = self.load(host, registry, folder)?;
+        let route = Route::of(context, &file, registry)
+            .inspect_err(|obstacle| plan.manual.push((scope, obstacle.finding(name, folder))))
+            .ok();
+        if let Some(route) = &route {
+            for (server, files) in &route.trust {
+                authorities::share(context, plan, registry, server.as_deref(), files);
+            }
+            if let Some(program) = generator(host, &path) {
+                let step = generated(context, plan, &file, route, program, registry, &path);
+                plan.manual.extend(step.map(|step| (scope, step)));
+                return Ok(());
+            }
+            describe(plan, route, name, folder);
+        }
+        if !is_hidden && route.iter().all(|route| file.follows(context, route)) {
             return Ok(());
         }
-        if registry == "docker.io" && file.mirrors().is_empty() {
-            first.extend(self.hub_mirrors.iter().cloned());
+        let (scope, problem) = self.lack(context, registry, folder, &path, scope);
+        let excerpt = match &route {
+            Some(route) if !is_hidden => file.excerpt(context, route),
+            Some(_) | None => {
+                file.relocate();
+                format!("the settings of {}", folder.display())
+            }
+        };
+        let mut text = match &route {
+            Some(route) => file.with_node(context, route)?,
+            None => file.text(),
+        };
+        if (!host.has(&path) || is_from_setup(host, &path)) && !text.starts_with(MARK) {
+            text = format!("{MARK}\n{text}");
         }
-        if first.len() > 1
-            || file
-                .mirrors()
-                .iter()
-                .any(|(url, _)| !hosts_file::is_registry(url, registry) && !context.is_node(url))
-        {
-            plan.notes.push(fallback_note(name));
+        let change = Change {
+            path,
+            text,
+            scope,
+            problem,
+            excerpt,
+        };
+        plan.needs(host, change);
+        Ok(())
+    }
+
+    fn load(&self, host: &Host, registry: &str, folder: &Path) -> Result<HostsFile, Finding> {
+        let mut file = HostsFile::load(host, folder)?;
+        if registry == "docker.io" && !file.has_mirrors() {
+            for url in &self.hub_mirrors {
+                let name = server_name(url).unwrap_or_default();
+                let is_insecure = self.excluded.iter().any(|other| is_registry(&name, other));
+                file.add_mirror(url, is_insecure)?;
+            }
         }
-        let mut excerpt = hosts_file::mirror(&context.url());
-        let problem = if is_hidden {
-            file.relocate();
-            excerpt = format!("the settings of {}", folder.display());
-            format!(
-                "_default hides the certificates and settings in {}",
-                folder.display()
-            )
+        Ok(file)
+    }
+
+    /// Returns what is wrong until `path` has been written.
+    fn lack(
+        &self,
+        context: &Context<'_>,
+        registry: &str,
+        folder: &Path,
+        path: &Path,
+        scope: Scope,
+    ) -> (Scope, String) {
+        let mut on_disk = context.host.clone();
+        on_disk.overlay.clear();
+        let present = HostsFile::load(&on_disk, path.parent().unwrap_or(path));
+        let (folder_name, path) = (folder.display(), path.display());
+        if present.is_ok_and(|file| file.starts_with_node(context)) {
+            let problem =
+                format!("the node's entry in {path} does not match the file's other settings");
+            return (Scope::Some, problem);
+        }
+        let problem = if folder.parent() != Some(&self.root) {
+            format!("_default hides the certificates and settings in {folder_name}")
         } else if registry == DEFAULT_HOSTS {
-            format!("the node is not the first mirror in {}", folder.display())
+            format!("the node is not the first mirror in {folder_name}")
+        } else if self.instead_of_default.is_some() {
+            format!("the node is not a mirror of {registry}")
         } else {
             format!("{registry} has settings of its own, so it does not use _default")
         };
-        let mut text = file.with_first(&first)?;
-        if !host.has(&path) && !text.starts_with(MARK) {
-            text = format!("{MARK}\n{text}");
-        }
-        plan.needs(
-            host,
-            Change {
-                path,
-                text,
-                scope,
-                problem,
-                excerpt,
-            },
-        );
-        Ok(())
+        (scope, problem)
     }
 }
 
-/// Explains what becomes of a registry's other mirrors.
-pub(crate) fn fallback_note(registry: &str) -> String {
-    format!(
-        "the other mirrors of {registry} stay as fallbacks; the node reads from the registry itself"
-    )
+/// Says what becomes of a registry's other mirrors.
+fn describe(plan: &mut Plan, route: &Route, registry: &str, folder: &Path) {
+    if let Some((mirrors, why)) = &route.unshared {
+        plan.lacks(
+            Scope::Some,
+            format!(
+                "images of {registry} are not shared if they come from {}, because in {} a mirror {why}",
+                mirrors.join(" or "),
+                folder.display()
+            ),
+            "remove that setting if the mirror works without it; until then the mirror is asked before the node",
+        );
+    }
+    if !route.mirrors.is_empty() {
+        plan.notes.push(format!(
+            "the node reads through the other mirrors of {registry}, which stay as fallbacks"
+        ));
+    }
+}
+
+/// Whether setup has created the file, even if somebody has edited it since.
+fn is_from_setup(host: &Host, path: &Path) -> bool {
+    matches!(host.read_from_disk(path), Ok(Some(text)) if text.starts_with(MARK))
 }
 
 /// Returns the registry that a folder is named after.
@@ -182,74 +228,40 @@ fn registry_of(folder: &str) -> String {
     )
 }
 
-/// Returns the remedy for a file that k3s or RKE2 writes again at each start.
-fn generated(context: &Context<'_>, path: &Path, registry: &str) -> Option<Finding> {
-    let text = context.host.text(path);
-    let program = ["k3s", "rke2"]
+/// Returns k3s or RKE2, if it writes the file again at each start.
+fn generator(host: &Host, path: &Path) -> Option<&'static str> {
+    let text = host.text(path);
+    ["k3s", "rke2"]
         .into_iter()
-        .find(|name| text.starts_with(&format!("# File generated by {name}")))?;
+        .find(|name| text.starts_with(&format!("# File generated by {name}")))
+}
+
+/// Returns the step that is left for a file that `program` generates. Its settings cannot give the node a route.
+fn generated(
+    context: &Context<'_>,
+    plan: &mut Plan,
+    file: &HostsFile,
+    route: &Route,
+    program: &str,
+    registry: &str,
+    path: &Path,
+) -> Option<Finding> {
+    let path = path.display();
+    if route.unshared.is_some() || route.registry_url.is_some() || !route.mirrors.is_empty() {
+        plan.notes.push(format!(
+            "as the first endpoint in {path}, the node reads from the registry, not from the other endpoints"
+        ));
+    }
     let key = if registry == DEFAULT_HOSTS {
         "*"
     } else {
         registry
     };
-    Some(Finding::new(
-        format!(
-            "{program} generates {} without the node as its first mirror",
-            path.display()
-        ),
+    (!file.starts_with_node(context)).then(|| Finding::new(
+        format!("{program} generates {path} without the node as its first mirror"),
         format!(
             "in /etc/rancher/{program}/registries.yaml, make {} the first endpoint of the mirror \"{key}\", then restart {program}",
             context.url()
         ),
     ))
-}
-
-/// Gives the node the certificate authorities that the engine trusts for a registry.
-pub(crate) fn share_authorities(
-    context: &Context<'_>,
-    plan: &mut Plan,
-    registry: &str,
-    files: &[PathBuf],
-) {
-    let host = &context.host;
-    let folders = NODE_TRUSTS.map(|root| Path::new(root).join(registry));
-    let known: String = folders
-        .iter()
-        .flat_map(|folder| host.list(folder, ".crt"))
-        .map(|file| host.text(file))
-        .collect();
-    // Only certificates are copied, because the file may hold a key too.
-    let texts: String = files.iter().map(|file| host.text(file)).collect();
-    let blocks = texts.split_inclusive("-----END CERTIFICATE-----");
-    let certificates =
-        blocks.filter_map(|block| Some(&block[block.find("-----BEGIN CERTIFICATE-----")?..]));
-    let missing: Vec<_> = certificates
-        .filter(|certificate| !known.contains(certificate))
-        .collect();
-    let Some(file) = files
-        .first()
-        .filter(|_| !missing.is_empty() || texts.is_empty())
-    else {
-        return;
-    };
-    let problem = format!(
-        "the node does not read the certificate authority of {registry}, {}",
-        file.display()
-    );
-    if context.hosts_dir.is_some() || registry == DEFAULT_HOSTS || missing.is_empty() {
-        return plan.lacks(
-            Scope::Some,
-            problem,
-            "copy it to /etc/containerd/certs.d/REGISTRY/ca.crt, then run setup again",
-        );
-    }
-    let change = Change {
-        path: folders[0].join("dfnode-copy.crt"),
-        text: missing.join("\n") + "\n",
-        scope: Scope::Some,
-        problem,
-        excerpt: format!("a copy of {}", file.display()),
-    };
-    plan.needs(host, change);
 }

@@ -1,50 +1,22 @@
 //! One registry's `hosts.toml`, which lists its mirrors in the order in which they are tried.
 
+mod entry;
+mod node_table;
+mod route;
+
 use std::path::{Path, PathBuf};
 
 use toml_edit::{Array, DocumentMut, Item, TableLike, Value};
-use url::Url;
 
-use crate::documents::{self, entries, strings};
+use self::entry::Entry;
+pub(crate) use self::entry::{is_loopback, is_plain_http, is_registry, server_name};
+use self::node_table::{MIRROR_HEADER, NodeTable, REGISTRY_HEADER};
+pub(crate) use self::route::{Obstacle, Route};
+use crate::documents::{self, entries};
 use crate::engine::HOSTS_FILE;
 use crate::finding::Finding;
 use crate::host::Host;
 use crate::plan::Context;
-
-/// Why the node cannot serve a registry.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Obstacle {
-    Insecure,
-    Credentials,
-    OtherServer,
-}
-
-impl Obstacle {
-    /// Describes the obstacle for a registry that `source` configures.
-    pub(crate) fn finding(self, registry: &str, source: &Path) -> Finding {
-        let (cause, remedy) = match self {
-            Self::Insecure => (
-                "allows plain HTTP or an unverified certificate",
-                "serve the registry with a certificate that this host can verify, and remove that setting",
-            ),
-            Self::Credentials => (
-                "has credentials or a client certificate that a mirror does not get",
-                "give a password with each pull instead, as imagePullSecrets do",
-            ),
-            Self::OtherServer => (
-                "sends them to another server",
-                "name that server in the images' names",
-            ),
-        };
-        Finding::new(
-            format!(
-                "pulls from {registry} bypass the node, because {} {cause}",
-                source.display()
-            ),
-            remedy,
-        )
-    }
-}
 
 /// The settings in one registry's folder.
 pub(crate) struct HostsFile {
@@ -87,102 +59,91 @@ impl HostsFile {
         self.document.entry("host").or_insert_with(toml_edit::table);
     }
 
-    /// Returns the mirrors' URLs and settings.
-    pub(crate) fn mirrors(&self) -> Vec<(&str, &Item)> {
-        entries(self.document.get("host"))
+    /// Adds a mirror as docker uses one from `registry-mirrors`: with the registry's certificates.
+    pub(crate) fn add_mirror(&mut self, url: &str, is_insecure: bool) -> Result<(), Finding> {
+        let mut settings = vec![("capabilities", Value::from_iter(["pull", "resolve"]))];
+        settings.extend(is_insecure.then(|| ("skip_verify", true.into())));
+        for key in ["ca", "client"] {
+            let files = self.document.get(key).and_then(Item::as_value);
+            settings.extend(files.map(|files| (key, files.clone())));
+        }
+        let path = self.folder.join(HOSTS_FILE);
+        for (key, value) in settings {
+            documents::set(&path, &mut self.document, &["host", url, key], value)?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn has_mirrors(&self) -> bool {
+        !self.mirrors().is_empty()
+    }
+
+    fn mirrors(&self) -> Vec<Entry<'_>> {
+        mirrors(&self.document)
+    }
+
+    /// Returns the entry that the engine tries after the mirrors.
+    fn server(&self) -> Entry<'_> {
+        let url = self.document.get("server").and_then(Item::as_str);
+        Entry {
+            url: url.unwrap_or_default(),
+            settings: self.document.as_item(),
+        }
+    }
+
+    /// Returns the node's entry, and how many come before it.
+    fn node(&self, context: &Context<'_>) -> Option<(usize, Entry<'_>)> {
+        let mut all = self.mirrors().into_iter().enumerate();
+        all.find(|(_, entry)| context.is_node(entry.url) && entry.can("pull"))
     }
 
     /// Whether the engine asks the node first.
     pub(crate) fn starts_with_node(&self, context: &Context<'_>) -> bool {
-        self.mirrors().first().is_some_and(|(url, settings)| {
-            let capabilities = strings(settings.get("capabilities"));
-            context.is_node(url) && (capabilities.is_empty() || capabilities.contains(&"pull"))
+        matches!(self.node(context), Some((0, _)))
+    }
+
+    /// Whether the node's table is where and what `route` needs.
+    pub(crate) fn follows(&self, context: &Context<'_>, route: &Route) -> bool {
+        self.node(context).is_some_and(|(position, entry)| {
+            position == route.position && NodeTable::read(entry) == self.table(context, route)
         })
     }
 
-    fn server(&self) -> &str {
-        self.document
-            .get("server")
-            .and_then(Item::as_str)
-            .unwrap_or_default()
+    fn table(&self, context: &Context<'_>, route: &Route) -> NodeTable {
+        let present = self.node(context).map(|(_, entry)| NodeTable::read(entry));
+        present
+            .unwrap_or_else(|| NodeTable::new(context.url()))
+            .following(route)
     }
 
-    /// Returns the URLs and settings with which the registry itself is reached.
-    fn own_entries(&self, registry: &str) -> Vec<(&str, &Item)> {
-        let mut all = self.mirrors();
-        all.retain(|(url, _)| is_registry(url, registry));
-        all.push((self.server(), self.document.as_item()));
-        all
+    /// Returns the essential lines of the node's table.
+    pub(crate) fn excerpt(&self, context: &Context<'_>, route: &Route) -> String {
+        self.table(context, route).excerpt()
     }
 
-    /// Returns why the node cannot reach the registry as the engine does.
-    pub(crate) fn obstacle(&self, registry: &str) -> Option<Obstacle> {
-        if !self.server().is_empty() && !is_registry(self.server(), registry) {
-            return Some(Obstacle::OtherServer);
-        }
-        self.own_entries(registry)
-            .into_iter()
-            .find_map(|(url, settings)| {
-                let mut headers = entries(settings.get("header")).into_iter();
-                if is_plain_http(url)
-                    || settings.get("skip_verify").and_then(Item::as_bool) == Some(true)
-                {
-                    Some(Obstacle::Insecure)
-                } else if settings.get("client").is_some()
-                    || headers.any(|(name, _)| name.eq_ignore_ascii_case("authorization"))
-                {
-                    Some(Obstacle::Credentials)
-                } else {
-                    None
-                }
-            })
+    pub(crate) fn text(&self) -> String {
+        self.document.to_string()
     }
 
-    /// Returns the files of the registry's certificate authorities.
-    pub(crate) fn authorities(&self, registry: &str) -> Vec<PathBuf> {
-        let names = self
-            .own_entries(registry)
-            .into_iter()
-            .flat_map(|(_, settings)| strings(settings.get("ca")));
-        names.map(|name| self.folder.join(name)).collect()
-    }
-
-    /// Returns the text with these mirrors before all others.
-    pub(crate) fn with_first(mut self, urls: &[String]) -> Result<String, Finding> {
-        if let Some(mirrors) = self
-            .document
-            .get_mut("host")
-            .and_then(Item::as_table_mut)
-            .filter(|_| !urls.is_empty())
-        {
-            mirrors.retain(|url, _| !urls.iter().any(|first| first == url));
+    /// Returns the text with the node's table for `route`.
+    pub(crate) fn with_node(
+        mut self,
+        context: &Context<'_>,
+        route: &Route,
+    ) -> Result<String, Finding> {
+        let table = self.table(context, route).text();
+        if let Some(mirrors) = self.document.get_mut("host").and_then(Item::as_table_mut) {
+            mirrors.retain(|url, _| !context.is_node(url));
             mirrors.set_implicit(true);
         }
-        let old = self.document.to_string();
-        // A bracket starts the first table unless the text before it is incomplete, as inside an array.
-        let is_header = |at: &usize| {
-            old[*at..].trim_start().starts_with('[') && old[..*at].parse::<DocumentMut>().is_ok()
-        };
-        let mut starts = std::iter::once(0).chain(old.match_indices('\n').map(|(at, _)| at + 1));
-        let mut at = starts.find(is_header).unwrap_or(old.len());
-        // A comment directly above that table belongs to it, unless it starts the file.
-        while let Some((above, line)) = old[..at]
-            .strip_suffix('\n')
-            .and_then(|head| head.rsplit_once('\n'))
-            && line.starts_with('#')
-        {
-            at = above.len() + 1;
-        }
-        let (head, tables) = old.split_at(at);
+        let old = self.text();
+        let (head, rest) = old.split_at(end_of_mirrors(&old, route.position));
         let end = if head.is_empty() || head.ends_with('\n') {
             ""
         } else {
             "\n"
         };
-        let text = format!(
-            "{head}{end}{}{tables}",
-            urls.iter().map(|url| mirror(url)).collect::<String>()
-        );
+        let text = format!("{head}{end}{table}{rest}");
         match text.parse::<DocumentMut>() {
             Ok(_) => Ok(text),
             Err(_) => Err(Finding::new(
@@ -196,34 +157,41 @@ impl HostsFile {
     }
 }
 
-/// Returns the table for one mirror.
-pub(crate) fn mirror(url: &str) -> String {
-    format!(
-        "[host.{}]\n  capabilities = [\"pull\", \"resolve\"]\n",
-        Value::from(url)
-    )
-}
-
-/// Whether `url` is the registry itself.
-pub(crate) fn is_registry(url: &str, registry: &str) -> bool {
-    let normal = |url: &str| {
-        let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
-        let name = rest
-            .trim_end_matches('/')
-            .trim_end_matches("/v2")
-            .trim_end_matches(":443");
-        name.replace("registry-1.docker.io", "docker.io")
-            .replace("index.docker.io", "docker.io")
-    };
-    normal(url) == normal(registry)
-}
-
-/// Whether `url` uses plain HTTP where the node uses TLS, which is everywhere but on loopback.
-pub(crate) fn is_plain_http(url: &str) -> bool {
-    Url::parse(url).is_ok_and(|url| {
-        url.scheme() == "http"
-            && !matches!(url.host_str(), Some("localhost" | "127.0.0.1" | "[::1]"))
+/// Whether `text` is a `hosts.toml` with headers that may hold a password.
+pub(crate) fn may_hold_secrets(text: &str) -> bool {
+    text.parse::<DocumentMut>().is_ok_and(|document| {
+        let mut headers = entries(document.get("header"));
+        headers.extend(mirrors(&document).into_iter().flat_map(Entry::headers));
+        let is_plain = |name: &str| [MIRROR_HEADER, REGISTRY_HEADER].contains(&name);
+        !headers.iter().all(|(name, _)| is_plain(name))
     })
+}
+
+fn mirrors(document: &DocumentMut) -> Vec<Entry<'_>> {
+    let all = entries(document.get("host")).into_iter();
+    all.map(|(url, settings)| Entry { url, settings }).collect()
+}
+
+/// Returns the last place for a table in `text` with at most `count` mirrors before it.
+fn end_of_mirrors(text: &str, count: usize) -> usize {
+    // A bracket starts a table unless the text before it is incomplete, as inside an array.
+    let fits = |at: &usize| {
+        let (head, rest) = text.split_at(*at);
+        (rest.is_empty() || rest.trim_start_matches([' ', '\t']).starts_with('['))
+            && head.parse().is_ok_and(|head| mirrors(&head).len() <= count)
+    };
+    let starts = text.match_indices('\n').map(|(at, _)| at + 1);
+    let mut places = std::iter::once(0).chain(starts).chain([text.len()]);
+    let mut at = places.rfind(fits).unwrap_or(text.len());
+    // A comment directly above the next table belongs to it, unless it starts the file.
+    while let Some((above, line)) = text[..at]
+        .strip_suffix('\n')
+        .and_then(|head| head.rsplit_once('\n'))
+        && line.starts_with('#')
+    {
+        at = above.len() + 1;
+    }
+    at
 }
 
 fn make_absolute(table: &mut dyn TableLike, folder: &Path) {

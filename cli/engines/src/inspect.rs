@@ -21,8 +21,8 @@ pub struct EngineReport {
     pub name: String,
     /// How it reaches the node, if it does.
     pub route: Option<Mode>,
-    /// Whether only Docker Hub images use that route.
-    pub hub_only: bool,
+    /// The only registries that use that route, which include Docker Hub.
+    pub only: Option<&'static str>,
     /// Whether some pulls may bypass the node even if a test pull does not.
     pub has_exceptions: bool,
     /// The daemon's socket on the host.
@@ -82,7 +82,7 @@ fn summarize(engine: Engine, plan: Plan) -> EngineReport {
         route: plan.reaches_node().then_some(plan.mode),
         has_exceptions: plan.misses(Scope::Some) || plan.misses(Scope::Reload),
         name: plan.name,
-        hub_only: plan.hub_only,
+        only: plan.only,
         socket: plan.socket,
         has_cri: plan.has_cri,
         hosts_dir: plan.hosts_dir,
@@ -114,6 +114,8 @@ pub struct Survey {
     pub certificate: PathBuf,
     /// Whether the node's configuration file names an upstream proxy.
     pub has_upstream: bool,
+    /// The `mirror-upstream` in that file.
+    pub mirror_upstream: Option<String>,
     /// The only folder that may be changed.
     pub hosts_dir: Option<PathBuf>,
 }
@@ -127,7 +129,7 @@ impl Survey {
         if mode.is_none()
             && self.hosts_dir.is_none()
             && let Some(plans) = self.in_use(engine)
-            && !plans.iter().any(|plan| plan.hub_only)
+            && !plans.iter().any(|plan| plan.only.is_some())
         {
             return Ok(plans);
         }
@@ -151,6 +153,7 @@ impl Survey {
             proxy: reachable(self.proxy),
             certificate: &self.certificate,
             has_upstream: self.has_upstream,
+            mirror_upstream: self.mirror_upstream.as_deref(),
             hosts_dir,
         };
         let mut plans = match engine {

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::engine::{self, CONTAINERD_HOSTS_DIR, DEFAULT_HOSTS, Engine, HOSTS_FILE, MARK};
 use crate::finding::Finding;
 use crate::host::Host;
-use crate::revert;
+use crate::{hosts_file, revert};
 
 /// Holds one folder for each journal. It is outside the data folder, because the node's user may write there.
 const JOURNALS: &str = "/etc/dfnode-setup";
@@ -226,7 +226,7 @@ impl<'a> Journal<'a> {
 fn mode_for(text: &str) -> u32 {
     if text.starts_with("#!") {
         0o755
-    } else if text.contains("header]") || text.contains("header =") {
+    } else if hosts_file::may_hold_secrets(text) {
         PRIVATE
     } else {
         0o644

@@ -6,6 +6,7 @@
 //! out through a journal. No engine is restarted, because that can stop containers.
 
 pub mod apply;
+mod authorities;
 mod containerd;
 mod cri;
 mod docker;

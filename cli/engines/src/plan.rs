@@ -17,6 +17,8 @@ pub(crate) struct Context<'a> {
     pub(crate) certificate: &'a Path,
     /// Whether the node's configuration file names an upstream proxy.
     pub(crate) has_upstream: bool,
+    /// The `mirror-upstream` in that file.
+    pub(crate) mirror_upstream: Option<&'a str>,
     /// The only folder that may be changed.
     pub(crate) hosts_dir: Option<&'a Path>,
 }
@@ -62,7 +64,8 @@ pub(crate) struct Change {
 pub struct Plan {
     pub(crate) name: String,
     pub(crate) mode: Mode,
-    pub(crate) hub_only: bool,
+    /// The only registries that use the node, if the engine has no route for all.
+    pub(crate) only: Option<&'static str>,
     pub(crate) socket: Option<PathBuf>,
     pub(crate) has_cri: bool,
     pub(crate) hosts_dir: Option<PathBuf>,
@@ -85,7 +88,7 @@ impl Plan {
         Self {
             name: name.to_owned(),
             mode,
-            hub_only: false,
+            only: None,
             socket: None,
             has_cri: false,
             hosts_dir: None,

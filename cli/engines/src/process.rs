@@ -22,7 +22,7 @@ pub(crate) struct Process {
 
 impl Process {
     /// Returns the processes of a program, except those in containers that have their own network.
-    pub(crate) fn all(host: &Host, program: &str) -> Vec<Self> {
+    fn all(host: &Host, program: &str) -> Vec<Self> {
         // Unlike `ns/net`, this file identifies the network namespace to every user.
         let network = |folder: &Path| {
             fs::metadata(host.locate(folder.join("net/dev")))
@@ -51,6 +51,12 @@ impl Process {
             let status = host.text(process.folder.join("status"));
             status.lines().any(|line| line.starts_with("Uid:\t0\t"))
         })
+    }
+
+    /// Returns the running nodes.
+    pub(crate) fn nodes(host: &Host) -> impl Iterator<Item = Self> {
+        let all = Self::all(host, "dfnode").into_iter();
+        all.filter(|process| process.args.iter().any(|arg| arg == "run"))
     }
 
     /// Returns its environment, if this user may read it.

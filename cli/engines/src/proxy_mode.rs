@@ -202,7 +202,7 @@ fn is_from_setup(path: &Path) -> bool {
 }
 
 fn node_has_upstream(context: &Context<'_>) -> bool {
-    let has_upstream = |node: &Process| {
+    let has_upstream = |node: Process| {
         let variables = node.variables(&context.host).unwrap_or_default();
         let proxies =
             ["DFNODE_UPSTREAM_PROXY", "HTTPS_PROXY"].map(|name| variables.effective(name));
@@ -212,12 +212,7 @@ fn node_has_upstream(context: &Context<'_>) -> bool {
                 .flatten()
                 .any(|proxy| !names_node(context, proxy))
     };
-    let nodes = Process::all(&context.host, "dfnode");
-    nodes
-        .iter()
-        .filter(|node| node.args.iter().any(|arg| arg == "run"))
-        .any(has_upstream)
-        || context.has_upstream
+    context.has_upstream || Process::nodes(&context.host).any(has_upstream)
 }
 
 /// Reports the entries of `NO_PROXY` that can name a registry.

@@ -49,7 +49,7 @@ fn verdict(plan: &Plan) -> String {
     let name = &plan.name;
     if !plan.reaches_node() {
         format!("Not finished: {name} needs the steps above to pull through dfnode.")
-    } else if plan.hub_only || plan.misses(Scope::Some) {
+    } else if plan.only.is_some() || plan.misses(Scope::Some) {
         format!("Partly set up: {name} pulls through dfnode, except as listed above.")
     } else {
         format!("Done: {name} pulls through dfnode.")

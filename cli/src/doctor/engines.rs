@@ -68,7 +68,7 @@ async fn check_engine(report: &EngineReport, peer: Result<&str, &str>) -> Vec<Ch
     let puller = puller(report).ok_or("it has no CRI socket");
     let (is_proven, pull) = match peer.and_then(|peer| Ok((peer, puller?))) {
         Ok((peer, puller)) => {
-            let registry = if report.hub_only && report.route.is_some() {
+            let registry = if report.only.is_some() && report.route.is_some() {
                 "docker.io"
             } else {
                 TEST_REGISTRY
@@ -122,11 +122,13 @@ fn puller(report: &EngineReport) -> Option<Puller> {
 fn describe(report: &EngineReport, puller: &Puller, image: &str, outcome: Outcome) -> Check {
     let (name, pull) = (&report.name, puller.describe());
     match outcome {
-        Outcome::Pulled if report.hub_only => Check::ok(
-            name,
-            format!("{pull} came through the node, which mirrors only Docker Hub"),
-        ),
-        Outcome::Pulled => Check::ok(name, format!("{pull} came through the node")),
+        Outcome::Pulled => {
+            let limit = report
+                .only
+                .map(|only| format!(", which mirrors only {only}"));
+            let limit = limit.unwrap_or_default();
+            Check::ok(name, format!("{pull} came through the node{limit}"))
+        }
         Outcome::Left(error) => Check::note(
             name,
             format!("{pull} came through the node, but {image} was not removed: {error}"),

@@ -15,6 +15,8 @@ const FOLDERS: &[&str] = &[
     "/etc/docker/certs.d",
     "/etc/containers/certs.d",
     "/etc/containerd/certs.d",
+    // Copies of the files that a `hosts.toml` names, made by `dfnode setup --hosts-dir`.
+    "/etc/containerd/certs.d/.dfnode-trust",
 ];
 
 /// The certificates that engines on this host trust for `authority`.

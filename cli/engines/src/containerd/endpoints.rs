@@ -5,14 +5,16 @@ use std::path::Path;
 use toml_edit::{Array, Item};
 
 use super::planner::Planner;
+use crate::authorities;
 use crate::documents::{self, strings};
 use crate::finding::Finding;
-use crate::hosts_dir;
-use crate::hosts_file::{Obstacle, is_plain_http, is_registry};
+use crate::hosts_file::{Obstacle, is_plain_http, is_registry, server_name};
 use crate::plan::Scope;
 
 impl Planner<'_> {
-    /// Makes the node the first endpoint in `registry.mirrors`, where `config_path` cannot be used.
+    /// Adds the node to `registry.mirrors`, where `config_path` cannot be used.
+    ///
+    /// An endpoint has no headers that could name mirrors to the node, so those stay ahead of it.
     pub(super) fn add_endpoints(&mut self) -> Result<(), Finding> {
         let mut file = self.config.registry_file().clone();
         let setting = self.config.excludes_config_path();
@@ -40,21 +42,34 @@ impl Planner<'_> {
                     Scope::Some,
                     Obstacle::Insecure.finding(registry, &file.path),
                 ));
-            } else if !endpoints
-                .first()
-                .is_some_and(|first| self.context.is_node(first))
-            {
-                endpoints.retain(|url| !self.context.is_node(url));
-                if endpoints.iter().any(|url| !is_registry(url, registry)) {
-                    self.plan.notes.push(hosts_dir::fallback_note(registry));
-                }
-                endpoints.insert(0, &url);
+                continue;
+            }
+            let is_node = |url: &&str| self.context.is_node(url);
+            let ahead = endpoints
+                .iter()
+                .take_while(|url| !is_node(url) && !is_registry(url, registry));
+            let names: Vec<_> = ahead
+                .map(|url| server_name(url).unwrap_or_default())
+                .collect();
+            if !names.is_empty() {
+                self.plan.lacks(
+                    Scope::Some,
+                    format!(
+                        "images of {registry} are not shared if they come from {}, because the node cannot read through registry.mirrors",
+                        names.join(" or ")
+                    ),
+                    "replace registry.mirrors by config_path and hosts.toml files, then run setup again",
+                );
+            }
+            if !endpoints.get(names.len()).is_some_and(is_node) {
+                endpoints.retain(|url| !is_node(url));
+                endpoints.insert(names.len(), &url);
                 file.set(
                     &["mirrors", registry, "endpoint"],
                     Array::from_iter(endpoints),
                 )?;
                 lines.push(format!(
-                    "\"{url}\" as the first endpoint of registry.mirrors.\"{registry}\""
+                    "\"{url}\" as an endpoint of registry.mirrors.\"{registry}\""
                 ));
             }
         }
@@ -65,7 +80,7 @@ impl Planner<'_> {
         if !lines.is_empty() {
             let cause = setting.unwrap_or("a containerd older than 1.5");
             let problem = format!(
-                "{cause} excludes config_path, and the node is not the first endpoint in {}",
+                "{cause} excludes config_path, and the node is missing among the endpoints in {}",
                 file.path.display()
             );
             self.change(file, problem, lines.join("\n"));
@@ -90,12 +105,9 @@ impl Planner<'_> {
                     .manual
                     .push((Scope::Some, Obstacle::Credentials.finding(registry, source)));
             } else if let Some(authority) = file("ca_file") {
-                hosts_dir::share_authorities(
-                    self.context,
-                    &mut self.plan,
-                    registry,
-                    &[authority.into()],
-                );
+                let (server, files) = (server_name(registry), [authority.into()]);
+                let plan = &mut self.plan;
+                authorities::share(self.context, plan, registry, server.as_deref(), &files);
             }
         }
     }

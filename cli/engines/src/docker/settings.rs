@@ -11,6 +11,7 @@ use crate::documents;
 use crate::engine::DOCKER_SETTINGS;
 use crate::finding::Finding;
 use crate::host::{Host, parse_version};
+use crate::hosts_file::is_loopback;
 use crate::process::{Process, flag};
 use crate::service::Service;
 
@@ -119,12 +120,18 @@ impl Docker {
                 .trim_end_matches('/')
         });
         names
-            .filter(|name| {
-                !["127.", "::1/", "localhost:", "."]
-                    .iter()
-                    .any(|start| name.starts_with(start))
-            })
+            .filter(|name| !is_loopback(name) && !name.starts_with('.'))
             .collect()
+    }
+
+    /// Returns the key with which docker 28 allows plain HTTP for all names that resolve to loopback.
+    pub(super) fn older_registry_key(&self) -> Option<&'static str> {
+        [
+            ("insecure-registries", "--insecure-registry"),
+            ("registry-mirrors", "--registry-mirror"),
+        ]
+        .into_iter()
+        .find_map(|(key, flag)| (!self.values(key, &[flag]).is_empty()).then_some(key))
     }
 
     pub(super) fn insecure_network(&self) -> Option<&str> {

@@ -65,11 +65,9 @@ impl<'a> Mounted<'a> {
             return;
         };
         let (name, (_, page)) = (&self.fixture.name, self.dfnode(&["doctor"]));
-        let mark = if said.contains("Done:") {
-            "note"
-        } else {
-            "FAIL"
-        };
+        let has_steps = said.contains("Missing:") || said.contains("To do:");
+        let is_fine = said.contains("Done:") || said.contains("Partly set up:") && !has_steps;
+        let mark = if is_fine { "note" } else { "FAIL" };
         let topics = page.replace("CRI-O", "crio");
         assert!(
             topics.contains(&format!("{mark}  {engine}")),
@@ -185,10 +183,50 @@ fn undo_keeps_later_edits() {
             &format!("oom_score = 1\n{}", host.read(CONFIG)),
         );
         write(&host.root, DEFAULT, &(host.read(DEFAULT) + mirror));
+        host.setup(&["--write"], 0);
+        assert!(host.read(DEFAULT).contains("https://cache.corp/v2"));
         assert!(!host.setup(&["--write"], 0).contains("wrote"));
         host.setup(&["--undo"], 0);
         assert_eq!(host.read(CONFIG), format!("oom_score = 1\n{original}"));
         assert_eq!(host.read(DEFAULT), mirror);
+    });
+}
+
+#[test]
+fn an_edited_default_hides_no_certificates() {
+    with_node(|node| {
+        let host = Mounted::new(node, Fixture::named("hosts-dir-list"));
+        write(&host.root, "/etc/docker/certs.d/own.corp/ca.crt", AUTHORITY);
+        host.setup(&["--write"], 0);
+        let edited = host.read(DEFAULT) + "[host.\"https://cache.corp\"]\n";
+        write(&host.root, DEFAULT, &edited);
+        for _ in 0..2 {
+            host.setup(&["--write"], 0);
+            let text = host.read("/etc/containerd/certs.d/own.corp/hosts.toml");
+            assert!(
+                text.contains("/etc/docker/certs.d/own.corp/ca.crt"),
+                "{text}"
+            );
+        }
+    });
+}
+
+#[test]
+fn the_nodes_table_follows_later_edits() {
+    with_node(|node| {
+        let host = Mounted::new(node, Fixture::named("containerd-other-server"));
+        let path = "/etc/containerd/certs.d/alias.test/hosts.toml";
+        host.setup(&["--write"], 0);
+        let edited = host.read(path).replacen("registry.test", "new.corp", 1);
+        write(&host.root, path, &edited);
+        assert!(host.setup(&[], 0).contains("does not match"));
+        host.setup(&["--write"], 0);
+        let text = host.read(path);
+        assert_eq!(text.matches("new.corp").count(), 2, "{text}");
+        assert!(!text.contains("registry.test"), "{text}");
+        // Only root can read the journal, and other users must get the same verdict.
+        fs::remove_dir_all(host.root.join("etc/dfnode-setup")).unwrap();
+        assert!(host.setup(&[], 0).contains("Done:"));
     });
 }
 

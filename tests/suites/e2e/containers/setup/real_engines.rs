@@ -147,13 +147,19 @@ impl Scene<'_> {
         }
     }
 
+    /// Gives a host the fixture's files instead of its own.
+    fn install(&self, index: usize, fixture: &Fixture) {
+        let host = self.cluster.nodes()[index].host();
+        let files = host.dir().join(&fixture.name);
+        fixture.unpack(&files, &self.registries.authority_pem());
+        run(host, &format!("{CLEAN}\ncp -r {}/* /", files.display()));
+    }
+
     fn check(&mut self, fixture: &Fixture) {
         let is_private = fixture.text.contains("$AUTHORITY");
         let (name, index, engine) = (&fixture.name, usize::from(is_private), fixture.args()[0]);
         let host = self.cluster.nodes()[index].host();
-        let files = host.dir().join(name);
-        fixture.unpack(&files, &self.registries.authority_pem());
-        run(host, &format!("{CLEAN}\ncp -r {}/* /", files.display()));
+        self.install(index, fixture);
         let _runtime = (engine == "docker").then(|| Daemon::start(host, "containerd"));
         let mut daemon = Daemon::start(host, engine);
         let mut said = self.setup(index, fixture, &["--write"]);
