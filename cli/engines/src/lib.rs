@@ -24,6 +24,7 @@ pub mod probe;
 mod process;
 mod proxy_mode;
 pub mod pull;
+mod registries_conf;
 pub mod report;
 mod revert;
 mod service;

@@ -4,53 +4,39 @@
 //! and a variable that the user already has stays as it is.
 
 mod build;
+mod drop_in;
 mod settings;
 
 use std::path::{Path, PathBuf};
 
-use toml_edit::Array;
-
-use self::settings::{ENV, Settings};
-use crate::documents;
-use crate::engine::{self, Engine, MARK, Mode};
+use self::settings::{ENV, SYSTEM, Settings};
+use crate::engine::{self, Engine, Mode};
 use crate::finding::Finding;
-use crate::host::Host;
-use crate::plan::{Change, Context, Plan, Scope};
+use crate::host::{Host, file_name};
+use crate::plan::{Context, Plan, Scope};
 use crate::variables::Variables;
-use crate::{proxy_mode, trust};
+use crate::{proxy_mode, registries_conf, trust};
 
 /// Plans for podman.
 pub(crate) fn plan(context: &Context<'_>) -> Result<Plan, Finding> {
     let host = &context.host;
     let mut plan = Plan::new("podman", Mode::Proxy);
-    let settings = Settings::load(
-        host,
-        &["/usr/share/containers", "/etc/containers"].map(Path::new),
-    )?;
-    let present = settings.variables(Variables::default());
-    proxy_mode::check_upstream(context, &present)?;
-    proxy_mode::check_exceptions(&mut plan, &present);
+    let settings = Settings::load(host, &SYSTEM.map(Path::new))?;
+    let path = engine::drop_in(Engine::Podman);
     trust::check(context, &mut plan);
-    let wanted = proxy_mode::assignments(context, &present, false);
-    configure(context, &mut plan, &settings, &wanted)?;
+    drop_in::plan(context, &mut plan, &settings, &path, Scope::All)?;
+    // For these users, a drop-in of the same name replaces the one for all.
+    for folders in user_groups(host) {
+        let settings = Settings::load_with(host, &folders)?;
+        let own = Path::new(SYSTEM[1]).join(&folders[folders.len() - 1]);
+        let path = own.join(file_name(&path));
+        drop_in::plan(context, &mut plan, &settings, &path, Scope::Some)?;
+    }
+    let wanted = proxy_mode::assignments(context, &Variables::default(), false);
     check_shells(context, &mut plan)?;
     check_prefix(host, &mut plan);
-    for home in host.homes() {
-        if let Ok(own) = Settings::load(host, &[&home.join(".config/containers")])
-            && let Some((path, _)) = own.get(&ENV)
-            && !proxy_mode::uses_node(context, &own.variables(Variables::of(&wanted, path)))
-        {
-            let problem = format!(
-                "{} replaces engine.env, so that user's pulls bypass the node",
-                path.display()
-            );
-            plan.lacks(
-                Scope::Some,
-                problem,
-                format!("add \"{}\" to that list", wanted[1]),
-            );
-        }
-    }
+    check_later_files(context, &mut plan, &wanted);
+    registries_conf::check(host, &mut plan);
     plan.notes.push(format!(
         "skopeo does not read these settings, and needs {}",
         wanted[1]
@@ -58,79 +44,61 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<Plan, Finding> {
     Ok(plan)
 }
 
-fn configure(
-    context: &Context<'_>,
-    plan: &mut Plan,
-    settings: &Settings,
-    wanted: &[String],
-) -> Result<(), Finding> {
-    let host = &context.host;
-    let drop_in = engine::drop_in(Engine::Podman);
-    let mut edits = build::plan(context, plan, settings);
-    let mut variables = settings.variables(Variables::default());
-    if !proxy_mode::uses_node(context, &variables) {
-        variables
-            .0
-            .retain(|name, _| !["http_proxy", "https_proxy", "no_proxy"].contains(&name.as_str()));
-        variables.extend(Variables::of(wanted, &drop_in));
-        let list: Array = variables
-            .0
-            .iter()
-            .map(|(name, setting)| format!("{name}={}", setting.value))
-            .collect();
-        edits.insert(0, (ENV.to_vec(), list.into()));
-    }
-    // Each key goes into dfnode's drop-in, unless a later one sets it.
-    let target = |keys: &[&str]| {
-        let last = settings.get(keys).map(|(path, _)| path);
-        last.filter(|path| path.parent() == drop_in.parent() && *path > drop_in.as_path())
-            .unwrap_or(&drop_in)
+/// Returns the further folders of drop-ins for root, for all other users and for single ones, where these have any.
+fn user_groups(host: &Host) -> Vec<Vec<PathBuf>> {
+    let [rootful, rootless] = ["containers.rootful.conf.d", "containers.rootless.conf.d"];
+    let list = |folder: &Path, suffix| {
+        let paths = SYSTEM.map(|root| host.list(Path::new(root).join(folder), suffix));
+        paths.concat()
     };
-    edits.sort_by_key(|(keys, _)| target(keys));
-    for edits in edits.chunk_by(|one, other| target(&one.0) == target(&other.0)) {
-        let path = target(&edits[0].0);
-        let mut document = documents::toml(path, &host.text(path))?;
-        let mut lines = Vec::new();
-        for (keys, value) in edits {
-            documents::set(path, &mut document, keys, value)?;
-            let shown = if *keys == ENV {
-                format!("{wanted:?}")
-            } else {
-                value.to_string()
-            };
-            lines.push(format!("{} = {shown}", keys.join(".")));
+    let mut groups = vec![vec![PathBuf::from(rootful)], vec![rootless.into()]];
+    for folder in list(Path::new(rootless), "") {
+        let group = vec![
+            rootless.into(),
+            Path::new(rootless).join(file_name(&folder)),
+        ];
+        if file_name(&folder).parse::<u32>().is_ok() && !groups.contains(&group) {
+            groups.push(group);
         }
-        let has_proxy = host
-            .read_from_disk(path)?
-            .is_some_and(|text| text.contains(&wanted[1]));
-        let (scope, problem) = if edits[0].0 == ENV && !has_proxy {
-            (
-                Scope::All,
-                "podman's engine.env does not name the node as its proxy",
-            )
-        } else {
-            (
-                Scope::Some,
-                "podman's settings for containers and builds are not up to date",
-            )
-        };
-        let text = if host.has(path) {
-            document.to_string()
-        } else {
-            format!("{MARK}\n{document}")
-        };
-        plan.needs(
-            host,
-            Change {
-                path: path.to_owned(),
-                text,
-                scope,
-                problem: problem.to_owned(),
-                excerpt: lines.join("\n"),
-            },
-        );
     }
-    Ok(())
+    groups.retain(|folders| !list(&folders[folders.len() - 1], ".conf").is_empty());
+    groups
+}
+
+/// Reports the files that podman reads after all drop-ins of the system: users' own, and podman 5's for rootless use.
+fn check_later_files(context: &Context<'_>, plan: &mut Plan, wanted: &[String]) {
+    let host = &context.host;
+    let folder = Path::new(SYSTEM[1]).join("containers.rootless.d");
+    let mut rootless = vec![folder.with_extension("conf")];
+    for folder in std::iter::once(folder.clone()).chain(host.list(&folder, "")) {
+        rootless.extend(host.list(folder, ".conf"));
+    }
+    let of_users = host.homes().into_iter();
+    let of_users = of_users.map(|home| Settings::load(host, &[&home.join(".config/containers")]));
+    for own in of_users
+        .chain([Settings::of_files(host, rootless)])
+        .flatten()
+    {
+        if let Some((path, _)) = own.get(&ENV)
+            && !proxy_mode::uses_node(context, &own.variables(Variables::of(wanted, path)))
+        {
+            let problem = format!(
+                "{} replaces engine.env, so its users' pulls bypass the node",
+                path.display()
+            );
+            let remedy = format!("add \"{}\" to that list", wanted[1]);
+            plan.lacks(Scope::Some, problem, remedy);
+        }
+        if let Some((path, item)) = own.get(&["containers", "http_proxy"])
+            && item.as_bool() == Some(true)
+        {
+            let problem = format!(
+                "{} gives containers a proxy that they cannot reach",
+                path.display()
+            );
+            plan.lacks(Scope::Some, problem, "remove http_proxy there");
+        }
+    }
 }
 
 /// Reports a podman that is built to read its settings below its own prefix, as conda's is.

@@ -8,6 +8,7 @@ use crate::finding::Finding;
 use crate::host::Host;
 use crate::plan::{Change, Context, Plan, Scope};
 use crate::process::{Process, flag};
+use crate::registries_conf;
 use crate::service::Service;
 use crate::trust::{self, Store};
 use crate::variables::{Setting, Variables};
@@ -26,6 +27,7 @@ pub(crate) fn crio(context: &Context<'_>) -> Result<Plan, Finding> {
     (plan.socket, plan.has_cri) = (Some("/run/crio/crio.sock".into()), true);
     let service = Service::load(&context.host, "crio");
     configure(context, &mut plan, Engine::Crio, &service)?;
+    registries_conf::check(&context.host, &mut plan);
     let process = Process::daemons(&context.host, "crio").next();
     check_running(context, &mut plan, &service, process.as_ref(), None);
     Ok(plan)

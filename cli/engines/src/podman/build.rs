@@ -5,8 +5,9 @@
 
 use std::path::Path;
 
-use toml_edit::{Array, Value};
+use toml_edit::Array;
 
+use super::drop_in::Edit;
 use super::settings::Settings;
 use crate::documents::strings;
 use crate::engine::MARK;
@@ -26,17 +27,9 @@ const RUNTIME_FOLDERS: [&str; 7] = [
 const PROBLEM: &str = "`podman build` would give its containers a proxy that they cannot reach";
 
 /// Plans the scripts, and returns the keys to set in `containers.conf`.
-pub(super) fn plan(
-    context: &Context<'_>,
-    plan: &mut Plan,
-    settings: &Settings,
-) -> Vec<(Vec<&'static str>, Value)> {
+pub(super) fn plan(context: &Context<'_>, plan: &mut Plan, settings: &Settings) -> Vec<Edit> {
     let get = |keys: &[&str]| settings.get(keys).map(|(_, item)| item);
     let mut edits = Vec::new();
-    let keys = vec!["containers", "http_proxy"];
-    if get(&keys).and_then(toml_edit::Item::as_bool) != Some(false) {
-        edits.push((keys, false.into()));
-    }
     let runtimes = ["crun", "runc"];
     if let Some(other) = strings(get(&["engine", "runtime"]))
         .into_iter()
@@ -48,19 +41,23 @@ pub(super) fn plan(
             "build with --http-proxy=false",
         );
     }
+    let mut wrapped = Vec::new();
     for name in runtimes {
         let keys = vec!["engine", "runtimes", name];
         let path = format!("{SCRIPTS}/{name}");
         let named = strings(get(&keys));
         let usual = RUNTIME_FOLDERS.map(|folder| format!("{folder}/{name}"));
+        let elsewhere = context.host.program(name);
         let mut candidates = named
             .iter()
             .copied()
-            .chain(usual.iter().map(String::as_str));
+            .chain(usual.iter().map(String::as_str))
+            .chain(elsewhere.as_deref().and_then(Path::to_str));
         let Some(runtime) = candidates.find(|other| *other != path && context.host.has(other))
         else {
             continue;
         };
+        wrapped.push(name);
         if named.first() != Some(&path.as_str()) {
             edits.push((keys, Array::from_iter([path.as_str(), runtime]).into()));
         }
@@ -73,7 +70,13 @@ pub(super) fn plan(
                 "a script that removes the proxy from build steps, then runs {runtime}"
             ),
         };
-        plan.needs(&context.host, change);
+        if plan.changes.iter().all(|other| other.path != change.path) {
+            plan.needs(&context.host, change);
+        }
+    }
+    // podman prefers crun as soon as it is installed, which would then have no script.
+    if wrapped == ["runc"] && get(&["engine", "runtime"]).is_none() {
+        edits.push((vec!["engine", "runtime"], "runc".into()));
     }
     edits
 }

@@ -289,10 +289,11 @@ fn podman_pulls_as_setup_says() {
 }
 
 #[test]
-fn containers_of_podman_get_no_proxy() {
+fn podmans_containers_get_only_the_users_proxy() {
     const CONTEXT: &str = r#"mkdir -p /context/files; cd /context
         cp --parents /usr/bin/env $(ldd /usr/bin/env | grep -o '/[^ ]*') files
         printf 'FROM registry.test/test/base\nCOPY files /\nRUN ["/usr/bin/env"]\n' > Containerfile"#;
+    const OWN_PROXY: &str = "https_proxy=http://proxy.test:3128 no_proxy=own.test";
     // A test machine may forbid the default limits.
     const FLAGS: &str = "--network host --ulimit nofile=1024:1024 --ulimit nproc=1024:1024";
     with_scene(|scene| {
@@ -300,19 +301,21 @@ fn containers_of_podman_get_no_proxy() {
         let (host, storage) = (node.host(), scene.registries.storage());
         let base = storage.image("test/base", storage.layers(1, &[100_000]));
         run(host, &format!("{CLEAN}\n{CONTEXT}"));
-        run(
-            host,
-            r#"printf '[engine]\nruntime = "runc"\n' > /etc/containers/containers.conf"#,
-        );
+        run(host, "rm -f /usr/bin/crun");
         setup(node, "podman", &["--write"]).expect_success("setup");
+        // podman must not turn to a crun that comes later.
+        run(host, "ln -s /bin/false /usr/bin/crun");
         for command in [
             format!("podman build {FLAGS} --tag built /context"),
             format!("buildah bud {FLAGS} /context"),
             format!("podman run --rm {FLAGS} built /usr/bin/env"),
         ] {
-            let variables = run(host, &command);
+            let variables = run(host, &format!("{OWN_PROXY} {command}"));
             assert!(
-                variables.contains("PATH=") && !variables.contains(PROXY),
+                variables.contains("PATH=")
+                    && OWN_PROXY.split(' ').all(|pair| variables.contains(pair))
+                    && !variables.contains("ftp_proxy")
+                    && !variables.contains(PROXY),
                 "{command}: {variables}"
             );
         }
