@@ -47,12 +47,12 @@ pub(crate) async fn command(args: &DoctorArgs) -> Result<Exit, Failure> {
     checks.push(clock::check(subject.checkup()));
     checks.push(disk::check(&subject));
     checks.extend(disk::beside_kubelet(&subject, root));
-    let reports = engines::find(&subject, root);
-    let needs_trust = root.is_none() && !engines::all_use_mirrors(&reports);
+    let reports = engines::find(&subject, args, root);
+    let needs_trust = root.is_none() && engines::need_trust(&reports, args);
     checks.extend(authority::check(&subject, needs_trust));
     checks.extend(subject.pulls.as_ref().and_then(pulls::of_this_host));
     checks.extend(sharing::check(&subject.unshared));
-    checks.extend(engines::check(&subject, &reports, root).await);
+    checks.extend(engines::check(&subject, args, &reports, root).await);
     show(args, &checks, json!({ "paths": paths }))
 }
 

@@ -10,7 +10,7 @@ use crate::finding::Finding;
 use crate::host::Host;
 use crate::journal::Journal;
 use crate::plan::{Context, Plan, Scope};
-use crate::{containerd, docker, podman, proxy_mode, report};
+use crate::{containerd, docker, podman, proxy_mode, report, usage};
 
 /// The state of one engine.
 #[derive(Debug)]
@@ -23,6 +23,8 @@ pub struct EngineReport {
     pub route: Option<Mode>,
     /// The only registries that use that route, which include Docker Hub.
     pub only: Option<&'static str>,
+    /// Why it seems that nobody pulls with it, if it is not set up either.
+    pub unused: Option<&'static str>,
     /// Whether some pulls may bypass the node even if a test pull does not.
     pub has_exceptions: bool,
     /// The daemon's socket on the host.
@@ -35,14 +37,16 @@ pub struct EngineReport {
     pub findings: Vec<Finding>,
 }
 
-/// Lists the engines of the surveyed host.
-pub fn engines(survey: &Survey) -> Vec<EngineReport> {
+/// Lists the engines of the surveyed host, except those in `skipped`.
+pub fn engines(survey: &Survey, skipped: &[Engine]) -> Vec<EngineReport> {
     let host = &survey.host;
     let mut reports = Vec::new();
-    for &engine in Engine::value_variants()
-        .iter()
-        .filter(|engine| is_installed(host, **engine))
-    {
+    let is_wanted = |engine: &&Engine| match survey.hosts_dir {
+        _ if skipped.contains(engine) => false,
+        Some(_) => **engine == Engine::Containerd,
+        None => is_installed(host, **engine),
+    };
+    for &engine in Engine::value_variants().iter().filter(is_wanted) {
         let plans = survey
             .in_use(engine)
             .map_or_else(|| survey.in_mode(engine, None), Ok);
@@ -54,7 +58,7 @@ pub fn engines(survey: &Survey) -> Vec<EngineReport> {
         let pulling = plans
             .into_iter()
             .filter(|plan| !only_serves_docker(host, engine, plan));
-        reports.extend(pulling.map(|plan| summarize(engine, plan)));
+        reports.extend(pulling.map(|plan| summarize(survey, engine, plan)));
     }
     reports
 }
@@ -68,8 +72,15 @@ fn only_serves_docker(host: &Host, engine: Engine, plan: &Plan) -> bool {
         && host.program("nerdctl").is_none()
 }
 
-fn summarize(engine: Engine, plan: Plan) -> EngineReport {
-    let remedy = format!("run as root: dfnode setup {} --write", name(engine));
+fn summarize(survey: &Survey, engine: Engine, plan: Plan) -> EngineReport {
+    let remedy = match survey.hosts_dir {
+        Some(_) => {
+            "see why in the log of the container `mirror`, or of `dfnode setup --watch`".to_owned()
+        }
+        None => format!("run as root: dfnode setup {} --write", name(engine)),
+    };
+    let is_set_up =
+        !plan.is_blocked() || survey.hosts_dir.is_some() || Journal::exists(&survey.host, engine);
     let findings = plan
         .pending()
         .map(|change| change.problem.as_str())
@@ -83,6 +94,7 @@ fn summarize(engine: Engine, plan: Plan) -> EngineReport {
         has_exceptions: plan.misses(Scope::Some) || plan.misses(Scope::Reload),
         name: plan.name,
         only: plan.only,
+        unused: usage::why_unused(&survey.host, engine).filter(|_| !is_set_up),
         socket: plan.socket,
         has_cri: plan.has_cri,
         hosts_dir: plan.hosts_dir,

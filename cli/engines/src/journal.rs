@@ -44,6 +44,12 @@ impl<'a> Journal<'a> {
         Self::open(host, Path::new(JOURNALS).join(name))
     }
 
+    /// Whether setup has changed files of the engine. Every user can tell.
+    pub(crate) fn exists(host: &Host, engine: Engine) -> bool {
+        host.has(Path::new(JOURNALS).join(engine::name(engine)))
+            || host.has(engine::drop_in(engine))
+    }
+
     /// Opens an engine's journal. With `hosts_dir`, it is in that folder.
     pub(crate) fn of_engine(
         host: &'a Host,

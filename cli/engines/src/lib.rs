@@ -29,6 +29,7 @@ pub mod report;
 mod revert;
 mod service;
 pub mod trust;
+mod usage;
 mod variables;
 
 pub use finding::Finding;

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use dfnode_engines::engine::Engine;
 
 use super::DataDirArgs;
 
@@ -25,6 +26,14 @@ pub(crate) struct DoctorArgs {
     pub(crate) config: Option<PathBuf>,
 
     /// Read the engines' configuration under this folder, and pull nothing
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, value_name = "DIR", env = "DFNODE_HOST_ROOT")]
     pub(crate) root: Option<PathBuf>,
+
+    /// Check only containerd, as `dfnode setup --hosts-dir` configures it
+    #[arg(long, value_name = "DIR", env = "DFNODE_HOSTS_DIR")]
+    pub(crate) hosts_dir: Option<PathBuf>,
+
+    /// Do not check this engine; can be repeated
+    #[arg(long, value_name = "ENGINE", value_delimiter = ',')]
+    pub(crate) skip: Vec<Engine>,
 }

@@ -4,37 +4,42 @@ use std::io;
 use std::path::Path;
 
 use dfnode_engines::engine::{self, Engine, Mode};
-use dfnode_engines::inspect::{self, EngineReport};
+use dfnode_engines::inspect::{self, EngineReport, Survey};
 use dfnode_engines::pull::{Outcome, Puller};
 use dfnode_proxy::{TEST_REGISTRY, test_image_name};
 use futures::future::join_all;
 
 use super::node::Subject;
 use super::page::Check;
+use crate::args::DoctorArgs;
 
 /// Reads the configuration of this host's engines, or of those under `root`.
-pub(super) fn find(subject: &Subject, root: Option<&Path>) -> Vec<EngineReport> {
+pub(super) fn find(subject: &Subject, args: &DoctorArgs, root: Option<&Path>) -> Vec<EngineReport> {
     let proxy = subject.proxy().unwrap_or(super::node::DEFAULT_PROXY);
     let root = root.unwrap_or_else(|| Path::new("/"));
-    inspect::engines(&crate::setup::survey(root, proxy, &subject.data))
+    let survey = Survey {
+        hosts_dir: args.hosts_dir.clone(),
+        ..crate::setup::survey(root, proxy, &subject.data)
+    };
+    inspect::engines(&survey, &args.skip)
 }
 
-/// Whether there are engines, and none of them needs the certificate authority.
-pub(super) fn all_use_mirrors(reports: &[EngineReport]) -> bool {
-    !reports.is_empty()
-        && reports
-            .iter()
-            .all(|report| report.route == Some(Mode::Mirror))
+/// Whether this system must trust the certificate authority. Without any engine, it is there for other clients.
+pub(super) fn need_trust(reports: &[EngineReport], args: &DoctorArgs) -> bool {
+    let needs =
+        |report: &EngineReport| report.unused.is_none() && report.route != Some(Mode::Mirror);
+    reports.iter().any(needs) || reports.is_empty() && args.skip.is_empty()
 }
 
 /// Checks the engines. Those under a `root` get no test pull.
 pub(super) async fn check(
     subject: &Subject,
+    args: &DoctorArgs,
     reports: &[EngineReport],
     root: Option<&Path>,
 ) -> Vec<Check> {
     if reports.is_empty() {
-        return vec![Check::ok("engines", "no container engine is installed")];
+        return vec![none_found(args, root)];
     }
     if subject.proxy().is_none() {
         return reports.iter().map(without_proxy).collect();
@@ -46,6 +51,17 @@ pub(super) async fn check(
     };
     let checks = join_all(reports.iter().map(|report| check_engine(report, peer))).await;
     checks.into_iter().flatten().collect()
+}
+
+fn none_found(args: &DoctorArgs, root: Option<&Path>) -> Check {
+    if !args.skip.is_empty() {
+        Check::ok("engines", "no container engine is left to check")
+    } else if root.is_none() && std::env::var_os("KUBERNETES_SERVICE_HOST").is_some() {
+        let what = "this pod cannot see its host's engines; `dfnode doctor --all` shows whose pulls come through the nodes";
+        Check::note("engines", what)
+    } else {
+        Check::ok("engines", "no container engine is installed")
+    }
 }
 
 fn without_proxy(report: &EngineReport) -> Check {
@@ -65,6 +81,11 @@ fn without_proxy(report: &EngineReport) -> Check {
 
 /// `peer` is the node that serves the test image, or the reason not to pull.
 async fn check_engine(report: &EngineReport, peer: Result<&str, &str>) -> Vec<Check> {
+    if let Some(why) = report.unused {
+        let name = engine::name(report.engine);
+        let what = format!("not checked, because {why}; to use it, run `sudo dfnode setup {name}`");
+        return vec![Check::note(&report.name, what)];
+    }
     let puller = puller(report).ok_or("it has no CRI socket");
     let (is_proven, pull) = match peer.and_then(|peer| Ok((peer, puller?))) {
         Ok((peer, puller)) => {

@@ -5,6 +5,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
+use dfnode_tests::binary::dfnode_path;
 use dfnode_tests::cluster::{Cluster, Node, Options};
 use dfnode_tests::engines::PROXY;
 use dfnode_tests::lab::{Job, Lab, Shape, share_turn};
@@ -227,6 +228,61 @@ fn the_nodes_table_follows_later_edits() {
         // Only root can read the journal, and other users must get the same verdict.
         fs::remove_dir_all(host.root.join("etc/dfnode-setup")).unwrap();
         assert!(host.setup(&[], 0).contains("Done:"));
+    });
+}
+
+#[test]
+fn doctor_judges_the_host_of_a_pod() {
+    with_node(|node| {
+        let doctor = |host: &Mounted<'_>| {
+            let mut command = node.host().command("env");
+            command.args(["-i", "DFNODE_HOSTS_DIR=/etc/containerd/certs.d"]);
+            command.arg(format!("DFNODE_HOST_ROOT={}", host.root.display()));
+            command
+                .args([dfnode_path(), "doctor", "--data"])
+                .arg(node.data());
+            Job::new(command).run().stdout
+        };
+        let host = Mounted::new(node, Fixture::named("hosts-dir"));
+        let expect = |words, page: String| host.fixture.expect_words(words, &page);
+        expect("FAIL  containerd … the container `mirror`", doctor(&host));
+        host.setup(&["--write"], 0);
+        expect(
+            "note  containerd … its files lead to the node",
+            doctor(&host),
+        );
+        let unread = Mounted::new(node, Fixture::named("hosts-dir-unread"));
+        unread.setup(&["--write"], 0);
+        expect("FAIL  containerd … will not read", doctor(&unread));
+    });
+}
+
+#[test]
+fn doctor_passes_over_unused_and_skipped_engines() {
+    with_node(|node| {
+        let text = "program dockerd 26.1.5\nprogram containerd 1.7.24\nprogram podman 4.3.1\nprogram crio 1.31.0\n";
+        let mount = |name: &str, more: &str| {
+            let (name, text) = (name.to_owned(), format!("{text}running init\n{more}"));
+            Mounted::new(node, Fixture { name, text })
+        };
+        let failing = |host: &Mounted<'_>, more: &[&str]| {
+            let (_, page) = host.dfnode(&[&["doctor"], more].concat());
+            let mut engines = vec!["docker", "containerd", "podman", "crio"];
+            engines.retain(|engine| page.contains(&format!("FAIL  {engine}")));
+            engines
+        };
+        let idle = mount("idle", "");
+        assert_eq!(failing(&idle, &[]), [""; 0]);
+        idle.dfnode(&["setup", "crio", "--write"]);
+        assert_eq!(failing(&idle, &[]), ["crio"]);
+
+        let busy = mount("busy", "running dockerd\nrunning containerd\n");
+        assert_eq!(failing(&busy, &[]), ["docker"]);
+        write(&busy.root, "/var/lib/kubelet/config.yaml", "");
+        let images = "/home/ann/.local/share/containers/storage/vfs-images/images.json";
+        write(&busy.root, images, "[{}]");
+        assert_eq!(failing(&busy, &[]), ["docker", "containerd", "podman"]);
+        assert_eq!(failing(&busy, &["--skip", "docker,podman"]), ["containerd"]);
     });
 }
 

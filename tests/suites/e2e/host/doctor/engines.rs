@@ -69,7 +69,12 @@ fn only_a_real_pull_makes_engines_green() {
     );
     let _node = start_node(host);
     let engines = start_engines(host);
-    expect_of(|| doctor(host), &all("fail", "dfnode setup"));
+    let lines = [
+        ("fail", "docker", "dfnode setup"),
+        ("note", "containerd", "only docker uses it"),
+        ("note", "podman", "no images"),
+    ];
+    expect_of(|| doctor(host), &lines);
 
     shell(
         host,
