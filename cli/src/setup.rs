@@ -1,5 +1,6 @@
 //! `dfnode setup`: configures a container engine to pull through this host's node.
 
+mod pull_test;
 mod watch;
 
 use std::net::SocketAddr;
@@ -36,7 +37,7 @@ pub(crate) fn command(args: &SetupArgs) -> Result<Exit, Failure> {
         ..survey(&args.root, proxy, &data)
     };
     if args.watch {
-        return watch::run(args, &survey, || write(args, &survey, &data));
+        return watch::run(args, &survey, || make_changes(args, &survey, &data));
     }
     if args.write {
         answer?;
@@ -107,7 +108,7 @@ pub(crate) fn survey(root: &Path, proxy: SocketAddr, data: &Path) -> Survey {
     }
 }
 
-fn write(args: &SetupArgs, survey: &Survey, data: &Path) -> Result<Exit, Failure> {
+fn make_changes(args: &SetupArgs, survey: &Survey, data: &Path) -> Result<(), Failure> {
     let authority = || match ca::load_or_create(data) {
         Ok(ca) => Ok(ca.pem().to_owned()),
         Err(failure) => Err(failure.error),
@@ -119,6 +120,11 @@ fn write(args: &SetupArgs, survey: &Survey, data: &Path) -> Result<Exit, Failure
         authority,
         is_own_certificate,
     )?;
+    Ok(())
+}
+
+fn write(args: &SetupArgs, survey: &Survey, data: &Path) -> Result<Exit, Failure> {
+    make_changes(args, survey, data)?;
     let mut exit = Exit::Ok;
     for plan in survey.plans(args.engine, args.mode)? {
         print::note(report::describe(&plan));

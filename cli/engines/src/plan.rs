@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use crate::engine::Mode;
 use crate::finding::Finding;
 use crate::host::Host;
+use crate::pull::Outcome;
 
 /// The input of every engine's planner.
 pub(crate) struct Context<'a> {
@@ -80,6 +81,8 @@ pub struct Plan {
     /// The steps that are left to the administrator.
     pub(crate) manual: Vec<(Scope, Finding)>,
     pub(crate) notes: Vec<String>,
+    /// Whether a test pull has come through the node.
+    pub(crate) is_tested: bool,
 }
 
 impl Plan {
@@ -98,6 +101,7 @@ impl Plan {
             untrusted: false,
             manual: Vec::new(),
             notes: Vec::new(),
+            is_tested: false,
         }
     }
 
@@ -125,6 +129,32 @@ impl Plan {
     /// Adds a problem that keeps all pulls from the node.
     pub fn block(&mut self, finding: &Finding) {
         self.lacks(Scope::All, &finding.problem, &finding.remedy);
+    }
+
+    /// Returns the socket of the engine's CRI service, if this process can see it.
+    pub fn cri_socket(&self, host: &Host) -> Option<PathBuf> {
+        let socket = self.socket.as_ref().filter(|_| self.has_cri)?;
+        host.has(socket).then(|| host.locate(socket))
+    }
+
+    /// Lets a test pull overrule what was inferred from the engine's files.
+    pub fn record_pull(&mut self, outcome: &Outcome) {
+        match outcome {
+            Outcome::Pulled | Outcome::Left(_) => {
+                self.manual.retain(|(scope, _)| *scope == Scope::Some);
+                self.is_tested = true;
+            }
+            // The error names the test image, which differs each time.
+            Outcome::Failed(_) if self.reaches_node() => self.lacks(
+                Scope::All,
+                format!("a test pull by {} did not come through the node", self.name),
+                "make this folder the only one in config_path, and restart containerd",
+            ),
+            Outcome::Failed(_) => {}
+            Outcome::Unavailable(error) => {
+                self.notes.push(format!("no pull could be tested: {error}"));
+            }
+        }
     }
 
     /// Records that the running engine has not loaded its settings.

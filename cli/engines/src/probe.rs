@@ -16,7 +16,7 @@ const MAX_ANSWER_BYTES: u64 = 4096;
 /// # Errors
 /// If nothing or something else answers.
 pub fn check(proxy: SocketAddr) -> Result<(), Finding> {
-    let answer = ask(proxy).map_err(|error| {
+    let answer = ask(proxy, "/self-test").map_err(|error| {
         let what = format!("nothing answers on {proxy} ({error})");
         Finding::new(what, "start `dfnode run` first")
     })?;
@@ -27,10 +27,18 @@ pub fn check(proxy: SocketAddr) -> Result<(), Finding> {
     Err(Finding::new(what, "give the proxy's address with --proxy"))
 }
 
-fn ask(proxy: SocketAddr) -> std::io::Result<String> {
+/// Asks the node for its id, which its test registry tells.
+pub fn peer(proxy: SocketAddr, test_registry: &str) -> Option<String> {
+    let answer = ask(proxy, &format!("/v2/?ns={test_registry}")).ok()?;
+    let body: serde_json::Value = answer.split_once("\r\n\r\n")?.1.parse().ok()?;
+    Some(body["peer"].as_str()?.to_owned())
+}
+
+fn ask(proxy: SocketAddr, path: &str) -> std::io::Result<String> {
     let mut stream = TcpStream::connect_timeout(&proxy, TIMEOUT)?;
     stream.set_read_timeout(Some(TIMEOUT))?;
-    stream.write_all(b"GET /self-test HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")?;
+    let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
+    stream.write_all(request.as_bytes())?;
     let mut answer = Vec::new();
     stream.take(MAX_ANSWER_BYTES).read_to_end(&mut answer)?;
     Ok(String::from_utf8_lossy(&answer).into_owned())

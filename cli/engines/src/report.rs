@@ -35,6 +35,9 @@ pub fn describe(plan: &Plan) -> String {
         ));
     }
     lines.extend(plan.notes.iter().map(|note| format!("Note: {note}.")));
+    if plan.is_tested {
+        lines.push("Tested: a pull came through the node.".to_owned());
+    }
     let when_down = match plan.mode {
         Mode::Proxy => {
             "While the node is down, nothing can be pulled: start dfnode before the engine."

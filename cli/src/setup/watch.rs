@@ -6,12 +6,13 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use dfnode_engines::inspect::Survey;
-use dfnode_engines::{Plan, apply, probe};
+use dfnode_engines::{Plan, apply, probe, report};
 use tokio::net::lookup_host;
 use tokio::runtime::Builder;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
+use super::pull_test::PullTest;
 use crate::args::SetupArgs;
 use crate::exit::{Exit, Failure};
 use crate::{print, run_on, signals};
@@ -24,7 +25,7 @@ const DNS_TIMEOUT: Duration = Duration::from_secs(7);
 pub(super) fn run(
     args: &SetupArgs,
     survey: &Survey,
-    write: impl Fn() -> Result<Exit, Failure>,
+    write: impl Fn() -> Result<(), Failure>,
 ) -> Result<Exit, Failure> {
     let runtime = Builder::new_current_thread().enable_all().build()?;
     run_on(runtime, async {
@@ -40,35 +41,41 @@ pub(super) fn run(
     })
 }
 
+/// Prints the verdict whenever it changes.
 async fn follow(
     args: &SetupArgs,
     survey: &Survey,
-    write: impl Fn() -> Result<Exit, Failure>,
+    write: impl Fn() -> Result<(), Failure>,
 ) -> Result<Exit, Failure> {
-    let mut last = None;
+    let (mut was_healthy, mut printed) = (None, None);
+    let mut test = PullTest::default();
     loop {
         let health = check(survey.proxy, args.watch_dns.as_deref()).await;
-        let has_changed = last.as_ref() != Some(&health);
-        match &health {
-            // Other programs may add a registry's folder, or replace a file.
-            Ok(())
-                if has_changed
-                    || survey
-                        .plans(args.engine, args.mode)?
-                        .iter()
-                        .any(Plan::has_work) =>
-            {
-                write()?;
-            }
-            Err(problem) if has_changed => {
+        let has_changed = was_healthy.replace(health.is_ok()) != Some(health.is_ok());
+        let verdict = if let Err(problem) = health {
+            if has_changed {
                 apply::restore(&survey.host, args.engine, survey.hosts_dir.as_deref())?;
-                print::note(format!(
-                    "Waiting: {problem}; pulls go straight to the registry."
-                ));
+                test = PullTest::default();
             }
-            Ok(()) | Err(_) => {}
+            Some(format!(
+                "Waiting: {problem}; pulls go straight to the registry."
+            ))
+        } else {
+            let mut plans = survey.plans(args.engine, args.mode)?;
+            // Other programs may add a registry's folder, or replace a file.
+            if has_changed || plans.iter().any(Plan::has_work) {
+                write()?;
+                plans = survey.plans(args.engine, args.mode)?;
+            }
+            // `--hosts-dir` has one plan.
+            let mut plan = plans.swap_remove(0);
+            let is_ready = test.apply_to(&mut plan, survey).await;
+            is_ready.then(|| report::describe(&plan))
+        };
+        if let Some(verdict) = verdict.filter(|verdict| printed.as_ref() != Some(verdict)) {
+            print::note(&verdict);
+            printed = Some(verdict);
         }
-        last = Some(health);
         sleep(CHECK_INTERVAL).await;
     }
 }

@@ -41,7 +41,11 @@ pub(crate) fn serve(
         return Some(response);
     }
     (origin.authority.host() == TEST_REGISTRY).then(|| match path {
-        "/v2/" => Response::new(body::full("{}")),
+        // `dfnode setup --watch` has no other way to learn the names of this node's images.
+        "/v2/" => {
+            let peer = shared.node.peer().short();
+            Response::new(body::full(json!({ "peer": peer }).to_string()))
+        }
         _ => error_response::error(StatusCode::NOT_FOUND, "this node has no such test image"),
     })
 }

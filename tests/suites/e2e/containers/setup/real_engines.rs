@@ -9,6 +9,7 @@ use dfnode_tests::cluster::{Cluster, Node, Options};
 use dfnode_tests::engines::{self, PROXY, Way, cri};
 use dfnode_tests::lab::{Host, Job, Lab, Process, Shape, share_turn};
 use dfnode_tests::registries::{self, Registries};
+use dfnode_tests::wait::wait_until;
 use rustix::process::Signal;
 
 use super::fixture::Fixture;
@@ -276,6 +277,39 @@ fn check_all(engine: &str) {
 #[test]
 fn containerd_pulls_as_setup_says() {
     check_all("containerd");
+}
+
+#[test]
+fn the_watchers_verdict_follows_files_and_pulls() {
+    const CONFIG: &str = "/etc/containerd/config.toml";
+    with_scene(|scene| {
+        let node = &scene.cluster.nodes()[0];
+        let host = node.host();
+        scene.install(0, &Fixture::named("containerd-ready"));
+        run(
+            host,
+            &format!("mv {CONFIG} /root/ready; echo 'version = 2' > {CONFIG}"),
+        );
+        let daemon = Daemon::start(host, "containerd");
+        // Like the chart's container, the watcher sees only these folders.
+        run(
+            host,
+            "for folder in /etc/containerd /run/containerd; do mkdir -p /host$folder; mount --bind $folder /host$folder; done",
+        );
+        let args =
+            "setup containerd --write --watch --root /host --hosts-dir /etc/containerd/certs.d";
+        let mut command = node.command(&args.split(' ').collect::<Vec<_>>());
+        let watcher = Process::start(&mut command, &host.dir().join("watcher.log"));
+        let wait_for = |words: &str| wait_until(words, || watcher.log().contains(words));
+        wait_for("containerd will not read");
+        run(host, &format!("mv /root/ready {CONFIG}"));
+        wait_for("a test pull by containerd did not come through the node");
+        assert!(!watcher.log().contains("Done:"), "{}", watcher.log());
+        drop(daemon);
+        let _daemon = Daemon::start(host, "containerd");
+        wait_for("Tested: a pull came through the node");
+        wait_for("Done:");
+    });
 }
 
 #[test]
