@@ -280,6 +280,28 @@ fn containerd_pulls_as_setup_says() {
 }
 
 #[test]
+fn hosts_share_what_an_internal_mirror_serves() {
+    with_scene(|scene| {
+        let fixture = Fixture::named("containerd-internal-mirror");
+        let storage = scene.registries.storage();
+        let image = storage.image("test/walled", storage.layers(1, &[3_000_000]));
+        for (index, node) in scene.cluster.nodes().iter().enumerate() {
+            let host = node.host();
+            scene.install(index, &fixture);
+            let _daemon = Daemon::start(host, "containerd");
+            // The second host trusts the mirror only through the copy of its `ca`, made as the chart makes it.
+            let folder = ["--write", "--hosts-dir", "/etc/containerd/certs.d"];
+            fixture.expect_words("Done:", &scene.setup(index, &fixture, &folder));
+            let name = "walled.test/test/walled:latest";
+            let pulled = cri::pull(host, Path::new(SOCKET), name, None);
+            assert_eq!(pulled.unwrap(), image.id());
+        }
+        let (read, one_copy) = (scene.registries.blob_bytes(&image), image.wire_bytes());
+        assert!(read <= one_copy * 102 / 100, "{read} bytes for {one_copy}");
+    });
+}
+
+#[test]
 fn the_watchers_verdict_follows_files_and_pulls() {
     const CONFIG: &str = "/etc/containerd/config.toml";
     with_scene(|scene| {
