@@ -42,6 +42,8 @@ pub(crate) enum UpstreamError {
     Silent(String),
     #[error("{0} is down or busy")]
     Down(String),
+    #[error("{0} limits its rate")]
+    Busy(String),
 }
 
 impl UpstreamError {
@@ -75,7 +77,10 @@ impl UpstreamError {
                 !error.is_final() && !matches!(error, DialError::Loop(_))
             }
             Self::Http(HttpError::Tls(error)) => !error.is_final(),
-            Self::Http(HttpError::Broken { .. }) | Self::Silent(_) | Self::Down(_) => true,
+            Self::Http(HttpError::Broken { .. })
+            | Self::Silent(_)
+            | Self::Down(_)
+            | Self::Busy(_) => true,
             Self::Http(HttpError::NoHost | HttpError::WantsCertificate(_)) | Self::Broken(_) => {
                 false
             }
@@ -89,7 +94,7 @@ impl UpstreamError {
                 DialError::Silent(..) | DialError::Unknown(_, LookupError::Silent(_))
             ),
             Self::Silent(_) => true,
-            Self::Http(_) | Self::Broken(_) | Self::Down(_) => false,
+            Self::Http(_) | Self::Broken(_) | Self::Down(_) | Self::Busy(_) => false,
         }
     }
 }

@@ -14,7 +14,7 @@ use crate::error_response;
 use crate::origin::Origin;
 use crate::pulls;
 use crate::registry::path::{self, ContentPath};
-use crate::serve::outage::HasAlternative;
+use crate::serve::outage::{HasAlternative, IsPull};
 use crate::serve::{blob, file, lookup, manifest, relay, test_image, token};
 use crate::shared::ProxyContext;
 use crate::upstream::head;
@@ -46,8 +46,11 @@ pub(crate) async fn serve(
     }
     let pull = depends_on_proxy.then(|| shared.drain.pulls.guard());
     let client = pulls::client_of_blob(&request);
+    let has_alternative = request.extensions().get::<HasAlternative>().is_some();
     let answer = route(shared, origin, request).await;
-    shared.pulls.record(client, &origin.authority, &answer);
+    if !(has_alternative && answer.status().is_server_error()) {
+        shared.pulls.record(client, &origin.authority, &answer);
+    }
     answer.map(|content| body::holding(content, pull))
 }
 
@@ -128,6 +131,9 @@ fn for_sharing(request: &Request<Body>) -> Request<()> {
     }
     if let Some(alternative) = request.extensions().get::<HasAlternative>() {
         head.extensions_mut().insert(*alternative);
+    }
+    if request.extensions().get::<HasFallback>().is_some() {
+        head.extensions_mut().insert(IsPull);
     }
     head
 }

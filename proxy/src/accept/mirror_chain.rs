@@ -64,7 +64,8 @@ pub(super) async fn serve<F: Future<Output = Response<Body>>>(
     let is_tag = ContentPath::of(request.uri().path()).is_some_and(|path| path.is_tag());
     let mut down = Vec::new();
     for mirror in mirrors {
-        if is_tag && !mirror.resolves_tags {
+        let is_forbidden = shared.upstream.check(&mirror.origin).await.is_err();
+        if is_forbidden || (is_tag && !mirror.resolves_tags) {
             continue;
         }
         let answer = ask(shared, mirror, request, Some(HasAlternative)).await;
@@ -110,6 +111,11 @@ async fn ask(
     let (Some(asked), Ok(uri)) = (mirror.origin.url(&target), target.parse()) else {
         return error_response::error(StatusCode::BAD_REQUEST, "the path is invalid");
     };
+    if ContentPath::of(request.uri().path()).is_some() && ContentPath::of(asked.path()).is_none() {
+        shared
+            .bypasses
+            .add(&mirror.origin.authority, Bypass::OtherTarget);
+    }
     let mut request = head(request);
     *request.uri_mut() = uri;
     remove_login(request.headers_mut());

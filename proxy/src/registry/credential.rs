@@ -87,7 +87,10 @@ pub(crate) fn check_for_content(headers: &HeaderMap) -> Result<(), Bypass> {
 /// registry by them, so they are part of the authority.
 pub(crate) fn route_of(headers: &HeaderMap) -> String {
     let mut unknown = headers.clone();
-    remove_login(&mut unknown);
+    for name in CREDENTIAL_HEADERS {
+        unknown.remove(name);
+    }
+    unknown.remove("x-forwarded-for");
     if !unknown.keys().any(may_identify) {
         return String::new();
     }
@@ -95,14 +98,14 @@ pub(crate) fn route_of(headers: &HeaderMap) -> String {
     format!("#{}", hex::encode(Credential::of(&unknown, &key).0))
 }
 
-/// Removes the known headers that identify a client, and returns whether there were any.
+/// Removes the headers that [may identify](may_identify) a client, and returns whether there were any.
 pub(crate) fn remove_login(headers: &mut HeaderMap) -> bool {
-    let before = headers.len();
-    for name in CREDENTIAL_HEADERS {
+    let names = headers.keys().filter(|name| may_identify(name));
+    let names: Vec<_> = names.cloned().collect();
+    for name in &names {
         headers.remove(name);
     }
-    headers.remove("x-forwarded-for");
-    headers.len() < before
+    !names.is_empty()
 }
 
 /// Returns the headers that the node may send on this client's behalf.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use dfnode_node::notes::Note;
 use dfnode_node::ops::{Operation, Right};
 use hyper::Request;
+use hyper::header::ACCEPT;
 use serde::{Deserialize, Serialize};
 
 use crate::origin::Origin;
@@ -18,9 +19,11 @@ use crate::registry::path::ContentPath;
 pub(crate) const REGISTRY_NOTE: &str = "";
 /// How long it is assumed that content stays public, or a repository private.
 pub(crate) const RECHECK_AGE: Duration = Duration::from_mins(10);
-/// How long a manifest's parts are attributed to its tag.
+/// How long members are not asked again about a host that had no notes.
+const UNNOTED_AGE: Duration = Duration::from_secs(5);
+/// How long a manifest's parts are attributed to its image.
 const PULL_TIME: Duration = Duration::from_hours(1);
-/// Maximum number of a manifest's parts that are attributed to its tag.
+/// Maximum number of a manifest's parts that are attributed to its image.
 const MAX_PARTS: usize = 256;
 /// Maximum number of registries with sightings that wait to be noted, and of those for each.
 const MAX_WAITING: usize = 256;
@@ -58,27 +61,43 @@ pub(crate) struct Place {
     /// It covers all that makes an [authority](ContentPath::content). A digest has one note for all repositories,
     /// because an engine asks only once for a layer that images have in common.
     pub(crate) name: String,
-    /// A hash of the repository's name.
+    /// A hash of the repository's name. It travels only if the repository is public.
     pub(crate) repository: String,
 }
 
 impl Place {
-    pub(crate) fn of(request: &Request<()>, path: ContentPath<'_>) -> Self {
-        let query = request.uri().query().unwrap_or_default();
-        let authority = format!("{} {} {query}", path.prefix, route_of(request.headers()));
-        let repository = format!("{authority} {}", path.repository);
-        let name = match (path.is_tag(), path.is_manifest) {
-            (true, _) => format!("tag {repository} {}", path.reference),
-            (false, true) => format!("manifest {authority} {}", path.reference),
-            (false, false) => format!("blob {authority} {}", path.reference),
-        };
+    /// Returns `None` if the query has more than containerd's `ns`, because it may be a login.
+    pub(crate) fn of(request: &Request<()>, path: ContentPath<'_>) -> Option<Self> {
+        let (query, headers) = (request.uri().query().unwrap_or_default(), request.headers());
+        if !query.is_empty() && (!query.starts_with("ns=") || query.contains(['&', ';'])) {
+            return None;
+        }
+        let repository = format!("{} {query} {}", path.prefix, path.repository);
         let repository = hex::encode(&blake3::hash(repository.as_bytes()).as_bytes()[..16]);
-        Self { name, repository }
+        // A registry gives other clients the manifest of one platform.
+        let takes_index = headers.get_all(ACCEPT).iter().any(|value| {
+            let types = value.to_str().unwrap_or_default();
+            types.contains("image.index") || types.contains("manifest.list")
+        });
+        let kind = match (path.is_tag(), path.is_manifest) {
+            (true, _) => format!("tag {repository} {takes_index}"),
+            (false, true) => "manifest".to_owned(),
+            (false, false) => "blob".to_owned(),
+        };
+        let (prefix, route, reference) = (path.prefix, route_of(headers), path.reference);
+        let name = format!("{kind} {prefix} {route} {query} {reference}");
+        Some(Self { name, repository })
     }
+}
+
+/// The name of the note that says that a [repository](Place::repository) wants a login.
+pub(crate) fn closed_note(repository: &str) -> String {
+    format!("closed {repository}")
 }
 
 /// A registry's response to a client.
 pub(crate) struct Sighting {
+    pub(crate) place: Place,
     /// The client's request, without its login.
     pub(crate) request: Request<()>,
     pub(crate) had_login: bool,
@@ -86,25 +105,45 @@ pub(crate) struct Sighting {
     pub(crate) given: Option<Content>,
 }
 
+/// The manifest with which a pull began.
+#[derive(Clone)]
+struct Root {
+    digest: String,
+    tag: Option<String>,
+}
+
+/// A registry, a repository and a digest.
+type Part = (Origin, String, String);
+
+fn part(origin: &Origin, path: ContentPath<'_>, digest: &str) -> Part {
+    let repository = format!("{} {}", path.prefix, path.repository);
+    (origin.clone(), repository, digest.to_owned())
+}
+
 /// The proxy's short-lived knowledge of images. The lasting part is in the node's notes.
 pub(crate) struct Images {
     /// A registry is listed while a task notes its sightings.
     waiting: Mutex<BTreeMap<Origin, Vec<Sighting>>>,
-    /// The tag that led to a repository's digest.
-    tags: Recent<(Origin, String, String), String>,
+    roots: Recent<Part, Root>,
+    /// The manifests that were given without a login, with the [repository](Place::repository) that gave them.
+    open: Recent<Part, String>,
     /// The repositories that refused a request without a login.
     pub(crate) closed: Recent<(Origin, String)>,
     /// The registries that sent a client to their token server, and have seen no token since.
     pub(crate) challenging: Recent<Origin>,
+    /// The hosts for which no member had a [note](REGISTRY_NOTE).
+    pub(crate) unnoted: Recent<Origin>,
 }
 
 impl Images {
     pub(crate) const fn new() -> Self {
         Self {
             waiting: Mutex::new(BTreeMap::new()),
-            tags: Recent::new(PULL_TIME),
+            roots: Recent::new(PULL_TIME),
+            open: Recent::new(RECHECK_AGE),
             closed: Recent::new(RECHECK_AGE),
             challenging: Recent::new(RECHECK_AGE),
+            unnoted: Recent::new(UNNOTED_AGE),
         }
     }
 
@@ -130,7 +169,7 @@ impl Images {
         Some(taken)
     }
 
-    /// Attributes the manifest at `path`, and what its `bytes` list, to the tag that led to it.
+    /// Attributes the manifest at `path`, and what its `bytes` list, to the image that is being pulled.
     pub(crate) fn attribute(
         &self,
         origin: &Origin,
@@ -141,17 +180,18 @@ impl Images {
         #[derive(Default, Deserialize)]
         #[serde(default)]
         struct Manifest {
-            config: Option<Part>,
-            layers: Vec<Part>,
-            manifests: Vec<Part>,
+            config: Option<Listed>,
+            layers: Vec<Listed>,
+            manifests: Vec<Listed>,
         }
         #[derive(Deserialize)]
-        struct Part {
+        struct Listed {
             digest: String,
         }
-        let Some(tag) = self.tag_of(origin, path) else {
-            return;
-        };
+        let root = self.root_of(origin, path).unwrap_or_else(|| Root {
+            digest: digest.to_owned(),
+            tag: path.is_tag().then(|| path.reference.to_owned()),
+        });
         let manifest: Manifest = serde_json::from_slice(bytes).unwrap_or_default();
         let parts = manifest.config.iter().chain(&manifest.layers);
         let parts = parts
@@ -161,30 +201,37 @@ impl Images {
             .filter(|part| part.len() == digest.len())
             .take(MAX_PARTS);
         for digest in parts.chain([digest]) {
-            let key = (
-                origin.clone(),
-                path.repository.to_owned(),
-                digest.to_owned(),
-            );
-            self.tags.insert(key, tag.clone());
+            self.roots.insert(part(origin, path, digest), root.clone());
         }
+    }
+
+    /// Remembers that the repository of `place` gave a manifest without a login.
+    pub(crate) fn open(&self, origin: &Origin, path: ContentPath<'_>, place: &Place, digest: &str) {
+        let repository = place.repository.clone();
+        self.open.insert(part(origin, path, digest), repository);
+    }
+
+    /// Whether `path` is part of an image that its repository has lately given without a login.
+    pub(crate) fn is_open(&self, origin: &Origin, path: ContentPath<'_>, place: &Place) -> bool {
+        let root = self.root_of(origin, path);
+        let open = root.and_then(|root| self.open.get(&part(origin, path, &root.digest)));
+        open.as_ref() == Some(&place.repository)
     }
 
     /// The name of the image that `path` belongs to, with its tag if one is known.
     pub(crate) fn name_of(&self, origin: &Origin, path: ContentPath<'_>) -> String {
         let host = origin.authority.to_string();
         let host = host.strip_suffix(":443").unwrap_or(&host);
-        let tag = self.tag_of(origin, path).map(|tag| format!(":{tag}"));
+        let tag = match self.root_of(origin, path) {
+            Some(root) => root.tag,
+            None => path.is_tag().then(|| path.reference.to_owned()),
+        };
+        let tag = tag.map(|tag| format!(":{tag}"));
         format!("{host}/{}{}", path.repository, tag.unwrap_or_default())
     }
 
-    fn tag_of(&self, origin: &Origin, path: ContentPath<'_>) -> Option<String> {
-        let reference = path.reference.to_owned();
-        if path.is_tag() {
-            return Some(reference);
-        }
-        self.tags
-            .get(&(origin.clone(), path.repository.to_owned(), reference))
+    fn root_of(&self, origin: &Origin, path: ContentPath<'_>) -> Option<Root> {
+        self.roots.get(&part(origin, path, path.reference))
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Origin, Vec<Sighting>>> {
@@ -259,8 +306,12 @@ mod tests {
     #[test]
     fn only_digests_share_notes_between_repositories() {
         let name = |target: &str, header: &'static str| {
-            let request = Request::get(target).header(header, "1").body(()).unwrap();
-            Place::of(&request, ContentPath::of(request.uri().path()).unwrap()).name
+            let request = Request::get(target)
+                .header(header, "image.index")
+                .body(())
+                .unwrap();
+            let path = ContentPath::of(request.uri().path()).unwrap();
+            Place::of(&request, path).map(|place| place.name)
         };
         let blob = format!("blobs/sha256:{}", "0".repeat(64));
         let usual = name(&format!("/v2/a/{blob}"), "accept");
@@ -270,5 +321,7 @@ mod tests {
         assert_ne!(usual, name(&format!("/p/v2/a/{blob}"), "accept"));
         let tags = ["/v2/a/manifests/1", "/v2/b/manifests/1"].map(|tag| name(tag, "accept"));
         assert_ne!(tags[0], tags[1]);
+        assert_ne!(tags[0], name("/v2/a/manifests/1", "user-agent"));
+        assert_eq!(None, name(&format!("/v2/a/{blob}?ns=r&key=1"), "accept"));
     }
 }

@@ -13,17 +13,10 @@ use crate::registry::token_state::{parameter_of, realm_of};
 use crate::serve::relay;
 use crate::serve::token::{Gathered, gather};
 use crate::shared::ProxyContext;
-use crate::upstream::{UpstreamError, head, is_unavailable};
+use crate::upstream::{UpstreamError, head};
 
 /// Maximum size of a token server's response.
 const MAX_TOKEN_BYTES: usize = 32 * 1024;
-
-/// Why there is no token.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum NoToken {
-    Refused,
-    ServerDown,
-}
 
 /// Runs `send` with `request`, which has no login, and once more if the registry asks for a token.
 pub(crate) async fn send<F>(
@@ -52,20 +45,13 @@ where
     };
     let guard = shared.tokens.fetching.enter(key.clone()).await;
     let known = shared.tokens.anonymous.get(&key);
-    let token = match known.filter(|known| Some(known) != used.as_ref()) {
-        Some(token) => token,
-        None => match fetch_token(shared, &url).await {
-            Ok(token) => {
-                shared.tokens.anonymous.insert(key, token.clone());
-                token
-            }
-            Err(NoToken::Refused) => return Ok(answer),
-            Err(NoToken::ServerDown) => {
-                return Err(UpstreamError::Down(
-                    url[Position::BeforeHost..Position::AfterPort].to_owned(),
-                ));
-            }
-        },
+    let token = if let Some(token) = known.filter(|known| Some(known) != used.as_ref()) {
+        token
+    } else if let Some(token) = fetch_token(shared, &url).await? {
+        shared.tokens.anonymous.insert(key, token.clone());
+        token
+    } else {
+        return Ok(answer);
     };
     drop((guard, answer));
     send(with(Some(token))).await
@@ -90,31 +76,36 @@ pub(crate) fn token_url(
     (status == StatusCode::UNAUTHORIZED && is_known).then_some(url)
 }
 
-/// Returns the value for `Authorization`.
-pub(crate) async fn fetch_token(shared: &ProxyContext, url: &Url) -> Result<HeaderValue, NoToken> {
+/// Returns the value for `Authorization`, or `None` if the token server gives none without a login.
+pub(crate) async fn fetch_token(
+    shared: &ProxyContext,
+    url: &Url,
+) -> Result<Option<HeaderValue>, UpstreamError> {
     #[derive(Deserialize)]
     struct Tokens {
         token: Option<String>,
         access_token: Option<String>,
     }
-    let origin = Origin::of_url(url).ok_or(NoToken::Refused)?;
     let request = Request::get(&url[Position::BeforePath..Position::AfterQuery])
         .header(USER_AGENT, concat!("dfnode/", env!("CARGO_PKG_VERSION")))
         .body(body::empty());
-    let request = request.map_err(|_| NoToken::Refused)?;
-    let answer = match relay::send_in_time(shared, &origin, request).await {
-        Ok(answer) if answer.status() == StatusCode::OK => answer,
-        Ok(answer) if is_unavailable(answer.status()) => return Err(NoToken::ServerDown),
-        Err(error) if error.is_outage() => return Err(NoToken::ServerDown),
-        Ok(_) | Err(_) => return Err(NoToken::Refused),
+    let (Some(origin), Ok(request)) = (Origin::of_url(url), request) else {
+        return Ok(None);
     };
+    let answer = relay::send_in_time(shared, &origin, request).await?;
+    let host = origin.authority.to_string();
+    match answer.status() {
+        StatusCode::OK => {}
+        StatusCode::TOO_MANY_REQUESTS => return Err(UpstreamError::Busy(host)),
+        status if status.is_server_error() => return Err(UpstreamError::Down(host)),
+        _ => return Ok(None),
+    }
     let bytes = gather(answer.into_body(), MAX_TOKEN_BYTES);
     let tokens: Option<Tokens> = match timeout(shared.timeouts.response, bytes).await {
         Ok(Gathered::All(bytes)) => serde_json::from_slice(&bytes).ok(),
         Ok(Gathered::More(_)) => None,
-        Err(_) => return Err(NoToken::ServerDown),
+        Err(_) => return Err(UpstreamError::Silent(host)),
     };
     let token = tokens.and_then(|tokens| tokens.token.or(tokens.access_token));
-    let value = token.and_then(|token| format!("Bearer {token}").try_into().ok());
-    value.ok_or(NoToken::Refused)
+    Ok(token.and_then(|token| format!("Bearer {token}").try_into().ok()))
 }

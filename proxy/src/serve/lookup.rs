@@ -38,10 +38,8 @@ pub(crate) async fn serve(
     let send = || async {
         let mut again = copy(original);
         *again.version_mut() = original.version();
-        Ok(FinalResponse {
-            answer: relay::send(shared, origin, again, None).await?,
-            was_redirected: false,
-        })
+        let answered = relay::send(shared, origin, again, None).await;
+        answered.map(FinalResponse::first)
     };
     let asking = question::insist(insists.then(question::busy_deadline), send);
     let answered = match Box::pin(outage::ask(shared, origin, request, asking)).await {

@@ -2,31 +2,39 @@
 
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use dfnode_node::OutagePulls;
 use dfnode_node::notes::{Found, Reach};
 use hyper::header::{
     ACCEPT, AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, ETAG, HeaderMap, HeaderValue, WARNING,
 };
-use hyper::{Request, Response, StatusCode};
+use hyper::{Method, Request, Response, StatusCode};
 use tokio::time::timeout;
 use tracing::warn;
 use url::Url;
 
 use crate::body::{self, Body};
 use crate::origin::Origin;
-use crate::registry::images::{Content, Place, REGISTRY_NOTE, Record};
+use crate::registry::images::{Content, Place, REGISTRY_NOTE, Record, closed_note};
 use crate::registry::path::ContentPath;
-use crate::serve::anonymous::{self, NoToken};
+use crate::serve::anonymous;
 use crate::serve::download::set;
 use crate::serve::question::{Answered, DIGEST};
 use crate::serve::witness;
 use crate::shared::ProxyContext;
 use crate::upstream::{UpstreamError, is_unavailable};
 
+/// How long members may delay the challenge of a registry that is up.
+const CHALLENGE_DELAY: Duration = Duration::from_secs(1);
+
 /// Marks a request that goes to another upstream if this one is down or busy.
 #[derive(Clone, Copy)]
 pub(crate) struct HasAlternative;
+
+/// Marks a request to the mirror, where no client pushes.
+#[derive(Clone, Copy)]
+pub(crate) struct IsPull;
 
 /// Who responds to a request.
 pub(crate) enum Asked {
@@ -50,7 +58,12 @@ pub(crate) async fn ask(
     asking: impl Future<Output = Answered>,
 ) -> Asked {
     let (mut asking, host) = (pin!(asking), &origin.authority);
-    let patience = shared.upstream.patience(host, shared.timeouts.response);
+    // The stand-in's `/v2/` has no challenge, without which docker never sends its login.
+    let is_ping = ContentPath::of(request.uri().path()).is_none();
+    let mut patience = shared.timeouts.response;
+    if !is_ping {
+        patience = shared.upstream.patience(host, patience);
+    }
     let answered = timeout(patience, &mut asking).await.ok();
     let health = if let Some(answered) = &answered {
         observe(shared, origin, request, answered)
@@ -63,15 +76,19 @@ pub(crate) async fn ask(
         Health::Down if request.extensions().get::<HasAlternative>().is_some() => {
             return Asked::Registry(Box::new(Err(UpstreamError::Down(host.to_string()))));
         }
-        Health::Down => recall(shared, origin, request).await,
-        Health::AsksForToken(url) => match recall(shared, origin, request).await {
-            Some(content)
-                if anonymous::fetch_token(shared, &url).await == Err(NoToken::ServerDown) =>
-            {
-                Some(content)
+        Health::Down => recall(shared, origin, request, Reach::Wide).await,
+        Health::AsksForToken(url) => {
+            let recalling = recall(shared, origin, request, Reach::Keepers);
+            let is_down = async || match anonymous::fetch_token(shared, &url).await {
+                // It may still serve logins.
+                Err(UpstreamError::Busy(_)) => !is_ping,
+                fetched => fetched.is_err_and(|error| error.is_outage()),
+            };
+            match timeout(CHALLENGE_DELAY, recalling).await {
+                Ok(Some(content)) if is_down().await => Some(content),
+                _ => None,
             }
-            Some(_) | None => None,
-        },
+        }
     };
     match (noted, answered) {
         (Some(content), _) => {
@@ -101,7 +118,9 @@ fn observe(
     answered: &Answered,
 ) -> Health {
     let answer = match answered {
-        Ok(last) if is_unavailable(last.answer.status()) => return Health::Down,
+        Ok(last) if last.leads_to_outage || is_unavailable(last.answer.status()) => {
+            return Health::Down;
+        }
         Ok(last) => &last.answer,
         Err(error) if error.is_outage() => return Health::Down,
         Err(_) => return Health::Up,
@@ -126,26 +145,58 @@ fn observe(
 
 /// Whether the proxy can stand in for some of the images of `origin`.
 pub(crate) async fn has_notes(shared: &ProxyContext, origin: &Origin) -> bool {
-    recall(shared, origin, &Request::new(())).await.is_some()
+    if shared.images.unnoted.has(origin) {
+        return false;
+    }
+    let noted = recall(shared, origin, &Request::new(()), Reach::Wide).await;
+    if noted.is_none() {
+        shared.images.unnoted.insert(origin.clone(), ());
+    }
+    noted.is_some()
 }
 
-async fn recall(shared: &ProxyContext, origin: &Origin, request: &Request<()>) -> Option<Content> {
-    let mode =
-        Some(shared.node.settings().outage_pulls()).filter(|mode| *mode != OutagePulls::Off)?;
-    let path = ContentPath::of(request.uri().path());
-    let names = [path.map_or_else(
-        || REGISTRY_NOTE.to_owned(),
-        |path| Place::of(request, path).name,
-    )];
-    let found = shared
-        .node
-        .find_notes(&origin.url("/")?, &names, Reach::Wide)
-        .await;
-    let is_tag = path.is_some_and(|path| path.is_tag());
-    let content = allowed(found.first()?, mode, is_tag)?;
+async fn recall(
+    shared: &ProxyContext,
+    origin: &Origin,
+    request: &Request<()>,
+    reach: Reach,
+) -> Option<Content> {
+    let (mode, topic) = (shared.node.settings().outage_pulls(), origin.url("/")?);
+    if mode == OutagePulls::Off {
+        return None;
+    }
+    let find = async |name, reach| shared.node.find_notes(&topic, &[name], reach).await.pop();
+    let Some(path) = ContentPath::of(request.uri().path()) else {
+        return allowed(&find(REGISTRY_NOTE.to_owned(), reach).await?, mode, false);
+    };
+    let place = Place::of(request, path)?;
+    let found = find(place.name, reach).await?;
+    let (content, youngest) = (allowed(&found, mode, path.is_tag())?, found.youngest?);
+    let public_in = Record::of(&youngest)?.public_in;
     // A member wrote these.
-    let is_sound = path.is_none_or(|path| is_tag || content.digest == path.reference);
-    (is_sound && (!is_tag || accepts(request.headers(), &content.media_type))).then_some(content)
+    let is_sound = if path.is_tag() {
+        accepts(request.headers(), &content.media_type)
+    } else {
+        content.digest == path.reference
+    };
+    // A push skips what a HEAD finds, although its own repository may lack that.
+    let may_be_push =
+        request.method() == Method::HEAD && request.extensions().get::<IsPull>().is_none();
+    let is_here = public_in.as_ref().map_or(path.is_manifest, |repository| {
+        *repository == place.repository
+    });
+    if !is_sound || (may_be_push && !is_here) {
+        return None;
+    }
+    if let Some(repository) = public_in.filter(|_| mode != OutagePulls::All) {
+        let closed = find(closed_note(&repository), Reach::Keepers)
+            .await?
+            .youngest;
+        if closed.is_some_and(|closed| closed.age <= youngest.age) {
+            return None;
+        }
+    }
+    Some(content)
 }
 
 /// The content that the setting lets a client have.

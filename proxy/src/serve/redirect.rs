@@ -18,6 +18,19 @@ pub(crate) struct FinalResponse {
     pub(crate) answer: Response<Body>,
     /// Whether a redirect was followed.
     pub(crate) was_redirected: bool,
+    /// Whether it is a redirect to a host that is down.
+    pub(crate) leads_to_outage: bool,
+}
+
+impl FinalResponse {
+    /// The response to a first request.
+    pub(crate) const fn first(answer: Response<Body>) -> Self {
+        Self {
+            answer,
+            was_redirected: false,
+            leads_to_outage: false,
+        }
+    }
 }
 
 /// Sends a request without a body and follows redirects. Each hop has a timeout.
@@ -27,10 +40,7 @@ pub(crate) async fn send(
     mut request: Request<Body>,
 ) -> Result<FinalResponse, UpstreamError> {
     request.headers_mut().remove(HOST);
-    let mut last = FinalResponse {
-        answer: relay::send_in_time(shared, origin, copy(&request)).await?,
-        was_redirected: false,
-    };
+    let mut last = FinalResponse::first(relay::send_in_time(shared, origin, copy(&request)).await?);
     let path = request.uri().path_and_query();
     let Some(url) = origin.url(path.map_or("/", |path| path.as_str())) else {
         return Ok(last);
@@ -46,6 +56,7 @@ pub(crate) async fn send(
             Ok(answer) => (last.answer, last.was_redirected) = (answer, true),
             Err(error) => {
                 debug!(host = %origin.authority, %error, "cannot follow a redirect");
+                last.leads_to_outage = error.is_outage();
                 break;
             }
         }

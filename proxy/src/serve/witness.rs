@@ -9,17 +9,19 @@ use std::time::Duration;
 use dfnode_node::notes::{Found, Note, Reach};
 use dfnode_node::{OutagePulls, ambient};
 use futures::{FutureExt as _, StreamExt as _, stream};
-use hyper::header::USER_AGENT;
+use hyper::header::{ACCEPT, HeaderValue, USER_AGENT};
 use hyper::{Request, StatusCode};
 use tokio::time::sleep;
 
 use crate::origin::Origin;
 use crate::registry::credential::remove_login;
-use crate::registry::images::{Content, Place, RECHECK_AGE, REGISTRY_NOTE, Record, Sighting};
+use crate::registry::images::{
+    Content, Place, RECHECK_AGE, REGISTRY_NOTE, Record, Sighting, closed_note,
+};
 use crate::registry::path::ContentPath;
 use crate::serve::{anonymous, question, redirect};
 use crate::shared::ProxyContext;
-use crate::upstream::{copy, head, is_unavailable};
+use crate::upstream::{copy, head};
 
 /// How many questions one registry gets at once.
 const MAX_QUESTIONS: usize = 4;
@@ -34,10 +36,17 @@ pub(crate) fn saw(
     request: &Request<()>,
     given: Option<Content>,
 ) {
+    let path = ContentPath::of(request.uri().path());
+    let Some(place) = path.and_then(|path| Place::of(request, path)) else {
+        return;
+    };
     let mut request = head(request);
     let had_login = remove_login(request.headers_mut());
-    request.headers_mut().remove(USER_AGENT);
+    let agent = concat!("dfnode/", env!("CARGO_PKG_VERSION"));
+    let agent = HeaderValue::from_static(agent);
+    request.headers_mut().insert(USER_AGENT, agent);
     let sighting = Sighting {
+        place,
         request,
         had_login,
         given,
@@ -71,12 +80,9 @@ async fn note(shared: &Arc<ProxyContext>, origin: &Origin, sightings: Vec<Sighti
     let Some(topic) = origin.url("/") else { return };
     let mut latest = BTreeMap::new();
     for sighting in sightings {
-        if let Some(path) = ContentPath::of(sighting.request.uri().path()) {
-            let name = Place::of(&sighting.request, path).name;
-            // A refusal of one client must not hide what another got.
-            if sighting.given.is_some() || !latest.contains_key(&name) {
-                latest.insert(name, sighting);
-            }
+        // A refusal of one client must not hide what another got.
+        if sighting.given.is_some() || !latest.contains_key(&sighting.place.name) {
+            latest.insert(sighting.place.name.clone(), sighting);
         }
     }
     let names: Vec<_> = latest.keys().cloned().collect();
@@ -85,20 +91,12 @@ async fn note(shared: &Arc<ProxyContext>, origin: &Origin, sightings: Vec<Sighti
     for (sighting, found) in latest.values().zip(found) {
         judging.push(judge(shared, origin, sighting, found).boxed());
     }
-    let judged = stream::iter(judging)
-        .buffered(MAX_QUESTIONS)
-        .collect::<Vec<_>>()
-        .boxed();
-    let notes = names.into_iter().zip(judged.await);
-    let mut notes: Vec<_> = notes
-        .filter_map(|(name, note)| Some((name, note?)))
-        .collect();
-    if let Some(age) = notes
-        .iter()
-        .filter(|(_, note)| note.travels)
-        .map(|(_, note)| note.age)
-        .min()
-    {
+    let judged = stream::iter(judging).buffered(MAX_QUESTIONS);
+    let mut notes = judged.concat().boxed().await;
+    let offers = notes.iter().map(|(_, note)| note).filter(|note| {
+        note.travels && Record::of(note).is_some_and(|record| record.content.is_some())
+    });
+    if let Some(age) = offers.map(|note| note.age).min() {
         let content = Some(Content::default());
         let public_in = Some(String::new());
         let mut note = Record { content, public_in }.to_note();
@@ -108,90 +106,113 @@ async fn note(shared: &Arc<ProxyContext>, origin: &Origin, sightings: Vec<Sighti
     shared.node.write_notes(&topic, notes).await;
 }
 
-/// Returns this host's new note.
+/// What a repository does with a request for some content that has no login.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Access {
+    Given,
+    WantsLogin,
+    Missing,
+    Unknown,
+}
+
+/// Returns this host's new notes, with their names.
 async fn judge(
     shared: &Arc<ProxyContext>,
     origin: &Origin,
     sighting: &Sighting,
     found: Found,
-) -> Option<Note> {
-    let (request, mode) = (&sighting.request, shared.node.settings().outage_pulls());
-    let path = ContentPath::of(request.uri().path())?;
-    let repository = Place::of(request, path).repository;
-    let known = found
-        .youngest
-        .as_ref()
-        .and_then(Record::of)
-        .unwrap_or_default();
-    let was_public_here = known.public_in.as_ref() == Some(&repository);
+) -> Vec<(String, Note)> {
+    let (request, place) = (&sighting.request, &sighting.place);
+    let (mode, is_given) = (
+        shared.node.settings().outage_pulls(),
+        sighting.given.is_some(),
+    );
+    let known = found.youngest.as_ref().and_then(Record::of);
+    let known = known.unwrap_or_default();
+    let was_public_here = known.public_in.as_ref() == Some(&place.repository);
     let refused = || known.content.clone().filter(|_| was_public_here);
-    let content = sighting.given.clone().or_else(refused)?;
-    let was_public = known.public_in.is_some() && known.content.as_ref() == Some(&content);
-    let is_fresh = found
-        .youngest
-        .as_ref()
-        .is_some_and(|note| note.age < RECHECK_AGE);
-    let is_public = match &sighting.given {
-        Some(_) if was_public && is_fresh => None,
-        Some(_) if !sighting.had_login => Some(true),
-        _ if mode == OutagePulls::Off => None,
-        _ => is_given_to_all(shared, origin, request, path, &content).await,
+    let content = sighting.given.clone().or_else(refused);
+    let Some((content, path)) = content.zip(ContentPath::of(request.uri().path())) else {
+        return Vec::new();
     };
-    if sighting.given.is_none() && is_public == Some(false) && path.is_tag() {
-        saw(shared, origin, &by_digest(request, &content.digest)?, None);
+    let was_public = known.public_in.is_some() && known.content.as_ref() == Some(&content);
+    let old = found.youngest.filter(|_| was_public);
+    let is_fresh = old.as_ref().is_some_and(|note| note.age < RECHECK_AGE);
+    let repository = (origin.clone(), place.repository.clone());
+    let was_closed = shared.images.closed.has(&repository);
+    let access = if is_given && is_fresh {
+        Access::Unknown
+    } else if is_given && !sighting.had_login {
+        Access::Given
+    } else if mode == OutagePulls::Off {
+        Access::Unknown
+    } else if was_closed {
+        Access::WantsLogin
+    } else if is_given && shared.images.is_open(origin, path, place) {
+        Access::Given
+    } else {
+        ask(shared, origin, request, path, &content).await
+    };
+    let is_confirmed = is_given && is_fresh && was_public_here;
+    if path.is_manifest && (access == Access::Given || is_confirmed) {
+        shared.images.open(origin, path, place, &content.digest);
     }
-    let mut note = match is_public {
-        // Another repository's refusal withdraws nothing.
-        None | Some(false) if was_public && (is_public.is_none() || !was_public_here) => {
-            found.youngest?
-        }
-        _ => {
-            let is_public = is_public == Some(true);
-            let is_told = is_public || mode == OutagePulls::All;
+    let mut notes = Vec::new();
+    if access == Access::WantsLogin && !was_closed {
+        shared.images.closed.insert(repository, ());
+        let mut note = Record::default().to_note();
+        note.travels = true;
+        notes.push((closed_note(&place.repository), note));
+    }
+    // Another repository's refusal withdraws nothing.
+    let withdraws = was_public_here && matches!(access, Access::WantsLogin | Access::Missing);
+    if withdraws && !is_given && path.is_tag() {
+        by_digest(request, &content.digest).inspect(|request| saw(shared, origin, request, None));
+    }
+    let mut note = old
+        .filter(|_| access != Access::Given && !withdraws)
+        .unwrap_or_else(|| {
+            let is_public = access == Access::Given;
+            let is_told = is_public || (mode == OutagePulls::All && is_given);
             let record = Record {
-                content: Some(content).filter(|_| is_told || !was_public_here),
-                public_in: is_public.then_some(repository),
+                content: Some(content).filter(|_| is_told || !withdraws),
+                public_in: is_public.then(|| place.repository.clone()),
             };
             let mut note = record.to_note();
-            note.travels = mode != OutagePulls::Off && (is_told || was_public_here);
+            note.travels = mode != OutagePulls::Off && (is_told || withdraws);
             note
-        }
-    };
-    note.label = shared.images.name_of(origin, path);
-    Some(note)
+        });
+    if is_given || withdraws {
+        note.label = shared.images.name_of(origin, path);
+        notes.push((place.name.clone(), note));
+    }
+    notes
 }
 
-/// Whether the registry gives `content` without a login, if it answers.
-async fn is_given_to_all(
+/// Asks the registry for `content` without a login.
+async fn ask(
     shared: &ProxyContext,
     origin: &Origin,
     request: &Request<()>,
     path: ContentPath<'_>,
     content: &Content,
-) -> Option<bool> {
-    let repository = (origin.clone(), Place::of(request, path).repository);
-    if shared.images.closed.has(&repository) {
-        return Some(false);
-    }
+) -> Access {
     let mut question = question::about(request, path);
-    let agent = concat!("dfnode/", env!("CARGO_PKG_VERSION"))
-        .try_into()
-        .ok()?;
-    question.headers_mut().insert(USER_AGENT, agent);
-    let send = |question: Request<()>| async move {
-        Ok(redirect::send(shared, origin, copy(&question))
-            .await?
-            .answer)
-    };
-    let answer = anonymous::send(shared, origin, &question, send)
-        .await
-        .ok()?;
-    let (status, is_given) = (
-        answer.status(),
-        question::granted(&answer, path).as_ref() == Some(content),
-    );
-    if matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
-        shared.images.closed.insert(repository, ());
+    // A registry hides a manifest from a client that does not accept its type.
+    if let (true, Ok(media_type)) = (path.is_manifest, content.media_type.parse()) {
+        question.headers_mut().append(ACCEPT, media_type);
     }
-    (!is_unavailable(status)).then_some(is_given)
+    let send = |question: Request<()>| async move {
+        let last = redirect::send(shared, origin, copy(&question)).await?;
+        Ok(last.answer)
+    };
+    let Ok(answer) = anonymous::send(shared, origin, &question, send).await else {
+        return Access::Unknown;
+    };
+    match answer.status() {
+        StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Access::WantsLogin,
+        StatusCode::NOT_FOUND => Access::Missing,
+        _ if question::granted(&answer, path).as_ref() == Some(content) => Access::Given,
+        _ => Access::Unknown,
+    }
 }

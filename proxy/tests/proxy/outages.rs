@@ -265,6 +265,11 @@ async fn a_refusal_withdraws_only_its_own_repository() {
     .await;
     registry.stop();
     for host in [first, second] {
+        eventually("the layer is withdrawn too", async || {
+            let url = registry.url(&closed.layer_path());
+            ask(host, Method::GET, url, None).await.is_err()
+        })
+        .await;
         assert!(closed.pull(host, &registry, &digest, None).await.is_err());
         assert!(kept.pull(host, &registry, &kept_digest, None).await.is_ok());
     }
@@ -283,7 +288,57 @@ async fn a_retry_outlives_the_token_server() {
         assert_eq!(pull().await, Err(StatusCode::UNAUTHORIZED));
     }
     registry.configure(|kind| kind.has_no_tokens = true);
-    assert_eq!(pull().await.as_ref(), Ok(&digest));
+    eventually("the pull succeeds", async || {
+        pull().await.as_ref() == Ok(&digest)
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_login_in_any_header_is_private() {
+    let world = World::start(1).await;
+    let (host, registry) = (world.host(0), world.registry(Kind::default()).await);
+    for (seed, repository, needs_header) in [(645, "a", None), (646, "b", Some("x-key"))] {
+        registry.configure(|kind| kind.needs_header = needs_header);
+        let image = Image::push(&registry, repository, seed);
+        let request = host.client().get(registry.url(&image.layer_path()));
+        assert!(collect(request.header("x-key", "1")).await.unwrap().body == image.layer);
+        noted(host, &digest_of(&image.layer)).await;
+        let part = parts(host).await.pop().unwrap();
+        assert_eq!(part.is_public, needs_header.is_none(), "{part:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_push_finds_no_layer_of_another_repository() {
+    let world = World::start(1).await;
+    let (host, registry) = (world.host(0), world.registry(Kind::default()).await);
+    let base = Image::push(&registry, "base", 647);
+    base.pull_and_note(host, &registry, None).await;
+    registry.configure(|kind| kind.fails = Some(StatusCode::SERVICE_UNAVAILABLE));
+    let has = async |method, repository| {
+        let url = registry.blob_url(repository, &digest_of(&base.layer));
+        ask(host, method, url, None).await.is_ok()
+    };
+    assert!(has(Method::HEAD, "base").await && has(Method::GET, "app").await);
+    assert!(!has(Method::HEAD, "app").await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn layers_outlive_the_registrys_cdn() {
+    let world = World::start(2).await;
+    let [registry, cdn] = [
+        world.registry(Kind::default()).await,
+        world.registry(Kind::default()).await,
+    ];
+    cdn.configure(|kind| kind.is_cdn = true);
+    registry.configure(|kind| kind.cdn = Some(cdn.url("")));
+    let image = Image::push(&registry, "app", 648);
+    cdn.put("app", &image.layer);
+    let digest = image.pull_and_note(world.host(0), &registry, None).await;
+    cdn.stop();
+    let pulled = image.pull(world.host(1), &registry, "latest", None).await;
+    assert_eq!(pulled, Ok(digest));
 }
 
 #[tokio::test(flavor = "multi_thread")]
