@@ -26,6 +26,7 @@ mod systemd;
 mod text_file;
 mod threads;
 mod value_parsers;
+mod zone;
 
 use std::ffi::OsString;
 use std::path::Path;

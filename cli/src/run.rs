@@ -27,6 +27,7 @@ use crate::start::{
     is_folder_in_use, make_folder, name_owner, node_config, proxy_config, start_options,
 };
 use crate::value_parsers::StatusAddr;
+use crate::zone::HostZone;
 use crate::{identity, signals};
 
 /// The retry interval while another node is releasing the data folder.
@@ -53,13 +54,22 @@ pub(crate) async fn command(settings: Settings, load: Load<'_>) -> Result<Exit, 
     make_folder(&settings.data)?;
     let membership = key::membership_of_daemon(&settings, membership)?;
     announce(&membership, &settings);
+    let mut zone = HostZone::read(&settings.values).await;
     let mut running = Running::new(settings, &membership, load);
     // One listener serves all runs, so that no signal is lost between two of them.
     let mut signal = pin!(signals::shutdown_requested());
     let mut is_restart = false;
     loop {
-        let (node, proxy) = start_serving(&running.settings, &membership, is_restart).await?;
-        let run = run_until_stopped(node, proxy, &mut running, &mut hangups, signal.as_mut());
+        let (node, proxy) =
+            start_serving(&running.settings, &membership, &zone, is_restart).await?;
+        let run = run_until_stopped(
+            node,
+            proxy,
+            &mut running,
+            &mut zone,
+            &mut hangups,
+            signal.as_mut(),
+        );
         if let Some(exit) = run.await? {
             return Ok(exit);
         }
@@ -71,11 +81,13 @@ pub(crate) async fn command(settings: Settings, load: Load<'_>) -> Result<Exit, 
 async fn start_serving(
     settings: &Settings,
     membership: &Membership,
+    zone: &HostZone,
     is_restart: bool,
 ) -> Result<(Node, Option<Proxy>), Failure> {
     let named_key = key::NamedKey::of(membership, settings);
     let proxy = proxy_config(settings)?;
-    let config = node_config(settings, membership.clone(), Role::Daemon)?;
+    let mut config = node_config(settings, membership.clone(), Role::Daemon)?;
+    config.labels.zone = zone.zone().unwrap_or(config.labels.zone);
     let node = start(config, settings, is_restart).await?;
     dfnode_proxy::answer_without_proxy(&node.handle());
     if let Some(key) = named_key {
@@ -133,11 +145,12 @@ async fn start_proxy(
     Ok(proxy)
 }
 
-/// Returns `None` if the node has stopped in order to start again with a new identity.
+/// Returns `None` if the node has stopped in order to start again with a new identity or its zone.
 async fn run_until_stopped(
     node: Node,
     proxy: Option<Proxy>,
     running: &mut Running<'_>,
+    zone: &mut HostZone,
     hangups: &mut Signal,
     signal: Pin<&mut impl Future<Output = ()>>,
 ) -> Result<Option<Exit>, Failure> {
@@ -145,17 +158,18 @@ async fn run_until_stopped(
     let mut stopped = Box::pin(node.stopped());
     let too_slow = |_| Failure::new(Exit::Other, anyhow!("the node did not stop in time"));
     let data = running.settings.data.clone();
-    let is_renewed = tokio::select! {
+    let is_restart = tokio::select! {
         biased;
         () = signal => false,
         // The node was stopped through the control socket.
         () = &mut stopped => return Ok(Some(Exit::Ok)),
         () = identity::renewed(&handle, &data) => true,
+        () = zone.appeared() => true,
         never = serve_reloads(&handle, proxy.as_ref(), running, hangups) => match never {},
     };
     let drain_timeout = running.settings.values.drain_timeout;
     let drain_timeout = drain_timeout.map_or(DRAIN_TIMEOUT, |span| span.0);
-    if is_renewed {
+    if is_restart {
         // Only pulls are waited for, because `get` resumes by itself and can then share.
         if let Some(proxy) = proxy {
             let _ = timeout(drain_timeout, proxy.drain()).await;

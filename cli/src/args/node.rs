@@ -96,6 +96,11 @@ pub(crate) struct NodeArgs {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) zone: Option<String>,
 
+    /// In a Kubernetes pod, take the zone from this label of the host that `NODE_NAME` names, unless --zone is set
+    #[arg(long, value_name = "LABEL", env = "DFNODE_ZONE_LABEL")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) zone_label: Option<String>,
+
     /// Never upload
     #[arg(long, env = "DFNODE_LEECH", bool_flag())]
     #[serde(skip_serializing_if = "Option::is_none")]

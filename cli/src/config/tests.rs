@@ -113,6 +113,7 @@ fn flags_and_keys_match() {
         advertise = ['192.0.2.7']
         status = 'off'
         zone = 'z'
+        zone-label = 'rack'
         leech = true
         no-compression = true
         standard-tls = true

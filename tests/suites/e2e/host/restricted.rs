@@ -73,6 +73,21 @@ fn a_node_raises_its_open_file_limit() {
 }
 
 #[test]
+fn a_node_starts_without_the_kubernetes_api() {
+    let Some(_turn) = share_turn(&[]) else {
+        return;
+    };
+    let lab = Lab::new(1, Shape::Unshaped, Shape::Unshaped);
+    let mut node = Node::new(&lab.hosts()[0], Options::default());
+    node.set_env("DFNODE_ZONE_LABEL", "rack");
+    node.set_env("KUBERNETES_SERVICE_HOST", "127.0.0.1");
+    node.start_and_wait();
+    assert_eq!(node.status().unwrap()["zone"], "");
+    let log = node.log();
+    assert!(log.contains("cannot read the host's label rack"), "{log}");
+}
+
+#[test]
 fn a_read_only_data_folder_is_reported() {
     let Some(_turn) = share_turn(&["mount", "umount"]) else {
         return;
