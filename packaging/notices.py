@@ -57,7 +57,7 @@ def standard_texts(crate, rust_docs):
 
 def main(manifest, target, *others):
     rust_docs = Path(output(os.environ.get("RUSTC", "rustc"), "--print", "sysroot").strip(), "share/doc/rust")
-    users_by_text = {}
+    users_by_text: dict[str, list[str]] = {}
     print("dfnode includes these libraries. The source of each is at https://crates.io/crates/NAME/VERSION.\n")
     for crate in linked_crates(manifest, target):
         name, folder = f"{crate['name']} {crate['version']}", Path(crate["manifest_path"]).parent
@@ -76,7 +76,7 @@ def main(manifest, target, *others):
 
 
 if __name__ == "__main__":
-    sys.stdout.reconfigure(encoding="utf-8")
+    sys.stdout.reconfigure(encoding="utf-8")  # type: ignore[union-attr]
     try:
         main(*sys.argv[1:])
     except (OSError, subprocess.CalledProcessError) as error:

@@ -1,3 +1,4 @@
+#!/bin/bash
 # Boots systemd in a lab host's private root, as in a container, and ends when systemd does.
 # It runs in new mount and cgroup namespaces. systemd's pid is written to /init.pid.
 set -eu
@@ -19,6 +20,7 @@ cp -a /dev/{null,zero,full,random,urandom,tty,ptmx} /devices/
 ln -s /proc/self/fd /devices/fd
 mount --move /devices /dev
 
+# shellcheck disable=SC2016 # The inner shell expands it.
 init='
 read -r pid _ </proc/self/stat
 umount -l /cgroups /sys
