@@ -1,8 +1,10 @@
 //! On SIGTERM a node finishes the pulls and downloads under way.
 
+use std::thread;
+
 use dfnode_tests::checks::output;
 use dfnode_tests::cluster::{Cluster, Node, Options};
-use dfnode_tests::engines::{self, Engines, Way};
+use dfnode_tests::engines::{self, Client, Engines, Way};
 use dfnode_tests::files::{noise, sha256, sha256_of};
 use dfnode_tests::lab::{Job, Lab, Process, Shape, share_turn};
 use dfnode_tests::proxy_nodes;
@@ -125,4 +127,38 @@ fn docker_gets_the_layers_that_it_had_queued() {
     assert_eq!(exit_code(&mut pull), Some(0), "{}", pull.log());
     assert_eq!(engines.docker().id(name).unwrap(), image.id());
     assert_eq!(exit_code(node.process()), Some(0));
+}
+
+#[test]
+fn containerd_resumes_a_layer_at_the_registry() {
+    let Some(_turn) = share_turn(&[&engines::PROGRAMS[..], &registries::PROGRAMS].concat()) else {
+        return;
+    };
+    let mut lab = Lab::new(1, SLOW, Shape::Unshaped);
+    let registries = Registries::open(&mut lab);
+    let (host, storage) = (&lab.hosts()[0], registries.storage());
+    let mut engines = Engines::new(host, Way::Mirror);
+    // The drain is too short for the layer, or there is none.
+    for (seed, signal) in [(1, Signal::TERM), (2, Signal::KILL)] {
+        lab.reshape(0, SLOW);
+        let image = storage.image(
+            &format!("test/n{seed}"),
+            storage.layers(seed, &[FILE_BYTES]),
+        );
+        let mut node = start(&lab, "200ms");
+        let before = host.counters();
+        thread::scope(|scope| {
+            let name = format!("token.test/test/n{seed}");
+            let engines = &mut engines;
+            let pull = scope.spawn(move || engines.pull(Client::Cri, &name, None));
+            wait_until("a part of the layer", || {
+                host.counters().since(before).received_bytes > 400_000
+            });
+            assert_eq!(node.status().unwrap()["downloads"], 1);
+            node.process().signal(signal);
+            exit_code(node.process());
+            lab.reshape(0, Shape::Mbit(100));
+            assert_eq!(pull.join().unwrap().unwrap(), image.id());
+        });
+    }
 }
