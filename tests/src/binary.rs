@@ -26,6 +26,12 @@ pub fn dfnode_path() -> &'static str {
     &PATH
 }
 
+/// Returns the folder into which the scripts in `.ci` install their tools.
+pub fn tools_folder() -> PathBuf {
+    let target = Path::new(dfnode_path()).ancestors().nth(2);
+    target.unwrap().join("tools")
+}
+
 /// Writes a script in `folder` that runs `dfnode` with the shell prefix `words`.
 pub fn dfnode_wrapper(words: &str, folder: &Path) -> PathBuf {
     let script = folder.join("dfnode-after");

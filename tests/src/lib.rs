@@ -33,6 +33,7 @@ pub mod garbage;
 pub mod helper_process;
 pub mod http;
 pub mod images;
+pub mod kubernetes;
 pub mod lab;
 pub mod proxy_nodes;
 pub mod registries;

@@ -12,13 +12,13 @@ use std::{fs, thread};
 
 use super::netns::Netns;
 use super::process::Process;
-use crate::binary::dfnode_path;
+use crate::binary::{dfnode_path, tools_folder};
 
 /// Builds the root and then sleeps to keep it alive. The arguments are the host's folder, the lab's, the host's
-/// name, and dfnode. `ip netns exec` would hide the control groups, hence the plain `nsenter` around it.
+/// name, dfnode, and the tools. `ip netns exec` would hide the control groups, hence the plain `nsenter` around it.
 const SET_UP: &str = r#"
 set -eu
-dir=$1 lab=$2 name=$3 programs=${4%/*}
+dir=$1 lab=$2 name=$3 programs=${4%/*} tools=$5
 hostname "$name"
 mount --make-rprivate /
 mkdir -p "$dir/root"
@@ -29,7 +29,8 @@ cd "$dir/root/merged"
 for kernel in proc sys dev; do mount --rbind /$kernel $kernel; done
 mount -t tmpfs tmpfs dev/shm
 # The overlay shows only the root file system, and the programs under test may be on another.
-for shared in "$programs" "$lab"; do
+for shared in "$programs" "$tools" "$lab"; do
+    [ -d "$shared" ] || continue
     mkdir -p "./$shared"
     mount --bind "$shared" "./$shared"
 done
@@ -82,7 +83,7 @@ impl Machine {
         command.arg(format!("--net={}", net.display()));
         command.args(["unshare", "--mount", "--uts", "--ipc", "sh", "-c", SET_UP]);
         command.args(["sh".as_ref(), dir, lab, name.as_ref()]);
-        command.arg(dfnode_path());
+        command.arg(dfnode_path()).arg(tools_folder());
         let mut keeper = Process::start(&mut command, &dir.join("keeper.log"));
         let give_up = Instant::now() + SET_UP_TIMEOUT;
         while !dir.join("furnished").exists() {

@@ -128,18 +128,27 @@ impl Storage {
     pub fn layers(&self, seed: u64, sizes: &[usize]) -> Vec<Layer> {
         let make = |(place, size): (u64, &usize)| {
             let name = format!("noise-{seed}-{place}");
-            let tar = tar_of(&name, &noise(seed * 1000 + place, *size));
-            Layer {
-                diff_id: format!("sha256:{}", sha256(&tar)),
-                blob: self.put(&gzipped(tar)),
-            }
+            self.layer(tar_of(&name, &noise(seed * 1000 + place, *size)))
         };
         (0..).zip(sizes).map(make).collect()
     }
 
+    /// Creates a layer from a tar archive.
+    pub fn layer(&self, tar: Vec<u8>) -> Layer {
+        Layer {
+            diff_id: format!("sha256:{}", sha256(&tar)),
+            blob: self.put(&gzipped(tar)),
+        }
+    }
+
     /// Makes an image of `layers` and gives it the name `repository:latest`.
     pub fn image(&self, repository: &str, layers: Vec<Layer>) -> Image {
-        let config = self.config("amd64", &layers);
+        self.image_running(repository, layers, &no_process())
+    }
+
+    /// Like [`image`](Self::image), with the fields that describe its `process`, such as `Cmd`.
+    pub fn image_running(&self, repository: &str, layers: Vec<Layer>, process: &Value) -> Image {
+        let config = self.config("amd64", &layers, process);
         let top = self.manifest(repository, (MANIFEST, CONFIG, LAYER), &config, &layers);
         self.tag(repository, &top);
         Image {
@@ -153,9 +162,9 @@ impl Storage {
     pub fn multi_arch(&self, repository: &str, ours: &str, layers: Vec<Layer>) -> Image {
         let types = (OCI_MANIFEST, OCI_CONFIG, OCI_LAYER);
         let other_layers = self.layers(77, &[30 * KIB]);
-        let other = self.config("s390x", &other_layers);
+        let other = self.config("s390x", &other_layers, &no_process());
         let other = self.manifest(repository, types, &other, &other_layers);
-        let config = self.config(ours, &layers);
+        let config = self.config(ours, &layers, &no_process());
         let manifest = self.manifest(repository, types, &config, &layers);
         let entry = |blob: &Blob, architecture: &str| {
             let mut entry = blob.descriptor(OCI_MANIFEST);
@@ -177,12 +186,12 @@ impl Storage {
         }
     }
 
-    fn config(&self, architecture: &str, layers: &[Layer]) -> Blob {
+    fn config(&self, architecture: &str, layers: &[Layer], process: &Value) -> Blob {
         let diff_ids: Vec<_> = layers.iter().map(|layer| &layer.diff_id).collect();
         let config = json!({
             "architecture": architecture,
             "os": "linux",
-            "config": {"Cmd": ["/noise"]},
+            "config": process,
             "created": "2026-01-01T00:00:00Z",
             "rootfs": {"type": "layers", "diff_ids": diff_ids},
             "history": vec![json!({"created": "2026-01-01T00:00:00Z"}); layers.len()],
@@ -248,6 +257,11 @@ impl Storage {
     fn v2(&self) -> PathBuf {
         self.dir.join("docker/registry/v2")
     }
+}
+
+/// The process of an image that cannot run.
+fn no_process() -> Value {
+    json!({"Cmd": ["/noise"]})
 }
 
 /// Writes a `link` file in `folder` that points to `blob`.
