@@ -1,7 +1,7 @@
 # docs/guides/kubernetes.md is the manual of this chart.
 
 image:
-  # Where you pushed the image.
+  # Where you pushed the image. The default is never pulled; it is for an image that you imported on every host.
   repository: dfnode
   # Default: the chart's appVersion.
   tag: ""
@@ -18,8 +18,34 @@ existingSecretKey: cluster.key
 config: {}
 # Certificate authorities of private registries, in PEM.
 caCertificates: ""
+# The host's folder with further authorities, which is only read; "" for none. On Red Hat and Amazon Linux the default
+# holds only links: use /etc/pki/ca-trust/extracted/pem.
+hostCertificates: /etc/ssl/certs
 # The host's folder for the cache and the node's identity.
 dataDir: /var/lib/dfnode
+# How much of that disk the cache leaves free, as a share or a size. By default the kubelet removes images and evicts
+# pods below 15%.
+keepFree: 20%
+# The host's folder that holds only the node's socket, for pods that mount it. Default: /run/ and the DaemonSet's name.
+socketDir: ""
+
+# Which images the cluster serves while their registry is down:
+#   public  those that the registry gave without a login, by digest; a tag gets the digest that this host last resolved.
+#   all     private images too, and a tag gets the cluster's last digest. This trusts every host with the cluster key to
+#           say what a tag means, and lets every pod run any cached private image without its pull secret.
+#   off     none.
+outagePulls: public
+
+# The host's label that gives its node the zone. The pods get the right to `get` nodes for it; "" turns both off.
+zoneLabel: topology.kubernetes.io/zone
+
+# A Service through which pods use their own host's node, as an HTTP proxy or a registry mirror.
+podProxy:
+  # The only servers that pods reach through it, such as registry.example or .example. Without any it is off.
+  upstreams: []
+  # Where it listens on the host: 0.0.0.0, or "::" for IPv6. Anyone who can reach the port can use it.
+  address: 0.0.0.0
+  port: 65003
 
 containerd:
   # Whether to make the node containerd's mirror.
@@ -30,7 +56,10 @@ containerd:
   hostsDir: /etc/containerd/certs.d
   # Whether to read the host's /etc/docker/certs.d, for registries' certificates. Turn it off where /etc is read-only.
   dockerCerts: true
-  # The resources of the container `mirror`.
+  # containerd's socket, such as /run/containerd/containerd.sock. With it the container `mirror` makes a test pull, so
+  # `doctor --all` need not wait for a real one. The socket gives that container all rights on the host.
+  socket: ""
+  # The resources of the container `mirror`, and of the check before an upgrade.
   resources:
     requests:
       cpu: 1m
@@ -83,10 +112,12 @@ startupProbe:
 readinessProbe:
   periodSeconds: 5
   timeoutSeconds: 5
+# The kubelet pulls one image at a time, so a node that hangs delays all pulls until it is killed: within 12 s.
 livenessProbe:
-  periodSeconds: 10
-  timeoutSeconds: 5
-  failureThreshold: 3
+  periodSeconds: 2
+  timeoutSeconds: 2
+  failureThreshold: 4
+  terminationGracePeriodSeconds: 1
 
 # The user is root because root owns the host's folders.
 podSecurityContext:
@@ -100,7 +131,7 @@ securityContext:
   capabilities:
     drop: [ALL]
 
-# The pods never call the Kubernetes API, and get no token.
+# Only the container `dfnode` gets a token, and only for `zoneLabel`. The account `default` gets no rights and no zone.
 serviceAccount:
   create: true
   name: ""

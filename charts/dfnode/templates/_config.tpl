@@ -6,7 +6,14 @@
 {{- $address | replace "::" "[::]" }}:{{ .Values.ports.status }}
 {{- end }}
 
-{{/* dfnode.toml. JSON's strings, numbers and lists are valid TOML, whereas toToml turns 4 into 4.0. */}}
+{{/* JSON's strings, numbers and lists are valid TOML, whereas toToml turns 4 into 4.0. */}}
+{{- define "dfnode.toml" -}}
+{{- range $key, $value := . }}
+{{ $key }} = {{ toRawJson $value }}
+{{- end }}
+{{- end }}
+
+{{/* dfnode.toml. */}}
 {{- define "dfnode.config" -}}
 {{- $config := .Values.config | default dict | deepCopy }}
 {{- $reserved := dict
@@ -14,9 +21,13 @@
   "cluster-key" "existingSecret"
   "data" "dataDir"
   "drain-timeout" "terminationGracePeriodSeconds"
+  "extra-socket" "socketDir"
   "listen" "ports.peers"
+  "pod-proxy" "podProxy"
+  "pod-upstream" "podProxy.upstreams"
   "proxy" "ports.proxy"
-  "status" "statusAddress and ports.status" }}
+  "status" "statusAddress and ports.status"
+  "zone-label" "zoneLabel" }}
 {{- range $key, $value := $reserved }}
 {{- if hasKey $config $key }}
 {{- fail (printf "the chart sets config.%s itself; use %s instead" $key $value) }}
@@ -38,7 +49,64 @@
 {{- if .Values.caCertificates }}
 {{- $_ := set $own "cacert" "/etc/dfnode/ca.pem" }}
 {{- end }}
-{{- range $key, $value := mergeOverwrite $own $config }}
-{{ $key }} = {{ toRawJson $value }}
+{{- include "dfnode.toml" (mergeOverwrite $own $config) }}
+{{- end }}
+
+{{/*
+The variables of the container `dfnode`. They carry the settings that an image of 0.1.0 lacks, because it ignores an
+unknown variable and refuses an unknown key. `config` and `extraEnv` take precedence.
+*/}}
+{{- define "dfnode.env" -}}
+{{- $upstreams := include "dfnode.podUpstreams" . }}
+{{- $address := (.Values.podProxy | default dict).address | default "0.0.0.0" | replace "::" "[::]" }}
+{{- $settings := dict
+  "extra-socket" "/run/dfnode/dfnode.sock"
+  "keep-free" (.Values.keepFree | default "20%")
+  "outage-pulls" (eq (toString .Values.outagePulls) "false" | ternary "off" .Values.outagePulls)
+  "pod-proxy" (and $upstreams (printf "%s:%s" $address (include "dfnode.podProxyPort" .)))
+  "pod-upstream" $upstreams
+  "zone-label" (include "dfnode.zoneLabel" .) }}
+{{- $env := dict
+  "DFNODE_ADVERTISE" (dict "valueFrom" (dict "fieldRef" (dict "fieldPath" "status.hostIP")))
+  "NODE_NAME" (dict "valueFrom" (dict "fieldRef" (dict "fieldPath" "spec.nodeName"))) }}
+{{- range $key, $value := $settings }}
+{{- if and $value (not (hasKey ($.Values.config | default dict) $key)) }}
+{{- $_ := set $env (print "DFNODE_" ($key | replace "-" "_" | upper)) (dict "value" $value) }}
+{{- end }}
+{{- end }}
+{{- if .Values.containerd.enabled }}
+{{- $_ := set $env "DFNODE_HOST_ROOT" (dict "value" "/host") }}
+{{- $_ := set $env "DFNODE_HOSTS_DIR" (dict "value" (clean .Values.containerd.hostsDir)) }}
+{{- end }}
+{{- if .Values.hostCertificates }}
+{{- $_ := set $env "SSL_CERT_DIR" (dict "value" "/etc/ssl/certs:/etc/ssl/host") }}
+{{- end }}
+{{- range .Values.extraEnv }}
+{{- $_ := unset $env .name }}
+{{- end }}
+{{- $list := list }}
+{{- range $name, $source := $env }}
+{{- $list = append $list (set $source "name" $name) }}
+{{- end }}
+{{- concat $list (.Values.extraEnv | default list) | toYaml }}
+{{- end }}
+
+{{/* The upstreams that pods may reach, with commas. Without any, the proxy for pods is off. */}}
+{{- define "dfnode.podUpstreams" -}}
+{{ (.Values.podProxy | default dict).upstreams | default list | join "," }}
+{{- end }}
+
+{{- define "dfnode.podProxyPort" -}}
+{{- $port := (.Values.podProxy | default dict).port | default 65003 | toString }}
+{{- if and (include "dfnode.podUpstreams" .) (has $port (values .Values.ports | toStrings)) }}
+{{- fail "podProxy.port must differ from ports.peers, ports.proxy and ports.status" }}
+{{- end }}
+{{- $port }}
+{{- end }}
+
+{{/* The label that names the zone, if it is needed. The account `default` gets no rights, because other pods share it. */}}
+{{- define "dfnode.zoneLabel" -}}
+{{- if not (or (hasKey (.Values.config | default dict) "zone") (eq (include "dfnode.serviceAccountName" .) "default")) }}
+{{- .Values.zoneLabel | default "" }}
 {{- end }}
 {{- end }}

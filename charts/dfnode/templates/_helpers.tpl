@@ -41,12 +41,54 @@ labels:
 {{ .Values.existingSecret | default (printf "%s-key" (include "dfnode.fullname" .)) }}
 {{- end }}
 
-{{/* The fields that both containers have in common. */}}
+{{/* The name depends on the content, so that a pod never sees the certificates of a later revision. */}}
+{{- define "dfnode.authoritiesName" -}}
+{{ include "dfnode.fullname" . }}-ca-{{ sha256sum .Values.caCertificates | trunc 10 }}
+{{- end }}
+
+{{- define "dfnode.podProxyName" -}}
+{{ include "dfnode.fullname" . | trunc 57 }}-proxy
+{{- end }}
+
+{{/* The default name must never be pulled, because on Docker Hub it is not ours. */}}
+{{- define "dfnode.isImageLocal" -}}
+{{ if and (eq .Values.image.repository "dfnode") (not .Values.image.digest) }}true{{ end }}
+{{- end }}
+
+{{/* Fails if an upgrade has lost the values of the release, as `helm upgrade --set …` does. */}}
+{{- define "dfnode.checkUpgrade" -}}
+{{- if and .Release.IsUpgrade (eq .Values.image.repository "dfnode") }}
+{{- $installed := lookup "apps/v1" "DaemonSet" .Release.Namespace (include "dfnode.fullname" .) }}
+{{- range dig "spec" "template" "spec" "containers" list $installed }}
+{{- if and (eq .name "dfnode") (not (regexMatch "^dfnode(@.*|:[^/]*)$" .image)) }}
+{{- fail (printf "the pods run %s, but this upgrade does not set image.repository, so it probably lacks the release's other values too. Add --reset-then-reuse-values, or pass all values again" .image) }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* Mounts containerd's folders under /host. Takes the value `containerd`, and whether hostsDir is only read. */}}
+{{- define "dfnode.hostMounts" -}}
+{{- $containerd := first . -}}
+- name: containerd-config
+  mountPath: {{ print "/host" (clean $containerd.configDir) | quote }}
+  readOnly: true
+- name: containerd-hosts
+  mountPath: {{ print "/host" (clean $containerd.hostsDir) | quote }}
+  readOnly: {{ last . }}
+{{- if $containerd.dockerCerts }}
+- name: docker-certs
+  mountPath: /host/etc/docker/certs.d
+  readOnly: true
+{{- end }}
+{{- end }}
+
+{{/* The fields that all containers have in common. */}}
 {{- define "dfnode.container" -}}
 {{- $image := .Values.image }}
 {{- $version := empty $image.digest | ternary (print ":" ($image.tag | default .Chart.AppVersion)) (print "@" $image.digest) -}}
 image: {{ print $image.repository $version | quote }}
-imagePullPolicy: {{ $image.pullPolicy }}
+imagePullPolicy: {{ include "dfnode.isImageLocal" . | empty | ternary $image.pullPolicy "Never" }}
 terminationMessagePolicy: FallbackToLogsOnError
 {{- with .Values.securityContext }}
 securityContext:

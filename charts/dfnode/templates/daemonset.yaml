@@ -1,4 +1,10 @@
-{{- $containerd := .Values.containerd -}}
+{{- include "dfnode.checkUpgrade" . }}
+{{- $containerd := .Values.containerd }}
+{{- $hasToken := include "dfnode.zoneLabel" . }}
+{{- $hasOwnTmp := false }}
+{{- range .Values.extraVolumeMounts }}
+{{- $hasOwnTmp = or $hasOwnTmp (eq (clean .mountPath) "/tmp") }}
+{{- end -}}
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:
@@ -13,7 +19,9 @@ spec:
       labels:
         {{- include "dfnode.labels" (list . .Values.podLabels) | nindent 8 }}
       annotations:
-        checksum/config: {{ print (include "dfnode.config" .) .Values.caCertificates | sha256sum | quote }}
+        # Each pod carries its own configuration, so a mistake in a later revision cannot reach it.
+        dfnode.toml: |
+          {{- include "dfnode.config" . | trim | nindent 10 }}
         kubectl.kubernetes.io/default-container: dfnode
         {{- with .Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
@@ -42,13 +50,7 @@ spec:
           args:
             {{- prepend (.Values.extraArgs | default list) "run" | toYaml | nindent 12 }}
           env:
-            - name: DFNODE_ADVERTISE
-              valueFrom:
-                fieldRef:
-                  fieldPath: status.hostIP
-            {{- with .Values.extraEnv }}
-            {{- toYaml . | nindent 12 }}
-            {{- end }}
+            {{- include "dfnode.env" . | nindent 12 }}
           {{- with .Values.extraEnvFrom }}
           envFrom:
             {{- toYaml . | nindent 12 }}
@@ -58,6 +60,10 @@ spec:
             - name: {{ $name }}
               containerPort: {{ $port }}
             {{- end }}
+            {{- if include "dfnode.podUpstreams" . }}
+            - name: pods
+              containerPort: {{ include "dfnode.podProxyPort" . }}
+            {{- end }}
           {{- range $probe, $path := dict "startupProbe" "/healthz" "livenessProbe" "/healthz" "readinessProbe" "/readyz" }}
           {{- with get $.Values $probe }}
           {{ $probe }}:
@@ -65,7 +71,8 @@ spec:
               host: 127.0.0.1
               port: {{ $.Values.ports.status }}
               path: {{ $path }}
-            {{- toYaml . | nindent 12 }}
+            {{- $isKnown := semverCompare ">=1.21.0-0" $.Capabilities.KubeVersion.Version }}
+            {{- $isKnown | ternary . (omit . "terminationGracePeriodSeconds") | toYaml | nindent 12 }}
           {{- end }}
           {{- end }}
           resources:
@@ -76,7 +83,25 @@ spec:
               readOnly: true
             - name: data
               mountPath: /var/lib/dfnode
+            - name: dfnode-socket
+              mountPath: /run/dfnode
+            {{- if not $hasOwnTmp }}
+            - name: dfnode-tmp
+              mountPath: /tmp
+            {{- end }}
+            {{- if .Values.hostCertificates }}
+            - name: dfnode-host-certificates
+              mountPath: /etc/ssl/host
+              readOnly: true
+            {{- end }}
+            {{- if $hasToken }}
+            - name: dfnode-token
+              mountPath: /var/run/secrets/kubernetes.io/serviceaccount
+              readOnly: true
+            {{- end }}
             {{- if $containerd.enabled }}
+            # For `dfnode doctor`.
+            {{- include "dfnode.hostMounts" (list $containerd true) | nindent 12 }}
             # The node finds the certificate authorities of registries here.
             - name: containerd-hosts
               mountPath: /etc/containerd/certs.d
@@ -106,14 +131,10 @@ spec:
           resources:
             {{- $containerd.resources | default dict | toYaml | nindent 12 }}
           volumeMounts:
-            - name: containerd-config
-              mountPath: {{ print "/host" (clean $containerd.configDir) | quote }}
-              readOnly: true
-            - name: containerd-hosts
-              mountPath: {{ print "/host" (clean $containerd.hostsDir) | quote }}
-            {{- if $containerd.dockerCerts }}
-            - name: docker-certs
-              mountPath: /host/etc/docker/certs.d
+            {{- include "dfnode.hostMounts" (list $containerd false) | nindent 12 }}
+            {{- with $containerd.socket }}
+            - name: containerd-socket
+              mountPath: {{ print "/host" (dir .) | quote }}
               readOnly: true
             {{- end }}
         {{- end }}
@@ -122,8 +143,15 @@ spec:
           projected:
             defaultMode: 256  # 0400
             sources:
+              - downwardAPI:
+                  items:
+                    - path: dfnode.toml
+                      fieldRef:
+                        fieldPath: metadata.annotations['dfnode.toml']
+              {{- if .Values.caCertificates }}
               - configMap:
-                  name: {{ include "dfnode.fullname" . | quote }}
+                  name: {{ include "dfnode.authoritiesName" . | quote }}
+              {{- end }}
               - secret:
                   name: {{ include "dfnode.secretName" . | quote }}
                   items:
@@ -133,6 +161,28 @@ spec:
           hostPath:
             path: {{ quote .Values.dataDir }}
             type: DirectoryOrCreate
+        - name: dfnode-socket
+          hostPath:
+            path: {{ .Values.socketDir | default (print "/run/" (include "dfnode.fullname" .)) | quote }}
+            type: DirectoryOrCreate
+        - name: dfnode-tmp
+          emptyDir: {}
+        {{- with .Values.hostCertificates }}
+        - name: dfnode-host-certificates
+          hostPath:
+            path: {{ quote . }}
+            type: DirectoryOrCreate
+        {{- end }}
+        {{- if $hasToken }}
+        - name: dfnode-token
+          projected:
+            sources:
+              - serviceAccountToken:
+                  path: token
+              - configMap:
+                  name: kube-root-ca.crt
+                  optional: true
+        {{- end }}
         {{- if $containerd.enabled }}
         - name: containerd-config
           hostPath:
@@ -142,6 +192,13 @@ spec:
           hostPath:
             path: {{ quote $containerd.hostsDir }}
             type: DirectoryOrCreate
+        {{- with $containerd.socket }}
+        # The folder, because containerd makes a new socket at each start.
+        - name: containerd-socket
+          hostPath:
+            path: {{ dir . | quote }}
+            type: DirectoryOrCreate
+        {{- end }}
         {{- if $containerd.dockerCerts }}
         - name: docker-certs
           hostPath:

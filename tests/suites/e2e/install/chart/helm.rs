@@ -1,27 +1,31 @@
 //! Renders the chart with Helm.
 
-use std::path::Path;
+use std::path::PathBuf;
 use std::process::Command;
 
 use dfnode_testkit::skip::skip_unless_ci;
+use dfnode_tests::binary::tools_folder;
 use dfnode_tests::lab::Job;
 use serde_json::Value;
 
-const PYTHON: &str = concat!(env!("CARGO_TARGET_TMPDIR"), "/../tools/chart/bin/python");
 const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
 /// The tools that `.ci/chart-tools` installs.
-pub(super) struct Helm(&'static Path);
+pub(super) struct Helm {
+    python: PathBuf,
+    helm: PathBuf,
+}
 
 impl Helm {
     /// Reports the test as skipped if the tools are missing.
     pub(super) fn find() -> Option<Self> {
-        let python = Path::new(PYTHON);
-        if !python.exists() {
+        let [python, helm] =
+            ["chart/bin/python", "kubernetes/bin/helm"].map(|tool| tools_folder().join(tool));
+        if !python.exists() || !helm.exists() {
             skip_unless_ci("needs the tools that .ci/chart-tools installs");
             return None;
         }
-        Some(Self(python))
+        Some(Self { python, helm })
     }
 
     /// Renders the release `dfnode` in the namespace `p2p`, or returns Helm's message.
@@ -34,10 +38,12 @@ impl Helm {
         self.run(values, &["--check"]).unwrap()
     }
 
-    fn run(&self, values: &Value, flags: &[&str]) -> Result<Release, String> {
-        let mut command = Command::new(self.0);
+    /// Like [`render`](Self::render), with further flags of Helm.
+    pub(super) fn run(&self, values: &Value, flags: &[&str]) -> Result<Release, String> {
+        let mut command = Command::new(&self.python);
         command.current_dir(REPOSITORY);
-        command.args(["tests/suites/e2e/install/chart/render.py", "charts/dfnode"]);
+        command.arg("tests/suites/e2e/install/chart/render.py");
+        command.arg(&self.helm).arg("charts/dfnode");
         command.arg(values.to_string()).args(flags);
         let done = Job::new(command).run();
         match done.code {
@@ -49,12 +55,12 @@ impl Helm {
     }
 }
 
-/// Kubernetes objects, at most one of each kind.
+/// Kubernetes objects.
 #[derive(Debug, PartialEq)]
 pub(super) struct Release(pub(super) Vec<Value>);
 
 impl Release {
-    /// Returns the object of that kind, or null.
+    /// Returns the first object of that kind, or null.
     pub(super) fn object(&self, kind: &str) -> &Value {
         let found = self.0.iter().find(|object| object["kind"] == kind);
         found.unwrap_or(&Value::Null)
@@ -62,6 +68,13 @@ impl Release {
 
     pub(super) fn pod(&self) -> &Value {
         &self.object("DaemonSet")["spec"]["template"]
+    }
+
+    /// Returns the value of one of the node's variables, or null.
+    pub(super) fn variable(&self, name: &str) -> &Value {
+        let mut all = items(&self.pod()["spec"]["containers"][0]["env"]);
+        let found = all.find(|variable| variable["name"] == name);
+        found.map_or(&Value::Null, |variable| &variable["value"])
     }
 }
 

@@ -1,6 +1,5 @@
-//! The Helm chart: what it renders, and its pods on lab hosts.
+//! The Helm chart: what it renders, and its life in a real Kubernetes.
 
+mod cluster;
 mod helm;
-mod pod;
 mod rendering;
-mod rollout;

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use dfnode_tests::binary::dfnode_path;
 use dfnode_tests::lab::Job;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::helm::{Helm, items, selects, text};
 
@@ -21,12 +21,83 @@ fn the_defaults_are_valid_and_unprivileged() {
         containers[0]["image"],
         concat!("dfnode:", env!("CARGO_PKG_VERSION"))
     );
+    // On Docker Hub that name is not ours.
+    assert!(items(containers).all(|container| container["imagePullPolicy"] == "Never"));
+    assert!(release.variable("DFNODE_POD_PROXY").is_null());
+    assert_eq!(release.object("Service")["spec"]["clusterIP"], "None");
+    assert_eq!(
+        release.object("ClusterRole")["rules"],
+        json!([{"apiGroups": [""], "resources": ["nodes"], "verbs": ["get"]}])
+    );
+    assert!(!containers[1].to_string().contains("token"));
     let unprivileged = json!({
         "allowPrivilegeEscalation": false,
         "capabilities": {"drop": ["ALL"]},
         "readOnlyRootFilesystem": true,
     });
     assert!(items(containers).all(|container| container["securityContext"] == unprivileged));
+}
+
+#[test]
+fn a_hung_node_is_killed_within_seconds() {
+    let Some(helm) = Helm::find() else { return };
+    let release = helm.render(&json!({"existingSecret": "key"})).unwrap();
+    let probe = &release.pod()["spec"]["containers"][0]["livenessProbe"];
+    let [period, timeout, failures, grace] = [
+        "periodSeconds",
+        "timeoutSeconds",
+        "failureThreshold",
+        "terminationGracePeriodSeconds",
+    ]
+    .map(|field| probe[field].as_u64().unwrap());
+    // The kubelet grants at least two seconds.
+    assert!(period + failures * timeout.max(period) + grace.max(2) <= 12);
+}
+
+#[test]
+fn only_a_zone_from_labels_gets_rights() {
+    let Some(helm) = Helm::find() else { return };
+    for mut values in [
+        json!({"zoneLabel": ""}),
+        json!({"config": {"zone": "rack-7"}}),
+        json!({"serviceAccount": {"create": false}}),
+    ] {
+        values["existingSecret"] = json!("key");
+        let release = helm.render(&values).unwrap();
+        assert!(release.object("ClusterRoleBinding").is_null(), "{values}");
+        assert!(release.variable("DFNODE_ZONE_LABEL").is_null(), "{values}");
+        assert!(!release.pod().to_string().contains("serviceAccountToken"));
+    }
+}
+
+/// `helm upgrade --reuse-values` from 0.1.0 lacks the later values, and may keep an image that refuses later keys.
+#[test]
+fn the_values_of_the_release_still_work() {
+    let Some(helm) = Helm::find() else { return };
+    let mut values = json!({
+        "existingSecret": "key",
+        "ports": {"status": 65003},
+        "extraEnv": [{"name": "NODE_NAME", "value": "own"}],
+        "extraVolumes": [{"name": "tmp", "emptyDir": {}}],
+        "extraVolumeMounts": [{"name": "tmp", "mountPath": "/tmp"}],
+    });
+    for later in [
+        "keepFree",
+        "socketDir",
+        "outagePulls",
+        "zoneLabel",
+        "podProxy",
+        "hostCertificates",
+    ] {
+        values[later] = Value::Null;
+    }
+    let release = helm.render(&values).unwrap();
+    assert_eq!(release.variable("DFNODE_KEEP_FREE"), "20%");
+    assert!(!release.pod()["metadata"].to_string().contains("keep-free"));
+    let node = release.pod()["spec"]["containers"][0].to_string();
+    for once in ["NODE_NAME", "\"/tmp\""] {
+        assert_eq!(node.matches(once).count(), 1, "{node}");
+    }
 }
 
 #[test]
@@ -38,7 +109,11 @@ fn values_reach_the_objects_and_the_node() {
         "existingSecret": "123",
         "image": {"repository": "r.example/dfnode", "digest": digest},
         "imagePullSecrets": [{"name": "pull"}],
-        "config": {"source-concurrency": 4, "no-mdns": false, "proxy-rule": [rule], "join": ["far"], "cache-size": "50Gi"},
+        "config": {"source-concurrency": 4, "no-mdns": false, "proxy-rule": [rule], "join": ["far"], "cache-size": "50Gi", "keep-free": "30%"},
+        "outagePulls": false,
+        "caCertificates": "-----BEGIN CERTIFICATE-----",
+        "podProxy": {"upstreams": ["r.example", ".cdn.example"], "address": "::"},
+        "startupProbe": {"terminationGracePeriodSeconds": 3},
         "containerd": {"enabled": false},
         "serviceMonitor": {"enabled": true, "labels": {"release": "prometheus"}},
         "fullnameOverride": "other",
@@ -51,7 +126,15 @@ fn values_reach_the_objects_and_the_node() {
     let containers = &release.pod()["spec"]["containers"];
     assert_eq!(containers[0]["image"], format!("r.example/dfnode@{digest}"));
     assert!(containers[0]["livenessProbe"].is_null() && containers[1].is_null());
-    let [service, monitor] = ["Service", "ServiceMonitor"].map(|kind| release.object(kind));
+    assert_eq!(containers[0]["imagePullPolicy"], "IfNotPresent");
+    let authorities = &release.object("ConfigMap")["metadata"]["name"];
+    let sources = &release.pod()["spec"]["volumes"][0]["projected"]["sources"];
+    assert_eq!(sources[1]["configMap"]["name"], *authorities);
+    let mut objects = release.0.iter();
+    let service = objects
+        .find(|object| object["spec"]["clusterIP"] == "None")
+        .unwrap();
+    let monitor = release.object("ServiceMonitor");
     assert!(selects(&service["spec"]["selector"], release.pod()));
     assert!(selects(
         &monitor["spec"]["selector"]["matchLabels"],
@@ -62,7 +145,7 @@ fn values_reach_the_objects_and_the_node() {
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(
         &file,
-        text(&release.object("ConfigMap")["data"]["dfnode.toml"]),
+        text(&release.pod()["metadata"]["annotations"]["dfnode.toml"]),
     )
     .unwrap();
     let mut print = Command::new(dfnode_path());
@@ -70,6 +153,9 @@ fn values_reach_the_objects_and_the_node() {
         .env_clear()
         .args(["config", "print", "--config"])
         .arg(file.path());
+    for variable in items(&containers[0]["env"]).filter(|variable| variable["value"].is_string()) {
+        print.env(text(&variable["name"]), text(&variable["value"]));
+    }
     let done = Job::new(print).run();
     let printed = &done.expect_success("config print").stdout;
     for setting in [
@@ -80,6 +166,11 @@ fn values_reach_the_objects_and_the_node() {
         "other:65000",
         "\"far\"",
         "0.0.0.0:65002",
+        "keep-free = \"30%\"",
+        "outage-pulls = \"off\"",
+        "pod-proxy = \"[::]:65003\"",
+        "\".cdn.example\"",
+        "zone-label = \"topology.kubernetes.io/zone\"",
     ] {
         assert!(printed.contains(setting), "{setting}: {printed}");
     }
@@ -98,12 +189,34 @@ fn rendering_without_a_cluster_makes_no_key() {
 }
 
 #[test]
+fn an_upgrade_without_a_cluster_keeps_the_key() {
+    let Some(helm) = Helm::find() else { return };
+    let release = helm.run(&json!({}), &["--is-upgrade"]).unwrap();
+    assert!(release.object("Secret").is_null());
+    assert!(release.pod().to_string().contains("dfnode-key"));
+}
+
+#[test]
 fn wrong_values_are_named() {
     let Some(helm) = Helm::find() else { return };
     for (mut values, named) in [
         (json!({"toleration": []}), "toleration"),
         (json!({"dataDir": "relative"}), "dataDir"),
         (json!({"ports": {"proxy": 65000}}), "must differ"),
+        (
+            json!({"podProxy": {"upstreams": ["a"], "port": 65002}}),
+            "podProxy.port",
+        ),
+        (
+            json!({"podProxy": {"upstreams": ["https://a"]}}),
+            "upstreams",
+        ),
+        (json!({"keepFree": "120%"}), "keepFree"),
+        (json!({"outagePulls": "yes"}), "outagePulls"),
+        (
+            json!({"readinessProbe": {"terminationGracePeriodSeconds": 1}}),
+            "readinessProbe",
+        ),
         (json!({"config": {"proxy": "off"}}), "ports.proxy"),
         (json!({"config": {"cache-size": "lots"}}), "cache-size"),
         (

@@ -1,0 +1,62 @@
+//! The chart in a real Kubernetes of three hosts. All steps share one cluster, because its start is slow.
+
+mod faults;
+mod releases;
+mod site;
+mod uses;
+
+use std::time::Instant;
+
+use dfnode_tests::kubernetes::{self, Kubernetes};
+use dfnode_tests::lab::{Lab, Shape};
+use dfnode_tests::registries::Registries;
+
+use self::site::Site;
+
+type Step = fn(&mut Site<'_>);
+
+/// Names each function of a list.
+macro_rules! named {
+    ($($step:path),* $(,)?) => { [$((stringify!($step), $step as Step)),*] };
+}
+
+#[test]
+fn the_chart_works_in_a_real_kubernetes() {
+    let Some(_turn) = kubernetes::turn() else {
+        return;
+    };
+    let started = Instant::now();
+    let mut lab = Lab::new(3, Shape::Unshaped, Shape::Unshaped);
+    // The registries' authority is only in the hosts' trust stores.
+    let registries = Registries::open(&mut lab);
+    let mut site = Site {
+        cluster: Kubernetes::start(&lab, registries.storage()),
+        registries,
+        hosts: lab.hosts(),
+    };
+    for (name, step) in named![
+        releases::install,
+        releases::a_packages_folder_gets_a_remedy,
+        uses::nodes_take_their_hosts_zones,
+        uses::three_pulls_cost_one_copy,
+        uses::one_command_reports_on_all_hosts,
+        uses::verdicts_follow_the_hosts_configuration,
+        uses::the_socket_and_tmp_are_usable,
+        uses::a_pod_reaches_only_named_upstreams,
+        faults::the_cache_yields_to_other_writers,
+        faults::a_node_that_cannot_serve_is_bypassed,
+        releases::an_upgrade_that_loses_values_is_refused,
+        releases::a_dry_run_advises_no_new_key,
+        releases::a_typo_spares_the_old_pods,
+        releases::no_pull_fails_during_an_upgrade,
+        uses::new_pods_make_a_test_pull,
+        faults::a_hung_node_delays_a_pull_briefly,
+        faults::a_pod_starts_without_its_registry,
+        faults::no_host_was_under_disk_pressure,
+        releases::uninstalling_restores_the_hosts,
+    ] {
+        eprintln!("{:>4} s: {name}", started.elapsed().as_secs());
+        step(&mut site);
+    }
+    eprintln!("{:>4} s: done", started.elapsed().as_secs());
+}
