@@ -68,6 +68,11 @@ pub mod metrics {
     pub use dfnode_base::metrics::{Label, Metric, Metrics};
 }
 
+/// Short texts that members keep for each other, so that they outlast a source's outage.
+pub mod notes {
+    pub use dfnode_store::notes::{Found, MAX_NOTE_BYTES, Note, Reach};
+}
+
 /// Outgoing HTTP connections to sources and registries, for the node and its proxy.
 pub mod outbound {
     pub use dfnode_http::{

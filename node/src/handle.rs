@@ -12,6 +12,7 @@ use dfnode_base::metrics::MetricRow;
 use dfnode_base::metrics::Metrics;
 use dfnode_gossip::PeerId;
 use dfnode_http::Routes;
+use dfnode_store::notes::{Found, Note, Reach};
 use dfnode_store::{Returns, SpaceWatch, SpaceWatches};
 use dfnode_tracker::TaskId;
 use serde_json::Value;
@@ -23,7 +24,6 @@ use crate::Warning;
 use crate::checkup::{Checkup, ProxyState};
 use crate::control::Service;
 use crate::driver::{Activity, Command, DownloadJob};
-use crate::notes::{Found, Note, Reach};
 use crate::ops::{
     AnnounceRemoval, Call, ListPeers, ListTasks, ListWarnings, OpError, Operation, Operations,
     Principal, Remove, RunCheckup, ShowStatus, Survey, Topic, survey,

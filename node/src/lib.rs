@@ -14,7 +14,6 @@ mod handle;
 mod here;
 pub mod json;
 mod node;
-pub mod notes;
 pub mod ops;
 mod settings;
 mod start_error;

@@ -6,6 +6,7 @@ use std::fmt;
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 
 use dfnode_api::principal::Principal;
+use dfnode_store::notes::book::Book;
 use futures::future::BoxFuture;
 use serde_json::Value;
 use tokio::sync::{mpsc, oneshot};
@@ -16,7 +17,6 @@ use crate::Warning;
 use crate::checkup::Checker;
 use crate::driver::Command;
 use crate::here::HostLocal;
-use crate::notes::book::Book;
 
 /// A handler of requests `O` with replies `R`.
 type Handler<O, R> = Arc<

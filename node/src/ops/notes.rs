@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use dfnode_api::principal::Principal;
 use dfnode_gossip::Member;
+use dfnode_store::notes::book::{Name, from_hex, to_hex};
+use dfnode_store::notes::{Found, Note, Reach};
 use dfnode_transport::Transport;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
@@ -17,8 +19,6 @@ use super::cluster::ask;
 use super::dispatch::Operations;
 use super::operation::{Call, OpError};
 use crate::driver::Command;
-use crate::notes::book::{Name, from_hex, to_hex};
-use crate::notes::{Found, Note, Reach};
 
 /// How many members keep a topic's notes.
 const KEEPERS: usize = 4;
@@ -55,11 +55,9 @@ impl SentNote {
     }
 
     fn note(self) -> Note {
-        Note {
-            age: Duration::from_millis(self.age_ms),
-            travels: true,
-            ..Note::new(self.text)
-        }
+        let mut note = Note::new(self.text);
+        (note.age, note.travels) = (Duration::from_millis(self.age_ms), true);
+        note
     }
 }
 

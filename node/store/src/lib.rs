@@ -24,6 +24,7 @@ mod inner;
 mod lent;
 mod lock;
 mod newer;
+pub mod notes;
 mod progress;
 mod put;
 mod read;

@@ -27,13 +27,13 @@ const MAX_FILE_BYTES: u64 = (2 * MAX_NOTES * (12 * MAX_NOTE_BYTES + 256)) as u64
 const SAVE_PAUSE: Duration = Duration::from_secs(10);
 
 /// A note's topic and name, hashed without a key. It never travels.
-pub(crate) type Name = [u8; 32];
+pub type Name = [u8; 32];
 /// The keyed hash of a [`Name`].
-pub(crate) type Id = [u8; 32];
+pub type Id = [u8; 32];
 
 /// All notes on this host.
 #[derive(Debug)]
-pub(crate) struct Book {
+pub struct Book {
     file: PathBuf,
     /// One for each accepted cluster key, the current one first.
     keys: Vec<[u8; 32]>,
@@ -84,16 +84,19 @@ impl Entry {
     }
 }
 
-pub(crate) fn to_hex(id: &Id) -> String {
+/// Writes an id as text.
+pub fn to_hex(id: &Id) -> String {
     blake3::Hash::from_bytes(*id).to_string()
 }
 
-pub(crate) fn from_hex(text: &str) -> Option<Id> {
+/// Reads what [`to_hex`] wrote.
+pub fn from_hex(text: &str) -> Option<Id> {
     blake3::Hash::from_hex(text).ok().map(Into::into)
 }
 
 impl Book {
-    pub(crate) fn new(data: &Path, keys: Vec<[u8; 32]>) -> Self {
+    /// The notes in the folder `data`. `keys` has the current key first.
+    pub fn new(data: &Path, keys: Vec<[u8; 32]>) -> Self {
         Self {
             file: data.join(FILE),
             keys,
@@ -103,20 +106,20 @@ impl Book {
     }
 
     /// The ids under which members may have a note. This host writes the first.
-    pub(crate) fn ids(&self, name: &Name) -> impl Iterator<Item = Id> {
+    pub fn ids(&self, name: &Name) -> impl Iterator<Item = Id> {
         let keys = self.keys.iter();
         keys.map(|key| blake3::keyed_hash(key, name).into())
     }
 
     /// Replaces this host's note of a name.
-    pub(crate) fn write(&self, name: &Name, note: Note) {
+    pub fn write(&self, name: &Name, note: Note) {
         if let Some((id, entry)) = self.ids(name).next().zip(Entry::of(name, true, note)) {
             self.change(|pages| insert(&mut pages.own, id, entry));
         }
     }
 
     /// Keeps a member's note, unless a younger one is here.
-    pub(crate) fn keep(&self, id: Id, note: Note) {
+    pub fn keep(&self, id: Id, note: Note) {
         let Some(entry) = Entry::of(&id, false, note) else {
             return;
         };
@@ -129,7 +132,8 @@ impl Book {
         });
     }
 
-    pub(crate) fn find(&self, name: &Name) -> Found {
+    /// The notes of a name that are on this host.
+    pub fn find(&self, name: &Name) -> Found {
         let (pages, mut found) = (self.lock(), Found::default());
         for id in self.ids(name) {
             let own = pages.own.get(&id).map(Entry::note);
@@ -144,7 +148,7 @@ impl Book {
     }
 
     /// The youngest note of `id` that a member may read.
-    pub(crate) fn for_member(&self, id: &Id) -> Option<Note> {
+    pub fn for_member(&self, id: &Id) -> Option<Note> {
         let pages = self.lock();
         let entries = [pages.own.get(id), pages.kept.get(id)]
             .into_iter()
@@ -153,12 +157,13 @@ impl Book {
         entries.max_by_key(|entry| entry.unix_ms).map(Entry::note)
     }
 
-    pub(crate) fn own(&self) -> Vec<Note> {
+    /// The notes that this host wrote.
+    pub fn own(&self) -> Vec<Note> {
         self.lock().own.values().map(Entry::note).collect()
     }
 
     /// Writes the file after each change, and at `stop`.
-    pub(crate) async fn save_changes(self: Arc<Self>, stop: CancellationToken) {
+    pub async fn save_changes(self: Arc<Self>, stop: CancellationToken) {
         while !stop.is_cancelled() {
             stop.run_until_cancelled(self.changed.notified()).await;
             self.save().await;

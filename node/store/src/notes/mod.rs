@@ -4,7 +4,7 @@
 //! the first members in an order that follows from the topic. Names travel only as hashes under the cluster key. Of two
 //! notes with one name, the younger counts. Notes are hints: they are lost when their writers and keepers are.
 
-pub(crate) mod book;
+pub mod book;
 
 use std::time::Duration;
 
@@ -48,7 +48,8 @@ pub struct Found {
 }
 
 impl Found {
-    pub(crate) fn add(&mut self, note: Note) {
+    /// Takes one more note of the name into account.
+    pub fn add(&mut self, note: Note) {
         if self.youngest.as_ref().is_none_or(|had| note.age < had.age) {
             self.youngest = Some(note);
         }
