@@ -201,7 +201,7 @@ pub(crate) struct NodeArgs {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) pod_proxy: Option<StatusAddr>,
 
-    /// Let clients of --pod-proxy reach this host; name token servers and the targets of redirects too
+    /// Let clients of --pod-proxy reach this host, on any port unless you give one; name token servers and the targets of redirects too
     #[arg(
         long,
         value_name = "HOST[:PORT]",

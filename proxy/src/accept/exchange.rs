@@ -26,6 +26,10 @@ const DRAGONFLY: &str = "x-dragonfly-";
 #[derive(Clone, Copy)]
 pub(crate) struct HasFallback;
 
+/// Marks a request to one of an engine's mirrors. Its failure is not that of the pull.
+#[derive(Clone, Copy)]
+pub(crate) struct ToMirror;
+
 /// Serves a request for `origin`, unless it is forbidden or a [drain](crate::drain) refuses it.
 pub(crate) async fn serve(
     shared: &Arc<ProxyContext>,
@@ -46,9 +50,10 @@ pub(crate) async fn serve(
     }
     let pull = depends_on_proxy.then(|| shared.drain.pulls.guard());
     let client = pulls::client_of_blob(&request);
-    let has_alternative = request.extensions().get::<HasAlternative>().is_some();
+    let marks = request.extensions();
+    let is_last = marks.get::<HasAlternative>().is_none() && marks.get::<ToMirror>().is_none();
     let answer = route(shared, origin, request).await;
-    if !(has_alternative && answer.status().is_server_error()) {
+    if is_last || !answer.status().is_server_error() {
         shared.pulls.record(client, &origin.authority, &answer);
     }
     answer.map(|content| body::holding(content, pull))

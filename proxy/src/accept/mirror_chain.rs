@@ -9,7 +9,7 @@ use hyper::http::uri::PathAndQuery;
 use hyper::{Request, Response, StatusCode};
 use url::Url;
 
-use crate::accept::exchange::{self, HasFallback};
+use crate::accept::exchange::{self, HasFallback, ToMirror};
 use crate::accept::mirror_links::Links;
 use crate::body::{self, Body};
 use crate::bypass::Bypass;
@@ -122,6 +122,7 @@ async fn ask(
     let send = |request: Request<()>| async move {
         let mut request = request.map(|()| body::empty());
         request.extensions_mut().insert(HasFallback);
+        request.extensions_mut().insert(ToMirror);
         if let Some(alternative) = alternative {
             request.extensions_mut().insert(alternative);
         }

@@ -10,7 +10,7 @@ use dfnode_tracker::Digest;
 use hyper::header::RANGE;
 use hyper::{Request, Response, StatusCode};
 use ring::digest::{SHA256, digest};
-use tracing::debug;
+use tracing::{debug, warn};
 
 use crate::body::{self, Body};
 use crate::bypass::Bypass;
@@ -71,6 +71,9 @@ pub(crate) async fn serve(
         bytes.inspect_err(|error| debug!(%named, %error, "the node cannot serve the manifest"));
     let is_right = |bytes: &Bytes| matches!(&named, Digest::Sha256(sum) if digest(&SHA256, bytes).as_ref() == sum);
     let Some(bytes) = bytes.ok().filter(is_right) else {
+        if source == SourcePolicy::Never {
+            warn!(%named, "the registry is down or busy, and no member has the manifest any more");
+        }
         shared.stats.fallbacks.add(1);
         return Err(Bypass::NodeFailed);
     };

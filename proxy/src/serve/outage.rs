@@ -28,6 +28,10 @@ use crate::upstream::{UpstreamError, is_unavailable};
 /// How long members may delay the challenge of a registry that is up.
 const CHALLENGE_DELAY: Duration = Duration::from_secs(1);
 
+const DOWN: &str = "the registry is down or busy";
+const NOT_NOTED: &str = "the cluster does not stand in: the image is not known to be public, or this host never \
+    resolved its tag; see --outage-pulls";
+
 /// Marks a request that goes to another upstream if this one is down or busy.
 #[derive(Clone, Copy)]
 pub(crate) struct HasAlternative;
@@ -71,6 +75,7 @@ pub(crate) async fn ask(
         shared.upstream.note_timeout(host);
         Health::Down
     };
+    let is_down = matches!(health, Health::Down);
     let noted = match health {
         Health::Up => None,
         Health::Down if request.extensions().get::<HasAlternative>().is_some() => {
@@ -79,30 +84,31 @@ pub(crate) async fn ask(
         Health::Down => recall(shared, origin, request, Reach::Wide).await,
         Health::AsksForToken(url) => {
             let recalling = recall(shared, origin, request, Reach::Keepers);
-            let is_down = async || match anonymous::fetch_token(shared, &url).await {
+            let has_no_tokens = async || match anonymous::fetch_token(shared, &url).await {
                 // It may still serve logins.
                 Err(UpstreamError::Busy(_)) => !is_ping,
                 fetched => fetched.is_err_and(|error| error.is_outage()),
             };
             match timeout(CHALLENGE_DELAY, recalling).await {
-                Ok(Some(content)) if is_down().await => Some(content),
+                Ok(Some(content)) if has_no_tokens().await => Some(content),
                 _ => None,
             }
         }
     };
+    if let Some(path) = ContentPath::of(request.uri().path()).filter(|path| path.is_manifest) {
+        let image = shared.images.name_of(origin, path);
+        match noted.as_ref().map(|content| &content.digest) {
+            Some(digest) => warn!(
+                image,
+                digest, "{DOWN}: looking for the image in the cluster, unconfirmed"
+            ),
+            None if is_down => warn!(image, "{DOWN}, and {NOT_NOTED}"),
+            None => {}
+        }
+    }
     match (noted, answered) {
         (Some(content), _) => {
             shared.stats.outage_responses.add(1);
-            if let Some(path) =
-                ContentPath::of(request.uri().path()).filter(|path| path.is_manifest)
-            {
-                let (image, digest) = (shared.images.name_of(origin, path), &content.digest);
-                warn!(
-                    image,
-                    digest,
-                    "the registry is down or busy: serving the image from the cluster, unconfirmed"
-                );
-            }
             Asked::Notes(content)
         }
         (None, Some(answered)) => Asked::Registry(Box::new(answered)),

@@ -2,7 +2,9 @@
 
 use std::sync::atomic::Ordering::SeqCst;
 
+use dfnode_node::ops::Principal;
 use dfnode_node::outbound::trusting;
+use dfnode_proxy::ShowPulls;
 use reqwest::{Client, StatusCode};
 
 use crate::outages::{Image, noted};
@@ -193,6 +195,23 @@ async fn tags_come_from_whoever_may_and_can_answer() {
         names(&through(host, &path, &name, &mirrors).await, &old)
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dead_mirror_is_no_failed_pull() {
+    let world = World::start(1).await;
+    let (host, registry) = (world.host(0), world.registry(plain()).await);
+    let image = Image::push(&registry, "app", 665);
+    let (path, name) = (image.layer_path(), registry.addr().to_string());
+    let mirrors = ["http://127.0.0.1:1/v2".to_owned()];
+    assert!(through(host, &path, &name, &mirrors).await.body == image.layer);
+    noted(host, &digest_of(&image.layer)).await;
+    registry.stop();
+    assert!(through(host, &path, &name, &mirrors).await.body == image.layer);
+    let asked = host.node().call(Principal::Program, ShowPulls::default());
+    let pulls = asked.await.unwrap().pulls;
+    let counts: Vec<_> = pulls.iter().map(|one| (one.shared, one.unshared)).collect();
+    assert_eq!(counts, [(2, 0)], "{pulls:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
