@@ -166,7 +166,7 @@ impl Store {
             used_bytes: catalog.used_bytes(),
             cache_bytes: inner.config().cache_bytes,
             tasks: catalog.entries().len(),
-            waiting_bytes: *inner.queue.waiting().borrow(),
+            waiting_bytes: u64::try_from(*inner.queue.waiting().borrow()).unwrap_or(0),
             written_bytes: inner.written_bytes.load(Ordering::Relaxed),
             evicted_tasks: inner.evicted_tasks.load(Ordering::Relaxed),
         }

@@ -78,7 +78,7 @@ impl Store {
             .inner()
             .queue
             .waiting()
-            .wait_for(|bytes| *bytes < MAX_WAITING_BYTES)
+            .wait_for(|bytes| *bytes < MAX_WAITING_BYTES.cast_signed())
             .await;
     }
 

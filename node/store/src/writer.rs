@@ -40,8 +40,8 @@ pub(super) struct WriteQueue {
     wake: Condvar,
     /// Every job with a lower ticket is done.
     low_water: watch::Sender<u64>,
-    /// Bytes in memory that are in no file yet.
-    waiting: watch::Sender<u64>,
+    /// Bytes in memory that are in no file yet. It is negative while a writer has counted a block before its producer.
+    waiting: watch::Sender<i64>,
 }
 
 struct State {
@@ -118,13 +118,13 @@ impl WriteQueue {
         self.low_water.subscribe()
     }
 
-    pub(super) fn waiting(&self) -> watch::Receiver<u64> {
+    pub(super) fn waiting(&self) -> watch::Receiver<i64> {
         self.waiting.subscribe()
     }
 
     pub(super) fn count_waiting(&self, added: u64, freed: u64) {
         self.waiting
-            .send_modify(|bytes| *bytes = (*bytes + added).saturating_sub(freed));
+            .send_modify(|bytes| *bytes += added.cast_signed() - freed.cast_signed());
     }
 
     /// Writers end once everything is written.
