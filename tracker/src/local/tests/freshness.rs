@@ -236,7 +236,8 @@ fn a_returning_coordinator_brings_no_old_version_back() {
         let came = cluster.now;
         cluster.want(node);
         cluster.fail_read(node, outage());
-        cluster.pass(SECOND / 10);
+        // The survey finds two versions, and asks again.
+        cluster.pass(SECOND / 3);
         assert_eq!(ruling(&cluster, node, came), Ruling::Unconfirmed);
         assert_eq!(cluster.version(node), new);
         cluster.pass(SECOND);
