@@ -133,8 +133,10 @@ async fn serve(
         direct.read_all().await?;
         if let Some(summary) = direct.finish(began).await? {
             if let Some(meta) = direct.meta.filter(|_| job.request.content.is_none()) {
-                let report = Report::Bypassed(task, meta.version, direct.named);
-                context.report(report).await;
+                let (version, named) = (meta.version, direct.named);
+                context
+                    .request(|noted| Report::Bypassed(task, version, named, noted))
+                    .await;
             }
             return Ok(summary);
         }

@@ -58,8 +58,9 @@ pub(super) enum Report {
     IsAlone(oneshot::Sender<bool>),
     /// The caller has left its task.
     Left(CallerId),
-    /// A direct download has delivered this version, which the source named at that time.
-    Bypassed(TaskId, VersionId, Instant),
+    /// A direct download has delivered this version, which the source named at that time. The caller learns of its
+    /// success only after the reply, so that neither its next request nor a stop overtakes this.
+    Bypassed(TaskId, VersionId, Instant, oneshot::Sender<()>),
     /// The caller's download has ended.
     Ended,
     /// The store found a block damaged.
@@ -189,7 +190,10 @@ impl Callers {
                 machines.access.leave(caller);
                 tasks.leave(now, machines, caller);
             }
-            Report::Bypassed(task, version, named) => self.bypassed.add(task, version, named),
+            Report::Bypassed(task, version, named, noted) => {
+                self.bypassed.add(task, version, named);
+                let _ = noted.send(());
+            }
             Report::Ended => self.running -= 1,
             Report::Damaged { task, block } => {
                 tasks.handle_damaged(now, &mut machines.tracker, task, block);
