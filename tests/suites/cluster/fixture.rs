@@ -102,6 +102,18 @@ impl Cluster {
         self.nodes[index] = Some(node);
     }
 
+    /// Stops a node and starts it at the same address, so that members reach it before they have heard from it.
+    pub(crate) async fn restart_in_place(&mut self, index: usize) {
+        self.stop(index).await;
+        let mut config = self.config(index);
+        config.listen = self.addrs[index];
+        eventually("the node's port is free", async || {
+            self.nodes[index] = Node::start(config.clone()).await.ok();
+            self.nodes[index].is_some()
+        })
+        .await;
+    }
+
     /// Ends a node as a crash would.
     pub(crate) async fn kill(&mut self, index: usize) {
         if let Some(node) = self.nodes[index].take() {

@@ -92,8 +92,7 @@ async fn an_outage_yields_the_newest_version_unconfirmed() {
     origin.die();
     // No coordinator remembers which version is newer.
     for node in 0..3 {
-        cluster.stop(node).await;
-        cluster.restart(node).await;
+        cluster.restart_in_place(node).await;
         cluster.meet().await;
     }
     for node in [0, 1, 2] {
