@@ -58,7 +58,7 @@ def standard_texts(crate, rust_docs):
 def main(manifest, target, *others):
     rust_docs = Path(output(os.environ.get("RUSTC", "rustc"), "--print", "sysroot").strip(), "share/doc/rust")
     users_by_text: dict[str, list[str]] = {}
-    print("dfnode includes these libraries. The source of each is at https://crates.io/crates/NAME/VERSION.\n")
+    print("dfnode includes these libraries. `cargo info NAME@VERSION` fetches the source of each.\n")
     for crate in linked_crates(manifest, target):
         name, folder = f"{crate['name']} {crate['version']}", Path(crate["manifest_path"]).parent
         files = [(path, f"{name}: {path.relative_to(folder)}") for path in notice_files(folder)]
