@@ -2,15 +2,22 @@
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::LazyLock;
+use std::sync::OnceLock;
 use std::{env, fs};
+
+static PATH: OnceLock<String> = OnceLock::new();
+
+/// Puts `program` in the place of the `dfnode` that cargo built. Panics after the first use of [`dfnode_path`].
+pub fn select_dfnode(program: &Path) {
+    PATH.set(program.display().to_string()).unwrap();
+}
 
 /// Returns the path of the `dfnode` under test.
 ///
 /// Cargo builds it before a test target of `dfnode-cli`, and names it in a variable. Other packages' targets get none
 /// and fail here, so no test runs a stale binary. A test binary started by hand takes the one that was built with it.
 pub fn dfnode_path() -> &'static str {
-    static PATH: LazyLock<String> = LazyLock::new(|| {
+    PATH.get_or_init(|| {
         env::var("CARGO_BIN_EXE_dfnode").unwrap_or_else(|_| {
             assert!(
                 env::var_os("CARGO_MANIFEST_DIR").is_none(),
@@ -22,8 +29,7 @@ pub fn dfnode_path() -> &'static str {
                 .expect("set CARGO_BIN_EXE_dfnode=PROGRAM");
             path.display().to_string()
         })
-    });
-    &PATH
+    })
 }
 
 /// Returns the folder into which the scripts in `.ci` install their tools.

@@ -4,6 +4,7 @@ use std::fs;
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::ops::RangeInclusive;
 use std::path::Path;
+use std::time::Duration;
 
 use super::netns::Netns;
 
@@ -11,7 +12,7 @@ use super::netns::Netns;
 pub(super) const HOST_SIDE: &str = "eth0";
 /// The name of both ends of the link between two switches.
 pub(super) const TRUNK: &str = "trunk";
-const BRIDGE: &str = "br0";
+pub(super) const BRIDGE: &str = "br0";
 
 /// How fast a link is, the same both ways.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,6 +21,8 @@ pub enum Shape {
     Unshaped,
     /// Megabits per second, Ethernet headers included, as on a real port.
     Mbit(u32),
+    /// Like `Mbit`, with a queue that holds this much time at that rate.
+    Queued(u32, Duration),
 }
 
 /// The shaper's burst size, as time at the link's rate.
@@ -33,7 +36,7 @@ const BURST_MS: u64 = 4;
 /// setting, only slower. It applies to the whole machine and is not reset.
 const HYSTERESIS: &str = "/sys/module/sch_htb/parameters/htb_hysteresis";
 
-/// The length of the link's queue. Switch ports and home routers hold 20 to 50 ms. A much shorter queue starves TCP; a
+/// The usual length of a link's queue. Switch ports and home routers hold 20 to 50 ms. A much shorter queue starves TCP; a
 /// much longer one hides a sender that does not pace.
 const QUEUE_MS: u64 = 30;
 
@@ -42,9 +45,20 @@ const QUEUE_MS: u64 = 30;
 const SEGMENT_BYTES: RangeInclusive<u64> = 16 * 1024..=64 * 1024;
 
 impl Shape {
+    /// The rate and the queue's milliseconds, if the link is shaped.
+    fn limits(self) -> Option<(u32, u64)> {
+        match self {
+            Self::Unshaped => None,
+            Self::Mbit(mbit) => Some((mbit, QUEUE_MS)),
+            Self::Queued(mbit, queue) => Some((mbit, queue.as_millis().try_into().unwrap())),
+        }
+    }
+
     /// Installs a shaper on the egress of `device`.
     fn plug(self, netns: &Netns, device: &str) {
-        let Self::Mbit(mbit) = self else { return };
+        let Some((mbit, _)) = self.limits() else {
+            return;
+        };
         let segment = segment_bytes(mbit).to_string();
         netns.ip(&["link", "set", device, "gso_max_size", &segment]);
         let _needs_root = fs::write(HYSTERESIS, "1");
@@ -55,10 +69,12 @@ impl Shape {
 
     /// Gives the sending side of `device` its rate, and a queue that suits it.
     fn apply(self, netns: &Netns, device: &str) {
-        let Self::Mbit(mbit) = self else { return };
+        let Some((mbit, queue_ms)) = self.limits() else {
+            return;
+        };
         let segment = segment_bytes(mbit);
         let burst = bytes_in(BURST_MS, mbit).max(segment);
-        let queue = (bytes_in(QUEUE_MS, mbit) + burst).to_string();
+        let queue = (bytes_in(queue_ms, mbit) + burst).to_string();
         let (rate, burst) = (format!("{mbit}mbit"), burst.to_string());
         let segment = segment.to_string();
         #[rustfmt::skip]

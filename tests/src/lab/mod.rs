@@ -14,6 +14,7 @@
 //! is removed by the next one.
 
 mod container;
+mod delay;
 mod layout;
 mod link;
 mod machine;
@@ -268,6 +269,11 @@ impl Host {
     /// Replaces /etc/resolv.conf for processes started later. Has no effect on a host with a private root.
     pub fn set_resolver(&self, text: &str) {
         self.netns.write_etc("resolv.conf", text);
+    }
+
+    /// Selects TCP's congestion control for sockets that are opened later.
+    pub fn set_congestion_control(&self, name: &str) {
+        self.netns.set_congestion_control(name);
     }
 
     /// Sets the MTU of this host's interface.

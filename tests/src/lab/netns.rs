@@ -15,7 +15,7 @@ const PRIVATE_ETC: &str = "/etc/netns";
 ///
 /// BBR mistakes acknowledgements delayed in a host's full queue for the path's limit. It holds a source to a fifth of
 /// the link's rate when the other direction is busy.
-const CONGESTION_CONTROL: (&str, &str) = ("net/ipv4/tcp_congestion_control", "cubic");
+const CONGESTION_CONTROL: &str = "cubic";
 /// The algorithms that namespaces may select. A kernel with another default must allow ours first.
 const ALLOWED: &str = "/proc/sys/net/ipv4/tcp_allowed_congestion_control";
 
@@ -39,10 +39,13 @@ impl Netns {
         run(Command::new("ip").args(["netns", "add", &name]));
         let netns = Self { name };
         netns.ip(&["link", "set", "lo", "up"]);
-        let (knob, value) = CONGESTION_CONTROL;
-        allow(value);
-        netns.set(knob, value);
+        netns.set_congestion_control(CONGESTION_CONTROL);
         netns
+    }
+
+    pub(super) fn set_congestion_control(&self, name: &str) {
+        allow(name);
+        self.set("net/ipv4/tcp_congestion_control", name);
     }
 
     /// Sets a sysctl inside the namespace. `knob` is its path below /proc/sys.

@@ -15,19 +15,23 @@
 mod bystanders;
 mod cache;
 mod figures;
+mod files;
 mod flash_crowd;
 mod idle;
 mod many;
 mod memory;
+mod network;
 mod pair;
 mod proxy;
 mod pull;
 mod small;
 mod torrent;
 
+use std::path::PathBuf;
+
 use clap::error::ErrorKind;
 use clap::{CommandFactory as _, Parser};
-use dfnode_tests::{engines, lab, registries};
+use dfnode_tests::{binary, engines, lab, registries};
 
 /// Measures dfnode on a lab of network namespaces. Needs root, iproute2, nginx and curl.
 #[derive(Parser)]
@@ -39,12 +43,17 @@ struct Arguments {
     /// Print one JSON object instead of a table.
     #[arg(long, global = true)]
     json: bool,
+    /// Measure this build of dfnode instead of the one that cargo built.
+    #[arg(long, global = true, value_name = "PATH", value_parser = |path: &str| std::fs::canonicalize(path))]
+    program: Option<PathBuf>,
 }
 
 #[derive(clap::Subcommand)]
 enum Benchmark {
     /// All hosts ask for one file at once: dfnode, curl and libtorrent against the bound.
     FlashCrowd(flash_crowd::Plan),
+    /// All hosts ask for an image's layers, or many small files, through their proxies and directly.
+    Files(files::Plan),
     /// A file of one block that a neighbour holds, compared with curl from nginx.
     Small(small::Plan),
     /// One big file between two nodes over an unshaped link, compared with nginx and curl.
@@ -76,6 +85,9 @@ fn main() {
         return;
     }
     let arguments = Arguments::parse();
+    if let Some(program) = &arguments.program {
+        binary::select_dfnode(program);
+    }
     if let Benchmark::FlashCrowd(plan) = &arguments.what
         && let Err(why) = plan.check()
     {
@@ -88,7 +100,8 @@ fn main() {
             [&engines::PROGRAMS[..], &registries::PROGRAMS].concat()
         }
         Benchmark::FlashCrowd(plan) => plan.programs(),
-        Benchmark::Small(_)
+        Benchmark::Files(_)
+        | Benchmark::Small(_)
         | Benchmark::Pair(_)
         | Benchmark::Idle(_)
         | Benchmark::Bystanders(_)
@@ -102,6 +115,7 @@ fn main() {
     };
     let report = match arguments.what {
         Benchmark::FlashCrowd(plan) => flash_crowd::measure(&plan),
+        Benchmark::Files(plan) => files::measure(&plan),
         Benchmark::Small(plan) => small::measure(&plan),
         Benchmark::Pair(plan) => pair::measure(&plan),
         Benchmark::Pull(plan) => pull::measure(&plan),

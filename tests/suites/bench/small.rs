@@ -1,5 +1,7 @@
 //! Measures the latency of a small file that a neighbour holds.
 
+use std::time::Duration;
+
 use dfnode_node::limits::ByteSize;
 use dfnode_tests::cluster::Cluster;
 use dfnode_tests::files::noise;
@@ -20,6 +22,9 @@ pub(crate) struct Plan {
     /// How many files, each asked for once by each contender, in turn.
     #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..))]
     runs: u32,
+    /// Add this to the round trip to the source; the neighbour stays near. Needs python3.
+    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
+    source_delay: Option<Duration>,
 }
 
 /// `dfnode get` of a file that the other node holds, and curl of the same file from nginx, in turn.
@@ -27,6 +32,7 @@ pub(crate) struct Plan {
 pub(crate) fn measure(plan: &Plan) -> Report {
     let link = Shape::Mbit(plan.mbit);
     let lab = Lab::new(2, link, link);
+    let _relay = plan.source_delay.map(|by| lab.delay([lab.source()], by));
     let origin = Origin::start(lab.source());
     let cluster = Cluster::start(&lab);
     let [holder, requester] = cluster.nodes() else {
@@ -64,6 +70,9 @@ pub(crate) fn measure(plan: &Plan) -> Report {
     );
     let mut report = Report::new(title, &["median ms", "worst ms"]);
     let (ours_median, theirs_median) = (median(ours.clone()), median(theirs.clone()));
+    if let Some(delay) = plan.source_delay {
+        report.fact("round trip to the source, ms", delay.as_secs_f64() * 1e3);
+    }
     report.fact("dfnode / curl", ours_median / theirs_median);
     report.row(
         "dfnode get",

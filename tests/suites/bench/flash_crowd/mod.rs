@@ -1,7 +1,7 @@
 //! All hosts download one file, at once or with staggered starts.
 //!
 //! Times are compared with a lower bound for any protocol. The bound uses the payload rate that one curl reaches on the
-//! same links just before, without loss.
+//! same links just before, without loss or delay.
 //!
 //! **Simultaneous starts.** The source must send the file once, the slowest host must receive it once, it must cross
 //! the trunk (if any) once, and all senders together must deliver it to all hosts: max{F/us, F/dmin, F/t, N·F/(us+Σu)}.
@@ -128,7 +128,9 @@ fn use_batch_scheduling() {
 
 /// Runs the contenders in alternation, so that drift in the machine's speed affects all equally.
 pub(crate) fn measure(plan: &Plan) -> Report {
-    use_batch_scheduling();
+    if !plan.no_batch {
+        use_batch_scheduling();
+    }
     // Each host writes a cache and an output.
     let _memory = Memory::warm(plan.hosts as u64 * (2 * plan.file.0 + HOST_BYTES));
     let python = torrent::python();
@@ -142,8 +144,10 @@ pub(crate) fn measure(plan: &Plan) -> Report {
         for host in lab.hosts().iter().chain([lab.source()]) {
             lab.carry(host, plan.mtu);
         }
+        plan.network.select_tcp(&lab);
         let crowd = Crowd::gather(&lab, plan, u64::from(run));
         let rate = crowd.rate_before_loss();
+        let _relay = plan.network.begin_delay(&lab);
         let bounds = bounds(plan, &lab, rate);
         eprintln!(
             "run {}: one curl reaches {:.1} Mbit, so the bound is {:.2} s",
@@ -183,7 +187,15 @@ pub(crate) fn measure(plan: &Plan) -> Report {
     if plan.slow > 0 {
         report.fact("bound of the slow ones, s", middle(|bounds| bounds.slow));
     }
-    for (name, list) in found {
+    let curl = found.iter().find(|(name, _)| *name == "curl");
+    for (name, list) in &found {
+        let ratios = list.iter().map(|(own, bounds)| own.seconds / bounds.fast);
+        report.fact(&format!("{name}, worst x bound"), ratios.reduce(f64::max));
+        if let Some((_, curl)) = curl.filter(|_| *name != "curl") {
+            let runs = list.iter().zip(curl);
+            let ratios = runs.map(|((own, _), (curl, _))| own.seconds / curl.seconds);
+            report.fact(&format!("{name} / curl"), median(ratios.collect()));
+        }
         let cells = columns.iter().map(|(_, pick)| {
             let values: Option<Vec<f64>> = list
                 .iter()
@@ -296,6 +308,7 @@ impl<'run> Crowd<'run> {
             .map(|usage| usage.peak_rss_bytes)
             .max()
             .unwrap_or_default();
+        eprintln!("  each host, s: {times:.2?}");
         let (fast, slow) = times.split_at(self.plan.fast());
         Figures {
             seconds: slowest(fast).unwrap(),

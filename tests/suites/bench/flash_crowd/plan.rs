@@ -5,8 +5,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use dfnode_node::limits::ByteSize;
-use dfnode_tests::lab::{Layout, Shape};
+use dfnode_tests::lab::Layout;
 use dfnode_tracker::Rng;
+
+use crate::network::Network;
 
 /// How much slower the link of a slow host is.
 const SLOWER: u32 = 10;
@@ -76,6 +78,11 @@ pub(crate) struct Plan {
     /// measured without loss.
     #[arg(long, value_name = "PERCENT", default_value_t = 0.0, value_parser = percent)]
     pub(super) loss: f64,
+    /// Schedule the processes as usual, not as batch jobs: a packet for one host then interrupts another host.
+    #[arg(long)]
+    pub(super) no_batch: bool,
+    #[command(flatten)]
+    pub(super) network: Network,
 }
 
 /// Parses a percentage below 100.
@@ -109,6 +116,10 @@ impl Plan {
                 "--mtu needs a single zone: a trunk carries 1500 bytes",
             ),
             (
+                self.zones == 2 && self.network.delay.is_some(),
+                "--delay needs a single zone",
+            ),
+            (
                 self.hosts < usize::from(self.zones),
                 "there must be a host in each zone: raise --hosts",
             ),
@@ -140,11 +151,11 @@ impl Plan {
 
     /// The links.
     pub(super) fn layout(&self) -> Layout {
-        let (link, source_link) = (Shape::Mbit(self.mbit), Shape::Mbit(self.source_mbit));
-        let layout = Layout::new(self.hosts, link, source_link)
-            .last(self.slow, Shape::Mbit(self.slow_mbit()));
+        let link = |mbit| self.network.link(mbit);
+        let layout = Layout::new(self.hosts, link(self.mbit), link(self.source_mbit))
+            .last(self.slow, link(self.slow_mbit()));
         match self.trunk_mbit {
-            Some(trunk) => layout.in_two_zones(Shape::Mbit(trunk)),
+            Some(trunk) => layout.in_two_zones(link(trunk)),
             None => layout,
         }
     }
@@ -174,8 +185,8 @@ impl Plan {
     /// Describes the options for the report.
     pub(super) fn title(&self) -> String {
         let mut title = format!(
-            "{} hosts at {} Mbit, source at {} Mbit, {} file, median of {}",
-            self.hosts, self.mbit, self.source_mbit, self.file, self.runs
+            "{} hosts at {} Mbit, source at {} Mbit, {}, {} file, median of {}",
+            self.hosts, self.mbit, self.source_mbit, self.network, self.file, self.runs
         );
         if !self.spread.is_zero() {
             let spread = humantime::format_duration(self.spread);
@@ -192,6 +203,9 @@ impl Plan {
         }
         if self.loss > 0.0 {
             write!(title, ", {} % lost", self.loss).unwrap();
+        }
+        if self.no_batch {
+            title.push_str(", no batch jobs");
         }
         title
     }
