@@ -34,6 +34,24 @@ fn curl_nearly_saturates_a_shaped_link() {
 }
 
 #[test]
+fn delayed_frames_arrive_late_and_intact() {
+    let Some(_turn) = take_turn(&["nginx", "curl", "python3"]) else {
+        return;
+    };
+    let lab = Lab::new(1, Shape::Mbit(100), Shape::Mbit(100));
+    let (host, one_way) = (&lab.hosts()[0], Duration::from_millis(50));
+    let _relay = lab.delay([host, lab.source()], one_way);
+    let origin = Origin::start(lab.source());
+    let content = noise(1, 200_000);
+    origin.publish("file", &content);
+    let done = curl(host, &origin.url("file")).run();
+    // The handshake and the request take a round trip each. A busy machine only adds to that.
+    assert!(done.expect_success("curl").took() > 4 * one_way, "{done:?}");
+    let got = sha256_of(&host.dir().join("curled"));
+    assert_eq!(got, Some(sha256(&content)));
+}
+
+#[test]
 fn log_and_link_both_count_eight_copies() {
     let Some(_turn) = take_turn(&["nginx", "curl"]) else {
         return;
