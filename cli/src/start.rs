@@ -20,6 +20,7 @@ use rustix::io::Errno;
 use crate::config::{FOLDER_MODE, Settings, absolute, certificates, routes};
 use crate::exit::{Exit, Failure};
 use crate::key::Membership;
+use crate::threads;
 use crate::value_parsers::StatusAddr;
 
 /// Creates the data folder if it is missing.
@@ -196,6 +197,7 @@ pub(crate) fn store_config(settings: &Settings) -> Result<StoreConfig, Failure> 
     if let Some(keep_free) = settings.values.keep_free {
         config.free_floor_bytes = keep_free.of(disk_bytes(there)?.0);
     }
+    config.writers = threads::store_writers();
     config.idle_ttl = settings.values.cache_ttl.map(|span| span.0);
     Ok(config)
 }

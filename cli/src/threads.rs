@@ -6,8 +6,17 @@ use std::thread::available_parallelism;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::JoinHandle;
 
-/// The maximum number of worker threads. Higher counts are untested.
-const MAX_WORKERS: usize = 8;
+/// The maximum number of worker threads. This many move more bytes than the one event loop can direct.
+const MAX_WORKERS: usize = 16;
+
+fn processors() -> usize {
+    available_parallelism().map_or(1, usize::from)
+}
+
+/// The number of threads that write the cache, each to another file: half as many as workers, and at least two.
+pub(crate) fn store_writers() -> usize {
+    (processors() / 4).clamp(2, MAX_WORKERS / 2)
+}
 
 /// Builds a node's runtime. It uses half of the processors and leaves the rest to the host's workload.
 ///
@@ -17,9 +26,8 @@ const MAX_WORKERS: usize = 8;
 ///
 /// If threads cannot be spawned.
 pub(crate) fn of_node() -> io::Result<Runtime> {
-    let processors = available_parallelism().map_or(1, usize::from);
     Builder::new_multi_thread()
-        .worker_threads((processors / 2).clamp(1, MAX_WORKERS))
+        .worker_threads((processors() / 2).clamp(1, MAX_WORKERS))
         .enable_all()
         .build()
 }
