@@ -10,6 +10,7 @@ use anyhow::anyhow;
 use dfnode_node::control::{Client, ClientError};
 use dfnode_node::get::{TaskName, TaskView};
 use dfnode_node::json;
+use dfnode_node::ops::ListTasksAfter;
 use dfnode_tracker::TaskId;
 
 use crate::args::{DataDirArgs, ListArgs, RmArgs};
@@ -41,19 +42,34 @@ pub(crate) async fn peers(args: &ListArgs) -> Result<Exit, Failure> {
 
 /// `dfnode tasks`.
 pub(crate) async fn tasks(args: &ListArgs) -> Result<Exit, Failure> {
-    let (_, mut client) = node(&args.data_dir).await?;
-    let tasks = client.tasks().await?;
+    let tasks = all_tasks(&args.data_dir).await?;
     if args.json {
         return print::json(&json::tasks(&tasks));
     }
     print::text(&view::tasks_text(&tasks))
 }
 
+/// Gets the tasks page by page, which spares the node's memory.
+async fn all_tasks(data_dir: &DataDirArgs) -> Result<Vec<TaskView>, Failure> {
+    let (_, mut client) = node(data_dir).await?;
+    let mut tasks = Vec::<TaskView>::new();
+    loop {
+        let last = tasks.last().map(|view| view.task);
+        match client.call(&ListTasksAfter(last)).await? {
+            Ok(page) if page.is_empty() => return Ok(tasks),
+            Ok(page) => tasks.extend(page),
+            // An older node has no pages, and has hung up.
+            Err(_) => return Ok(node(data_dir).await?.1.tasks().await?),
+        }
+    }
+}
+
 /// `dfnode rm`.
 pub(crate) async fn remove(args: RmArgs) -> Result<Exit, Failure> {
-    let (data_dir, mut client) = node(&args.data_dir).await?;
+    let (data_dir, client) = node(&args.data_dir).await?;
     let Some(what) = args.what else {
-        return removal::remove_all(client, args.json).await;
+        let tasks = ids(&all_tasks(&args.data_dir).await?);
+        return removal::remove_all(client, tasks, args.json).await;
     };
     let what = match what {
         RemoveTarget::Url(url) => TaskName::Url {
@@ -61,7 +77,9 @@ pub(crate) async fn remove(args: RmArgs) -> Result<Exit, Failure> {
             filter: args.filter.map(|filter| filter.0).unwrap_or_default(),
             tag: args.tag,
         },
-        RemoveTarget::Id(id) => TaskName::Id(find_task(&ids(&client.tasks().await?), &id)?),
+        RemoveTarget::Id(id) => {
+            TaskName::Id(find_task(&ids(&all_tasks(&args.data_dir).await?), &id)?)
+        }
     };
     let (outcome, hosts) = removal::remove(&data_dir, client, what, args.cluster).await?;
     if args.json {

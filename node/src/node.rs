@@ -14,7 +14,7 @@ use dfnode_gossip::{Gossip, Member, Now};
 use dfnode_http::Routes;
 use dfnode_source::Source;
 use dfnode_store::notes::book::Book;
-use dfnode_store::{Opened, Store, StoreEvent, StoredTask, clear, remove_oldest_file};
+use dfnode_store::{Opened, Store, StoreEvent, StoredTasks, clear, remove_oldest_file};
 use dfnode_tracker::LocalTracker;
 use dfnode_transport::compression::Compression;
 use dfnode_transport::discovery::{Discovery, DiscoveryConfig, MdnsConfig};
@@ -286,7 +286,7 @@ impl Drop for Node {
 /// The store, identity and sockets that a node opens at startup.
 struct Resources {
     store: Store,
-    stored: Vec<StoredTask>,
+    stored: StoredTasks,
     events: mpsc::UnboundedReceiver<StoreEvent>,
     identity: Identity,
     generation: u64,
@@ -301,11 +301,8 @@ impl Resources {
         folder::make_trusted(&config.data, FOLDER_MODE).map_err(unusable(config.data.clone()))?;
         // The store's lock comes first: two nodes must not share a folder, a key or a generation.
         let cache = config.data.join(CACHE_FOLDER);
-        let Opened {
-            store,
-            tasks: stored,
-            events,
-        } = Store::open(&cache, config.store.clone())?;
+        let (Opened { store, events, .. }, stored) =
+            Store::open_lazily(&cache, config.store.clone())?;
         let identity = Identity::load_or_create(&config.data)?;
         let path = config.data.join(GENERATION_FILE);
         let generation = next_generation(&path).map_err(unusable(path))?;

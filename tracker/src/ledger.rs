@@ -131,6 +131,16 @@ impl Ledger {
         self.known.remove(block);
     }
 
+    /// The batches, if they are of `version` and entering them again gives this ledger. It does not after a removal.
+    pub(crate) fn replayable(&self, version: VersionId) -> Option<&[SignedBatch]> {
+        let mut again = Self::default();
+        for batch in self.batches.iter().filter(|one| one.version == version) {
+            again.enter(batch.clone());
+        }
+        let is_same = again.batches.len() == self.batches.len() && again.by_block == self.by_block;
+        is_same.then_some(&self.batches)
+    }
+
     fn agrees(&self, batch: &SignedBatch) -> bool {
         batch
             .run()
@@ -262,6 +272,17 @@ mod tests {
             ),
             Err(BadBatch::Contradiction)
         );
+    }
+
+    #[test]
+    fn a_corrected_ledger_cannot_be_replayed() {
+        let key = SigningKey::from_bytes(&[1; 32]);
+        let mut ledger = Ledger::default();
+        ledger.enter(signed(&key, 0, &[b"false"]));
+        assert!(ledger.replayable(version()).is_some());
+        ledger.correct(BlockIndex(0));
+        ledger.enter(signed(&key, 0, &[b"true"]));
+        assert!(ledger.replayable(version()).is_none());
     }
 
     #[test]

@@ -21,6 +21,8 @@ mod local;
 mod message;
 mod meta;
 mod output;
+#[doc(hidden)]
+pub mod packed;
 mod pauses;
 mod rate_limit;
 mod reads;

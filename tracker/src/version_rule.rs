@@ -6,11 +6,12 @@
 use std::time::Duration;
 
 use dfnode_gossip::Now;
+use serde::{Deserialize, Serialize};
 
 use crate::ids::VersionId;
 
 /// A point on this node's clock, in microseconds. Unlike [`Now`], it can lie before the start of the process.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Moment(i64);
 
 impl Moment {
@@ -104,7 +105,7 @@ pub enum Ruling {
 }
 
 /// A reply of the source that named a version.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Reply {
     /// The request was made at this moment or later.
     pub(crate) asked: Moment,
@@ -119,7 +120,7 @@ impl Reply {
 }
 
 /// What is known of when the source last confirmed a version.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Evidence {
     pub(crate) version: VersionId,
     /// The confirmation lies between `earliest` and `latest`. Requests and messages take an unknown time.
@@ -159,7 +160,7 @@ impl Evidence {
 }
 
 /// What one node or coordinator knows of a task's source.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Knowledge {
     newest: Option<Evidence>,
     /// Callers that came by this moment found the source down, or may not ask it.
@@ -186,6 +187,11 @@ impl Knowledge {
     /// The evidence for the newest known version.
     pub(crate) const fn newest(&self) -> Option<&Evidence> {
         self.newest.as_ref()
+    }
+
+    /// Replaces the newest evidence without applying the rule. Only for packing a task.
+    pub(crate) const fn with_newest(self, newest: Option<Evidence>) -> Self {
+        Self { newest, ..self }
     }
 
     /// The evidence for `version`, if that is the newest known.

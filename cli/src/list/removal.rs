@@ -3,6 +3,7 @@
 use dfnode_node::control::Client;
 use dfnode_node::get::{RemoveError, RemoveOutcome, RemoveRequest, TaskName};
 use dfnode_node::ops::{HostReply, OpErrorKind, RemoveEverywhere, Removed};
+use dfnode_tracker::TaskId;
 use serde_json::{Value, json};
 
 use super::view;
@@ -40,10 +41,14 @@ pub(super) async fn remove(
 }
 
 /// `dfnode rm --all`.
-pub(super) async fn remove_all(mut client: Client, is_json: bool) -> Result<Exit, Failure> {
+pub(super) async fn remove_all(
+    mut client: Client,
+    tasks: Vec<TaskId>,
+    is_json: bool,
+) -> Result<Exit, Failure> {
     let (mut removed, mut in_use, mut freed_bytes) = (0_u64, 0_u64, 0);
-    for view in client.tasks().await? {
-        let (what, cluster) = (TaskName::Id(view.task), false);
+    for task in tasks {
+        let (what, cluster) = (TaskName::Id(task), false);
         match client.remove(RemoveRequest { what, cluster }).await? {
             Ok(outcome) => {
                 removed += 1;

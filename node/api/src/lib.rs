@@ -5,3 +5,4 @@
 pub mod access;
 pub mod get;
 pub mod principal;
+pub mod wanted;

@@ -37,7 +37,7 @@ use dfnode_api::get::{
 use dfnode_api::principal::Principal;
 use dfnode_base::ambient::Clock;
 use dfnode_gossip::{EventKind, Gossip, Now, Subject};
-use dfnode_store::{StoreEvent, StoredTask};
+use dfnode_store::{StoreEvent, StoredTasks};
 use dfnode_tracker::{LocalTracker, TaskId};
 use dfnode_transport::discovery::{Discovery, Search};
 use dfnode_transport::{Arrival, Incoming};
@@ -84,8 +84,8 @@ pub(crate) enum Command {
     Warnings(oneshot::Sender<Vec<Warning>>),
     /// List all peers.
     Peers(oneshot::Sender<Vec<PeerView>>),
-    /// List all tasks.
-    Tasks(oneshot::Sender<Vec<TaskView>>),
+    /// List a page of the tasks after this one, in id order.
+    Tasks(Option<TaskId>, oneshot::Sender<Vec<TaskView>>),
     /// List up to this many recently used tasks that the principal may see.
     NewestTasks(Principal, usize, oneshot::Sender<Vec<TaskView>>),
     /// Describe the cluster for a checkup.
@@ -171,7 +171,7 @@ impl Driver {
     }
 
     /// Runs until the node stops. On `leave` it notifies its peers first; on `stop` it returns immediately.
-    pub(crate) async fn run(mut self, stored: Vec<StoredTask>) {
+    pub(crate) async fn run(mut self, stored: StoredTasks) {
         let now = Clock::now();
         for task in stored {
             self.tasks.restore(now, &mut self.machines, task);
@@ -284,7 +284,9 @@ impl Driver {
                 drop(reply.send(self.mesh.warnings(&self.inputs.discovery)));
             }
             Command::Peers(reply) => drop(reply.send(views.peer_views(now))),
-            Command::Tasks(reply) => drop(reply.send(views.task_views(self.tasks.ids()))),
+            Command::Tasks(last, reply) => {
+                drop(reply.send(views.task_views(self.tasks.after(last))));
+            }
             Command::NewestTasks(who, count, reply) => {
                 let newest = self.tasks.newest(&self.machines, who, count);
                 drop(reply.send(views.task_views(newest)));
@@ -374,6 +376,7 @@ impl Driver {
         if self.next_housekeeping <= now {
             self.next_housekeeping = now + HOUSEKEEPING;
             self.mesh.tidy(now);
+            self.tasks.pack();
             self.exchange
                 .end_isolations(now, &mut self.machines.tracker);
             self.context.compression.release_idle();

@@ -13,9 +13,9 @@ use url::{Position, Url};
 
 use super::cluster::{HostReply, ask_all};
 use super::dispatch::Operations;
+use super::local::find_tasks;
 use super::operation::OpError;
 use super::removal::remove_task;
-use crate::driver::Command;
 
 /// The limit on tasks that one removal announces in addition to the named one. Each takes one of this node's gossip
 /// slots for a day.
@@ -115,13 +115,12 @@ pub(super) async fn remove_copies(
             host: Some(host), ..
         } if host != node.host_local.tag("") => Vec::new(),
         RemoveCopies::Url { hashes, .. } => {
-            let mut views = node.ask_driver(Command::Tasks).await?;
-            views.retain(|view| {
+            let views = find_tasks(&node, None, usize::MAX, |view| {
                 node.url_keys
                     .iter()
                     .any(|key| hashes.contains(&hash(key, &view.url)))
             });
-            views.into_iter().map(|view| view.task).collect()
+            views.await?.into_iter().map(|view| view.task).collect()
         }
     };
     let mut removed = Removed::default();

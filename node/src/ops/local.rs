@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use dfnode_api::get::{PeerView, Status, TaskView};
 use dfnode_api::principal::Principal;
+use dfnode_tracker::TaskId;
 use dfnode_transport::identity;
 use serde::{Deserialize, Serialize};
 
@@ -73,9 +74,40 @@ pub(super) async fn tasks(
         let command = |reply| Command::NewestTasks(who, count, reply);
         return node.ask_driver(command).await;
     }
-    let mut tasks = node.ask_driver(Command::Tasks).await?;
-    tasks.retain(|task| who.may_see(task.owners.as_ref()));
-    Ok(tasks)
+    let is_visible = |task: &TaskView| who.may_see(task.owners.as_ref());
+    find_tasks(&node, None, usize::MAX, is_visible).await
+}
+
+/// Lists some of the visible tasks after this one, in id order. The list is empty at the end.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ListTasksAfter(pub Option<TaskId>);
+
+pub(super) async fn tasks_after(
+    node: Arc<Operations>,
+    who: Principal,
+    request: ListTasksAfter,
+) -> Result<Vec<TaskView>, OpError> {
+    find_tasks(&node, request.0, 1, |task| {
+        who.may_see(task.owners.as_ref())
+    })
+    .await
+}
+
+/// Searches the pages of tasks after `last` until it has found `enough`.
+pub(super) async fn find_tasks(
+    node: &Operations,
+    mut last: Option<TaskId>,
+    enough: usize,
+    is_wanted: impl Fn(&TaskView) -> bool,
+) -> Result<Vec<TaskView>, OpError> {
+    let mut found = Vec::new();
+    while found.len() < enough {
+        let page = node.ask_driver(|reply| Command::Tasks(last, reply)).await?;
+        let Some(end) = page.last() else { break };
+        last = Some(end.task);
+        found.extend(page.into_iter().filter(&is_wanted));
+    }
+    Ok(found)
 }
 
 #[derive(Serialize, Deserialize)]

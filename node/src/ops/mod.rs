@@ -18,6 +18,7 @@ use dfnode_api::get::{PeerView, RemoveError, RemoveOutcome, Status, TaskView};
 
 use self::everywhere::RemoveCopies;
 pub use self::everywhere::{ClusterRemoval, RemoveEverywhere, Removed};
+pub use self::local::ListTasksAfter;
 pub(crate) use self::local::{ListPeers, ListTasks, ListWarnings, RunCheckup, ShowStatus, Stop};
 pub(crate) use self::notes::Topic;
 use self::notes::{FindNotes, KeepNotes, SentNote};
@@ -55,6 +56,7 @@ operations! {
     "warnings":         ListWarnings    => Vec<Warning>,                       View,   local::warnings;
     "peers":            ListPeers       => Vec<PeerView>,                      View,   local::peers;
     "tasks":            ListTasks       => Vec<TaskView>,                      View,   local::tasks;
+    "tasks-after":      ListTasksAfter  => Vec<TaskView>,                      View,   local::tasks_after;
     "checkup":          RunCheckup      => Option<Checkup>,                    Use,    local::checkup;
     "stop":             Stop            => (),                                 Manage, local::stop;
     "remove":           Remove          => Result<RemoveOutcome, RemoveError>, Use,    removal::remove;
@@ -74,7 +76,7 @@ mod tests {
 
     #[test]
     fn untrusted_principals_get_only_these_operations() {
-        let views = ["status", "warnings", "peers", "tasks"];
+        let views = ["status", "warnings", "peers", "tasks", "tasks-after"];
         assert_eq!(allowed(Principal::Viewer), views);
         let user = allowed(Principal::User(Caller { uid: 1000 }));
         assert_eq!(user, [&views[..], &["checkup", "remove"]].concat());

@@ -4,22 +4,27 @@
 //! subtracts a task from the totals before the change and adds it back afterwards.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use dfnode_base::ambient;
 use dfnode_tracker::TaskId;
+use dfnode_tracker::packed::{Pack, PackedMap};
 
-use super::entry::{Entry, Unwritten};
+use super::entry::{Entry, PackedEntry, Unwritten};
+use super::inner::path_in;
 use super::newer::NewerTask;
 
 /// How far a last-use time may be ahead of the clock. Uses within one millisecond get consecutive timestamps.
 const MAX_AHEAD_MS: u64 = 60_000;
 /// Idle files are closed after this many reads, which bounds how many stay open.
 const READS_PER_SWEEP: usize = 256;
+/// At startup, entries are packed in groups of this size.
+const PACK_PERIOD: usize = 256;
 
 /// All tasks and their reservations.
 pub(super) struct Catalog {
-    slots: BTreeMap<TaskId, Slot>,
+    slots: PackedMap<Slot>,
     /// Tasks that this release cannot read and can only remove.
     newer: BTreeMap<TaskId, NewerTask>,
     pins: BTreeMap<TaskId, u32>,
@@ -43,6 +48,20 @@ struct Slot {
     entry: Arc<Entry>,
     /// Whether space has been reserved. Until then the task cannot be evicted.
     admitted: bool,
+}
+
+impl Pack for Slot {
+    type Packed = PackedEntry;
+    /// The cache's folder, and the total that its entries update.
+    type Shared = (PathBuf, Arc<Unwritten>);
+
+    fn unpack(task: TaskId, packed: PackedEntry, (folder, unwritten): &Self::Shared) -> Self {
+        let path_of = |generation| path_in(folder, task, generation);
+        Self {
+            entry: Arc::new(Entry::unpack(task, &packed, path_of, Arc::clone(unwritten))),
+            admitted: true,
+        }
+    }
 }
 
 /// Tasks ordered by last use, and their total charge.
@@ -78,16 +97,17 @@ impl ByUse {
 
 impl Catalog {
     /// Creates an empty catalog. Tasks larger than `quota` are tracked separately.
-    pub(super) fn new(quota: u64) -> Self {
+    pub(super) fn new(folder: PathBuf, quota: u64) -> Self {
+        let unwritten = Arc::default();
         Self {
-            slots: BTreeMap::new(),
+            slots: PackedMap::new((folder, Arc::clone(&unwritten))),
             newer: BTreeMap::new(),
             pins: BTreeMap::new(),
             used_bytes: 0,
             evictable: ByUse::default(),
             large: ByUse::default(),
             quota,
-            unwritten: Arc::default(),
+            unwritten,
             streams: BTreeSet::new(),
             read: BTreeSet::new(),
             reads: 0,
@@ -99,6 +119,9 @@ impl Catalog {
 
     /// Changes the quota, and with it which tasks are large.
     pub(super) fn set_quota(&mut self, quota: u64) {
+        if quota == self.quota {
+            return;
+        }
         let mut large = ByUse::default();
         for &(used_at_ms, task) in &self.evictable.order {
             if let Some((bytes, _)) = self.share_of(task).filter(|(bytes, _)| *bytes > quota) {
@@ -110,6 +133,8 @@ impl Catalog {
 
     /// Applies a change to one task and updates the totals.
     fn change<T>(&mut self, task: TaskId, change: impl FnOnce(&mut Self) -> T) -> T {
+        // This opens the task, which is cheaper than looking at it twice.
+        self.slots.get(&task);
         if let Some((bytes, used_at_ms)) = self.share_of(task) {
             self.used_bytes -= bytes;
             if let Some(used_at_ms) = used_at_ms {
@@ -137,10 +162,11 @@ impl Catalog {
         if let Some(newer) = self.newer.get(&task) {
             return Some((newer.bytes, Some(newer.used_at_ms)));
         }
-        let slot = self.slots.get(&task)?;
-        let is_evictable = slot.admitted && !self.pins.contains_key(&task);
-        let used_at_ms = is_evictable.then(|| slot.entry.used_at_ms());
-        Some((slot.entry.charge(), used_at_ms))
+        self.slots.peek(&task, |slot| {
+            let is_evictable = slot.admitted && !self.pins.contains_key(&task);
+            let used_at_ms = is_evictable.then(|| slot.entry.used_at_ms());
+            (slot.entry.charge(), used_at_ms)
+        })
     }
 
     fn next_use_ms(&mut self) -> u64 {
@@ -162,6 +188,19 @@ impl Catalog {
         self.last_use_ms = self.last_use_ms.max(entry.used_at_ms());
         entry.set_charge(entry.needed_bytes());
         self.insert(Arc::new(entry), true);
+        if self.slots.is_sweep_due(PACK_PERIOD) {
+            self.pack();
+        }
+    }
+
+    /// Packs the idle entries.
+    pub(super) fn pack(&mut self) {
+        self.slots.sweep(|task, slot| {
+            // Without another reference, nobody can change the entry, and no commit of it is pending.
+            let is_unused = Arc::get_mut(&mut slot.entry).is_some();
+            let is_idle = is_unused && slot.admitted && !self.pins.contains_key(&task);
+            is_idle.then(|| slot.entry.pack())?
+        });
     }
 
     fn insert(&mut self, entry: Arc<Entry>, admitted: bool) {
@@ -278,9 +317,26 @@ impl Catalog {
         self.slots.get(&task).map(|slot| &slot.entry)
     }
 
-    /// Every task that this release can read.
-    pub(super) fn entries(&self) -> impl ExactSizeIterator<Item = &Arc<Entry>> {
-        self.slots.values().map(|slot| &slot.entry)
+    /// Looks at an entry without opening it. `look` must not change it.
+    pub(super) fn peek<T>(&self, task: TaskId, look: impl FnOnce(&Entry) -> T) -> Option<T> {
+        self.slots.peek(&task, |slot| look(&slot.entry))
+    }
+
+    /// [Peeks](Self::peek) at every task that this release can read.
+    pub(super) fn scan<T>(&self, look: impl Fn(&Entry) -> T) -> impl Iterator<Item = T> {
+        let all = self.slots.after(None);
+        all.filter_map(move |(task, _)| self.peek(task, &look))
+    }
+
+    /// The entries that are not packed.
+    pub(super) fn open_entries(&self) -> impl Iterator<Item = &Arc<Entry>> {
+        let open = self.slots.open_keys().into_iter();
+        open.filter_map(|task| self.entry(task))
+    }
+
+    /// The number of tasks that this release can read.
+    pub(super) fn len(&self) -> usize {
+        self.slots.len()
     }
 
     pub(super) const fn used_bytes(&self) -> u64 {
@@ -346,7 +402,8 @@ impl Catalog {
                 }
             });
         }
-        let wrong = self.entries().filter(|entry| entry.used_at_ms() > now);
+        let wrong = self.scan(|entry| (entry.used_at_ms() > now).then_some(entry.task));
+        let wrong = wrong.flatten().filter_map(|task| self.entry(task));
         let wrong: Vec<Arc<Entry>> = wrong.map(Arc::clone).collect();
         for entry in &wrong {
             self.set_used_at_ms(entry.task, correct(entry.used_at_ms()));
@@ -366,23 +423,30 @@ impl Catalog {
         // A pinned task's file is closed when its last pin is released.
         let idle = std::mem::take(&mut self.read).into_iter();
         let idle = idle.filter(|task| !self.is_pinned(*task));
-        idle.filter_map(|task| self.entry(task).cloned()).collect()
+        let open = idle.filter_map(|task| self.slots.get_open(&task));
+        open.map(|slot| Arc::clone(&slot.entry)).collect()
     }
 }
 
 #[cfg(test)]
 impl Catalog {
+    pub(super) fn packed_bytes(&self, task: TaskId) -> Option<usize> {
+        self.slots.packed_bytes(&task)
+    }
+
     /// Compares the totals with what a walk through all tasks finds.
     pub(super) fn assert_totals(&self) {
+        let open = |(task, _)| Some((task, self.slots.get(&task)?));
+        let all: BTreeMap<TaskId, &Slot> = self.slots.after(None).filter_map(open).collect();
         let used = |slot: &Slot| slot.entry.charge();
         let newer = || self.newer.iter().map(|(task, newer)| (*task, newer));
-        let used_bytes: u64 = self.slots.values().map(used).sum();
+        let used_bytes: u64 = all.values().copied().map(used).sum();
         let newer_bytes: u64 = newer().map(|(_, newer)| newer.bytes).sum();
         assert_eq!(self.used_bytes, used_bytes + newer_bytes);
 
         let (mut evictable, mut large) = (ByUse::default(), ByUse::default());
-        let is_free = |(task, slot): &(&TaskId, &Slot)| slot.admitted && !self.is_pinned(**task);
-        let slots = self.slots.iter().filter(is_free);
+        let is_free = |(task, slot): &(&TaskId, &&Slot)| slot.admitted && !self.is_pinned(**task);
+        let slots = all.iter().filter(is_free);
         let slots = slots.map(|(task, slot)| (slot.entry.used_at_ms(), *task, used(slot)));
         let newer = newer().map(|(task, newer)| (newer.used_at_ms, task, newer.bytes));
         for (used_at_ms, task, bytes) in slots.chain(newer) {
@@ -393,13 +457,10 @@ impl Catalog {
         }
         assert_eq!((&self.evictable, &self.large), (&evictable, &large));
 
-        let unwritten = |entry: &Arc<Entry>| entry.charge().saturating_sub(entry.written_bytes());
-        assert_eq!(
-            self.unwritten_bytes(),
-            self.entries().map(unwritten).sum::<u64>()
-        );
-        let grows = |task: &&TaskId| self.slots[*task].entry.grows();
-        let streams = self.slots.keys().filter(grows);
+        let unwritten = |entry: &Entry| entry.charge().saturating_sub(entry.written_bytes());
+        assert_eq!(self.unwritten_bytes(), self.scan(unwritten).sum::<u64>());
+        let grows = |task: &&TaskId| all[*task].entry.grows();
+        let streams = all.keys().filter(grows);
         assert!(streams.into_iter().all(|task| self.streams.contains(task)));
     }
 }

@@ -157,6 +157,8 @@ pub(super) fn run(inner: &Inner) {
         let (stop, asked) = (work.stop, work.asked);
         match commit(inner, &work) {
             Ok(()) => {
+                drop(work);
+                inner.catalog().pack();
                 inner.committer.served.send_replace(asked);
                 inner.enforce_quota();
             }

@@ -16,13 +16,14 @@ use redb::{
 };
 use tracing::warn;
 
+use super::backlog::Backlog;
 use super::record::{BegunBlock, BegunRecord, TaskRecord, Unreadable, frame, unframe};
 
 const INDEX_FILE: &str = "index.redb";
 /// A damaged index is kept under this name for diagnosis.
 const ASIDE_FILE: &str = "index.damaged";
-/// Memory that the index may use for its pages.
-const PAGE_CACHE_BYTES: usize = 16 * 1024 * 1024;
+/// Memory that the index may use for its pages. The kernel caches the others.
+const PAGE_CACHE_BYTES: usize = 4 * 1024 * 1024;
 
 const TASKS: TableDefinition<'_, &[u8; 32], &[u8]> = TableDefinition::new("tasks");
 const HAVE: TableDefinition<'_, &[u8; 32], &[u8]> = TableDefinition::new("have");
@@ -69,7 +70,7 @@ pub(super) struct Indexed {
 /// The contents of the index when it is opened.
 #[derive(Default)]
 pub(super) struct Loaded {
-    pub(super) tasks: Vec<Indexed>,
+    pub(super) tasks: Backlog,
     /// Tasks that a newer release stored, in records that this one cannot read.
     pub(super) newer: Vec<TaskId>,
     /// Tasks with damaged or orphaned records.
@@ -305,16 +306,7 @@ fn commit(database: &Database, changes: &Changes) -> Result<(), IndexError> {
 fn load(database: &Database) -> Result<Loaded, IndexError> {
     let transaction = database.begin_read()?;
     let have = transaction.open_table(HAVE)?;
-    let mut batches: BTreeMap<TaskId, Vec<Numbered>> = BTreeMap::new();
-    for row in transaction.open_table(BATCHES)?.iter()? {
-        let (key, record) = row?;
-        let (task, number) = key.value();
-        let batch = unframe(record.value());
-        batches
-            .entry(TaskId::from_bytes(*task))
-            .or_default()
-            .push((number, batch));
-    }
+    let signed = transaction.open_table(BATCHES)?;
     let mut begun = load_begun(&transaction)?;
     let mut loaded = Loaded::default();
     for row in transaction.open_table(TASKS)?.iter()? {
@@ -325,13 +317,17 @@ fn load(database: &Database) -> Result<Loaded, IndexError> {
             .as_ref()
             .map(redb::AccessGuard::value)
             .unwrap_or_default();
-        let batches = batches.remove(&task).unwrap_or_default();
+        let mut batches = Vec::new();
+        for row in signed.range((key.value(), 0)..=(key.value(), u64::MAX))? {
+            let (key, record) = row?;
+            batches.push((key.value().1, unframe(record.value())));
+        }
         let begun = begun.remove(&task);
         match indexed(task, record.value(), holds, batches) {
             Ok(mut indexed) => {
                 indexed.begun =
                     begun.map_or_else(Vec::new, |begun| indexed.valid_partial_blocks(begun));
-                loaded.tasks.push(indexed);
+                loaded.tasks.push(&indexed);
             }
             Err(Unreadable::Newer) => loaded.newer.push(task),
             Err(error @ Unreadable::Damaged) => {

@@ -49,7 +49,7 @@ impl Inner {
         index: Index,
         events: mpsc::UnboundedSender<StoreEvent>,
     ) -> Self {
-        let catalog = Mutex::new(Catalog::new(config.cache_bytes));
+        let catalog = Mutex::new(Catalog::new(folder.clone(), config.cache_bytes));
         Self {
             folder,
             config: Mutex::new(config),
@@ -82,13 +82,13 @@ impl Inner {
     }
 
     pub(super) fn path_of(&self, task: TaskId, generation: u64) -> PathBuf {
-        self.folder.join(format!("{task}.{generation:x}"))
+        path_in(&self.folder, task, generation)
     }
 
     /// Returns a watch for each pending reservation.
     pub(super) fn openings(&self) -> Vec<watch::Receiver<Opening>> {
         let catalog = self.catalog();
-        let watches = catalog.entries().map(|entry| entry.opened.subscribe());
+        let watches = catalog.open_entries().map(|entry| entry.opened.subscribe());
         watches
             .filter(|opened| *opened.borrow() == Opening::Pending)
             .collect()
@@ -458,6 +458,10 @@ impl Inner {
             entry.close_idle();
         }
     }
+}
+
+pub(super) fn path_in(folder: &Path, task: TaskId, generation: u64) -> PathBuf {
+    folder.join(format!("{task}.{generation:x}"))
 }
 
 pub(super) fn unlink(path: &Path) {

@@ -25,6 +25,11 @@ pub(super) fn lent_path(path: &Path) -> PathBuf {
     path.with_extension(format!("lent.{}", generation.display()))
 }
 
+/// Whether `path` is the name of a lent file.
+pub(super) fn is_lent(path: &Path) -> bool {
+    path.with_extension("").extension() == Some("lent".as_ref())
+}
+
 /// Fills the task's own file at `path` from its lent file, and reduces `found` to the blocks that it then has.
 ///
 /// The caller removes the link afterwards, so an interrupted copy continues at the next start. Blocking.

@@ -12,6 +12,7 @@
 //! This crate is internal to dfnode and has no stable interface. `dfnode-node` exports what is public.
 
 mod about;
+mod backlog;
 mod catalog;
 mod committer;
 mod config;
@@ -51,6 +52,7 @@ use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 
 pub use self::about::About;
+pub use self::backlog::StoredTasks;
 pub use self::config::{StoreConfig, disk_bytes};
 pub use self::entry::MAX_FRESH_TIME;
 pub use self::error::{OpenError, PutError, ReadError, ReserveError};
@@ -61,6 +63,7 @@ pub use self::space_watch::{Returns, SpaceWatches};
 pub use self::space_watch::{SpaceWatch, WORTH_BYTES};
 pub use self::view::{Opened, StoreEvent, StoreStats, StoredTask, TaskSummary};
 
+use self::catalog::Catalog;
 use self::entry::Entry;
 use self::inner::Inner;
 use self::lock::FolderLock;
@@ -95,6 +98,20 @@ impl Store {
     /// If another process has it open or the folder cannot be used. If the index is damaged, the store starts empty
     /// instead of failing.
     pub fn open(folder: &Path, config: StoreConfig) -> Result<Opened, OpenError> {
+        let (mut opened, tasks) = Self::open_lazily(folder, config)?;
+        opened.tasks.extend(tasks);
+        Ok(opened)
+    }
+
+    /// Like [`Self::open`], but leaves [`Opened::tasks`] empty and returns the tasks in a fraction of the memory.
+    ///
+    /// # Errors
+    /// As [`Self::open`].
+    #[doc(hidden)]
+    pub fn open_lazily(
+        folder: &Path,
+        config: StoreConfig,
+    ) -> Result<(Opened, StoredTasks), OpenError> {
         let (events, received) = mpsc::unbounded_channel();
         let (inner, lock, tasks) = reopen::reopen(folder, config, events)?;
         let inner = Arc::new(inner);
@@ -114,11 +131,12 @@ impl Store {
             committer: Mutex::new(Some(committer)),
             _lock: lock,
         };
-        Ok(Opened {
+        let opened = Opened {
             store: Self(Arc::new(threads)),
-            tasks,
+            tasks: Vec::new(),
             events: received,
-        })
+        };
+        Ok((opened, tasks))
     }
 
     fn inner(&self) -> &Arc<Inner> {
@@ -140,17 +158,14 @@ impl Store {
     /// Every task in the store.
     pub fn list(&self) -> Vec<TaskSummary> {
         let catalog = self.inner().catalog();
-        let summary = |entry: &Arc<Entry>| TaskSummary {
-            task: entry.task,
-            meta: entry.meta(),
-            about: entry.about(),
-            blocks: entry.progress.borrow().written.len(),
-            bytes: entry.written_bytes(),
-            complete: entry.is_complete(),
-            pinned: catalog.is_pinned(entry.task),
-            used_at_ms: entry.used_at_ms(),
-        };
-        catalog.entries().map(summary).collect()
+        catalog.scan(|entry| summary(&catalog, entry)).collect()
+    }
+
+    /// One task of [`Self::list`].
+    #[doc(hidden)]
+    pub fn summary(&self, task: TaskId) -> Option<TaskSummary> {
+        let catalog = self.inner().catalog();
+        catalog.peek(task, |entry| summary(&catalog, entry))
     }
 
     /// Returns a task's origin metadata.
@@ -165,11 +180,25 @@ impl Store {
         StoreStats {
             used_bytes: catalog.used_bytes(),
             cache_bytes: inner.config().cache_bytes,
-            tasks: catalog.entries().len(),
+            tasks: catalog.len(),
             waiting_bytes: u64::try_from(*inner.queue.waiting().borrow()).unwrap_or(0),
             written_bytes: inner.written_bytes.load(Ordering::Relaxed),
             evicted_tasks: inner.evicted_tasks.load(Ordering::Relaxed),
         }
+    }
+}
+
+fn summary(catalog: &Catalog, entry: &Entry) -> TaskSummary {
+    let blocks = entry.progress.borrow().written.len();
+    TaskSummary {
+        task: entry.task,
+        meta: entry.meta(),
+        about: entry.about(),
+        blocks,
+        bytes: entry.written_bytes(),
+        complete: entry.is_complete(),
+        pinned: catalog.is_pinned(entry.task),
+        used_at_ms: entry.used_at_ms(),
     }
 }
 

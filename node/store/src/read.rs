@@ -152,8 +152,8 @@ impl Store {
     /// How many bytes of a task can be read through its file.
     #[doc(hidden)]
     pub fn readable_bytes(&self, task: TaskId) -> u64 {
-        let entry = self.inner().entry(task);
-        let runs = entry.map(|entry| entry.progress.borrow().byte_runs());
+        let catalog = self.inner().catalog();
+        let runs = catalog.peek(task, |entry| entry.progress.borrow().byte_runs());
         let runs = runs.unwrap_or_default().into_iter();
         runs.map(|run| run.end - run.start).sum()
     }

@@ -10,6 +10,7 @@ use dfnode_tracker::TaskId;
 use tokio::sync::mpsc;
 use tracing::warn;
 
+use super::backlog::{Backlog, StoredTasks};
 use super::entry::Entry;
 use super::error::OpenError;
 use super::index::{Index, Indexed};
@@ -17,7 +18,7 @@ use super::inner::{Inner, unlink};
 use super::lent::{self, lent_path};
 use super::lock::{FolderLock, LOCK_FILE};
 use super::newer::NewerTask;
-use super::{StoreConfig, StoreEvent, StoredTask};
+use super::{StoreConfig, StoreEvent};
 
 /// The folder is private. Other users read the cache only through the node.
 const FOLDER_MODE: u32 = 0o700;
@@ -31,7 +32,7 @@ pub(super) fn reopen(
     folder: &Path,
     config: StoreConfig,
     events: mpsc::UnboundedSender<StoreEvent>,
-) -> Result<(Inner, FolderLock, Vec<StoredTask>), OpenError> {
+) -> Result<(Inner, FolderLock, StoredTasks), OpenError> {
     let failed = |source: io::Error| OpenError::Folder {
         path: folder.to_owned(),
         source,
@@ -43,7 +44,7 @@ pub(super) fn reopen(
         .map_err(failed)?;
     warn_if_open(folder).map_err(failed)?;
     let lock = FolderLock::take(folder)?;
-    let (index, loaded) = Index::open(folder).map_err(|error| match error.no_room() {
+    let (index, mut loaded) = Index::open(folder).map_err(|error| match error.no_room() {
         Some(kind) => failed(kind.into()),
         None => OpenError::Index {
             path: folder.to_owned(),
@@ -51,35 +52,36 @@ pub(super) fn reopen(
         },
     })?;
     let inner = Inner::new(folder.to_owned(), config, index, events);
-    let mut files = task_files(folder).map_err(failed)?;
-    let mut tasks = Vec::new();
+    let lent_files = task_files(folder, |_, path| lent::is_lent(path)).map_err(failed)?;
+    let mut tasks = Backlog::default();
     for task in loaded.remains {
         inner.committer.schedule_removal(task);
     }
-    for mut found in loaded.tasks {
+    while let Some(mut found) = loaded.tasks.pop() {
         let path = inner.path_of(found.task, found.record.generation);
-        let files = files.entry(found.task).or_default();
-        let is_lent = files.take(&lent_path(&path)).is_some();
+        let files = lent_files.get(&found.task);
+        let is_lent = files.is_some_and(|files| files.contains(&lent_path(&path)));
         if is_lent {
             lent::copy_back(&inner, &path, &mut found);
             unlink(&lent_path(&path));
-            files.insert(path.clone());
         }
         if is_lent && found.have.is_empty() {
             inner.committer.schedule_removal(found.task);
         } else if is_long_enough(&path, &found) {
-            files.remove(&path);
             let restored = |unwritten| Entry::restored(&found, path, unwritten);
             inner.catalog().restore(restored);
-            if let Some(entry) = inner.entry(found.task).filter(|_| is_lent) {
+            if is_lent && let Some(entry) = inner.entry(found.task) {
                 inner.committer.touch(&entry, 0);
             }
-            tasks.push(stored(found));
+            tasks.push(&found);
         } else {
             warn!(task = %found.task, "a task of the cache is dropped: its file is missing or too short");
             inner.committer.schedule_removal(found.task);
         }
     }
+    let is_other =
+        |task, path: &Path| inner.catalog().peek(task, |entry| entry.path == path) != Some(true);
+    let mut files = task_files(folder, is_other).map_err(failed)?;
     let mut kept_bytes = 0;
     for task in &loaded.newer {
         let files = files.remove(task).unwrap_or_default();
@@ -98,7 +100,7 @@ pub(super) fn reopen(
     for orphan in files.into_values().flatten() {
         unlink(&orphan);
     }
-    Ok((inner, lock, tasks))
+    Ok((inner, lock, StoredTasks(tasks)))
 }
 
 /// Warns if other users can access the folder, because it also holds callers' private downloads.
@@ -120,7 +122,7 @@ pub fn remove_oldest_file(folder: &Path) -> bool {
         return false;
     };
     let written = |path: &PathBuf| fs::symlink_metadata(path).and_then(|file| file.modified());
-    let files = task_files(folder).unwrap_or_default();
+    let files = task_files(folder, |_, _| true).unwrap_or_default();
     let files = files.into_values().flatten();
     let oldest = files.min_by_key(|file| written(file).ok());
     let is_gone = oldest.is_some_and(|file| {
@@ -146,8 +148,11 @@ pub fn clear(folder: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Lists all task files, indexed or not.
-fn task_files(folder: &Path) -> io::Result<BTreeMap<TaskId, BTreeSet<PathBuf>>> {
+/// Lists the task files that `is_wanted` accepts, indexed or not.
+fn task_files(
+    folder: &Path,
+    is_wanted: impl Fn(TaskId, &Path) -> bool,
+) -> io::Result<BTreeMap<TaskId, BTreeSet<PathBuf>>> {
     let mut files: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
     let mut task = [0; TASK_DIGITS / 2];
     for file in fs::read_dir(folder)? {
@@ -157,8 +162,10 @@ fn task_files(folder: &Path) -> io::Result<BTreeMap<TaskId, BTreeSet<PathBuf>>> 
         if let Some((digits, [b'.', ..])) = name.split_at_checked(TASK_DIGITS)
             && hex::decode_to_slice(digits, &mut task).is_ok()
         {
-            let task = TaskId::from_bytes(task);
-            files.entry(task).or_default().insert(file.path());
+            let (task, path) = (TaskId::from_bytes(task), file.path());
+            if is_wanted(task, &path) {
+                files.entry(task).or_default().insert(path);
+            }
         }
     }
     Ok(files)
@@ -183,17 +190,5 @@ fn is_long_enough(path: &Path, found: &Indexed) -> bool {
         Ok(file) => file.is_file() && file.len() >= end,
         // After any other error the file may still exist.
         Err(error) => error.kind() != io::ErrorKind::NotFound,
-    }
-}
-
-fn stored(found: Indexed) -> StoredTask {
-    StoredTask {
-        task: found.task,
-        meta: found.record.meta,
-        about: found.record.about,
-        have: found.have,
-        batches: found.batches,
-        complete: found.record.complete,
-        used_at_ms: found.record.used_at_ms,
     }
 }

@@ -113,6 +113,7 @@ impl Store {
     /// Evicts unpinned tasks that exceed the quota or were idle for
     /// [`idle_ttl`](super::StoreConfig::idle_ttl). Call this periodically.
     pub fn evict_idle(&self) {
+        self.inner().catalog().pack();
         self.inner().enforce_quota();
         if let Some(ttl) = self.inner().config().idle_ttl {
             let ttl = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);

@@ -12,6 +12,7 @@ mod crowd;
 mod failures;
 mod fixture;
 mod forgers;
+mod large_cache;
 mod liars;
 mod operations;
 mod removal;

@@ -144,7 +144,8 @@ impl Registrant {
 /// The registrants of a table, indexed by id and listed for random sampling.
 #[derive(Debug, Default)]
 pub(super) struct Registrants {
-    by_peer: BTreeMap<PeerId, Registrant>,
+    /// Boxed, because a B-tree allocates eleven slots at once and most tables have few registrants.
+    by_peer: BTreeMap<PeerId, Box<Registrant>>,
     ids: Vec<PeerId>,
     announcers: usize,
     /// The memory used by the registrants' block sets, in bytes.
@@ -194,19 +195,19 @@ impl Registrants {
     }
 
     pub(super) fn get(&self, peer: &PeerId) -> Option<&Registrant> {
-        self.by_peer.get(peer)
+        self.by_peer.get(peer).map(Box::as_ref)
     }
 
     pub(super) fn get_mut(&mut self, peer: &PeerId) -> Option<&mut Registrant> {
-        self.by_peer.get_mut(peer)
+        self.by_peer.get_mut(peer).map(Box::as_mut)
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (&PeerId, &Registrant)> {
-        self.by_peer.iter()
+        self.by_peer.iter().map(|(peer, known)| (peer, &**known))
     }
 
     pub(super) fn values(&self) -> impl Iterator<Item = &Registrant> {
-        self.by_peer.values()
+        self.by_peer.values().map(Box::as_ref)
     }
 
     /// Returns the record for `peer`, creating it if necessary.
@@ -215,7 +216,7 @@ impl Registrants {
             let announces = self.announcers < MAX_ANNOUNCERS;
             self.announcers += usize::from(announces);
             self.ids.push(peer);
-            Registrant::new(now, announces)
+            Box::new(Registrant::new(now, announces))
         })
     }
 

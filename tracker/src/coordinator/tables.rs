@@ -9,10 +9,12 @@ use dfnode_gossip::Now;
 
 use super::table::Table;
 use crate::ids::TaskId;
+use crate::task::free_unused;
 
 #[derive(Debug)]
 struct Entry {
-    table: Table,
+    /// Boxed, because a third of a B-tree's slots are empty.
+    table: Box<Table>,
     indexed: IndexKeys,
 }
 
@@ -53,7 +55,7 @@ impl Tables {
     }
 
     pub(super) fn get(&self, task: &TaskId) -> Option<&Table> {
-        self.by_task.get(task).map(|entry| &entry.table)
+        self.by_task.get(task).map(|entry| &*entry.table)
     }
 
     /// All tables, least recently used first.
@@ -69,6 +71,7 @@ impl Tables {
     ) -> Option<T> {
         let entry = self.by_task.get_mut(task)?;
         let result = act(&mut entry.table);
+        free_unused(&mut entry.table.leases.out);
         let (old, new) = (entry.indexed, IndexKeys::of(&entry.table));
         if old != new {
             entry.indexed = new;
@@ -86,7 +89,7 @@ impl Tables {
         act: impl FnOnce(&mut Table),
     ) {
         if !self.contains(&task) {
-            let table = Table::new(task, now);
+            let table = Box::new(Table::new(task, now));
             let indexed = IndexKeys::of(&table);
             self.note(task, indexed);
             self.by_task.insert(task, Entry { table, indexed });

@@ -7,7 +7,6 @@ use crate::holds::Holds;
 use crate::ids::TaskId;
 use crate::inventory::{SCAN_BATCH, TOLD_COORDINATORS};
 use crate::message::{Inventory, Message, Outcome, Register, Registered};
-use crate::task::Task;
 
 /// How many holders are referred to a new coordinator.
 const REFERRED_HOLDERS: usize = 3;
@@ -39,21 +38,23 @@ impl LocalTracker {
             let mut looked_at = 0;
             // A leech never uploads, so it lists nothing.
             let count = if cx.view.leech() { 0 } else { SCAN_BATCH };
-            for (id, task) in self.tasks.after(round.after, count) {
+            for (id, is_at_rest) in self.tasks.after(round.after, count) {
                 looked_at += 1;
-                round.after = Some(*id);
-                if !task.is_at_rest() {
+                round.after = Some(id);
+                if !is_at_rest {
                     continue;
                 }
-                let coordinators = cx.coordinators(id);
-                let has_moved = cx.churn.has_lost_rank(now, id, &coordinators);
+                let coordinators = cx.coordinators(&id);
+                let has_moved = cx.churn.has_lost_rank(now, &id, &coordinators);
                 for coordinator in coordinators.iter().take(TOLD_COORDINATORS) {
                     if *coordinator == me || !has_moved && !round.is_for(coordinator) {
                         continue;
                     }
                     if !self.outbox.is_unanswered(coordinator) {
-                        self.outbox.add(*coordinator, *id);
-                    } else if coordinators.first() == Some(coordinator) {
+                        self.outbox.add(*coordinator, id);
+                    } else if coordinators.first() == Some(coordinator)
+                        && let Some(task) = self.tasks.get(&id)
+                    {
                         let request = cx.rng.draw() | 1;
                         task.register_at(&mut cx, *coordinator, request);
                     }
@@ -132,7 +133,7 @@ impl LocalTracker {
     /// The members known to hold the whole task, possibly including this node.
     pub(super) fn holders_of(&self, id: &TaskId) -> Vec<PeerId> {
         // This node comes first, because it is certainly alive.
-        let is_here = !self.view.leech() && self.tasks.get(id).is_some_and(Task::is_at_rest);
+        let is_here = !self.view.leech() && self.tasks.is_at_rest(id);
         let mut holders = Vec::from_iter(is_here.then(|| self.view.me()));
         let announced = self.holders.of(id, &self.view);
         for holder in announced.chain(self.index.holders(id, &self.view)) {

@@ -95,9 +95,12 @@ impl LocalTracker {
         self.isolated.insert(peer, reason);
         self.accusations.remove(&peer);
         let mut cx = context!(self, now);
-        for task in self.tasks.values_mut() {
-            task.isolate(&mut cx, &peer, reason);
-            task.view_changed(&mut cx);
+        // A packed task has all blocks, no neighbour and no coordinator, so nothing changes for it.
+        for id in self.tasks.open() {
+            if let Some(task) = self.tasks.get_mut(&id) {
+                task.isolate(&mut cx, &peer, reason);
+                task.view_changed(&mut cx);
+            }
         }
         self.coordinators.handle_down(&mut cx, &peer);
         self.outputs.push_back(Output::Blame { peer, reason });

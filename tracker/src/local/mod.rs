@@ -376,20 +376,18 @@ impl LocalTracker {
 
     /// Neighbours that blocks of a task are exchanged with.
     pub fn neighbours(&self, id: &TaskId) -> usize {
-        let task = self.tasks.get(id);
+        let task = self.tasks.get_open(id);
         task.map_or(0, |task| task.session.neighbours().count())
     }
 
     /// What the local callers of a task need from the cluster or the source, if anything.
     pub fn wait_reason(&self, id: &TaskId) -> Option<WaitReason> {
-        self.tasks.get(id)?.wait_reason()
+        self.tasks.get_open(id)?.wait_reason()
     }
 
     /// All tasks that this node knows.
     pub fn tasks(&self) -> impl Iterator<Item = TaskView> + '_ {
-        self.tasks
-            .iter()
-            .map(|(id, task)| Self::snapshot(*id, task))
+        self.tasks.scan(Self::snapshot)
     }
 
     fn snapshot(id: TaskId, task: &Task) -> TaskView {
@@ -465,6 +463,8 @@ impl LocalTracker {
                 }
             } else if let Some((peer, reason)) = self.blamed.pop() {
                 self.isolate(now, peer, reason);
+            } else if self.tasks.is_packing_due() {
+                self.tasks.pack(&mut context!(self, now));
             } else {
                 self.tasks.refresh();
                 return;

@@ -27,7 +27,7 @@ impl LocalTracker {
     pub fn rate_limit(&self, message: &Message) -> Option<RateLimit> {
         let goes_to_coordinator = matches!(message, Message::Register(_) | Message::LeaseReport(_));
         let id = message.task().filter(|_| goes_to_coordinator)?;
-        let task = self.tasks.get(&id).filter(|task| task.is_wanted())?;
+        let task = self.tasks.get_open(&id).filter(|task| task.is_wanted())?;
         task.session.limit
     }
 

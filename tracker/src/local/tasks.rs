@@ -1,21 +1,25 @@
 //! All tasks of a node, and which of them is due next.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound;
 
 use dfnode_gossip::Now;
 
+use crate::context::Context;
 use crate::ids::TaskId;
+use crate::packed::PackedMap;
 use crate::task::Task;
 
 /// Maximum number of tasks handled per timeout. Thousands may be due at once, which would block the event loop.
 const MAX_DUE: usize = 1024;
+/// Tasks at rest are packed after one to two times this many others were opened. Packing ends a session, so it spares
+/// the files that hosts are still working through.
+const PACK_PERIOD: usize = 1024;
 
 /// Tasks indexed by id and by deadline, so that a timeout visits only those that are due.
 #[derive(Debug, Default)]
 pub(super) struct Tasks {
-    /// Boxed, because each insertion moves adjacent entries.
-    by_id: BTreeMap<TaskId, Box<Task>>,
+    /// A packed task is at rest, and has no neighbours and no deadline.
+    by_id: PackedMap<Task>,
     due_at: BTreeMap<TaskId, Now>,
     queue: BTreeSet<(Now, TaskId)>,
     /// Tasks with no callers and no blocks.
@@ -41,11 +45,23 @@ impl Tasks {
     }
 
     pub(super) fn get(&self, id: &TaskId) -> Option<&Task> {
-        self.by_id.get(id).map(Box::as_ref)
+        self.by_id.get(id)
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&TaskId, &Task)> {
-        self.by_id.iter().map(|(id, task)| (id, task.as_ref()))
+    /// A task, unless it is packed.
+    pub(super) fn get_open(&self, id: &TaskId) -> Option<&Task> {
+        self.by_id.get_open(id)
+    }
+
+    pub(super) fn is_at_rest(&self, id: &TaskId) -> bool {
+        let open = self.get_open(id);
+        open.map_or_else(|| self.contains(id), Task::is_at_rest)
+    }
+
+    /// Looks at every task without opening it.
+    pub(super) fn scan<T>(&self, look: fn(TaskId, &Task) -> T) -> impl Iterator<Item = T> {
+        let all = self.by_id.after(None);
+        all.filter_map(move |(id, _)| self.by_id.peek(&id, |task| look(id, task)))
     }
 
     pub(super) fn get_mut(&mut self, id: &TaskId) -> Option<&mut Task> {
@@ -61,32 +77,48 @@ impl Tasks {
         self.active.iter().copied().collect()
     }
 
-    /// Up to `count` tasks after `last`, in id order.
+    /// Up to `count` tasks after `last` in id order, and whether each is at rest.
     pub(super) fn after(
         &self,
         last: Option<TaskId>,
         count: usize,
-    ) -> impl Iterator<Item = (&TaskId, &Task)> {
-        let start = last.map_or(Bound::Unbounded, Bound::Excluded);
-        let rest = self.by_id.range((start, Bound::Unbounded));
-        rest.take(count).map(|(id, task)| (id, task.as_ref()))
+    ) -> impl Iterator<Item = (TaskId, bool)> {
+        let rest = self.by_id.after(last).take(count);
+        rest.map(|(id, open)| (id, open.is_none_or(Task::is_at_rest)))
     }
 
-    pub(super) fn values_mut(&mut self) -> impl Iterator<Item = &mut Task> {
-        self.touched = self.by_id.keys().copied().collect();
-        self.by_id.values_mut().map(Box::as_mut)
+    /// The tasks that are not packed.
+    pub(super) fn open(&self) -> Vec<TaskId> {
+        self.by_id.open_keys()
     }
 
     /// Returns the task, creating it if necessary.
     pub(super) fn get_or_create(&mut self, now: Now, id: TaskId) -> &mut Task {
         self.touched.push(id);
-        let begin = || Box::new(Task::new(id, now));
-        self.by_id.entry(id).or_insert_with(begin)
+        self.by_id.get_or_insert_with(id, || Task::new(id, now))
     }
 
-    pub(super) fn remove(&mut self, id: &TaskId) -> Option<Box<Task>> {
+    pub(super) fn remove(&mut self, id: &TaskId) -> Option<Task> {
         self.touched.push(*id);
         self.by_id.remove(id)
+    }
+
+    pub(super) fn is_packing_due(&mut self) -> bool {
+        self.by_id.is_sweep_due(PACK_PERIOD)
+    }
+
+    /// Packs the tasks that have been at rest since the last call.
+    pub(super) fn pack(&mut self, cx: &mut Context<'_>) {
+        self.by_id.sweep(|id, task| {
+            let packed = task.pack(cx)?;
+            self.touched.push(id);
+            Some(packed)
+        });
+    }
+
+    #[cfg(test)]
+    pub(super) fn packed_bytes(&self, id: &TaskId) -> Option<usize> {
+        self.by_id.packed_bytes(id)
     }
 
     /// Up to [`MAX_DUE`] tasks whose deadline has passed.
@@ -102,7 +134,8 @@ impl Tasks {
     /// Updates the indexes for the tasks in `touched`.
     pub(super) fn refresh(&mut self) {
         for id in std::mem::take(&mut self.touched) {
-            let task = self.by_id.get_mut(&id).map(Box::as_mut);
+            let is_open = self.by_id.get_open(&id).is_some();
+            let task = is_open.then(|| self.by_id.get_mut(&id)).flatten();
             let task = task.map(|task| {
                 task.free_unused();
                 &*task

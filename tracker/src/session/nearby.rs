@@ -27,6 +27,12 @@ impl Session {
         self.held_by(|peer| peer.spoke_within(now, RESPONSE_TIMEOUT))
     }
 
+    /// Whether no neighbour wants or is getting blocks.
+    pub(crate) fn is_unused(&self) -> bool {
+        let mut peers = self.peers.values();
+        peers.all(|peer| !peer.wants && peer.uploads.is_empty())
+    }
+
     /// Whether a block is here or with some neighbour.
     pub(crate) fn is_around(&self, block: BlockIndex) -> bool {
         self.have.contains(block) || self.counts.of(block) > 0

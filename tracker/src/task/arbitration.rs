@@ -36,6 +36,12 @@ pub(super) struct Dispute {
     has_found: bool,
 }
 
+impl Dispute {
+    pub(super) fn is_untouched(&self) -> bool {
+        self.stage == Stage::Untouched
+    }
+}
+
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 enum Stage {
     /// Nothing was compared.

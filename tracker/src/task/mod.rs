@@ -5,6 +5,7 @@ mod arbitration;
 mod confirmations;
 mod coordination;
 mod losses;
+mod packed;
 mod reads;
 mod reports;
 mod spreading;
@@ -52,6 +53,7 @@ pub struct DownloadRequest {
     pub part: Option<Part>,
 }
 
+/// State that must outlast the callers also belongs in `packed.rs`.
 #[expect(
     clippy::struct_excessive_bools,
     reason = "the flags are independent, not states of one machine"
@@ -384,6 +386,10 @@ impl Task {
             }
         }
         self.withdraw_announcement(cx);
+        self.leave_session(cx);
+    }
+
+    fn leave_session(&mut self, cx: &mut Context<'_>) {
         // Include silent neighbours, or they would treat the next `Hello` as already answered.
         for peer in self.session.greeted() {
             cx.send(peer, Message::Bye(self.id));

@@ -1,10 +1,10 @@
 //! Records the credentials, local users and authorities that are authorized for a task.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use dfnode_gossip::Now;
-use dfnode_tracker::VersionId;
+use dfnode_tracker::{Meta, VersionId};
 
 use super::Credential;
 use crate::get::ContentName;
@@ -25,8 +25,9 @@ const MAX_OWNERS: usize = 64;
 pub(super) struct Authorizations {
     /// The credential that names this private task. Callers with exactly this credential need no further check.
     pub(super) owner: Option<Credential>,
-    /// When the source last gave a version to a credential.
-    granted: BTreeMap<(VersionId, Credential), Now>,
+    /// When the source last gave a version to a credential, oldest first. Most tasks have one, for which a B-tree
+    /// would allocate eleven slots.
+    granted: Vec<(VersionId, Credential, Now)>,
     users: Option<BTreeSet<u32>>,
     authorities: BTreeSet<String>,
 }
@@ -42,20 +43,38 @@ impl Authorizations {
         if credential.is_secret() {
             self.add_user(uid);
         }
+        self.granted
+            .retain(|one| (one.0, one.1) != (version, credential));
         if self.granted.len() >= MAX_AUTHORIZED_CREDENTIALS {
-            self.granted.retain(|_, at| now - *at < AUTHORIZATION_TTL);
+            self.granted
+                .retain(|(.., at)| now - *at < AUTHORIZATION_TTL);
             if self.granted.len() >= MAX_AUTHORIZED_CREDENTIALS {
-                self.granted.pop_first();
+                self.granted.remove(0);
             }
         }
-        self.granted.insert((version, credential), now);
+        self.granted.push((version, credential, now));
+    }
+
+    /// Drops the grants that `meta` makes needless. Returns whether anything is left to remember.
+    pub(super) fn trim(&mut self, meta: Option<&Meta>) -> bool {
+        let public = meta.filter(|meta| meta.public).map(|meta| meta.version);
+        self.granted
+            .retain(|(version, credential, _)| credential.is_some() || Some(*version) != public);
+        self.granted.shrink_to_fit();
+        let Self {
+            owner,
+            granted,
+            users,
+            authorities,
+        } = self;
+        owner.is_some() || !granted.is_empty() || users.is_some() || !authorities.is_empty()
     }
 
     /// Revokes every authorization for the secrets in `credential`.
     pub(super) fn revoke(&mut self, credential: Credential) {
         let secrets = credential.without_choice();
         self.granted
-            .retain(|(_, granted), _| granted.without_choice() != secrets);
+            .retain(|(_, granted, _)| granted.without_choice() != secrets);
     }
 
     /// Whether the source gave `version` to `credential` within `age`.
@@ -67,8 +86,8 @@ impl Authorizations {
         age: Duration,
     ) -> bool {
         self.granted
-            .get(&(version, credential))
-            .is_some_and(|at| now - *at < age)
+            .iter()
+            .any(|one| (one.0, one.1) == (version, credential) && now - one.2 < age)
     }
 
     /// Records that the task was requested with credentials, which hides it from other users unless it is public.

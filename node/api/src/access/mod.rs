@@ -133,7 +133,8 @@ impl Applicant {
 #[derive(Default)]
 pub struct Access {
     callers: BTreeMap<CallerId, Applicant>,
-    tasks: BTreeMap<TaskId, Authorizations>,
+    /// A task without callers is listed only if there is something to remember.
+    tasks: BTreeMap<TaskId, Box<Authorizations>>,
     /// The shared tasks, and the credentials to which the source gives other content than those hold.
     private_tasks: BTreeSet<(TaskId, Credential)>,
     /// The tasks whose URL redirects to a host-local one.
@@ -166,6 +167,19 @@ impl Access {
         self.callers.remove(&caller);
     }
 
+    /// Frees what a task without callers does not need. `meta` is its version.
+    pub fn trim(&mut self, task: TaskId, meta: Option<&Meta>) {
+        let is_idle = self.callers_of(task).next().is_none();
+        if is_idle
+            && self
+                .tasks
+                .get_mut(&task)
+                .is_some_and(|known| !known.trim(meta))
+        {
+            self.tasks.remove(&task);
+        }
+    }
+
     /// Starts over with what the store knows of a task. Users are not stored, so only root sees a credentialed task
     /// until the source authorizes a caller.
     pub fn restore(&mut self, task: TaskId, is_credentialed: bool, authorities: &BTreeSet<String>) {
@@ -176,7 +190,8 @@ impl Access {
         for authority in authorities {
             known.add_authority(authority);
         }
-        self.tasks.insert(task, known);
+        self.tasks.insert(task, Box::new(known));
+        self.trim(task, None);
     }
 
     /// Withdraws all grants, because the task's version is obsolete.
@@ -348,7 +363,7 @@ impl Access {
             .tasks
             .get(&task)
             .into_iter()
-            .flat_map(Authorizations::authorities);
+            .flat_map(|known| known.authorities());
         proved.chain(named).cloned().collect()
     }
 }

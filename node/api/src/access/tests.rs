@@ -165,6 +165,25 @@ fn the_sources_answer_decides() {
 }
 
 #[test]
+fn an_idle_task_keeps_only_needed_authorizations() {
+    for (public, headers, is_kept) in [
+        (PUBLIC, ANONYMOUS, false),
+        (PUBLIC, BROWSER, true),
+        (PUBLIC, ALICE, true),
+        (PRIVATE, ANONYMOUS, true),
+        (PRIVATE, ALICE, true),
+    ] {
+        let mut scene = Scene::new(public);
+        scene.come(request(headers));
+        scene.answer(Answer::Same);
+        scene.access.leave(scene.last);
+        scene.access.trim(scene.last.task, Some(&scene.meta));
+        assert_eq!(!scene.access.tasks.is_empty(), is_kept, "{headers:?}");
+        assert_eq!(scene.come(request(headers)), Is::Granted, "{headers:?}");
+    }
+}
+
+#[test]
 fn a_change_fails_nobody_in_their_own_task() {
     for headers in [ANONYMOUS, ALICE] {
         let mut scene = Scene::new(PRIVATE);

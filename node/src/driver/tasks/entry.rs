@@ -12,8 +12,8 @@ use dfnode_tracker::{Digest, Meta};
 use tokio::sync::watch;
 use url::Url;
 
+use super::same_kind;
 use super::state::TaskState;
-use super::wanted::same_kind;
 
 /// One task.
 pub(super) struct Entry {

@@ -4,11 +4,11 @@ mod completion;
 mod entry;
 mod failures;
 mod files;
+mod packed;
 mod previous;
 mod removal;
 mod state;
 mod views;
-mod wanted;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::num::NonZeroU64;
@@ -16,10 +16,12 @@ use std::sync::Arc;
 
 use dfnode_api::access::CallerId;
 use dfnode_api::get::Fetch;
+pub(super) use dfnode_api::wanted::{part_of, same_kind, wanted};
 use dfnode_base::ambient::unix_millis;
 use dfnode_base::limits::{ByteRate, Limiter};
 use dfnode_gossip::Now;
 use dfnode_store::ReserveError;
+use dfnode_tracker::packed::PackedMap;
 use dfnode_tracker::{BlockIndex, Digest, LocalTracker, Meta, TaskId, Tracker as _, VersionId};
 use tokio::sync::watch;
 
@@ -27,7 +29,6 @@ use self::entry::{Entry, FileState};
 pub(super) use self::files::News;
 use self::files::ReservedFile;
 pub(super) use self::state::{Ready, TaskState};
-pub(super) use self::wanted::{part_of, same_kind, wanted};
 use super::context::Machines;
 
 type Context = super::context::Context<Report>;
@@ -56,15 +57,15 @@ pub(super) enum Report {
 /// Every task that this node holds or wants.
 pub(super) struct Tasks {
     context: Context,
-    entries: BTreeMap<TaskId, Entry>,
+    entries: PackedMap<Entry>,
     stopped: VecDeque<TaskId>,
 }
 
 impl Tasks {
-    pub(super) const fn new(context: Context) -> Self {
+    pub(super) fn new(context: Context) -> Self {
         Self {
+            entries: PackedMap::new(context.clone()),
             context,
-            entries: BTreeMap::new(),
             stopped: VecDeque::new(),
         }
     }
@@ -133,6 +134,7 @@ impl Tasks {
             let is_stored = self.context.store.progress(task).is_some();
             entry.in_use = None;
             entry.close_file();
+            machines.access.trim(task, entry.meta.as_ref());
             if !is_stored {
                 self.entries.remove(&task);
                 machines.access.forget(task);
@@ -143,8 +145,11 @@ impl Tasks {
     }
 
     fn entry(&mut self, task: TaskId) -> &mut Entry {
+        if self.entries.is_sweep_due(packed::PACK_PERIOD) {
+            self.pack();
+        }
         let new = || Entry::new(None, self.context.limits.task.rate());
-        self.entries.entry(task).or_insert_with(new)
+        self.entries.get_or_insert_with(task, new)
     }
 
     pub(super) fn len(&self) -> usize {
@@ -176,8 +181,8 @@ impl Tasks {
 
     /// Applies a changed default rate limit to all tasks.
     pub(super) fn adjust_limits(&self) {
-        for task in self.entries.keys() {
-            self.adjust_limit(*task);
+        for task in self.entries.open_keys() {
+            self.adjust_limit(task);
         }
     }
 

@@ -82,7 +82,7 @@ impl Tasks {
         let StoredTask {
             task,
             meta,
-            about,
+            mut about,
             mut have,
             batches,
             complete,
@@ -106,10 +106,14 @@ impl Tasks {
             entry.completion = Completion::Complete;
         }
         entry.last_used_unix_ms = used_at_ms;
+        if about.digest.is_none() {
+            // Only content that is named by its digest needs them.
+            about.authorities.clear();
+        }
         machines
             .access
             .restore(task, about.credentialed, &about.authorities);
-        self.entries.insert(task, entry);
+        *self.entry(task) = entry;
         let version = meta.version;
         machines.tracker.restore(now, task, meta, have, batches);
         restore_confirmation(

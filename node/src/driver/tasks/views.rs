@@ -4,15 +4,21 @@ use std::collections::BTreeSet;
 
 use dfnode_api::get::TaskView;
 use dfnode_api::principal::Principal;
+use dfnode_tracker::packed::Form;
 use dfnode_tracker::{TaskId, WaitReason};
 
 use super::Tasks;
 use super::files::storable;
 use crate::driver::context::Machines;
 
+/// Tasks are listed in pages, because a list of all would stall the loop and take much memory.
+const TASKS_PER_PAGE: usize = 256;
+
 impl Tasks {
-    pub(in crate::driver) fn ids(&self) -> Vec<TaskId> {
-        self.entries.keys().copied().collect()
+    /// The next page of tasks after `last`, in id order.
+    pub(in crate::driver) fn after(&self, last: Option<TaskId>) -> Vec<TaskId> {
+        let rest = self.entries.after(last);
+        rest.take(TASKS_PER_PAGE).map(|(task, _)| task).collect()
     }
 
     /// Lists up to `count` tasks that `who` may see: those in use first, then the most recently used.
@@ -23,10 +29,17 @@ impl Tasks {
         count: usize,
     ) -> Vec<TaskId> {
         let mut newest = BTreeSet::new();
-        for (task, entry) in &self.entries {
-            if who.may_see(machines.access.private_users(*task, entry.meta.as_ref())) {
-                let is_in_use = !entry.requests.is_empty();
-                newest.insert((is_in_use, entry.last_used_unix_ms, *task));
+        for (task, form) in self.entries.forms() {
+            let (is_public, is_in_use, used) = match form {
+                Form::Open(one) => (
+                    one.is_public(),
+                    !one.requests.is_empty(),
+                    one.last_used_unix_ms,
+                ),
+                Form::Packed(one) => (one.is_public, false, one.last_used_unix_ms),
+            };
+            if is_public || who.may_see(machines.access.private_users(task, None)) {
+                newest.insert((is_in_use, used, task));
                 if newest.len() > count {
                     newest.pop_first();
                 }
@@ -41,10 +54,8 @@ impl Tasks {
         task: TaskId,
         waiting_for: Option<WaitReason>,
     ) -> Option<TaskView> {
-        let entry = self.entries.get(&task)?;
-        let owners = machines.access.private_users(task, entry.meta.as_ref());
         let count = |number| u32::try_from(number).unwrap_or(u32::MAX);
-        Some(TaskView {
+        self.entries.peek(&task, |entry| TaskView {
             task,
             url: entry.url.as_ref().map(storable).unwrap_or_default(),
             version: entry.meta.as_ref().map(|meta| meta.version),
@@ -56,7 +67,10 @@ impl Tasks {
             readers: count(entry.requests.len()),
             peers: count(machines.tracker.neighbours(&task)),
             last_used_unix_ms: entry.last_used_unix_ms,
-            owners: owners.map(|owners| owners.iter().copied().collect()),
+            owners: machines
+                .access
+                .private_users(task, entry.meta.as_ref())
+                .map(|owners| owners.iter().copied().collect()),
         })
     }
 }

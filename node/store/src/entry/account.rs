@@ -50,6 +50,10 @@ impl Account {
         self.progress.subscribe()
     }
 
+    pub(super) fn is_watched(&self) -> bool {
+        self.progress.receiver_count() > 0
+    }
+
     /// Updates the progress and notifies readers if `change` returns `true`. Returns that result.
     pub(super) fn change(&self, change: impl FnOnce(&mut Progress) -> bool) -> bool {
         let should_notify = self.progress.send_if_modified(change);

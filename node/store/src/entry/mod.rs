@@ -9,6 +9,7 @@ mod begun;
 mod file;
 mod fresh;
 mod moved;
+mod packed;
 mod snapshot;
 mod verification;
 
@@ -27,6 +28,7 @@ pub(super) use self::account::Unwritten;
 #[cfg(test)]
 pub(super) use self::begun::MAX_BEGUN;
 pub(super) use self::file::read_range;
+pub(super) use self::packed::PackedEntry;
 pub(super) use self::snapshot::Snapshot;
 pub(super) use self::verification::{Digests, Stamp};
 

@@ -16,7 +16,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use dfnode_base::disk::read_resident;
 use dfnode_gossip::Now;
-use dfnode_tracker::{BlockDigest, BlockIndex, BlockSet, SignedBatch};
+use dfnode_tracker::{BlockDigest, BlockIndex, BlockSet, Holds, SignedBatch};
+use serde::{Deserialize, Serialize};
 use tracing::warn;
 
 use super::{BlockLocation, Entry};
@@ -53,7 +54,7 @@ impl Digests {
 }
 
 /// A file's change time, length and inode, used to detect external modification.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Stamp {
     changed: (i64, i64),
     length: u64,
@@ -97,7 +98,38 @@ pub(crate) struct Verification {
     digests: Option<Arc<Digests>>,
 }
 
+/// A [`Verification`] while no write is in progress.
+#[derive(Serialize, Deserialize)]
+pub(super) struct PackedVerification {
+    verified: Holds,
+    round: u64,
+    since_micros: Option<u64>,
+    stamp: Option<Stamp>,
+    touches: u64,
+}
+
 impl Verification {
+    pub(super) fn pack(&self, blocks: Option<u32>) -> PackedVerification {
+        PackedVerification {
+            verified: Holds::pack(&self.verified, blocks),
+            round: self.round,
+            since_micros: self.since.map(Now::as_micros),
+            stamp: self.stamp,
+            touches: self.touches,
+        }
+    }
+
+    pub(super) fn unpack(packed: &PackedVerification, blocks: Option<u32>) -> Self {
+        Self {
+            verified: packed.verified.unpack(blocks).unwrap_or_default(),
+            round: packed.round,
+            since: packed.since_micros.map(Now::from_micros),
+            stamp: packed.stamp,
+            touches: packed.touches,
+            ..Self::default()
+        }
+    }
+
     pub(crate) fn wrote(&mut self, block: BlockIndex) {
         self.verified.insert(block);
     }

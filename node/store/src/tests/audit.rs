@@ -27,7 +27,7 @@ pub(super) fn task_file(folder: &Path) -> PathBuf {
         .unwrap()
 }
 
-fn corrupt(folder: &Path, at: u64) {
+pub(super) fn corrupt(folder: &Path, at: u64) {
     OpenOptions::new()
         .write(true)
         .open(task_file(folder))

@@ -134,7 +134,7 @@ fn change(entry: &Entry, data: &Data) {
 proptest! {
     #[test]
     fn totals_follow_every_change(steps in steps()) {
-        let mut catalog = Catalog::new(QUOTA);
+        let mut catalog = Catalog::new(PathBuf::new(), QUOTA);
         for (number, step) in &steps {
             apply(&mut catalog, task(*number), step);
             catalog.assert_totals();

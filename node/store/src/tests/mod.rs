@@ -9,6 +9,7 @@ mod failing;
 mod lent;
 mod model;
 mod newer;
+mod packed;
 mod released;
 mod room;
 mod set_aside;

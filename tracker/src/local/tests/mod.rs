@@ -13,6 +13,7 @@ mod inventories;
 mod leases;
 mod losses;
 mod offers;
+mod packing;
 mod parts;
 mod pauses;
 mod rate_limits;

@@ -2,19 +2,17 @@
 
 use std::ops::Range;
 
-use dfnode_api::get::GetRequest;
 use dfnode_tracker::{Digest, Part};
 
+use crate::get::GetRequest;
+
 /// The range to fetch for a request. Checking a digest requires the whole file.
-pub(in crate::driver) fn part_of(request: &GetRequest) -> Option<Part> {
+pub fn part_of(request: &GetRequest) -> Option<Part> {
     request.range.filter(|_| request.digest.is_none())
 }
 
 /// The bytes of the file that a caller asked for.
-pub(in crate::driver) fn wanted(
-    range: Option<(u64, Option<u64>)>,
-    length: Option<u64>,
-) -> Range<u64> {
+pub fn wanted(range: Option<(u64, Option<u64>)>, length: Option<u64>) -> Range<u64> {
     let end = length.unwrap_or(u64::MAX);
     let (first, last) = range.unwrap_or((0, None));
     let stop = last.map_or(end, |last| last.saturating_add(1).min(end));
@@ -22,7 +20,7 @@ pub(in crate::driver) fn wanted(
 }
 
 /// Whether two digests are made by the same algorithm.
-pub(in crate::driver) const fn same_kind(one: &Digest, two: &Digest) -> bool {
+pub const fn same_kind(one: &Digest, two: &Digest) -> bool {
     matches!(
         (one, two),
         (Digest::Sha256(_), Digest::Sha256(_))

@@ -1,0 +1,64 @@
+//! The packed form of a complete task without callers. Its version and URL are left to the store.
+
+use dfnode_tracker::packed::Pack;
+use dfnode_tracker::{Digest, TaskId};
+use serde::{Deserialize, Serialize};
+
+use super::entry::{Completion, Entry, FileState};
+use super::{Context, Tasks};
+
+/// Idle entries are packed whenever this many were opened.
+pub(super) const PACK_PERIOD: usize = 256;
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct PackedEntry {
+    pub(super) last_used_unix_ms: u64,
+    pub(super) is_public: bool,
+    is_previous: bool,
+    named: Option<Digest>,
+    digests: Vec<Digest>,
+    compression_saved: u64,
+}
+
+impl Tasks {
+    /// Packs the entries that have been idle since the last call.
+    pub(in crate::driver) fn pack(&mut self) {
+        self.entries.sweep(|task, entry| {
+            let is_idle = entry.requests.is_empty()
+                && (entry.file, entry.completion) == (FileState::Absent, Completion::Complete)
+                && entry.in_use.is_none()
+                && entry.disputed.is_none()
+                && entry.state.receiver_count() == 0
+                && self.context.store.summary(task).map(|stored| stored.meta) == entry.meta;
+            is_idle.then(|| PackedEntry {
+                last_used_unix_ms: entry.last_used_unix_ms,
+                is_public: entry.is_public(),
+                is_previous: entry.is_previous,
+                named: entry.named.clone(),
+                digests: entry.state.borrow().digests.clone(),
+                compression_saved: entry.compression_saved,
+            })
+        });
+    }
+}
+
+impl Pack for Entry {
+    type Packed = PackedEntry;
+    type Shared = Context;
+
+    fn unpack(task: TaskId, packed: PackedEntry, context: &Context) -> Self {
+        let mut entry = Self::new(None, context.limits.task.rate());
+        // The store may have evicted the task, and its event is then on the way.
+        if let Some(stored) = context.store.summary(task) {
+            entry.url = stored.about.url.and_then(|url| url.parse().ok());
+            (entry.meta, entry.completion) = (Some(stored.meta), Completion::Complete);
+            entry
+                .state
+                .send_modify(|state| state.digests = packed.digests);
+        }
+        (entry.is_previous, entry.named) = (packed.is_previous, packed.named);
+        entry.last_used_unix_ms = packed.last_used_unix_ms;
+        entry.compression_saved = packed.compression_saved;
+        entry
+    }
+}

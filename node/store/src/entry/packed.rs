@@ -1,0 +1,107 @@
+//! The packed form of a whole file that nothing is using.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use dfnode_tracker::TaskId;
+use serde::{Deserialize, Serialize};
+
+use super::verification::PackedVerification;
+use super::{Entry, Opening, Stage, State, Unwritten, Verification};
+use crate::record::{Record as _, TaskRecord};
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct PackedEntry {
+    /// The body of its [`TaskRecord`].
+    record: Vec<u8>,
+    is_part: bool,
+    epoch: u32,
+    first_batch: u64,
+    digests: u32,
+    verification: PackedVerification,
+}
+
+impl Entry {
+    /// Returns the packed form if the file is whole, closed and in the index, and nobody watches it.
+    pub(crate) fn pack(&self) -> Option<PackedEntry> {
+        let state = self.lock();
+        // Every field is named, because one that is neither packed nor required to be empty would be lost.
+        let State {
+            meta,
+            about,
+            complete,
+            stage: Stage::Ready,
+            file: None,
+            pending,
+            writing,
+            begun,
+            batches,
+            first_batch,
+            digests,
+            unsynced: false,
+            verification,
+            fresh: None,
+        } = &*state
+        else {
+            return None;
+        };
+        let progress = self.progress.borrow().clone();
+        let is_idle = pending.is_empty()
+            && writing.is_empty()
+            && begun.is_empty()
+            && batches.is_empty()
+            && progress.is_whole()
+            && progress.failure.is_none()
+            && self.charge() == progress.written_bytes()
+            && !self.progress.is_watched()
+            && *self.opened.borrow() == Opening::Ready;
+        let record = is_idle.then(|| TaskRecord {
+            generation: self.generation,
+            used_at_ms: self.used_at_ms(),
+            complete: *complete,
+            meta: meta.clone(),
+            about: about.clone(),
+        })?;
+        let record = record.body();
+        // The index's format refuses a layout that no release makes, but a peer may have sent one.
+        TaskRecord::from_body(TaskRecord::VERSION, &record).ok()?;
+        Some(PackedEntry {
+            record,
+            is_part: self.is_part(),
+            epoch: progress.epoch,
+            first_batch: *first_batch,
+            digests: *digests,
+            verification: verification.pack(meta.layout.blocks()),
+        })
+    }
+
+    /// The inverse of [`Self::pack`]. `path_of` gives the file of a generation.
+    pub(crate) fn unpack(
+        task: TaskId,
+        packed: &PackedEntry,
+        path_of: impl FnOnce(u64) -> PathBuf,
+        unwritten: Arc<Unwritten>,
+    ) -> Self {
+        let record = TaskRecord::from_body(TaskRecord::VERSION, &packed.record);
+        let record = record.expect("this process encoded the record");
+        let blocks = record.meta.layout.blocks();
+        let place = (record.generation, path_of(record.generation));
+        let entry = Self::new(task, &record.meta, record.about, place, unwritten);
+        entry.opened.send_replace(Opening::Ready);
+        entry.progress.change(|progress| {
+            progress.written.insert_run(0..blocks.unwrap_or(0));
+            progress.epoch = packed.epoch;
+            false
+        });
+        entry.set_charge(entry.written_bytes());
+        entry.set_used_at_ms(record.used_at_ms);
+        entry.set_part(packed.is_part);
+        {
+            let mut state = entry.lock();
+            (state.complete, state.stage, state.fresh) = (record.complete, Stage::Ready, None);
+            (state.first_batch, state.digests) = (packed.first_batch, packed.digests);
+            state.verification = Verification::unpack(&packed.verification, blocks);
+        }
+        entry
+    }
+}

@@ -1,0 +1,318 @@
+//! A map by task that keeps idle values *packed*: encoded in one small allocation.
+//!
+//! A node may cache a hundred thousand files and use only a few. Any access to a packed value *opens* it again, so only
+//! code that scans all values has to know the difference. The encoding never leaves the process.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::ops::Bound;
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::ids::TaskId;
+use crate::wire::{decode_body, encode_body};
+
+/// A value with a longer encoding stays open. This is far below the limit of the decoder.
+const MAX_PACKED_BYTES: usize = 256 * 1024;
+
+/// A value that has a compact form while it is idle.
+pub trait Pack {
+    /// The compact form.
+    type Packed: Serialize + DeserializeOwned;
+    /// What all values of a map share.
+    type Shared;
+
+    /// Rebuilds the value. This must have no side effect, because the result may be dropped at once.
+    fn unpack(task: TaskId, packed: Self::Packed, shared: &Self::Shared) -> Self;
+}
+
+/// A value as the map holds it.
+pub enum Form<'a, V: Pack> {
+    /// It is open.
+    Open(&'a V),
+    /// It is packed.
+    Packed(V::Packed),
+}
+
+/// A map whose owner packs idle values with [`PackedMap::sweep`].
+pub struct PackedMap<V: Pack> {
+    slots: BTreeMap<TaskId, Slot<V>>,
+    /// The keys of the open values. The lock lets [`PackedMap::get`] open one through a shared reference.
+    open: Mutex<BTreeSet<TaskId>>,
+    /// The number of values that the last sweep left open.
+    left_open: usize,
+    shared: V::Shared,
+}
+
+struct Slot<V> {
+    open: OnceLock<Box<Open<V>>>,
+    /// Valid only while `open` is empty.
+    packed: Box<[u8]>,
+}
+
+struct Open<V> {
+    value: V,
+    /// Whether the value was changed since the last sweep.
+    is_changed: bool,
+}
+
+impl<V> Open<V> {
+    const fn new(value: V) -> Self {
+        Self {
+            value,
+            is_changed: false,
+        }
+    }
+}
+
+impl<V: Pack> Slot<V> {
+    fn value(&self) -> Option<&V> {
+        self.open.get().map(|open| &open.value)
+    }
+
+    fn decode(&self) -> V::Packed {
+        decode_body(&self.packed).expect("this process encoded the value")
+    }
+}
+
+impl<V: Pack> PackedMap<V> {
+    /// Creates an empty map.
+    pub const fn new(shared: V::Shared) -> Self {
+        Self {
+            slots: BTreeMap::new(),
+            open: Mutex::new(BTreeSet::new()),
+            left_open: 0,
+            shared,
+        }
+    }
+
+    fn open_set(&self) -> MutexGuard<'_, BTreeSet<TaskId>> {
+        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The number of values.
+    pub fn len(&self) -> usize {
+        self.slots.len()
+    }
+
+    /// Whether there is no value.
+    pub fn is_empty(&self) -> bool {
+        self.slots.is_empty()
+    }
+
+    /// Whether the task has a value.
+    pub fn contains_key(&self, task: &TaskId) -> bool {
+        self.slots.contains_key(task)
+    }
+
+    /// Opens a value.
+    pub fn get(&self, task: &TaskId) -> Option<&V> {
+        let slot = self.slots.get(task)?;
+        let open = slot.open.get_or_init(|| {
+            self.open_set().insert(*task);
+            Box::new(Open::new(V::unpack(*task, slot.decode(), &self.shared)))
+        });
+        Some(&open.value)
+    }
+
+    /// Opens a value, and protects it from the next sweep.
+    pub fn get_mut(&mut self, task: &TaskId) -> Option<&mut V> {
+        let slot = self.slots.get_mut(task)?;
+        if slot.open.get().is_none() {
+            let value = V::unpack(*task, slot.decode(), &self.shared);
+            slot.open = Box::new(Open::new(value)).into();
+            slot.packed = Box::default();
+            let open = self.open.get_mut();
+            open.unwrap_or_else(PoisonError::into_inner).insert(*task);
+        }
+        let open = slot.open.get_mut()?;
+        open.is_changed = true;
+        Some(&mut open.value)
+    }
+
+    /// Like [`Self::get_mut`], but inserts a missing value.
+    pub fn get_or_insert_with(&mut self, task: TaskId, new: impl FnOnce() -> V) -> &mut V {
+        if !self.contains_key(&task) {
+            self.insert(task, new());
+        }
+        self.get_mut(&task).expect("the task has a value")
+    }
+
+    /// A value, unless it is packed.
+    pub fn get_open(&self, task: &TaskId) -> Option<&V> {
+        self.slots.get(task)?.value()
+    }
+
+    /// Looks at a value without opening it. `look` must not change it, because it may get a copy.
+    pub fn peek<T>(&self, task: &TaskId, look: impl FnOnce(&V) -> T) -> Option<T> {
+        let slot = self.slots.get(task)?;
+        Some(match slot.value() {
+            Some(value) => look(value),
+            None => look(&V::unpack(*task, slot.decode(), &self.shared)),
+        })
+    }
+
+    /// Inserts or replaces a value.
+    pub fn insert(&mut self, task: TaskId, value: V) {
+        let slot = Slot {
+            open: Box::new(Open::new(value)).into(),
+            packed: Box::default(),
+        };
+        self.slots.insert(task, slot);
+        self.open_set().insert(task);
+    }
+
+    /// Removes a value.
+    pub fn remove(&mut self, task: &TaskId) -> Option<V> {
+        let mut slot = self.slots.remove(task)?;
+        self.open_set().remove(task);
+        Some(match slot.open.take() {
+            Some(open) => open.value,
+            None => V::unpack(*task, slot.decode(), &self.shared),
+        })
+    }
+
+    /// The tasks after `last` in id order, each with its value if that is open.
+    pub fn after(&self, last: Option<TaskId>) -> impl Iterator<Item = (TaskId, Option<&V>)> {
+        let start = last.map_or(Bound::Unbounded, Bound::Excluded);
+        let rest = self.slots.range((start, Bound::Unbounded));
+        rest.map(|(task, slot)| (*task, slot.value()))
+    }
+
+    /// All values in id order. This is much cheaper than a [`Self::peek`] at each.
+    pub fn forms(&self) -> impl Iterator<Item = (TaskId, Form<'_, V>)> {
+        self.slots.iter().map(|(task, slot)| {
+            let packed = || Form::Packed(slot.decode());
+            (*task, slot.value().map_or_else(packed, Form::Open))
+        })
+    }
+
+    /// The tasks whose values are open, in id order.
+    pub fn open_keys(&self) -> Vec<TaskId> {
+        self.open_set().iter().copied().collect()
+    }
+
+    /// The length of a value's encoding, if it is packed.
+    pub fn packed_bytes(&self, task: &TaskId) -> Option<usize> {
+        let slot = self.slots.get(task)?;
+        slot.value().is_none().then_some(slot.packed.len())
+    }
+
+    /// Whether `period` more values are open than after the last sweep. If many stay open, the period grows, which
+    /// keeps the cost of sweeps constant per opened value.
+    pub fn is_sweep_due(&mut self, period: usize) -> bool {
+        let open = self.open.get_mut();
+        let open = open.unwrap_or_else(PoisonError::into_inner).len();
+        self.left_open = self.left_open.min(open);
+        open - self.left_open >= period.max(self.left_open / 4)
+    }
+
+    /// Offers `pack` each open value that was not changed since the last sweep. It returns `None` for a value in use.
+    pub fn sweep(&mut self, mut pack: impl FnMut(TaskId, &mut V) -> Option<V::Packed>) {
+        let keys = self.open.get_mut().unwrap_or_else(PoisonError::into_inner);
+        keys.retain(|task| {
+            let Some(slot) = self.slots.get_mut(task) else {
+                return false;
+            };
+            let Some(open) = slot.open.get_mut() else {
+                return false;
+            };
+            if std::mem::take(&mut open.is_changed) {
+                return true;
+            }
+            let bytes = pack(*task, &mut open.value).map(|packed| encode_body(&packed));
+            let Some(bytes) = bytes.filter(|bytes| bytes.len() <= MAX_PACKED_BYTES) else {
+                return true;
+            };
+            // A copy fits a hole in the heap, whereas shrinking the vector would leave one.
+            (slot.open, slot.packed) = (OnceLock::new(), bytes.as_slice().into());
+            false
+        });
+        self.left_open = keys.len();
+    }
+}
+
+impl<V: Pack<Shared = ()>> Default for PackedMap<V> {
+    fn default() -> Self {
+        Self::new(())
+    }
+}
+
+impl<V: Pack> fmt::Debug for PackedMap<V> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("PackedMap")
+            .field("len", &self.len())
+            .finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use proptest::prelude::*;
+
+    use super::*;
+
+    /// Can be changed through a shared reference, as the store's entries can.
+    struct Number(Cell<u32>);
+
+    impl Pack for Number {
+        type Packed = u32;
+        type Shared = ();
+
+        fn unpack(_: TaskId, packed: u32, (): &()) -> Self {
+            Self(packed.into())
+        }
+    }
+
+    fn task(number: u8) -> TaskId {
+        TaskId::from_bytes([number; 32])
+    }
+
+    /// Odd numbers stand for values in use.
+    fn sweep(map: &mut PackedMap<Number>) {
+        map.sweep(|_, number| Some(number.0.get()).filter(|number| number % 2 == 0));
+    }
+
+    proptest! {
+        #[test]
+        fn a_packed_map_matches_a_plain_one(steps in proptest::collection::vec((0_u8..6, 0_u8..5, any::<u32>()), 0..80)) {
+            let (mut map, mut model) = (PackedMap::<Number>::default(), BTreeMap::new());
+            for (step, key, new) in steps {
+                let key = task(key);
+                let replace = |number: &Number| number.0.replace(new);
+                let mut expected = || model.get_mut(&key).map(|old| std::mem::replace(old, new));
+                match step {
+                    0 => prop_assert_eq!(map.get(&key).map(replace), expected()),
+                    1 => prop_assert_eq!(map.get_mut(&key).map(|number| replace(number)), expected()),
+                    2 => prop_assert_eq!(map.remove(&key).map(|number| number.0.get()), model.remove(&key)),
+                    3 => {
+                        map.insert(key, Number(new.into()));
+                        model.insert(key, new);
+                    }
+                    _ => sweep(&mut map),
+                }
+                let peek = |(key, _)| Some((key, map.peek(&key, |number| number.0.get())?));
+                prop_assert_eq!(&map.after(None).filter_map(peek).collect::<BTreeMap<_, _>>(), &model);
+            }
+            sweep(&mut map);
+            sweep(&mut map);
+            model.retain(|_, number| *number % 2 == 1);
+            prop_assert_eq!(map.open_keys(), model.into_keys().collect::<Vec<_>>());
+        }
+    }
+
+    #[test]
+    fn a_changed_value_outlasts_one_sweep() {
+        let mut map = PackedMap::default();
+        map.get_or_insert_with(task(1), || Number(2.into()));
+        assert!(map.is_sweep_due(1));
+        sweep(&mut map);
+        assert!(map.get_open(&task(1)).is_some() && !map.is_sweep_due(1));
+        sweep(&mut map);
+        assert_eq!(map.packed_bytes(&task(1)), Some(1));
+    }
+}

@@ -1,0 +1,101 @@
+//! The packed form of a task at rest: what a restart would restore, and what the node knows of the source.
+
+use dfnode_gossip::{Now, PeerId};
+use serde::{Deserialize, Serialize};
+
+use super::Task;
+use crate::blocks::BlockSet;
+use crate::context::Context;
+use crate::ids::{BlockDigest, BlockIndex, TaskId, VersionId};
+use crate::message::SignedBatch;
+use crate::meta::Meta;
+use crate::packed::Pack;
+use crate::rate_limit::RateLimit;
+use crate::version_rule::{Evidence, Knowledge, Moment, Reply};
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct PackedTask {
+    meta: Meta,
+    /// Each batch's signer, first block, digests and signature.
+    batches: Vec<(PeerId, BlockIndex, Vec<BlockDigest>, Vec<u8>)>,
+    /// The knowledge without its newest evidence, which follows.
+    knowledge: Knowledge,
+    newest: Option<(Version, Moment, Moment, Option<Reply>)>,
+    authorized: Option<Version>,
+    outdated: Option<Version>,
+    announced: Option<Version>,
+    announces: bool,
+    limit: Option<RateLimit>,
+    last_gain_micros: u64,
+}
+
+/// A version id, which takes one byte if it is the task's own.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+struct Version(Option<VersionId>);
+
+impl Task {
+    /// Ends the session of a task that nobody here or among its neighbours uses, and returns its packed form.
+    pub(crate) fn pack(&mut self, cx: &mut Context<'_>) -> Option<PackedTask> {
+        let is_unused = self.is_at_rest()
+            && self.poll_timeout().is_none()
+            && self.session.is_unused()
+            && self.dispute.is_untouched()
+            && !self.alone_emitted;
+        let meta = self.session.meta.as_ref().filter(|_| is_unused)?.clone();
+        let batches = self.session.ledger.replayable(meta.version)?.iter();
+        let batches = batches.cloned();
+        let batches = batches.map(|one| (one.signer, one.first, one.digests, one.signature));
+        let own = meta.version;
+        let short = |version| Version((version != own).then_some(version));
+        let newest = self.knowledge.newest();
+        let packed = PackedTask {
+            meta,
+            batches: batches.collect(),
+            knowledge: self.knowledge.with_newest(None),
+            newest: newest.map(|one| (short(one.version), one.earliest, one.latest, one.reply)),
+            authorized: self.authorized_version.map(short),
+            outdated: self.outdated.map(short),
+            announced: self.announced.map(short),
+            announces: self.announces,
+            limit: self.session.limit,
+            last_gain_micros: self.session.last_gain.as_micros(),
+        };
+        self.leave_session(cx);
+        Some(packed)
+    }
+}
+
+impl Pack for Task {
+    type Packed = PackedTask;
+    type Shared = ();
+
+    fn unpack(id: TaskId, packed: PackedTask, (): &()) -> Self {
+        let version = packed.meta.version;
+        let long = |short: Version| short.0.unwrap_or(version);
+        let mut task = Self::new(id, Now::from_micros(packed.last_gain_micros));
+        for (signer, first, digests, signature) in packed.batches {
+            task.session.enter_own(SignedBatch {
+                version,
+                signer,
+                first,
+                digests,
+                signature,
+            });
+        }
+        task.session.have = BlockSet::all(packed.meta.layout.blocks().unwrap_or(0));
+        task.session.meta = Some(packed.meta);
+        task.session.limit = packed.limit;
+        let evidence = |(version, earliest, latest, reply)| Evidence {
+            version: long(version),
+            earliest,
+            latest,
+            reply,
+        };
+        task.knowledge = packed.knowledge.with_newest(packed.newest.map(evidence));
+        task.authorized_version = packed.authorized.map(long);
+        task.outdated = packed.outdated.map(long);
+        task.announced = packed.announced.map(long);
+        task.announces = packed.announces;
+        task
+    }
+}
