@@ -253,6 +253,7 @@ impl Node {
         // A panic in the loop has already been reported. Clean up regardless.
         let _ = (&mut self.looping).await;
         self.end().await;
+        self.store.recall_drafts().await;
         self.store.flush().await;
         info!("node stopped");
     }

@@ -84,6 +84,8 @@ settings! { |config|
     store, set_store: StoreConfig = config.store.clone();
     /// Whether the cache also shrinks when other programs leave less than its floor free. Default: no.
     shrinks_to_floor, set_shrinks_to_floor: bool = false;
+    /// Whether a daemon writes large files straight into outputs, and keeps no copy of its own. Default: no.
+    writes_outputs, set_writes_outputs: bool = false;
     /// The members to join. Removing one does not part the node from its cluster.
     join, set_join: Vec<JoinTarget> = config.join.clone();
     /// A file of members to join.

@@ -27,6 +27,16 @@ pub struct Options {
     pub env: Vec<(String, String)>,
 }
 
+impl Options {
+    /// Nodes that write even large files into their caches, where the blocks outlive a killed node.
+    pub fn own_copies() -> Self {
+        Self {
+            run: vec!["--no-hard-links".to_owned()],
+            ..Self::default()
+        }
+    }
+}
+
 /// A daemon on each host of a lab. All share one key and join the first. In a lab with zones, each gets its `--zone`.
 pub struct Cluster<'lab> {
     nodes: Vec<Node<'lab>>,

@@ -155,7 +155,7 @@ pub(crate) struct NodeArgs {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) cache_ttl: Option<Span>,
 
-    /// Has no effect: outputs are never hard links to the cache
+    /// Keep a copy of every file in the cache, instead of reading large ones from their outputs
     #[arg(long, env = "DFNODE_NO_HARD_LINKS", bool_flag())]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) no_hard_links: Option<bool>,
@@ -336,6 +336,7 @@ impl NodeArgs {
     pub(crate) fn live(&self, config: &Config) -> Settings {
         let mut settings = Settings::of(config);
         settings.set_compresses(self.no_compression != Some(true));
+        settings.set_writes_outputs(self.no_hard_links != Some(true));
         settings.set_shrinks_to_floor(self.keep_free.is_some());
         settings.set_outage_pulls(self.outage_pulls.unwrap_or_default());
         settings

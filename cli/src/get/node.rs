@@ -234,6 +234,14 @@ impl ActiveDownload {
         }
     }
 
+    /// The connection, unless the node is in this process.
+    pub(super) const fn remote(&mut self) -> Option<&mut RemoteDownload> {
+        match self {
+            Self::Daemon(download) => Some(download),
+            Self::Embedded(_) => None,
+        }
+    }
+
     /// Waits for the next event. Must not be called after an error.
     pub(super) async fn next(&mut self) -> Result<GetEvent, DownloadError> {
         match self {

@@ -11,7 +11,7 @@ mod replaced;
 mod stream;
 mod symlinks;
 
-use std::fs;
+use std::fs::{self, File};
 use std::io;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
@@ -136,6 +136,14 @@ impl Output {
         outcome.map_err(|source| self.failed(source))
     }
 
+    /// The draft, if the output is a regular file.
+    pub(super) const fn draft(&mut self) -> Option<&mut Draft> {
+        match &mut self.sink {
+            Sink::File(draft) => draft.as_mut(),
+            Sink::Stream(_) => None,
+        }
+    }
+
     /// Whether writing up to byte `end` should run on a blocking thread.
     pub(super) fn is_slow(&self, end: u64) -> bool {
         match &self.sink {
@@ -169,16 +177,16 @@ impl Output {
         }
     }
 
-    /// Completes the output once the node has every byte.
-    pub(super) fn finish(&mut self, summary: &GetSummary) -> Result<(), OutputError> {
+    /// Completes the output once the node has every byte. Returns it if the node waits for it.
+    pub(super) fn finish(&mut self, summary: &GetSummary) -> Result<Option<File>, OutputError> {
         let outcome = match &mut self.sink {
             Sink::File(draft) => draft
                 .take()
-                .map_or(Ok(()), |draft| draft.finish(summary.bytes, &self.stop))
+                .map_or(Ok(None), |draft| draft.finish(summary.bytes, &self.stop))
                 .map_err(StreamError::Io),
-            Sink::Stream(stream) => {
-                stream.finish(self.part.0.saturating_add(summary.bytes), &self.stop)
-            }
+            Sink::Stream(stream) => stream
+                .finish(self.part.0.saturating_add(summary.bytes), &self.stop)
+                .map(|()| None),
         };
         outcome.map_err(|error| self.ended(error))
     }

@@ -1,5 +1,6 @@
 //! Runs one download to completion, switching nodes if one is lost.
 
+use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
@@ -8,7 +9,7 @@ use std::time::Duration;
 use anyhow::anyhow;
 use dfnode_gossip::Now;
 use dfnode_node::ambient::Clock;
-use dfnode_node::control::{ClientError, FrameError};
+use dfnode_node::control::{ClientError, FrameError, RemoteDownload};
 use dfnode_node::disk::is_full;
 use dfnode_node::get::{CacheFile, Fetch, GetError, GetEvent, GetProgress, GetSummary};
 use tokio::task::spawn_blocking;
@@ -214,12 +215,19 @@ impl Session {
                 () = self.stop.cancelled() => return Err(Attempt::Failed(interrupted())),
                 event = next_event(&mut download, &self.request.url, &self.progress) => event,
             };
+            if let Some(placed) = download.remote().and_then(RemoteDownload::take_placed)
+                && let Some(draft) = self.output.as_mut().and_then(Output::draft)
+            {
+                draft.set_placed(placed);
+            }
             match event {
                 Ok(GetEvent::Done(summary)) => {
                     self.verify(file, summary.bytes)
                         .await
                         .map_err(Attempt::Failed)?;
-                    self.done(summary).await?;
+                    if let Some((output, node)) = self.done(summary).await?.zip(download.remote()) {
+                        node.send_output(&output).await;
+                    }
                     if let Some(checksum) = self.own_checksum().map(ToString::to_string) {
                         self.report.verified(checksum);
                     }
@@ -238,6 +246,14 @@ impl Session {
                     self.note_cluster().await;
                     self.check_range(started.length).map_err(Attempt::Failed)?;
                     self.write(0, move |output| output.start(&started)).await?;
+                    // This process computes its own checksum from the cache file.
+                    if let Some(node) = download
+                        .remote()
+                        .filter(|node| node.wants_output() && file.is_none())
+                        && let Some(draft) = self.output.as_mut().and_then(|it| it.draft()?.offer())
+                    {
+                        node.send_output(draft).await;
+                    }
                 }
                 Ok(GetEvent::Restarted) => {
                     self.progress.show(&GetProgress::default());
@@ -294,13 +310,16 @@ impl Session {
             .await
     }
 
-    async fn done(&mut self, summary: GetSummary) -> Result<(), Attempt> {
+    async fn done(&mut self, summary: GetSummary) -> Result<Option<File>, Attempt> {
         // `u64::MAX` selects a blocking thread, because finishing may sync the file.
         self.write(u64::MAX, move |output| {
-            output.finish(&summary).map(|()| summary)
+            output.finish(&summary).map(|file| (summary, file))
         })
         .await
-        .map(|summary| self.report.summary(&summary))
+        .map(|(summary, file)| {
+            self.report.summary(&summary);
+            file
+        })
     }
 
     /// Runs a write up to byte `end`. Slow writes use a blocking thread, so that Ctrl-C is still handled.

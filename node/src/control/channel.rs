@@ -5,6 +5,7 @@ use std::io::{self, IoSlice, IoSliceMut};
 use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
+use dfnode_store::outside::Descriptor;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::net::{
     RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
@@ -50,6 +51,9 @@ pub(super) struct Channel {
     buffer: Vec<u8>,
     files: VecDeque<OwnedFd>,
     takes_files: bool,
+    /// Whether to accept one file from a caller, as `offered`.
+    pub(super) expects_file: bool,
+    pub(super) offered: Option<Descriptor>,
 }
 
 impl Channel {
@@ -60,17 +64,16 @@ impl Channel {
             buffer: Vec::new(),
             files: VecDeque::new(),
             takes_files: false,
+            expects_file: false,
+            offered: None,
         }
     }
 
     /// Creates a channel that keeps received file descriptors for [`Self::take_file`].
     pub(super) const fn taking_files(stream: UnixStream) -> Self {
-        Self {
-            stream,
-            buffer: Vec::new(),
-            files: VecDeque::new(),
-            takes_files: true,
-        }
+        let mut channel = Self::new(stream);
+        channel.takes_files = true;
+        channel
     }
 
     /// The body of the next frame; `None` if the other side hung up between frames.
@@ -140,16 +143,21 @@ impl Channel {
             buffer,
             files,
             takes_files,
+            expects_file,
+            offered,
         } = self;
         let taken = stream
             .async_io(Interest::READABLE, || {
-                if *takes_files {
+                if *takes_files || *expects_file && Descriptor::is_welcome() {
                     receive_with_files(stream.as_fd(), buffer, files)
                 } else {
                     receive(stream.as_fd(), buffer)
                 }
             })
             .await?;
+        while !*takes_files && let Some(file) = files.pop_front() {
+            (*expects_file, *offered) = (false, Some(file.into()));
+        }
         Ok(taken)
     }
 }

@@ -2,6 +2,8 @@
 
 use std::fs::File;
 use std::io;
+use std::ops::Range;
+use std::os::fd::AsFd as _;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -95,6 +97,8 @@ pub struct RemoteDownload {
     /// The number of events acknowledged, or `None` if the node did not ask for acknowledgements.
     acknowledged: Option<u64>,
     wait_reason: WaitReasonCell,
+    wants_output: bool,
+    placed: Option<Vec<Range<u64>>>,
 }
 
 impl Client {
@@ -261,6 +265,8 @@ impl Client {
             events: 0,
             acknowledged: None,
             wait_reason: WaitReasonCell::default(),
+            wants_output: false,
+            placed: None,
         })
     }
 
@@ -313,6 +319,33 @@ impl RemoteDownload {
     #[expect(clippy::unused_async, reason = "keeps the public signature stable")]
     pub async fn confirm_link(&mut self) {}
 
+    /// Whether the last `Started` has asked for the caller's draft, which the node would write by itself.
+    #[doc(hidden)]
+    pub const fn wants_output(&self) -> bool {
+        self.wants_output
+    }
+
+    /// Sends the draft. Then nothing may be copied before [`Self::take_placed`] has answered or the download is done.
+    /// After `Done`, sends the finished output. A broken connection shows in the next event.
+    #[doc(hidden)]
+    pub async fn send_output(&mut self, file: &File) {
+        let (frame, channel) = (
+            encode(&Request::Output, MAX_HANDLED_BYTES),
+            &mut self.client.channel,
+        );
+        let frame = frame.unwrap_or_default();
+        let _ = timeout(RESPONSE_TIMEOUT, channel.write(&frame, Some(file.as_fd()))).await;
+        if self.ended {
+            let _ = read_reply(channel).await;
+        }
+    }
+
+    /// The ranges that the node has written into the draft. Ask after every event.
+    #[doc(hidden)]
+    pub const fn take_placed(&mut self) -> Option<Vec<Range<u64>>> {
+        self.placed.take()
+    }
+
     /// Acknowledges all events received so far.
     async fn acknowledge(&mut self) {
         if self.acknowledged.is_none_or(|told| told == self.events) {
@@ -353,7 +386,7 @@ impl RemoteDownload {
             let Reply::Download(event) = reply else {
                 return Err(RemoteError::Lost(unexpected(reply)));
             };
-            if !self.note_wait(&event) {
+            if !matches!(event, DownloadEvent::Placed(_)) && !self.note_wait(&event) {
                 self.events += 1;
             }
             return match event {
@@ -363,7 +396,9 @@ impl RemoteDownload {
                     version,
                     length,
                     wants_handled,
+                    wants_output,
                 } => {
+                    (self.wants_output, self.placed) = (wants_output, None);
                     if wants_handled {
                         self.acknowledged.get_or_insert(0);
                     }
@@ -377,6 +412,10 @@ impl RemoteDownload {
                         length,
                         file,
                     }))
+                }
+                DownloadEvent::Placed(placed) => {
+                    self.placed = Some(placed);
+                    continue;
                 }
                 DownloadEvent::Progress(progress) => Ok(GetEvent::Progress(progress)),
                 DownloadEvent::Restarted => Ok(GetEvent::Restarted),

@@ -227,8 +227,8 @@ impl Connection {
             }
             Request::Shutdown => self.shutdown(service).await,
             Request::Call(call) => self.call(service, call).await,
-            // A late acknowledgement for a download that has ended.
-            Request::Handled(_) => Ok(()),
+            // A late message about a download that has ended.
+            Request::Handled(_) | Request::Output => Ok(()),
         }
     }
 

@@ -2,6 +2,8 @@
 //!
 //! A frame is one byte of version, four bytes of length (little endian) and that many bytes of JSON.
 
+use std::ops::Range;
+
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -27,7 +29,7 @@ pub(super) const MAX_REQUEST_BYTES: usize = 2 * 1024 * 1024;
 /// The response size limit, large enough to list half a million tasks.
 pub(super) const MAX_REPLY_BYTES: usize = 256 * 1024 * 1024;
 
-/// The longest frame that a caller may send during its download: a [`Request::Handled`].
+/// The longest frame that a caller may send during its download.
 pub(super) const MAX_HANDLED_BYTES: usize = 64;
 
 /// How every release begins its refusal of a request that it does not know.
@@ -61,6 +63,9 @@ pub(super) enum Request {
     /// Acknowledges this many events of the current download, and gets no response. Callers send it only if
     /// [`DownloadEvent::Started`] asked for it, because an older node treats it as a disconnect.
     Handled(u64),
+    /// Carries the caller's draft, if [`DownloadEvent::Started`] asked for it. After `Done` it carries the finished
+    /// output, if the node has [placed](DownloadEvent::Placed) anything there.
+    Output,
     /// Any operation. An older node refuses this request and hangs up.
     Call(Call),
 }
@@ -78,6 +83,8 @@ pub(super) enum Reply {
     Removed(Result<RemoveOutcome, RemoveError>),
     Checkup(Option<Box<Checkup>>),
     Stopping,
+    /// The response to a finished output.
+    Kept,
     /// A keep-alive while a [`Request::Call`] runs.
     Working,
     Called(Result<Value, OpError>),
@@ -98,7 +105,12 @@ pub(super) enum DownloadEvent {
         /// Whether the caller shall send [`Request::Handled`].
         #[serde(default)]
         wants_handled: bool,
+        /// Whether the caller may send [`Request::Output`].
+        #[serde(default)]
+        wants_output: bool,
     },
+    /// The response to a draft: the node has written these ranges into it, and writes no more.
+    Placed(Vec<Range<u64>>),
     Progress(GetProgress),
     Restarted,
     Done(GetSummary),

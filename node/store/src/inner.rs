@@ -22,6 +22,7 @@ use super::committer::Committer;
 use super::entry::{BlockLocation, Digests, Entry, Opening};
 use super::error::{ReadError, ReserveError};
 use super::index::Index;
+use super::outside::{Registry, record};
 use super::progress::WriteFailure;
 use super::room::SpaceDecision;
 use super::writer::{Job, Part, WriteQueue};
@@ -34,6 +35,7 @@ pub(super) struct Inner {
     pub(super) queue: WriteQueue,
     pub(super) committer: Committer,
     pub(super) index: Index,
+    pub(super) outside: Registry,
     pub(super) written_bytes: AtomicU64,
     pub(super) evicted_tasks: AtomicU64,
     catalog: Mutex<Catalog>,
@@ -56,6 +58,7 @@ impl Inner {
             queue: WriteQueue::new(),
             committer: Committer::new(),
             index,
+            outside: Registry::default(),
             written_bytes: AtomicU64::new(0),
             evicted_tasks: AtomicU64::new(0),
             catalog,
@@ -259,7 +262,7 @@ impl Inner {
     }
 
     /// Evicts a task unless it has been pinned meanwhile. Returns the bytes that it was charged.
-    fn evict(&self, task: TaskId) -> Option<u64> {
+    pub(super) fn evict(&self, task: TaskId) -> Option<u64> {
         if let Some(freed_bytes) = self.remove_newer(task) {
             self.evicted_tasks.fetch_add(1, Ordering::Relaxed);
             debug!(%task, freed_bytes, "evicted what a newer release stored");
@@ -320,7 +323,11 @@ impl Inner {
 
     /// Deletes the file and records of a task that has left the catalog.
     pub(super) fn delete(&self, entry: &Entry, why: ReserveError) {
+        let had_outside = entry.has_outside();
         self.queue.count_waiting(0, entry.remove(why));
+        if had_outside {
+            unlink(&record::path_of(&entry.path));
+        }
         unlink(&entry.path);
         self.committer.schedule_removal(entry.task);
     }
@@ -387,7 +394,7 @@ impl Inner {
     /// Reads a block, verifying it if necessary. Returns `None` if it is damaged. Blocking.
     pub(super) fn read(
         &self,
-        entry: &Entry,
+        entry: &Arc<Entry>,
         block: BlockIndex,
         digest: Option<BlockDigest>,
     ) -> Result<Option<Bytes>, ReadError> {
@@ -396,6 +403,14 @@ impl Inner {
         let (range, exact, verified) = match entry.locate(block) {
             BlockLocation::Memory(bytes) => return Ok(Some(bytes)),
             BlockLocation::Nowhere => return Err(ReadError::Absent),
+            BlockLocation::Outside => {
+                let Some(bytes) = self.read_outside(entry, block) else {
+                    // The block was lost, or has just been recalled.
+                    return self.read(entry, block, digest);
+                };
+                let is_sound = digest.is_none_or(|digest| BlockDigest::of(&bytes) == digest);
+                return Ok(is_sound.then_some(bytes));
+            }
             BlockLocation::File {
                 range,
                 exact,

@@ -26,6 +26,7 @@ mod lent;
 mod lock;
 mod newer;
 pub mod notes;
+pub mod outside;
 mod progress;
 mod put;
 mod read;
@@ -189,13 +190,13 @@ impl Store {
 }
 
 fn summary(catalog: &Catalog, entry: &Entry) -> TaskSummary {
-    let blocks = entry.progress.borrow().written.len();
+    let held = entry.held();
     TaskSummary {
         task: entry.task,
         meta: entry.meta(),
         about: entry.about(),
-        blocks,
-        bytes: entry.written_bytes(),
+        blocks: held.written.len(),
+        bytes: held.written_bytes(),
         complete: entry.is_complete(),
         pinned: catalog.is_pinned(entry.task),
         used_at_ms: entry.used_at_ms(),

@@ -1,7 +1,7 @@
 //! The methods of [`Store`] that change a task's blocks, digests and metadata.
 
 use bytes::Bytes;
-use dfnode_tracker::{BlockIndex, SignedBatch, TaskId, VersionId};
+use dfnode_tracker::{BlockDigest, BlockIndex, SignedBatch, TaskId, VersionId};
 use tokio::sync::oneshot;
 
 use super::entry::Opening;
@@ -25,9 +25,22 @@ impl Store {
         block: BlockIndex,
         bytes: Bytes,
     ) -> Result<(), PutError> {
+        self.put_hashed(task, version, block, bytes, None)
+    }
+
+    /// Like [`Self::put`]. Only a block that comes with its `digest` can go into a caller's draft.
+    #[doc(hidden)]
+    pub fn put_hashed(
+        &self,
+        task: TaskId,
+        version: VersionId,
+        block: BlockIndex,
+        bytes: Bytes,
+        digest: Option<BlockDigest>,
+    ) -> Result<(), PutError> {
         let inner = self.inner();
         let entry = inner.version(task, version).ok_or(PutError::NotReserved)?;
-        let taken = entry.put(block, bytes)?;
+        let taken = entry.put(block, bytes, digest)?;
         inner.queue.count_waiting(taken.added, taken.freed);
         if taken.ready {
             inner.queue.push([Job {

@@ -57,7 +57,7 @@ impl Store {
         match entry.locate(block) {
             BlockLocation::Memory(bytes) => Ok(bytes),
             BlockLocation::Nowhere => Err(ReadError::Absent),
-            BlockLocation::File { .. } => {
+            BlockLocation::File { .. } | BlockLocation::Outside => {
                 // Handing a read to another thread, and its bytes back, costs more than reading from the page cache.
                 if digest.is_none()
                     && let Some(bytes) = entry.read_at_once(block, Clock::now())
@@ -149,11 +149,11 @@ impl Store {
             .map(|entry| entry.progress.subscribe())
     }
 
-    /// How many bytes of a task can be read through its file.
+    /// How many bytes of a task are in its own or its outside file.
     #[doc(hidden)]
     pub fn readable_bytes(&self, task: TaskId) -> u64 {
         let catalog = self.inner().catalog();
-        let runs = catalog.peek(task, |entry| entry.progress.borrow().byte_runs());
+        let runs = catalog.peek(task, |entry| entry.held().byte_runs());
         let runs = runs.unwrap_or_default().into_iter();
         runs.map(|run| run.end - run.start).sum()
     }

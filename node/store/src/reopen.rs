@@ -18,6 +18,7 @@ use super::inner::{Inner, unlink};
 use super::lent::{self, lent_path};
 use super::lock::{FolderLock, LOCK_FILE};
 use super::newer::NewerTask;
+use super::outside::record;
 use super::{StoreConfig, StoreEvent};
 
 /// The folder is private. Other users read the cache only through the node.
@@ -68,10 +69,14 @@ pub(super) fn reopen(
         if is_lent && found.have.is_empty() {
             inner.committer.schedule_removal(found.task);
         } else if is_long_enough(&path, &found) {
+            let has_outside = record::path_of(&path).exists();
             let restored = |unwritten| Entry::restored(&found, path, unwritten);
             inner.catalog().restore(restored);
             if is_lent && let Some(entry) = inner.entry(found.task) {
                 inner.committer.touch(&entry, 0);
+            }
+            if has_outside {
+                record::restore(&inner, &mut found);
             }
             tasks.push(&found);
         } else {
@@ -79,8 +84,10 @@ pub(super) fn reopen(
             inner.committer.schedule_removal(found.task);
         }
     }
-    let is_other =
-        |task, path: &Path| inner.catalog().peek(task, |entry| entry.path == path) != Some(true);
+    let is_other = |task, path: &Path| {
+        let owns = |entry: &Entry| entry.path == path || record::path_of(&entry.path) == path;
+        inner.catalog().peek(task, owns) != Some(true)
+    };
     let mut files = task_files(folder, is_other).map_err(failed)?;
     let mut kept_bytes = 0;
     for task in &loaded.newer {

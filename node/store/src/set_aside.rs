@@ -18,7 +18,7 @@ impl Store {
         // A commit may move batches to the index meanwhile, so those in memory are taken first.
         let mut batches = old.uncommitted_batches();
         batches.extend(inner.index.batches(task).ok()?);
-        let have = old.progress.borrow().written.clone();
+        let have = old.held().written;
         if old.meta().layout.blocks() != Some(have.len()) {
             return None;
         }
@@ -43,6 +43,7 @@ impl Store {
             inner.remove(to);
             return None;
         }
+        inner.outside.add(&new);
         inner.committer.touch(&new, 0);
         Some(StoredTask {
             task: to,

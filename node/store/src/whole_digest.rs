@@ -11,12 +11,14 @@ use std::sync::Arc;
 
 use dfnode_base::budget::{Share, chunk_bytes};
 use dfnode_base::buffers::Buffer;
-use dfnode_tracker::{Digest, Meta, TaskId};
+use dfnode_tracker::{BlockIndex, Digest, Meta, TaskId};
 use md5::{Digest as _, Md5};
 use ring::digest::{Context, SHA256};
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinHandle, spawn_blocking};
 
+use crate::entry::Entry;
+use crate::inner::Inner;
 use crate::{Progress, ReadError, Store, WriteFailure};
 
 /// Bytes hashed between progress checks.
@@ -195,6 +197,10 @@ pub async fn of_task(
     let mut algorithms: Vec<Algorithm> = wanted.iter().map(Algorithm::of).collect();
     algorithms.sort_unstable();
     algorithms.dedup();
+    let entry = store.inner().version(task, meta.version);
+    if let Some(entry) = entry.filter(|entry| entry.has_outside()) {
+        return follow_blocks(store.inner(), &entry, Hasher::new(&algorithms)).await;
+    }
     let (file, progress) = store
         .open_with_progress(task)
         .map_err(|error| match error {
@@ -258,6 +264,47 @@ async fn follow(
         }
         if progress.changed().await.is_err() {
             return Err(DigestError::Gone);
+        }
+    }
+}
+
+/// Like [`follow`], for a task with an outside file, whose blocks must be verified as they are read.
+async fn follow_blocks(
+    inner: &Arc<Inner>,
+    entry: &Arc<Entry>,
+    empty: Hasher,
+) -> Result<Vec<Digest>, DigestError> {
+    let mut progress = entry.progress.subscribe();
+    let (mut hasher, mut next, mut epoch) = (empty.clone(), 0, progress.borrow().epoch);
+    let blocks = progress.borrow().layout.blocks();
+    loop {
+        let seen = Seen::of(&progress.borrow_and_update());
+        if seen.gone {
+            return Err(DigestError::Gone);
+        }
+        if seen.epoch != epoch {
+            (hasher, next, epoch) = (empty.clone(), 0, seen.epoch);
+        }
+        if Some(next) == blocks {
+            return Ok(hasher.finish());
+        }
+        let (inner, entry, block) = (Arc::clone(inner), Arc::clone(entry), BlockIndex(next));
+        let hash = spawn_blocking(move || {
+            let read = inner.read(&entry, block, None);
+            if matches!(read, Ok(None)) {
+                inner.discard(&entry, block);
+                inner.outside.report_lost(&entry, block);
+            }
+            let read = read.map(|bytes| bytes.map(|bytes| hasher.update(&bytes)));
+            (hasher, read)
+        });
+        let read;
+        (hasher, read) = hash.await.map_err(io::Error::other)?;
+        match (read, seen.failure) {
+            (Ok(Some(())), _) => next += 1,
+            (Err(ReadError::Io(error)), _) => return Err(error.into()),
+            (_, Some(failure)) => return Err(failure.into()),
+            (_, None) => progress.changed().await.map_err(|_| DigestError::Gone)?,
         }
     }
 }

@@ -185,6 +185,9 @@ pub(super) fn run(inner: &Inner) {
 }
 
 fn write(inner: &Inner, job: &Job) {
+    if let Some(count) = job.entry.write_outside(job.block) {
+        return inner.written(&job.entry, count);
+    }
     while let Some((bytes, offset)) = job.entry.begin_write(job.block) {
         let outcome = job.entry.file().and_then(|file| {
             file.write_all_at(&bytes, offset)?;

@@ -10,8 +10,8 @@ use crate::lab::Lab;
 use crate::servers::origin::Origin;
 use crate::wait::wait_until;
 
-pub const PROGRAMS: &[&str] = &["nginx", "mkfs.ext4", "python3"];
-/// Just large enough to stay unsynced at first.
+pub const PROGRAMS: &[&str] = &["nginx", "mkfs.ext4", "python3", "curl"];
+/// Just large enough to stay unsynced at first, and to be written once.
 const LENGTH: usize = 68_000_000;
 pub const NAME: &str = "file.iso";
 

@@ -2,11 +2,13 @@
 
 use std::fs::{self, File};
 use std::io;
+use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use dfnode_node::disk::is_full;
 use dfnode_node::get::{CacheFile, Started};
+use dfnode_store::outside::fill_holes;
 use rustix::fs::{FallocateFlags, Mode, OFlags, fallocate, ioctl_ficlone, open};
 use rustix::io::Errno;
 use tokio_util::sync::CancellationToken;
@@ -26,8 +28,9 @@ const ALL: (u64, u64) = (0, u64::MAX);
 ///
 /// It is written sequentially, regardless of the order in which blocks arrive. `get` does not sync a new file, and file
 /// systems flush from the start, so a power failure leaves a visibly short file rather than one with holes.
+/// Only the node writes out of order, into a draft that was [offered](Self::offer) to it.
 #[derive(Debug)]
-pub(super) struct Draft {
+pub(in crate::get) struct Draft {
     path: PathBuf,
     file: File,
     location: DraftLocation,
@@ -41,6 +44,8 @@ pub(super) struct Draft {
     is_deferred: bool,
     /// The length of the whole content, if known.
     whole: Option<u64>,
+    /// The ranges that the node has written, or `None` while it may write more.
+    placed: Option<Vec<Range<u64>>>,
 }
 
 /// Where a draft is stored.
@@ -117,7 +122,19 @@ impl Draft {
             length: 0,
             is_deferred: false,
             whole: started.length,
+            placed: Some(Vec::new()),
         }
+    }
+
+    /// Returns the file if the node may write it. Copying then pauses until [`Self::set_placed`].
+    pub(in crate::get) fn offer(&mut self) -> Option<&File> {
+        let is_fit = matches!(self.location, DraftLocation::Nameless) && !self.is_deferred;
+        self.placed.take_if(|_| is_fit).map(|_| &self.file)
+    }
+
+    /// Resumes copying, except for the ranges that the node has written.
+    pub(in crate::get) fn set_placed(&mut self, placed: Vec<Range<u64>>) {
+        self.placed.get_or_insert(placed);
     }
 
     /// How many bytes there are to copy once the content is readable up to byte `end`.
@@ -128,9 +145,9 @@ impl Draft {
 
     /// Copies the content up to byte `end`.
     pub(super) fn copy_to(&mut self, end: u64, stop: &CancellationToken) -> io::Result<()> {
-        if self.is_deferred {
+        let Some(placed) = self.placed.as_ref().filter(|_| !self.is_deferred) else {
             return Ok(());
-        }
+        };
         if let Some(pipe_reader) = &mut self.pipe_reader {
             let (file, length) = (&self.file, &mut self.length);
             return pipe_reader.read_to(end, stop, |_, bytes| {
@@ -140,26 +157,42 @@ impl Draft {
             });
         }
         let bytes = self.lacks(end);
-        let from = self.part.0 + self.length;
-        copy(
-            &self.source.0,
-            &self.file,
-            from..from + bytes,
-            self.length,
-            stop,
-        )?;
+        let mut from = self.part.0 + self.length;
+        let end = from + bytes;
+        for skipped in placed.iter().chain([&(end..end)]) {
+            let gap = from..skipped.start.min(end);
+            copy(&self.source.0, &self.file, gap, from - self.part.0, stop)?;
+            from = from.max(skipped.end);
+        }
         self.length += bytes;
         Ok(())
     }
 
-    /// Completes the file of `length` bytes, and gives it its name.
-    pub(super) fn finish(mut self, length: u64, stop: &CancellationToken) -> io::Result<()> {
+    /// Completes the file of `length` bytes, and gives it its name. Returns it if the node has written a part of it.
+    pub(super) fn finish(
+        mut self,
+        length: u64,
+        stop: &CancellationToken,
+    ) -> io::Result<Option<File>> {
+        let (is_placed, path) = (
+            !self.placed.get_or_insert_default().is_empty(),
+            self.path.clone(),
+        );
+        self.name(length, is_placed, stop)?;
+        let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+        let output = is_placed.then(|| open(path, flags, Mode::empty()).ok());
+        Ok(output.flatten().map(File::from))
+    }
+
+    fn name(mut self, length: u64, is_placed: bool, stop: &CancellationToken) -> io::Result<()> {
         use io::ErrorKind::{PermissionDenied, ResourceBusy};
         self.fill(length, stop)?;
         let replaces = fs::symlink_metadata(&self.path).is_ok();
         if replaces {
             // Otherwise a power failure could replace a complete old file with a truncated one.
             self.file.sync_data()?;
+        } else if is_placed {
+            fill_holes(&self.file)?;
         }
         let name = match self.location {
             DraftLocation::Old => return Ok(()),

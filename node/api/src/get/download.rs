@@ -12,7 +12,7 @@ use dfnode_gossip::Now;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-use super::{GetError, GetEvent, GetProgress, WaitReasonCell};
+use super::{GetError, GetEvent, GetProgress, OutputSlot, WaitReasonCell};
 
 const DURATION: Metric = Metric::new(
     "download_duration_seconds",
@@ -41,6 +41,7 @@ pub struct Gone;
 #[derive(Debug, Default)]
 struct Shared {
     wait_reason: WaitReasonCell,
+    output: OutputSlot,
     queue: Mutex<Queue>,
     ready: Notify,
     fetched: Notify,
@@ -119,6 +120,12 @@ impl Download {
     #[expect(clippy::unused_async, reason = "keeps the public signature stable")]
     pub async fn confirm_link(&mut self) {}
 
+    /// The state of an output that is written once.
+    #[doc(hidden)]
+    pub fn output(&self) -> &OutputSlot {
+        &self.shared.output
+    }
+
     /// Sets whether the caller that events are forwarded to is still processing earlier ones.
     #[doc(hidden)]
     pub fn hold(&self, is_busy: bool) {
@@ -153,6 +160,12 @@ impl DownloadSender {
     #[doc(hidden)]
     pub fn wait_reason(&self) -> WaitReasonCell {
         self.shared.wait_reason.clone()
+    }
+
+    /// The state of an output that is written once.
+    #[doc(hidden)]
+    pub fn output(&self) -> &OutputSlot {
+        &self.shared.output
     }
 
     /// Ends the download with an error.
@@ -196,6 +209,9 @@ impl Shared {
     }
 
     fn push(&self, event: GetEvent) {
+        if matches!(event, GetEvent::Started(_) | GetEvent::Restarted) {
+            self.output.start();
+        }
         match event {
             GetEvent::Done(summary) => return self.end(Ok(GetEvent::Done(summary))),
             GetEvent::Progress(progress) => {
@@ -213,6 +229,7 @@ impl Shared {
     }
 
     fn end(&self, event: Result<GetEvent, GetError>) {
+        self.output.seal();
         let mut queue = self.lock();
         if let Some((metrics, began)) = self.measured.get().filter(|_| !queue.ended) {
             let outcome = match &event {

@@ -3,7 +3,7 @@
 use std::os::fd::AsFd;
 use std::time::Duration;
 
-use dfnode_api::get::{Download, GetEvent};
+use dfnode_api::get::{Download, GetEvent, OutputSlot};
 use tokio::time::{sleep, timeout};
 
 use super::{Connection, Disconnected, KEEPALIVE_INTERVAL, WRITE_TIMEOUT};
@@ -33,7 +33,10 @@ impl Connection {
             let event = tokio::select! {
                 biased;
                 number = self.read_handled() => {
-                    handled = Some(number?);
+                    match number? {
+                        Some(number) => handled = Some(number),
+                        None => download.output().offer(self.channel.offered.take()),
+                    }
                     continue;
                 }
                 event = download.next() => event,
@@ -44,44 +47,66 @@ impl Connection {
                 }
             };
             let is_last = matches!(event, Some(Ok(GetEvent::Done(_))));
+            if let Some(placed) = download.output().take_answer() {
+                self.report(DownloadEvent::Placed(placed)).await?;
+            }
             match event {
                 None => return Ok(()),
                 Some(Err(error)) => self.report(DownloadEvent::Failed(error)).await?,
-                Some(Ok(event)) => self.send_event(event).await?,
+                Some(Ok(event)) => self.send_event(event, download.output()).await?,
             }
             if is_last {
-                return Ok(());
+                return self.keep_output(download.output()).await;
             }
             sent += 1;
         }
     }
 
-    /// Reads the number of events that the caller has handled. Any other input ends the download.
+    /// Waits for the finished output, if the node has written a part of it.
+    async fn keep_output(&mut self, output: &OutputSlot) -> Result<(), Disconnected> {
+        if !output.awaits_output() {
+            return Ok(());
+        }
+        self.channel.expects_file = true;
+        while self.read_handled().await?.is_some() {}
+        output.keep(self.channel.offered.take()).await;
+        self.reply(&Reply::Kept).await
+    }
+
+    /// Reads the number of events that the caller has handled, or `None` for its output. Any other input ends the download.
     ///
     /// # Cancel safety
     ///
     /// Dropping the future loses nothing.
-    async fn read_handled(&mut self) -> Result<u64, Disconnected> {
+    async fn read_handled(&mut self) -> Result<Option<u64>, Disconnected> {
         let body = self
             .channel
             .read(MAX_HANDLED_BYTES)
             .await?
             .ok_or(Disconnected)?;
-        let Ok(Request::Handled(number)) = decode(&body) else {
-            return Err(Disconnected);
-        };
-        Ok(number)
+        match decode(&body) {
+            Ok(Request::Handled(number)) => Ok(Some(number)),
+            Ok(Request::Output) => Ok(None),
+            Ok(_) | Err(_) => Err(Disconnected),
+        }
     }
 
-    async fn send_event(&mut self, event: GetEvent) -> Result<(), Disconnected> {
+    async fn send_event(
+        &mut self,
+        event: GetEvent,
+        output: &OutputSlot,
+    ) -> Result<(), Disconnected> {
         match event {
             GetEvent::Started(started) => {
+                let wants_output = output.ask();
+                self.channel.expects_file |= wants_output;
                 let reply = Reply::Download(DownloadEvent::Started {
                     id: started.id,
                     task: started.task,
                     version: started.version,
                     length: started.length,
                     wants_handled: true,
+                    wants_output,
                 });
                 let frame = encode(&reply, MAX_REPLY_BYTES).ok_or(Disconnected)?;
                 let file = started.file.0.as_fd();

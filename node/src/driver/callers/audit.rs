@@ -78,8 +78,8 @@ impl Audit {
 
     /// The ranges that are currently cached.
     pub(super) fn still_there(&self) -> Vec<Range<u64>> {
-        let progress = self.context.store.progress(self.task);
-        progress.map_or_else(Vec::new, |progress| progress.borrow().byte_runs())
+        let held = self.context.store.held(self.task);
+        held.map_or_else(Vec::new, |held| held.byte_runs())
     }
 
     /// Returns whether the fully downloaded range `wanted` has passed the final check, and starts that check if

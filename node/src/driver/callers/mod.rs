@@ -10,6 +10,7 @@ mod runs;
 mod serve;
 mod session;
 mod wait_reason;
+mod waits;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -98,6 +99,14 @@ struct Waiting {
 
 impl Callers {
     pub(super) fn new(context: Context, now: Now) -> Self {
+        let (store, reports) = (context.store.clone(), context.clone());
+        context.spawn(async move { store.tend_outside().await });
+        context.spawn(async move {
+            loop {
+                let (task, block) = reports.store.next_lost().await;
+                reports.report(Report::Damaged { task, block }).await;
+            }
+        });
         Self {
             bypassed: Bypassed::load(&context.data),
             context,
@@ -269,6 +278,8 @@ impl Callers {
         let (task, request) = (caller.task, &job.request);
         let id = short_id(caller);
         info!(id, task = %task.short(), host = request.url.host_str().unwrap_or_default(), "download begins");
+        let reader = self.context.store.reader(task);
+        let held = self.context.store.held(task).map(|held| held.byte_runs());
         let progress = self.context.store.progress(task);
         let had = progress
             .map(|progress| progress.borrow().byte_runs())
@@ -283,7 +294,7 @@ impl Callers {
             machines.access.authorize(now, caller, version);
         }
         let state = tasks.enter(now, machines, caller, Arc::clone(request));
-        let reported = LastReported::at(now, &state.borrow(), had);
+        let reported = LastReported::at(now, &state.borrow(), held.unwrap_or_default());
         let (decide, decision) = watch::channel(Decision::Pending);
         let (admit, admission) = watch::channel(None);
         let waiting = Waiting {
@@ -313,6 +324,7 @@ impl Callers {
             admission,
             reported,
             audit,
+            reader,
             has_waited: false,
         }
     }

@@ -6,20 +6,22 @@ use std::time::Duration;
 
 use dfnode_api::access::{CallerId, Decision, Destination, Dismissal};
 use dfnode_api::get::{
-    CacheFile, DownloadSender, Fetch, GetError, GetEvent, GetProgress, GetSummary, Gone,
+    CacheFile, DownloadSender, Fetch, GetError, GetEvent, GetProgress, GetSummary, Gone, Role,
     SourcePolicy, Started, UNCONFIRMED_NOTE,
 };
 use dfnode_base::ambient::Clock;
 use dfnode_gossip::Now;
 use dfnode_store::Progress;
+use dfnode_store::outside::Reader;
 use dfnode_tracker::{Digest, Extent, Meta, VersionId};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::Instant;
 use tracing::info;
 
 use super::Context;
 use super::audit::{Audit, Audited};
 use super::runs::{beyond, bytes_in, clip};
+use super::waits::{at, changed};
 use crate::driver::reads::for_source;
 use crate::driver::tasks::{Ready, TaskState, same_kind, wanted};
 
@@ -47,6 +49,7 @@ pub(in crate::driver) struct Session {
     pub(super) admission: watch::Receiver<Option<Admission>>,
     pub(super) reported: LastReported,
     pub(super) audit: Audit,
+    pub(super) reader: Reader,
     /// Whether the caller has already waited for free space.
     pub(super) has_waited: bool,
 }
@@ -323,6 +326,15 @@ impl Session {
             }
         }
         self.reported.written = Some(ready.written.clone());
+        if self.request.range.is_none() {
+            // An embedded node ends with its download, and its next process could not resume from a nameless draft.
+            let is_enabled = self.context.about.role == Role::Daemon
+                && self.context.settings.borrow().writes_outputs();
+            let invitation = self.reader.invite(&ready.meta, is_enabled);
+            self.sender
+                .output()
+                .invite(invitation, &self.context.metrics);
+        }
         let file = CacheFile(Arc::clone(&ready.file));
         let started = Started {
             id: self.id.clone(),
@@ -354,6 +366,7 @@ impl Session {
                 return self.again(ready);
             }
             Written::Whole => {}
+            Written::Part if is_complete && self.sender.output().is_in_use() => {}
             Written::Part => {
                 // Skip the scan until a report is due, because it is linear in the number of blocks.
                 let due = self.reported.next_progress;
@@ -365,10 +378,15 @@ impl Session {
         }
         let length = ready.meta.layout.length();
         let wanted = wanted(self.request.range, length);
-        let runs = clip(&ready.written.borrow().byte_runs(), &wanted);
+        if !self.sender.output().is_in_use() {
+            self.reader.recall(&wanted);
+        }
+        let runs = ready.written.borrow().byte_runs();
+        let runs = clip(&self.sender.output().add_placed(runs), &wanted);
         let runs = beyond(&runs, &self.audit.unseen());
         let done_bytes = bytes_in(&runs);
         let cached = bytes_in(&clip(&self.reported.had, &wanted));
+        let cached = cached.saturating_sub(self.reader.lost_bytes());
         self.reported.next_progress = None;
         if done_bytes > self.reported.done_bytes {
             self.reported.next_progress = Some(Instant::now() + PROGRESS_PERIOD);
@@ -389,6 +407,9 @@ impl Session {
         // A range with a last byte needs no length, because the content may never end.
         let is_all =
             (length.is_some() || done_bytes > 0) && done_bytes == wanted.end - wanted.start;
+        if is_all {
+            self.sender.output().seal();
+        }
         if !is_all
             || !is_complete && (self.request.range.is_none() || self.request.digest.is_some())
         {
@@ -472,25 +493,5 @@ impl Session {
         } else {
             (peers, fresh - peers)
         }
-    }
-}
-
-async fn at(moment: Option<Instant>) {
-    match moment {
-        Some(moment) => sleep_until(moment).await,
-        None => std::future::pending().await,
-    }
-}
-
-async fn changed(written: &mut Option<watch::Receiver<Progress>>) {
-    match written {
-        Some(receiver) => {
-            if receiver.changed().await.is_err() {
-                // The store dropped the task. A state change follows.
-                *written = None;
-                std::future::pending::<()>().await;
-            }
-        }
-        None => std::future::pending().await,
     }
 }

@@ -169,7 +169,14 @@ impl Exchange {
             tasks.count_saved(&task, saved);
             self.peers.received(from, body.len() as u64);
         }
-        tasks.store_block(now, tracker, verdict, (task, block), Some(from), body);
+        tasks.store_block(
+            now,
+            tracker,
+            verdict,
+            (task, block, digest),
+            Some(from),
+            body,
+        );
     }
 }
 

@@ -295,7 +295,7 @@ impl Reads {
             now,
             &mut machines.tracker,
             verdict,
-            (key.task, block),
+            (key.task, block, digest),
             None,
             bytes,
         );

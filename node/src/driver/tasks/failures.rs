@@ -58,13 +58,10 @@ impl Tasks {
         error: GetError,
     ) {
         self.fail_for_lack_of_space(now, machines, task, error);
-        let Some(progress) = self.context.store.progress(task) else {
+        let Some(progress) = self.context.store.held(task) else {
             return self.forget(now, machines, task);
         };
-        let (written, blocks) = {
-            let progress = progress.borrow();
-            (progress.written.clone(), progress.layout.blocks())
-        };
+        let (written, blocks) = (progress.written, progress.layout.blocks());
         let Some(blocks) = blocks else {
             // A stream of unknown length cannot be resumed.
             self.context.store.remove(task);

@@ -9,7 +9,9 @@ use dfnode_api::get::GetError;
 use dfnode_gossip::{Now, PeerId};
 use dfnode_source::authority;
 use dfnode_store::{About, Progress, ReserveError};
-use dfnode_tracker::{BlockIndex, BlockSet, LocalTracker, Meta, SignedBatch, TaskId, Verdict};
+use dfnode_tracker::{
+    BlockDigest, BlockIndex, BlockSet, LocalTracker, Meta, SignedBatch, TaskId, Verdict,
+};
 use tokio::sync::watch;
 use tracing::{debug, error, warn};
 use url::{Position, Url};
@@ -196,7 +198,7 @@ impl Tasks {
         now: Now,
         tracker: &mut LocalTracker,
         verdict: Verdict,
-        (task, block): (TaskId, BlockIndex),
+        (task, block, digest): (TaskId, BlockIndex, BlockDigest),
         sender: Option<PeerId>,
         bytes: Bytes,
     ) {
@@ -226,7 +228,11 @@ impl Tasks {
             .meta
             .as_ref()
             .is_some_and(|meta| meta.version == version);
-        if let Err(error) = self.context.store.put(task, version, block, bytes) {
+        if let Err(error) = self
+            .context
+            .store
+            .put_hashed(task, version, block, bytes, Some(digest))
+        {
             warn!(task = %task.short(), %block, %error, "a block was not stored");
             if is_current {
                 // Otherwise the block would count as present and never be fetched again.

@@ -60,6 +60,7 @@ impl Entry {
         let progress = self.progress.borrow();
         let is_wanted = state.stage == Stage::Ready
             && progress.failure.is_none()
+            && !state.outside.as_ref().is_some_and(|it| it.is_placing())
             && !state.pending.contains_key(&block)
             && !progress.written.contains(block);
         (fits && is_wanted && state.writing.insert(block)).then_some(range.start)

@@ -146,6 +146,9 @@ impl Entry {
         state.pending.remove(&block);
         state.unsynced = true;
         state.verification.wrote(block);
+        if let Some(outside) = &mut state.outside {
+            outside.forget(block);
+        }
         self.progress.change(|progress| {
             progress.written.insert(block);
             true

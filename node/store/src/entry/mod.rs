@@ -9,6 +9,7 @@ mod begun;
 mod file;
 mod fresh;
 mod moved;
+mod outside;
 mod packed;
 mod snapshot;
 mod verification;
@@ -21,13 +22,14 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use dfnode_tracker::{BlockIndex, Meta, SignedBatch, TaskId, VersionId};
+use dfnode_tracker::{BlockDigest, BlockIndex, Meta, SignedBatch, TaskId, VersionId};
 use tokio::sync::watch;
 
 pub(super) use self::account::Unwritten;
 #[cfg(test)]
 pub(super) use self::begun::MAX_BEGUN;
 pub(super) use self::file::read_range;
+pub(super) use self::outside::Custody;
 pub(super) use self::packed::PackedEntry;
 pub(super) use self::snapshot::Snapshot;
 pub(super) use self::verification::{Digests, Stamp};
@@ -35,6 +37,7 @@ pub(super) use self::verification::{Digests, Stamp};
 use self::account::Account;
 use self::fresh::Fresh;
 pub use self::fresh::MAX_FRESH_TIME;
+use self::outside::Outside;
 use self::verification::Verification;
 use crate::about::About;
 use crate::error::{PutError, ReserveError};
@@ -101,6 +104,7 @@ struct State {
     unsynced: bool,
     verification: Verification,
     fresh: Option<Box<Fresh>>,
+    outside: Option<Box<Outside>>,
 }
 
 impl State {
@@ -136,6 +140,8 @@ pub(super) enum BlockLocation {
         /// Whether the bytes can be used without verifying them again.
         verified: bool,
     },
+    /// In the outside file.
+    Outside,
     Nowhere,
 }
 
@@ -182,6 +188,7 @@ impl Entry {
                 unsynced: false,
                 verification: Verification::default(),
                 fresh: Fresh::of(meta),
+                outside: None,
             }),
             auditing: tokio::sync::Mutex::new(()),
         }
@@ -338,7 +345,12 @@ impl Entry {
     }
 
     /// Queues a block for writing. It is readable at once.
-    pub(super) fn put(&self, block: BlockIndex, bytes: Bytes) -> Result<Taken, PutError> {
+    pub(super) fn put(
+        &self,
+        block: BlockIndex,
+        bytes: Bytes,
+        digest: Option<BlockDigest>,
+    ) -> Result<Taken, PutError> {
         let mut state = self.lock();
         if state.stage == Stage::Removed || self.progress.borrow().failure.is_some() {
             return Err(PutError::NotReserved);
@@ -355,9 +367,10 @@ impl Entry {
             state.unsynced = true;
             state.took_back(block);
         }
+        let was_outside = self.take_back_outside(&mut state, block, digest);
         state.begun.remove(&block);
         let replaced = state.pending.insert(block, bytes);
-        if was_written || replaced.is_some() {
+        if was_written || was_outside || replaced.is_some() {
             // The whole-file check covered the replaced bytes.
             state.complete = false;
         }
@@ -381,6 +394,7 @@ impl Entry {
     pub(super) fn discard(&self, block: BlockIndex) -> u64 {
         let mut state = self.lock();
         self.take_back(block);
+        self.take_back_outside(&mut state, block, None);
         state.took_back(block);
         state.complete = false;
         state
@@ -417,6 +431,9 @@ impl Entry {
         if let Some(bytes) = state.pending.get(&block) {
             return BlockLocation::Memory(bytes.clone());
         }
+        if state.outside.as_ref().is_some_and(|it| it.holds(block)) {
+            return BlockLocation::Outside;
+        }
         if state.stage == Stage::Removed || !self.progress.borrow().written.contains(block) {
             return BlockLocation::Nowhere;
         }
@@ -444,6 +461,7 @@ impl Entry {
         let mut state = self.lock();
         state.stage = Stage::Removed;
         state.file = None;
+        state.outside = None;
         self.opened.send_if_modified(|opening| {
             let waited = *opening == Opening::Pending;
             if waited {

@@ -23,18 +23,22 @@ impl Entry {
     ) -> Self {
         let entry = Self::new(task, &self.meta(), self.about(), place, unwritten);
         entry.opened.send_replace(Opening::Ready);
-        let written = self.progress.borrow().written.clone();
-        entry.progress.change(|progress| {
-            progress.written = written;
-            true
-        });
         {
             let (old, mut new) = (self.lock(), entry.lock());
+            let written = self.progress.borrow().written.clone();
+            entry.progress.change(|progress| {
+                progress.written = written;
+                true
+            });
             (new.complete, new.stage, new.fresh) = (true, Stage::Ready, None);
             new.file = old.file.clone().filter(|_| old.unsynced);
             new.unsynced = new.file.is_some();
             new.digests = batches.iter().map(|batch| count(&batch.digests)).sum();
             new.batches = batches;
+            new.outside.clone_from(&old.outside);
+            if let Some(outside) = &mut new.outside {
+                outside.abandon();
+            }
         }
         entry
     }

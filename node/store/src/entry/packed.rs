@@ -41,6 +41,7 @@ impl Entry {
             unsynced: false,
             verification,
             fresh: None,
+            outside: None,
         } = &*state
         else {
             return None;

@@ -32,7 +32,8 @@ impl Entry {
         let record = TaskRecord {
             generation: self.generation,
             used_at_ms: self.used_at_ms(),
-            complete: state.complete && is_all,
+            // The index describes only the task's own file.
+            complete: state.complete && is_all && state.outside.is_none(),
             meta: state.meta.clone(),
             about: state.about.clone(),
         };

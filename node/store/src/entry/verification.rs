@@ -41,6 +41,17 @@ impl Digests {
         Self(digests)
     }
 
+    /// The digests on which all signers agree.
+    pub(crate) fn undisputed(self) -> BTreeMap<BlockIndex, BlockDigest> {
+        let agreed = |(block, all): (BlockIndex, Vec<BlockDigest>)| {
+            let first = *all.first()?;
+            all.iter()
+                .all(|one| *one == first)
+                .then_some((block, first))
+        };
+        self.0.into_iter().filter_map(agreed).collect()
+    }
+
     /// Whether `bytes` match one of the block's digests, or the block has none.
     pub(crate) fn allow(&self, block: BlockIndex, bytes: &[u8]) -> bool {
         !self.0.contains_key(&block) || self.confirm(block, bytes)

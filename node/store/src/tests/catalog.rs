@@ -118,7 +118,7 @@ fn change(entry: &Entry, data: &Data) {
             let layout = entry.meta().layout;
             if layout.blocks().is_none_or(|blocks| block < blocks) {
                 let bytes = content(1, &layout, block);
-                entry.put(BlockIndex(block), bytes).unwrap();
+                entry.put(BlockIndex(block), bytes, None).unwrap();
             }
         }
         Data::Write { block } => {

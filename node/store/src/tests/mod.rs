@@ -9,6 +9,7 @@ mod failing;
 mod lent;
 mod model;
 mod newer;
+mod outside;
 mod packed;
 mod released;
 mod room;

@@ -4,7 +4,7 @@ use std::thread;
 use std::time::Duration;
 
 use dfnode_tests::checks::{as_float, expect_copies, expect_right, output, readers};
-use dfnode_tests::cluster::Cluster;
+use dfnode_tests::cluster::{Cluster, Options};
 use dfnode_tests::files::{noise, sha256};
 use dfnode_tests::lab::{Host, Lab, Process, Shape, run_all, take_turn};
 use dfnode_tests::servers::origin::Origin;
@@ -139,7 +139,7 @@ fn a_killed_node_keeps_most_verified_blocks() {
     let origin = Origin::start(lab.source());
     let content = noise(54, length);
     origin.publish("file", &content);
-    let mut cluster = Cluster::start(&lab);
+    let mut cluster = Cluster::start_with(&lab, &Options::own_copies());
     let url = origin.url("file");
     let host = &lab.hosts()[1];
 

@@ -18,6 +18,7 @@ fn outputs_have_one_link_after_an_upgrade() {
     };
     let lab = Lab::new(1, Shape::Unshaped, Shape::Unshaped);
     let mut scene = OneDisk::start(&lab);
+    scene.node.restart_with(&["--no-hard-links"]);
     assert_eq!(links(&scene.get("first")), 1);
     scene.node.process().signal(rustix::process::Signal::TERM);
     scene.node.process().wait();

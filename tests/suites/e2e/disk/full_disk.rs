@@ -235,7 +235,7 @@ fn a_node_that_is_killed_over_and_over_resumes() {
     let content = noise(39, length);
     origin.publish("file", &content);
     let url = origin.url("file");
-    let mut node = Node::new(&lab.hosts()[0], Options::default());
+    let mut node = Node::new(&lab.hosts()[0], Options::own_copies());
     node.start_and_wait();
     let done = |node: &Node<'_>| {
         let tasks = node.json("tasks").unwrap();

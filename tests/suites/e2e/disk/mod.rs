@@ -6,3 +6,4 @@ mod full_disk;
 mod giving_back;
 mod output_disk;
 mod power;
+mod written_once;

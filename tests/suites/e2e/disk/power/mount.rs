@@ -29,7 +29,7 @@ pub(super) struct Disk {
 }
 
 /// Creates /dev/fuse if it is missing. Every Debian kernel supports FUSE.
-pub(super) fn make_device() {
+pub(crate) fn make_device() {
     if !Path::new("/dev/fuse").exists() {
         let make = Command::new("mknod")
             .args(["/dev/fuse", "c", "10", "229"])
@@ -76,6 +76,10 @@ impl Service {
         let number = lock(&self.0).make(folder.0, name, node)?;
         self.attributes(number)
     }
+}
+
+pub(crate) fn empty_attributes(number: u64, kind: FileType) -> FileAttr {
+    attributes(number, &Node::new(kind, 0o700, (0, 0)))
 }
 
 fn attributes(number: u64, node: &Node) -> FileAttr {

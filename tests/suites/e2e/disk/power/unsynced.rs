@@ -50,15 +50,17 @@ fn large_outputs_end_whole_or_visibly_short() {
     assert!(left.contains(&Left::Whole) && left.contains(&Left::TooShort));
 }
 
-/// Part of the cache file reaches the disk early.
+/// Part of the file reaches the disk early. Its start is cached, so the output gets that last.
 fn write_back_during_download(scene: &OneDisk<'_>) {
     scene.reset();
     let (node, out) = (&scene.node, scene.path("out"));
+    let start = node.get_with(&scene.url, &scene.path("start"), &["--range=0-999999"]);
+    start.run().expect_success("the start");
     let mut get = node.get_command(&scene.url, &out);
     let log = node.host().dir().join("get.log");
     let mut get = Process::start(get.args(["--local-limit", "40M"]), &log);
     let done = || node.json("tasks").unwrap()[0]["done"].as_u64();
-    wait_until("the first block", || done() > Some(0));
+    wait_until("further blocks", || done() > Some(10_000_000));
     scene.disk.write_back();
     assert!(get.wait().success(), "{}", get.log());
 }

@@ -26,7 +26,7 @@ const GREETING: &str = "hello";
 
 /// One host with a private root and the packages in `/packages`, a registry and a web server.
 struct Scene {
-    _registries: Registries,
+    registries: Registries,
     image: Image,
     lab: Lab,
 }
@@ -60,7 +60,7 @@ impl Scene {
             .run()
             .expect_success("packaging/build");
         let scene = Self {
-            _registries: registries,
+            registries,
             image,
             lab,
         };

@@ -44,6 +44,31 @@ fn the_deb_serves_from_installation_to_removal() {
 }
 
 #[test]
+fn the_service_writes_another_users_output_once() {
+    let Some(_turn) = share_turn(&Scene::programs(&["dpkg-deb"])) else {
+        return;
+    };
+    let scene = Scene::with_packages(&["deb"]);
+    let site = scene.registries.site().join("greeting");
+    std::fs::write(site, dfnode_tests::files::noise(73, 68_000_000)).unwrap();
+    // The host's root is an overlay, on which outputs are copies.
+    scene.sh(
+        "mkdir -p /disk /home/user /var/lib/dfnode; mount -t tmpfs tmpfs /disk
+         mkdir /disk/data /disk/home; chown 65534 /disk/home
+         mount --bind /disk/data /var/lib/dfnode; mount --bind /disk/home /home/user",
+    );
+    let host = Systemd::boot(&scene);
+    host.sh(INSTALL_DEB);
+    host.sh(&format!(
+        "cd /home/user; umask 77; {AS_NOBODY} dfnode {GET} --local-limit 60M
+         test $(df -m --output=used /disk | tail -1) -lt 75
+         test $(stat -c %u:%h:%a greeting) = 65534:1:600
+         cmp greeting <(curl -s https://site.test/greeting)
+         cd /root; dfnode {GET} --no-source; cmp greeting /home/user/greeting"
+    ));
+}
+
+#[test]
 fn the_rpm_serves_from_installation_to_removal() {
     let Some(_turn) = share_turn(&Scene::programs(&["rpmbuild", "systemd-analyze"])) else {
         return;

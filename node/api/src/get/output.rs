@@ -1,0 +1,157 @@
+//! The node's side of an output that is written once.
+//!
+//! 1. The first `Started` invites the caller, which offers its draft and stops copying.
+//! 2. The store writes blocks into the draft.
+//! 3. Before `Done`, the caller learns which ranges those were, and copies the others from the cache file.
+//! 4. The caller names the draft and sends it again, opened for reading.
+//!
+//! A restart voids all of this, and the caller copies everything.
+
+use std::ops::Range;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use dfnode_base::metrics::{Metric, Metrics};
+use dfnode_store::outside::{Descriptor, Fallback, Invitation, Placement};
+use tokio::task::spawn_blocking;
+
+use super::download::merge_runs;
+
+const OUTPUTS: Metric = Metric::new(
+    "large_outputs",
+    "Large downloads over the control socket, by whether the output was written once or why not",
+);
+
+/// What a download's session and its caller's connection share about the output.
+#[derive(Debug, Default)]
+pub struct OutputSlot(Mutex<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    /// Whether the download has started. Only its first start invites.
+    has_started: bool,
+    invitation: Option<Invitation>,
+    placement: Option<Placement>,
+    /// The final ranges in the draft.
+    placed: Option<Vec<Range<u64>>>,
+    /// Whether the caller has yet to learn them.
+    is_answer_due: bool,
+    /// Whether the caller could offer a draft. Only such downloads are counted.
+    is_asked: bool,
+    outcome: Option<(Metrics, Result<(), Fallback>)>,
+}
+
+impl State {
+    fn note(&mut self, new: Result<(), Fallback>) {
+        if let Some((_, outcome)) = &mut self.outcome {
+            *outcome = new;
+        }
+    }
+
+    /// The ranges in the draft.
+    fn placed(&mut self) -> Vec<Range<u64>> {
+        if let (None, Some(placement)) = (&self.placed, &self.placement) {
+            let (runs, is_final) = placement.placed();
+            if !is_final {
+                return runs;
+            }
+            (self.placed, self.is_answer_due) = (Some(runs), true);
+        }
+        self.placed.clone().unwrap_or_default()
+    }
+}
+
+impl Drop for State {
+    fn drop(&mut self) {
+        if let Some((metrics, outcome)) = self.outcome.as_ref().filter(|_| self.is_asked) {
+            let label = outcome.map_or_else(Fallback::label, |()| "written-once");
+            metrics.add(OUTPUTS, &[("outcome", label)], 1);
+        }
+    }
+}
+
+impl OutputSlot {
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Sets whether the caller may offer a draft. It has an effect only before the first `Started`.
+    pub fn invite(&self, invitation: Option<Result<Invitation, Fallback>>, metrics: &Metrics) {
+        let mut state = self.lock();
+        if let Some(invitation) = invitation.filter(|_| !state.has_started) {
+            let why = invitation.as_ref().err().copied();
+            state.outcome = Some((metrics.clone(), Err(why.unwrap_or(Fallback::NotOffered))));
+            state.invitation = invitation.ok();
+        }
+    }
+
+    /// Notes a `Started` or `Restarted`. After any but the first, the caller has another draft.
+    pub(super) fn start(&self) {
+        let mut state = self.lock();
+        if std::mem::replace(&mut state.has_started, true) {
+            (state.invitation, state.placement, state.placed) = (None, None, None);
+        }
+    }
+
+    /// Whether to ask the caller for its draft.
+    pub fn ask(&self) -> bool {
+        let mut state = self.lock();
+        state.is_asked = true;
+        state.invitation.is_some()
+    }
+
+    /// Handles the caller's offer. `draft` is `None` if its descriptor was not received.
+    pub fn offer(&self, draft: Option<Descriptor>) {
+        let mut state = self.lock();
+        if let Some(invitation) = state.invitation.take() {
+            let draft = draft.ok_or(Fallback::TooMany);
+            let placement = draft.and_then(|draft| invitation.accept(draft));
+            let why = placement.as_ref().err().copied();
+            state.note(Err(why.unwrap_or(Fallback::Unfinished)));
+            state.placement = placement.ok();
+        }
+        state.is_answer_due |= state.placement.is_none();
+    }
+
+    /// Whether the caller has blocks in its draft, or will get some.
+    pub fn is_in_use(&self) -> bool {
+        self.lock().placement.is_some()
+    }
+
+    /// Adds the ranges in the draft to those of the cache file.
+    pub fn add_placed(&self, mut runs: Vec<Range<u64>>) -> Vec<Range<u64>> {
+        runs.extend(self.lock().placed());
+        merge_runs(runs)
+    }
+
+    /// Ends all writing to the draft.
+    pub fn seal(&self) {
+        let mut state = self.lock();
+        state.invitation = None;
+        if let Some(placement) = &state.placement {
+            placement.seal();
+        }
+        state.placed();
+    }
+
+    /// Returns the final ranges in the draft, once. The caller must get them before any later event.
+    pub fn take_answer(&self) -> Option<Vec<Range<u64>>> {
+        let mut state = self.lock();
+        std::mem::take(&mut state.is_answer_due).then(|| state.placed.clone().unwrap_or_default())
+    }
+
+    /// Whether the caller will send its finished output.
+    pub fn awaits_output(&self) -> bool {
+        let state = self.lock();
+        state.placed.as_ref().is_some_and(|runs| !runs.is_empty())
+    }
+
+    /// Handles the finished output. Returns once the node has no descriptor for writing it.
+    pub async fn keep(&self, output: Option<Descriptor>) {
+        let placement = self.lock().placement.take();
+        if let Some((placement, output)) = placement.zip(output)
+            && let Ok(outcome) = spawn_blocking(move || placement.keep(output)).await
+        {
+            self.lock().note(outcome);
+        }
+    }
+}

@@ -1,0 +1,314 @@
+//! The state of a task's [outside file](crate::outside).
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::ops::Range;
+use std::os::unix::fs::{FileExt as _, MetadataExt as _};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use dfnode_tracker::{BlockDigest, BlockIndex, BlockSet};
+use tracing::debug;
+
+use super::{Entry, Stage, State, read_range};
+use crate::outside::Fallback;
+use crate::progress::Progress;
+
+/// What the store does with an outside file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Custody {
+    /// It writes new blocks into the draft. In no other state does it write to the file.
+    Placing,
+    /// The caller relies on the blocks in its draft.
+    Sealed,
+    /// The caller has no further use for its draft.
+    Abandoned,
+    /// The file has its name, and belongs to the caller.
+    Kept,
+}
+
+#[derive(Clone)]
+pub(super) struct Outside {
+    file: Arc<File>,
+    custody: Custody,
+    /// The blocks that are in this file and not in the task's own.
+    blocks: BlockSet,
+    /// Their digests, and those of the pending blocks that are to join them.
+    digests: BTreeMap<BlockIndex, BlockDigest>,
+    /// The blocks that a waiting caller has in its draft, recalled ones included.
+    placed: BlockSet,
+    /// Why the placing ended early.
+    fallback: Option<Fallback>,
+}
+
+impl Outside {
+    fn new(file: File, custody: Custody) -> Self {
+        Self {
+            file: Arc::new(file),
+            custody,
+            blocks: BlockSet::new(),
+            digests: BTreeMap::new(),
+            placed: BlockSet::new(),
+            fallback: None,
+        }
+    }
+
+    pub(super) fn is_placing(&self) -> bool {
+        self.custody == Custody::Placing
+    }
+
+    pub(super) fn holds(&self, block: BlockIndex) -> bool {
+        self.blocks.contains(block)
+    }
+
+    fn seal(&mut self, fallback: Option<Fallback>) {
+        if self.is_placing() {
+            (self.custody, self.fallback) = (Custody::Sealed, fallback);
+        }
+    }
+
+    pub(super) fn abandon(&mut self) {
+        if self.custody != Custody::Kept {
+            (self.custody, self.placed) = (Custody::Abandoned, BlockSet::new());
+        }
+    }
+
+    /// Stops reading a block from this file. Returns whether the file had it.
+    pub(super) fn forget(&mut self, block: BlockIndex) -> bool {
+        self.digests.remove(&block);
+        self.blocks.remove(block)
+    }
+}
+
+impl Entry {
+    pub(crate) fn has_outside(&self) -> bool {
+        self.lock().outside.is_some()
+    }
+
+    pub(crate) fn custody(&self) -> Option<Custody> {
+        Some(self.lock().outside.as_ref()?.custody)
+    }
+
+    pub(crate) fn outside_file(&self) -> Option<Arc<File>> {
+        Some(Arc::clone(&self.lock().outside.as_ref()?.file))
+    }
+
+    /// Whether the outside file has no name. Blocks briefly.
+    pub(crate) fn is_outside_deleted(&self) -> bool {
+        let found = self.outside_file().map(|file| file.metadata());
+        matches!(found, Some(Ok(found)) if found.nlink() == 0)
+    }
+
+    /// The progress, with the outside blocks as written.
+    pub(crate) fn held(&self) -> Progress {
+        let state = self.lock();
+        let mut progress = self.progress.borrow().clone();
+        if let Some(outside) = &state.outside {
+            progress.written.unite(&outside.blocks);
+        }
+        progress
+    }
+
+    /// Returns `false` if the task is gone or has an outside file.
+    pub(crate) fn begin_placing(&self, draft: File) -> bool {
+        let mut state = self.lock();
+        let is_free = state.stage == Stage::Ready && state.outside.is_none();
+        if is_free {
+            state.outside = Some(Box::new(Outside::new(draft, Custody::Placing)));
+        }
+        is_free
+    }
+
+    /// Takes a complete file that exists already for all blocks that the task lacks and `digests` has.
+    pub(crate) fn adopt_outside(&self, file: File, mut digests: BTreeMap<BlockIndex, BlockDigest>) {
+        let mut state = self.lock();
+        let count = state.meta.layout.blocks().unwrap_or(0);
+        let written = self.progress.borrow().written.clone();
+        digests.retain(|block, _| block.0 < count && !written.contains(*block));
+        let mut outside = Outside::new(file, Custody::Kept);
+        for block in digests.keys() {
+            outside.blocks.insert(*block);
+        }
+        outside.digests = digests;
+        state.complete = written.len() + outside.blocks.len() == count;
+        state.outside = Some(Box::new(outside));
+    }
+
+    pub(crate) fn seal(&self, fallback: Option<Fallback>) {
+        if let Some(outside) = &mut self.lock().outside {
+            outside.seal(fallback);
+        }
+    }
+
+    pub(crate) fn abandon_draft(&self) {
+        if let Some(outside) = &mut self.lock().outside {
+            outside.abandon();
+        }
+    }
+
+    /// The ranges in the waiting caller's draft, and whether they are final.
+    pub(crate) fn placed(&self) -> (Vec<Range<u64>>, bool) {
+        let state = self.lock();
+        let Some(outside) = &state.outside else {
+            return (Vec::new(), true);
+        };
+        let runs = outside.placed.runs();
+        let ranges = runs.iter().map(|run| state.meta.layout.range_of_run(run));
+        (ranges.collect(), !outside.is_placing())
+    }
+
+    /// Replaces the sealed draft's descriptor with `output`, if that is the same file. Returns the old descriptor, and
+    /// why the placing ended early. Blocks briefly.
+    pub(crate) fn keep_outside(&self, output: File) -> Option<(Arc<File>, Option<Fallback>)> {
+        if self.outside_file()?.metadata().ok()?.ino() != output.metadata().ok()?.ino() {
+            return None;
+        }
+        let mut state = self.lock();
+        let outside = state.outside.as_mut();
+        let outside = outside.filter(|outside| outside.custody == Custody::Sealed)?;
+        (outside.custody, outside.placed) = (Custody::Kept, BlockSet::new());
+        let draft = std::mem::replace(&mut outside.file, Arc::new(output));
+        Some((draft, outside.fallback))
+    }
+
+    /// Closes an outside file that has no block to give. Returns whether it did.
+    pub(crate) fn release_empty_outside(&self) -> bool {
+        // Closing a deleted file frees its space, which is too slow for the lock.
+        let released = self.lock().outside.take_if(|outside| {
+            outside.blocks.is_empty()
+                && matches!(outside.custody, Custody::Kept | Custody::Abandoned)
+        });
+        released.is_some()
+    }
+
+    /// Invalidates the outside copy of a block that is replaced or discarded. Returns whether there was one. A block
+    /// that follows goes into the draft if it has a `digest`.
+    pub(super) fn take_back_outside(
+        &self,
+        state: &mut State,
+        block: BlockIndex,
+        digest: Option<BlockDigest>,
+    ) -> bool {
+        let Some(outside) = &mut state.outside else {
+            return false;
+        };
+        let was_there = outside.forget(block) || outside.placed.contains(block);
+        if was_there {
+            outside.seal(Some(Fallback::Unfinished));
+            self.advance_epoch();
+        }
+        if let Some(digest) = digest.filter(|_| outside.is_placing()) {
+            outside.digests.insert(block, digest);
+        }
+        was_there
+    }
+
+    fn advance_epoch(&self) {
+        self.progress.change(|progress| {
+            progress.epoch += 1;
+            true
+        });
+    }
+
+    /// Writes a pending block into the draft, and returns its length. With `None` it is still pending. Blocking; the
+    /// caller must be the task's only writer.
+    pub(crate) fn write_outside(&self, block: BlockIndex) -> Option<u64> {
+        let (file, bytes, offset) = {
+            let state = self.lock();
+            let outside = state.outside.as_ref().filter(|it| it.is_placing())?;
+            outside.digests.get(&block)?;
+            let (bytes, range) = (
+                state.pending.get(&block)?,
+                state.meta.layout.range_of(block),
+            );
+            (Arc::clone(&outside.file), bytes.clone(), range.start)
+        };
+        let written = file.write_all_at(&bytes, offset);
+        let state = &mut *self.lock();
+        let is_open = |it: &&mut Box<Outside>| it.is_placing() && Arc::ptr_eq(&it.file, &file);
+        let outside = state.outside.as_mut().filter(is_open)?;
+        if let Err(error) = written {
+            debug!(task = %self.task, %error, "cannot write to an output; writing to the cache");
+            outside.seal(Some(Fallback::Unsuitable));
+            return None;
+        }
+        if state.pending.get(&block)?.as_ptr() != bytes.as_ptr() {
+            return None;
+        }
+        state.pending.remove(&block);
+        outside.blocks.insert(block);
+        outside.placed.insert(block);
+        self.progress.change(|_| true);
+        Some(bytes.len() as u64)
+    }
+
+    /// Reads an outside block if it matches its digest. Blocking.
+    pub(crate) fn read_outside(&self, block: BlockIndex) -> Option<Bytes> {
+        let (file, digest, range) = {
+            let state = self.lock();
+            let outside = state.outside.as_ref().filter(|it| it.holds(block))?;
+            let (digest, range) = (
+                outside.digests.get(&block)?,
+                state.meta.layout.range_of(block),
+            );
+            (Arc::clone(&outside.file), *digest, range)
+        };
+        let bytes = read_range(&file, &range, true).ok()??;
+        (BlockDigest::of(&bytes) == digest).then_some(bytes)
+    }
+
+    /// Drops an outside block that failed verification. Returns whether the task now lacks it.
+    pub(crate) fn lose_outside(&self, block: BlockIndex) -> bool {
+        let state = &mut *self.lock();
+        let Some(outside) = state.outside.as_mut().filter(|it| it.holds(block)) else {
+            return false;
+        };
+        outside.forget(block);
+        outside.seal(Some(Fallback::Unsuitable));
+        // Only the draft's caller has seen the block. Other readers need not start over.
+        if outside.placed.contains(block) {
+            self.advance_epoch();
+        }
+        let is_lost = !state.pending.contains_key(&block);
+        state.complete &= !is_lost;
+        is_lost
+    }
+
+    /// The first outside blocks in `range` that are not on their way into the task's own file, with their lengths: as
+    /// many as make up `bytes`.
+    pub(crate) fn to_recall(&self, range: &Range<u64>, mut bytes: u64) -> Vec<(BlockIndex, u64)> {
+        let state = self.lock();
+        let is_writable = self.progress.borrow().failure.is_none();
+        let outside = state.outside.as_ref();
+        let Some(outside) = outside.filter(|it| is_writable && !it.is_placing()) else {
+            return Vec::new();
+        };
+        let Some(first) = state.meta.layout.block_at(range.start) else {
+            return Vec::new();
+        };
+        let mut found = Vec::new();
+        for (&block, _) in outside.digests.range(first..) {
+            let place = state.meta.layout.range_of(block);
+            if bytes == 0 || place.start >= range.end {
+                break;
+            }
+            if outside.holds(block) && !state.pending.contains_key(&block) {
+                found.push((block, place.end - place.start));
+                bytes = bytes.saturating_sub(place.end - place.start);
+            }
+        }
+        found
+    }
+
+    /// Makes a verified outside block pending. Returns whether it needs a writer.
+    pub(crate) fn queue_recalled(&self, block: BlockIndex, bytes: Bytes) -> bool {
+        let mut state = self.lock();
+        let is_wanted = state.outside.as_ref().is_some_and(|it| it.holds(block))
+            && !state.pending.contains_key(&block)
+            && self.progress.borrow().failure.is_none();
+        if is_wanted {
+            state.pending.insert(block, bytes);
+        }
+        is_wanted
+    }
+}

@@ -1,0 +1,136 @@
+//! Blocks that lie in somebody else's file, which the store holds by its descriptor.
+//!
+//! The file's owner may change it at any time. The store therefore compares each block with its digest whenever it reads
+//! one, and gives the descriptor to nobody. Readers by descriptor get the task's own file, and
+//! [`Progress`](crate::Progress) lists only the blocks in that. A [`Reader`] *recalls* the others: it copies them there.
+//!
+//! The file is a caller's output. The store writes it while it is a nameless draft ([`Placement`]), and then only reads.
+
+mod descriptor;
+mod holes;
+mod placement;
+mod reader;
+pub(crate) mod record;
+mod upkeep;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use dfnode_tracker::{BlockIndex, TaskId};
+use tokio::sync::Notify;
+
+pub use self::descriptor::Descriptor;
+pub use self::holes::fill_holes;
+pub use self::placement::{Invitation, Placement};
+pub use self::reader::Reader;
+use crate::entry::Entry;
+use crate::{Progress, Store};
+
+/// The limit on outside files. Each takes a descriptor.
+pub(crate) const MAX_OUTSIDE_FILES: usize = 128;
+
+/// Why an output is not written once, or not all of it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Fallback {
+    /// The node is set to keep its own copy.
+    Disabled,
+    /// The cache has much of the file already.
+    Cached,
+    /// The caller has offered no draft.
+    NotOffered,
+    /// The draft is not on the cache's file system, or that is of an unsupported kind.
+    FileSystem,
+    /// The draft is not an empty, nameless and preallocated file, or cannot be written.
+    Unsuitable,
+    /// Another caller wants the file too.
+    SecondCaller,
+    /// The store holds as many outside files as it may.
+    TooMany,
+    /// The download restarted, or its caller left without naming the draft.
+    Unfinished,
+}
+
+impl Fallback {
+    /// The label in metrics.
+    pub const fn label(self) -> &'static str {
+        match self {
+            Self::Disabled => "disabled",
+            Self::Cached => "cached",
+            Self::NotOffered => "not-offered",
+            Self::FileSystem => "file-system",
+            Self::Unsuitable => "unsuitable",
+            Self::SecondCaller => "second-caller",
+            Self::TooMany => "too-many",
+            Self::Unfinished => "unfinished",
+        }
+    }
+}
+
+/// The tasks that have an outside file.
+#[derive(Default)]
+pub(crate) struct Registry {
+    /// Locked before the catalog and before a task's state.
+    lists: Mutex<Lists>,
+    added: Notify,
+    /// Blocks that failed verification and are not reported yet. No other lock is taken while this one is held.
+    lost: Mutex<VecDeque<(Arc<Entry>, BlockIndex)>>,
+    has_lost: Notify,
+}
+
+#[derive(Default)]
+struct Lists {
+    entries: BTreeMap<TaskId, Arc<Entry>>,
+    /// The number of [`Reader`]s of every task that has one.
+    readers: BTreeMap<TaskId, usize>,
+}
+
+impl Registry {
+    fn lock(&self) -> MutexGuard<'_, Lists> {
+        self.lists.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn lost(&self) -> MutexGuard<'_, VecDeque<(Arc<Entry>, BlockIndex)>> {
+        self.lost.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Lists `entry` if it has an outside file.
+    pub(crate) fn add(&self, entry: &Arc<Entry>) {
+        if entry.has_outside() {
+            self.lock().entries.insert(entry.task, Arc::clone(entry));
+            self.added.notify_one();
+        }
+    }
+
+    fn entry(&self, task: TaskId) -> Option<Arc<Entry>> {
+        self.lock().entries.get(&task).cloned()
+    }
+
+    /// Queues a dropped block for [`Store::next_lost`].
+    pub(crate) fn report_lost(&self, entry: &Arc<Entry>, block: BlockIndex) {
+        self.lost().push_back((Arc::clone(entry), block));
+        self.has_lost.notify_one();
+    }
+}
+
+impl Store {
+    /// Like the current value of [`Self::progress`], but blocks in an outside file count as written.
+    #[doc(hidden)]
+    pub fn held(&self, task: TaskId) -> Option<Progress> {
+        self.inner().entry(task).map(|entry| entry.held())
+    }
+
+    /// Waits until a task with an outside file has lost a block, which must be fetched again. Cancel safe.
+    #[doc(hidden)]
+    pub async fn next_lost(&self) -> (TaskId, BlockIndex) {
+        let registry = &self.inner().outside;
+        loop {
+            let next = registry.lost().pop_front();
+            match next {
+                Some((entry, _)) if entry.progress.borrow().gone => {}
+                Some((entry, block)) => return (entry.task, block),
+                None => registry.has_lost.notified().await,
+            }
+        }
+    }
+}

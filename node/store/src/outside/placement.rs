@@ -1,0 +1,118 @@
+//! Writes a task's blocks into a caller's draft instead of the cache.
+
+use std::fmt;
+use std::fs::File;
+use std::io;
+use std::ops::Range;
+use std::os::unix::fs::MetadataExt as _;
+use std::sync::Arc;
+use std::thread;
+use std::time::Duration;
+
+use rustix::fs::{OFlags, fcntl_getfl, statfs};
+
+use super::{Descriptor, Fallback, MAX_OUTSIDE_FILES, record};
+use crate::entry::Entry;
+use crate::inner::Inner;
+
+/// The types of ext4, XFS and tmpfs: they are local, and [`fill_holes`](super::fill_holes) holds for them.
+const FILE_SYSTEMS: [i128; 3] = [0xEF53, 0x5846_5342, 0x0102_1994];
+/// The unit of [`MetadataExt::blocks`](std::os::unix::fs::MetadataExt::blocks).
+const SECTOR_BYTES: u64 = 512;
+/// How many milliseconds to wait for running reads of the draft.
+const MAX_CLOSE_WAITS: u32 = 1000;
+
+/// The right to offer a draft for one version of a task.
+pub struct Invitation {
+    pub(super) inner: Arc<Inner>,
+    pub(super) entry: Arc<Entry>,
+}
+
+/// A draft that its caller is waiting for. Unless it is [kept](Self::keep), the cache takes its blocks back.
+#[derive(Debug)]
+pub struct Placement(Invitation);
+
+impl fmt::Debug for Invitation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Invitation({})", self.entry.task)
+    }
+}
+
+impl Invitation {
+    /// Directs the task's further blocks into `draft`, until the placement is sealed or a second reader comes.
+    ///
+    /// # Errors
+    /// If the draft cannot be used. It is closed untouched.
+    pub fn accept(self, draft: Descriptor) -> Result<Placement, Fallback> {
+        let (inner, entry) = (&self.inner, &self.entry);
+        let is_supported = statfs(&inner.folder)
+            .is_ok_and(|found| FILE_SYSTEMS.contains(&i128::from(found.f_type)));
+        let draft = draft.beside(&inner.folder).filter(|_| is_supported);
+        let draft = draft.ok_or(Fallback::FileSystem)?;
+        if !is_suitable(&draft, entry.whole_bytes()).unwrap_or(false) {
+            return Err(Fallback::Unsuitable);
+        }
+        let mut lists = inner.outside.lock();
+        if lists.readers.get(&entry.task) != Some(&1) {
+            return Err(Fallback::SecondCaller);
+        }
+        if lists.entries.len() >= MAX_OUTSIDE_FILES {
+            return Err(Fallback::TooMany);
+        }
+        if !entry.begin_placing(draft) {
+            return Err(Fallback::Unfinished);
+        }
+        lists.entries.insert(entry.task, Arc::clone(entry));
+        drop(lists);
+        inner.outside.added.notify_one();
+        Ok(Placement(self))
+    }
+}
+
+/// Whether the node's writes can neither damage a file nor use space that the caller could not get by itself.
+fn is_suitable(draft: &File, length: u64) -> io::Result<bool> {
+    let (found, flags) = (draft.metadata()?, fcntl_getfl(draft)?);
+    let is_plain = !flags.intersects(OFlags::APPEND | OFlags::DIRECT | OFlags::SYNC);
+    Ok(found.is_file()
+        && (found.nlink(), found.len()) == (0, 0)
+        && found.blocks().saturating_mul(SECTOR_BYTES) >= length
+        && flags.contains(OFlags::RDWR)
+        && is_plain)
+}
+
+impl Placement {
+    /// The ranges that were written into the draft, and whether that is final.
+    pub fn placed(&self) -> (Vec<Range<u64>>, bool) {
+        self.0.entry.placed()
+    }
+
+    /// Sends further blocks to the cache.
+    pub fn seal(&self) {
+        self.0.entry.seal(None);
+    }
+
+    /// Exchanges the draft for `output`, which is the same file opened by its name. A descriptor for writing would keep
+    /// the file from being executed. Blocking.
+    ///
+    /// # Errors
+    /// If it is another file, or the cache has taken over a part of the download.
+    pub fn keep(self, output: Descriptor) -> Result<(), Fallback> {
+        let Invitation { inner, entry } = &self.0;
+        let output = output.beside(&inner.folder).ok_or(Fallback::Unfinished)?;
+        let (draft, fallback) = entry.keep_outside(output).ok_or(Fallback::Unfinished)?;
+        record::update(entry);
+        for _ in 0..MAX_CLOSE_WAITS {
+            if Arc::strong_count(&draft) == 1 {
+                break;
+            }
+            thread::sleep(Duration::from_millis(1));
+        }
+        fallback.map_or(Ok(()), Err)
+    }
+}
+
+impl Drop for Placement {
+    fn drop(&mut self) {
+        self.0.entry.abandon_draft();
+    }
+}

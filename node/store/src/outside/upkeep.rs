@@ -1,0 +1,144 @@
+//! Takes the content of deleted outputs and abandoned drafts into the cache, and lets go of their descriptors.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dfnode_tracker::BlockIndex;
+use tokio::task::spawn_blocking;
+use tokio::time::{sleep, timeout};
+use tracing::{info, warn};
+
+use super::{MAX_OUTSIDE_FILES, record};
+use crate::Store;
+use crate::entry::{Custody, Entry};
+use crate::inner::{Inner, unlink};
+
+/// How often the outside files are looked at, if there are any.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a stopping node copies from drafts. `get` waits only 20 s for its successor.
+const MAX_STOP_TIME: Duration = Duration::from_secs(10);
+
+impl Store {
+    /// Looks after the outside files. Never returns.
+    #[doc(hidden)]
+    pub async fn tend_outside(&self) {
+        let registry = &self.inner().outside;
+        loop {
+            if registry.lock().entries.is_empty() {
+                registry.added.notified().await;
+            }
+            sleep(CHECK_INTERVAL).await;
+            self.tend_outside_once().await;
+        }
+    }
+
+    pub(crate) async fn tend_outside_once(&self) {
+        let inner = Arc::clone(self.inner());
+        let orphans = spawn_blocking(move || inner.check_outside()).await;
+        for entry in orphans.unwrap_or_default() {
+            let pin = self.hold(entry.task);
+            let (inner, taken) = (Arc::clone(self.inner()), Arc::clone(&entry));
+            let reserved = spawn_blocking(move || inner.reserve_rest(&taken)).await;
+            if reserved.unwrap_or(false) {
+                info!(task = %entry.task.short(), "an output is gone; the cache takes its content");
+                self.recall(&entry, 0..u64::MAX, &AtomicU64::new(0)).await;
+            } else {
+                drop(pin);
+                let inner = Arc::clone(self.inner());
+                let _ = spawn_blocking(move || inner.evict_outside(&entry)).await;
+            }
+        }
+    }
+
+    /// Queues the blocks of unfinished outputs for the cache, because the next process cannot open a nameless file.
+    #[doc(hidden)]
+    pub async fn recall_drafts(&self) {
+        let entries = self.inner().outside_entries();
+        let drafts = entries
+            .iter()
+            .filter(|entry| entry.custody() != Some(Custody::Kept));
+        let drafts: Vec<_> = drafts.collect();
+        let recall = async {
+            for entry in drafts {
+                entry.seal(None);
+                self.recall(entry, 0..u64::MAX, &AtomicU64::new(0)).await;
+            }
+        };
+        if timeout(MAX_STOP_TIME, recall).await.is_err() {
+            warn!("no time to cache all of an unfinished download; the rest will be fetched again");
+        }
+    }
+}
+
+impl Inner {
+    /// Reads and verifies an outside block. One that fails is dropped and reported. Blocking.
+    pub(crate) fn read_outside(&self, entry: &Arc<Entry>, block: BlockIndex) -> Option<Bytes> {
+        let bytes = entry.read_outside(block);
+        if bytes.is_none() && entry.lose_outside(block) {
+            self.outside.report_lost(entry, block);
+        }
+        bytes
+    }
+
+    fn outside_entries(&self) -> Vec<Arc<Entry>> {
+        self.outside.lock().entries.values().cloned().collect()
+    }
+
+    /// Returns the tasks whose outside file has no other use. Blocking.
+    fn check_outside(&self) -> Vec<Arc<Entry>> {
+        let (mut orphans, mut kept) = (Vec::new(), Vec::new());
+        for entry in self.outside_entries() {
+            if entry.release_empty_outside() {
+                unlink(&record::path_of(&entry.path));
+                self.committer.touch(&entry, 0);
+            }
+            let is_deleted = entry.custody() == Some(Custody::Kept) && entry.is_outside_deleted();
+            let mut lists = self.outside.lock();
+            match entry.custody() {
+                None => lists.entries.retain(|_, one| !Arc::ptr_eq(one, &entry)),
+                Some(Custody::Placing | Custody::Sealed) => {}
+                // Readers recall what they need, within their own reservation.
+                Some(_) if lists.readers.contains_key(&entry.task) => {}
+                Some(Custody::Kept) if !is_deleted => {
+                    self.release_reservation(&entry);
+                    kept.push(entry);
+                }
+                Some(Custody::Kept | Custody::Abandoned) => orphans.push(entry),
+            }
+        }
+        for entry in &kept {
+            record::update(entry);
+        }
+        let is_full = self.outside.lock().entries.len() >= MAX_OUTSIDE_FILES;
+        let oldest = kept.iter().min_by_key(|entry| entry.used_at_ms());
+        if let Some(entry) = oldest.filter(|_| is_full) {
+            self.evict_outside(entry);
+        }
+        orphans
+    }
+
+    /// Charges a task only for the blocks in its own file.
+    fn release_reservation(&self, entry: &Arc<Entry>) {
+        let mut catalog = self.catalog();
+        if !entry.progress.borrow().gone {
+            entry.set_part(true);
+            catalog.charge(entry.task, entry.written_bytes());
+        }
+    }
+
+    /// Reserves space for all of a task. Only a download that may resume can exceed the quota. Blocking.
+    fn reserve_rest(&self, entry: &Entry) -> bool {
+        let fits = entry.whole_bytes() <= self.config().cache_bytes
+            || entry.custody() == Some(Custody::Abandoned);
+        let is_writable = entry.progress.borrow().failure.is_none();
+        is_writable && fits && (!entry.is_part() || self.admit(entry, None).is_ok())
+    }
+
+    fn evict_outside(&self, entry: &Entry) {
+        if entry.has_outside() {
+            self.evict(entry.task);
+        }
+    }
+}
