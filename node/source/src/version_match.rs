@@ -20,16 +20,19 @@ pub(super) enum Fit {
     Useless,
 }
 
-/// Classifies a response. If the request was conditional, a response without a validator counts as a match.
+/// Classifies a response. If the request was conditional, a response without any validator counts as a match.
 pub(super) fn fit(
     meta: &Meta,
     range: &Range<u64>,
     (status, bytes, head): (StatusCode, Held, &SourceHead),
     is_conditional: bool,
 ) -> Fit {
+    // A server that sends another kind of validator cannot have checked the condition.
+    let has_digest = head.digest.is_some() && head.digest == meta.digest;
+    let is_checked = is_conditional && (has_digest || !head.validators.are_strong());
     let is_it = is_same(meta, head)
         && validators_agree(meta, head)
-            .unwrap_or_else(|| is_conditional || !meta.validators.are_strong());
+            .unwrap_or_else(|| is_checked || !meta.validators.are_strong());
     let can_resume = meta.ranges && !meta.single;
     match bytes {
         _ if status == StatusCode::PRECONDITION_FAILED => Fit::Other,

@@ -211,6 +211,30 @@ async fn changes_are_detected_despite_ignored_preconditions() {
 }
 
 #[tokio::test]
+async fn another_kind_of_validator_is_another_version() {
+    const DATE: &str = "Wed, 21 Oct 2015 07:28:00 GMT";
+    let tagged = meta(4, "\"v1\"", true);
+    let mut dated = tagged.clone();
+    (dated.validators.etag, dated.validators.last_modified) = (None, Some(DATE.to_owned()));
+    dated.version = dfnode_tracker::VersionId::derive("modified", format!("{DATE}|4").as_bytes());
+    let (date, tag) = (format!("Last-Modified: {DATE}"), "ETag: \"v1\"");
+    for (meta, header, is_accepted) in [
+        (&tagged, date.as_str(), false),
+        (&dated, tag, false),
+        (&tagged, "Server: plain", true),
+        (&dated, date.as_str(), true),
+    ] {
+        let reply = answer(206, &[header, "Content-Range: bytes 0-3/4"], b"abcd");
+        let server = Server::start(move |_| reply.clone()).await;
+        let (meta, run) = (meta.clone(), 0..1);
+        let read = source().read(request(server.url("/"), Extent::Blocks { meta, run }));
+        let outcome = collect(read).await;
+        let found = (outcome.end == Some(Ok(4)), !outcome.bytes.is_empty());
+        assert_eq!(found, (is_accepted, is_accepted), "{header}");
+    }
+}
+
+#[tokio::test]
 async fn leading_bytes_are_skipped_without_range_support() {
     let body = content(1 << 19);
     for ranges in [false, true] {
