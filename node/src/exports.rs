@@ -43,9 +43,9 @@ pub mod folder {
 /// Requests to a node, and the events of a download.
 pub mod get {
     pub use dfnode_api::get::{
-        Auth, ByteStream, BytesView, CacheFile, Caller, ContentName, Download, DownloadSender,
-        Fetch, GetError, GetEvent, GetProgress, GetRequest, GetSummary, Gone, HeaderRole,
-        NO_VALIDATOR, PeerView, RemoveError, RemoveOutcome, RemoveRequest, Retry, Role,
+        Auth, ByteStream, BytesView, CacheFile, Caller, Claim, ContentName, Download,
+        DownloadSender, Fetch, GetError, GetEvent, GetProgress, GetRequest, GetSummary, Gone,
+        HeaderRole, NO_VALIDATOR, PeerView, RemoveError, RemoveOutcome, RemoveRequest, Retry, Role,
         SourcePolicy, SourceWait, Started, Status, StreamError, TaskName, TaskView, WaitReason,
         WaitReasonCell, check_header_count,
     };

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dfnode_api::claims::ClaimRequest;
 use dfnode_api::get::{
-    Caller, Download, Fetch, GetError, GetRequest, PeerView, RemoveError, RemoveOutcome,
+    Caller, Claim, Download, Fetch, GetError, GetRequest, PeerView, RemoveError, RemoveOutcome,
     RemoveRequest, Status, TaskView, check_header_count,
 };
 use dfnode_base::ambient::Clock;
@@ -78,6 +79,16 @@ impl Handle {
             .await
             .map_err(|_| GetError::Cancelled)?;
         Ok(download)
+    }
+
+    /// Asks for the first read of a file that no node has. Make the request only after this has returned.
+    #[doc(hidden)]
+    pub async fn claim(&self, mut request: Fetch) -> Option<Claim> {
+        self.ops.host_local.localise(&mut request).await;
+        let (claim, answer) = ClaimRequest::new(request);
+        let command = Command::Claim(Box::new(claim));
+        self.ops.commands.send(command).await.ok()?;
+        answer.await
     }
 
     /// Runs an [operation](crate::ops) for `who`. The program vouches for that principal.

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use dfnode_node::Handle;
-use dfnode_node::get::{ByteStream, Caller, Fetch, GetError, GetRequest};
+use dfnode_node::get::{ByteStream, Caller, Fetch, GetError};
 use dfnode_node::outbound::Allowlist;
 use rustls::crypto::CryptoProvider;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
@@ -125,7 +125,7 @@ impl ProxyContext {
     /// Starts a download of a resource or range on the node.
     pub(crate) async fn download(
         &self,
-        mut get: GetRequest,
+        mut get: Fetch,
         range: Option<(u64, Option<u64>)>,
     ) -> Result<ByteStream, GetError> {
         // The node fetches only the requested range, so prefetching requests everything.
@@ -136,7 +136,7 @@ impl ProxyContext {
             let what = error.to_string();
             return Err(GetError::Usage { what });
         }
-        let fetch = Fetch::from(get).with_allowlist(self.allowlist.clone());
+        let fetch = get.with_allowlist(self.allowlist.clone());
         let download = self.node.fetch(self.caller, fetch).await?;
         let mut stream = ByteStream::new(download, range, self.timeouts.node);
         stream.set_lingers(self.prefetch);

@@ -19,6 +19,8 @@ pub const MAX_BLOCK_BYTES: u32 = 4 * 1024 * 1024;
 pub const MAX_PIECE_BYTES: u32 = 15 * 1024 * 1024;
 /// Blocks that one version may have: bounds every bitmap. 64 TiB at the largest block.
 pub const MAX_BLOCKS: u32 = 1 << 24;
+/// A file of up to this length is *small*: it comes in one response, and passes between nodes in one transfer.
+pub const MAX_SMALL_FILE_BYTES: u64 = 256 * KIB;
 /// The block and piece sizes for a file of unknown length.
 const UNKNOWN_BLOCK_BYTES: u32 = 256 * 1024;
 const UNKNOWN_PIECE_BYTES: u32 = 4 * 1024 * 1024;

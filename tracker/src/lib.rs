@@ -48,7 +48,9 @@ pub use ids::{
     BlockDigest, BlockIndex, Digest, DigestTag, ParseDigestError, PieceIndex, Selector, TaskId,
     TaskPrefix, VersionId,
 };
-pub use layout::{Layout, MAX_BLOCK_BYTES, MAX_BLOCKS, MAX_PIECE_BYTES, MIN_BLOCK_BYTES};
+pub use layout::{
+    Layout, MAX_BLOCK_BYTES, MAX_BLOCKS, MAX_PIECE_BYTES, MAX_SMALL_FILE_BYTES, MIN_BLOCK_BYTES,
+};
 pub use ledger::{Verify, verify_signature};
 pub use local::{
     Config, Footprint, LinkState, LocalTracker, MemberChange, PROBATION, TaskView, Violation,

@@ -3,6 +3,7 @@
 //! The same types serve programs that embed a node and clients of a daemon's control socket.
 
 mod background;
+mod claim;
 mod delivered;
 mod download;
 mod error;
@@ -23,6 +24,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use url::Url;
 
+pub use claim::Claim;
 pub use dfnode_tracker::WaitReason;
 pub use download::{Download, DownloadSender, Gone};
 pub use error::{GetError, RemoveError};

@@ -3,6 +3,7 @@
 //! This crate is internal to dfnode and has no stable interface. `dfnode-node` exports what is public.
 
 pub mod access;
+pub mod claims;
 pub mod get;
 pub mod principal;
 pub mod wanted;

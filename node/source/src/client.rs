@@ -143,7 +143,7 @@ impl Client {
         match self.http.send(Request::from_parts(head, body)).await {
             Ok(answer) => match proxy_error(&answer) {
                 Some(why) => Err(transient(format!("a proxy cannot reach {host}: {why}"))),
-                None => Ok(answer.map(|body| body.map_err(Into::into).boxed())),
+                None => Ok(answer.map(|body| body.map_err(Into::into).boxed_unsync())),
             },
             Err(error) => Err(failure(&self.http.explain(error).await)),
         }

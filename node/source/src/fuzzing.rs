@@ -161,7 +161,7 @@ fn pump(
         patience: Patience::default(),
     };
     let chunks = stream::iter(chunks.into_iter().map(|bytes| Ok(Frame::data(bytes))));
-    let answer = Response::new(StreamBody::new(chunks).boxed());
+    let answer = Response::new(StreamBody::new(chunks).boxed_unsync());
     let mut after = Tail::of(keep);
     let before = before.map(|bytes| {
         let mut tail = Tail::of(bytes.len());

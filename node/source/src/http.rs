@@ -27,8 +27,9 @@ use super::head::{ContentRange, read as read_head, restrict, varies};
 use super::headers::of_caller;
 use super::held::{Held, held};
 use super::hints::{Hints, Key, Strategy};
+use super::redact::host_of;
 use super::request::{ReadRequest, SourceRequest};
-use super::response::Response;
+use super::response::{FirstResponse, Response};
 use super::send::{FinalResponse, Target, send};
 use super::sign::Sign;
 use super::timeouts::Patience;
@@ -92,11 +93,13 @@ impl HttpReader {
             what,
             auth,
             allowlist,
+            first_response,
         } = request;
         Ok(RequestContext {
             redirects,
             http: self,
             request: what,
+            first_response: first_response.as_ref(),
             signer: auth.as_ref().map(|auth| (auth, sign)),
             has_secrets: !request.secrets().is_empty(),
             client: self
@@ -116,6 +119,7 @@ impl HttpReader {
 pub(super) struct RequestContext<'a> {
     http: &'a HttpReader,
     request: &'a SourceRequest,
+    first_response: Option<&'a FirstResponse>,
     signer: Option<(&'a Auth, Sign)>,
     has_secrets: bool,
     client: Client,
@@ -187,17 +191,33 @@ impl RequestContext<'_> {
             self.signer,
         )
         .await;
-        let FinalResponse {
-            response,
-            host,
-            redirect,
-            hops,
-        } = sent.inspect_err(|failure| {
+        let last = sent.inspect_err(|failure| {
             // A plain GET would fail the same way.
             if matches!(failure, SourceFailure::Final { .. }) {
                 self.http.hints.note_plain(self.key, true);
             }
         })?;
+        Ok(self.parse(start, last))
+    }
+
+    /// Takes the response to the caller's own request, if there is one.
+    fn take_first_response(&self) -> Option<ParsedResponse> {
+        let last = FinalResponse {
+            response: self.first_response?.take()?,
+            host: host_of(&self.start.url),
+            redirect: None,
+            hops: Vec::new(),
+        };
+        Some(self.parse(&self.start, last))
+    }
+
+    fn parse(&self, start: &Target, last: FinalResponse) -> ParsedResponse {
+        let FinalResponse {
+            response,
+            host,
+            redirect,
+            hops,
+        } = last;
         let held = held(response.status(), response.headers());
         let end = &redirect.as_ref().unwrap_or(start).url;
         let (mut told, sent) = self.head(held, response.headers(), end);
@@ -227,7 +247,7 @@ impl RequestContext<'_> {
             let range = ContentRange::of(answer.response.headers());
             answer.head.length = range.and_then(|range| range.total);
         }
-        Ok(answer)
+        answer
     }
 
     /// Parses the head of a response from the URL `end`. Also returns its validators as they were sent.

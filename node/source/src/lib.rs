@@ -65,6 +65,7 @@ pub use self::headers::check_header_count;
 pub use self::held::{Held, held};
 pub use self::redact::Redacted;
 pub use self::request::{ReadRequest, SourceRequest};
+pub use self::response::FirstResponse;
 pub use self::resumable::{ReadStep, ResumableRead};
 pub use self::timeouts::Patience;
 pub use self::validators::settles_in;

@@ -11,6 +11,7 @@ use url::Url;
 use super::auth::{Auth, secrets};
 use super::content::ContentName;
 use super::redact::Redacted;
+use super::response::FirstResponse;
 
 /// A request to read from a source.
 #[derive(Debug, Clone)]
@@ -41,6 +42,7 @@ pub struct ReadRequest {
     pub(crate) what: SourceRequest,
     pub(crate) auth: Option<Auth>,
     pub(crate) allowlist: Option<Arc<Allowlist>>,
+    pub(crate) first_response: Option<FirstResponse>,
 }
 
 impl ReadRequest {
@@ -50,6 +52,7 @@ impl ReadRequest {
             what,
             auth,
             allowlist: None,
+            first_response: None,
         }
     }
 
@@ -57,6 +60,14 @@ impl ReadRequest {
     #[must_use]
     pub fn with_allowlist(mut self, allowlist: Option<Arc<Allowlist>>) -> Self {
         self.allowlist = allowlist;
+        self
+    }
+
+    /// Lets a probe begin with a response that the caller already has.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_first_response(mut self, response: Option<FirstResponse>) -> Self {
+        self.first_response = response;
         self
     }
 

@@ -1,11 +1,36 @@
 //! A source's HTTP response, with a body that is read chunk by chunk.
 
-use bytes::Bytes;
-use dfnode_http::BodyError;
-use http_body_util::BodyExt as _;
-use http_body_util::combinators::BoxBody;
+use std::fmt;
+use std::sync::{Arc, Mutex, PoisonError};
 
-pub(super) type Response = hyper::Response<BoxBody<Bytes, BodyError>>;
+use bytes::Bytes;
+use dfnode_http::{Body, BodyError};
+use http_body_util::BodyExt as _;
+
+pub(super) type Response = hyper::Response<Body>;
+
+/// The response to a request that a caller made itself, which a probe reads instead of asking again. Clones share it.
+///
+/// The request must have asked for a range from the first byte, with the read's URL and headers.
+#[derive(Clone, Default)]
+pub struct FirstResponse(Arc<Mutex<Option<Response>>>);
+
+impl FirstResponse {
+    /// Keeps a response whose body is unread.
+    pub fn put(&self, response: hyper::Response<Body>) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(response);
+    }
+
+    pub(super) fn take(&self) -> Option<Response> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
+    }
+}
+
+impl fmt::Debug for FirstResponse {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("FirstResponse(…)")
+    }
+}
 
 /// Returns the next bytes of the body, or `None` at its end. Trailers are skipped.
 pub(super) async fn next_chunk(response: &mut Response) -> Result<Option<Bytes>, BodyError> {

@@ -31,6 +31,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dfnode_api::access::{Access, task_of_url};
+use dfnode_api::claims::ClaimRequest;
 use dfnode_api::get::{
     PeerView, RemoveError, RemoveOutcome, RemoveRequest, Status, TaskName, TaskView,
 };
@@ -78,6 +79,8 @@ const BATCH: usize = 64;
 pub(crate) enum Command {
     /// Begin a download.
     Get(DownloadJob),
+    /// Ask for the first read of a file.
+    Claim(Box<ClaimRequest>),
     /// Report the node's status.
     Status(oneshot::Sender<Status>),
     /// List the node's current problems.
@@ -279,6 +282,7 @@ impl Driver {
                 self.callers
                     .handle_get(now, &mut self.machines, &mut self.tasks, job);
             }
+            Command::Claim(claim) => self.callers.handle_claim(now, &mut self.machines, *claim),
             Command::Status(reply) => drop(reply.send(views.status(now))),
             Command::Warnings(reply) => {
                 drop(reply.send(self.mesh.warnings(&self.inputs.discovery)));

@@ -30,6 +30,8 @@ impl Driver {
                 self.machines.tracker.handle_event(now, &event);
             } else if let Some(output) = tracker.poll_output() {
                 self.perform(now, output);
+            } else if let Some(answer) = tracker.poll_claim() {
+                self.callers.answer_claim(now, tracker, answer);
             } else if let Some(peer) = tracker.poll_host_check() {
                 self.mesh.check_host(peer);
             } else if let Some(task) = self.callers.poll_joined() {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dfnode_node::get::{ByteStream, GetError, GetRequest, StreamError};
+use dfnode_node::get::{ByteStream, Fetch, GetError, GetRequest, StreamError};
 use dfnode_tracker::VersionId;
 use hyper::header::{
     ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_RANGE, HeaderMap, HeaderName, HeaderValue,
@@ -35,14 +35,14 @@ pub(crate) fn url_of<B>(origin: &Origin, request: &Request<B>) -> Option<Url> {
 /// Starts a download on the node and waits for its length.
 pub(crate) async fn open(
     shared: &ProxyContext,
-    get: GetRequest,
+    get: impl Into<Fetch>,
     wanted: RequestedRange,
 ) -> Result<Started, OpenError> {
     let range = match wanted {
         RequestedRange::From(first, last) => Some((first, last)),
         RequestedRange::All | RequestedRange::Last(_) => None,
     };
-    let mut stream = Box::new(shared.download(get, range).await?);
+    let mut stream = Box::new(shared.download(get.into(), range).await?);
     let (length, late) = match stream.started().await {
         Ok(Some(length)) => (Some(length), None),
         Ok(None) => {

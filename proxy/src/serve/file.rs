@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dfnode_node::get::{GetRequest, NO_VALIDATOR, RemoveRequest, SourcePolicy, TaskName};
-use dfnode_node::source::{is_credentialed, named_version, settles_in, validated_version, varies};
+use dfnode_node::get::{Fetch, GetRequest, NO_VALIDATOR, RemoveRequest, SourcePolicy, TaskName};
+use dfnode_node::source::{is_credentialed, named_version, validated_version, varies};
 use dfnode_tracker::{Signature, VersionId};
 use hyper::header::{
     ACCEPT_ENCODING, CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_ENCODING, CONTENT_LANGUAGE,
@@ -12,7 +12,6 @@ use hyper::header::{
     VARY, WARNING,
 };
 use hyper::{Request, Response, StatusCode};
-use tokio::time::{Instant, sleep};
 use tracing::{debug, warn};
 
 use crate::body::Body;
@@ -20,16 +19,15 @@ use crate::bypass::Bypass;
 use crate::error_response;
 use crate::origin::Origin;
 use crate::registry::credential::{check_for_content, for_source, is_plain};
+use crate::serve::authorize::is_refusal;
 use crate::serve::download::{Whole, open, part, url_of};
 use crate::serve::failover::Validator;
+use crate::serve::first_request::FirstRequest;
 use crate::serve::question;
 use crate::serve::range::RequestedRange;
 use crate::serve::relay;
 use crate::shared::ProxyContext;
-use crate::upstream::{UpstreamError, copy, head};
-
-/// From this length on, a file that has just changed is requested once its validator is strong, so that hosts share it.
-const WORTH_SETTLING_BYTES: u64 = 1024 * 1024;
+use crate::upstream::{UpstreamError, head};
 
 /// Content headers copied from the upstream's response.
 const CONTENT_HEADERS: &[HeaderName] = &[
@@ -67,7 +65,11 @@ pub(crate) async fn serve(
     let mut get = GetRequest::new(url);
     get.headers = for_source(request.headers());
     let is_private = is_credentialed(&get.url, &get.headers) || Signature::of(&get.url).is_there();
-    let (asked, answer) = request_first_byte(shared, origin, request).await;
+    let FirstRequest {
+        asked,
+        answer,
+        claim,
+    } = FirstRequest::send(shared, origin, request, &get).await;
     if !is_private
         && let Some(response) = without_source(
             shared,
@@ -86,7 +88,18 @@ pub(crate) async fn serve(
             if can_be_shared(&answer, wanted)
                 && !varies_on_dropped(answer.headers(), request.headers(), &get) =>
         {
-            (answer.headers().clone(), question::length_of(&answer))
+            let told = (answer.headers().clone(), question::length_of(&answer));
+            if let Some(claim) = &claim {
+                claim.response().put(answer);
+            }
+            told
+        }
+        // These statuses do not depend on the range, so the client's own request would get the same.
+        Ok(answer) if is_refusal(answer.status()) => {
+            shared.bypasses.add(&origin.authority, Bypass::Refused);
+            let mut answer = relay::respond(shared, Ok(answer), None);
+            answer.extensions_mut().insert(Bypass::Refused);
+            return Ok(answer);
         }
         Ok(answer) if answer.status().is_client_error() => return Err(Bypass::Refused),
         // A slow upstream may still answer the original request. The client would wait without a proxy too.
@@ -108,7 +121,8 @@ pub(crate) async fn serve(
         .filter(|_| !varies(&about, &get.headers))
         .map(|version| (version, asked));
     let named = seen.or_else(dated);
-    let started = match open(shared, get.clone(), wanted).await {
+    let fetch = Fetch::from(get.clone()).with_claim(claim);
+    let started = match open(shared, fetch, wanted).await {
         Ok(started) => started,
         Err(error) => {
             debug!(host = %origin.authority, %error, "the node cannot serve the file");
@@ -132,53 +146,24 @@ pub(crate) async fn serve(
         shared.stats.fallbacks.add(1);
         return Err(Bypass::NodeFailed);
     };
+    let whole = Whole {
+        length,
+        validator: validator(&about, length, version),
+        version,
+        about: content_headers(&about),
+    };
+    let answer = part(shared, origin, head(request), get, started, wanted, whole);
+    answer.await.ok_or(Bypass::NodeFailed)
+}
+
+fn content_headers(about: &HeaderMap) -> HeaderMap {
     let mut kept = HeaderMap::new();
     for name in CONTENT_HEADERS {
         for value in about.get_all(name) {
             kept.append(name, value.clone());
         }
     }
-    let whole = Whole {
-        length,
-        validator: validator(&about, length, version),
-        version,
-        about: kept,
-    };
-    let answer = part(shared, origin, head(request), get, started, wanted, whole);
-    answer.await.ok_or(Bypass::NodeFailed)
-}
-
-/// Requests one byte with the client's headers, to authorize the client and get the metadata. Also returns when it asked.
-async fn request_first_byte(
-    shared: &ProxyContext,
-    origin: &Origin,
-    request: &Request<()>,
-) -> (Instant, Result<Response<Body>, UpstreamError>) {
-    let once = async || {
-        let mut question = copy(request);
-        let headers = question.headers_mut();
-        headers.remove(HOST);
-        headers.insert(RANGE, HeaderValue::from_static("bytes=0-0"));
-        headers.insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
-        shared.stats.authorisations.add(1);
-        (
-            Instant::now(),
-            relay::send_in_time(shared, origin, question).await,
-        )
-    };
-    let (asked, answer) = once().await;
-    let is_worth = |answer: &&Response<Body>| {
-        answer.status() == StatusCode::PARTIAL_CONTENT
-            && question::length_of(answer) >= Some(WORTH_SETTLING_BYTES)
-    };
-    let first = answer.as_ref().ok().filter(is_worth);
-    match first.and_then(|first| settles_in(first.headers())) {
-        Some(delay) => {
-            sleep(delay).await;
-            once().await
-        }
-        None => (asked, answer),
-    }
+    kept
 }
 
 /// Serves the newest public version in the cluster if the source is down, and forgets the file if the source refuses it.

@@ -95,7 +95,7 @@ pub(crate) async fn serve(
 }
 
 async fn read(shared: &ProxyContext, get: GetRequest, length: u64) -> Result<Bytes, StreamError> {
-    let mut stream = shared.download(get, None).await?;
+    let mut stream = shared.download(get.into(), None).await?;
     stream.expect(None, length);
     let mut bytes = Vec::new();
     while let Some(chunk) = stream.next().await? {

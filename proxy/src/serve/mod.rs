@@ -7,6 +7,7 @@ pub(crate) mod download;
 pub(crate) mod expect;
 pub(crate) mod failover;
 pub(crate) mod file;
+mod first_request;
 pub(crate) mod lookup;
 pub(crate) mod manifest;
 pub(crate) mod multipart;

@@ -371,7 +371,7 @@ async fn unstarted_downloads_fail_over_in_two_requests() {
     let (answer, mut seen) = begin(&world, &url).await;
     assert!(rest(answer, &mut seen).await);
     assert!(seen == bytes);
-    // The one-byte check, the first 4 MiB, and the rest.
+    // The check, the first 4 MiB, and the rest.
     assert_eq!(registry.counts().blob_requests.load(SeqCst), 3);
 }
 
@@ -382,7 +382,7 @@ async fn files_replaced_before_failover_are_relayed_whole() {
     let newer = content(45, 3_000_000);
     let replaces = async {
         eventually("the registry is asked what it has", async || {
-            registry.counts().access_checks.load(SeqCst) > 0
+            registry.counts().blob_requests.load(SeqCst) > 0
         })
         .await;
         registry.put_as("a", "shared", &newer);

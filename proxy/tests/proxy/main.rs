@@ -13,4 +13,5 @@ mod outages;
 mod passing;
 mod pulls;
 mod registry;
+mod small_files;
 mod world;

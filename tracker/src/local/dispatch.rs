@@ -5,6 +5,7 @@ use dfnode_gossip::{Now, PeerId};
 use super::context;
 use super::{LocalTracker, Violation};
 use crate::message::{Message, Outcome};
+use crate::task::Claim;
 
 impl LocalTracker {
     /// Handles a message from a peer.
@@ -68,7 +69,12 @@ impl LocalTracker {
                 let counts_on_us = matches!(outcome, Outcome::Welcome { .. } | Outcome::Report);
                 if let Some(task) = self.tasks.get_mut(&registered.task) {
                     let (id, acted) = (registered.task, task.acts_alone());
+                    let claim = task.claim;
                     task.handle_registered(&mut cx, from, registered);
+                    if claim == Some(Claim::Asked) && task.claim != claim {
+                        let lease = task.claimed_lease().map(|lease| lease.id);
+                        self.answered_claims.push_back((id, lease));
+                    }
                     task.emit_alone(&mut cx);
                     if acted && !task.acts_alone() {
                         self.coordinators.stop_acting_alone(&mut cx, &id);

@@ -1,5 +1,6 @@
 //! The tracker that each node runs. It connects tasks, coordinators, neighbours and gossip.
 
+mod claims;
 mod config;
 mod confirmations;
 mod dispatch;
@@ -121,6 +122,7 @@ pub struct LocalTracker {
     announced: Announced,
     rng: Rng,
     outputs: VecDeque<Output>,
+    answered_claims: VecDeque<(TaskId, Option<u64>)>,
     to_self: VecDeque<Message>,
     blamed: Vec<(PeerId, BlameReason)>,
     signing: BTreeMap<u64, (TaskId, Unsigned)>,
@@ -179,6 +181,7 @@ impl LocalTracker {
             announced: Announced::default(),
             rng: Rng::new(seed),
             outputs: VecDeque::new(),
+            answered_claims: VecDeque::new(),
             to_self: VecDeque::new(),
             blamed: Vec::new(),
             signing: BTreeMap::new(),

@@ -142,7 +142,9 @@ impl Task {
                 self.registration.welcomed(cx.now, waits);
                 self.reset_coordinator_timeout(cx);
                 self.announces |= announce;
-                if self.wish.is_some() || !self.session.have.is_empty() {
+                let lease = self.answer_claim(cx, lease);
+                let has_callers = self.wish.is_some() && !self.is_only_claimed();
+                if has_callers || !self.session.have.is_empty() {
                     self.welcomed(cx, from, meta, lease, &peers);
                     self.announce(cx);
                 } else if let Some(lease) = lease {
@@ -172,6 +174,7 @@ impl Task {
             } if self.registration.retry_ranks(cx.now) => {}
             Outcome::Failed { failure } => {
                 self.registration.failed(cx.now);
+                self.answer_claim(cx, None);
                 self.handle_failure(cx, failure);
             }
             Outcome::LeaseGone { .. } => {}

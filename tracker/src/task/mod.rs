@@ -2,6 +2,7 @@
 
 mod announce;
 mod arbitration;
+mod claim;
 mod confirmations;
 mod coordination;
 mod losses;
@@ -17,6 +18,7 @@ use std::time::Duration;
 use dfnode_gossip::{Now, PeerId};
 
 use self::arbitration::Dispute;
+pub(crate) use self::claim::Claim;
 use self::confirmations::Inquiry;
 use self::losses::Losses;
 use self::spreading::Spreading;
@@ -64,6 +66,7 @@ pub(crate) struct Task {
     pub(crate) session: Session,
     registration: Registration,
     wish: Option<DownloadRequest>,
+    pub(crate) claim: Option<Claim>,
     reads: BTreeMap<u64, Read>,
     /// Finished reads whose blocks have not spread yet, by lease id.
     spreading: BTreeMap<u64, Spreading>,
@@ -97,6 +100,7 @@ impl Task {
             session: Session::new(id, now),
             registration: Registration::new(id, now),
             wish: None,
+            claim: None,
             reads: BTreeMap::new(),
             spreading: BTreeMap::new(),
             to_sign: Vec::new(),
@@ -201,6 +205,9 @@ impl Task {
 
     /// Adds a caller that came at `came`.
     pub(crate) fn register(&mut self, cx: &mut Context<'_>, wish: DownloadRequest, came: Now) {
+        if self.is_only_claimed() {
+            self.wish = None;
+        }
         let waited = self.waits();
         self.session.want_part(wish.part, self.wish.is_none());
         if !waited {
@@ -243,8 +250,10 @@ impl Task {
             return;
         }
         self.session.want(cx);
-        self.registration.renew(cx.now);
-        self.ask_if_due(cx, 0);
+        if self.claimed_lease().is_none() {
+            self.registration.renew(cx.now);
+            self.ask_if_due(cx, 0);
+        }
     }
 
     /// Goes on without the source, until a caller comes that lets this node read it.

@@ -9,7 +9,7 @@ use dfnode_source::{Auth, Redacted};
 use serde::{Deserialize, Serialize};
 use url::{Position, Url};
 
-use super::GetRequest;
+use super::{Claim, GetRequest};
 
 /// What to download, with which credential and which options. It prints no secret.
 ///
@@ -23,6 +23,8 @@ pub struct Fetch {
     auth: Option<Auth>,
     #[serde(skip)]
     allowlist: Option<Arc<Allowlist>>,
+    #[serde(skip)]
+    claim: Option<Box<Claim>>,
 }
 
 impl Fetch {
@@ -55,6 +57,20 @@ impl Fetch {
         self.allowlist.as_ref()
     }
 
+    /// Passes on the claim that was granted for this request.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_claim(mut self, claim: Option<Claim>) -> Self {
+        self.claim = claim.map(Box::new);
+        self
+    }
+
+    /// The claim, if any.
+    #[doc(hidden)]
+    pub fn claim(&self) -> Option<&Claim> {
+        self.claim.as_deref()
+    }
+
     /// Changes the URL. Headers and credential are dropped unless the origin stays the same.
     #[must_use]
     pub fn with_url(mut self, url: Url) -> Self {
@@ -82,6 +98,7 @@ impl Fetch {
             request,
             auth,
             allowlist: None,
+            claim: _,
         } = self
         else {
             return None;
@@ -101,6 +118,7 @@ impl From<GetRequest> for Fetch {
             request,
             auth: None,
             allowlist: None,
+            claim: None,
         }
     }
 }

@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use dfnode_http::drain;
-use dfnode_tracker::{Meta, SourceFailure, SourceHead, Validators};
+use dfnode_tracker::{MAX_SMALL_FILE_BYTES, Meta, SourceFailure, SourceHead, Validators};
 use hyper::StatusCode;
 use hyper::header::{self, HeaderMap, HeaderName};
 use tokio::time::sleep;
 
+use super::part::unchanged_headers;
 use super::{ParsedResponse, Read, range_header};
 use crate::body::{ReadError, Tail, Window};
 use crate::failure::final_;
@@ -38,6 +39,13 @@ impl Read<'_> {
     /// Performs a task's first read, which fetches the metadata and the first bytes in one response.
     pub(super) async fn probe(&self) -> Result<u64, ReadError> {
         let (hints, key) = self.hints();
+        let first = self.context.take_first_response();
+        let first = first.filter(|_| hints.strategy(key) < Strategy::Whole);
+        if let Some(first) = first
+            && let Some(bytes) = self.begin_with(first).await?
+        {
+            return Ok(bytes);
+        }
         match hints.strategy(key) {
             Strategy::Conditional | Strategy::Unconditional => {}
             strategy @ (Strategy::Whole | Strategy::Once) => return self.plain(strategy).await,
@@ -80,6 +88,58 @@ impl Read<'_> {
                 self.plain(Strategy::Whole).await
             }
         }
+    }
+
+    /// Performs the probe with the response to the caller's own request. Returns `None` if that is of no use.
+    ///
+    /// Of a longer file it is only the beginning, which counts if the source sends the rest of the same version.
+    async fn begin_with(&self, first: ParsedResponse) -> Result<Option<u64>, ReadError> {
+        let (have, total) = match first.held {
+            Held::Whole {
+                length: Some(..=MAX_SMALL_FILE_BYTES),
+            } => return self.whole(first).await.map(Some),
+            Held::Part {
+                first: 0,
+                last,
+                total: Some(total),
+            } => (last + 1, total),
+            Held::Whole { .. }
+            | Held::Part { .. }
+            | Held::Empty
+            | Held::Unclear
+            | Held::Nothing => {
+                return Ok(None);
+            }
+        };
+        let end = total.min(PROBE_BYTES);
+        if have == total {
+            return self.begin(first, have).await.map(Some);
+        }
+        if have >= end || !first.head.validators.are_strong() {
+            return Ok(None);
+        }
+        let mut asked = range_header(&(have..end));
+        asked.extend(unchanged_headers(&first.head.validators));
+        let Ok(rest) = self.context.get(None, &asked).await else {
+            return Ok(None);
+        };
+        let wanted = Held::Part {
+            first: have,
+            last: end - 1,
+            total: Some(total),
+        };
+        let is_same = rest.sent == first.sent && rest.head.digest == first.head.digest;
+        if rest.held != wanted || rest.redirect.is_some() || !is_same {
+            drain(rest.response).await;
+            return Ok(None);
+        }
+        let given = self.begin(first, have).await?;
+        let window = Window {
+            can_resume: true,
+            ..Window::all(Some(end - have))
+        };
+        let more = self.sink.pump(rest.response, window, &rest.host).await?;
+        Ok(Some(given + more))
     }
 
     /// Handles a response with the first `have` bytes of the resource.

@@ -129,7 +129,7 @@ impl Read<'_> {
 }
 
 /// Builds the precondition that the version is unchanged.
-fn unchanged_headers(validators: &Validators) -> HeaderMap {
+pub(super) fn unchanged_headers(validators: &Validators) -> HeaderMap {
     match &validators.etag {
         Some(etag) => headers([(header::IF_MATCH, Some(etag.clone()))]),
         None => headers([(

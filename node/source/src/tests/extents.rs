@@ -42,6 +42,40 @@ async fn a_small_file_costs_one_request() {
 }
 
 #[tokio::test]
+async fn a_probe_continues_the_callers_response() {
+    use http_body_util::{BodyExt as _, Full};
+    for (length, etag, ranges) in [
+        (1000, "\"v1\"", &[][..]),
+        (5000, "\"v1\"", &["1000-4999"]),
+        (5000, "\"v0\"", &["1000-4999", "0-4194303"]),
+        (5000, "W/\"v1\"", &["0-4194303"]),
+    ] {
+        let server = Server::start(move |request| good(request, &content(length), "\"v1\"")).await;
+        let is_current = etag == "\"v1\"";
+        let bytes = if is_current {
+            content(1000)
+        } else {
+            vec![7; 1000]
+        };
+        let body = Full::new(Bytes::from(bytes)).map_err(|never| match never {});
+        let response = hyper::Response::builder()
+            .status(206)
+            .header("etag", etag)
+            .header("content-range", format!("bytes 0-999/{length}"));
+        let first = FirstResponse::default();
+        first.put(response.body(body.boxed_unsync()).unwrap());
+        let read = ReadRequest::from(request(server.url("/"), Extent::Probe));
+        let outcome = collect(source().fetch(read.with_first_response(Some(first)))).await;
+        assert!(outcome.bytes == content(length), "{length} {etag}");
+        let asked = server.asked();
+        assert_eq!(asked.len(), ranges.len(), "{asked:?}");
+        for (asked, range) in asked.iter().zip(ranges) {
+            assert!(asked.contains(&format!("bytes={range}\r\n")), "{asked}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_source_without_ranges_streams_the_whole() {
     let body = content(5 << 20);
     let copy = body.clone();

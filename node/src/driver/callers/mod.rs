@@ -17,13 +17,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_api::access::{Applicant, CallerId, Credential, Decision, Destination, task_of};
+use dfnode_api::claims::{ClaimRequest, OpenClaims};
 use dfnode_api::get::{
-    ContentName, Fetch, GetError, GetRequest, NO_VALIDATOR, SourcePolicy, WaitReasonCell,
+    Claim, ContentName, Fetch, GetError, GetRequest, NO_VALIDATOR, SourcePolicy, WaitReasonCell,
 };
 use dfnode_base::ambient::Clock;
 use dfnode_gossip::Now;
 use dfnode_source::check_scheme;
-use dfnode_tracker::{BlockIndex, DownloadRequest, Part, TaskId, VersionId};
+use dfnode_tracker::{BlockIndex, DownloadRequest, LocalTracker, Part, TaskId, VersionId};
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 use tracing::info;
@@ -62,6 +63,8 @@ pub(super) enum Report {
     /// A direct download has delivered this version, which the source named at that time. The caller learns of its
     /// success only after the reply, so that neither its next request nor a stop overtakes this.
     Bypassed(TaskId, VersionId, Instant, oneshot::Sender<()>),
+    /// A granted claim was dropped, or its caller has joined the task.
+    ClaimEnded(TaskId),
     /// The caller's download has ended.
     Ended,
     /// The store found a block damaged.
@@ -73,6 +76,7 @@ pub(super) struct Callers {
     context: Context,
     /// The callers that are in a task.
     waiting: BTreeMap<CallerId, Waiting>,
+    claims: OpenClaims,
     /// The tasks that have callers.
     active: BTreeMap<TaskId, Stall>,
     /// The tasks whose new callers are yet to be judged.
@@ -111,6 +115,7 @@ impl Callers {
             bypassed: Bypassed::load(&context.data),
             context,
             waiting: BTreeMap::new(),
+            claims: OpenClaims::default(),
             active: BTreeMap::new(),
             joined: VecDeque::new(),
             running: 0,
@@ -137,6 +142,27 @@ impl Callers {
     /// caller without a separate request.
     pub(super) fn poll_joined(&mut self) -> Option<TaskId> {
         self.joined.pop_front()
+    }
+
+    pub(super) fn handle_claim(&mut self, now: Now, machines: &mut Machines, claim: ClaimRequest) {
+        let machines = (&mut machines.tracker, &machines.access);
+        let key = &self.context.credential_key;
+        self.claims.add(now, machines, key, claim);
+    }
+
+    pub(super) fn answer_claim(
+        &mut self,
+        now: Now,
+        tracker: &mut LocalTracker,
+        answer: (TaskId, Option<u64>),
+    ) {
+        if let Some(ended) = self.claims.answer(now, tracker, answer) {
+            let report = self.context.report(Report::ClaimEnded(answer.0));
+            self.context.spawn(async move {
+                ended.cancelled().await;
+                report.await;
+            });
+        }
     }
 
     /// Validates a caller's request and starts the download.
@@ -167,6 +193,7 @@ impl Callers {
         self.context.stats.downloads.add(1);
         self.context.activity.busy();
         self.running += 1;
+        job.request.claim().into_iter().for_each(Claim::end);
         let stage = match compat::inherited(tasks, &job.request) {
             Some(inherited) => Stage::Inherit(Box::new(inherited)),
             None => self.route(now, machines, tasks, job.clone(), None),
@@ -203,6 +230,7 @@ impl Callers {
                 self.bypassed.add(task, version, named);
                 let _ = noted.send(());
             }
+            Report::ClaimEnded(task) => machines.tracker.end_claim(now, &task),
             Report::Ended => self.running -= 1,
             Report::Damaged { task, block } => {
                 tasks.handle_damaged(now, &mut machines.tracker, task, block);
@@ -295,13 +323,15 @@ impl Callers {
         }
         let state = tasks.enter(now, machines, caller, Arc::clone(request));
         let reported = LastReported::at(now, &state.borrow(), held.unwrap_or_default());
+        let asked = seen.map(|(_, asked)| asked);
+        let came = request.claim().map(Claim::began).or(asked);
         let (decide, decision) = watch::channel(Decision::Pending);
         let (admit, admission) = watch::channel(None);
         let waiting = Waiting {
             request: Arc::clone(request),
             asked_for,
             has_secrets: credential.is_secret(),
-            came: seen.map_or(now, |(_, asked)| Clock::at(asked).min(now)),
+            came: came.map_or(now, |came| Clock::at(came).min(now)),
             admission: admit,
             decision: decide,
             wait_reason: job.sender.wait_reason(),

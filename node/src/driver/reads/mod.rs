@@ -102,7 +102,8 @@ impl Reads {
         let is_for_other_hosts =
             request.content.is_none() && here::strip_host_marker(&request.tag).is_none();
         let wanted_from = part_of(request).filter(|_| extent == Extent::Probe);
-        let mut request = for_source(request, lease.extent, limits);
+        let first = request.claim().and_then(|it| it.response_for(lease.id));
+        let mut request = for_source(request, lease.extent, limits).with_first_response(first);
         request.set_from(wanted_from.map_or(0, |(first, _)| first));
         let (context, intake) = (self.context.clone(), Arc::clone(&self.intake));
         let stop = CancellationToken::new();

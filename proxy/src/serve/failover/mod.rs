@@ -289,7 +289,11 @@ impl FailoverBody {
             return Ok(());
         }
         let remaining = Some((self.at, Some(self.end - 1)));
-        match source.shared.download(source.get.clone(), remaining).await {
+        match source
+            .shared
+            .download(source.get.clone().into(), remaining)
+            .await
+        {
             Ok(mut node) => {
                 node.expect(source.version, source.length);
                 if matches!(self.retry, Retry::FreeSpace(_)) {

@@ -2,6 +2,7 @@
 
 mod authorization;
 mod census;
+mod claims;
 mod cleanup;
 mod cluster;
 mod content;

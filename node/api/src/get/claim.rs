@@ -1,0 +1,61 @@
+//! Lets a caller that must ask the source anyway, like the proxy, make the first read of a file with that request.
+
+use std::sync::Arc;
+
+use dfnode_source::FirstResponse;
+use tokio::time::Instant;
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+/// The lease for the first read of a file. Other hosts wait until it is dropped, or a download
+/// [takes it](super::Fetch::with_claim).
+#[derive(Debug, Clone)]
+pub struct Claim {
+    lease: u64,
+    began: Instant,
+    response: FirstResponse,
+    ended: CancellationToken,
+    _ends_on_drop: Arc<DropGuard>,
+}
+
+impl PartialEq for Claim {
+    fn eq(&self, other: &Self) -> bool {
+        self.lease == other.lease
+    }
+}
+
+impl Eq for Claim {}
+
+impl Claim {
+    /// Returns a claim, and a token that is cancelled when it ends.
+    pub(crate) fn new(lease: u64, began: Instant) -> (Self, CancellationToken) {
+        let ended = CancellationToken::new();
+        let claim = Self {
+            lease,
+            began,
+            response: FirstResponse::default(),
+            ended: ended.clone(),
+            _ends_on_drop: Arc::new(ended.clone().drop_guard()),
+        };
+        (claim, ended)
+    }
+
+    /// The place for the caller's response, if the read is that of `lease`. It is older than any other lease.
+    pub fn response_for(&self, lease: u64) -> Option<FirstResponse> {
+        (lease == self.lease).then(|| self.response.clone())
+    }
+
+    /// The place for the caller's response. Without one, the node makes the request.
+    pub const fn response(&self) -> &FirstResponse {
+        &self.response
+    }
+
+    /// When the caller came, for the rule for versions.
+    pub const fn began(&self) -> Instant {
+        self.began
+    }
+
+    /// Lets the read start.
+    pub fn end(&self) {
+        self.ended.cancel();
+    }
+}

@@ -1,0 +1,81 @@
+//! A claim registers for a file before its caller has asked the source, to learn whether this node may probe.
+//!
+//! If so, the caller's own request can bring the file. It is made after the grant, as the rule for versions demands.
+
+use std::time::Duration;
+
+use super::{DownloadRequest, Task};
+use crate::context::Context;
+use crate::message::{Extent, Lease};
+use crate::output::Output;
+use crate::reads::{Purpose, Read};
+
+/// The state of a claim.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Claim {
+    /// The coordinator has not answered.
+    Asked,
+    /// This node holds the probe with this id. The read starts when the claim ends.
+    Granted(u64),
+    Refused,
+}
+
+impl Task {
+    /// Registers a new task on behalf of a caller that is yet to come.
+    pub(crate) fn begin_claim(&mut self, cx: &mut Context<'_>) {
+        self.claim = Some(Claim::Asked);
+        self.wish = Some(DownloadRequest {
+            can_read: true,
+            credentialed: false,
+            named: None,
+            seen: None,
+            max_age: Duration::MAX,
+            part: None,
+        });
+        self.registration.renew(cx.now);
+        self.ask_if_due(cx, 0);
+    }
+
+    /// Whether the task has a claim and no caller. It then adopts no version and greets no peer.
+    pub(super) const fn is_only_claimed(&self) -> bool {
+        self.claim.is_some() && self.inquiry.is_none()
+    }
+
+    /// Answers an open claim. Returns `lease` unless the claim keeps it.
+    pub(super) fn answer_claim(&mut self, cx: &Context<'_>, lease: Option<Lease>) -> Option<Lease> {
+        if self.claim != Some(Claim::Asked) {
+            return lease;
+        }
+        match lease {
+            Some(lease) if lease.extent == Extent::Probe && self.is_only_claimed() => {
+                self.claim = Some(Claim::Granted(lease.id));
+                let read = Read::new(lease, Purpose::Leased, cx.now);
+                self.reads.insert(read.lease.id, read);
+                None
+            }
+            other => {
+                self.claim = Some(Claim::Refused);
+                other
+            }
+        }
+    }
+
+    /// The probe that waits for the end of the claim, unless the coordinator has revoked it.
+    pub(crate) fn claimed_lease(&self) -> Option<&Lease> {
+        let Some(Claim::Granted(id)) = self.claim else {
+            return None;
+        };
+        self.reads.get(&id).map(|read| &read.lease)
+    }
+
+    /// Ends the claim, and starts its probe if a caller has come. Returns whether the task must be given up instead.
+    pub(crate) fn end_claim(&mut self, cx: &mut Context<'_>) -> bool {
+        let is_abandoned = self.is_only_claimed();
+        if let Some(lease) = self.claimed_lease().filter(|_| !is_abandoned).cloned() {
+            let task = self.id;
+            cx.out.push_back(Output::ReadSource { task, lease });
+        }
+        self.claim = None;
+        is_abandoned
+    }
+}
