@@ -13,6 +13,7 @@ use crate::output::{BlameReason, Output};
 use crate::pauses::Pauses;
 use crate::rng::Rng;
 use crate::slots::Slots;
+use crate::small_files::SmallFiles;
 use crate::view::View;
 
 /// The latest activity on an open link. It is tracked per link because the blocks of all tasks share one queue.
@@ -46,6 +47,7 @@ pub(crate) struct Context<'a> {
     pub(crate) has_many_reads: bool,
     pub(crate) verify: Verify,
     pub(crate) slots: &'a mut Slots,
+    pub(crate) small_files: &'a mut SmallFiles,
     pub(crate) pauses: &'a mut Pauses,
     pub(crate) announced: &'a mut Announced,
     pub(crate) rng: &'a mut Rng,

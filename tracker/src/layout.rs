@@ -100,6 +100,11 @@ impl Layout {
         self.length
     }
 
+    /// Whether the file has at least one byte and at most [`MAX_SMALL_FILE_BYTES`].
+    pub(crate) const fn is_small(&self) -> bool {
+        matches!(self.length, Some(1..=MAX_SMALL_FILE_BYTES))
+    }
+
     /// The bytes of every piece but the last.
     pub const fn piece_bytes(&self) -> u32 {
         self.piece_bytes

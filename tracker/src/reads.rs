@@ -146,13 +146,17 @@ impl Read {
         }
         self.unsigned.push(digest);
         self.note_done(block);
-        cut.or_else(|| {
-            if self.unsigned.len() >= SIGN_BLOCKS.min(1 + held as usize / 2) {
-                self.take_unsigned()
-            } else {
-                None
-            }
-        })
+        // A small file travels as a whole, so one signature serves it best.
+        let is_due = if self
+            .meta
+            .as_ref()
+            .is_some_and(|meta| meta.layout.is_small())
+        {
+            self.done_to >= self.run.end
+        } else {
+            self.unsigned.len() >= SIGN_BLOCKS.min(1 + held as usize / 2)
+        };
+        cut.or_else(|| if is_due { self.take_unsigned() } else { None })
     }
 
     /// Records that every block up to and including `block` has been read.

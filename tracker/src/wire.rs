@@ -16,6 +16,7 @@ use crate::message::{
 use crate::meta::Meta;
 use crate::rate_limit::RateLimit;
 use crate::scope::MAX_PARTS;
+use crate::small_files::FileMessage;
 
 /// The version of the task protocol that this node speaks.
 pub const PROTOCOL_VERSION: u8 = 1;
@@ -33,6 +34,8 @@ pub(crate) const MAX_ASKED_RUNS: usize = 256;
 const MAX_LEASES: usize = 64;
 /// The kind of a [`RateLimit`].
 const RATE_LIMIT: u8 = 14;
+/// The kind of a [`FileMessage`].
+const FILE_MESSAGE: u8 = 27;
 /// Maximum number of suggestions per offer.
 const MAX_SUGGESTED: usize = 16;
 
@@ -173,6 +176,22 @@ pub fn encode_rate_limit(limit: &RateLimit) -> Vec<u8> {
 pub fn decode_rate_limit(bytes: &[u8]) -> Result<Option<RateLimit>, WireError> {
     let (kind, body) = split_header(bytes)?;
     (kind == RATE_LIMIT).then(|| decode_body(body)).transpose()
+}
+
+/// Encodes a message about a small file with its header. To [`decode`], that is a message of an unknown kind.
+pub fn encode_file_message(message: &FileMessage) -> Vec<u8> {
+    with_header(FILE_MESSAGE, &encode_body(message))
+}
+
+/// Decodes a message about a small file that fills `bytes`. `Ok(None)` for a message of another kind.
+///
+/// # Errors
+/// [`WireError`]: the sender broke the protocol.
+pub fn decode_file_message(bytes: &[u8]) -> Result<Option<FileMessage>, WireError> {
+    let (kind, body) = split_header(bytes)?;
+    (kind == FILE_MESSAGE)
+        .then(|| decode_body(body))
+        .transpose()
 }
 
 /// The length of [`encode`]'s output. Frequent message kinds are measured without encoding them.

@@ -3,7 +3,7 @@
 use dfnode_api::access::Output as AccessOutput;
 use dfnode_gossip::{EventKind, Now};
 use dfnode_store::StoreEvent;
-use dfnode_tracker::{Output, TaskEvent, TaskId};
+use dfnode_tracker::{Output, TaskEvent, TaskId, wire};
 use dfnode_transport::Arrival;
 use tracing::{info, warn};
 
@@ -30,6 +30,9 @@ impl Driver {
                 self.machines.tracker.handle_event(now, &event);
             } else if let Some(output) = tracker.poll_output() {
                 self.perform(now, output);
+            } else if let Some((to, message)) = tracker.poll_file_message() {
+                let bytes = wire::encode_file_message(&message).into();
+                self.mesh.send_encoded(now, tracker, to, bytes, true);
             } else if let Some(answer) = tracker.poll_claim() {
                 self.callers.answer_claim(now, tracker, answer);
             } else if let Some(peer) = tracker.poll_host_check() {

@@ -30,6 +30,7 @@ pub mod outside;
 mod progress;
 mod put;
 mod read;
+mod read_all;
 mod record;
 mod reopen;
 mod reserve;

@@ -336,7 +336,7 @@ impl Table {
     /// Picks peers for a registrant. Prefers those listed least often, so that the swarm forms a near-regular random
     /// graph.
     ///
-    /// Holders of blocks that the registrant lacks come first.
+    /// Holders of blocks that the registrant lacks come first. The reader of a small file counts as one.
     fn sample(&mut self, cx: &mut Context<'_>, to: PeerId, holders: &[PeerId]) -> Vec<PeerRef> {
         let lacking_holds = self
             .registrants
@@ -353,14 +353,18 @@ impl Table {
             Some(zone) if !waits => sample_of(zone, cx.rng, PEER_SAMPLE_SIZE),
             Some(_) | None => self.registrants.some(cx.rng, PEER_SAMPLE_SIZE),
         };
+        let meta = self.leases.meta.as_ref();
+        let is_small = meta.is_some_and(|meta| meta.layout.is_small());
         let mut ranked: Vec<(bool, u32, u64, PeerId)> = looked_at
             .into_iter()
             .filter(|peer| *peer != to && !isolated.contains_key(peer))
             .filter_map(|peer| self.registrants.get(&peer).map(|known| (peer, known)))
             .filter(|(_, known)| known.asked.is_none())
             .map(|(peer, known)| {
+                let gives = known.holds().has_beyond(&lacking_holds)
+                    || is_small && self.leases.held_by(&peer) > 0;
                 (
-                    cx.view.is_leech(&peer) || !known.holds().has_beyond(&lacking_holds),
+                    cx.view.is_leech(&peer) || !gives,
                     known.named,
                     cx.rng.draw(),
                     peer,

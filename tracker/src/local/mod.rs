@@ -11,6 +11,7 @@ mod interface;
 mod inventories;
 mod isolation;
 mod rate_limits;
+mod small_files;
 mod tasks;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -37,6 +38,7 @@ use crate::pauses::Pauses;
 use crate::reads::Unsigned;
 use crate::rng::Rng;
 use crate::slots::{SlotPool, Slots};
+use crate::small_files::SmallFiles;
 use crate::task::{DownloadRequest, Task};
 use crate::view::View;
 use crate::wait_reason::WaitReason;
@@ -118,6 +120,7 @@ pub struct LocalTracker {
     rounds: Rounds,
     churn: Churn,
     slots: Slots,
+    small_files: SmallFiles,
     pauses: Pauses,
     announced: Announced,
     rng: Rng,
@@ -142,6 +145,7 @@ macro_rules! context {
             has_many_reads: $self.has_many_reads,
             verify: $self.verify,
             slots: &mut $self.slots,
+            small_files: &mut $self.small_files,
             pauses: &mut $self.pauses,
             announced: &mut $self.announced,
             rng: &mut $self.rng,
@@ -177,6 +181,7 @@ impl LocalTracker {
                 uploads: SlotPool::new(config.upload_slots.max(1)),
                 downloads: SlotPool::new(config.download_slots.max(1)),
             },
+            small_files: SmallFiles::default(),
             pauses: Pauses::default(),
             announced: Announced::default(),
             rng: Rng::new(seed),
@@ -272,11 +277,17 @@ impl LocalTracker {
     pub fn handle_link(&mut self, now: Now, peer: PeerId, state: LinkState) {
         match state {
             LinkState::Up => self.links.insert(peer, LinkActivity::new(now)),
-            LinkState::Down => self.links.remove(&peer),
+            LinkState::Down => {
+                self.small_files.lose(&peer);
+                self.links.remove(&peer)
+            }
         };
         self.for_active(now, |task, cx| match state {
             LinkState::Up => task.session.link_up(cx, peer),
-            LinkState::Down => task.session.lose(cx, &peer),
+            LinkState::Down => {
+                task.session.lose(cx, &peer);
+                task.end_file_request(cx, &peer);
+            }
         });
         self.settle(now);
     }

@@ -221,7 +221,7 @@ impl Task {
             self.finish(cx);
         }
         if self.wish.is_some() {
-            self.session.add_neighbours(cx, peers);
+            self.meet(cx, peers);
             if is_known {
                 self.read_without_lease(cx, peers);
             }

@@ -9,6 +9,7 @@ mod losses;
 mod packed;
 mod reads;
 mod reports;
+mod small_file;
 mod spreading;
 mod versions;
 
@@ -21,6 +22,7 @@ use self::arbitration::Dispute;
 pub(crate) use self::claim::Claim;
 use self::confirmations::Inquiry;
 use self::losses::Losses;
+use self::small_file::FileRequest;
 use self::spreading::Spreading;
 use crate::context::Context;
 use crate::ids::{BlockDigest, BlockIndex, TaskId, VersionId};
@@ -91,6 +93,8 @@ pub(crate) struct Task {
     alone_emitted: bool,
     dispute: Dispute,
     losses: Losses,
+    file_request: Option<Box<FileRequest>>,
+    has_asked_for_file: bool,
 }
 
 impl Task {
@@ -117,6 +121,8 @@ impl Task {
             alone_emitted: false,
             dispute: Dispute::default(),
             losses: Losses::default(),
+            file_request: None,
+            has_asked_for_file: false,
         }
     }
 
@@ -284,6 +290,7 @@ impl Task {
     pub(crate) fn service_down(&mut self, cx: &mut Context<'_>) {
         self.wish = None;
         self.inquiry = None;
+        self.cancel_file_request(cx);
         self.session.unwant(cx);
         self.return_leases(cx);
         if self.session.have.is_empty() {
@@ -435,6 +442,7 @@ impl Task {
             reads,
             spreading,
             to_sign,
+            self.file_request.as_ref().map(|request| request.due),
             self.session.poll_timeout(),
         ]
         .into_iter()
@@ -448,6 +456,7 @@ impl Task {
         cx: &mut Context<'_>,
         interested: usize,
     ) -> (Vec<Unsigned>, bool) {
+        self.check_file_request(cx);
         self.session.handle_timeout(cx);
         let may_wait = cx.has_many_reads && self.session.neighbour_count() == 0;
         let due = self

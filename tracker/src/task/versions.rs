@@ -108,6 +108,7 @@ impl Task {
 
     fn discard_version(&mut self, cx: &mut Context<'_>) {
         self.reset_cut_off();
+        self.cancel_file_request(cx);
         self.session.restart(cx);
         self.dispute = Dispute::default();
         self.current = false;

@@ -133,3 +133,24 @@ fn a_rate_limit_has_fixed_bytes() {
     assert_eq!(decode_rate_limit(&bytes), Ok(Some(limit)));
     assert_eq!(decode(&bytes), Ok(None));
 }
+
+#[test]
+fn file_messages_have_fixed_bytes() {
+    let task = crate::TaskId::from_bytes([7; 32]);
+    let version = crate::VersionId::from_bytes([8; 32]);
+    for (message, body) in [
+        (FileMessage::Supported, vec![0]),
+        (
+            FileMessage::Ask(task, version),
+            [&[1][..], &[7; 32], &[8; 32]].concat(),
+        ),
+        (FileMessage::Decline(task), [&[2][..], &[7; 32]].concat()),
+        (FileMessage::Cancel(task), [&[3][..], &[7; 32]].concat()),
+    ] {
+        let length = u8::try_from(body.len()).unwrap();
+        let bytes = [&[1, 27, length, 0, 0, 0][..], &body].concat();
+        assert_eq!(encode_file_message(&message), bytes);
+        assert_eq!(decode_file_message(&bytes), Ok(Some(message)));
+        assert_eq!(decode(&bytes), Ok(None));
+    }
+}

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dfnode_gossip::{Now, PeerId};
-use dfnode_tracker::{BlockDigest, LocalTracker, PieceReport, Tracker as _, Verdict};
+use dfnode_tracker::{BlockDigest, LocalTracker, PieceReport, Tracker as _, Verdict, WHOLE_FILE};
 use dfnode_transport::{BlockHeader, BlockPermit};
 use futures::FutureExt as _;
 use tokio::time::timeout;
@@ -124,7 +124,8 @@ impl Exchange {
             return false;
         };
         let is_current = task.meta.is_some_and(|meta| meta.version == header.version);
-        !task.complete && is_current && tracker.digest(&header.task, header.block).is_some()
+        let is_signed = tracker.digest(&header.task, header.block).is_some();
+        !task.complete && is_current && (is_signed || header.block == WHOLE_FILE)
     }
 
     /// Has the tracker verify a block's digest, and stores the block if it is good.
@@ -149,6 +150,18 @@ impl Exchange {
             block,
             ..
         } = header;
+        if block == WHOLE_FILE {
+            self.context.stats.saved_receiving.add(saved);
+            tasks.count_saved(&task, saved);
+            for (block, bytes) in tracker.handle_file(now, from, (task, version), &body) {
+                self.peers.received(from, bytes.len() as u64);
+                let good = Verdict::Good(version);
+                let signed = tracker.digest(&task, block);
+                let digest = signed.unwrap_or_else(|| BlockDigest::of(&bytes));
+                tasks.store_block(now, tracker, good, (task, block, digest), Some(from), bytes);
+            }
+            return;
+        }
         // The signer or the peer that announced the length lied. The sender may be honest.
         if tracker.digest(&task, block) == Some(digest) && !has_valid_length(tasks, &header, &body)
         {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use dfnode_gossip::{Now, PeerId};
 use dfnode_store::ReadError;
-use dfnode_tracker::{BlockDigest, BlockIndex, LocalTracker, TaskId, VersionId};
+use dfnode_tracker::{BlockDigest, BlockIndex, LocalTracker, TaskId, VersionId, WHOLE_FILE};
 use dfnode_transport::{BlockHeader, Link, SendBlockError};
 use tokio::task::AbortHandle;
 use tracing::{debug, trace};
@@ -70,11 +70,12 @@ impl Exchange {
         // Protect the task from eviction during the upload.
         let in_use = self.context.store.hold(key.task);
         let digest = tracker.digest(&key.task, key.block);
+        let file = (key.block == WHOLE_FILE).then(|| tracker.file_trailer(&key.task, version));
         let turn = self.sends.next;
         self.sends.next += 1;
         let abort = self.context.spawn(async move {
             let _in_use = in_use;
-            let sent = upload(&context, &link, key, version, digest).await;
+            let sent = upload(&context, &link, key, version, digest, file.flatten()).await;
             context.report(Report::Sent { key, turn, sent }).await;
         });
         let running = Running { turn, abort };
@@ -126,25 +127,31 @@ pub(in crate::driver) enum Sent {
     Unreadable,
 }
 
-/// Sends a block.
+/// Sends a block, or a whole `file` of so many blocks with its trailer.
 async fn upload(
     context: &Context,
     link: &Link,
     key: SendKey,
     version: VersionId,
     digest: Option<BlockDigest>,
+    file: Option<(u32, Vec<u8>)>,
 ) -> Sent {
     let SendKey { task, block, .. } = key;
-    let body = match context.store.read(task, version, block).await {
+    let read = match &file {
+        Some(file) => context.store.read_all(task, version, file).await,
+        None => context.store.read(task, version, block).await,
+    };
+    let body = match read {
         Ok(bytes) => bytes,
         Err(error) => {
             debug!(task = %task.short(), %block, %error, "a block to upload cannot be read");
-            if matches!(error, ReadError::Damaged(_)) {
+            if let ReadError::Damaged(block) = error {
                 context.report(Report::Damaged { task, block }).await;
             }
             return Sent::Unreadable;
         }
     };
+    let digest = digest.or_else(|| file.as_ref().map(|_| BlockDigest::of(&body)));
     let body = context.faults.on_upload(body);
     let bytes = body.len() as u64;
     context.limits.upload.take(bytes).await;
@@ -167,7 +174,7 @@ async fn upload(
         Ok(on_wire) => {
             timer.delivered(on_wire);
             Sent::All {
-                bytes,
+                bytes: bytes - file.map_or(0, |(_, trailer)| trailer.len() as u64),
                 saved: bytes - on_wire as u64,
             }
         }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dfnode_gossip::{Member, Now, PeerId};
-use dfnode_tracker::{LinkState, LocalTracker, Message, PeerRef, wire};
+use dfnode_tracker::{FileMessage, LinkState, LocalTracker, Message, PeerRef, wire};
 use dfnode_transport::{Close, Link, PacketKind, is_lost};
 use tracing::{debug, info};
 
@@ -175,7 +175,7 @@ impl Mesh {
         }
     }
 
-    fn send_encoded(
+    pub(in crate::driver) fn send_encoded(
         &mut self,
         now: Now,
         tracker: &mut LocalTracker,
@@ -339,6 +339,7 @@ impl Mesh {
     ) {
         let peer = link.peer();
         debug!(peer = %peer.short(), addr = %link.remote(), "link up");
+        let _ = link.try_send(wire::encode_file_message(&FileMessage::Supported).into());
         for message in self.links.waiting.remove(&peer).unwrap_or_default() {
             let _ = link.try_send(message);
         }

@@ -75,7 +75,10 @@ impl Mesh {
                     self.context.transport.close(&from, Close::Violation);
                 }
             }
-            Ok(None) => handle_other_kind(now, tracker, from, bytes),
+            Ok(None) => match wire::decode_file_message(bytes) {
+                Ok(Some(message)) => tracker.handle_file_message(now, from, message),
+                Ok(None) | Err(_) => handle_other_kind(now, tracker, from, bytes),
+            },
             Err(error) => {
                 self.note_violation(from, &error);
                 self.context.transport.close(&from, Close::Violation);

@@ -20,6 +20,7 @@ mod pauses;
 mod rate_limits;
 mod sessions;
 mod single_responses;
+mod small_files;
 mod streams;
 mod succession;
 mod survivors;

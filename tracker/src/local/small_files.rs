@@ -1,0 +1,114 @@
+//! The tracker's interface for [small files](crate::small_files). A driver that never calls it gets only sessions.
+
+use std::slice;
+
+use bytes::Bytes;
+use dfnode_gossip::{Now, PeerId};
+
+use super::{LocalTracker, context};
+use crate::ids::{BlockIndex, TaskId, VersionId};
+use crate::message::{Batches, Message};
+use crate::output::Output;
+use crate::small_files::{FileMessage, WHOLE_FILE};
+use crate::wire;
+
+impl LocalTracker {
+    /// Handles a message from a link. It may cause an [`Output::SendBlock`] of [`WHOLE_FILE`].
+    pub fn handle_file_message(&mut self, now: Now, from: PeerId, message: FileMessage) {
+        if self.isolated.contains_key(&from) {
+            return;
+        }
+        match message {
+            FileMessage::Supported => _ = self.small_files.peers.insert(from),
+            FileMessage::Ask(task, version) => self.handle_ask(now, from, task, version),
+            FileMessage::Decline(id) => {
+                let mut cx = context!(self, now);
+                if let Some(task) = self.tasks.get_mut(&id) {
+                    task.end_file_request(&mut cx, &from);
+                }
+            }
+            FileMessage::Cancel(task) => {
+                if self.small_files.end_upload(task, from) {
+                    let (to, block) = (from, WHOLE_FILE);
+                    self.outputs.push_back(Output::StopSend { to, task, block });
+                }
+            }
+        }
+        self.settle(now);
+    }
+
+    /// Sends the file now, or once this node's read of the source has brought it.
+    fn handle_ask(&mut self, now: Now, from: PeerId, id: TaskId, version: VersionId) {
+        let task = self.tasks.get(&id).filter(|task| {
+            !self.view.leech()
+                && (task.is_complete_and_signed() || !task.session.awaited.is_empty())
+        });
+        let length = task.and_then(|task| task.small_layout(version)?.length());
+        let files = &mut self.small_files;
+        if length.is_some_and(|length| files.add_upload(now, (id, from), version, length)) {
+            self.start_file_uploads(id);
+        } else {
+            files.send(from, FileMessage::Decline(id));
+        }
+    }
+
+    pub(super) fn start_file_uploads(&mut self, id: TaskId) {
+        let task = self.tasks.get(&id);
+        let task = task.filter(|task| task.is_complete_and_signed());
+        if let Some(version) = task.and_then(crate::task::Task::version) {
+            let out = &mut self.outputs;
+            self.small_files.start_uploads(id, version, out);
+        }
+    }
+
+    /// Handles the end of an upload, if it was that of a whole file.
+    pub(super) fn end_file_upload(
+        &mut self,
+        to: PeerId,
+        (id, block): (TaskId, BlockIndex),
+        done: bool,
+    ) {
+        if block == WHOLE_FILE && self.small_files.end_upload(id, to) && !done {
+            self.small_files.send(to, FileMessage::Decline(id));
+        }
+    }
+
+    /// The next message to send over a link. Drain this after [`Self::poll_output`].
+    pub fn poll_file_message(&mut self) -> Option<(PeerId, FileMessage)> {
+        self.small_files.outbox.pop_front()
+    }
+
+    /// For an upload of [`WHOLE_FILE`]: the number of blocks to send, and the bytes that follow them.
+    pub fn file_trailer(&self, id: &TaskId, version: VersionId) -> Option<(u32, Vec<u8>)> {
+        let task = self.tasks.get(id)?;
+        let layout = task.small_layout(version);
+        let blocks = layout.filter(|_| task.is_complete_and_signed())?.blocks()?;
+        let (ledger, all) = (&task.session.ledger, 0..blocks);
+        let batches = ledger.batches_of(slice::from_ref(&all)).into_iter();
+        let batches = batches.filter_map(|index| ledger.batch(index).cloned());
+        let message = Message::Batches(Batches {
+            task: *id,
+            batches: batches.collect(),
+        });
+        Some((blocks, wire::encode(&message)))
+    }
+
+    /// Verifies a transfer of [`WHOLE_FILE`]. Store the returned blocks before polling outputs.
+    pub fn handle_file(
+        &mut self,
+        now: Now,
+        from: PeerId,
+        (id, version): (TaskId, VersionId),
+        payload: &Bytes,
+    ) -> Vec<(BlockIndex, Bytes)> {
+        self.note_flow(now, &from);
+        let mut cx = context!(self, now);
+        let good = self.tasks.get_mut(&id).and_then(|task| {
+            let good = task.handle_file(&mut cx, from, version, payload);
+            task.end_file_request(&mut cx, &from);
+            good
+        });
+        self.settle(now);
+        good.unwrap_or_default()
+    }
+}
