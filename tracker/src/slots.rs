@@ -2,11 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use dfnode_gossip::Now;
+
 use crate::ids::TaskId;
 
 /// A task without transfers gets one even if all slots are taken, until the total reaches this multiple of the slot
 /// count.
 const OVERCOMMIT: usize = 4;
+/// The rate is measured in this many windows per second.
+const WINDOWS_PER_SECOND: u64 = 5;
 
 /// The slots of one direction. Each task is limited to an equal share; otherwise a large task would immediately reuse
 /// each slot that it frees and starve small tasks.
@@ -15,6 +19,14 @@ pub(crate) struct SlotPool {
     max: usize,
     taken: usize,
     by_task: BTreeMap<TaskId, usize>,
+    /// The number of the window in which a block last passed.
+    window: u64,
+    /// The bytes that passed in the window before it, and in that window.
+    moved: [u64; 2],
+}
+
+const fn window_at(now: Now) -> u64 {
+    now.as_micros() / (1_000_000 / WINDOWS_PER_SECOND)
 }
 
 impl SlotPool {
@@ -23,6 +35,29 @@ impl SlotPool {
             max,
             taken: 0,
             by_task: BTreeMap::new(),
+            window: 0,
+            moved: [0; 2],
+        }
+    }
+
+    /// Counts a block that has passed.
+    pub(crate) const fn note_moved(&mut self, now: Now, bytes: u64) {
+        self.moved = self.moved_at(now);
+        self.moved[1] += bytes;
+        self.window = window_at(now);
+    }
+
+    /// The recent rate of all tasks together, in bytes per second.
+    pub(crate) fn rate(&self, now: Now) -> u64 {
+        let [before, current] = self.moved_at(now);
+        before.max(current) * WINDOWS_PER_SECOND
+    }
+
+    const fn moved_at(&self, now: Now) -> [u64; 2] {
+        match window_at(now).saturating_sub(self.window) {
+            0 => self.moved,
+            1 => [self.moved[1], 0],
+            _ => [0; 2],
         }
     }
 
@@ -133,6 +168,16 @@ mod tests {
         }
         assert_eq!(started, 48);
         assert_eq!(pool.taken(), 48);
+    }
+
+    #[test]
+    fn the_rate_is_of_recent_blocks() {
+        let at = |millis: u64| Now::from_micros(millis * 1000);
+        let mut pool = SlotPool::new(2);
+        pool.note_moved(at(1000), 600);
+        pool.note_moved(at(1100), 400);
+        pool.note_moved(at(1200), 10);
+        assert_eq!([1200, 1400, 1600].map(|t| pool.rate(at(t))), [5000, 50, 0]);
     }
 
     #[test]

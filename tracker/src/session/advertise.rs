@@ -17,6 +17,8 @@ use crate::message::{Have, Message};
 const UNBATCHED_BLOCKS: u32 = 16;
 /// The batching delay for later blocks.
 const HAVE_BATCH: Duration = Duration::from_millis(5);
+/// The batching delay while blocks travel in runs, so that one `Have` covers a run.
+const RUN_HAVE_BATCH: Duration = Duration::from_millis(20);
 /// The batching delay for blocks that a neighbour does not need urgently.
 const LAZY_HAVE_DELAY: Duration = Duration::from_millis(100);
 /// The number of neighbours, from a random offset, that get an urgent `Have` immediately. The others get the block from
@@ -101,6 +103,8 @@ impl Session {
         // Advertise the first blocks immediately, because a starting swarm pays the delay at every hop.
         let wait = if self.have.len() <= UNBATCHED_BLOCKS {
             Duration::ZERO
+        } else if self.near_run_blocks(cx.now, &cx.slots.uploads) > 1 {
+            RUN_HAVE_BATCH
         } else {
             HAVE_BATCH
         };

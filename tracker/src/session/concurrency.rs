@@ -6,7 +6,7 @@ use dfnode_gossip::Now;
 
 /// The base number of concurrent transfers per direction. Few transfers keep the latency per block low, which is what
 /// limits a small swarm.
-const FEW_TRANSFERS: usize = 4;
+pub(super) const FEW_TRANSFERS: usize = 4;
 /// One transfer is added per this much offer latency, to keep the link busy.
 const ANSWER_STEP: Duration = Duration::from_millis(1);
 /// A node is behind if its rate is below this fraction of the fastest rate.
@@ -30,6 +30,8 @@ const WEAK_AFTER: Duration = Duration::from_millis(500);
 /// Minimum number of blocks that the partner must have gained. Blocks arrive in bursts of about a dozen, so smaller
 /// samples are noisy.
 const MIN_SAMPLE_BLOCKS: u32 = 48;
+/// Offers that take this much longer than the fastest one wait in a queue.
+const QUEUE_DELAY: Duration = Duration::from_millis(10);
 /// The initial estimate of the offer latency.
 const FIRST_ANSWER: Duration = Duration::from_millis(4);
 
@@ -47,6 +49,8 @@ pub(super) struct Concurrency {
     pub(super) block_bytes: u32,
     /// The moving average of the time from an offer to its response.
     pub(super) answer: Duration,
+    /// The shortest such time.
+    least_answer: Duration,
 }
 
 impl Concurrency {
@@ -58,6 +62,7 @@ impl Concurrency {
             weak: false,
             block_bytes: 0,
             answer: FIRST_ANSWER,
+            least_answer: Duration::MAX,
         }
     }
 
@@ -69,6 +74,12 @@ impl Concurrency {
 
     pub(super) fn note_answer(&mut self, took: Duration) {
         self.answer = (self.answer * 7 + took) / 8;
+        self.least_answer = self.least_answer.min(took);
+    }
+
+    /// Whether this node's messages wait in a queue. Distance alone delays all of them alike.
+    pub(super) fn is_queued(&self) -> bool {
+        self.answer.saturating_sub(self.least_answer) >= QUEUE_DELAY
     }
 
     /// The task's limit on concurrent transfers per direction. It grows with the number of partners.
@@ -154,6 +165,18 @@ mod tests {
             [4, 6, 23],
             "the mean comes near what is measured from below"
         );
+    }
+
+    #[test]
+    fn a_queue_is_told_from_distance() {
+        let mut concurrency = Concurrency::new();
+        let queued = [40, 45, 90, 40].map(|millis| {
+            for _ in 0..50 {
+                concurrency.note_answer(Duration::from_millis(millis));
+            }
+            concurrency.is_queued()
+        });
+        assert_eq!(queued, [false, false, true, false]);
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use dfnode_gossip::{Now, PeerId};
 
-use super::{IDLE_TIMEOUT, Session};
+use super::{IDLE_TIMEOUT, Session, runs};
 use crate::blocks::BlockSet;
 use crate::context::Context;
 use crate::ids::{BlockDigest, BlockIndex, DigestTag, VersionId};
@@ -21,6 +21,8 @@ pub(super) struct BlockRequest {
     last_byte: Now,
     /// The digest in the request. The sender has checked that it matches its own.
     tag: DigestTag,
+    /// Whether the request holds a download slot. In a run only the last block does, because it arrives last.
+    has_slot: bool,
 }
 
 impl Session {
@@ -52,24 +54,50 @@ impl Session {
         }
         self.note_front(cx);
         let picked = self.pick(cx, &from, &offer.suggest);
-        let Some((block, digest)) =
-            picked.and_then(|block| Some((block, self.ledger.digest(block)?)))
-        else {
+        let Some(first) = picked.filter(|block| self.ledger.knows(*block)) else {
             cx.send(from, decline(DeclineReason::Nothing));
             return;
         };
+        // A run would hold its slot for long under a rate limit.
+        let most = match self.limit {
+            Some(limit) if limit.bytes_per_sec < u64::MAX => 1,
+            Some(_) | None => self.run_blocks(cx.now, &cx.slots.downloads, &from),
+        };
+        let run = self.run_from(first, &from, most.min(runs::allowed_by(offer.grant)));
+        for block in run.clone() {
+            self.request(cx, from, offer, BlockIndex(block), block + 1 == run.end);
+        }
+        self.arm_tick(cx.now);
+    }
+
+    /// Requests one block of the run that answers `offer`.
+    fn request(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: PeerId,
+        offer: &UploadOffer,
+        block: BlockIndex,
+        has_slot: bool,
+    ) {
+        let (Some(digest), Some(known)) = (self.ledger.digest(block), self.peers.get_mut(&from))
+        else {
+            return;
+        };
+        known.inbound += 1;
+        known.owed_room = false;
         let wanted = BlockRequest {
             from,
             since: cx.now,
             last_byte: cx.now,
             tag: digest.tag(),
+            has_slot,
         };
         self.wanted.entry(block).or_default().push(wanted);
         self.out.insert(block);
-        cx.slots.downloads.take(self.task);
-        if let Some(known) = self.peers.get_mut(&from) {
-            known.inbound += 1;
-            known.owed_room = false;
+        if has_slot {
+            cx.slots.downloads.take(self.task);
+        } else {
+            self.sharing += 1;
         }
         let want = Want {
             task: self.task,
@@ -79,7 +107,18 @@ impl Session {
             digest: wanted.tag,
         };
         cx.send(from, Message::Want(want));
-        self.arm_tick(cx.now);
+    }
+
+    /// Undoes the accounting of a request that was removed.
+    fn release(&mut self, cx: &mut Context<'_>, request: &BlockRequest) {
+        if request.has_slot {
+            cx.slots.downloads.release(&self.task, 1);
+        } else {
+            self.sharing -= 1;
+        }
+        if let Some(known) = self.peers.get_mut(&request.from) {
+            known.inbound = known.inbound.saturating_sub(1);
+        }
     }
 
     /// Records that data of a requested block arrived from a peer.
@@ -132,6 +171,7 @@ impl Session {
                 self.transfer_time = (self.transfer_time * 7 + took) / 8;
             }
         }
+        cx.slots.downloads.note_moved(cx.now, self.bytes_of(block));
         self.cancel_wanted(cx, block);
         self.gain(cx, block);
         self.request_offers(cx);
@@ -174,10 +214,7 @@ impl Session {
             self.wanted.remove(&block);
             self.out.remove(block);
         }
-        cx.slots.downloads.release(&self.task, 1);
-        if let Some(known) = self.peers.get_mut(from) {
-            known.inbound = known.inbound.saturating_sub(1);
-        }
+        self.release(cx, &one);
         Some(one)
     }
 
@@ -188,10 +225,7 @@ impl Session {
         };
         self.out.remove(block);
         for one in self.wanted.remove(&block).unwrap_or_default() {
-            cx.slots.downloads.release(&self.task, 1);
-            if let Some(known) = self.peers.get_mut(&one.from) {
-                known.inbound = known.inbound.saturating_sub(1);
-            }
+            self.release(cx, &one);
             cx.out.push_back(Output::StopReceive {
                 from: one.from,
                 task: self.task,

@@ -1,8 +1,8 @@
 //! The swarm session of one task: the neighbours, their blocks, and the scheduling of transfers.
 //!
 //! Each transfer starts with an upload offer. A holder makes it to the neighbour that is furthest behind, which
-//! requests a block or declines. The sender thus chooses the peer and the receiver chooses the block. Neither takes on
-//! more transfers than it can handle, and no block is sent twice.
+//! requests a block, or a [run](runs) of them, or declines. The sender thus chooses the peer and the receiver chooses the
+//! block. Neither takes on more transfers than it can handle, and no block is sent twice.
 
 mod advertise;
 mod concurrency;
@@ -15,6 +15,7 @@ mod nearby;
 mod neighbour;
 mod offer_requests;
 mod picking;
+mod runs;
 mod upload;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -50,6 +51,9 @@ const QUIET: Duration = Duration::from_secs(1);
 /// How long a neighbour may take to answer.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 
+/// A node straggles only if a downloading neighbour has this many more blocks.
+const STRAGGLING_BLOCKS: u32 = 10;
+
 /// The swarm of one task as one node sees it.
 #[derive(Debug)]
 pub(crate) struct Session {
@@ -78,6 +82,8 @@ pub(crate) struct Session {
     wanted: BTreeMap<BlockIndex, Vec<download::BlockRequest>>,
     /// The keys of `wanted`.
     out: BlockSet,
+    /// How many of the requests use the slot of a later block in their run.
+    sharing: usize,
     /// The first missing wanted block, and when it becomes overdue.
     front: (BlockIndex, Now),
     counts: Counts,
@@ -119,6 +125,7 @@ impl Session {
             unreached: BTreeSet::new(),
             wanted: BTreeMap::new(),
             out: BlockSet::new(),
+            sharing: 0,
             front: (BlockIndex(0), now),
             counts: Counts::default(),
             asked: digests::Asked::default(),
@@ -347,6 +354,20 @@ impl Session {
     fn max_transfers(&self) -> usize {
         self.concurrency
             .max_transfers(self.wants, self.waits_for_source())
+    }
+
+    /// Whether this node is behind a neighbour while its messages wait in a queue.
+    ///
+    /// A host that reads much of the source uploads much. That fills a deep outgoing queue, where its own requests and
+    /// acknowledgements then wait. It recovers by uploading few blocks at once and requesting many.
+    fn straggles(&self) -> bool {
+        let ahead = self.have.len() + STRAGGLING_BLOCKS;
+        let is_ahead =
+            |peer: &Neighbour| peer.wants && peer.is_partner() && peer.have.len() > ahead;
+        self.wants
+            && self.concurrency.is_queued()
+            && !self.concurrency.weak
+            && self.peers.values().any(is_ahead)
     }
 
     /// Whether several readers are active and this node has most of the blocks read so far.

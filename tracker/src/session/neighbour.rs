@@ -1,6 +1,7 @@
 //! A session's state for one neighbour.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId, Zone};
@@ -24,22 +25,34 @@ pub(super) enum HandshakeState {
 }
 
 /// The state of one of our upload offers.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Upload {
     /// Not answered yet.
     Offered {
         /// When the offer was sent.
         since: Now,
-        /// The first suggested block. It counts as sent until the response arrives.
-        suggested: Option<BlockIndex>,
+        /// The run that begins at the first suggested block. It counts as sent until the response arrives.
+        suggested: Range<u32>,
     },
-    /// The block is on its way.
+    /// Blocks are on their way.
     Sending {
-        /// The block.
-        block: BlockIndex,
+        /// The blocks that have not arrived yet.
+        blocks: Vec<BlockIndex>,
+        /// How many more blocks the offer allows.
+        more: u32,
         /// When the upload started.
         since: Now,
     },
+}
+
+impl Upload {
+    /// The blocks on their way.
+    pub(super) fn blocks(&self) -> &[BlockIndex] {
+        match self {
+            Self::Offered { .. } => &[],
+            Self::Sending { blocks, .. } => blocks,
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -132,7 +145,7 @@ impl Neighbour {
     pub(super) fn is_being_sent(&self, block: BlockIndex) -> bool {
         self.uploads
             .values()
-            .any(|upload| matches!(upload, Upload::Sending { block: sent, .. } if *sent == block))
+            .any(|upload| upload.blocks().contains(&block))
     }
 
     /// Its progress; lower means further behind. Includes its start time, so that late joiners are not preferred

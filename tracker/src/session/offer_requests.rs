@@ -26,13 +26,16 @@ impl Session {
     /// A reader downloads less from peers, so that with n readers its source stream gets 1/n of its bandwidth. A reader
     /// with a weak link downloads nothing while its stream makes progress, because all other nodes wait for its blocks.
     pub(super) fn free_slots(&self, cx: &Context<'_>) -> usize {
-        let out = self.out.len() as usize;
+        let out = (self.out.len() as usize).saturating_sub(self.sharing);
         let free = cx.slots.downloads.free(&self.task);
         if free == 0 {
             return 0;
         }
-        let most = self.max_transfers().min(self.transfers_within_limit());
-        let free = free.min(most.saturating_sub(out));
+        let free = free.min(self.transfers_within_limit().saturating_sub(out));
+        if self.straggles() {
+            return free;
+        }
+        let free = free.min(self.max_transfers().saturating_sub(out));
         if self.reading.is_empty() {
             return free;
         }

@@ -1,5 +1,6 @@
 //! Chooses the block to request from a neighbour.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId};
@@ -50,12 +51,9 @@ impl Session {
             return self.pick_across(cx, theirs);
         }
         let busy = [&self.have, &self.out, &self.reading, &self.outside];
-        let is_free = |block: &BlockIndex| {
-            busy.iter().all(|set| !set.contains(*block)) && self.ledger.knows(*block)
-        };
         let (front, due) = self.front;
         let is_late = cx.now >= due && theirs.contains(front);
-        if is_late && (is_free(&front) || self.is_overdue(cx.now, front, from)) {
+        if is_late && (self.is_free(front) || self.is_overdue(cx.now, front, from)) {
             return Some(front);
         }
         let known = self.ledger.known();
@@ -66,7 +64,7 @@ impl Session {
             return Some(block);
         }
         if let Some(block) = suggested.iter().find(|block| {
-            theirs.contains(**block) && is_free(block) && self.counts.of(**block) <= RARE
+            theirs.contains(**block) && self.is_free(**block) && self.counts.of(**block) <= RARE
         }) {
             return Some(*block);
         }
@@ -81,6 +79,23 @@ impl Session {
             .map(|(_, _, block)| block)
             .or_else(lowest)
             .or_else(|| self.pick_hedge(cx.now, theirs, from))
+    }
+
+    /// The run of at most `most` blocks that begins at `first`, and goes on while `from` holds free blocks.
+    pub(super) fn run_from(&self, first: BlockIndex, from: &PeerId, most: u32) -> Range<u32> {
+        let peer = self.peers.get(from);
+        let can_follow = |block: &u32| {
+            let block = BlockIndex(*block);
+            self.is_free(block) && peer.is_some_and(|peer| peer.have.contains(block))
+        };
+        let following = (first.0 + 1..first.0 + most).take_while(can_follow);
+        first.0..following.last().unwrap_or(first.0) + 1
+    }
+
+    /// Whether a block is wanted and signed, and neither held nor on its way.
+    fn is_free(&self, block: BlockIndex) -> bool {
+        let busy = [&self.have, &self.out, &self.reading, &self.outside];
+        busy.iter().all(|set| !set.contains(block)) && self.ledger.knows(block)
     }
 
     /// Whether this node and a neighbour that holds `theirs` are in a small swarm and have a backlog.

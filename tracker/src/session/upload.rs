@@ -1,12 +1,14 @@
 //! The upload side: making offers and tracking the resulting transfers.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId};
 
+use super::concurrency::FEW_TRANSFERS;
 use super::neighbour::{Neighbour, Upload};
-use super::{MAX_NEIGHBOURS, Session};
+use super::{MAX_NEIGHBOURS, Session, runs};
 use crate::context::Context;
 use crate::ids::{BlockIndex, TaskId};
 use crate::message::{Cancel, DeclineReason, Message, UploadOffer, Want};
@@ -37,7 +39,11 @@ impl Session {
         let Some(version) = self.meta.as_ref().map(|meta| meta.version) else {
             return;
         };
-        let max_transfers = self.max_transfers();
+        let max_transfers = if self.straggles() {
+            FEW_TRANSFERS
+        } else {
+            self.max_transfers()
+        };
         while cx.slots.uploads.free(&self.task) > 0
             && cx.slots.uploads.of(&self.task) < max_transfers
         {
@@ -46,17 +52,20 @@ impl Session {
             };
             let suggest = self.suggestions(&peer);
             self.next_offer_id = self.next_offer_id.wrapping_add(1);
-            let grant = self.next_offer_id;
+            let allowed = self.run_blocks(cx.now, &cx.slots.uploads, &peer);
+            let grant = runs::offer_id(self.next_offer_id, allowed);
             self.advertise_suggested(cx, peer, version, &suggest);
             let Some(known) = self.peers.get_mut(&peer) else {
                 return;
             };
-            let suggested = suggest.first().copied();
+            let suggested = suggest.first().map_or(0..0, |first| {
+                first.0..(first.0 + allowed).min(self.have.first_absent(first.0).0)
+            });
             known.uploads.insert(
                 grant,
                 Upload::Offered {
                     since: cx.now,
-                    suggested,
+                    suggested: suggested.clone(),
                 },
             );
             // Suggest a different block to each neighbour, or they would all fetch the same one.
@@ -119,7 +128,8 @@ impl Session {
         if peer.far {
             return self.has_use_across(now, peer);
         }
-        let out = peer.uploads.len();
+        let uploads = peer.uploads.values();
+        let out: usize = uploads.map(|upload| upload.blocks().len().max(1)).sum();
         self.have
             .iter_matching([self.ledger.known()], [&peer.have])
             .take(out + 1)
@@ -193,9 +203,12 @@ impl Session {
         let Some(known) = self.peers.get_mut(&from) else {
             return;
         };
-        let offered = matches!(known.uploads.get(&want.grant), Some(Upload::Offered { .. }));
-        if !offered || !holds {
-            if offered {
+        let upload = known.uploads.get(&want.grant);
+        let is_first = matches!(upload, Some(Upload::Offered { .. }));
+        let follows = matches!(upload, Some(Upload::Sending { more: 1.., .. }))
+            && !known.is_being_sent(want.block);
+        if !(is_first || follows) || !holds {
+            if is_first {
                 known.uploads.remove(&want.grant);
                 cx.slots.uploads.release(&self.task, 1);
             }
@@ -217,17 +230,28 @@ impl Session {
         known.declined = None;
         // A repeated request means that the earlier upload was lost.
         self.end_upload(cx, &from, want.block);
-        let sending = Upload::Sending {
-            block: want.block,
-            since: cx.now,
-        };
         let known = self.peers.get_mut(&from);
-        let before = known.and_then(|known| known.uploads.insert(want.grant, sending));
-        if let Some(Upload::Offered { suggested, since }) = before {
-            self.concurrency.note_answer(cx.now.saturating_since(since));
-            self.count_sent(suggested, -1);
+        let Some(upload) = known.and_then(|known| known.uploads.get_mut(&want.grant)) else {
+            return;
+        };
+        match upload {
+            Upload::Offered { suggested, since } => {
+                let suggested = suggested.clone();
+                self.concurrency
+                    .note_answer(cx.now.saturating_since(*since));
+                *upload = Upload::Sending {
+                    blocks: vec![want.block],
+                    more: runs::allowed_by(want.grant) - 1,
+                    since: cx.now,
+                };
+                self.count_sent(suggested, -1);
+            }
+            Upload::Sending { blocks, more, .. } => {
+                blocks.push(want.block);
+                *more -= 1;
+            }
         }
-        self.count_sent(Some(want.block), 1);
+        self.sent.add(want.block, 1);
         cx.out.push_back(Output::SendBlock {
             to: from,
             task: self.task,
@@ -249,7 +273,7 @@ impl Session {
         let Some(Upload::Offered { suggested, .. }) = known.uploads.get(&grant) else {
             return;
         };
-        let suggested = *suggested;
+        let suggested = suggested.clone();
         known.uploads.remove(&grant);
         cx.slots.uploads.release(&self.task, 1);
         let timeout = match reason {
@@ -261,9 +285,9 @@ impl Session {
         self.offer(cx);
     }
 
-    fn count_sent(&mut self, block: Option<BlockIndex>, change: i16) {
-        if let Some(block) = block {
-            self.sent.add(block, change);
+    fn count_sent(&mut self, blocks: Range<u32>, change: i16) {
+        for block in blocks {
+            self.sent.add(BlockIndex(block), change);
         }
     }
 
@@ -313,6 +337,7 @@ impl Session {
         }
         if done {
             self.heard(cx.now, &to);
+            cx.slots.uploads.note_moved(cx.now, self.bytes_of(block));
         } else if let Some(version) = self.meta.as_ref().map(|meta| meta.version) {
             cx.send(
                 to,
@@ -330,15 +355,22 @@ impl Session {
         let Some(known) = self.peers.get_mut(to) else {
             return false;
         };
-        let grant = known
-            .uploads
-            .iter()
-            .find(|(_, upload)| matches!(upload, Upload::Sending { block: sent, .. } if *sent == block))
-            .map(|(grant, _)| *grant);
-        let Some(grant) = grant else { return false };
-        known.uploads.remove(&grant);
-        cx.slots.uploads.release(&self.task, 1);
-        true
+        for (grant, upload) in &mut known.uploads {
+            let Upload::Sending { blocks, .. } = upload else {
+                continue;
+            };
+            let Some(at) = blocks.iter().position(|sent| *sent == block) else {
+                continue;
+            };
+            blocks.swap_remove(at);
+            if blocks.is_empty() {
+                let grant = *grant;
+                known.uploads.remove(&grant);
+                cx.slots.uploads.release(&self.task, 1);
+            }
+            return true;
+        }
+        false
     }
 
     /// Drops the pending offers to a neighbour that has stopped downloading.
@@ -390,7 +422,7 @@ pub(super) fn abort_uploads(
 ) {
     cx.slots.uploads.release(&task, uploads.len());
     for upload in std::mem::take(uploads).into_values() {
-        if let Upload::Sending { block, .. } = upload {
+        for &block in upload.blocks() {
             cx.out.push_back(Output::StopSend { to, task, block });
         }
     }

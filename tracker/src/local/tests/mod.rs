@@ -18,6 +18,7 @@ mod packing;
 mod parts;
 mod pauses;
 mod rate_limits;
+mod runs;
 mod sessions;
 mod single_responses;
 mod small_files;

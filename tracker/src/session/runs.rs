@@ -1,0 +1,96 @@
+//! Runs: consecutive blocks that share one offer and one slot at each end.
+//!
+//! On a fast link a block passes in less time than its offer costs. The holder therefore writes into the offer's id how
+//! many blocks it allows, and the receiver may answer with that many `Want` messages. Released nodes allow one block,
+//! and treat the id as opaque.
+
+use dfnode_gossip::{Now, PeerId};
+
+use super::Session;
+use super::concurrency::MANY_PARTNERS;
+use crate::ids::BlockIndex;
+use crate::slots::SlotPool;
+
+/// The bits of an offer's id that number the offers. The others hold the length of the run, less one.
+const SERIAL_BITS: u32 = 27;
+/// The most blocks in a run.
+const MAX_RUN_BLOCKS: u32 = 1 << (u32::BITS - SERIAL_BITS);
+/// The most bytes in a run of several blocks. Longer runs save little more, and leave the processor's cache.
+const MAX_RUN_BYTES: u64 = 1 << 20;
+/// Up to this rate, in bytes per second, blocks travel singly, because a run would delay other blocks at every hop.
+const SLOW_RATE: u64 = 25_000_000;
+/// The same in a small swarm, where a block makes few hops.
+const SLOW_RATE_OF_FEW: u64 = 15_000_000;
+/// A run holds what the rate above the slow one carries in this many milliseconds.
+const RUN_MILLIS: u64 = 20;
+
+/// The id of the offer with this serial number that allows `blocks` blocks.
+pub(super) const fn offer_id(serial: u32, blocks: u32) -> u32 {
+    (serial % (1 << SERIAL_BITS)) | ((blocks - 1) << SERIAL_BITS)
+}
+
+/// How many blocks the offer with this id allows.
+pub(super) const fn allowed_by(offer_id: u32) -> u32 {
+    (offer_id >> SERIAL_BITS) + 1
+}
+
+/// The length of a run, at least 1, for a host whose rate exceeds the slow one by `excess` bytes per second.
+fn blocks_at(excess: u64, block_bytes: u32) -> u32 {
+    let bytes = (excess / 1000 * RUN_MILLIS).min(MAX_RUN_BYTES);
+    let blocks = bytes.checked_div(block_bytes.into()).unwrap_or(0);
+    u32::try_from(blocks).map_or(MAX_RUN_BLOCKS, |blocks| blocks.clamp(1, MAX_RUN_BLOCKS))
+}
+
+impl Session {
+    /// The longest run that this node exchanges with `peer` in the direction of `slots`.
+    ///
+    /// Blocks travel singly between zones, where gateways divide them one by one.
+    pub(super) fn run_blocks(&self, now: Now, slots: &SlotPool, peer: &PeerId) -> u32 {
+        if self.is_far(peer) {
+            return 1;
+        }
+        self.near_run_blocks(now, slots)
+    }
+
+    /// The longest run within this node's zone.
+    pub(super) fn near_run_blocks(&self, now: Now, slots: &SlotPool) -> u32 {
+        let slow = if self.concurrency.partners < MANY_PARTNERS {
+            SLOW_RATE_OF_FEW
+        } else {
+            SLOW_RATE
+        };
+        let excess = slots.rate(now).saturating_sub(slow);
+        let meta = self.meta.as_ref();
+        meta.map_or(1, |meta| blocks_at(excess, meta.layout.block_bytes()))
+    }
+
+    /// The length of a block of the current version.
+    pub(super) fn bytes_of(&self, block: BlockIndex) -> u64 {
+        let range = self.meta.as_ref().map(|meta| meta.layout.range_of(block));
+        range.map_or(0, |range| range.end - range.start)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_offer_id_carries_its_length() {
+        for blocks in [1, 2, MAX_RUN_BLOCKS] {
+            for serial in [0, 7, u32::MAX] {
+                assert_eq!(allowed_by(offer_id(serial, blocks)), blocks);
+            }
+        }
+        assert_eq!(offer_id(77, 1), 77, "as released nodes number them");
+    }
+
+    #[test]
+    fn runs_grow_with_the_rate() {
+        let mbit = [0, 10, 200, 800, 100_000];
+        let of = |block_bytes| mbit.map(|mbit| blocks_at(mbit * 125_000, block_bytes));
+        assert_eq!(of(32 << 10), [1, 1, 15, 32, 32]);
+        assert_eq!(of(512 << 10), [1, 1, 1, 2, 2]);
+        assert_eq!(of(4 << 20), [1; 5]);
+    }
+}
