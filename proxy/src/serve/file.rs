@@ -94,8 +94,7 @@ pub(crate) async fn serve(
             }
             told
         }
-        // These statuses do not depend on the range, so the client's own request would get the same.
-        Ok(answer) if is_refusal(answer.status()) => {
+        Ok(answer) if is_refusal(answer.status()) && gets_the_same(request.headers()) => {
             shared.bypasses.add(&origin.authority, Bypass::Refused);
             let mut answer = relay::respond(shared, Ok(answer), None);
             answer.extensions_mut().insert(Bypass::Refused);
@@ -222,6 +221,13 @@ fn varies_on_dropped(answer: &HeaderMap, own: &HeaderMap, get: &GetRequest) -> b
         let is_sent = get.headers.iter().any(|(sent, _)| name == sent.as_str());
         own.contains_key(&name) && !is_sent && ![ACCEPT_ENCODING, HOST, RANGE].contains(&name)
     })
+}
+
+/// Whether a client with these headers would get the refusal that the proxy's request got. A source may have only a
+/// compressed variant, and a signature may cover the client's range.
+fn gets_the_same(headers: &HeaderMap) -> bool {
+    let mut encodings = headers.get_all(ACCEPT_ENCODING).iter();
+    !headers.contains_key(RANGE) && encodings.all(|encoding| encoding == "identity")
 }
 
 /// Whether the node can serve the content that a response describes.
