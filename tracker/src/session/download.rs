@@ -13,6 +13,10 @@ use crate::output::{Output, Verdict};
 /// idle timeout.
 const QUEUED_TIMEOUT_FACTOR: u32 = 12;
 
+/// No run begins while this many requests share slots. A holder that sends only the last block of each run could
+/// otherwise collect requests for the whole file.
+const MAX_SHARING: usize = 384;
+
 /// A pending block request.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct BlockRequest {
@@ -61,6 +65,7 @@ impl Session {
         // A run would hold its slot for long under a rate limit.
         let most = match self.limit {
             Some(limit) if limit.bytes_per_sec < u64::MAX => 1,
+            _ if self.sharing >= MAX_SHARING => 1,
             Some(_) | None => self.run_blocks(cx.now, &cx.slots.downloads, &from),
         };
         let run = self.run_from(first, &from, most.min(runs::allowed_by(offer.grant)));
