@@ -68,3 +68,21 @@ async fn a_private_response_stays_private() {
         assert!(world.host(host).get(&url).await.status.is_server_error());
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refusal_answers_only_a_like_request() {
+    let (world, registry) = start(1, Kind::default()).await;
+    let url = registry.blob_url("a", "shared");
+    let headers = [
+        ("accept-encoding", "identity", 1),
+        ("accept-encoding", "gzip", 2),
+        ("range", "bytes=5-9", 2),
+    ];
+    for (name, value, requests) in headers {
+        let before = registry.counts().requests.load(SeqCst);
+        let got = collect(world.host(0).client().get(&url).header(name, value)).await;
+        assert_eq!(got.unwrap().status, StatusCode::NOT_FOUND);
+        let after = registry.counts().requests.load(SeqCst);
+        assert_eq!(after - before, requests, "{name}: {value}");
+    }
+}
