@@ -54,6 +54,9 @@ impl State {
             if !is_final {
                 return runs;
             }
+            if let Some(unused) = self.placement.take_if(|_| runs.is_empty()) {
+                unused.withdraw();
+            }
             (self.placed, self.is_answer_due) = (Some(runs), true);
         }
         self.placed.clone().unwrap_or_default()
@@ -89,6 +92,7 @@ impl OutputSlot {
         let mut state = self.lock();
         if std::mem::replace(&mut state.has_started, true) {
             (state.invitation, state.placement, state.placed) = (None, None, None);
+            state.is_answer_due = false;
         }
     }
 

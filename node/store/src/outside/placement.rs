@@ -91,6 +91,12 @@ impl Placement {
         self.0.entry.seal(None);
     }
 
+    /// Closes a draft that has got no block, because a file that is open for writing cannot be executed.
+    pub fn withdraw(self) {
+        self.0.entry.abandon_draft();
+        self.0.entry.release_empty_outside();
+    }
+
     /// Exchanges the draft for `output`, which is the same file opened by its name. A descriptor for writing would keep
     /// the file from being executed. Blocking.
     ///

@@ -322,3 +322,15 @@ async fn the_number_of_outside_files_is_bounded() {
         readers.push((reader, offered));
     }
 }
+
+#[tokio::test]
+async fn an_unused_draft_is_closed_at_once() {
+    let scene = Scene::new();
+    let caller = scene.caller(task(1)).await;
+    let entry = scene.store.inner().entry(task(1)).unwrap();
+    let _second = scene.store.reader(task(1));
+    assert_eq!(caller.placement.placed(), (Vec::new(), true));
+    assert!(entry.has_outside());
+    caller.placement.withdraw();
+    assert!(!entry.has_outside());
+}
