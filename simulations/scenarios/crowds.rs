@@ -8,7 +8,6 @@ cases! {
     eight_nodes_take_one_copy => "eight" trace "f9cfcf87c0d70ef8",
     eight_nodes_take_a_small_file => "eight-5mb",
     eight_nodes_come_near_the_bound => "eight-100mb",
-    deep_queues_leave_no_straggler => "eight-deep-queues",
     compressed_blocks_beat_the_plain_bound => "eight-compressed" trace "7d98a73aa505649d",
     thirty_nodes_with_gossip_take_one_copy => "thirty-with-gossip" trace "c0c1524c4ff945f8",
     starts_within_a_second_take_one_copy => "spread-1s",

@@ -66,10 +66,6 @@ fn small_crowds() -> Vec<Case> {
         compressed_percent: 50,
         ..fast(crowd(8, 100_000_000, Vec::new()))
     };
-    let queued = Scenario {
-        queue: millis(100),
-        ..crowd(8, 100_000_000, Vec::new())
-    };
     let at_once = Scenario {
         spread: Duration::ZERO,
         file_bytes: 1_000_000,
@@ -81,7 +77,6 @@ fn small_crowds() -> Vec<Case> {
         Case::new("eight", ONE_COPY, crowd(8, SMALL, Vec::new())).within(1.1),
         Case::new("eight-5mb", ONE_COPY, crowd(8, 5_000_000, Vec::new())).within(1.3),
         Case::new("eight-100mb", ONE_COPY, crowd(8, 100_000_000, Vec::new())).within(1.04),
-        Case::new("eight-deep-queues", ONE_COPY, queued).within(1.15),
         Case::new("eight-compressed", ONE_COPY, halved).within(0.7),
         Case::new(
             "thirty-with-gossip",

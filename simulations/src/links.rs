@@ -231,20 +231,6 @@ impl Links {
         flow.bytes - flow.left
     }
 
-    /// How many seconds a host's uplink needs for the bytes of its transfers, or 0 if they do not fill it.
-    pub(crate) fn backlog_secs(&self, host: Host) -> f64 {
-        let port = &self.ports[self.hosts[host].ports[0]];
-        let flows = port.flows.iter();
-        let flows = flows.filter_map(|slot| self.flows[*slot as usize].as_ref());
-        let (rate, left) = flows.fold((0.0, 0.0), |(rate, left), flow| {
-            (rate + flow.rate, left + flow.left)
-        });
-        if rate < (1.0 - 2.0 * SLIGHT) * port.bytes_per_sec {
-            return 0.0;
-        }
-        left / port.bytes_per_sec
-    }
-
     /// Runs a scheduled completion check.
     pub(crate) fn look(&mut self, now: u64, id: FlowId) -> Due {
         let Some(slot) = self.slot(id) else {

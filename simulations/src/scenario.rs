@@ -168,8 +168,6 @@ pub struct Scenario {
     pub spread: Duration,
     /// One-way latency.
     pub latency: Duration,
-    /// The depth of each host's outgoing queue. Messages wait there behind blocks while the uplink is full.
-    pub queue: Duration,
     /// The source's time to first byte.
     pub first_byte: Duration,
     /// The random seed.
@@ -203,7 +201,6 @@ impl Default for Scenario {
             zones: None,
             spread: Duration::from_millis(10),
             latency: Duration::from_micros(250),
-            queue: Duration::ZERO,
             first_byte: Duration::from_millis(20),
             seed: 1,
             slots: None,

@@ -34,9 +34,6 @@ pub(super) struct Setting {
     /// Delay between any two hosts, one way.
     #[arg(long, default_value = "250us", value_parser = humantime::parse_duration)]
     latency: Duration,
-    /// Depth of each host's outgoing queue, in which messages wait behind blocks.
-    #[arg(long, default_value = "0s", value_parser = humantime::parse_duration)]
-    queue: Duration,
     /// The source's time to first byte.
     #[arg(long, default_value = "20ms", value_parser = humantime::parse_duration)]
     first_byte: Duration,
@@ -88,7 +85,6 @@ impl Setting {
             machine_bits_per_sec: self.machine_mbit.map(|mbit| mbit * 1_000_000),
             spread: Duration::ZERO,
             latency: self.latency,
-            queue: self.queue,
             first_byte: self.first_byte,
             seed,
             slots: self.slots,

@@ -138,8 +138,6 @@ struct World {
     partitioned: bool,
     /// Messages sent across the partition on open links. QUIC retransmits them until they arrive.
     held: Vec<(usize, usize, Message)>,
-    /// When each host's latest message leaves its queue, in microseconds.
-    queued_until: Vec<u64>,
     /// How many nodes have held each block, and how many blocks have reached one and two nodes.
     spread: BTreeMap<BlockIndex, u32>,
     on_one: u32,
@@ -211,7 +209,6 @@ impl World {
             far_side: BTreeSet::new(),
             partitioned: false,
             held: Vec::new(),
-            queued_until: vec![0; scenario.nodes],
             spread: BTreeMap::new(),
             on_one: 0,
             on_two: 0,

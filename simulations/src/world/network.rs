@@ -1,7 +1,5 @@
 //! Messages, packets and links between nodes.
 
-use std::time::Duration;
-
 use bytes::Bytes as Packet;
 use dfnode_gossip::{Output as GossipOutput, PeerId};
 use dfnode_tracker::{LinkState, MemberChange, Message, wire};
@@ -167,26 +165,14 @@ impl World {
         let traffic = self.traffic.entry(name).or_default();
         traffic.messages += 1;
         traffic.bytes += size;
-        let wait = self.enqueue(index) + self.latency(index, to);
         self.later(
-            wait,
+            self.latency(index, to),
             Event::Message {
                 from: index,
                 to,
                 envelope,
             },
         );
-    }
-
-    /// How long a message waits in its host's queue, which keeps their order.
-    fn enqueue(&mut self, host: usize) -> Duration {
-        if self.scenario.queue.is_zero() {
-            return Duration::ZERO;
-        }
-        let backlog = Duration::from_secs_f64(self.links.backlog_secs(host));
-        let leaves = (self.clock() + backlog.min(self.scenario.queue)).as_micros();
-        self.queued_until[host] = self.queued_until[host].max(leaves);
-        Duration::from_micros(self.queued_until[host] - self.now)
     }
 
     pub(super) fn connect(&mut self, index: usize, peer: PeerId) {
