@@ -2,7 +2,7 @@
 //!
 //! The file's owner may change it at any time. The store therefore compares each block with its digest whenever it reads
 //! one, and gives the descriptor to nobody. Readers by descriptor get the task's own file, and
-//! [`Progress`](crate::Progress) lists only the blocks in that. A [`Reader`] *recalls* the others: it copies them there.
+//! [`Progress`] lists only the blocks in that. A [`Reader`] *recalls* the others: it copies them there.
 //!
 //! The file is a caller's output. The store writes it while it is a nameless draft ([`Placement`]), and then only reads.
 
