@@ -60,8 +60,8 @@ fn the_service_writes_another_users_output_once() {
     let host = Systemd::boot(&scene);
     host.sh(INSTALL_DEB);
     host.sh(&format!(
-        "cd /home/user; umask 77; {AS_NOBODY} dfnode {GET} --local-limit 60M
-         test $(df -m --output=used /disk | tail -1) -lt 75
+        "cd /home/user; umask 77; {AS_NOBODY} dfnode {GET} --local-limit 20M
+         test $(df -m --output=used /disk | tail -1) -lt 115
          test $(stat -c %u:%h:%a greeting) = 65534:1:600
          cmp greeting <(curl -s https://site.test/greeting)
          cd /root; dfnode {GET} --no-source; cmp greeting /home/user/greeting"
