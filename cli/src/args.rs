@@ -19,7 +19,7 @@ use crate::value_parsers::StatusAddr;
 
 pub(crate) use doctor::DoctorArgs;
 pub(crate) use examples::with_examples;
-pub(crate) use get::{EmbeddedArgs, GetArgs, GetOptions, NetrcArgs};
+pub(crate) use get::{EmbeddedArgs, GetArgs, GetOptions, NetrcArgs, StoreArgs};
 pub(crate) use node::NodeArgs;
 
 /// Peer-to-peer file distribution: a file is read from its source once, and the hosts share it with each other.
@@ -92,6 +92,8 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("get URL --digest-from SHA256SUMS", "verify the published checksum"),
     ("get URL --netrc", "log in with ~/.netrc"),
     ("get URL -o - | tar -xz", "unpack during the download"),
+    ("get s3://BUCKET/data/ -o data", "a folder of a bucket"),
+    ("get hf://OWNER/MODEL --hub-cache", "a model, for transformers"),
     ("status", "show the node, its cluster and its cache"),
     ("status --json", "the same for scripts"),
     ("peers", "list the other hosts"),

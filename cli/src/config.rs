@@ -225,7 +225,7 @@ pub(crate) fn keys() -> Vec<String> {
         .filter_map(|argument| argument.get_long());
     let flags = flags.filter(|flag| *flag != "config").map(str::to_owned);
     flags
-        .chain(["log-format", "log-level"].map(str::to_owned))
+        .chain(["log-format", "log-level", "source"].map(str::to_owned))
         .collect()
 }
 

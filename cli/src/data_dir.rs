@@ -84,7 +84,8 @@ pub(crate) async fn find(
     Err(missed)
 }
 
-async fn connect_if_trusted(data_dir: &DataDir) -> Result<Client, ClientError> {
+/// Connects to the node in `data_dir`, unless another user may have planted its socket.
+pub(crate) async fn connect_if_trusted(data_dir: &DataDir) -> Result<Client, ClientError> {
     let client = Client::connect(&data_dir.socket()).await?;
     trusted_path::check(&data_dir.socket()).map_err(ClientError::Connect)?;
     Ok(client)

@@ -2,8 +2,7 @@
 
 mod command_line;
 mod flags;
-mod folder;
-mod selection;
+mod stores;
 mod translate;
 
 use std::ffi::OsString;
@@ -43,14 +42,17 @@ pub(crate) fn command(words: Vec<OsString>) -> Result<Exit, Failure> {
         return print::text(&Cli::command().render_version());
     }
     let (mut args, log) = translate::arguments(&line)?;
-    for note in translate::notes(&line) {
+    for note in translate::notes(&line, &args) {
         print::note(format!("{NAME}: {note}"));
     }
     let _bundle = trust(&line, &mut args)?;
     print::warnings(warnings::of_get(&args));
     let runtime = one_thread(&log)?;
-    if line.is_on("--recursive") {
-        return run_on(runtime, folder::download(&line, args));
+    if get::batch::is_batch(&args) {
+        return run_on(
+            runtime,
+            get::batch::command(&args, translate::manner(&line)?),
+        );
     }
     let (path, options, started) = (get::output_path(&args), get::options(&args)?, Clock::now());
     run_on(runtime, download(&line, args))?;

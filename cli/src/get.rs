@@ -1,11 +1,14 @@
-//! `dfnode get`: downloads one URL through a running or embedded node.
+//! `dfnode get`: downloads through a running or embedded node. `batch` does that for folders and lists.
 
+pub(crate) mod batch;
 mod checksum;
 mod embedded;
 mod name;
 mod netrc;
 mod node;
+pub(crate) mod opener;
 mod output;
+mod plan;
 mod progress;
 mod report;
 mod request;
@@ -16,9 +19,10 @@ mod sums_place;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use dfnode_node::ambient::Clock;
+use tokio::sync::Mutex;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
+use url::Url;
 
 use crate::args::{GetArgs, GetOptions};
 use crate::config;
@@ -29,135 +33,133 @@ use crate::signals;
 pub(crate) use checksum::Checksum;
 use name::unescape;
 use node::NodeFinder;
-use output::Output;
+use opener::Opener;
+use output::is_stdout;
 use progress::Progress;
 use report::Report;
-use session::Session;
-pub(crate) use session::interrupted;
+use session::{Session, interrupted};
 use sums_place::SumsPlace;
 
 /// How long a write may take to end after Ctrl-C.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Where the report goes as JSON.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum ReportTarget {
-    Stdout,
-    /// Used when the download itself goes to stdout.
-    Stderr,
+/// What all downloads of one command use.
+#[derive(Debug)]
+struct Shared {
+    finder: Mutex<NodeFinder>,
+    opener: Opener,
+    stop: CancellationToken,
 }
 
-/// Downloads one URL.
+/// Downloads what `args` name.
 pub(crate) async fn command(args: GetArgs) -> Result<Exit, Failure> {
-    let options = options(&args)?;
+    if batch::is_batch(&args) {
+        return Box::pin(batch::command(&args, batch::Manner::default())).await;
+    }
+    let (options, url) = (options(&args)?, &args.urls[0]);
     let request = request::build(&args, &options)?;
     let sums = args.digest_from.as_deref();
-    let sums = sums
-        .map(|text| SumsPlace::of(text, &args.url))
-        .transpose()?;
-    let path = output_path(&args);
-    let report = Report::new(&request.url, &path);
+    let sums = sums.map(|text| SumsPlace::of(text, url)).transpose()?;
+    let (shared, path) = (Shared::new(&args, &options)?, output_path(&args));
     let (quiet, json) = (options.quiet == Some(true), options.json == Some(true));
-    let stop = CancellationToken::new();
-    let started = Clock::now();
-    let mut session = Session {
-        request,
-        sums,
-        checksum: args.checksum().cloned(),
-        finder: NodeFinder::new(args.node.clone()),
-        output: None,
-        report,
-        progress: Progress::new(quiet || json, &args.url, &path),
-        stop,
-        started,
-    };
-    let range = session.request.range;
-    let outcome = match Output::open(&path, range, session.stop.clone()) {
-        Ok(output) => {
-            session.output = Some(output);
-            interruptible(&mut session).await
-        }
-        Err(error) => Err(session::unwritable(error)),
-    };
-    let is_stdout = output::is_stdout(&path);
-    let outcome = ignore_broken_pipe(outcome, is_stdout);
-    let target = json.then_some(if is_stdout {
-        ReportTarget::Stderr
+    let progress = Progress::new(quiet || json, url, &path);
+    let mut session = Session::new(&shared, request, &path, progress);
+    (session.sums, session.checksum) = (sums, args.checksum().cloned());
+    let outcome = interruptible(&shared.stop, session.run(&path)).await;
+    let outcome = ignore_broken_pipe(outcome, is_stdout(&path));
+    // This removes any partial file, before the slow steps.
+    let (report, mut progress) = session.end(&outcome);
+    progress.end(outcome.is_ok().then(|| report.line()).as_deref());
+    if let Some(note) = report.note().filter(|_| !quiet) {
+        print::note(note);
+    }
+    let printed = if json {
+        print(&report, is_stdout(&path))
     } else {
-        ReportTarget::Stdout
-    });
-    finish(session, outcome, &options, target).await
-}
-
-/// The output that `args` name or imply.
-pub(crate) fn output_path(args: &GetArgs) -> PathBuf {
-    args.output.clone().unwrap_or_else(|| name::of(&args.url))
-}
-
-/// Runs the download until it ends or is interrupted.
-async fn interruptible(session: &mut Session) -> Result<Exit, Failure> {
-    let stop = session.stop.clone();
-    let mut download = Box::pin(session.run());
-    tokio::select! {
-        biased;
-        outcome = &mut download => return outcome,
-        () = signals::shutdown_requested() => stop.cancel(),
-    }
-    // Allow time to remove a partial file, but do not hang on a blocked pipe.
-    timeout(SHUTDOWN_TIMEOUT, download)
-        .await
-        .unwrap_or_else(|_| Err(interrupted()))
-}
-
-/// Reports the outcome, then lets the embedded node linger for its peers and stops it.
-async fn finish(
-    mut session: Session,
-    outcome: Result<Exit, Failure>,
-    options: &GetOptions,
-    target: Option<ReportTarget>,
-) -> Result<Exit, Failure> {
-    let seconds = Clock::now().saturating_since(session.started).as_secs_f64();
-    session.report.end(seconds, &outcome);
-    session
-        .progress
-        .end(outcome.is_ok().then(|| session.report.line()).as_deref());
-    if options.quiet != Some(true) {
-        for note in session.finder.take_notes().await {
-            print::note(note);
-        }
-        if let Some(note) = session.report.note() {
-            print::note(note);
-        }
-    }
-    let printed = target.map_or(Ok(Exit::Ok), |target| print(&session.report, target));
-    // Remove any partial file before the slow steps.
-    session.output = None;
-    let embedded = session.finder.into_embedded();
-    if options.quiet != Some(true) && target.is_none() {
-        let (url, failure) = (&session.request.url, outcome.as_ref().err());
-        config::ProxyVariables::read().explain(url, embedded.is_some(), failure);
-    }
-    if let Some(embedded) = embedded {
-        if outcome.is_ok() {
-            embedded
-                .linger(options.linger.map(|span| span.0), &session.progress)
-                .await;
-        }
-        embedded.stop().await;
-    }
+        Ok(Exit::Ok)
+    };
+    shared
+        .end(&options, &progress, (url, outcome.as_ref().err()))
+        .await;
     // A download error takes precedence over an error printing the report.
     outcome.and_then(|exit| printed.map(|_| exit))
 }
 
-fn print(report: &Report, target: ReportTarget) -> Result<Exit, Failure> {
-    let object = serde_json::to_string(report)?;
-    match target {
-        ReportTarget::Stdout => print::line(object),
-        ReportTarget::Stderr => {
-            print::note(object);
-            Ok(Exit::Ok)
+/// The output of one file that `args` name or imply.
+pub(crate) fn output_path(args: &GetArgs) -> PathBuf {
+    args.output
+        .clone()
+        .unwrap_or_else(|| name::of(&args.urls[0]))
+}
+
+/// Runs `work` until it ends or is interrupted.
+async fn interruptible(
+    stop: &CancellationToken,
+    work: impl Future<Output = Result<Exit, Failure>>,
+) -> Result<Exit, Failure> {
+    let mut work = Box::pin(work);
+    tokio::select! {
+        biased;
+        outcome = &mut work => return outcome,
+        () = signals::shutdown_requested() => stop.cancel(),
+    }
+    // Allow time to remove a partial file, but do not hang on a blocked pipe.
+    timeout(SHUTDOWN_TIMEOUT, work)
+        .await
+        .unwrap_or_else(|_| Err(interrupted()))
+}
+
+impl Shared {
+    fn new(args: &GetArgs, options: &GetOptions) -> Result<Self, Failure> {
+        let mut login = args.store.options();
+        login.instance_metadata = options.instance_metadata == Some(true);
+        // A pipe can be read only once, and the request needs it.
+        let cacert = options.cacert.as_deref().filter(|path| path.is_file());
+        let cacert = cacert.map(config::certificates).transpose();
+        let cacert = cacert.map_err(|error| Failure::new(Exit::Usage, error))?;
+        Ok(Self {
+            finder: Mutex::new(NodeFinder::new(args.node.clone())),
+            opener: Opener::new(login, args.node.config.clone(), cacert),
+            stop: CancellationToken::new(),
+        })
+    }
+
+    /// Prints what is left to say about the node, then lets an embedded one linger for its peers and stops it.
+    async fn end(
+        self,
+        options: &GetOptions,
+        progress: &Progress,
+        (url, failure): (&Url, Option<&Failure>),
+    ) {
+        let (mut finder, is_quiet) = (self.finder.into_inner(), options.quiet == Some(true));
+        if !is_quiet {
+            for note in finder.take_notes().await {
+                print::note(note);
+            }
+        }
+        let embedded = finder.into_embedded();
+        if !is_quiet && options.json != Some(true) {
+            config::ProxyVariables::read().explain(url, embedded.is_some(), failure);
+        }
+        if let Some(embedded) = embedded {
+            if failure.is_none() {
+                embedded
+                    .linger(options.linger.map(|span| span.0), progress)
+                    .await;
+            }
+            embedded.stop().await;
         }
     }
+}
+
+/// Prints the report as JSON: on stderr if the download itself goes to stdout.
+fn print(report: &Report, is_stdout_taken: bool) -> Result<Exit, Failure> {
+    let object = serde_json::to_string(report)?;
+    if is_stdout_taken {
+        print::note(object);
+        return Ok(Exit::Ok);
+    }
+    print::line(object)
 }
 
 /// Treats a broken stdout pipe as success, because readers such as `head` exit early.

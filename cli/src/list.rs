@@ -11,11 +11,13 @@ use dfnode_node::control::{Client, ClientError};
 use dfnode_node::get::{TaskName, TaskView};
 use dfnode_node::json;
 use dfnode_node::ops::ListTasksAfter;
+use dfnode_source::hubs::Place;
 use dfnode_tracker::TaskId;
 
 use crate::args::{DataDirArgs, ListArgs, RmArgs};
 use crate::data_dir::{DataDir, find};
 use crate::exit::{Exit, Failure};
+use crate::get::opener::{Opener, helper_of};
 use crate::print;
 use crate::value_parsers::RemoveTarget;
 
@@ -72,8 +74,14 @@ pub(crate) async fn remove(args: RmArgs) -> Result<Exit, Failure> {
         return removal::remove_all(client, tasks, args.json).await;
     };
     let what = match what {
+        RemoveTarget::Url(url) if Place::of(&url).is_some() || helper_of(&url).is_some() => {
+            let scheme = url.scheme();
+            return Err(Failure::usage(format!(
+                "a {scheme}:// URL does not name its task; remove the id that `dfnode tasks` shows"
+            )));
+        }
         RemoveTarget::Url(url) => TaskName::Url {
-            url,
+            url: Box::pin(Opener::default().locate(&url)).await?,
             filter: args.filter.map(|filter| filter.0).unwrap_or_default(),
             tag: args.tag,
         },

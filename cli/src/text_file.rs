@@ -12,9 +12,14 @@ pub(crate) const MAX_FILE_BYTES: u64 = 1024 * 1024;
 
 /// Reads a file, or stdin for `-`, as [`text::read`] does.
 pub(crate) fn read(path: &Path) -> anyhow::Result<String> {
+    read_up_to(path, MAX_FILE_BYTES)
+}
+
+/// Like [`read`], with another limit.
+pub(crate) fn read_up_to(path: &Path, limit: u64) -> anyhow::Result<String> {
     if path == Path::new("-") {
-        return text::read(io::stdin(), MAX_FILE_BYTES).context("cannot read stdin");
+        return text::read(io::stdin(), limit).context("cannot read stdin");
     }
-    let read = File::open(path).and_then(|file| text::read(file, MAX_FILE_BYTES));
+    let read = File::open(path).and_then(|file| text::read(file, limit));
     read.with_context(|| format!("cannot read {}", path.display()))
 }

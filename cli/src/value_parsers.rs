@@ -7,8 +7,13 @@ use std::time::Duration;
 
 use dfnode_node::discovery::{JoinTarget, ParseTargetError};
 use dfnode_node::source::check_scheme;
+use dfnode_source::is_web;
+use dfnode_source::supply::FILE_SCHEME;
+use dfnode_source::supply::helper::program_name;
 use serde::{Deserialize, Serialize};
 use url::Url;
+
+use crate::get::opener::helper_of;
 
 /// Lets serde read and write a type as its text.
 macro_rules! as_text {
@@ -294,7 +299,11 @@ impl FromStr for RemoveTarget {
 /// Reads a URL that can be downloaded.
 pub(crate) fn source_url(text: &str) -> Result<Url, ValueError> {
     let url = match text.parse::<Url>() {
-        Ok(url) if check_scheme(&url).is_ok() => url,
+        Ok(url)
+            if check_scheme(&url).is_ok() || text.contains("://") && helper_of(&url).is_some() =>
+        {
+            url
+        }
         // `localhost:8000/file` parses: as the scheme `localhost`.
         Ok(_) | Err(url::ParseError::RelativeUrlWithoutBase) if !text.contains("://") => {
             return wrong(format!(
@@ -303,13 +312,22 @@ pub(crate) fn source_url(text: &str) -> Result<Url, ValueError> {
             ));
         }
         Ok(url) => {
-            check_scheme(&url).map_err(|unknown| ValueError(unknown.to_string()))?;
-            url
+            let (unknown, program) = (check_scheme(&url).err(), program_name(url.scheme()));
+            let unknown = unknown
+                .map(|unknown| unknown.to_string())
+                .unwrap_or_default();
+            return wrong(format!("{unknown}; PATH has no program {program}"));
         }
         Err(error) => return wrong(format!("invalid URL: {error}")),
     };
+    let is_local = url.scheme() == FILE_SCHEME || check_scheme(&url).is_err();
+    // The parser drops such parts, but in a store they belong to the name.
+    if !is_local && !is_web(&url) && text.split('/').any(|part| matches!(part, "." | "..")) {
+        return wrong("a name with `.` or `..` between slashes cannot be read");
+    }
     match url.host_str() {
         Some(host) if !host.is_empty() => Ok(url),
+        _ if is_local => Ok(url),
         _ => wrong("the URL names no host"),
     }
 }
@@ -419,7 +437,7 @@ mod tests {
         assert!(source_url("HTTPS://example.com").is_ok());
         for unsound in [
             "ftp://example.com/a",
-            "file:///etc/passwd",
+            "s3://bucket/a/../b",
             "http://",
             "https://[::1/a",
             "",

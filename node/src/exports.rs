@@ -100,6 +100,7 @@ pub mod service_user {
 
 /// Reads from sources, one extent at a time.
 pub mod source {
+    pub use dfnode_credentials::NodeKey;
     pub use dfnode_http::{in_ascii, leave_origin};
     // The first release has these here.
     pub use dfnode_http::{OWN_CA_NAME as OWN_AUTHORITY, TrustError, trusting};

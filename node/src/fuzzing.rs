@@ -6,7 +6,7 @@ use dfnode_transport::discovery::JoinTarget;
 
 pub use crate::control::fuzzing::control;
 #[cfg(fuzzing)]
-pub use dfnode_source::fuzzing::{body, head};
+pub use dfnode_source::fuzzing::{body, head, listing};
 #[cfg(fuzzing)]
 pub use dfnode_store::fuzzing::record;
 #[cfg(fuzzing)]

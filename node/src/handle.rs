@@ -13,11 +13,13 @@ use dfnode_base::metrics::MetricRow;
 use dfnode_base::metrics::Metrics;
 use dfnode_gossip::PeerId;
 use dfnode_http::Routes;
+use dfnode_source::is_web;
 use dfnode_store::notes::{Found, Note, Reach};
 use dfnode_store::{Returns, SpaceWatch, SpaceWatches};
 use dfnode_tracker::TaskId;
 use serde_json::Value;
 use tokio::sync::watch;
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use url::Url;
 
@@ -66,6 +68,22 @@ impl Handle {
         if let Err(error) = check_header_count(&request.headers) {
             sender.fail(error);
             return Ok(download);
+        }
+        if !is_web(&request.url) {
+            let (settings, limit) = (self.ops.settings.borrow().of_sources(), request.timeout);
+            let prepared = Box::pin(self.ops.sources.prepare(settings, caller.uid, request));
+            match timeout(limit.unwrap_or(Duration::MAX), prepared).await {
+                Ok(Ok(prepared)) => request = prepared,
+                failed => {
+                    sender.fail(
+                        failed
+                            .ok()
+                            .and_then(Result::err)
+                            .unwrap_or(GetError::Timeout),
+                    );
+                    return Ok(download);
+                }
+            }
         }
         self.ops.host_local.localise(&mut request).await;
         let job = DownloadJob {

@@ -7,9 +7,11 @@ use std::sync::{Arc, OnceLock, RwLock};
 use std::time::Duration;
 
 use dfnode_api::get::{Caller, Role};
+use dfnode_api::sources::Sources;
 use dfnode_base::ambient::{self, Clock};
 use dfnode_base::folder;
 use dfnode_base::metrics::Metrics;
+use dfnode_credentials::Environment;
 use dfnode_gossip::{Gossip, Member, Now};
 use dfnode_http::Routes;
 use dfnode_source::Source;
@@ -165,6 +167,11 @@ impl Node {
             commands,
             checker: Checker::new(&config, settings.subscribe()),
             host_local: Arc::clone(&context.here),
+            sources: Sources::new(
+                context.source.clone(),
+                Environment::of_process(Arc::clone(&options.routes), config.source.cacert.clone()),
+            ),
+            settings: settings.subscribe(),
             notes: Arc::new(Book::new(&config.data, url_keys.clone())),
             url_keys,
             has_twin: context.transport.twins().found.clone(),

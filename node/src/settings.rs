@@ -5,11 +5,14 @@
 //!
 //! [`Handle::settings`]: crate::Handle::settings
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
+use dfnode_api::sources::SourceSettings;
 use dfnode_base::limits::ByteRate;
+use dfnode_credentials::NodeKey;
 use dfnode_store::StoreConfig;
 use dfnode_transport::discovery::JoinTarget;
 use serde::de::{IntoDeserializer as _, value};
@@ -90,4 +93,18 @@ settings! { |config|
     join, set_join: Vec<JoinTarget> = config.join.clone();
     /// A file of members to join.
     join_file, set_join_file: Option<PathBuf> = config.join_file.clone();
+    /// The node's own keys for stores and hubs, by name. Default: none.
+    source_keys, set_source_keys: BTreeMap<String, NodeKey> = BTreeMap::new();
+    /// The mounts that are the same on every host, so that their files are shared. Default: none.
+    shared_mounts, set_shared_mounts: Vec<PathBuf> = Vec::new();
+}
+
+impl Settings {
+    pub(crate) fn of_sources(&self) -> SourceSettings {
+        SourceSettings {
+            keys: self.source_keys(),
+            shared_mounts: self.shared_mounts(),
+            max_age: self.max_age,
+        }
+    }
 }

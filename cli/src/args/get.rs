@@ -1,9 +1,13 @@
 //! Arguments of `dfnode get`.
 
+use std::num::NonZeroU8;
 use std::path::PathBuf;
 
 use clap::{ArgAction, Args};
+use dfnode_credentials::Options;
+use dfnode_node::get::Auth;
 use dfnode_node::source::known_schemes;
+use glob::Pattern;
 use serde::{Deserialize, Serialize};
 use url::Url;
 
@@ -13,18 +17,21 @@ use crate::get::Checksum;
 use crate::rate::{Rate, text_or_number};
 use crate::value_parsers::{self, Endpoint, Filter, Range, Span};
 
-/// One download.
+/// What to download, and how.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = exit::HELP)]
 pub(crate) struct GetArgs {
     #[arg(
+        value_name = "URL",
+        required_unless_present = "input",
         value_parser = value_parsers::source_url,
-        help = format!("The URL to download; {} are supported", known_schemes())
+        help = format!("What to download: {}, or any scheme for which PATH has dfnode-source-SCHEME", known_schemes())
     )]
-    pub(crate) url: Url,
+    pub(crate) urls: Vec<Url>,
 
-    /// The output file, or `-` for stdout [default: the last segment of the URL's path, in the current folder]
-    #[arg(short, long, value_name = "FILE")]
+    /// The output file, or `-` for stdout; for several files, their folder [default: the last segment of the URL's path,
+    /// in the current folder]
+    #[arg(short, long, value_name = "FILE|DIR")]
     pub(crate) output: Option<PathBuf>,
 
     #[command(flatten)]
@@ -34,6 +41,14 @@ pub(crate) struct GetArgs {
     /// to all users in the process list); can be repeated
     #[arg(short = 'H', long, value_name = "@FILE|K: V")]
     pub(crate) header: Vec<String>,
+
+    /// A TLS client certificate for the source, in PEM; the file may hold its key too
+    #[arg(short = 'E', long, value_name = "FILE")]
+    pub(crate) cert: Option<PathBuf>,
+
+    /// The private key of --cert, in PEM and without a passphrase
+    #[arg(long, value_name = "FILE", requires = "cert")]
+    pub(crate) key: Option<PathBuf>,
 
     /// Verify the file against this digest: sha256:HEX or only the digits; also sha512, sha384, sha1, blake3, md5, crc32
     #[arg(long, value_name = "DIGEST")]
@@ -64,7 +79,89 @@ pub(crate) struct GetArgs {
     pub(crate) options: GetOptions,
 
     #[command(flatten)]
+    pub(crate) folder: FolderArgs,
+
+    #[command(flatten)]
+    pub(crate) store: StoreArgs,
+
+    #[command(flatten)]
     pub(crate) node: EmbeddedArgs,
+}
+
+/// The options for several files.
+#[derive(Debug, Clone, Default, Args)]
+#[command(next_help_heading = "Folders and lists")]
+pub(crate) struct FolderArgs {
+    /// Download all files below the URL; a repository, and a store's URL that ends in `/`, need no flag
+    #[arg(short, long)]
+    pub(crate) recursive: bool,
+
+    /// Read URLs from this file, one per line, or from stdin with `-`
+    #[arg(short, long, value_name = "FILE", alias = "input-file")]
+    pub(crate) input: Option<PathBuf>,
+
+    /// Only the files and folders whose path matches, such as `*.json`; can be repeated
+    #[arg(long, value_name = "GLOB")]
+    pub(crate) include: Vec<Pattern>,
+
+    /// No files and folders whose path matches; can be repeated
+    #[arg(long, value_name = "GLOB")]
+    pub(crate) exclude: Vec<Pattern>,
+
+    /// Print the files instead of downloading them
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+
+    /// Save an `hf://` URL in the cache of Hugging Face's libraries, which -o or `HF_HUB_CACHE` may name
+    #[arg(long)]
+    pub(crate) hub_cache: bool,
+
+    /// How many files to download at once [default: 32]
+    #[arg(long = "files-at-once", value_name = "COUNT")]
+    pub(crate) parallel: Option<NonZeroU8>,
+}
+
+/// The options that override a vendor's usual variables and files.
+#[derive(Debug, Clone, Default, Args)]
+#[command(next_help_heading = "Stores and hubs")]
+pub(crate) struct StoreArgs {
+    /// The store's or hub's server [default: `AWS_ENDPOINT_URL`, `HF_ENDPOINT` and their like, then the vendor's]
+    #[arg(long, value_name = "URL", alias = "endpoint-url")]
+    pub(crate) endpoint: Option<String>,
+
+    /// The bucket's region [default: `AWS_REGION` and its like]
+    #[arg(long, value_name = "NAME")]
+    pub(crate) region: Option<String>,
+
+    /// A hub's branch, tag or commit, or the version of a store's object
+    #[arg(long, value_name = "NAME", alias = "version-id")]
+    pub(crate) revision: Option<String>,
+
+    /// Look for no credential, as for a public bucket
+    #[arg(long, alias = "no-sign-request")]
+    pub(crate) anonymous: bool,
+
+    /// A credential from the flags of `dfget`.
+    #[arg(skip)]
+    pub(crate) auth: Option<Auth>,
+
+    /// Google's key file, from the flags of `dfget`.
+    #[arg(skip)]
+    pub(crate) key_file: Option<String>,
+}
+
+impl StoreArgs {
+    pub(crate) fn options(&self) -> Options {
+        Options {
+            endpoint: self.endpoint.clone(),
+            region: self.region.clone(),
+            revision: self.revision.clone(),
+            anonymous: self.anonymous,
+            instance_metadata: false,
+            auth: self.auth.clone(),
+            key_file: self.key_file.clone(),
+        }
+    }
 }
 
 impl GetArgs {
@@ -102,7 +199,7 @@ pub(crate) struct GetOptions {
     )]
     pub(crate) local_limit: Option<Rate>,
 
-    /// Give up after this time, such as `5m` [default: never]
+    /// Give up on a file after this time, such as `5m` [default: never]
     #[arg(long, value_name = "TIME", env = "DFNODE_TIMEOUT")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) timeout: Option<Span>,
@@ -127,12 +224,17 @@ pub(crate) struct GetOptions {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) cacert: Option<PathBuf>,
 
+    /// Also ask the cloud's metadata service for this host's role, if a store needs a credential
+    #[arg(long, env = "DFNODE_INSTANCE_METADATA", bool_flag())]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) instance_metadata: Option<bool>,
+
     /// If no node runs on this host: keep uploading to peers until idle for this long [default: 5s if there are peers]
     #[arg(long, value_name = "TIME", env = "DFNODE_LINGER")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) linger: Option<Span>,
 
-    /// Print one JSON object at the end: on stdout, or on stderr with `-o -`
+    /// Print one JSON object for each file: on stdout, or on stderr with `-o -`
     #[arg(long, env = "DFNODE_JSON", bool_flag())]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) json: Option<bool>,

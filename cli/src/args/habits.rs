@@ -17,7 +17,7 @@ const HABITS: &[(&str, &str)] = &[
     ("--location-trusted", "redirects are followed, but credentials never go to another host; download the final URL"),
     ("-k --insecure --no-check-certificate", "certificates are always verified; trust this server's with `--cacert FILE`"),
     ("--ca-certificate --capath --ca-directory", "use `--cacert FILE`"),
-    ("-E --cert --key --certificate --private-key", "client certificates are not supported; log in with `--netrc` or `-H @FILE`"),
+    ("--certificate --private-key", "use `--cert FILE` and `--key FILE`"),
     ("-u --user --password --http-user --http-password --ask-password --basic --anyauth --auth-no-challenge", "log in with `--netrc`, with an Authorization header (`-H @FILE`), or with https://USER:PASSWORD@HOST/PATH"),
     ("--oauth2-bearer", "put `Authorization: Bearer TOKEN` into a file and use `-H @FILE`"),
     ("-A -U --user-agent", "use `-H 'User-Agent: NAME'`"),
@@ -33,9 +33,8 @@ const HABITS: &[(&str, &str)] = &[
     ("-m -T --max-time --connect-timeout --read-timeout", "to limit the time of the download, use `--timeout 5m`"),
     ("--limit-rate", "use `--local-limit 10M`"),
     ("-t --tries --retry --retry-delay --retry-max-time --retry-all-errors --retry-connrefused --waitretry", "not needed; failed requests are always retried"),
-    ("-r", "for a part of a file, use `--range A-B`; for a folder, use `dfget -r`"),
-    ("-np --recursive --mirror --no-parent", "`get` downloads one file; for a folder, use `dfget -r`"),
-    ("-i --input-file -Z --parallel", "`get` downloads one URL, without its headers; for a list, use `xargs -n 1 dfnode get < FILE`"),
+    ("-np --mirror --no-parent --no-host-directories --cut-dirs", "not needed; `-r` saves only what lies below the URL, and no index pages"),
+    ("-Z --parallel", "not needed; several URLs are downloaded at once"),
     ("--url", "give the URL without a flag"),
     ("-N -z --timestamping --time-cond", "not needed; an unchanged file comes from the cache"),
     ("--no-cache", "use `--max-age 0` to check the cached file, or `--source-only` to bypass it"),
@@ -43,11 +42,11 @@ const HABITS: &[(&str, &str)] = &[
     ("-g --globoff", "not needed; the URL is never a pattern"),
     ("--compressed --compression", "leave it out; the file is requested without compression"),
     ("-4 -6 --ipv4 --ipv6 --inet4-only --inet6-only", "not needed; both IPv4 and IPv6 are tried"),
-    ("-I -D -X -d -F --head --spider --include --dump-header --server-response --request --method --data-raw --data-binary --post-data --form --upload-file", "`get` only saves the body of a GET request; use curl for anything else"),
+    ("-I -D -X -d -F --head --spider --dump-header --server-response --request --method --data-raw --data-binary --post-data --form --upload-file", "`get` only saves the body of a GET request; use curl for anything else"),
 ];
 
 /// Short flags that may be followed by another flag in the same word. After any other, the rest is a value.
-const SWITCHES: &str = "OJcLkfsS#viZNg46Iqn";
+const SWITCHES: &str = "OJcLkfsS#vrZNg46Iqn";
 
 /// Replaces the parser's `error` for the command line `words` with advice. Without any, exits as the parser does.
 pub(crate) fn explain(mut error: clap::Error, words: &[OsString]) -> Failure {

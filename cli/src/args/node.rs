@@ -1,5 +1,6 @@
 //! Node settings. Flags, environment variables and configuration keys share the same names.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::num::NonZeroU8;
 use std::path::PathBuf;
@@ -7,6 +8,7 @@ use std::path::PathBuf;
 use clap::Args;
 use dfnode_node::limits::ByteSize;
 use dfnode_node::outbound::DirectRule;
+use dfnode_node::source::NodeKey;
 use dfnode_node::{Config, OutagePulls, Settings};
 use dfnode_proxy::{HostPattern, Rule};
 use serde::{Deserialize, Serialize};
@@ -14,6 +16,7 @@ use url::Url;
 
 use super::bool_flag::BoolFlag as _;
 use super::{GetOptions, LogFormat};
+use crate::config::absolute;
 use crate::keep_free::KeepFree;
 use crate::rate::{Rate, text_or_number};
 use crate::value_parsers::{Advertised, Endpoint, Span, StatusAddr};
@@ -37,6 +40,16 @@ pub(crate) struct NodeArgs {
     #[arg(long, value_name = "FILE", env = "DFNODE_JOIN_FILE")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) join_file: Option<PathBuf>,
+
+    /// A mount that is the same on every host, such as a NAS; its `file://` URLs are shared
+    #[arg(
+        long,
+        value_name = "DIR",
+        env = "DFNODE_SHARED_MOUNT",
+        value_delimiter = ','
+    )]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) shared_mount: Vec<PathBuf>,
 
     /// Do not discover members on the local network with mDNS
     #[arg(long, env = "DFNODE_NO_MDNS", bool_flag())]
@@ -294,6 +307,11 @@ pub(crate) struct NodeArgs {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) log_level: Option<String>,
 
+    /// The node's own keys for stores and hubs, by name.
+    #[arg(skip)]
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) source: BTreeMap<String, NodeKey>,
+
     /// Defaults for `dfnode get`.
     #[arg(skip)]
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -317,6 +335,8 @@ impl NodeArgs {
         "proxy-rule",
         "outage-pulls",
         "log-level",
+        "shared-mount",
+        "source",
     ];
 
     /// The defaults that follow neither from the host nor from the library, for `dfnode config print`.
@@ -339,6 +359,13 @@ impl NodeArgs {
         settings.set_writes_outputs(self.no_hard_links != Some(true));
         settings.set_shrinks_to_floor(self.keep_free.is_some());
         settings.set_outage_pulls(self.outage_pulls.unwrap_or_default());
+        settings.set_source_keys(self.source.clone());
+        settings.set_shared_mounts(
+            self.shared_mount
+                .iter()
+                .map(|mount| absolute(mount))
+                .collect(),
+        );
         settings
     }
 }

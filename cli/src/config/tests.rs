@@ -140,6 +140,10 @@ fn flags_and_keys_match() {
         cacert = '/c'
         log-format = 'json'
         log-level = 'debug'
+        shared-mount = ['/mnt/nas']
+        [source.models]
+        url = 's3://models'
+        users = ['root']
         ";
     let (values, mistakes) = parse::parse(every);
     assert_eq!(mistakes, []);

@@ -55,13 +55,27 @@ pub(super) const FLAGS: &[Flag] = &[
     flag("--pattern -p", "p2p|cdn|source", Used("`source` uses neither peers nor the cache")),
     flag("--showbar -b --show-progress", "", Used("Show progress; this is the default")),
     flag("--quiet -q --no-progress", "", Used("Show no progress")),
-    flag("--recursive -r", "", Used("Download a folder by following the server's index pages")),
+    flag("--recursive -r", "", Used("Download a folder")),
     flag("--list -l", "", Used("With -r: print the files instead of downloading them")),
     flag("--level", "COUNT", Used("With -r: the number of folder levels; 0 is all")),
     flag("--accept-regex", "REGEX", Used("With -r: only files whose URL matches")),
     flag("--reject-regex", "REGEX", Used("With -r: no files or folders whose URL matches")),
     flag("--include-files -I", "GLOB", Used("With -r: only these paths; can be repeated")),
     flag("--max-files --download-max-files", "COUNT", Used("With -r: fail if there are more files")),
+    flag("--max-concurrent-requests --download-concurrent-count", "COUNT", Used("With -r: how many files to download at once")),
+    flag("--storage-endpoint", "URL", Used("The object store's server")),
+    flag("--storage-region", "NAME", Used("The bucket's region")),
+    flag("--storage-access-key-id", "ID", Used("The key's id, or Azure's account")),
+    flag("--storage-access-key-secret", "SECRET", Used("The key's secret; DFGET_STORAGE_ACCESS_KEY_SECRET keeps it out of the process list")),
+    flag("--storage-session-token --storage-security-token", "TOKEN", Used("The token of a temporary key")),
+    flag("--storage-credential-path", "FILE", Used("The key file of a Google service account")),
+    flag("--hdfs-delegation-token", "TOKEN", Used("The token for HDFS")),
+    flag("--hf-base-url", "URL", Used("Another hub for hf:// URLs")),
+    flag("--hf-revision", "NAME", Used("The branch, tag or commit")),
+    flag("--hf-token", "TOKEN", Used("The token for that hub")),
+    flag("--ms-base-url", "URL", Used("Another hub for modelscope:// URLs")),
+    flag("--ms-revision", "NAME", Used("The branch, tag or commit")),
+    flag("--ms-token", "TOKEN", Used("The token for that hub")),
     flag("--data", "DIR", AS_GET),
     flag("--join", "HOST[:PORT]", AS_GET),
     flag("--cluster-key", "FILE", AS_GET),
@@ -84,16 +98,9 @@ pub(super) const FLAGS: &[Flag] = &[
     flag("--log-level --logLevel --logdir --log-dir --log-max-files --dfdaemon-log-dir --dfdaemon-log-level --dfdaemon-log-max-files", "VALUE", LOGS),
     flag("--dfdaemon --transfer-from-dfdaemon --disablecdn", "", NO_COUNTERPART),
     flag("--priority -P --callsystem --clientqueue --piece-length --benchmark-rate --pprof-port --jaeger --service-name --dfdaemon-lock-path", "VALUE", NO_COUNTERPART),
-    flag("--max-concurrent-requests --download-concurrent-count", "COUNT", Ignored("a folder's files are downloaded one after another")),
-    flag(
-        "--storage-region --storage-endpoint --storage-access-key-id --storage-access-key-secret \
-         --storage-security-token --storage-session-token --storage-credential --storage-credential-path \
-         --storage-predefined-acl --storage-insecure-skip-verify --hdfs-delegation-token \
-         --hf-revision --hf-token --hf-base-url --hf-insecure-skip-verify --ms-revision --ms-token --ms-base-url \
-         --csg-revision --csg-token --csg-base-url",
-        "VALUE",
-        Ignored("not used for http and https URLs; send credentials with --header"),
-    ),
+    flag("--storage-insecure-skip-verify --hf-insecure-skip-verify", "VALUE", Ignored("certificates are always verified; trust this server's with --cacerts FILE")),
+    flag("--storage-credential", "VALUE", Ignored("name Google's key file with --storage-credential-path")),
+    flag("--storage-predefined-acl --csg-revision --csg-token --csg-base-url", "VALUE", NO_COUNTERPART),
 ];
 
 /// The flags with an effect here that the Rust client also reads from `DFGET_NAME`.
@@ -105,6 +112,21 @@ pub(super) const FROM_ENVIRONMENT: &[&str] = &[
     "--overwrite",
     "--no-progress",
     "--max-files",
+    "--max-concurrent-requests",
+    "--storage-endpoint",
+    "--storage-region",
+    "--storage-access-key-id",
+    "--storage-access-key-secret",
+    "--storage-session-token",
+    "--storage-security-token",
+    "--storage-credential-path",
+    "--hdfs-delegation-token",
+    "--hf-base-url",
+    "--hf-revision",
+    "--hf-token",
+    "--ms-base-url",
+    "--ms-revision",
+    "--ms-token",
 ];
 
 /// Looks up `name`. The versions disagree on three letters, and the `value` that follows tells which is meant.

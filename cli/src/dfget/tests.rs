@@ -12,7 +12,9 @@ fn words(text: &str) -> Vec<OsString> {
 
 fn translated(text: &str) -> Result<(GetArgs, Vec<String>), Failure> {
     let line = CommandLine::parse(words(text).into())?;
-    Ok((translate::arguments(&line)?.0, translate::notes(&line)))
+    let (args, _) = translate::arguments(&line)?;
+    let notes = translate::notes(&line, &args);
+    Ok((args, notes))
 }
 
 #[test]
@@ -72,7 +74,11 @@ fn flags_that_cannot_be_honoured_are_refused() {
         ("URL --digest sha512:MD5", "not a sha512 digest"),
         ("URL --digest sha3:MD5", "--digest"),
         ("URL --digest crc32:1 --range 1-2", "cannot be used with"),
-        ("s3://bucket/a", "presigned"),
+        (
+            "s3://b/a --storage-access-key-id a",
+            "--storage-access-key-secret",
+        ),
+        ("opencsg://a/b", "dfnode-source-opencsg"),
         ("URL URL", "one URL"),
         ("URL -O", "-O needs a value"),
         ("URL -s fast", "not a rate"),

@@ -1,13 +1,17 @@
 //! Translates a `dfget` command line into the arguments of `dfnode get`.
 
 use std::ffi::OsString;
+use std::num::NonZeroU8;
 
 use clap::{CommandFactory as _, FromArgMatches as _};
+use dfnode_folders::Selection;
 use dfnode_node::limits::ByteSize;
 
 use super::command_line::{CommandLine, assignment};
+use super::stores;
 use crate::args::{Cli, GetArgs, LogArgs, ignore_empty_variables, leaf};
 use crate::exit::Failure;
+use crate::get::batch::{Manner, is_batch};
 use crate::rate::bits_warning;
 use crate::value_parsers::{Span, source_url};
 
@@ -37,13 +41,36 @@ pub(super) fn arguments(line: &CommandLine) -> Result<(GetArgs, LogArgs), Failur
         let first = text.split("\n\n").next().unwrap_or_default();
         Failure::usage(first.trim_start_matches("error: "))
     })?;
-    let args = GetArgs::from_arg_matches(leaf(&matches))?;
+    let mut args = GetArgs::from_arg_matches(leaf(&matches))?;
+    args.store = stores::arguments(line, &args.urls[0])?;
+    args.folder.recursive = line.is_on("--recursive");
+    args.folder.dry_run = line.is_on("--list") && is_batch(&args);
+    let at_once: Option<usize> = line.parsed("--max-concurrent-requests")?.pop();
+    args.folder.parallel =
+        at_once.and_then(|count| NonZeroU8::new(count.try_into().unwrap_or(u8::MAX)));
     Ok((args, LogArgs::from_arg_matches(&matches)?))
 }
 
+/// The flags that concern a folder's files.
+pub(super) fn manner(line: &CommandLine) -> Result<Manner, Failure> {
+    Ok(Manner {
+        selection: Selection {
+            levels: line.parsed("--level")?.pop().filter(|levels| *levels > 0),
+            accept: line.parsed("--accept-regex")?.pop(),
+            reject: line.parsed("--reject-regex")?.pop(),
+            include: line.parsed("--include-files")?,
+            exclude: Vec::new(),
+        },
+        max_files: line.parsed("--max-files")?.pop(),
+        keeps_files: line.last("--overwrite") == Some("false"),
+        lists_relative: true,
+    })
+}
+
 /// The lines for stderr about flags that have no effect, or only part of their effect in Dragonfly.
-pub(super) fn notes(line: &CommandLine) -> Vec<String> {
+pub(super) fn notes(line: &CommandLine, args: &GetArgs) -> Vec<String> {
     let mut notes = line.ignored();
+    notes.extend(stores::notes(line, &args.urls[0]));
     let has = |flag: &&'static str| line.last(flag).is_some();
     let partial = [
         (
@@ -65,7 +92,7 @@ pub(super) fn notes(line: &CommandLine) -> Vec<String> {
         let warning = typed.and_then(|(text, bytes)| bits_warning(text, bytes));
         notes.extend(warning.map(|warning| format!("warning: {warning}")));
     }
-    if !line.is_on("--recursive") {
+    if !is_batch(args) {
         let unused = FOLDER_FLAGS.into_iter().filter(has);
         notes.extend(unused.map(|flag| format!("ignoring {flag}: it needs -r")));
     }
@@ -79,14 +106,8 @@ fn url(line: &CommandLine) -> Result<&str, Failure> {
         _ => None,
     };
     let text = text.ok_or_else(|| Failure::usage("give one URL, as in `dfget URL -O FILE`"))?;
-    source_url(text).map(|_| text).map_err(|error| {
-        let advice = match text.split_once("://").unwrap_or_default().0 {
-            "s3" | "gs" | "abs" | "oss" | "obs" | "cos" => "; use a presigned URL of the object",
-            "hf" | "modelscope" | "opencsg" | "hdfs" => "; use the file's https download URL",
-            _ => "",
-        };
-        Failure::usage(format!("{error}{advice}"))
-    })
+    source_url(text).map_err(|error| Failure::usage(error.to_string()))?;
+    Ok(text)
 }
 
 /// The flags that `get` has under the same name.

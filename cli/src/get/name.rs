@@ -27,6 +27,16 @@ pub(super) fn of(url: &Url) -> PathBuf {
     }
 }
 
+/// The name for the folder at `url`: the last segment of its path, or else its host or bucket.
+pub(super) fn of_folder(url: &Url) -> PathBuf {
+    let mut bare = url.clone();
+    match url.path().trim_end_matches('/') {
+        "" => bare.set_path(&format!("/{}", url.host_str().unwrap_or("root"))),
+        path => bare.set_path(path),
+    }
+    of(&bare)
+}
+
 fn is_plain(c: char) -> bool {
     !c.is_control() && !"/\\\u{fffd}".contains(c)
 }

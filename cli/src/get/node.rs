@@ -7,13 +7,15 @@ use anyhow::anyhow;
 use dfnode_node::ambient::Clock;
 use dfnode_node::control::{Client, ClientError, RemoteDownload, RemoteError};
 use dfnode_node::get::{Caller, Download, Fetch, GetError, GetEvent, Role, WaitReasonCell};
-use dfnode_node::{service_user, trusted_path};
+use dfnode_node::ops::{ListFolder, OpError, Operation, Principal};
+use dfnode_node::{Handle, service_user, trusted_path};
+use dfnode_source::is_web;
 use rustix::fs::{Access, access};
 use tokio::time::{sleep, timeout};
 
 use super::embedded::{Embedded, EmbeddedError, cluster_flags};
 use crate::args::EmbeddedArgs;
-use crate::data_dir::{DataDir, find};
+use crate::data_dir::{DataDir, connect_if_trusted, find};
 use crate::exit::{Exit, Failure};
 
 /// The retry interval while a node is starting or stopping.
@@ -39,6 +41,64 @@ pub(super) struct NodeFinder {
     running: Option<DataDir>,
     /// Whether [`Self::take_notes`] has returned any.
     has_noted: bool,
+}
+
+/// Something to ask of whichever node there is.
+pub(super) trait Errand: Sync {
+    type Reply: Send;
+
+    /// The request whose credentials the node gets.
+    fn request(&self) -> &Fetch;
+
+    fn in_process(
+        &self,
+        node: &Handle,
+        caller: Caller,
+    ) -> impl Future<Output = Result<Self::Reply, GetError>> + Send;
+
+    fn over_socket(
+        &self,
+        client: Client,
+    ) -> impl Future<Output = Result<Self::Reply, ClientError>> + Send;
+}
+
+impl Errand for Fetch {
+    type Reply = ActiveDownload;
+
+    fn request(&self) -> &Fetch {
+        self
+    }
+
+    async fn in_process(&self, node: &Handle, caller: Caller) -> Result<Self::Reply, GetError> {
+        node.fetch(caller, self.clone())
+            .await
+            .map(ActiveDownload::Embedded)
+    }
+
+    async fn over_socket(&self, client: Client) -> Result<Self::Reply, ClientError> {
+        // A daemon of an older release refuses a typed request.
+        let download = match self.to_get_request().filter(|_| is_web(&self.url)) {
+            Some(request) => client.get(request).await,
+            None => client.fetch(self.clone()).await,
+        };
+        download.map(ActiveDownload::Daemon)
+    }
+}
+
+impl Errand for ListFolder {
+    type Reply = Result<<Self as Operation>::Reply, OpError>;
+
+    fn request(&self) -> &Fetch {
+        &self.request
+    }
+
+    async fn in_process(&self, node: &Handle, caller: Caller) -> Result<Self::Reply, GetError> {
+        Ok(node.call(Principal::Owner(caller), self.clone()).await)
+    }
+
+    async fn over_socket(&self, mut client: Client) -> Result<Self::Reply, ClientError> {
+        client.call(self).await
+    }
 }
 
 /// A running download.
@@ -71,7 +131,7 @@ impl NodeFinder {
         }
     }
 
-    /// Starts `request` on a node. Call it again when that node is lost.
+    /// Runs `errand` on a node. Call it again when that node is lost.
     ///
     /// An embedded node resumes from a lost daemon's cache. If the daemon belongs to another user, this waits for it to
     /// restart first, because an embedded node would have to download everything again.
@@ -79,23 +139,28 @@ impl NodeFinder {
     /// # Errors
     ///
     /// If no node is running and none can be started.
-    pub(super) async fn begin(&mut self, request: &Fetch) -> Result<ActiveDownload, Failure> {
+    pub(super) async fn run<E: Errand>(&mut self, errand: &E) -> Result<E::Reply, Failure> {
         let mut last = None;
         let began = Clock::now();
         let had_daemon = std::mem::take(&mut self.had_daemon);
         let mut attempts = 0;
         while attempts < MAX_ATTEMPTS {
-            if let Some(download) = self.begin_embedded(request).await? {
-                return Ok(ActiveDownload::Embedded(download));
+            let is_at_once = attempts == 0 && last.is_none();
+            if let Some(reply) = self.run_embedded(errand).await? {
+                return Ok(reply);
             }
-            match find(self.args.data.as_deref(), self.args.config.as_deref()).await {
-                Ok((data_dir, client)) => match ask(&data_dir, client, request).await {
-                    Ok(download) => {
+            match self.connect().await {
+                Ok((data_dir, client)) => match ask(&data_dir, client, errand).await {
+                    Ok(reply) if self.running.as_ref() == Some(&data_dir) && is_at_once => {
+                        self.had_daemon = had_daemon;
+                        return Ok(reply);
+                    }
+                    Ok(reply) => {
                         let is_others = access(data_dir.folder(), Access::WRITE_OK).is_err()
                             || service_user::owner_of(data_dir.folder()).is_some();
                         self.had_daemon = is_others && (had_daemon || is_daemon(&data_dir).await);
                         self.running = Some(data_dir);
-                        return Ok(ActiveDownload::Daemon(download));
+                        return Ok(reply);
                     }
                     Err(ClientError::TooLong) => {
                         return Err(Failure::usage("the request is too long"));
@@ -146,7 +211,18 @@ impl NodeFinder {
         }
         // The process may be on another host that shares the folder over a network file system.
         self.embedded = Some(Embedded::start_elsewhere(&self.args, failure).await?);
-        Box::pin(self.begin(request)).await
+        let reply = self.run_embedded(errand).await?;
+        reply.ok_or_else(|| GetError::Cancelled.into())
+    }
+
+    /// Connects to the node that served the last errand, or else to any.
+    async fn connect(&self) -> Result<(DataDir, Client), Vec<(DataDir, ClientError)>> {
+        if let Some(data_dir) = &self.running
+            && let Ok(client) = connect_if_trusted(data_dir).await
+        {
+            return Ok((data_dir.clone(), client));
+        }
+        find(self.args.data.as_deref(), self.args.config.as_deref()).await
     }
 
     /// Explains, once, why the download does not use the cluster that the user asked for.
@@ -172,13 +248,13 @@ impl NodeFinder {
         self.embedded
     }
 
-    async fn begin_embedded(&mut self, request: &Fetch) -> Result<Option<Download>, Failure> {
+    async fn run_embedded<E: Errand>(&mut self, errand: &E) -> Result<Option<E::Reply>, Failure> {
         let caller = Caller {
             uid: rustix::process::getuid().as_raw(),
         };
         while let Some(embedded) = &self.embedded {
-            match embedded.handle().fetch(caller, request.clone()).await {
-                Ok(download) => return Ok(Some(download)),
+            match errand.in_process(embedded.handle(), caller).await {
+                Ok(reply) => return Ok(Some(reply)),
                 // The node takes a new identity, or a daemon is taking over the folder and will resume from its cache.
                 Err(GetError::Cancelled) => {
                     if let Some(embedded) = self.embedded.take() {
@@ -192,27 +268,23 @@ impl NodeFinder {
     }
 }
 
-/// Sends `request` to the node at `data_dir`.
+/// Sends `errand` to the node at `data_dir`.
 ///
 /// If another user may have planted the socket, a request with credentials is refused: naming a folder implies trust
 /// for a download, but not for credentials.
-async fn ask(
+async fn ask<E: Errand>(
     data_dir: &DataDir,
     client: Client,
-    request: &Fetch,
-) -> Result<RemoteDownload, ClientError> {
+    errand: &E,
+) -> Result<E::Reply, ClientError> {
     if let Err(why) = trusted_path::check(&data_dir.socket()) {
-        if request.has_credentials() {
+        if errand.request().has_credentials() || errand.request().descriptor().is_some() {
             return Err(ClientError::Connect(why));
         }
         let (folder, why) = (data_dir.folder().display(), why.to_string());
         tracing::warn!(%folder, why, "downloading through another user's node, which could return a forged file");
     }
-    // A daemon of an older release refuses a typed request.
-    match request.to_get_request() {
-        Some(request) => client.get(request).await,
-        None => client.fetch(request.clone()).await,
-    }
+    errand.over_socket(client).await
 }
 
 /// Whether the node at `data_dir` is a daemon rather than another download's embedded node.
@@ -290,7 +362,7 @@ mod tests {
         let request = request::build(&args, &options(&args).unwrap()).unwrap();
         let mut finder = NodeFinder::new(args.node);
         finder.had_daemon = true;
-        let begins = tokio::spawn(async move { finder.begin(&request).await });
+        let begins = tokio::spawn(async move { finder.run(&request).await });
         sleep(RETRY_INTERVAL * 6).await;
         let (_node, _asked) = tests::start(&folder);
         let download = begins.await.unwrap();

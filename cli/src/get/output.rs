@@ -9,7 +9,7 @@ mod hidden;
 mod pipe_reader;
 mod replaced;
 mod stream;
-mod symlinks;
+pub(super) mod symlinks;
 
 use std::fs::{self, File};
 use std::io;

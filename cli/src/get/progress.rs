@@ -43,11 +43,17 @@ const MAX_NAME_COLUMNS: usize = 60;
 pub(super) struct Progress {
     display: Option<Arc<Mutex<Display>>>,
     timer: Option<AbortOnDropHandle<()>>,
+    /// For one file of several: what it has added to their sum.
+    part: Option<Mutex<GetProgress>>,
 }
 
 #[derive(Debug)]
 struct Display {
     name: String,
+    /// The name without the count of files.
+    bare_name: String,
+    /// The progress of several files.
+    sum: GetProgress,
     is_stdout: bool,
     terminal: Option<Terminal>,
     figures: Figures,
@@ -65,7 +71,7 @@ impl Progress {
         let display = Some(Arc::new(Mutex::new(Display::new(url, path))));
         let shared = Self {
             display: display.clone(),
-            timer: None,
+            ..Self::default()
         };
         let timer = tokio::spawn(async move {
             loop {
@@ -74,17 +80,64 @@ impl Progress {
             }
         });
         let timer = Some(AbortOnDropHandle::new(timer));
-        Self { display, timer }
+        Self {
+            display,
+            timer,
+            part: None,
+        }
+    }
+
+    /// Returns the display for one file of several.
+    pub(super) fn part(&self) -> Self {
+        Self {
+            display: self.display.clone(),
+            timer: None,
+            part: Some(Mutex::default()),
+        }
+    }
+
+    /// Shows the length of all files, if it is known.
+    pub(super) fn show_total(&self, length: Option<u64>) {
+        self.with(|display| (display.sum.length, display.figures.length) = (length, length));
+    }
+
+    /// Takes a file that is not downloaded out of the sum.
+    pub(super) fn drop_part(&self, length: Option<u64>) {
+        self.show(&GetProgress::default());
+        self.with(|display| {
+            let total = display.sum.length.zip(length);
+            display.sum.length = total.map(|(total, length)| total.saturating_sub(length));
+        });
+    }
+
+    /// Shows how many of the files are done.
+    pub(super) fn show_count(&self, done: usize, all: usize) {
+        self.with(|display| display.name = format!("{} ({done} of {all})", display.bare_name));
     }
 
     /// Records `progress` for the next update.
     pub(super) fn show(&self, progress: &GetProgress) {
-        self.with(|display| display.figures.update(progress));
+        self.with(|display| {
+            let Some(part) = &self.part else {
+                return display.figures.update(progress);
+            };
+            let mut old = part.lock().unwrap_or_else(PoisonError::into_inner);
+            let sum = &mut display.sum;
+            sum.done_bytes = sum.done_bytes - old.done_bytes + progress.done_bytes;
+            sum.from_peers = sum.from_peers - old.from_peers + progress.from_peers;
+            sum.from_source = sum.from_source - old.from_source + progress.from_source;
+            sum.from_cache = sum.from_cache - old.from_cache + progress.from_cache;
+            sum.peers = sum.peers.max(progress.peers);
+            old.clone_from(progress);
+            display.figures.update(sum);
+        });
     }
 
     /// Shows the `length` before the first block arrives.
     pub(super) fn show_length(&self, length: u64) {
-        self.with(|display| display.figures.length = Some(length.max(display.figures.done)));
+        if self.part.is_none() {
+            self.with(|display| display.figures.length = Some(length.max(display.figures.done)));
+        }
     }
 
     /// Records that the download is looking for a node.
@@ -159,8 +212,11 @@ impl Display {
         let name = name.unwrap_or(in_url.as_os_str()).to_string_lossy();
         // A bar would overwrite content that goes to the same screen.
         let terminal = Terminal::of_stderr().filter(|_| !(is_stdout && io::stdout().is_terminal()));
+        let name = layout::shorten(&name.replace(char::is_control, "?"), MAX_NAME_COLUMNS);
         Self {
-            name: layout::shorten(&name.replace(char::is_control, "?"), MAX_NAME_COLUMNS),
+            bare_name: name.clone(),
+            name,
+            sum: GetProgress::default(),
             is_stdout,
             line_period: terminal
                 .as_ref()

@@ -1,6 +1,7 @@
 //! The result of a download, as a summary line or a JSON object.
 
 use std::path::Path;
+use std::time::Duration;
 
 use dfnode_node::get::{GetProgress, GetSummary};
 use indicatif::{BinaryBytes, HumanBytes};
@@ -26,6 +27,9 @@ pub(super) struct Report {
     #[serde(skip_serializing_if = "Option::is_none")]
     note: Option<String>,
     unconfirmed: bool,
+    /// Whether the output was there already.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    unchanged: bool,
 }
 
 impl Report {
@@ -45,6 +49,65 @@ impl Report {
             error: None,
             note: None,
             unconfirmed: false,
+            unchanged: false,
+        }
+    }
+
+    /// The report of a file that a dry run has found.
+    pub(super) fn planned(url: &Url, output: &Path, length: Option<u64>) -> Self {
+        Self {
+            bytes: length.unwrap_or_default(),
+            exit: Exit::Ok.code(),
+            ..Self::new(url, output)
+        }
+    }
+
+    /// The report of a file that could not be begun.
+    pub(super) fn failed(url: &Url, output: &Path, failure: &Failure) -> Self {
+        Self {
+            exit: failure.exit.code(),
+            error: Some(format!("{:#}", failure.error)),
+            ..Self::new(url, output)
+        }
+    }
+
+    /// Records that the output is there already.
+    pub(super) fn set_unchanged(&mut self, length: Option<u64>) {
+        (self.unchanged, self.bytes) = (true, length.unwrap_or_default());
+    }
+
+    pub(super) fn took(&self) -> Duration {
+        Duration::from_secs_f64(self.seconds)
+    }
+
+    pub(super) const fn is_unchanged(&self) -> bool {
+        self.unchanged
+    }
+
+    /// Adds the bytes that another download has moved.
+    pub(super) fn add(&mut self, other: &Self) {
+        self.bytes += if other.unchanged { 0 } else { other.bytes };
+        self.from_peers += other.from_peers;
+        self.from_source += other.from_source;
+        self.from_cache += other.from_cache;
+        self.peers = self.peers.max(other.peers);
+    }
+
+    /// Formats the summary line for `files`, of which some are `unchanged`.
+    pub(super) fn line_of_many(&self, files: usize, unchanged: usize) -> String {
+        let count = if files == 1 {
+            "1 file".to_owned()
+        } else {
+            format!("{files} files")
+        };
+        match unchanged {
+            0 => format!("{}: {count}, {}", self.output, self.figures()),
+            _ if unchanged == files => format!("{}: {count}, unchanged", self.output),
+            _ => format!(
+                "{}: {count}, {unchanged} unchanged, {}",
+                self.output,
+                self.figures()
+            ),
         }
     }
 
@@ -65,6 +128,11 @@ impl Report {
         self.from_cache = summary.from_cache;
         self.peers = summary.peers;
         self.digest = summary.digest.as_ref().map(ToString::to_string);
+        self.doubts(summary);
+    }
+
+    /// Records what the node could not confirm.
+    pub(super) fn doubts(&mut self, summary: &GetSummary) {
         self.note.clone_from(&summary.note);
         self.unconfirmed = summary.is_unconfirmed();
     }
@@ -93,6 +161,10 @@ impl Report {
 
     /// Formats the summary line.
     pub(super) fn line(&self) -> String {
+        format!("{}: {}", self.output, self.figures())
+    }
+
+    fn figures(&self) -> String {
         let parts = [
             (
                 self.from_peers,
@@ -124,8 +196,7 @@ impl Report {
             ""
         };
         format!(
-            "{}: {} in {:.1} s ({rate}/s){split}{checked}",
-            self.output,
+            "{} in {:.1} s ({rate}/s){split}{checked}",
             size(self.bytes),
             self.seconds
         )

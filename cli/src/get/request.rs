@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use dfnode_node::get::{Auth, Fetch, GetRequest, SourcePolicy, check_header_count};
+use dfnode_source::is_web;
 use url::Url;
 
 use super::checksum::Checksum;
@@ -14,10 +15,18 @@ use crate::exit::{Exit, Failure};
 use crate::text_file;
 use crate::value_parsers::Header;
 
-/// Builds the request for `args`. `options` are already merged with the configuration file.
+/// Builds the request for the one URL of `args`. `options` are already merged with the configuration file.
 pub(super) fn build(args: &GetArgs, options: &GetOptions) -> Result<Fetch, Failure> {
-    let mut request = Fetch::new(args.url.clone());
-    request.headers = headers(&args.header)?;
+    for_url(&template(args, options)?, args, &args.urls[0])
+}
+
+/// Returns `template` for `url`, with the login that the URL or the netrc file has for it.
+pub(super) fn for_url(template: &Fetch, args: &GetArgs, url: &Url) -> Result<Fetch, Failure> {
+    let mut request = template.clone();
+    request.url = url.clone();
+    if !is_web(url) {
+        return Ok(request);
+    }
     let in_url = take_login(&mut request.url);
     let is_in_url = in_url.is_some();
     let login = netrc::login(&args.netrc, &request.url, in_url);
@@ -28,9 +37,42 @@ pub(super) fn build(args: &GetArgs, options: &GetOptions) -> Result<Fetch, Failu
         // An explicit `Authorization` header takes precedence over the netrc file.
         if is_in_url || request.headers.iter().all(is_other) {
             request = request.with_auth(Auth::Basic { user, password });
+            if let Some(Auth::Certificate { pem, .. }) = template.auth().cloned() {
+                let with = request.auth().cloned().map(Box::new);
+                request = request.with_auth(Auth::Certificate { pem, with });
+            }
         }
     }
+    Ok(request)
+}
+
+/// Returns `base` for a `url` from its listing. A web server may have redirected to another, which gets no credential.
+pub(super) fn moved(base: &Fetch, url: Url) -> Fetch {
+    let mut request = base.clone();
+    if is_web(&url) {
+        return request.with_url(url);
+    }
+    request.url = url;
+    request
+}
+
+/// Builds a request with all that `args` say of every URL. It reads each file once, because that may be a pipe.
+pub(super) fn template(args: &GetArgs, options: &GetOptions) -> Result<Fetch, Failure> {
+    let mut request = Fetch::new("about:blank".parse()?);
+    request.headers = headers(&args.header)?;
     check_header_count(&request.headers)?;
+    if args.cert.is_some() {
+        let texts = args
+            .cert
+            .iter()
+            .chain(&args.key)
+            .map(|path| text_file::read(path));
+        let texts: Result<Vec<_>, _> = texts.collect();
+        let pem = texts
+            .map_err(|error| Failure::new(Exit::Usage, error))?
+            .join("\n");
+        request = request.with_auth(Auth::Certificate { pem, with: None });
+    }
     request.range = args.range.map(|range| (range.first, range.last));
     request.filter = options
         .filter

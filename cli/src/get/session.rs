@@ -3,32 +3,38 @@
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::anyhow;
+use dfnode_folders::stamp;
 use dfnode_gossip::Now;
 use dfnode_node::ambient::Clock;
 use dfnode_node::control::{ClientError, FrameError, RemoteDownload};
 use dfnode_node::disk::is_full;
 use dfnode_node::get::{CacheFile, Fetch, GetError, GetEvent, GetProgress, GetSummary};
+use dfnode_tracker::{TaskId, VersionId};
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use url::Url;
 
 use super::checksum::Checksum;
-use super::node::{ActiveDownload, DownloadError, NodeFinder};
+use super::node::{ActiveDownload, DownloadError};
+use super::opener::Opened;
 use super::output::{Output, OutputError};
 use super::progress::Progress;
 use super::report::Report;
 use super::sums::{MAX_SUMS_BYTES, find};
 use super::sums_place::{self, SumsPlace};
-use super::{request, unescape};
+use super::{Shared, request, unescape};
 use crate::exit::{Exit, Failure};
 
 /// How many nodes may be lost in a row without progress.
 const MAX_LOST: u32 = 8;
+
+/// How many attempts in a row may end without progress, although something was corrected for each.
+pub(super) const MAX_CORRECTIONS: u32 = 3;
 
 /// The delay before trying another node.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -38,29 +44,102 @@ const GRACE: Duration = Duration::from_secs(5);
 
 /// A download with its output, progress display and report.
 #[derive(Debug)]
-pub(super) struct Session {
-    pub(super) request: Fetch,
+pub(super) struct Session<'a> {
+    shared: &'a Shared,
+    request: Fetch,
     /// Where the file's checksum is published.
     pub(super) sums: Option<SumsPlace>,
     /// The expected digest. This process checks it unless `request` names it.
     pub(super) checksum: Option<Checksum>,
-    pub(super) finder: NodeFinder,
-    pub(super) output: Option<Output>,
+    pub(super) keep: Option<Keep>,
+    output: Option<Output>,
     pub(super) report: Report,
     pub(super) progress: Progress,
-    pub(super) stop: CancellationToken,
-    pub(super) started: Now,
+    stop: CancellationToken,
+    started: Now,
+    /// The most bytes that any attempt has had.
+    reached: u64,
+}
+
+/// How a file of a folder or list is recognized, so that it is written only if it has changed.
+#[derive(Debug)]
+pub(super) struct Keep {
+    pub(super) path: PathBuf,
+    /// Tells its URL from others.
+    pub(super) name: TaskId,
+    /// Whether one byte is asked for, to learn the version and whether the source confirms it.
+    pub(super) is_probing: bool,
+    /// The version that the listing names. The request accepts any that is cached, so another must be validated.
+    pub(super) expected: Option<VersionId>,
+    /// The name of the content, if the URL can have no other.
+    pub(super) pinned: Option<VersionId>,
 }
 
 /// How an attempt ended without success.
 enum Attempt {
     Lost(ClientError),
+    /// The cached version is not the listed one.
+    Outdated,
+    /// The output is not, or no longer, of the version that a probe has found.
+    Differs,
     Failed(Failure),
 }
 
-impl Session {
-    /// Runs the download, resuming on another node if one is lost.
-    pub(super) async fn run(&mut self) -> Result<Exit, Failure> {
+impl From<DownloadError> for Attempt {
+    fn from(error: DownloadError) -> Self {
+        match error {
+            DownloadError::Failed(error) => Self::Failed(error.into()),
+            DownloadError::Lost(error) => Self::Lost(error),
+        }
+    }
+}
+
+impl Keep {
+    /// What to stamp the output with, given the version that the node has `found`. `None` if it is unchanged.
+    fn version_to_write(&mut self, found: VersionId) -> Result<Option<VersionId>, Attempt> {
+        if self.expected.take_if(|it| *it != found).is_some() {
+            self.is_probing = self.path.is_file();
+            return Err(Attempt::Outdated);
+        }
+        let version = self.pinned.unwrap_or(found);
+        if stamp::has(&self.path, self.name, version) {
+            Ok(None)
+        } else if std::mem::take(&mut self.is_probing) {
+            Err(Attempt::Differs)
+        } else {
+            Ok(Some(version))
+        }
+    }
+}
+
+impl<'a> Session<'a> {
+    pub(super) fn new(shared: &'a Shared, request: Fetch, path: &Path, progress: Progress) -> Self {
+        Self {
+            shared,
+            report: Report::new(&request.url, path),
+            request,
+            sums: None,
+            checksum: None,
+            keep: None,
+            output: None,
+            progress,
+            stop: shared.stop.child_token(),
+            started: Clock::now(),
+            reached: 0,
+        }
+    }
+
+    /// Removes any partial file, and returns the finished report.
+    pub(super) fn end(mut self, outcome: &Result<Exit, Failure>) -> (Report, Progress) {
+        let took = Clock::now().saturating_since(self.started);
+        self.report.end(took.as_secs_f64(), outcome);
+        (self.report, self.progress)
+    }
+
+    /// Downloads to `path`, resuming on another node if one is lost.
+    pub(super) async fn run(&mut self, path: &Path) -> Result<Exit, Failure> {
+        let output = Output::open(path, self.request.range, self.stop.clone());
+        self.output = Some(output.map_err(unwritable)?);
         let Some(limit) = self.request.timeout else {
             return self.attempts().await;
         };
@@ -78,13 +157,33 @@ impl Session {
             request::expect(&mut self.request, &checksum);
             self.checksum = Some(checksum);
         }
-        let mut lost = 0;
+        let (mut lost, mut corrections) = (0, 0);
         loop {
-            let request = self.remaining_request()?;
-            let download = self.unless_stopped_begin(&request).await?;
+            let (mut request, before) = (self.remaining_request()?, self.reached);
+            if self.keep.as_ref().is_some_and(|keep| keep.is_probing) {
+                request.range = Some((0, Some(0)));
+            }
+            let opened = self.open(request).await?;
+            let download = self.unless_stopped_begin(&opened.request).await?;
             match self.follow(download, &mut lost).await {
                 Ok(()) => return Ok(Exit::Ok),
-                Err(Attempt::Failed(failure)) => return Err(failure),
+                Err(Attempt::Differs) => {}
+                Err(Attempt::Outdated) => self.request.max_age = Some(Duration::ZERO),
+                Err(Attempt::Failed(failure))
+                    if corrections < MAX_CORRECTIONS && opened.has_moved(&failure) =>
+                {
+                    corrections += 1;
+                    self.request.max_age = Some(Duration::ZERO);
+                }
+                Err(Attempt::Failed(failure)) => {
+                    let has_progressed = self.reached > before;
+                    corrections = if has_progressed { 0 } else { corrections + 1 };
+                    let asked = opened.may_retry(&failure, has_progressed);
+                    let may_retry = self.stop.run_until_cancelled(asked).await;
+                    if corrections > MAX_CORRECTIONS || !may_retry.unwrap_or(Ok(false))? {
+                        return Err(opened.explain(failure).await);
+                    }
+                }
                 Err(Attempt::Lost(error)) => {
                     lost += 1;
                     if lost > MAX_LOST || is_permanent(&error) {
@@ -138,7 +237,9 @@ impl Session {
         request.pipe = false;
         // One byte more shows that the file is too long. It may never end.
         request.range = Some((0, Some(MAX_SUMS_BYTES)));
-        let mut download = self.unless_stopped_begin(&request).await?;
+        let opened = self.open(request).await?;
+        let request = &opened.request;
+        let mut download = self.unless_stopped_begin(request).await?;
         let (mut file, mut lost) = (None, 0);
         let stop = self.stop.clone();
         let bytes = loop {
@@ -161,7 +262,7 @@ impl Session {
                 Err(DownloadError::Lost(error)) if lost < MAX_LOST && !is_permanent(&error) => {
                     lost += 1;
                     sleep(RETRY_DELAY).await;
-                    download = self.unless_stopped_begin(&request).await?;
+                    download = self.unless_stopped_begin(request).await?;
                 }
                 Err(DownloadError::Lost(error)) => return Err(Failure::new(Exit::Other, error)),
             }
@@ -176,7 +277,7 @@ impl Session {
     /// Shows problems with the cluster early. Without a progress display, they are printed at the end.
     async fn note_cluster(&mut self) {
         if self.progress.is_shown() {
-            for note in self.finder.take_notes().await {
+            for note in self.shared.finder.lock().await.take_notes().await {
                 self.progress.note(&note);
             }
         }
@@ -193,13 +294,21 @@ impl Session {
         Ok(request)
     }
 
+    async fn open(&self, request: Fetch) -> Result<Opened, Failure> {
+        let opening = Box::pin(self.shared.opener.open(request));
+        self.stop
+            .run_until_cancelled(opening)
+            .await
+            .ok_or_else(interrupted)?
+    }
+
     async fn unless_stopped_begin(&mut self, request: &Fetch) -> Result<ActiveDownload, Failure> {
         self.progress.waits_for_node();
         let stop = self.stop.clone();
         tokio::select! {
             biased;
             () = stop.cancelled() => Err(interrupted()),
-            download = self.finder.begin(request) => download,
+            download = async { Box::pin(self.shared.finder.lock().await.run(request)).await } => download,
         }
     }
 
@@ -208,7 +317,7 @@ impl Session {
         mut download: ActiveDownload,
         lost: &mut u32,
     ) -> Result<(), Attempt> {
-        let mut file = None;
+        let (mut file, mut version) = (None, None);
         loop {
             let event = tokio::select! {
                 biased;
@@ -225,7 +334,12 @@ impl Session {
                     self.verify(file, summary.bytes)
                         .await
                         .map_err(Attempt::Failed)?;
-                    if let Some((output, node)) = self.done(summary).await?.zip(download.remote()) {
+                    let output = self.done(summary).await?;
+                    if let Some((keep, version)) = self.keep.as_ref().zip(version) {
+                        // Without the stamp, the next download writes the file again.
+                        let _ = stamp::set(&keep.path, keep.name, version);
+                    }
+                    if let Some((output, node)) = output.zip(download.remote()) {
                         node.send_output(&output).await;
                     }
                     if let Some(checksum) = self.own_checksum().map(ToString::to_string) {
@@ -239,6 +353,12 @@ impl Session {
                 }
                 Ok(GetEvent::Started(started)) => {
                     tracing::debug!(id = started.id, task = %started.task, "download started");
+                    if let Some(keep) = &mut self.keep {
+                        version = keep.version_to_write(started.version)?;
+                        if version.is_none() {
+                            return self.leave_unchanged(download, started.length).await;
+                        }
+                    }
                     if let (Some(length), None) = (started.length, self.request.range) {
                         self.progress.show_length(length);
                     }
@@ -265,12 +385,32 @@ impl Session {
                     })
                     .await?;
                 }
-                Err(DownloadError::Failed(error)) => {
-                    return Err(Attempt::Failed(Failure::from(error)));
-                }
-                Err(DownloadError::Lost(error)) => return Err(Attempt::Lost(error)),
+                Err(error) => return Err(error.into()),
             }
         }
+    }
+
+    /// Ends a download whose output is there already. A probe runs to its end, which tells of an outage.
+    async fn leave_unchanged(
+        &mut self,
+        mut download: ActiveDownload,
+        length: Option<u64>,
+    ) -> Result<(), Attempt> {
+        while self.keep.as_ref().is_some_and(|keep| keep.is_probing) {
+            let event = next_event(&mut download, &self.request.url, &self.progress);
+            match self.stop.run_until_cancelled(event).await {
+                None => return Err(Attempt::Failed(interrupted())),
+                Some(Ok(GetEvent::Progress(_) | GetEvent::Started(_))) => {}
+                Some(Ok(GetEvent::Restarted)) => return Err(Attempt::Differs),
+                Some(Ok(GetEvent::Done(summary))) => {
+                    self.report.doubts(&summary);
+                    break;
+                }
+                Some(Err(error)) => return Err(error.into()),
+            }
+        }
+        self.report.set_unchanged(length);
+        Ok(())
     }
 
     /// The digest that this process checks.
@@ -303,6 +443,7 @@ impl Session {
     }
 
     async fn advance(&mut self, progress: GetProgress) -> Result<(), Attempt> {
+        self.reached = self.reached.max(progress.done_bytes);
         self.report.progress(&progress);
         self.progress.show(&progress);
         let readable = progress.contiguous;
@@ -378,7 +519,7 @@ async fn next_event(
 }
 
 /// The failure for Ctrl-C.
-pub(crate) fn interrupted() -> Failure {
+pub(super) fn interrupted() -> Failure {
     let what = "interrupted; verified data is kept, and the same command resumes";
     Failure::new(Exit::Interrupted, anyhow!(what))
 }

@@ -6,4 +6,5 @@ pub mod access;
 pub mod claims;
 pub mod get;
 pub mod principal;
+pub mod sources;
 pub mod wanted;

@@ -6,6 +6,7 @@ pub mod ambient;
 pub mod backoff;
 pub mod budget;
 pub mod buffers;
+pub mod descriptor;
 pub mod disk;
 pub mod folder;
 pub mod limits;

@@ -6,7 +6,10 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use rustls::pki_types::CertificateDer;
+use rustls::client::Resumption;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{AlertDescription, CertificateError, ClientConfig, Error};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout;
@@ -20,7 +23,7 @@ use super::trust::{TrustError, read_all, trusting_named};
 
 /// The message for a server that identifies its clients by their certificates.
 pub(super) const NO_CERTIFICATE: &str =
-    "the server asks for a client certificate, which dfnode does not have";
+    "the server asks for a client certificate, which `dfnode get` takes with --cert FILE";
 
 /// Maximum number of cached TLS configurations with container engines' certificates.
 const MAX_CONFIGS: usize = 16;
@@ -31,6 +34,8 @@ pub struct TlsTrust {
     named: Vec<CertificateDer<'static>>,
     common: Arc<ClientConfig>,
     with_engines: Mutex<BTreeMap<[u8; 32], Arc<ClientConfig>>>,
+    /// A client certificate, and the only server that is shown it.
+    identity: Option<(Authority, Arc<SingleCertAndKey>)>,
 }
 
 /// Why a TLS handshake failed.
@@ -77,7 +82,17 @@ impl TlsTrust {
             common: Arc::new(trusting_named(named.clone())?),
             named,
             with_engines: Mutex::default(),
+            identity: None,
         })
+    }
+
+    /// Presents the certificate chain and key in `pem` to `server`, and to no other. `None` if they are unusable.
+    pub fn presenting(mut self, pem: &[u8], server: Authority) -> Option<Self> {
+        let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
+        let key = PrivateKeyDer::from_pem_slice(pem).ok()?;
+        let key = CertifiedKey::from_der(chain.ok()?, key, self.common.crypto_provider()).ok()?;
+        self.identity = Some((server, Arc::new(key.into())));
+        Some(self)
     }
 
     /// Performs the TLS handshake with `authority`. `adapt` may change the configuration for this handshake.
@@ -97,9 +112,15 @@ impl TlsTrust {
             let what = "no certificate can have such a name".to_owned();
             return Err(failed(what, TlsErrorKind::Untrusted));
         };
-        let config = self
+        let mut config = self
             .config_for(authority)
             .map_err(|error| failed(error.to_string(), TlsErrorKind::Untrusted))?;
+        if let Some((_, key)) = self.identity.as_ref().filter(|it| it.0 == *authority) {
+            let config = Arc::make_mut(&mut config);
+            config.client_auth_cert_resolver = Arc::<SingleCertAndKey>::clone(key);
+            // Sessions are stored by the host's name, so another port could resume them.
+            config.resumption = Resumption::disabled();
+        }
         let shaken = TlsConnector::from(adapt(config)).connect(name, socket);
         match timeout(limit, shaken).await {
             Ok(Ok(stream)) => Ok(stream),

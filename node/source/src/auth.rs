@@ -23,6 +23,38 @@ pub enum Auth {
         /// The user's password.
         password: String,
     },
+    /// HTTP's Bearer scheme.
+    Bearer {
+        /// The token.
+        token: String,
+    },
+    /// A key with which an object store's requests are signed.
+    Key {
+        /// The key's id, or the name of an Azure account.
+        id: String,
+        /// The secret.
+        secret: String,
+        /// The session token of a temporary key.
+        token: Option<String>,
+        /// The region to sign for, unless the endpoint's name shows it.
+        region: Option<String>,
+    },
+    /// Parameters to add to each request's query, such as Azure's shared access signature.
+    Query {
+        /// The parameters, percent-encoded.
+        parameters: String,
+    },
+    /// A TLS client certificate.
+    Certificate {
+        /// The certificate chain and the private key.
+        pem: String,
+        /// A further credential.
+        with: Option<Box<Self>>,
+    },
+    /// The rights of a local user, who opens the file or runs the helper. Only the node sets this.
+    #[doc(hidden)]
+    #[serde(skip)]
+    LocalUser(u32),
 }
 
 /// What a credential amounts to.
@@ -41,6 +73,48 @@ impl Auth {
                 name: "authorization",
                 value: format!("Basic {}", STANDARD.encode(format!("{user}:{password}"))),
             },
+            Self::Bearer { token } => Secret {
+                name: "authorization",
+                value: format!("Bearer {token}"),
+            },
+            Self::Key {
+                id,
+                secret,
+                token,
+                region,
+            } => Secret {
+                name: ":key",
+                value: format!("{:?}", (id, secret, token, region)),
+            },
+            Self::Query { parameters } => Secret {
+                name: ":query",
+                value: parameters.clone(),
+            },
+            Self::Certificate { pem, with } => Secret {
+                name: ":certificate",
+                value: format!(
+                    "{:?}",
+                    (
+                        pem,
+                        with.as_deref()
+                            .map(Self::secret)
+                            .map(|it| (it.name, it.value))
+                    )
+                ),
+            },
+            Self::LocalUser(uid) => Secret {
+                name: ":user",
+                value: uid.to_string(),
+            },
+        }
+    }
+
+    /// Splits the credential into its client certificate, and the part that requests carry.
+    pub(crate) fn split(&self) -> (Option<&str>, Option<&Self>) {
+        if let Self::Certificate { pem, with } = self {
+            (Some(pem), with.as_deref())
+        } else {
+            (None, Some(self))
         }
     }
 

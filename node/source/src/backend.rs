@@ -1,65 +1,54 @@
 //! What a kind of source must provide. `backends` lists the kinds.
 
-use std::error::Error;
-
 use dfnode_tracker::SourceFailure;
-use futures::FutureExt as _;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, ready};
+use hyper::Method;
+use hyper::header::HeaderMap;
+use hyper::http::request::Parts;
 use url::Url;
 
-use super::body::{ReadError, Sink};
-use super::http::{Endpoint, HttpReader};
-use super::request::ReadRequest;
+use super::listing::{Asker, Page};
+use super::ranged::Ranged;
+use super::response::Response;
+use super::sign::{self, Signer};
+
+/// The result of something that a backend asks of its source.
+pub(crate) type Asked<'a, T> = BoxFuture<'a, Result<T, SourceFailure>>;
 
 /// One kind of source.
 pub(crate) trait Backend: Sync {
-    /// The URL schemes that select this backend.
-    fn schemes(&self) -> &'static [&'static str];
+    /// The URL scheme that selects this backend.
+    fn scheme(&self) -> &'static str;
 
-    /// Says where `url` is served, and how requests with a credential are signed there.
+    /// Returns the one spelling of `url` that names its task, or says what is wrong with it. The other methods get
+    /// that spelling.
+    fn normalize(&self, url: &Url) -> Result<Url, String>;
+
+    /// The HTTP(S) URL at which `url` is served.
     ///
     /// The credential has no say in this. Otherwise a caller could plant a server's bytes under another's URL.
-    fn resolve(&self, url: &Url) -> Result<Endpoint, SourceFailure>;
+    fn resolve(&self, url: &Url) -> Result<Url, SourceFailure>;
 
-    /// Sends the head and then the requested bytes to `sink`. Returns the number of bytes.
-    ///
-    /// By default the HTTP reader reads the endpoint, with all its rules for ranges, versions and redirects.
-    fn read<'a>(
-        &'a self,
-        http: &'a HttpReader,
-        request: &'a ReadRequest,
-        sink: &'a Sink,
-    ) -> BoxFuture<'a, Result<u64, ReadError>> {
-        async move {
-            http.read(self.resolve(&request.what.url)?, request, sink)
-                .await
-        }
-        .boxed()
+    /// Signs a request that is otherwise complete. It is called for each request and hop, until one leaves the origin.
+    fn sign<'a>(&'a self, signer: Signer<'a>, request: &'a mut Parts) -> Asked<'a, ()> {
+        Box::pin(ready(sign::plainly(signer.auth, request)))
     }
 
-    /// Lists the files and folders in `folder`, whose path ends in `/`. Reads what it needs for that through `pages`.
-    fn list<'a>(
-        &'a self,
-        folder: &'a Url,
-        pages: &'a dyn Pages,
-    ) -> BoxFuture<'a, Result<Vec<FolderEntry>, ListError>>;
-}
+    /// Passes a response on, unless it shows a failure that its status does not explain.
+    fn inspect(&self, response: Response) -> Asked<'_, Response> {
+        Box::pin(ready(Ok(response)))
+    }
 
-/// A file or folder in a listing.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct FolderEntry {
-    /// Its name within the folder. That of a folder ends in `/`.
-    pub name: String,
-    /// Its URL.
-    pub url: Url,
-}
+    /// Whether a response with these headers answers the request, even if it also redirects.
+    fn is_answer(&self, _method: &Method, _headers: &HeaderMap) -> bool {
+        false
+    }
 
-/// Why a folder cannot be listed. An error of [`Pages`] is passed on unchanged.
-pub type ListError = Box<dyn Error + Send + Sync>;
+    /// The reader for a source that has no conditional ranges. By default the HTTP reader reads the resolved URL.
+    fn ranged<'a>(&self, _asker: Asker<'a>) -> Option<Box<dyn Ranged + 'a>> {
+        None
+    }
 
-/// Reads the documents that list a folder, on behalf of the caller who wants the listing.
-pub trait Pages: Sync {
-    /// Reads the text at `url` from its source, up to a bounded size.
-    fn read<'a>(&'a self, url: &'a Url) -> BoxFuture<'a, Result<String, ListError>>;
+    /// Lists a page of the asker's folder. A caller may forge `cursor`, so it must not lead out of the folder.
+    fn list<'a>(&'a self, asker: &'a Asker<'a>, cursor: Option<&'a str>) -> Asked<'a, Page>;
 }

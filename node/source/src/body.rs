@@ -158,7 +158,8 @@ impl Sink {
         }
     }
 
-    async fn deliver(&self, mut bytes: Bytes) -> Result<(), ReadError> {
+    /// Sends bytes to the receiver, within the rate limits.
+    pub(super) async fn deliver(&self, mut bytes: Bytes) -> Result<(), ReadError> {
         let is_limited = self.limits.iter().any(|limit| !limit.is_unlimited());
         let slice = if is_limited { SLICE_BYTES } else { bytes.len() };
         while !bytes.is_empty() {

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use dfnode_http::origin::Origin;
+use dfnode_http::origin::{Authority, Origin};
 use dfnode_http::{
     Allowlist, DialConfig, Dialer, HttpClient, HttpError, Routes, TlsTrust, TrustError,
     UnusableProxy,
@@ -17,11 +17,11 @@ use hyper::{Method, Request, StatusCode, Uri};
 use url::Url;
 
 use super::SourceConfig;
-use super::auth::{Auth, has_user_info};
+use super::auth::has_user_info;
 use super::failure::{final_, transient};
 use super::redact::host_of;
 use super::response::Response;
-use super::sign::Sign;
+use super::sign::Signer;
 
 /// Maximum number of cached clients with a caller's roots or allowlist.
 const MAX_CLIENTS: usize = 16;
@@ -46,8 +46,8 @@ pub(super) struct Clients {
     own: Mutex<BTreeMap<ClientKey, Client>>,
 }
 
-/// The hash of a caller's roots, and the address of its allowlist.
-type ClientKey = (Option<[u8; 32]>, Option<usize>);
+/// The hashes of a caller's roots and of its identity, and the address of its allowlist.
+type ClientKey = (Option<[u8; 32]>, Option<[u8; 32]>, Option<usize>);
 
 /// Sends requests to sources. Clones share their connections.
 #[derive(Debug, Clone)]
@@ -65,7 +65,7 @@ impl Clients {
             ..DialConfig::default()
         }));
         Ok(Self {
-            common: Client::new(&config, &dialer, None)?,
+            common: Client::new(&config, &dialer, trust(&config, None)?),
             config,
             dialer,
             own: Mutex::default(),
@@ -78,17 +78,22 @@ impl Clients {
         self.dialer.addresses(&origin, limit).await
     }
 
-    /// Returns a client that also trusts the caller's `cacert`, and reaches only what its `allowlist` allows.
+    /// Returns a client that also trusts the caller's `cacert`, shows its certificate to the server that `identity`
+    /// names, and reaches only what its `allowlist` allows.
     pub(super) fn get(
         &self,
         cacert: Option<&[u8]>,
+        identity: Option<(&str, Authority)>,
         allowlist: Option<&Arc<Allowlist>>,
     ) -> Result<Client, SourceFailure> {
-        if cacert.is_none() && allowlist.is_none() {
+        if cacert.is_none() && identity.is_none() && allowlist.is_none() {
             return Ok(self.common.clone());
         }
         let key = (
             cacert.map(|pem| *blake3::hash(pem).as_bytes()),
+            identity
+                .as_ref()
+                .map(|(pem, server)| blake3::hash(format!("{server} {pem}").as_bytes()).into()),
             // The client keeps its allowlist alive, so no other gets this address.
             allowlist.map(|list| Arc::as_ptr(list).addr()),
         );
@@ -97,12 +102,15 @@ impl Clients {
             return Ok(client.clone());
         }
         let confined = allowlist.map(|list| Arc::new(self.dialer.confined_to(Arc::clone(list))));
-        let client = Client::new(
-            &self.config,
-            confined.as_ref().unwrap_or(&self.dialer),
-            cacert,
-        )
-        .map_err(|error| final_(error.to_string()))?;
+        let mut trust = trust(&self.config, cacert).map_err(|error| final_(error.to_string()))?;
+        if let Some((pem, server)) = identity {
+            let what =
+                "--cert and --key need a PEM certificate and its private key, without a passphrase";
+            let presenting = trust.presenting(pem.as_bytes(), server);
+            trust = presenting.ok_or_else(|| final_(what))?;
+        }
+        let dialer = confined.as_ref().unwrap_or(&self.dialer);
+        let client = Client::new(&self.config, dialer, trust);
         while own.len() >= MAX_CLIENTS {
             own.pop_first();
         }
@@ -111,17 +119,16 @@ impl Clients {
     }
 }
 
+fn trust(config: &SourceConfig, own: Option<&[u8]>) -> Result<TlsTrust, TrustError> {
+    TlsTrust::new(config.cacert.iter().map(Vec::as_slice).chain(own))
+}
+
 impl Client {
-    fn new(
-        config: &SourceConfig,
-        dialer: &Arc<Dialer>,
-        own: Option<&[u8]>,
-    ) -> Result<Self, TrustError> {
-        let trust = TlsTrust::new(config.cacert.iter().map(Vec::as_slice).chain(own))?;
-        Ok(Self {
+    fn new(config: &SourceConfig, dialer: &Arc<Dialer>, trust: TlsTrust) -> Self {
+        Self {
             http: HttpClient::new(Arc::clone(dialer), trust),
             user_agent: HeaderValue::from_str(&config.user_agent).ok(),
-        })
+        }
     }
 
     /// Sends a request without a body and returns when the response head arrives.
@@ -130,15 +137,15 @@ impl Client {
         method: Method,
         url: &Url,
         headers: &HeaderMap,
-        signer: Option<(&Auth, Sign)>,
+        signer: Option<Signer<'_>>,
     ) -> Result<Response, SourceFailure> {
         let host = host_of(url);
         let request = self.request(method, url, headers);
         let request = request
             .ok_or_else(|| final_(format!("cannot build a request to {host} from this URL")));
         let (mut head, body) = request?.into_parts();
-        if let Some((auth, sign)) = signer {
-            sign(auth, &mut head).await?;
+        if let Some(signer) = signer {
+            signer.sign(&mut head).await?;
         }
         match self.http.send(Request::from_parts(head, body)).await {
             Ok(answer) => match proxy_error(&answer) {

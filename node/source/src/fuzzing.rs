@@ -11,14 +11,16 @@ use hyper::body::Frame;
 use hyper::header::{HeaderMap, HeaderName, HeaderValue};
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
+use url::Url;
 
-use super::SourceEvent;
+use super::backends::web::{index_page, webdav};
 use super::body::{ReadError, Sink, Tail, Window};
 use super::failure::of_status;
 use super::head::{ContentRange, read};
 use super::held::{Held, held};
 use super::response::Response;
 use super::timeouts::Patience;
+use super::{SourceEvent, normalize};
 use dfnode_testkit::input::Input;
 
 /// Upper bound on the retry delay, in milliseconds.
@@ -198,7 +200,31 @@ impl Tail {
     }
 }
 
+/// Checks that no index page or WebDAV listing names anything but a direct child of its folder, and that a URL of a
+/// store or hub has one spelling.
+pub fn listing(bytes: &[u8]) {
+    let text = String::from_utf8_lossy(bytes);
+    let folder: Url = "http://h/d/".parse().expect("a URL");
+    let by_webdav = webdav::entries(&folder, &text).unwrap_or_default();
+    for entry in index_page::entries(&folder, &text)
+        .unwrap_or_default()
+        .into_iter()
+        .chain(by_webdav)
+    {
+        let name = entry.path.strip_suffix('/').unwrap_or(&entry.path);
+        assert!(!matches!(name, "" | "." | "..") && !name.contains('/'));
+        assert_eq!(entry.url.origin(), folder.origin());
+    }
+    if let Some(normal) = text.parse().ok().and_then(|url| normalize(&url).ok()) {
+        assert_eq!(normalize(&normal).as_ref(), Ok(&normal));
+    }
+}
+
 #[test]
 fn the_corpora_pass() {
-    dfnode_testkit::corpus::replay(&[("node_head", head), ("node_body", body)]);
+    dfnode_testkit::corpus::replay(&[
+        ("node_head", head),
+        ("node_body", body),
+        ("node_listing", listing),
+    ]);
 }

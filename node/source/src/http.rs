@@ -14,12 +14,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dfnode_http::Routes;
+use dfnode_http::origin::Origin;
 use dfnode_tracker::{Extent, Meta, SourceFailure, SourceHead, Validators};
 use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Method, StatusCode};
 use url::Url;
 
+pub(crate) use self::first::PROBE_BYTES;
 use super::auth::Auth;
+use super::backend::Backend;
 use super::body::{ReadError, Sink};
 use super::client::{Client, Clients};
 use super::failure::of_status;
@@ -31,15 +34,15 @@ use super::redact::host_of;
 use super::request::{ReadRequest, SourceRequest};
 use super::response::{FirstResponse, Response};
 use super::send::{FinalResponse, Target, send};
-use super::sign::Sign;
+use super::sign::Signer;
 use super::timeouts::Patience;
 use super::version_match::{Fit, fit};
 use super::{HeadAt, Redirects, SourceConfig, SourceEvent, SourceSetupError, validators};
 
-/// Where a resource is served over HTTP(S), and how requests for it are signed.
+/// Where a resource is served over HTTP(S), and the backend that signs requests for it.
 pub(crate) struct Endpoint {
     pub(crate) url: Url,
-    pub(crate) sign: Sign,
+    pub(crate) backend: &'static dyn Backend,
 }
 
 /// The connections and hints that all reads share.
@@ -78,6 +81,11 @@ impl HttpReader {
         self.clients.addresses(url, limit).await
     }
 
+    /// Whether the server is not known to refuse ranges for this request.
+    pub(crate) fn takes_ranges(&self, request: &ReadRequest) -> bool {
+        self.hints.strategy(Key::of(request)) < Strategy::Whole
+    }
+
     /// Whether a plain GET for this request failed recently.
     pub(crate) fn has_plain_get_failed(&self, request: &ReadRequest) -> bool {
         self.hints.has_failed(Key::of(request))
@@ -85,7 +93,7 @@ impl HttpReader {
 
     pub(crate) fn context<'a>(
         &'a self,
-        Endpoint { url, sign }: Endpoint,
+        Endpoint { url, backend }: Endpoint,
         request: &'a ReadRequest,
         redirects: Redirects,
     ) -> Result<RequestContext<'a>, SourceFailure> {
@@ -94,17 +102,24 @@ impl HttpReader {
             auth,
             allowlist,
             first_response,
+            ..
         } = request;
+        let (certificate, auth) = auth.as_ref().map_or((None, None), Auth::split);
+        let identity = certificate.zip(Origin::of_url(&url).map(|origin| origin.authority));
         Ok(RequestContext {
             redirects,
             http: self,
             request: what,
             first_response: first_response.as_ref(),
-            signer: auth.as_ref().map(|auth| (auth, sign)),
+            signer: Signer {
+                backend,
+                auth,
+                url: &what.url,
+            },
             has_secrets: !request.secrets().is_empty(),
             client: self
                 .clients
-                .get(what.cacert.as_deref(), allowlist.as_ref())?,
+                .get(what.cacert.as_deref(), identity, allowlist.as_ref())?,
             start: Target {
                 url,
                 headers: of_caller(&what.headers)?,
@@ -120,7 +135,7 @@ pub(super) struct RequestContext<'a> {
     http: &'a HttpReader,
     request: &'a SourceRequest,
     first_response: Option<&'a FirstResponse>,
-    signer: Option<(&'a Auth, Sign)>,
+    signer: Signer<'a>,
     has_secrets: bool,
     client: Client,
     start: Target,
@@ -173,6 +188,16 @@ impl RequestContext<'_> {
         extra: &HeaderMap,
     ) -> Result<ParsedResponse, SourceFailure> {
         self.send(Method::GET, start, extra).await
+    }
+
+    /// Sends a request that is not for the content, such as one for a listing.
+    pub(super) async fn ask(
+        &self,
+        method: Method,
+        extra: &HeaderMap,
+    ) -> Result<FinalResponse, SourceFailure> {
+        let (client, patience) = (&self.client, self.http.patience);
+        send(client, patience, method, &self.start, extra, self.signer).await
     }
 
     async fn send(

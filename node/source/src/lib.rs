@@ -1,7 +1,8 @@
 //! Reads from sources, one extent at a time.
 //!
-//! `backends` lists the kinds of sources, and `backend` says what each provides. `http` reads HTTP(S) for them. `auth`
-//! decides which parts of a request are secret.
+//! `backends` lists the kinds of sources, and `backend` says what each provides. `http` reads HTTP(S) for them, and
+//! `parts` uses several connections for that. `ranged` reads all that has no conditional ranges: WebHDFS, and the files
+//! and helpers in `supply`. `auth` decides which parts of a request are secret.
 //!
 //! Each read runs as a tokio task and sends a [`SourceHead`], the bytes and the result through a bounded channel, so a
 //! slow receiver applies backpressure to the source. Dropping a [`SourceRead`] cancels it.
@@ -27,7 +28,10 @@ mod headers;
 mod held;
 mod hints;
 mod http;
-mod index_page;
+pub mod hubs;
+mod listing;
+mod parts;
+mod ranged;
 mod redact;
 mod request;
 mod response;
@@ -35,11 +39,14 @@ mod resumable;
 mod sample;
 mod send;
 mod sign;
+pub mod supply;
 #[cfg(test)]
 mod tests;
 mod timeouts;
+mod url_parts;
 mod validators;
 mod version_match;
+mod xml;
 
 use std::net::IpAddr;
 use std::ops::Range;
@@ -49,13 +56,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use dfnode_http::{HttpProxy, Routes};
 use dfnode_tracker::{Freshness, SourceFailure, SourceHead};
+use futures::future::BoxFuture;
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 use url::Url;
 
 pub use self::auth::{Auth, is_credentialed, secrets};
-pub use self::backend::{FolderEntry, ListError, Pages};
-pub use self::backends::{UnknownScheme, check_scheme, known_schemes, list, served_at};
+pub use self::backends::{
+    UnknownScheme, check_scheme, is_web, known_schemes, named_region, normalize, served_at,
+};
 pub use self::client::SourceSetupError;
 pub use self::content::ContentName;
 pub use self::content::authority;
@@ -63,15 +72,22 @@ pub use self::head::{named_version, validated_version, varies};
 pub use self::header_role::HeaderRole;
 pub use self::headers::check_header_count;
 pub use self::held::{Held, held};
+pub use self::listing::{Entry, Page};
+pub use self::ranged::Description;
 pub use self::redact::Redacted;
 pub use self::request::{ReadRequest, SourceRequest};
 pub use self::response::FirstResponse;
 pub use self::resumable::{ReadStep, ResumableRead};
+pub use self::sign::RingCrypto;
 pub use self::timeouts::Patience;
+pub use self::url_parts::below;
 pub use self::validators::settles_in;
 
 use self::body::{ReadError, Sink};
-use self::http::HttpReader;
+use self::http::{Endpoint, HttpReader};
+use self::hubs::Repositories;
+use self::listing::Asker;
+use self::parts::Role;
 
 /// Capacity of a read's channel, which the [budget](dfnode_base::budget) counts on. The kernel does the reading ahead.
 const MAX_WAITING_EVENTS: usize = 1;
@@ -153,6 +169,7 @@ pub struct Confirmed {
 #[derive(Debug, Clone)]
 pub struct Source {
     http: Arc<HttpReader>,
+    repositories: Arc<Repositories>,
 }
 
 impl Source {
@@ -170,8 +187,10 @@ impl Source {
         config: &SourceConfig,
         routes: &Arc<Routes>,
     ) -> Result<Self, SourceSetupError> {
-        let http = Arc::new(HttpReader::new(config, routes)?);
-        Ok(Self { http })
+        Ok(Self {
+            http: Arc::new(HttpReader::new(config, routes)?),
+            repositories: Arc::default(),
+        })
     }
 
     /// Like [`fetch`](Self::fetch), for a request whose credentials are in its URL and headers.
@@ -181,7 +200,16 @@ impl Source {
 
     /// Starts a read. Must be called within a tokio runtime.
     pub fn fetch(&self, request: ReadRequest) -> SourceRead {
-        let (sender, events) = mpsc::channel(MAX_WAITING_EVENTS);
+        self.spawn(request, Role::Whole)
+    }
+
+    fn spawn(&self, request: ReadRequest, role: Role) -> SourceRead {
+        let is_part = role != Role::Whole;
+        let (sender, events) = mpsc::channel(if role == Role::PartAhead {
+            parts::MAX_WAITING_EVENTS
+        } else {
+            MAX_WAITING_EVENTS
+        });
         let redirects = Redirects::default();
         let sink = Sink {
             redirects: Arc::clone(&redirects),
@@ -189,7 +217,7 @@ impl Source {
             limits: request.what.limits.clone(),
             patience: self.http.patience,
         };
-        let task = tokio::spawn(read_into(Arc::clone(&self.http), request, sink));
+        let task = tokio::spawn(self.clone().read_into(request, sink, is_part));
         SourceRead {
             redirects,
             events,
@@ -218,10 +246,24 @@ impl Source {
         request: &ReadRequest,
         range: Range<u64>,
     ) -> Result<Bytes, SourceFailure> {
-        let url = &request.what.url;
-        let endpoint = backends::of(url)?.resolve(url)?;
+        let endpoint = endpoint_of(&request.what.url)?;
         let context = self.http.context(endpoint, request, Redirects::default())?;
         sample::run(&context, range).await
+    }
+
+    /// Lists one page of the folder at the request's URL, which is [normalized](normalize). `cursor` comes from an
+    /// earlier page.
+    ///
+    /// # Errors
+    /// If the source fails, or has no listing there.
+    #[doc(hidden)]
+    pub async fn list(
+        &self,
+        request: &ReadRequest,
+        cursor: Option<&str>,
+    ) -> Result<Page, SourceFailure> {
+        let asker = Asker::new(self, request)?;
+        asker.backend.list(&asker, cursor).await
     }
 
     /// Resolves the host of `url`, if possible within `limit`.
@@ -240,21 +282,45 @@ impl Source {
     pub fn has_plain_get_failed(&self, request: &ReadRequest) -> bool {
         self.http.has_plain_get_failed(request)
     }
+
+    /// Performs a read and sends all of its events to `sink`.
+    fn read_into(self, request: ReadRequest, sink: Sink, is_part: bool) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let end = match self.deliver(&request, &sink, is_part).await {
+                Ok(bytes) => Ok(bytes),
+                Err(ReadError::Failed(failure)) => Err(failure),
+                Err(ReadError::Cancelled) => return,
+            };
+            // The receiver may already be gone.
+            let _ = sink.emit(SourceEvent::End(end)).await;
+        })
+    }
+
+    /// Sends the head and then the requested bytes to `sink`. Returns the number of bytes.
+    async fn deliver(
+        &self,
+        request: &ReadRequest,
+        sink: &Sink,
+        is_part: bool,
+    ) -> Result<u64, ReadError> {
+        if let Some(supply) = &request.supply {
+            return ranged::read(supply.ranged(), request, sink).await;
+        }
+        let endpoint = endpoint_of(&request.what.url)?;
+        if let Some(ranged) = endpoint.backend.ranged(Asker::new(self, request)?) {
+            return ranged::read(&*ranged, request, sink).await;
+        }
+        match parts::Plan::of(self, request).filter(|_| !is_part) {
+            Some(plan) => Box::pin(plan.run(sink)).await,
+            None => self.http.read(endpoint, request, sink).await,
+        }
+    }
 }
 
-/// Performs a read and sends all of its events to `sink`.
-async fn read_into(http: Arc<HttpReader>, request: ReadRequest, sink: Sink) {
-    let end = match backends::of(&request.what.url) {
-        Ok(backend) => backend.read(&http, &request, &sink).await,
-        Err(failure) => Err(failure.into()),
-    };
-    let end = match end {
-        Ok(bytes) => Ok(bytes),
-        Err(ReadError::Failed(failure)) => Err(failure),
-        Err(ReadError::Cancelled) => return,
-    };
-    // The receiver may already be gone.
-    let _ = sink.emit(SourceEvent::End(end)).await;
+fn endpoint_of(url: &Url) -> Result<Endpoint, SourceFailure> {
+    let backend = backends::of(url)?;
+    let url = backend.resolve(url)?;
+    Ok(Endpoint { url, backend })
 }
 
 /// The URLs that the last request of a read was redirected to.

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use dfnode_base::limits::Limiter;
 use dfnode_http::Allowlist;
@@ -12,6 +13,7 @@ use super::auth::{Auth, secrets};
 use super::content::ContentName;
 use super::redact::Redacted;
 use super::response::FirstResponse;
+use super::supply::Supply;
 
 /// A request to read from a source.
 #[derive(Debug, Clone)]
@@ -43,6 +45,8 @@ pub struct ReadRequest {
     pub(crate) auth: Option<Auth>,
     pub(crate) allowlist: Option<Arc<Allowlist>>,
     pub(crate) first_response: Option<FirstResponse>,
+    pub(crate) supply: Option<Supply>,
+    pub(crate) read_ahead_limit: Option<Arc<AtomicU64>>,
 }
 
 impl ReadRequest {
@@ -53,6 +57,8 @@ impl ReadRequest {
             auth,
             allowlist: None,
             first_response: None,
+            supply: None,
+            read_ahead_limit: None,
         }
     }
 
@@ -68,6 +74,22 @@ impl ReadRequest {
     #[must_use]
     pub fn with_first_response(mut self, response: Option<FirstResponse>) -> Self {
         self.first_response = response;
+        self
+    }
+
+    /// Reads the caller's file or helper instead of a server.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_supply(mut self, supply: Option<Supply>) -> Self {
+        self.supply = supply;
+        self
+    }
+
+    /// Requests no part ahead that begins at the current value of `limit` or later.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_read_ahead_limit(mut self, limit: Arc<AtomicU64>) -> Self {
+        self.read_ahead_limit = Some(limit);
         self
     }
 

@@ -7,12 +7,12 @@ use hyper::header::HeaderMap;
 use tokio::time::timeout;
 use url::Url;
 
-use super::auth::{Auth, has_user_info};
+use super::auth::has_user_info;
 use super::client::Client;
 use super::failure::{final_, transient};
 use super::redact::host_of;
 use super::response::Response;
-use super::sign::Sign;
+use super::sign::Signer;
 use super::timeouts::Patience;
 
 /// A URL and the headers that may be sent to it.
@@ -47,15 +47,15 @@ pub(super) async fn send(
     method: Method,
     start: &Target,
     extra: &HeaderMap,
-    signer: Option<(&Auth, Sign)>,
+    signer: Signer<'_>,
 ) -> Result<FinalResponse, SourceFailure> {
     let Target {
         url,
         headers,
         has_left_origin,
     } = start.clone();
-    let signer = signer.filter(|_| !has_left_origin);
-    let has_credential = signer.is_some() || has_user_info(&url);
+    let (backend, signer) = (signer.backend, Some(signer).filter(|_| !has_left_origin));
+    let has_credential = signer.is_some_and(|it| it.auth.is_some()) || has_user_info(&url);
     let mut chain = RedirectChain::new(RedirectPolicy::SOURCE, url, headers, has_credential);
     let mut hops = Vec::new();
     loop {
@@ -63,12 +63,19 @@ pub(super) async fn send(
         let mut headers = chain.headers();
         headers.extend(extra.clone());
         let signer = signer.filter(|_| !chain.has_left_origin());
-        let sent = client.send(method.clone(), chain.url(), &headers, signer);
+        let sent = async {
+            let sent = client.send(method.clone(), chain.url(), &headers, signer);
+            backend.inspect(sent.await?).await
+        };
         let response = timeout(patience.answer, sent).await.map_err(|_| {
             let seconds = patience.answer.as_secs_f32();
             transient(format!("{host} did not answer within {seconds} s"))
         })??;
-        let followed = chain.follow(response.status(), response.headers());
+        let followed = if backend.is_answer(&method, response.headers()) {
+            Ok(false)
+        } else {
+            chain.follow(response.status(), response.headers())
+        };
         if !followed.map_err(|error| final_(format!("{host} {error}")))? {
             let redirect = (!hops.is_empty()).then(|| Target {
                 url: chain.url().clone(),

@@ -12,6 +12,7 @@ use dfnode_api::get::{
     CacheFile, Fetch, GetError, GetEvent, GetRequest, PeerView, RemoveError, RemoveOutcome,
     RemoveRequest, Started, Status, TaskView, WaitReasonCell,
 };
+use dfnode_base::descriptor::Descriptor;
 use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType};
 use tokio::net::UnixStream;
 use tokio::time::{sleep, timeout};
@@ -99,6 +100,8 @@ pub struct RemoteDownload {
     wait_reason: WaitReasonCell,
     wants_output: bool,
     placed: Option<Vec<Range<u64>>>,
+    /// The request's file or socket, which the node asks for.
+    descriptor: Option<Arc<Descriptor>>,
 }
 
 impl Client {
@@ -254,7 +257,12 @@ impl Client {
     /// As [`get`](Self::get). If the node is too old for the request, the first event is [`ClientError::Refused`];
     /// [`Fetch::to_get_request`] avoids that where possible.
     pub async fn fetch(self, request: Fetch) -> Result<RemoteDownload, ClientError> {
-        self.download(&Request::Fetch(Box::new(request))).await
+        let descriptor = request.descriptor().cloned();
+        let download = self.download(&Request::Fetch(Box::new(request))).await?;
+        Ok(RemoteDownload {
+            descriptor,
+            ..download
+        })
     }
 
     async fn download(mut self, request: &Request) -> Result<RemoteDownload, ClientError> {
@@ -267,6 +275,7 @@ impl Client {
             wait_reason: WaitReasonCell::default(),
             wants_output: false,
             placed: None,
+            descriptor: None,
         })
     }
 
@@ -382,6 +391,10 @@ impl RemoteDownload {
             if matches!(&reply, Reply::Refused(why) if why.starts_with(NO_SUCH_REQUEST)) {
                 let why = "the running node is too old for this request; upgrade and restart it";
                 return Err(RemoteError::Lost(ClientError::Refused(why.to_owned())));
+            }
+            if let (Reply::WantsDescriptor, Some(descriptor)) = (&reply, self.descriptor.clone()) {
+                self.send_output(descriptor.file()).await;
+                continue;
             }
             let Reply::Download(event) = reply else {
                 return Err(RemoteError::Lost(unexpected(reply)));

@@ -284,8 +284,20 @@ impl Connection {
         }
     }
 
-    async fn get<S: Service>(&mut self, service: &S, request: Fetch) -> Result<(), Disconnected> {
+    async fn get<S: Service>(
+        &mut self,
+        service: &S,
+        mut request: Fetch,
+    ) -> Result<(), Disconnected> {
         let _turn = self.wait_for_turn().await?;
+        if request.lacks_descriptor() {
+            let Some(descriptor) = self.receive_descriptor().await? else {
+                let why = "the node takes no files now, because too many file systems hang";
+                return self.refuse(why.to_owned()).await;
+            };
+            let helper = request.helper().map(Into::into);
+            request = request.with_descriptor(descriptor, helper);
+        }
         let mut begin = Box::pin(service.fetch(self.caller, request));
         let outcome = loop {
             tokio::select! {

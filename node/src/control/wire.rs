@@ -83,6 +83,8 @@ pub(super) enum Reply {
     Removed(Result<RemoveOutcome, RemoveError>),
     Checkup(Option<Box<Checkup>>),
     Stopping,
+    /// Asks for the descriptor that belongs to a [`Request::Fetch`], as a [`Request::Output`].
+    WantsDescriptor,
     /// The response to a finished output.
     Kept,
     /// A keep-alive while a [`Request::Call`] runs.

@@ -9,7 +9,7 @@ use dfnode_tracker::{Extent, Meta, TaskId};
 use tokio::time::Instant;
 
 use super::context::DriverContext;
-use super::reads::{ask, for_source};
+use super::reads::ask;
 use super::tasks::Tasks;
 use crate::here;
 
@@ -39,11 +39,11 @@ impl Inherited {
             return Some(request);
         }
         let (version, asked) = (meta.version, Instant::now());
-        let question = for_source(&request, Extent::Validate { meta }, Vec::new());
+        let question = request.for_source(Extent::Validate { meta }, Vec::new());
         request.seen = match ask(context, question).await {
             Answer::Same => Some((version, asked)),
             Answer::Failed(failure) if !is_denial(&failure) => None,
-            Answer::Other | Answer::Varies | Answer::Failed(_) => return None,
+            Answer::Other | Answer::Newer | Answer::Varies | Answer::Failed(_) => return None,
         };
         Some(request)
     }

@@ -62,6 +62,10 @@ impl Driver {
                     self.reads
                         .ask_for_proof(&self.machines.access, caller, meta);
                 }
+                AccessOutput::Revalidate(caller) => {
+                    self.callers
+                        .revalidate(now, &mut self.machines, &self.tasks, caller);
+                }
                 AccessOutput::KeepAuthority(task, authority) => {
                     self.context.store.update_about(task, |about| {
                         about.authorities.insert(authority);

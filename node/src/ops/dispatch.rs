@@ -5,11 +5,13 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 
+use dfnode_api::get::TaskName;
 use dfnode_api::principal::Principal;
+use dfnode_api::sources::Sources;
 use dfnode_store::notes::book::Book;
 use futures::future::BoxFuture;
 use serde_json::Value;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::operation::{Call, OpError, Operation, may};
@@ -17,6 +19,7 @@ use crate::Warning;
 use crate::checkup::Checker;
 use crate::driver::Command;
 use crate::here::HostLocal;
+use crate::settings::Settings;
 
 /// A handler of requests `O` with replies `R`.
 type Handler<O, R> = Arc<
@@ -29,6 +32,8 @@ pub(crate) struct Operations {
     pub(crate) commands: mpsc::Sender<Command>,
     pub(crate) checker: Checker,
     pub(crate) host_local: Arc<HostLocal>,
+    pub(crate) sources: Sources,
+    pub(crate) settings: watch::Receiver<Settings>,
     /// The keys for hashes of URLs, one for each accepted cluster key.
     pub(crate) url_keys: Vec<[u8; 32]>,
     pub(crate) notes: Arc<Book>,
@@ -99,6 +104,14 @@ impl Operations {
         // A failed send drops `reply`, which fails the answer.
         let _ = self.commands.send(command(reply)).await;
         answer.await.map_err(|_| OpError::stopping())
+    }
+
+    /// Gives a task's URL the spelling that a download would give it.
+    pub(super) async fn normalize(&self, name: &mut TaskName) {
+        if let TaskName::Url { url, .. } = name {
+            let settings = self.settings.borrow().of_sources();
+            *url = Box::pin(self.sources.name(settings, url)).await;
+        }
     }
 
     fn row(&self, name: &str) -> Result<Row, OpError> {

@@ -70,8 +70,9 @@ pub(crate) enum RemoveCopies {
 pub(super) async fn remove(
     node: Arc<Operations>,
     _: Principal,
-    RemoveEverywhere(what): RemoveEverywhere,
+    RemoveEverywhere(mut what): RemoveEverywhere,
 ) -> Result<Result<ClusterRemoval, RemoveError>, OpError> {
+    node.normalize(&mut what).await;
     let mut outcome = match remove_task(&node, Principal::Program, what.clone(), true).await? {
         Ok(outcome) => outcome,
         Err(error) => return Ok(Err(error)),

@@ -6,6 +6,7 @@
 mod cluster;
 mod dispatch;
 mod everywhere;
+mod folders;
 mod local;
 mod notes;
 mod operation;
@@ -14,10 +15,11 @@ mod removal;
 pub use self::cluster::{HostReply, Survey};
 pub(crate) use self::cluster::{serve_peers, survey};
 pub(crate) use self::dispatch::Operations;
-use dfnode_api::get::{PeerView, RemoveError, RemoveOutcome, Status, TaskView};
+use dfnode_api::get::{GetError, PeerView, RemoveError, RemoveOutcome, Status, TaskView};
 
 use self::everywhere::RemoveCopies;
 pub use self::everywhere::{ClusterRemoval, RemoveEverywhere, Removed};
+pub use self::folders::ListFolder;
 pub use self::local::ListTasksAfter;
 pub(crate) use self::local::{ListPeers, ListTasks, ListWarnings, RunCheckup, ShowStatus, Stop};
 pub(crate) use self::notes::Topic;
@@ -27,6 +29,7 @@ pub(crate) use self::removal::{AnnounceRemoval, Remove};
 use crate::Warning;
 use crate::checkup::Checkup;
 pub use dfnode_api::principal::{Principal, Right};
+pub use dfnode_source::{Entry, Page};
 
 /// Defines operations from rows of the form `name: request => reply, right, handler;`.
 macro_rules! operations {
@@ -61,6 +64,7 @@ operations! {
     "stop":             Stop            => (),                                 Manage, local::stop;
     "remove":           Remove          => Result<RemoveOutcome, RemoveError>, Use,    removal::remove;
     "announce-removal": AnnounceRemoval => Result<RemoveOutcome, RemoveError>, Manage, removal::announce;
+    "list-folder":      ListFolder      => Result<Page, GetError>,             Use,    folders::list;
     "remove-everywhere": RemoveEverywhere => Result<ClusterRemoval, RemoveError>, Manage, everywhere::remove;
     "remove-copies": RemoveCopies => Removed, Member, everywhere::remove_copies;
     "find-notes": FindNotes => Vec<SentNote>, Member, notes::find_here;
@@ -79,7 +83,10 @@ mod tests {
         let views = ["status", "warnings", "peers", "tasks", "tasks-after"];
         assert_eq!(allowed(Principal::Viewer), views);
         let user = allowed(Principal::User(Caller { uid: 1000 }));
-        assert_eq!(user, [&views[..], &["checkup", "remove"]].concat());
+        assert_eq!(
+            user,
+            [&views[..], &["checkup", "remove", "list-folder"]].concat()
+        );
         let peer = allowed(Principal::Peer(PeerId::from_bytes([1; 32])));
         assert_eq!(peer, ["remove-copies", "find-notes", "keep-notes"]);
     }

@@ -40,6 +40,7 @@ pub(super) async fn remove_task(
     mut what: TaskName,
     cluster: bool,
 ) -> Result<Result<RemoveOutcome, RemoveError>, OpError> {
+    node.normalize(&mut what).await;
     node.host_local.localise_name(&mut what).await;
     let request = RemoveRequest { what, cluster };
     node.ask_driver(|reply| Command::Remove(who, request, reply))

@@ -13,6 +13,10 @@ use crate::meta::{Freshness, Meta, SourceFailure, SourceHead};
 use crate::output::{Output, ReadPlan, TaskFailure, Verdict};
 use crate::reads::{Purpose, Read, Unsigned};
 
+/// Beside other hosts, a read requests ahead at most the rest of its lease divided by this. Two hosts can then take over
+/// half of it, one after the other, and meet nothing that is requested already.
+const READ_AHEAD_DIVISOR: u32 = 4;
+
 impl Task {
     pub(super) fn begin_read(&mut self, cx: &mut Context<'_>, lease: &Lease, purpose: Purpose) {
         if self.reads.contains_key(&lease.id) {
@@ -184,6 +188,20 @@ impl Task {
                 && !read.run.is_empty()
                 && outside.first_absent(read.run.start).0 >= read.run.end
         })
+    }
+
+    /// `None` if no other host wants the file. Otherwise one may have taken over the end of the lease, or may yet do so.
+    pub(crate) fn read_ahead_limit(&self, lease: u64) -> Option<u64> {
+        let read = self.reads.get(&lease)?;
+        let layout = read.meta.as_ref()?.layout;
+        let mut rest = read.done_to..read.run.end.min(layout.blocks()?);
+        let taken = rest.find(|index| self.session.is_around(BlockIndex(*index)));
+        let end = match taken {
+            Some(end) => end,
+            None if self.session.is_unused() => return None,
+            None => read.done_to + rest.end.saturating_sub(read.done_to) / READ_AHEAD_DIVISOR,
+        };
+        Some(layout.range_of_run(&(0..end)).end)
     }
 
     pub(crate) fn handle_source_bytes(&mut self, cx: &mut Context<'_>, lease: u64, bytes: u64) {

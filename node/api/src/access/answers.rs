@@ -1,6 +1,7 @@
 //! What the source's response about one caller means for that caller.
 
 use dfnode_gossip::Now;
+use dfnode_source::is_web;
 use dfnode_tracker::{Meta, SourceFailure, VersionId};
 use tracing::{debug, info};
 
@@ -15,6 +16,8 @@ pub enum Answer {
     Same,
     /// Another version: the content differs per caller, or has just changed.
     Other,
+    /// Another version, from a source that gives all callers the same. If the task does not follow soon, `Other` does.
+    Newer,
     /// Content that varies on this caller's headers.
     Varies,
     /// A denial or a failed request.
@@ -34,7 +37,7 @@ impl Access {
             return;
         };
         let Some(meta) = meta.filter(|meta| meta.version == asked) else {
-            applicant.is_asked = false;
+            applicant.asked.take_if(|version| *version == asked);
             return;
         };
         if let Some(content) = &applicant.request.content {
@@ -49,6 +52,7 @@ impl Access {
         let is_theirs = is_open || self.owner(caller.task) == Some(owner);
         match answer {
             Answer::Same => self.authorize(now, caller, asked),
+            Answer::Newer => self.outputs.push_back(Output::Revalidate(caller)),
             Answer::Other if is_theirs => self.authorize(now, caller, asked),
             Answer::Failed(_) if is_open => self.authorize(now, caller, asked),
             Answer::Other if credential.is_secret() => self.move_by_secrets(caller, Some(meta)),
@@ -104,7 +108,7 @@ impl Access {
                 self.outputs
                     .push_back(Output::KeepAuthority(task, authority));
             }
-            Answer::Other | Answer::Varies => {
+            Answer::Other | Answer::Newer | Answer::Varies => {
                 info!(task = %task.short(), "the source has other bytes under the digest, or none");
                 self.dismiss(caller, Dismissal::Failed(GetError::Unproved));
             }
@@ -120,9 +124,14 @@ impl Access {
         ) else {
             return;
         };
-        applicant.is_refused |= matches!(failure, SourceFailure::Refused { .. });
+        let is_refused = matches!(failure, SourceFailure::Refused { .. });
+        applicant.is_refused |= is_refused;
         if is_denial(failure) {
             known.revoke(applicant.credential);
+        }
+        if is_refused && !is_web(&applicant.request.url) {
+            // This caller can renew its credential, or open its file again, and go on.
+            self.dismiss(caller, Dismissal::Failed(failure.clone().into()));
         }
     }
 }

@@ -97,6 +97,8 @@ pub enum Output {
     Ask(CallerId, Meta),
     /// Have the caller's authority prove that it holds this version, and pass on its [`Answer`].
     Prove(CallerId, Meta),
+    /// Have the task's version validated for this caller, however recently that was done.
+    Revalidate(CallerId),
     /// Record with the task that this authority holds its bytes.
     KeepAuthority(TaskId, String),
 }
@@ -109,8 +111,8 @@ pub struct Applicant {
     pub credential: Credential,
     uid: u32,
     decision: Decision,
-    /// Whether the source was asked about this caller already.
-    is_asked: bool,
+    /// The version about which the source was asked for this caller.
+    asked: Option<VersionId>,
     /// Whether reads must not use this caller's request, because the source refused it or varies on its headers.
     is_refused: bool,
 }
@@ -123,7 +125,7 @@ impl Applicant {
             credential,
             uid,
             decision: Decision::Pending,
-            is_asked: false,
+            asked: None,
             is_refused: false,
         }
     }
@@ -201,7 +203,7 @@ impl Access {
         }
         for (caller, applicant) in self.callers.range_mut(CallerId::all_of(task)) {
             if matches!(applicant.decision, Decision::Granted(_)) {
-                (applicant.decision, applicant.is_asked) = (Decision::Pending, false);
+                (applicant.decision, applicant.asked) = (Decision::Pending, None);
                 self.outputs
                     .push_back(Output::Decided(*caller, Decision::Pending));
             }
@@ -252,7 +254,7 @@ impl Access {
             };
             let output = if is_authorized {
                 Output::Decided(caller, Decision::Granted(meta.version))
-            } else if applicant.is_asked {
+            } else if applicant.asked == Some(meta.version) {
                 continue;
             } else if request.content.is_some() {
                 Output::Prove(caller, meta.clone())
@@ -270,9 +272,10 @@ impl Access {
             };
             match &output {
                 Output::Decided(_, decision) => applicant.decision = decision.clone(),
-                Output::Ask(..) | Output::Prove(..) | Output::KeepAuthority(..) => {
-                    applicant.is_asked = true;
-                }
+                Output::Ask(..)
+                | Output::Prove(..)
+                | Output::Revalidate(_)
+                | Output::KeepAuthority(..) => applicant.asked = Some(meta.version),
             }
             self.outputs.push_back(output);
         }

@@ -24,6 +24,7 @@ enum Is {
     Waiting,
     Asked,
     Proving,
+    Revalidating,
     Granted,
     Failed,
     Moved,
@@ -114,6 +115,7 @@ impl Scene {
             is = match output {
                 Output::Ask(caller, _) if caller == self.last => Is::Asked,
                 Output::Prove(caller, _) if caller == self.last => Is::Proving,
+                Output::Revalidate(caller) if caller == self.last => Is::Revalidating,
                 Output::Decided(caller, decision) if caller == self.last => match decision {
                     Decision::Pending => Is::Waiting,
                     Decision::Granted(version) => {
@@ -127,7 +129,8 @@ impl Scene {
                 Output::Ask(..)
                 | Output::Prove(..)
                 | Output::Decided(..)
-                | Output::KeepAuthority(..) => is,
+                | Output::KeepAuthority(..)
+                | Output::Revalidate(_) => is,
             };
         }
         is
@@ -250,11 +253,22 @@ fn a_denial_revokes_at_once() {
 fn an_answer_about_another_version_grants_nothing() {
     let mut scene = Scene::new(PRIVATE);
     scene.come(request(ALICE));
-    let earlier = (meta(PRIVATE, 4).version, Answer::Same);
+    let earlier = (scene.meta.version, Answer::Same);
+    scene.meta = meta(PRIVATE, 6);
     scene
         .access
         .handle_answer(scene.now, scene.last, earlier, Some(&scene.meta));
     assert_eq!(scene.review(), Is::Asked);
+}
+
+#[test]
+fn a_caller_that_sees_a_newer_version_waits_for_it() {
+    let mut scene = Scene::new(PRIVATE);
+    scene.come(request(ALICE));
+    assert_eq!(scene.answer(Answer::Newer), Is::Revalidating);
+    scene.meta = meta(PRIVATE, 6);
+    assert_eq!(scene.review(), Is::Asked);
+    assert_eq!(scene.answer(Answer::Same), Is::Granted);
 }
 
 #[test]

@@ -2,10 +2,15 @@
 
 use std::fmt;
 use std::ops::{Deref, DerefMut};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use dfnode_base::descriptor::Descriptor;
+use dfnode_base::limits::Limiter;
 use dfnode_http::Allowlist;
-use dfnode_source::{Auth, Redacted};
+use dfnode_source::supply::Supply;
+use dfnode_source::{Auth, ReadRequest, Redacted, SourceRequest, is_web};
+use dfnode_tracker::Extent;
 use serde::{Deserialize, Serialize};
 use url::{Position, Url};
 
@@ -25,6 +30,24 @@ pub struct Fetch {
     allowlist: Option<Arc<Allowlist>>,
     #[serde(skip)]
     claim: Option<Box<Claim>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    supplied: Option<Box<Supplied>>,
+}
+
+/// The file or helper that a caller brings. Over the control socket, the node asks for the descriptor.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Supplied {
+    /// The program behind the descriptor, unless that is a file.
+    helper: Option<PathBuf>,
+    #[serde(skip)]
+    descriptor: Option<Arc<Descriptor>>,
+    /// The descriptor, once the node has checked it.
+    #[serde(skip)]
+    supply: Option<Supply>,
+    /// Why its content is not shared.
+    #[serde(skip)]
+    unshared: Option<String>,
 }
 
 impl Fetch {
@@ -71,6 +94,66 @@ impl Fetch {
         self.claim.as_deref()
     }
 
+    /// Passes the file of a `file://` URL, or else a socket on which the caller serves the program `helper`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_descriptor(mut self, descriptor: Descriptor, helper: Option<PathBuf>) -> Self {
+        self.supplied = Some(Box::new(Supplied {
+            helper,
+            descriptor: Some(Arc::new(descriptor)),
+            ..Supplied::default()
+        }));
+        self
+    }
+
+    /// The caller's descriptor, if any.
+    #[doc(hidden)]
+    pub fn descriptor(&self) -> Option<&Arc<Descriptor>> {
+        self.supplied.as_ref()?.descriptor.as_ref()
+    }
+
+    /// Whether the request came over the control socket, and its descriptor has yet to follow.
+    #[doc(hidden)]
+    pub fn lacks_descriptor(&self) -> bool {
+        self.supplied.is_some() && self.descriptor().is_none()
+    }
+
+    /// The program behind the descriptor, if any.
+    #[doc(hidden)]
+    pub fn helper(&self) -> Option<&Path> {
+        self.supplied.as_ref()?.helper.as_deref()
+    }
+
+    pub(crate) fn with_supply(mut self, supply: Supply, unshared: Option<String>) -> Self {
+        let supplied = self.supplied.get_or_insert_default();
+        (supplied.supply, supplied.unshared) = (Some(supply), unshared);
+        self
+    }
+
+    /// Why the content of the caller's file or helper is not shared, if it is not.
+    #[doc(hidden)]
+    pub fn unshared(&self) -> Option<&str> {
+        self.supplied.as_ref()?.unshared.as_deref()
+    }
+
+    /// Builds a request to the source on behalf of this caller.
+    #[doc(hidden)]
+    pub fn for_source(&self, extent: Extent, limits: Vec<Limiter>) -> ReadRequest {
+        let what = SourceRequest {
+            url: self.url.clone(),
+            headers: self.headers.clone(),
+            extent,
+            from: 0,
+            plain: false,
+            cacert: self.cacert.clone(),
+            content: self.content.clone(),
+            limits,
+        };
+        ReadRequest::new(what, self.auth.clone())
+            .with_allowlist(self.allowlist.clone())
+            .with_supply(self.supplied.as_ref().and_then(|it| it.supply.clone()))
+    }
+
     /// Changes the URL. Headers and credential are dropped unless the origin stays the same.
     #[must_use]
     pub fn with_url(mut self, url: Url) -> Self {
@@ -99,11 +182,16 @@ impl Fetch {
             auth,
             allowlist: None,
             claim: _,
+            supplied: None,
         } = self
         else {
             return None;
         };
         let mut request = request.clone();
+        // Only a web server takes a credential for its header.
+        if auth.is_some() && !is_web(&request.url) {
+            return None;
+        }
         if let Some(auth) = auth {
             let (name, value) = auth.to_header()?;
             request.headers.push((name.to_owned(), value));
@@ -119,6 +207,7 @@ impl From<GetRequest> for Fetch {
             auth: None,
             allowlist: None,
             claim: None,
+            supplied: None,
         }
     }
 }

@@ -18,7 +18,7 @@ use crate::response::Response;
 use crate::validators::settles_in;
 
 /// Size of the probe's range. This is one piece for most files, so the first lease has the usual size.
-const PROBE_BYTES: u64 = 4 * 1024 * 1024;
+pub(crate) const PROBE_BYTES: u64 = 4 * 1024 * 1024;
 /// The size for content whose first piece is not wanted. A shorter response would not count as progress.
 const SHORT_PROBE_BYTES: u64 = 64 * 1024;
 /// From this length on, a file that has just changed is requested again once its validator is strong. That wastes less

@@ -4,9 +4,10 @@ use std::os::fd::AsFd;
 use std::time::Duration;
 
 use dfnode_api::get::{Download, GetEvent, OutputSlot};
+use dfnode_base::descriptor::Descriptor;
 use tokio::time::{sleep, timeout};
 
-use super::{Connection, Disconnected, KEEPALIVE_INTERVAL, WRITE_TIMEOUT};
+use super::{Connection, Disconnected, KEEPALIVE_INTERVAL, REQUEST_TIMEOUT, WRITE_TIMEOUT};
 use crate::control::wire::{
     DownloadEvent, MAX_HANDLED_BYTES, MAX_REPLY_BYTES, Reply, Request, decode, encode,
 };
@@ -16,6 +17,9 @@ const CATCH_UP_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Events sent ahead of the one that the caller is handling, so that its next bytes are verified and still in memory.
 const EVENTS_AHEAD: u64 = 1;
+
+/// How often a descriptor is asked for. None is taken while many others are being closed.
+const MAX_DESCRIPTOR_REQUESTS: usize = 50;
 
 impl Connection {
     /// Forwards a download's events until it ends or the caller disconnects.
@@ -60,6 +64,22 @@ impl Connection {
             }
             sent += 1;
         }
+    }
+
+    /// Asks the caller for the file or socket that its request names.
+    pub(super) async fn receive_descriptor(&mut self) -> Result<Option<Descriptor>, Disconnected> {
+        for _ in 0..MAX_DESCRIPTOR_REQUESTS {
+            self.channel.expects_file = true;
+            self.reply(&Reply::WantsDescriptor).await?;
+            timeout(REQUEST_TIMEOUT, self.read_handled())
+                .await
+                .map_err(|_| Disconnected)??;
+            if self.channel.offered.is_some() {
+                break;
+            }
+            sleep(CATCH_UP_INTERVAL).await;
+        }
+        Ok(self.channel.offered.take())
     }
 
     /// Waits for the finished output, if the node has written a part of it.

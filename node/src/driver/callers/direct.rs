@@ -24,7 +24,6 @@ use super::direct_sink::Sink;
 use super::job::DownloadJob;
 use super::{Context, Report};
 use crate::driver::context::DriverContext;
-use crate::driver::reads::for_source;
 use crate::driver::tasks::wanted;
 
 /// The limits of a coordinator, but with longer pauses: each attempt may cost the source a whole copy.
@@ -113,6 +112,10 @@ async fn serve(
     space: Option<&mut SpaceWatch>,
 ) -> Result<GetSummary, Stop> {
     let began = Clock::now();
+    if let Some(why) = job.request.unshared() {
+        tracing::info!(id, why, "the file is not shared with other hosts");
+        context.stats.unshared.add(1);
+    }
     let rate = job.request.local_limit.and_then(std::num::NonZeroU64::new);
     let mut direct = Direct {
         context,
@@ -166,7 +169,7 @@ impl Direct<'_> {
 
     /// Whether a plain GET was not tried yet.
     fn can_try_plain_get(&self) -> bool {
-        let request = for_source(&self.job.request, Extent::Probe, Vec::new());
+        let request = self.job.request.for_source(Extent::Probe, Vec::new());
         !self.is_plain && !self.context.source.has_plain_get_failed(&request)
     }
 
@@ -181,7 +184,7 @@ impl Direct<'_> {
     /// Reads one version, with retries. The outer error ends the download; the inner one is the source's.
     async fn read(&mut self) -> Result<Result<(), SourceFailure>, Stop> {
         let limits = vec![self.context.limits.download.clone(), self.limiter.clone()];
-        let mut request = for_source(&self.job.request, Extent::Probe, limits);
+        let mut request = self.job.request.for_source(Extent::Probe, limits);
         request.set_plain(self.is_plain);
         let mut read = ResumableRead::new(&self.context.source, request, RETRIES);
         let wait = self.job.sender.wait_reason();
@@ -316,7 +319,12 @@ impl Direct<'_> {
         let (meta, wanted) = (self.meta.as_ref(), self.wanted());
         let named = expected(&self.job.request);
         let stated = meta.and_then(|meta| self.stated(meta));
-        let (mut digest, mut note) = (None, None);
+        let unshared = self.job.request.unshared();
+        let (mut digest, mut note) = (
+            None,
+            unshared.map(|why| format!("not shared with other hosts: {why}")),
+        );
+        let mut digest_checked = false;
         if let Some(expected) = named.or(stated) {
             let got = self
                 .sink
@@ -337,14 +345,14 @@ impl Direct<'_> {
                 let (expected, got) = (expected.to_string(), got.to_string());
                 return Err(GetError::DigestMismatch { expected, got });
             }
-            digest = Some(got);
+            (digest, digest_checked) = (Some(got), is_right);
         }
         let bytes = wanted.end - wanted.start;
         Ok(Some(GetSummary {
             bytes,
             seconds: (Clock::now() - began).as_secs_f64(),
             from_source: bytes,
-            digest_checked: digest.is_some() && note.is_none(),
+            digest_checked,
             digest,
             note,
             ..GetSummary::default()

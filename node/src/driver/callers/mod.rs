@@ -23,7 +23,6 @@ use dfnode_api::get::{
 };
 use dfnode_base::ambient::Clock;
 use dfnode_gossip::Now;
-use dfnode_source::check_scheme;
 use dfnode_tracker::{BlockIndex, DownloadRequest, LocalTracker, Part, TaskId, VersionId};
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
@@ -177,11 +176,6 @@ impl Callers {
             job.sender.fail(GetError::Internal {
                 what: "too many downloads at once on this node".to_owned(),
             });
-            return;
-        }
-        if let Err(unknown) = check_scheme(&job.request.url) {
-            let what = unknown.to_string();
-            job.sender.fail(GetError::Usage { what });
             return;
         }
         // Another site's content would be cached under this URL for all callers.
@@ -419,6 +413,30 @@ impl Callers {
         let waiting = self.waiting.get(&caller);
         if let Some(waiting) = waiting.filter(|waiting| waiting.request.range.is_some()) {
             self.register(now, machines, tasks, caller.task, waiting, None);
+        }
+    }
+
+    /// Makes a caller accept only what the source names from now on.
+    pub(super) fn revalidate(
+        &mut self,
+        now: Now,
+        machines: &mut Machines,
+        tasks: &Tasks,
+        caller: CallerId,
+    ) {
+        if let Some(waiting) = self.waiting.get_mut(&caller) {
+            Arc::make_mut(&mut waiting.request).max_age = Some(Duration::ZERO);
+            waiting.came = now;
+        }
+        if let Some(waiting) = self.waiting.get(&caller) {
+            self.register(
+                now,
+                machines,
+                tasks,
+                caller.task,
+                waiting,
+                part_of(&waiting.request),
+            );
         }
     }
 

@@ -22,7 +22,6 @@ use super::Context;
 use super::audit::{Audit, Audited};
 use super::runs::{beyond, bytes_in, clip};
 use super::waits::{at, changed};
-use crate::driver::reads::for_source;
 use crate::driver::tasks::{Ready, TaskState, same_kind, wanted};
 
 /// Minimum interval between progress events.
@@ -248,7 +247,7 @@ impl Session {
     fn can_ask_plainly(&self, error: &GetError) -> bool {
         // A plain GET of the whole file checks the caller's digest too, but would only repeat a mismatch.
         let can_check = *error == GetError::Changed && self.request.range.is_none();
-        let request = for_source(&self.request, Extent::Probe, Vec::new());
+        let request = self.request.for_source(Extent::Probe, Vec::new());
         self.request.source == SourcePolicy::Auto
             && self.request.content.is_none()
             && (self.request.digest.is_none() || can_check)

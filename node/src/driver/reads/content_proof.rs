@@ -23,6 +23,9 @@ const SAMPLE_BYTES: u64 = 4096;
 /// How long to wait for the local copy of a sample. Equals the time that a download continues without its client.
 const SAMPLE_TIMEOUT: Duration = Duration::from_mins(10);
 
+/// How often to look for a sample in an outside file.
+const OUTSIDE_POLL: Duration = Duration::from_millis(100);
+
 /// Compares random samples from the source of `request` with the local copy.
 pub(super) async fn ask(
     context: &DriverContext,
@@ -77,14 +80,26 @@ async fn local_sample(
 ) -> Result<Bytes, String> {
     let removed = || "the task was removed meanwhile".to_owned();
     let mut progress = context.store.progress(task).ok_or_else(removed)?;
-    let here = progress.wait_for(|progress| progress.gone || progress.written.contains(block));
-    let is_gone = timeout(SAMPLE_TIMEOUT, here)
+    let here = async {
+        // The block may lie in an outside file, which the progress does not show.
+        while !context
+            .store
+            .held(task)
+            .filter(|held| !held.gone)?
+            .written
+            .contains(block)
+        {
+            timeout(OUTSIDE_POLL, progress.changed())
+                .await
+                .unwrap_or(Ok(()))
+                .ok()?;
+        }
+        Some(())
+    };
+    timeout(SAMPLE_TIMEOUT, here)
         .await
         .map_err(|_elapsed| "timed out waiting for the block to compare".to_owned())?
-        .map_or(true, |progress| progress.gone);
-    if is_gone {
-        return Err(removed());
-    }
+        .ok_or_else(removed)?;
     let bytes = context.store.read(task, meta.version, block).await;
     let bytes = bytes.map_err(|error| error.to_string())?;
     let base = meta.layout.range_of(block).start;

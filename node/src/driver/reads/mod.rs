@@ -11,6 +11,7 @@ mod requests;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use dfnode_api::access::CallerId;
 use dfnode_gossip::Now;
@@ -23,8 +24,8 @@ use self::intake::Intake;
 use self::questions::SharedCheck;
 pub(super) use self::questions::ask;
 use self::reading::Reading;
+pub(super) use self::requests::Report;
 use self::requests::{Context, CutBlock, ReadEnd, ReadKey};
-pub(super) use self::requests::{Report, for_source};
 use super::context::Machines;
 use super::tasks::{Tasks, part_of};
 use crate::here;
@@ -46,6 +47,8 @@ struct Running {
     _stop: DropGuard,
     caller: CallerId,
     extent: Extent,
+    /// The offset up to which the read may request parts ahead.
+    read_ahead_limit: Arc<AtomicU64>,
 }
 
 /// What the callers of a task should hear about its source.
@@ -103,7 +106,11 @@ impl Reads {
             request.content.is_none() && here::strip_host_marker(&request.tag).is_none();
         let wanted_from = part_of(request).filter(|_| extent == Extent::Probe);
         let first = request.claim().and_then(|it| it.response_for(lease.id));
-        let mut request = for_source(request, lease.extent, limits).with_first_response(first);
+        let read_ahead_limit = Arc::new(AtomicU64::new(u64::MAX));
+        let mut request = request
+            .for_source(lease.extent, limits)
+            .with_first_response(first)
+            .with_read_ahead_limit(Arc::clone(&read_ahead_limit));
         request.set_from(wanted_from.map_or(0, |(first, _)| first));
         let (context, intake) = (self.context.clone(), Arc::clone(&self.intake));
         let stop = CancellationToken::new();
@@ -111,6 +118,7 @@ impl Reads {
             _stop: stop.clone().drop_guard(),
             caller,
             extent,
+            read_ahead_limit,
         };
         // This cancels an earlier read with the same key.
         self.running.insert(key, running);
@@ -160,7 +168,9 @@ impl Reads {
                 self.handle_head(now, machines, tasks, key, head, plan);
             }
             Report::Bytes { key, bytes } => {
-                self.running.get(&key)?;
+                let limit = machines.tracker.read_ahead_limit(&key.task, key.lease);
+                let running = self.running.get(&key)?;
+                running.read_ahead_limit.store(limit, Ordering::Relaxed);
                 machines
                     .tracker
                     .handle_source_bytes(now, &key.task, key.lease, bytes);

@@ -7,16 +7,18 @@ use std::time::Duration;
 
 use dfnode_api::access::{Access, Answer, CallerId};
 use dfnode_gossip::Now;
-use dfnode_source::{Confirmed, HeadAt, ReadRequest, SourceEvent};
+use dfnode_source::{Confirmed, HeadAt, ReadRequest, SourceEvent, is_web};
 use dfnode_tracker::{Extent, Freshness, Meta, SourceFailure, VersionId};
 use tokio::sync::oneshot;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
-use super::{Reads, Report, content_proof, for_source};
+use super::{Reads, Report, content_proof};
 use crate::driver::context::DriverContext;
 
 /// How long a caller without secrets waits to learn whether the source varies on its headers. Most sources do not.
 const VARY_CHECK_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a task may take to follow a store to its new version, before the caller gets a task of its own.
+const FOLLOW_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long after its start an authorization request can stand in for a validation.
 const SHARED_CHECK_AGE: Duration = Duration::from_secs(1);
 
@@ -80,8 +82,11 @@ impl Reads {
             return;
         };
         let version = meta.version;
-        let request = for_source(&applicant.request, Extent::Validate { meta }, Vec::new());
+        let request = applicant
+            .request
+            .for_source(Extent::Validate { meta }, Vec::new());
         let (share, outcome) = oneshot::channel();
+        let may_vary = is_web(&applicant.request.url);
         let time_limit = if applicant.credential.is_secret() {
             // Only a request without the short timeout waits as long as a validation must.
             self.checks.insert(
@@ -109,15 +114,22 @@ impl Reads {
             if let Some(validation) = event.as_ref().and_then(validation_of) {
                 // The caller may have left.
                 let _ = share.send(validation);
+            } else {
+                drop(share);
             }
-            let answer = answer_of(event);
-            context
-                .report(Report::Answer {
+            let report = |answer| {
+                context.report(Report::Answer {
                     caller,
                     version,
                     answer,
                 })
-                .await;
+            };
+            let answer = answer_of(event);
+            if matches!(answer, Answer::Other) && !may_vary {
+                report(Answer::Newer).await;
+                sleep(FOLLOW_TIMEOUT).await;
+            }
+            report(answer).await;
         });
     }
 
@@ -126,7 +138,7 @@ impl Reads {
         let Some(applicant) = access.applicant(caller) else {
             return;
         };
-        let request = for_source(&applicant.request, Extent::Probe, Vec::new());
+        let request = applicant.request.for_source(Extent::Probe, Vec::new());
         let context = self.context.clone();
         self.context.spawn(async move {
             let version = meta.version;

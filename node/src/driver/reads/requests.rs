@@ -4,13 +4,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dfnode_api::access::{Answer, CallerId};
-use dfnode_api::get::Fetch;
-use dfnode_base::limits::Limiter;
 use dfnode_gossip::Now;
-use dfnode_source::{ReadRequest, SourceRequest};
 use dfnode_tracker::{
-    BlockDigest, BlockIndex, Extent, Freshness, ReadPlan, SourceFailure, SourceHead, TaskId,
-    VersionId,
+    BlockDigest, BlockIndex, Freshness, ReadPlan, SourceFailure, SourceHead, TaskId, VersionId,
 };
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
@@ -77,22 +73,3 @@ pub(super) type Permit = Option<Arc<OwnedSemaphorePermit>>;
 
 /// How a read ended: the length of a stream that ended, or why it failed.
 pub(in crate::driver) type ReadEnd = Result<Option<u64>, SourceFailure>;
-
-/// Builds a source request on behalf of a caller.
-pub(in crate::driver) fn for_source(
-    request: &Fetch,
-    extent: Extent,
-    limits: Vec<Limiter>,
-) -> ReadRequest {
-    let what = SourceRequest {
-        url: request.url.clone(),
-        headers: request.headers.clone(),
-        extent,
-        from: 0,
-        plain: false,
-        cacert: request.cacert.clone(),
-        content: request.content.clone(),
-        limits,
-    };
-    ReadRequest::new(what, request.auth().cloned()).with_allowlist(request.allowlist().cloned())
-}

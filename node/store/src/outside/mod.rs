@@ -6,7 +6,6 @@
 //!
 //! The file is a caller's output. The store writes it while it is a nameless draft ([`Placement`]), and then only reads.
 
-mod descriptor;
 mod holes;
 mod placement;
 mod reader;
@@ -19,12 +18,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use dfnode_tracker::{BlockIndex, TaskId};
 use tokio::sync::Notify;
 
-pub use self::descriptor::Descriptor;
 pub use self::holes::fill_holes;
 pub use self::placement::{Invitation, Placement};
 pub use self::reader::Reader;
 use crate::entry::Entry;
 use crate::{Progress, Store};
+pub use dfnode_base::descriptor::Descriptor;
 
 /// The limit on outside files. Each takes a descriptor.
 pub(crate) const MAX_OUTSIDE_FILES: usize = 128;

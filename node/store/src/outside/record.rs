@@ -16,10 +16,10 @@ use std::time::Duration;
 use rustix::fs::{Mode, OFlags, open};
 use tracing::{debug, info};
 
-use super::descriptor::{Descriptor, run_aside};
 use crate::entry::{Digests, Entry};
 use crate::index::Indexed;
 use crate::inner::{Inner, unlink};
+use dfnode_base::descriptor::{Descriptor, run_aside};
 
 /// How long a start waits for a path, which may lead through a file system that hangs.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(2);

@@ -3,13 +3,13 @@
 //! On FUSE or NFS even `fstat` and `close` can block for ever.
 
 use std::fs::{self, File};
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, AsRawFd as _, BorrowedFd, OwnedFd};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
-use rustix::fs::{AtFlags, StatxFlags, makedev, statx};
+use rustix::fs::{AtFlags, FileType, StatxFlags, makedev, statx};
 
 /// With this many threads waiting for other users' files, the process takes no further descriptors.
 const MAX_WAITING_THREADS: usize = 16;
@@ -18,7 +18,7 @@ static WAITING_THREADS: AtomicUsize = AtomicUsize::new(0);
 
 /// A descriptor on an unknown file system. Dropping it never blocks.
 #[derive(Debug)]
-pub struct Descriptor(Option<OwnedFd>);
+pub struct Descriptor(Option<File>);
 
 impl Descriptor {
     /// Whether the process may receive another one.
@@ -26,20 +26,43 @@ impl Descriptor {
         WAITING_THREADS.load(Ordering::Relaxed) < MAX_WAITING_THREADS
     }
 
-    /// Returns the file if it is on the file system of `folder`.
-    pub(super) fn beside(mut self, folder: &Path) -> Option<File> {
-        // The kernel answers this without asking the file system's server.
+    /// The file's device and type. The kernel knows these without asking the file system's server.
+    pub fn device_and_type(&self) -> Option<(u64, FileType)> {
         let flags = AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC;
-        let found = statx(self.0.as_ref()?, "", flags, StatxFlags::empty()).ok()?;
+        let found = statx(self, "", flags, StatxFlags::TYPE).ok()?;
         let device = makedev(found.stx_dev_major, found.stx_dev_minor);
-        let is_beside = fs::metadata(folder).ok()?.dev() == device;
-        self.0.take_if(|_| is_beside).map(File::from)
+        Some((device, FileType::from_raw_mode(found.stx_mode.into())))
+    }
+
+    /// Returns the file if it is on the file system of `folder`.
+    pub fn beside(mut self, folder: &Path) -> Option<File> {
+        let is_beside = fs::metadata(folder).ok()?.dev() == self.device_and_type()?.0;
+        self.0.take_if(|_| is_beside)
+    }
+
+    /// The file. Any use of it may block.
+    pub const fn file(&self) -> &File {
+        self.0.as_ref().expect("it is taken only with `self`")
     }
 }
 
+impl AsFd for Descriptor {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.file().as_fd()
+    }
+}
+
+impl PartialEq for Descriptor {
+    fn eq(&self, other: &Self) -> bool {
+        self.file().as_raw_fd() == other.file().as_raw_fd()
+    }
+}
+
+impl Eq for Descriptor {}
+
 impl From<OwnedFd> for Descriptor {
     fn from(file: OwnedFd) -> Self {
-        Self(Some(file))
+        Self(Some(file.into()))
     }
 }
 
@@ -52,7 +75,7 @@ impl Drop for Descriptor {
 }
 
 /// Runs `work`, which may never end, on a thread of its own.
-pub(super) fn run_aside(work: impl FnOnce() + Send + 'static) {
+pub fn run_aside(work: impl FnOnce() + Send + 'static) {
     WAITING_THREADS.fetch_add(1, Ordering::Relaxed);
     let spawned = thread::Builder::new().spawn(move || {
         work();

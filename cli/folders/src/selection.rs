@@ -1,0 +1,51 @@
+//! Which files of a folder are downloaded.
+
+use glob::Pattern;
+use regex::Regex;
+use url::Url;
+
+/// Selects files. Paths are relative to the downloaded folder. A pattern that matches a folder matches all below it.
+#[derive(Debug, Clone, Default)]
+pub struct Selection {
+    /// Only paths that match one of these, if there are any.
+    pub include: Vec<Pattern>,
+    /// No paths that match one of these.
+    pub exclude: Vec<Pattern>,
+    /// Only this many levels of folders.
+    pub levels: Option<usize>,
+    /// Only files whose URL matches.
+    pub accept: Option<Regex>,
+    /// No files or folders whose URL matches.
+    pub reject: Option<Regex>,
+}
+
+impl Selection {
+    /// Whether to look into the folder `path`, which ends in `/`.
+    pub fn enters(&self, path: &str, url: &Url) -> bool {
+        self.levels
+            .is_none_or(|levels| path.matches('/').count() < levels)
+            && !matches_any(&self.exclude, path)
+            && !self
+                .reject
+                .as_ref()
+                .is_some_and(|it| it.is_match(url.as_str()))
+    }
+
+    /// Whether to download the file `path`.
+    pub fn takes(&self, path: &str, url: &Url) -> bool {
+        self.enters(path, url)
+            && (self.include.is_empty() || matches_any(&self.include, path))
+            && self
+                .accept
+                .as_ref()
+                .is_none_or(|it| it.is_match(url.as_str()))
+    }
+}
+
+fn matches_any(patterns: &[Pattern], path: &str) -> bool {
+    let folders = path
+        .match_indices('/')
+        .flat_map(|(at, _)| [&path[..at], &path[..=at]]);
+    let mut paths = folders.chain([path]);
+    paths.any(|path| patterns.iter().any(|pattern| pattern.matches(path)))
+}

@@ -1,0 +1,425 @@
+//! Downloads the files of folders and lists, several at once, and says what is missing at the end.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write as _;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context as _, anyhow};
+use dfnode_folders::{Selection, stamp};
+use dfnode_node::ambient::Clock;
+use dfnode_node::get::{Fetch, SourcePolicy};
+use dfnode_source::is_web;
+use dfnode_source::supply::FILE_SCHEME;
+use dfnode_tracker::{Selector, TaskId};
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
+use url::Url;
+
+use super::opener::is_hub_branch;
+use super::output::symlinks;
+use super::plan::{self, Item, Plan};
+use super::progress::Progress;
+use super::report::Report;
+use super::session::{Keep, Session};
+use super::{Shared, interrupted, interruptible, is_stdout, request};
+use crate::args::{GetArgs, GetOptions};
+use crate::exit::{Exit, Failure};
+use crate::{print, text_file, value_parsers};
+
+/// The default number of files at once.
+const FILES_AT_ONCE: usize = 32;
+/// After this many slow failures in a row, the source is taken to be down, and further files are not tried.
+const MAX_FAILURES_IN_A_ROW: usize = 64;
+/// A failure that takes longer has been retried. A quick one concerns only its file.
+const SLOW_FAILURE: Duration = Duration::from_secs(5);
+/// The limit on the missing files and the notes that the last message names.
+const MAX_NAMED: usize = 20;
+/// The limit on the length of a file of URLs.
+const MAX_LIST_BYTES: u64 = 64 * 1024 * 1024;
+/// The `max-age` of a file whose version a listing has just named.
+const ANY_AGE: Duration = Duration::from_hours(365 * 24);
+
+/// What `dfget` does differently.
+#[derive(Debug, Default)]
+pub(crate) struct Manner {
+    pub(crate) selection: Selection,
+    pub(crate) max_files: Option<usize>,
+    /// Whether an existing file is a failure.
+    pub(crate) keeps_files: bool,
+    /// Whether a dry run prints paths below the folder, after a `/`.
+    pub(crate) lists_relative: bool,
+}
+
+/// Whether `args` ask for anything but one file.
+pub(crate) fn is_batch(args: &GetArgs) -> bool {
+    let folder = &args.folder;
+    let has_flag = folder.input.is_some() || folder.hub_cache || folder.dry_run;
+    let has_filter = !folder.include.is_empty() || !folder.exclude.is_empty();
+    has_flag || has_filter || !matches!(&args.urls[..], [url] if !plan::is_folder(args, url))
+}
+
+/// The outcome of all files.
+struct Tally {
+    total: Report,
+    files: usize,
+    unchanged: usize,
+    missing: Vec<(PathBuf, Failure)>,
+    notes: BTreeSet<String>,
+    is_json: bool,
+}
+
+pub(crate) async fn command(args: &GetArgs, mut manner: Manner) -> Result<Exit, Failure> {
+    if args.range.is_some() || args.checksum().is_some() || args.digest_from.is_some() {
+        return Err(Failure::usage(
+            "a digest or a range describes one file, and cannot be used with several",
+        ));
+    }
+    if args.output.as_deref().is_some_and(is_stdout) {
+        return Err(Failure::usage(
+            "for several files the output must be a folder",
+        ));
+    }
+    manner
+        .selection
+        .include
+        .extend_from_slice(&args.folder.include);
+    manner
+        .selection
+        .exclude
+        .extend_from_slice(&args.folder.exclude);
+    let (options, urls) = (super::options(args)?, urls(args)?);
+    check_one_store(args, &urls)?;
+    let shared = Shared::new(args, &options)?;
+    let mut progress = Progress::default();
+    let work = run(&shared, (args, &options), &urls, &manner, &mut progress);
+    let outcome = interruptible(&shared.stop, work).await;
+    shared
+        .end(&options, &progress, (&urls[0], outcome.as_ref().err()))
+        .await;
+    outcome
+}
+
+fn urls(args: &GetArgs) -> Result<Vec<Url>, Failure> {
+    let mut urls = args.urls.clone();
+    if let Some(path) = &args.folder.input {
+        let text = text_file::read_up_to(path, MAX_LIST_BYTES);
+        let text = text.map_err(|error| Failure::new(Exit::Usage, error))?;
+        for (index, line) in text.lines().map(str::trim).enumerate() {
+            if !line.is_empty() && !line.starts_with('#') {
+                let wrong = |error| {
+                    Failure::usage(format!("{}, line {}: {error}", path.display(), index + 1))
+                };
+                urls.push(value_parsers::source_url(line).map_err(wrong)?);
+            }
+        }
+    }
+    if urls.is_empty() {
+        return Err(Failure::usage(
+            "the list has no URL; write one on each line",
+        ));
+    }
+    Ok(urls)
+}
+
+/// Refuses a command that would send the credential of one store to another.
+fn check_one_store(args: &GetArgs, urls: &[Url]) -> Result<(), Failure> {
+    let stores = || {
+        urls.iter()
+            .filter(|url| !is_web(url) && url.scheme() != FILE_SCHEME)
+    };
+    let schemes: BTreeSet<_> = stores().map(Url::scheme).collect();
+    let hdfs = stores().filter(|url| url.scheme().ends_with("hdfs"));
+    let name_nodes: BTreeSet<_> = hdfs.map(Url::host_str).collect();
+    let is_named = args.store.endpoint.is_some() || args.store.revision.is_some();
+    if is_named && schemes.len() > 1 {
+        return Err(Failure::usage(
+            "--endpoint and --revision are for URLs of one scheme; download the others apart",
+        ));
+    }
+    if name_nodes.len() > 1 {
+        return Err(Failure::usage(
+            "the URLs name several HDFS hosts, which would all get one credential; download them apart",
+        ));
+    }
+    Ok(())
+}
+
+async fn run(
+    shared: &Shared,
+    (args, options): (&GetArgs, &GetOptions),
+    urls: &[Url],
+    manner: &Manner,
+    progress: &mut Progress,
+) -> Result<Exit, Failure> {
+    let started = Clock::now();
+    let making = plan::make(shared, (args, options), urls, &manner.selection).boxed();
+    let limited =
+        tokio::time::timeout(options.timeout.map_or(Duration::MAX, |span| span.0), making);
+    let plan = shared
+        .stop
+        .run_until_cancelled(limited)
+        .await
+        .ok_or_else(interrupted)?;
+    let mut plan = plan.map_err(|_| dfnode_node::get::GetError::Timeout)??;
+    let count = plan.items.len();
+    if manner.max_files.is_some_and(|most| count > most) {
+        return Err(anyhow!("the folder has {count} files; raise --max-files").into());
+    }
+    let mut tally = Tally {
+        total: Report::new(&urls[0], &plan.folder),
+        files: 0,
+        unchanged: 0,
+        missing: Vec::new(),
+        notes: BTreeSet::new(),
+        is_json: options.json == Some(true),
+    };
+    let is_json = tally.is_json;
+    for (base, path, failure) in std::mem::take(&mut plan.missing) {
+        tally.print(&Report::failed(&urls[base], &path, &failure))?;
+        tally.missing.push((path, failure));
+    }
+    if args.folder.dry_run {
+        print_plan(&plan, manner, is_json)?;
+        return tally.outcome(count);
+    }
+    *progress = Progress::new(
+        options.quiet == Some(true) || is_json,
+        &urls[0],
+        &plan.folder,
+    );
+    let at_once = args
+        .folder
+        .parallel
+        .map_or(FILES_AT_ONCE, |count| count.get().into());
+    tally
+        .download(shared, &plan, manner, (&*progress, at_once))
+        .await?;
+    if tally.missing.is_empty() {
+        for snapshot in plan
+            .bases
+            .iter()
+            .filter_map(|(_, snapshot)| snapshot.as_ref())
+        {
+            snapshot
+                .publish()
+                .context("cannot write to the hub's cache")?;
+        }
+    }
+    tally
+        .total
+        .end((Clock::now() - started).as_secs_f64(), &Ok(Exit::Ok));
+    let line = tally.total.line_of_many(tally.files, tally.unchanged);
+    progress.end(Some(&line).filter(|_| tally.files > 0).map(String::as_str));
+    for note in tally.notes.iter().filter(|_| options.quiet != Some(true)) {
+        print::note(note);
+    }
+    tally.outcome(count)
+}
+
+fn print_plan(plan: &Plan, manner: &Manner, is_json: bool) -> Result<(), Failure> {
+    for (path, item) in &plan.items {
+        let snapshot = plan.bases[item.base].1.as_ref();
+        let links = item.links.iter();
+        let paths = links.filter_map(|link| Some(snapshot?.folder().join(link)));
+        for path in paths.chain(item.links.is_empty().then(|| path.clone())) {
+            if is_json {
+                let report = Report::planned(&item.entry.url, &path, item.entry.length);
+                print::line(serde_json::to_string(&report)?)?;
+            } else if manner.lists_relative {
+                print::line(format!(
+                    "/{}",
+                    path.strip_prefix(&plan.folder).unwrap_or(&path).display()
+                ))?;
+            } else {
+                print::line(path.display())?;
+            }
+        }
+    }
+    Ok(())
+}
+
+impl Tally {
+    /// Prints a file's line of JSON. The downloads go on if its reader has left.
+    fn print(&self, report: &Report) -> Result<(), Failure> {
+        if !self.is_json {
+            return Ok(());
+        }
+        match print::line(serde_json::to_string(report)?) {
+            Err(failure) if !print::is_broken_pipe(&failure) => Err(failure),
+            Ok(_) | Err(_) => Ok(()),
+        }
+    }
+
+    async fn download(
+        &mut self,
+        shared: &Shared,
+        plan: &Plan,
+        manner: &Manner,
+        (progress, at_once): (&Progress, usize),
+    ) -> Result<(), Failure> {
+        progress.show_total(plan.items.values().map(|item| item.entry.length).sum());
+        let (mut waiting, mut running) = (plan.items.iter(), FuturesUnordered::new());
+        let (mut left, mut failed_in_a_row) = (plan.items.iter().collect::<BTreeMap<_, _>>(), 0);
+        loop {
+            for (path, item) in waiting.by_ref().take(at_once - running.len()) {
+                running.push(fetch(shared, (plan, manner), path, item, progress.part()));
+            }
+            let Some((path, report, outcome)) = running.next().await else {
+                break;
+            };
+            left.remove(&path.to_owned());
+            self.print(&report)?;
+            if let Err(failure) = outcome {
+                if shared.stop.is_cancelled() {
+                    return Err(interrupted());
+                }
+                failed_in_a_row += usize::from(report.took() >= SLOW_FAILURE);
+                let is_hopeless =
+                    failure.exit == Exit::NoSpace || failed_in_a_row >= MAX_FAILURES_IN_A_ROW;
+                self.missing.push((path.to_owned(), failure));
+                if is_hopeless && !left.is_empty() {
+                    let why =
+                        |what: &str| Failure::from(anyhow!("{what} not tried, or not to the end"));
+                    for (path, item) in &left {
+                        self.print(&Report::failed(&item.entry.url, path, &why("it was")))?;
+                    }
+                    let why = why(&format!("{} further files were", left.len()));
+                    self.missing.insert(1, (plan.folder.clone(), why));
+                    break;
+                }
+                continue;
+            }
+            failed_in_a_row = 0;
+            self.files += 1;
+            self.unchanged += usize::from(report.is_unchanged());
+            self.total.add(&report);
+            let note = report.note().filter(|_| self.notes.len() < MAX_NAMED);
+            self.notes.extend(note.map(str::to_owned));
+            progress.show_count(self.files, plan.items.len());
+        }
+        Ok(())
+    }
+
+    /// Fails with the exit code of the first file that is missing.
+    fn outcome(self, planned: usize) -> Result<Exit, Failure> {
+        let Some((_, first)) = self.missing.first() else {
+            return Ok(Exit::Ok);
+        };
+        let line = |failure: &Failure| format!("{:#}", failure.error);
+        let is_one_reason = self
+            .missing
+            .iter()
+            .filter(|(_, it)| line(it) != line(first))
+            .count()
+            <= 1;
+        if self.files == 0
+            && planned > 1
+            && self.missing.len() >= planned.min(MAX_FAILURES_IN_A_ROW)
+            && is_one_reason
+        {
+            let what = anyhow!(
+                "none of the {planned} files could be downloaded: {}",
+                line(first)
+            );
+            return Err(Failure::new(first.exit, what));
+        }
+        let mut text = "some files are missing; the same command goes on with them".to_owned();
+        for (path, failure) in self.missing.iter().take(MAX_NAMED) {
+            let path = path.to_string_lossy().replace(char::is_control, "?");
+            let _ = write!(text, "\n  {path}: {}", line(failure));
+        }
+        if let Some(more @ 1..) = self.missing.len().checked_sub(MAX_NAMED) {
+            let _ = write!(text, "\n  and {more} more, which --json lists");
+        }
+        Err(Failure::new(first.exit, anyhow!(text)))
+    }
+}
+
+/// Names the request's file, whatever its signature or a hub's revision.
+fn lasting_name(request: &Fetch, is_pinned: bool) -> TaskId {
+    let mut url = request.url.clone();
+    if is_pinned {
+        url.set_query(None);
+    }
+    TaskId::of_url(&Selector {
+        url: &url,
+        filter: &request.filter,
+        tag: "",
+        headers: &[],
+        credential: None,
+    })
+}
+
+/// Downloads one file, unless it is there already.
+async fn fetch<'a>(
+    shared: &Shared,
+    (plan, manner): (&Plan, &Manner),
+    path: &'a Path,
+    item: &Item,
+    progress: Progress,
+) -> (&'a Path, Report, Result<Exit, Failure>) {
+    let ((base, snapshot), entry) = (&plan.bases[item.base], &item.entry);
+    let mut request = request::moved(base, entry.url.clone());
+    let listed = entry.version();
+    // A store names no version when it refuses the range of an empty object.
+    let is_empty = entry.length == Some(0);
+    let is_validated =
+        listed.is_some() && !item.is_pinned && !is_empty && request.source == SourcePolicy::Auto;
+    if is_validated {
+        request.max_age = Some(ANY_AGE);
+    }
+    // A branch may move after it has been listed.
+    let digest = entry
+        .tag
+        .as_ref()
+        .filter(|_| item.is_pinned && is_hub_branch(&entry.url));
+    request.digest = digest.and_then(|digest| format!("sha256:{digest}").parse().ok());
+    let name = lasting_name(&request, item.is_pinned);
+    let keep = Keep {
+        path: path.to_owned(),
+        name,
+        is_probing: !is_validated && !item.is_pinned && path.is_file(),
+        expected: listed.filter(|_| is_validated),
+        pinned: listed.filter(|_| item.is_pinned),
+    };
+    let mut session = Session::new(shared, request, path, progress);
+    session.keep = snapshot.is_none().then_some(keep);
+    let is_there = if snapshot.is_some() || is_empty {
+        fs::metadata(path).is_ok_and(|found| found.is_file() && Some(found.len()) == entry.length)
+    } else {
+        listed.is_some_and(|version| stamp::has(path, name, version))
+    };
+    let outcome = async {
+        if let Some(link) = path.ancestors().take(item.depth).find(|it| it.is_symlink()) {
+            let link = link.display();
+            return Err(
+                anyhow!("{link} is a link, which could lead out of the folder; remove it").into(),
+            );
+        } else if manner.keeps_files && path.is_file() {
+            return Err(anyhow!("it exists; use --overwrite to replace it").into());
+        } else if is_there {
+            session.report.set_unchanged(entry.length);
+        } else {
+            let folder = path.parent().unwrap_or(path);
+            symlinks::check(folder)
+                .and_then(|()| fs::create_dir_all(folder))
+                .with_context(|| format!("cannot create {}", folder.display()))?;
+            session.run(path).boxed().await?;
+        }
+        if let Some((snapshot, digest)) = snapshot.as_ref().zip(entry.tag.as_deref()) {
+            let linked = item
+                .links
+                .iter()
+                .try_for_each(|link| snapshot.link(link, digest));
+            linked.context("cannot write to the hub's cache")?;
+        }
+        Ok(Exit::Ok)
+    };
+    let outcome = outcome.await;
+    if outcome.is_err() || session.report.is_unchanged() {
+        session.progress.drop_part(entry.length);
+    }
+    (path, session.end(&outcome).0, outcome)
+}

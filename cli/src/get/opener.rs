@@ -1,0 +1,224 @@
+//! Adds to a request what only its caller can get: a credential, an open file, or a running helper.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::os::fd::OwnedFd;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::anyhow;
+use dfnode_credentials::{Environment, Login, Options};
+use dfnode_folders::helper::Helper;
+use dfnode_folders::local;
+use dfnode_node::get::{Auth, Fetch, GetError, Role};
+use dfnode_source::hubs::{Place, is_hash};
+use dfnode_source::supply::FILE_SCHEME;
+use dfnode_source::{check_scheme, is_web, named_region};
+use tokio::sync::{Mutex, OnceCell};
+use tokio::task::spawn_blocking;
+use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
+use url::Url;
+
+use crate::config::{Settings, routes};
+use crate::exit::{Exit, Failure};
+
+/// The status with which the node says that the caller's file has changed.
+const GONE: u16 = 410;
+
+/// Serves all downloads of one command.
+#[derive(Debug, Default)]
+pub(crate) struct Opener {
+    options: Options,
+    config: Option<PathBuf>,
+    /// Further roots for the services that issue credentials.
+    cacert: Option<Vec<u8>>,
+    environment: OnceCell<Environment>,
+    logins: Mutex<BTreeMap<String, Option<Arc<Login>>>>,
+}
+
+/// A request that is ready for a node.
+#[derive(Debug)]
+pub(super) struct Opened {
+    pub(super) request: Fetch,
+    login: Option<Arc<Login>>,
+    /// The credential from `login`.
+    auth: Option<Auth>,
+    at: Instant,
+    _helper: Option<AbortOnDropHandle<()>>,
+}
+
+impl Opener {
+    pub(crate) fn new(options: Options, config: Option<PathBuf>, cacert: Option<Vec<u8>>) -> Self {
+        Self {
+            options,
+            config,
+            cacert,
+            ..Self::default()
+        }
+    }
+
+    /// This process's variables, with the routes that an embedded node would have.
+    pub(super) async fn environment(&self) -> Result<&Environment, Failure> {
+        let make = async || {
+            let config = self
+                .config
+                .iter()
+                .flat_map(|file| ["--config".into(), file.into()]);
+            let settings = Settings::of_run(config.chain(["--data=/".into()]).collect())?;
+            let roots = self.cacert.iter().cloned().collect();
+            Ok(Environment::of_process(
+                routes(&settings, Role::Embedded)?,
+                roots,
+            ))
+        };
+        self.environment.get_or_try_init(make).await
+    }
+
+    async fn login(&self, url: &Url) -> Result<Option<Arc<Login>>, Failure> {
+        if is_web(url) || url.scheme() == FILE_SCHEME || check_scheme(url).is_err() {
+            return Ok(None);
+        }
+        let mut logins = self.logins.lock().await;
+        if let Some(login) = logins.get(url.scheme()) {
+            return Ok(login.clone());
+        }
+        let environment = self.environment().await?.clone();
+        let login = Login::new(url.scheme(), self.options.clone(), environment).await;
+        let login = login.map_err(Failure::usage)?.map(Arc::new);
+        logins.insert(url.scheme().to_owned(), login.clone());
+        Ok(login)
+    }
+
+    /// Adds the endpoint and the revision to `url`.
+    pub(crate) async fn locate(&self, url: &Url) -> Result<Url, Failure> {
+        let login = self.login(url).await?;
+        Ok(login.map_or_else(|| url.clone(), |login| login.locate(url)))
+    }
+
+    /// Prepares one attempt at `request`.
+    pub(super) async fn open(&self, request: Fetch) -> Result<Opened, Failure> {
+        let mut opened = Opened {
+            login: Box::pin(self.login(&request.url)).await?,
+            request,
+            auth: None,
+            at: Instant::now(),
+            _helper: None,
+        };
+        let url = opened.request.url.clone();
+        if let Some(login) = &opened.login {
+            opened.request.url = login.locate(&url);
+            if login.is_for(&url) {
+                opened.auth = login.auth(Duration::MAX).await.map_err(no_credential)?;
+            }
+            let auth = match (opened.request.auth().cloned(), opened.auth.clone()) {
+                (Some(Auth::Certificate { pem, .. }), with) => Some(Auth::Certificate {
+                    pem,
+                    with: with.map(Box::new),
+                }),
+                (_, auth) => auth,
+            };
+            if let Some(auth) = auth {
+                opened.request = opened.request.with_auth(auth);
+            }
+        } else if url.scheme() == FILE_SCHEME {
+            let (file, real) =
+                spawn_blocking(move || local::open(&url).map_err(|it| unreadable(it, &url)))
+                    .await??;
+            opened.request.url = real;
+            opened.request = opened
+                .request
+                .with_descriptor(OwnedFd::from(file).into(), None);
+        } else if let Some(helper) = helper_of(&url) {
+            let program = helper.path().to_owned();
+            let (socket, work) = helper.serve(url)?;
+            return Ok(Opened {
+                request: opened.request.with_descriptor(socket.into(), Some(program)),
+                _helper: Some(AbortOnDropHandle::new(tokio::spawn(work))),
+                ..opened
+            });
+        }
+        Ok(opened)
+    }
+}
+
+/// The program that reads `url`, unless dfnode does.
+pub(crate) fn helper_of(url: &Url) -> Option<Helper> {
+    check_scheme(url)
+        .err()
+        .and_then(|_| Helper::find(url.scheme()))
+}
+
+impl Opened {
+    /// Whether a hub's branch may have moved after the hub named the file's digest.
+    pub(super) fn has_moved(&self, failure: &Failure) -> bool {
+        let is_mismatch = matches!(
+            failure.error.downcast_ref(),
+            Some(GetError::DigestMismatch { .. } | GetError::Changed)
+        );
+        is_mismatch && self.request.digest.is_none() && is_hub_branch(&self.request.url)
+    }
+
+    /// Whether another attempt may fare better: the file has changed, the credential has been renewed, or the store has
+    /// named its region. If the attempt `has_progressed`, the node's own credential may have expired.
+    pub(super) async fn may_retry(
+        &self,
+        failure: &Failure,
+        has_progressed: bool,
+    ) -> Result<bool, Failure> {
+        let (error, refused) = (failure.error.downcast_ref(), Instant::now());
+        Ok(match (error, &self.login) {
+            (Some(GetError::SourceRefused { status: GONE }), None) => {
+                self.request.url.scheme() == FILE_SCHEME
+            }
+            (Some(GetError::SourceRefused { .. }), Some(login)) if self.auth.is_some() => {
+                // One lookup serves all downloads that began before it, unless they have worked for a while.
+                let since = if has_progressed { refused } else { self.at };
+                login.renew(since).await.map_err(no_credential)? != self.auth
+            }
+            (Some(GetError::SourceRefused { .. }), Some(_)) => has_progressed,
+            (Some(GetError::SourceFailed { what }), Some(login)) => named_region(what)
+                .map(|region| login.set_region(region))
+                .is_some(),
+            _ => false,
+        })
+    }
+
+    /// Adds to a failure what the user can do about it.
+    pub(super) async fn explain(&self, failure: Failure) -> Failure {
+        let (url, error) = (&self.request.url, &failure.error);
+        let explained = match (error.downcast_ref(), &self.login) {
+            (Some(GetError::SourceRefused { .. }), Some(login)) => {
+                anyhow!("{error:#}; {}", login.advice(url, self.auth.as_ref()).await)
+            }
+            (Some(GetError::SourceRefused { .. }), None) if url.scheme() == FILE_SCHEME => {
+                return Failure::from(GetError::Changed);
+            }
+            _ => return failure,
+        };
+        Failure::new(failure.exit, explained)
+    }
+}
+
+/// Whether the content of a hub's `url` may change while it is read. Hugging Face names the commit of a branch.
+pub(super) fn is_hub_branch(url: &Url) -> bool {
+    let is_branch = matches!(Place::of(url), Some(Ok(place)) if !is_hash(&place.revision));
+    is_branch && url.scheme() != "hf"
+}
+
+fn no_credential(what: String) -> Failure {
+    Failure::new(Exit::SourceRefused, anyhow!(what))
+}
+
+/// The failure for a `file://` URL that cannot be read.
+pub(super) fn unreadable(error: io::Error, url: &Url) -> Failure {
+    let exits = [
+        (io::ErrorKind::NotFound, Exit::NotFound),
+        (io::ErrorKind::PermissionDenied, Exit::SourceRefused),
+        (io::ErrorKind::InvalidInput, Exit::Usage),
+    ];
+    let exit = exits.into_iter().find(|(kind, _)| *kind == error.kind());
+    let exit = exit.map_or(Exit::SourceFailed, |(_, exit)| exit);
+    Failure::new(exit, anyhow!(error).context(format!("cannot read {url}")))
+}

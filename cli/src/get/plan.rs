@@ -1,0 +1,326 @@
+//! Turns folders and lists of URLs into the files to download.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use anyhow::anyhow;
+use dfnode_folders::hub_cache::Snapshot;
+use dfnode_folders::{Files, Selection, Walk, local};
+use dfnode_node::get::{Fetch, GetError};
+use dfnode_node::ops::{Entry, ListFolder, Page};
+use dfnode_source::hubs::Place;
+use dfnode_source::supply::FILE_SCHEME;
+use dfnode_source::{Redacted, is_web};
+use tokio::task::spawn_blocking;
+use url::Url;
+
+use super::opener::{helper_of, unreadable};
+use super::session::MAX_CORRECTIONS;
+use super::{Shared, name, request};
+use crate::args::{GetArgs, GetOptions};
+use crate::exit::{Exit, Failure};
+
+/// A file to download.
+#[derive(Debug)]
+pub(super) struct Item {
+    /// The index of the request whose options and credentials apply.
+    pub(super) base: usize,
+    pub(super) entry: Entry,
+    /// Whether a hub has listed the digest, which the content must have.
+    pub(super) is_pinned: bool,
+    /// How many of the last parts of its path come from a listing.
+    pub(super) depth: usize,
+    /// The paths that get this content in the hub's cache.
+    pub(super) links: Vec<String>,
+}
+
+/// All that a command downloads.
+#[derive(Debug, Default)]
+pub(super) struct Plan {
+    /// The request for each URL that was given, and its snapshot in the hub's cache.
+    pub(super) bases: Vec<(Fetch, Option<Snapshot>)>,
+    pub(super) items: BTreeMap<PathBuf, Item>,
+    /// What cannot be downloaded, after the index of its base.
+    pub(super) missing: Vec<(usize, PathBuf, Failure)>,
+    /// The folder that the user is told.
+    pub(super) folder: PathBuf,
+}
+
+/// Whether `url` is downloaded as a folder. Only a web server has a file at a URL that ends in `/`.
+pub(super) fn is_folder(args: &GetArgs, url: &Url) -> bool {
+    let is_repository = matches!(Place::of(url), Some(Ok(place)) if place.path.is_empty());
+    let ends_as_folder = url.path().is_empty() || url.path().ends_with('/');
+    args.folder.recursive || is_repository || ends_as_folder && !is_web(url)
+}
+
+/// Lists the folders among `urls`.
+pub(super) async fn make(
+    shared: &Shared,
+    (args, options): (&GetArgs, &GetOptions),
+    urls: &[Url],
+    selection: &Selection,
+) -> Result<Plan, Failure> {
+    let mut plan = Plan {
+        folder: args.output.clone().unwrap_or_else(|| ".".into()),
+        ..Plan::default()
+    };
+    let (template, is_alone) = (request::template(args, options)?, urls.len() == 1);
+    for url in urls {
+        let mut base = request::for_url(&template, args, url)?;
+        let output = args.output.clone().unwrap_or_default();
+        let folder = if is_alone && args.output.is_some() {
+            output.clone()
+        } else {
+            output.join(name::of_folder(url))
+        };
+        let added = if args.folder.hub_cache {
+            let added = plan.add_snapshot(shared, args, &base, selection).await;
+            added.map(Some)
+        } else if is_folder(args, url) {
+            let path = url.path().strip_suffix('/').unwrap_or_else(|| url.path());
+            base.url.set_path(&format!("{path}/"));
+            if is_alone {
+                plan.folder.clone_from(&folder);
+            }
+            let added = plan.add_folder(shared, &base, selection, &folder).await;
+            added.map(|()| None)
+        } else {
+            let name = name::of(url);
+            let entry = Entry::new(&name.to_string_lossy(), base.url.clone());
+            let path = match args.folder.input {
+                None if is_alone && args.output.is_some() && !output.is_dir() => output,
+                // Alone, `-` would be stdout.
+                _ if name == Path::new("-") => plan.folder.join(name),
+                _ => output.join(name),
+            };
+            if selection.takes(&entry.path, url) {
+                plan.add(path, entry, 0)?;
+            }
+            Ok(None)
+        };
+        let snapshot = match added {
+            Ok(snapshot) => snapshot,
+            Err(failure) if is_alone || failure.exit == Exit::Usage => return Err(failure),
+            Err(failure) => {
+                plan.miss(folder, failure);
+                None
+            }
+        };
+        plan.bases.push((base, snapshot));
+    }
+    if plan.items.is_empty() && plan.missing.is_empty() {
+        return Err(no_file(Exit::Other));
+    }
+    Ok(plan)
+}
+
+fn no_file(exit: Exit) -> Failure {
+    let what = anyhow!("found no matching file; check the URL and the filters");
+    Failure::new(exit, what)
+}
+
+/// The methods work on the base that is pushed next.
+impl Plan {
+    fn miss(&mut self, path: PathBuf, failure: Failure) {
+        self.missing.push((self.bases.len(), path, failure));
+    }
+
+    async fn add_folder(
+        &mut self,
+        shared: &Shared,
+        base: &Fetch,
+        selection: &Selection,
+        folder: &Path,
+    ) -> Result<(), Failure> {
+        let missed = self.missing.len();
+        let files = self.list(shared, base, selection, folder).await?;
+        let is_selected = !selection.include.is_empty() || !selection.exclude.is_empty();
+        if files.found.is_empty() && self.missing.len() == missed && !is_selected {
+            // A store has no empty folders.
+            let is_there = is_web(&base.url);
+            return Err(no_file(if is_there {
+                Exit::Other
+            } else {
+                Exit::NotFound
+            }));
+        }
+        for (path, entry) in files.found {
+            self.add(folder.join(&path), entry, path.split('/').count())?;
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, path: PathBuf, entry: Entry, depth: usize) -> Result<(), Failure> {
+        if let Some(other) = self
+            .items
+            .get(&path)
+            .filter(|other| other.entry.url != entry.url)
+        {
+            let (one, other, path) = (
+                Redacted(&entry.url),
+                Redacted(&other.entry.url),
+                path.display(),
+            );
+            return Err(Failure::usage(format!(
+                "{other} and {one} would both be saved as {path}; download them apart"
+            )));
+        }
+        let item = Item {
+            base: self.bases.len(),
+            is_pinned: depth > 0 && Place::of(&entry.url).is_some(),
+            entry,
+            depth,
+            links: Vec::new(),
+        };
+        self.items.insert(path, item);
+        Ok(())
+    }
+
+    /// Adds the blobs of a repository, or of one folder or file of it.
+    async fn add_snapshot(
+        &mut self,
+        shared: &Shared,
+        args: &GetArgs,
+        base: &Fetch,
+        selection: &Selection,
+    ) -> Result<Snapshot, Failure> {
+        let place = Place::of(&shared.opener.locate(&base.url).await?)
+            .filter(|_| base.url.scheme() == "hf");
+        let place = place.ok_or_else(|| Failure::usage("--hub-cache needs an hf:// URL"))?;
+        let mut place = place.map_err(Failure::usage)?;
+        let mut selection = selection.clone();
+        if !is_folder(args, &base.url) {
+            let file = place
+                .path
+                .split_off(place.path.rfind('/').map_or(0, |at| at + 1));
+            selection.include = vec![glob::Pattern::escape(&file).parse()?];
+        } else if !place.path.is_empty() && !place.path.ends_with('/') {
+            place.path.push('/');
+        }
+        let environment = shared.opener.environment().await?;
+        let root = args
+            .output
+            .clone()
+            .or_else(|| environment.get(&["HF_HUB_CACHE"]).map(Into::into));
+        let root = root.or_else(|| Some(environment.hub_home()?.join("hub")));
+        let root =
+            root.ok_or_else(|| Failure::usage("name the hub's cache with HF_HUB_CACHE or -o"))?;
+        let mut folder = base.clone();
+        folder.url = place.url().map_err(Failure::usage)?;
+        let files = self
+            .list(shared, &folder, &selection, Path::new(""))
+            .await?;
+        if files.found.is_empty() && !is_folder(args, &base.url) {
+            return Err(no_file(Exit::NotFound));
+        }
+        let snapshot = files
+            .commit
+            .and_then(|commit| Snapshot::new(&root, &place, &commit));
+        let snapshot = snapshot.ok_or_else(|| anyhow!("the hub names no commit"))?;
+        for (path, entry) in files.found {
+            let path = format!("{}{path}", place.path);
+            let Some(blob) = entry
+                .tag
+                .as_deref()
+                .and_then(|digest| snapshot.blob(digest))
+            else {
+                let why = anyhow!(
+                    "the hub hides its digest; set HF_TOKEN, and accept the repository's terms"
+                );
+                self.miss(path.into(), Failure::new(Exit::SourceRefused, why));
+                continue;
+            };
+            // Two snapshots may share a blob, but an item has the links of only one.
+            if self
+                .items
+                .get(&blob)
+                .is_some_and(|item| item.base != self.bases.len())
+            {
+                return Err(Failure::usage(
+                    "with --hub-cache, name each repository once",
+                ));
+            }
+            let item = self.items.entry(blob).or_insert_with(|| Item {
+                base: self.bases.len(),
+                entry,
+                is_pinned: true,
+                depth: 0,
+                links: Vec::new(),
+            });
+            item.links.push(path);
+        }
+        self.folder = snapshot.folder();
+        Ok(snapshot)
+    }
+
+    /// Lists the folder at `base`, which is saved as `output`. A folder in it that cannot be listed is missing.
+    async fn list(
+        &mut self,
+        shared: &Shared,
+        base: &Fetch,
+        selection: &Selection,
+        output: &Path,
+    ) -> Result<Files, Failure> {
+        let mut walk = Walk::new(base.url.clone(), selection);
+        while let Some((url, cursor)) = walk.next_page() {
+            let page = if url.scheme() == FILE_SCHEME {
+                let top = base.url.clone();
+                let list = move || {
+                    let listed = local::real_path(&top).and_then(|top| local::list(&url, &top));
+                    listed.map_err(|error| unreadable(error, &url))
+                };
+                spawn_blocking(list).await?.map(|(page, left_out)| {
+                    let wanted = left_out
+                        .into_iter()
+                        .filter(|(path, _)| selection.takes(path, &base.url));
+                    for (path, why) in wanted {
+                        self.miss(output.join(path), anyhow!(why).into());
+                    }
+                    page
+                })
+            } else {
+                page(shared, request::moved(base, url), cursor).await
+            };
+            match page {
+                Ok(page) => walk.add(page).map_err(|why| anyhow!(why))?,
+                Err(failure) => match walk.skip() {
+                    path if path.is_empty() => {
+                        let what = format!("cannot list {}", Redacted(&base.url));
+                        return Err(Failure::new(failure.exit, failure.error.context(what)));
+                    }
+                    path => self.miss(output.join(path), failure),
+                },
+            }
+        }
+        let mut files = walk.finish();
+        for (path, why) in files.unusable.drain(..) {
+            let path = output.join(path.trim_start_matches('/'));
+            self.miss(path, anyhow!(why).into());
+        }
+        Ok(files)
+    }
+}
+
+/// Has the node or a helper list a page.
+async fn page(shared: &Shared, request: Fetch, cursor: Option<String>) -> Result<Page, Failure> {
+    if let Some(helper) = helper_of(&request.url) {
+        return Ok(helper.list(&request.url).await.map_err(GetError::from)?);
+    }
+    let mut corrections = 0;
+    loop {
+        let opened = shared.opener.open(request.clone()).await?;
+        let errand = ListFolder {
+            request: opened.request.clone(),
+            cursor: cursor.clone(),
+        };
+        let listed = Box::pin(shared.finder.lock().await.run(&errand)).await?;
+        let failure = match listed? {
+            Ok(page) => return Ok(page),
+            Err(error) => Failure::from(error),
+        };
+        corrections += 1;
+        if corrections > MAX_CORRECTIONS || !opened.may_retry(&failure, false).await? {
+            return Err(opened.explain(failure).await);
+        }
+    }
+}

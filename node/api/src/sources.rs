@@ -1,0 +1,238 @@
+//! Prepares a caller's request for its kind of source, before the request finds its task.
+//!
+//! Every request for a store, hub, file or helper passes here. That is what allows the later steps to trust the name of
+//! its content, the version that it has seen, and its URL's one spelling.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dfnode_credentials::{Environment, NodeKey, NodeKeys};
+use dfnode_source::supply::{FILE_SCHEME, Sharing, Supply};
+use dfnode_source::{Auth, Page, Source, check_scheme, is_web, normalize};
+use dfnode_tracker::{Extent, SourceFailure};
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep};
+use url::Url;
+
+use crate::get::{Fetch, GetError, SourcePolicy};
+
+/// The limit on listings that are being read. Each may hold a whole page.
+const MAX_LISTINGS: usize = 8;
+/// The pauses before further attempts at a listing, or at a hub's digest.
+const RETRY_PAUSES: [Duration; 4] = [
+    Duration::from_millis(200),
+    Duration::from_secs(1),
+    Duration::from_secs(2),
+    Duration::from_secs(4),
+];
+/// The longest pause that a busy source may ask for.
+const MAX_BUSY_PAUSE: Duration = Duration::from_mins(5);
+
+/// What the operator has set.
+#[derive(Debug, Clone)]
+pub struct SourceSettings {
+    /// The node's own keys, by name.
+    pub keys: BTreeMap<String, NodeKey>,
+    /// The mounts that are the same on every host.
+    pub shared_mounts: Vec<PathBuf>,
+    /// The default of [`GetRequest::max_age`](crate::get::GetRequest::max_age).
+    pub max_age: Duration,
+}
+
+/// A node's ways to its sources.
+#[derive(Debug)]
+pub struct Sources {
+    source: Source,
+    keys: NodeKeys,
+    listings: Semaphore,
+}
+
+const fn usage(what: String) -> GetError {
+    GetError::Usage { what }
+}
+
+impl Sources {
+    /// `environment` is the node's own.
+    pub fn new(source: Source, environment: Environment) -> Self {
+        Self {
+            source,
+            keys: NodeKeys::new(environment),
+            listings: Semaphore::new(MAX_LISTINGS),
+        }
+    }
+
+    /// Prepares the request of the local user `uid` for a URL that is not a web server's.
+    ///
+    /// # Errors
+    /// If the request is malformed, or a hub fails or refuses it.
+    pub async fn prepare(
+        &self,
+        settings: SourceSettings,
+        uid: u32,
+        mut request: Fetch,
+    ) -> Result<Fetch, GetError> {
+        if request.descriptor().is_some() {
+            return supply(settings.shared_mounts, uid, request).await;
+        }
+        if request.url.scheme() == FILE_SCHEME {
+            // The descriptor is the only proof of the caller's rights.
+            return Err(lacks_descriptor());
+        }
+        self.log_in(&settings, uid, &mut request).await?;
+        let is_hub = dfnode_source::hubs::Place::of(&request.url).is_some();
+        if is_hub && request.source == SourcePolicy::Never {
+            let what = "a hub must name each file's digest, so --no-source cannot be used";
+            return Err(usage(what.to_owned()));
+        }
+        let read = request.for_source(Extent::Probe, Vec::new());
+        let max_age = request.max_age.unwrap_or(settings.max_age);
+        if let Some(pinned) = with_retries(|| self.source.pin(&read, max_age)).await? {
+            request.seen = pinned.version.map(|version| (version, Instant::now()));
+            (request.url, request.content) = (pinned.url, pinned.content);
+        }
+        Ok(request)
+    }
+
+    /// Lists a page of the folder at the request's URL, for the local user `uid`.
+    ///
+    /// # Errors
+    /// If the request is malformed, or the source fails or refuses it.
+    pub async fn list(
+        &self,
+        settings: SourceSettings,
+        uid: u32,
+        mut request: Fetch,
+        cursor: Option<&str>,
+    ) -> Result<Page, GetError> {
+        if !request.url.path().ends_with('/') {
+            let path = format!("{}/", request.url.path());
+            request.url.set_path(&path);
+        }
+        self.log_in(&settings, uid, &mut request).await?;
+        let read = request.for_source(Extent::Probe, Vec::new());
+        with_retries(|| async {
+            let _turn = self.listings.acquire().await;
+            self.source.list(&read, cursor).await
+        })
+        .await
+    }
+
+    /// The URL that names the task of `url`, or `url` itself if that is malformed.
+    pub async fn name(&self, settings: SourceSettings, url: &Url) -> Url {
+        let applied = self.keys.apply(&settings.keys, url, None).await;
+        applied.map_or_else(|_| url.clone(), |(url, _)| url)
+    }
+
+    /// Normalizes the URL, and gives a caller without a credential that of the node, if it may use one.
+    async fn log_in(
+        &self,
+        settings: &SourceSettings,
+        uid: u32,
+        request: &mut Fetch,
+    ) -> Result<(), GetError> {
+        check_scheme(&request.url).map_err(|unknown| usage(unknown.to_string()))?;
+        if request.auth().is_some() || is_web(&request.url) {
+            request.url = normalize(&request.url).map_err(usage)?;
+            return Ok(());
+        }
+        let applied = self.keys.apply(&settings.keys, &request.url, Some(uid));
+        let (url, auth) = applied.await.map_err(usage)?;
+        request.url = url;
+        if let Some(auth) = auth {
+            // A header could turn the request into another, and the caller's roots could vouch for another server.
+            request.headers.clear();
+            request.cacert = None;
+            *request = request.clone().with_auth(auth);
+        }
+        Ok(())
+    }
+}
+
+fn lacks_descriptor() -> GetError {
+    usage("a file:// request must come with the open file".to_owned())
+}
+
+/// Prepares a request that comes with the caller's file, or with the socket to its helper.
+async fn supply(mounts: Vec<PathBuf>, uid: u32, mut request: Fetch) -> Result<Fetch, GetError> {
+    let descriptor = Arc::clone(request.descriptor().ok_or_else(lacks_descriptor)?);
+    // Only the user's id may count as the credential.
+    request.headers.clear();
+    request.filter.clear();
+    let (supply, sharing) = match request.helper().map(PathBuf::from) {
+        None if request.url.scheme() == FILE_SCHEME => {
+            Supply::file(descriptor, &request.url, mounts).await?
+        }
+        Some(program) if check_scheme(&request.url).is_err() => {
+            // The caller runs the program, and so could send any bytes. Only the same user's downloads get them.
+            request.tag = format!("user-{uid}/{}", request.tag);
+            Supply::helper(descriptor, &request.url, program).await?
+        }
+        // Otherwise a caller could plant bytes under the URL of a server.
+        None | Some(_) => {
+            return Err(usage(format!(
+                "{}:// URLs take no descriptor",
+                request.url.scheme()
+            )));
+        }
+    };
+    let unshared = match sharing {
+        Sharing::Shared(version) => {
+            request.seen = version.map(|version| (version, Instant::now()));
+            None
+        }
+        Sharing::Unshared(_) if request.source == SourcePolicy::Never => {
+            return Err(GetError::NoSource);
+        }
+        Sharing::Unshared(why) => {
+            // Nothing that the node notes about this download may concern the shared task.
+            request.tag = format!("unshared/{}", request.tag);
+            request.source = SourcePolicy::Only;
+            Some(why)
+        }
+    };
+    Ok(request
+        .with_auth(Auth::LocalUser(uid))
+        .with_supply(supply, unshared))
+}
+
+async fn with_retries<T, F>(ask: impl Fn() -> F) -> Result<T, GetError>
+where
+    F: Future<Output = Result<T, SourceFailure>>,
+{
+    for pause in RETRY_PAUSES {
+        match ask().await {
+            Err(SourceFailure::Transient { .. }) => sleep(pause).await,
+            Err(SourceFailure::Busy { retry_after_ms, .. }) => {
+                sleep(Duration::from_millis(retry_after_ms).clamp(pause, MAX_BUSY_PAUSE)).await;
+            }
+            outcome => return Ok(outcome?),
+        }
+    }
+    Ok(ask().await?)
+}
+
+#[cfg(test)]
+mod tests {
+    use dfnode_http::Routes;
+    use dfnode_source::SourceConfig;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn no_claim_replaces_a_files_descriptor() {
+        let routes = Arc::new(Routes::new(None, None, Vec::new()));
+        let source = Source::new(&SourceConfig::default()).unwrap();
+        let sources = Sources::new(source, Environment::of_process(routes, Vec::new()));
+        let settings = SourceSettings {
+            keys: BTreeMap::new(),
+            shared_mounts: vec!["/nas".into()],
+            max_age: Duration::ZERO,
+        };
+        let mut request = Fetch::new("file:///nas/secret".parse().unwrap());
+        request.headers = vec![(":user".to_owned(), "1000".to_owned())];
+        let prepared = sources.prepare(settings, 1001, request).await;
+        assert_eq!(prepared.err(), Some(lacks_descriptor()));
+    }
+}

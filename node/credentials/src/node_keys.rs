@@ -1,0 +1,191 @@
+//! The node's own keys, `[source.NAME]`, which it uses for the local users that each names.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dfnode_source::hubs::Place;
+use dfnode_source::{Auth, normalize};
+use serde::{Deserialize, Serialize};
+use tokio::sync::Mutex;
+use tokio::time::Instant;
+use url::Url;
+
+use crate::environment::Environment;
+use crate::login::{Login, Options};
+use crate::providers::{user_name, usual_sources};
+
+/// How soon a changed file of credentials takes effect.
+const REREAD_AFTER: Duration = Duration::from_secs(1);
+
+/// A credential that a node uses for callers who have none.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+#[non_exhaustive]
+pub struct NodeKey {
+    /// The bucket, repository, owner or folder below which it is used, such as `s3://models/llm`.
+    #[serde(deserialize_with = "prefix")]
+    pub url: Url,
+    /// The names or ids of the local users who may use it, or `*` for all.
+    pub users: Vec<String>,
+    /// The server, unless it is the vendor's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub endpoint: Option<String>,
+    /// The bucket's region.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub region: Option<String>,
+    /// A file with the vendor's usual variables, as lines of `NAME=VALUE`. Default: the node's own variables.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub credentials: Option<PathBuf>,
+    /// Whether the cloud's metadata service may be asked for the role of this host.
+    #[serde(default)]
+    pub instance_metadata: bool,
+}
+
+fn prefix<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Url, D::Error> {
+    let url = Url::deserialize(deserializer)?;
+    let is_plain = url.has_host() && url.query().is_none() && url.fragment().is_none();
+    // A key serves all revisions of a repository.
+    let is_plain = is_plain && !(Place::of(&url).is_some() && url.path().contains('@'));
+    let what = "`url` must be that of a store, a hub or HDFS, such as s3://BUCKET/FOLDER, and name no revision";
+    Some(url)
+        .filter(|url| is_plain && usual_sources(url.scheme()).is_some())
+        .ok_or_else(|| serde::de::Error::custom(what))
+}
+
+impl NodeKey {
+    fn admits(&self, uid: u32) -> bool {
+        let is_listed = |name: &str| self.users.iter().any(|user| user == name);
+        is_listed("*")
+            || is_listed(&uid.to_string())
+            || user_name(uid).is_some_and(|name| is_listed(&name))
+    }
+
+    /// Whether the normalized `url` is this key's, or lies below that.
+    fn covers(&self, url: &Url) -> bool {
+        let mut own = self.url.clone();
+        // Any endpoint will do, and an owner alone is no URL of a hub.
+        own.set_query(url.query());
+        let own = normalize(&own).unwrap_or(own);
+        let rest = url.path().strip_prefix(own.path().trim_end_matches('/'));
+        (url.scheme(), url.authority()) == (own.scheme(), own.authority())
+            && rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+    }
+}
+
+/// The logins of a node's keys.
+#[derive(Debug)]
+pub struct NodeKeys {
+    environment: Environment,
+    logins: Mutex<BTreeMap<String, Loaded>>,
+}
+
+#[derive(Debug)]
+struct Loaded {
+    key: NodeKey,
+    /// The variables of its file, and when they were read.
+    variables: Option<(Environment, Instant)>,
+    login: Arc<Login>,
+}
+
+impl NodeKeys {
+    /// `environment` is the node's own.
+    pub fn new(environment: Environment) -> Self {
+        Self {
+            environment,
+            logins: Mutex::default(),
+        }
+    }
+
+    /// Applies `keys` to the URL of a caller who has no credential.
+    ///
+    /// Returns the normalized URL with the endpoint of the key that covers it, and its credential if `user` may use
+    /// that. A URL that names another endpoint gets no key.
+    ///
+    /// # Errors
+    /// With a message for the user, if the URL is malformed or the credential cannot be had.
+    pub async fn apply(
+        &self,
+        keys: &BTreeMap<String, NodeKey>,
+        url: &Url,
+        user: Option<u32>,
+    ) -> Result<(Url, Option<Auth>), String> {
+        let mut bare = url.clone();
+        bare.query_pairs_mut()
+            .clear()
+            .extend_pairs(url.query_pairs().filter(|(name, _)| name != "region"));
+        let mut probe = bare.clone();
+        if !url.scheme().ends_with("hdfs") {
+            probe
+                .query_pairs_mut()
+                .clear()
+                .append_pair("endpoint", "any");
+        }
+        let mut covering: Vec<_> = match normalize(&probe) {
+            Ok(probe) => keys.iter().filter(|(_, key)| key.covers(&probe)).collect(),
+            Err(_) => Vec::new(),
+        };
+        let admits = |key: &NodeKey| user.is_some_and(|uid| key.admits(uid));
+        covering.sort_by_cached_key(|(_, key)| (admits(key), key.url.path().len()));
+        for (name, key) in covering.into_iter().rev() {
+            let about = |error| format!("the node's [source.{name}]: {error}");
+            let login = self.login(name, key).await.map_err(about)?;
+            // The key's region replaces the caller's.
+            let url = if key.region.is_some() { &bare } else { url };
+            if login.is_for(url) {
+                let auth = if admits(key) {
+                    login.auth(REREAD_AFTER).await.map_err(about)?
+                } else {
+                    None
+                };
+                return Ok((normalize(&login.locate(url))?, auth));
+            }
+        }
+        Ok((normalize(url)?, None))
+    }
+
+    async fn login(&self, name: &str, key: &NodeKey) -> Result<Arc<Login>, String> {
+        let mut logins = self.logins.lock().await;
+        let mut loaded = logins.get_mut(name).filter(|loaded| loaded.key == *key);
+        let is_recent = |it: &Loaded| {
+            it.variables
+                .as_ref()
+                .is_none_or(|(_, at)| at.elapsed() < REREAD_AFTER)
+        };
+        if let Some(loaded) = loaded.take_if(|loaded| is_recent(loaded)) {
+            return Ok(Arc::clone(&loaded.login));
+        }
+        let own = key
+            .credentials
+            .as_deref()
+            .map(|path| self.environment.with_file(path));
+        let variables = own.transpose()?.map(|it| (it, Instant::now()));
+        if let Some(loaded) = loaded
+            && let (Some((old, _)), Some((new, _))) = (&loaded.variables, &variables)
+            && old.has_variables_of(new)
+        {
+            loaded.variables = variables;
+            return Ok(Arc::clone(&loaded.login));
+        }
+        let options = Options {
+            endpoint: key.endpoint.clone(),
+            region: key.region.clone(),
+            instance_metadata: key.instance_metadata,
+            ..Options::default()
+        };
+        let environment = variables
+            .as_ref()
+            .map_or(&self.environment, |(own, _)| own)
+            .clone();
+        let login = Login::new(key.url.scheme(), options, environment).await?;
+        let login = Arc::new(login.ok_or("its scheme has no credentials")?);
+        let loaded = Loaded {
+            key: key.clone(),
+            variables,
+            login: Arc::clone(&login),
+        };
+        logins.insert(name.to_owned(), loaded);
+        Ok(login)
+    }
+}

@@ -1,0 +1,334 @@
+//! Where each vendor's tools keep their endpoint and their credential.
+
+use std::collections::BTreeMap;
+use std::fs;
+
+use dfnode_source::Auth;
+use reqsign_core::time::Timestamp;
+use reqsign_core::{Context, Error, ProvideCredential as _};
+use reqsign_google::{FileCredentialProvider, ServiceAccountTokenCredentialProvider};
+use url::form_urlencoded::Serializer;
+
+use crate::environment::{self, Environment};
+use crate::login::Options;
+
+const GOOGLE_SCOPE: &str = "https://www.googleapis.com/auth/devstorage.read_only";
+
+/// A credential, and when it expires.
+pub(crate) type Found = (Auth, Option<Timestamp>);
+
+/// Where a vendor's tools would connect.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Place {
+    pub(crate) endpoint: Option<String>,
+    pub(crate) region: Option<String>,
+}
+
+/// What to tell a user who needs a credential for `scheme`. `None` if it has none of its own.
+pub(crate) fn usual_sources(scheme: &str) -> Option<&'static str> {
+    Some(match scheme {
+        "s3" => "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE",
+        "gs" => "GOOGLE_APPLICATION_CREDENTIALS",
+        "abs" => "AZURE_STORAGE_CONNECTION_STRING, or AZURE_STORAGE_ACCOUNT and AZURE_STORAGE_KEY",
+        "oss" => "OSS_ACCESS_KEY_ID and OSS_ACCESS_KEY_SECRET",
+        "cos" => "TENCENTCLOUD_SECRET_ID and TENCENTCLOUD_SECRET_KEY",
+        "obs" => "OBS_ACCESS_KEY_ID and OBS_SECRET_ACCESS_KEY",
+        "hdfs" | "webhdfs" | "swebhdfs" => "HADOOP_USER_NAME or HDFS_DELEGATION_TOKEN",
+        "hf" => "HF_TOKEN",
+        "modelscope" => "MODELSCOPE_API_TOKEN",
+        _ => return None,
+    })
+}
+
+/// The endpoint and region that the environment names for `scheme`.
+pub(crate) async fn place(scheme: &str, env: &Environment) -> Result<Place, String> {
+    let (endpoint, region) = match scheme {
+        "s3" => {
+            let profile = reqsign_aws_v4::SharedConfig::new()
+                .load(&env.context())
+                .await;
+            let profile =
+                profile.map_err(|error| format!("cannot use the AWS configuration: {error}"))?;
+            let endpoint = env.get(&["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "S3_ENDPOINT_URL"]);
+            (
+                endpoint.or_else(|| profile.endpoint_url().map(str::to_owned)),
+                profile.region().map(str::to_owned),
+            )
+        }
+        "gs" => {
+            let with_scheme = |host: String| {
+                if host.contains("://") {
+                    host
+                } else {
+                    format!("http://{host}")
+                }
+            };
+            (env.get(&["STORAGE_EMULATOR_HOST"]).map(with_scheme), None)
+        }
+        "abs" => (Azure::of(env).endpoint(), None),
+        "oss" => (
+            env.get(&["OSS_ENDPOINT"]),
+            env.get(&["OSS_REGION", "ALIBABA_CLOUD_REGION_ID"]),
+        ),
+        "cos" => (
+            env.get(&["COS_ENDPOINT"]),
+            env.get(&["TENCENTCLOUD_REGION", "TKE_REGION"]),
+        ),
+        "obs" => (env.get(&["OBS_ENDPOINT"]), None),
+        "hf" => (env.get(&["HF_ENDPOINT"]), None),
+        "modelscope" => (env.get(&["MODELSCOPE_ENDPOINT", "MODELSCOPE_DOMAIN"]), None),
+        _ => (None, None),
+    };
+    Ok(Place { endpoint, region })
+}
+
+/// Looks up the credential for `scheme`. A key lacks its region.
+pub(crate) async fn credential(
+    scheme: &str,
+    options: &Options,
+    env: &Environment,
+) -> Result<Option<Found>, Error> {
+    let (context, asks_metadata) = (&env.context(), options.instance_metadata);
+    let lasting = |auth| (auth, None);
+    Ok(match scheme {
+        "s3" => {
+            let chain = reqsign_aws_v4::DefaultCredentialProvider::builder();
+            let chain = if asks_metadata {
+                chain
+            } else {
+                chain.no_imds()
+            }
+            .build();
+            let found = chain.provide_credential(context).await?;
+            found.map(|it| {
+                (
+                    key(it.access_key_id, it.secret_access_key, it.session_token),
+                    it.expires_in,
+                )
+            })
+        }
+        "gs" => google(options, env, context).await?,
+        "abs" => match Azure::of(env).auth() {
+            Some(auth) => Some(lasting(auth)),
+            None => azure(asks_metadata, context).await?,
+        },
+        "oss" => {
+            let chain = reqsign_aliyun_oss::DefaultCredentialProvider::builder();
+            let chain = if asks_metadata {
+                chain
+            } else {
+                chain.no_ecs_ram_role()
+            }
+            .build();
+            let found = chain.provide_credential(context).await?;
+            found.map(|it| {
+                (
+                    key(it.access_key_id, it.access_key_secret, it.security_token),
+                    it.expires_in,
+                )
+            })
+        }
+        "cos" => {
+            let chain = reqsign_tencent_cos::DefaultCredentialProvider::builder().build();
+            let found = chain.provide_credential(context).await?;
+            found.map(|it| {
+                (
+                    key(it.secret_id, it.secret_key, it.security_token),
+                    it.expires_in,
+                )
+            })
+        }
+        "obs" => {
+            let id = env.get(&["OBS_ACCESS_KEY_ID", "HUAWEICLOUD_SDK_AK"]);
+            let secret = env.get(&["OBS_SECRET_ACCESS_KEY", "HUAWEICLOUD_SDK_SK"]);
+            let token = env.get(&["OBS_SECURITY_TOKEN", "HUAWEICLOUD_SDK_SECURITY_TOKEN"]);
+            id.zip(secret)
+                .map(|(id, secret)| lasting(key(id, secret, token)))
+        }
+        "hf" => {
+            let file = env.get(&["HF_TOKEN_PATH"]).map(Into::into);
+            let file = file.or_else(|| Some(env.hub_home()?.join("token")));
+            let token = env.get(&["HF_TOKEN", "HUGGING_FACE_HUB_TOKEN"]);
+            bearer(token.or_else(|| environment::read(file?).ok())).map(lasting)
+        }
+        "modelscope" => bearer(env.get(&["MODELSCOPE_API_TOKEN"])).map(lasting),
+        _ => match env.get(&["HDFS_DELEGATION_TOKEN"]) {
+            Some(token) => Some(query("delegation", &token)),
+            None => env
+                .get(&["HADOOP_USER_NAME"])
+                .or_else(own_name)
+                .map(|user| query("user.name", &user)),
+        }
+        .map(lasting),
+    })
+}
+
+const fn key(id: String, secret: String, token: Option<String>) -> Auth {
+    Auth::Key {
+        id,
+        secret,
+        token,
+        region: None,
+    }
+}
+
+fn bearer(token: Option<String>) -> Option<Auth> {
+    let token = Some(token?.trim().to_owned()).filter(|token| !token.is_empty())?;
+    Some(Auth::Bearer { token })
+}
+
+fn query(name: &str, value: &str) -> Auth {
+    let parameters = Serializer::new(String::new())
+        .append_pair(name, value)
+        .finish();
+    Auth::Query { parameters }
+}
+
+/// The name of the user with this id, from `/etc/passwd`.
+pub(crate) fn user_name(uid: u32) -> Option<String> {
+    let users = fs::read("/etc/passwd").ok()?;
+    let (users, uid) = (String::from_utf8_lossy(&users), uid.to_string());
+    let line = users
+        .lines()
+        .find(|line| line.split(':').nth(2) == Some(&uid))?;
+    line.split(':').next().map(str::to_owned)
+}
+
+fn own_name() -> Option<String> {
+    user_name(rustix::process::getuid().as_raw()).or_else(|| std::env::var("USER").ok())
+}
+
+async fn google(
+    options: &Options,
+    env: &Environment,
+    context: &Context,
+) -> Result<Option<Found>, Error> {
+    let token = bearer(env.get(&["GOOGLE_OAUTH_ACCESS_TOKEN", "CLOUDSDK_AUTH_ACCESS_TOKEN"]));
+    let file = options
+        .key_file
+        .clone()
+        .or_else(|| env.get(&["GOOGLE_APPLICATION_CREDENTIALS"]));
+    let found = match (token.filter(|_| options.key_file.is_none()), &file) {
+        (Some(token), _) => return Ok(Some((token, None))),
+        // An emulator needs no token, and Google's libraries send it none.
+        (None, None)
+            if env.get(&["STORAGE_EMULATOR_HOST"]).is_some() && !options.instance_metadata =>
+        {
+            None
+        }
+        (None, Some(file)) => {
+            let provider = FileCredentialProvider::new(file).with_scope(GOOGLE_SCOPE);
+            provider.provide_credential(context).await?
+        }
+        (None, None) => {
+            let chain = reqsign_google::DefaultCredentialProvider::builder();
+            let chain = if options.instance_metadata {
+                chain
+            } else {
+                chain.no_vm_metadata()
+            };
+            chain.build().provide_credential(context).await?
+        }
+    };
+    let token = match found.map(|found| (found.token, found.service_account)) {
+        Some((None, Some(account))) => {
+            let mut provider =
+                ServiceAccountTokenCredentialProvider::new(account).with_scope(GOOGLE_SCOPE);
+            let text = file
+                .and_then(|file| environment::read(file).ok())
+                .unwrap_or_default();
+            let fields: serde_json::Value = serde_json::from_str(&text).unwrap_or_default();
+            if let Some(uri) = fields["token_uri"].as_str() {
+                provider = provider.with_token_uri(uri)?;
+            }
+            provider
+                .provide_credential(context)
+                .await?
+                .and_then(|found| found.token)
+        }
+        found => found.and_then(|(token, _)| token),
+    };
+    Ok(token.and_then(|token| Some((bearer(Some(token.access_token))?, token.expires_at))))
+}
+
+async fn azure(asks_metadata: bool, context: &Context) -> Result<Option<Found>, Error> {
+    use reqsign_azure_storage::Credential::{BearerToken, SasToken, SharedKey};
+    let chain = reqsign_azure_storage::DefaultCredentialProvider::builder();
+    let chain = if asks_metadata {
+        chain
+    } else {
+        chain.no_imds()
+    }
+    .build();
+    Ok(chain
+        .provide_credential(context)
+        .await?
+        .map(|found| match found {
+            SharedKey {
+                account_name,
+                account_key,
+            } => (key(account_name, account_key, None), None),
+            SasToken { token, expires_at } => (Auth::Query { parameters: token }, expires_at),
+            BearerToken { token, expires_in } => (Auth::Bearer { token }, expires_in),
+        }))
+}
+
+/// The settings of Azure's command line, under their names in a connection string.
+struct Azure(BTreeMap<String, String>);
+
+impl Azure {
+    fn of(env: &Environment) -> Self {
+        let text = env
+            .get(&["AZURE_STORAGE_CONNECTION_STRING"])
+            .unwrap_or_default();
+        let pairs = text
+            .split(';')
+            .filter_map(|pair| pair.trim().split_once('='));
+        let mut fields: BTreeMap<_, _> = pairs
+            .map(|(name, value)| (name.to_owned(), value.to_owned()))
+            .collect();
+        if fields.is_empty() {
+            let named = [
+                (
+                    "AccountName",
+                    env.get(&["AZURE_STORAGE_ACCOUNT", "AZURE_STORAGE_ACCOUNT_NAME"]),
+                ),
+                (
+                    "AccountKey",
+                    env.get(&["AZURE_STORAGE_KEY", "AZURE_STORAGE_ACCOUNT_KEY"]),
+                ),
+                ("BlobEndpoint", env.get(&["AZURE_STORAGE_SERVICE_ENDPOINT"])),
+            ];
+            fields.extend(
+                named
+                    .into_iter()
+                    .filter_map(|(name, value)| Some((name.to_owned(), value?))),
+            );
+        }
+        Self(fields)
+    }
+
+    fn endpoint(&self) -> Option<String> {
+        let suffix = self
+            .0
+            .get("EndpointSuffix")
+            .map_or("core.windows.net", String::as_str);
+        let usual = self
+            .0
+            .get("AccountName")
+            .map(|account| format!("{account}.blob.{suffix}"));
+        self.0.get("BlobEndpoint").cloned().or(usual)
+    }
+
+    fn auth(mut self) -> Option<Auth> {
+        if let Some(signature) = self.0.get("SharedAccessSignature") {
+            let parameters = signature.trim_start_matches('?').to_owned();
+            return Some(Auth::Query { parameters });
+        }
+        Some(key(
+            self.0.remove("AccountName")?,
+            self.0.remove("AccountKey")?,
+            None,
+        ))
+    }
+}

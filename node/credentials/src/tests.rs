@@ -1,0 +1,121 @@
+//! Which URL gets which endpoint and credential. The end-to-end tests have roles and real stores.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dfnode_http::Routes;
+use dfnode_source::Auth;
+
+use super::*;
+
+fn environment(variables: &[(&str, &str)]) -> Environment {
+    let routes = Arc::new(Routes::new(None, None, Vec::new()));
+    let variables = variables
+        .iter()
+        .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
+    Environment::of_process(routes, Vec::new()).with_only(variables)
+}
+
+async fn login(scheme: &str, variables: &[(&str, &str)]) -> Login {
+    let login = Login::new(scheme, Options::default(), environment(variables));
+    login.await.unwrap().unwrap()
+}
+
+fn key(id: &str, secret: &str, region: Option<&str>) -> Auth {
+    Auth::Key {
+        id: id.to_owned(),
+        secret: secret.to_owned(),
+        token: None,
+        region: region.map(str::to_owned),
+    }
+}
+
+#[tokio::test]
+async fn a_profile_from_any_editor_is_read() {
+    let home = tempfile::tempdir().unwrap();
+    fs::create_dir(home.path().join(".aws")).unwrap();
+    let write =
+        |name: &str, text: &str| fs::write(home.path().join(".aws").join(name), text).unwrap();
+    write(
+        "config",
+        "\u{feff}[profile p]\r\nregion = eu-west-1\r\nendpoint_url = http://m:9000\r\n",
+    );
+    write(
+        "credentials",
+        "\u{feff}[p]\r\naws_access_key_id = i\r\naws_secret_access_key = s",
+    );
+    let login = login(
+        "s3",
+        &[
+            ("HOME", home.path().to_str().unwrap()),
+            ("AWS_PROFILE", "p"),
+        ],
+    )
+    .await;
+    let located = login.locate(&"s3://b/k".parse().unwrap());
+    assert_eq!(located.query(), Some("endpoint=http%3A%2F%2Fm%3A9000"));
+    assert_eq!(
+        login.auth(Duration::MAX).await,
+        Ok(Some(key("i", "s", Some("eu-west-1"))))
+    );
+}
+
+#[tokio::test]
+async fn an_endpoint_in_a_url_gets_no_credential() {
+    let login = login("hf", &[("HF_TOKEN", "t")]).await;
+    let is_for = |url: &str| login.is_for(&url.parse().unwrap());
+    assert!(is_for("hf://o/r/f") && is_for("hf://o/r/f?endpoint=https://huggingface.co/"));
+    assert!(!is_for("hf://o/r/f?endpoint=https://other.example"));
+    assert!(!is_for(
+        "hf://o/r/f?endpoint=huggingface.co&endpoint=other.example"
+    ));
+}
+
+#[tokio::test]
+async fn a_connection_string_names_account_and_key() {
+    let text = "AccountName=a;AccountKey=a2V5==;EndpointSuffix=core.example";
+    let login = login("abs", &[("AZURE_STORAGE_CONNECTION_STRING", text)]).await;
+    let located = login.locate(&"abs://c/k".parse().unwrap());
+    assert_eq!(located.query(), Some("endpoint=a.blob.core.example"));
+    assert_eq!(
+        login.auth(Duration::MAX).await,
+        Ok(Some(key("a", "a2V5==", None)))
+    );
+}
+
+#[tokio::test]
+async fn a_nodes_key_stays_within_its_prefix() {
+    let variables = [
+        ("AWS_ACCESS_KEY_ID", "i"),
+        ("AWS_SECRET_ACCESS_KEY", "s"),
+        ("HF_TOKEN", "t"),
+    ];
+    let node = NodeKeys::new(environment(&variables));
+    let keys: BTreeMap<String, NodeKey> = serde_json::from_str(
+        r#"{"a": {"url": "s3://b/a b", "endpoint": "http://m", "users": ["7"]},
+            "b": {"url": "hf://owner", "users": ["*"]},
+            "c": {"url": "hdfs://n/data/", "users": ["7"]}}"#,
+    )
+    .unwrap();
+    for (url, uid, has_key) in [
+        ("s3://b/a%20b/k", 7, true),
+        ("s3://b/a%20b/?endpoint=http://m:80/&region=x", 7, true),
+        ("s3://b/a%20b/k", 8, false),
+        ("s3://b/a%20bc", 7, false),
+        ("s3://b/", 7, false),
+        ("s3://b/a%20b/../k", 7, false),
+        ("s3://b/a%20b%2F..%2Fk", 7, false),
+        ("s3://c/a%20b/k", 7, false),
+        ("s3://b/a%20b/k?endpoint=http://other", 7, false),
+        ("hf://models/owner/r/f", 8, true),
+        ("hf://datasets/owner/r/f", 8, false),
+        ("hf://owner/r/f?endpoint=other", 8, false),
+        ("webhdfs://n:9870/data/f", 7, true),
+        ("hdfs://n:1/data/f", 7, false),
+    ] {
+        let applied = node.apply(&keys, &url.parse().unwrap(), Some(uid)).await;
+        assert_eq!(matches!(applied, Ok((_, Some(_)))), has_key, "{url} {uid}");
+    }
+}

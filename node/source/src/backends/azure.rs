@@ -1,0 +1,69 @@
+//! Azure Blob Storage. The URL's bucket is a container, and its endpoint names the account.
+
+use dfnode_tracker::SourceFailure;
+use hyper::header::HeaderValue;
+use hyper::http::request::Parts;
+use url::Url;
+
+use super::object::Object;
+use crate::auth::Auth;
+use crate::backend::{Asked, Backend};
+use crate::failure::final_;
+use crate::listing::{Asker, Page, bounded};
+use crate::sign::{self, Signer};
+use crate::url_parts::with_query;
+use crate::xml::{self, Fields};
+
+/// The version of the API. Without one, entity tags lack their quotes. Later ones encode some listed names.
+const API_VERSION: &str = "2020-10-02";
+
+pub(super) struct Azure;
+
+impl Backend for Azure {
+    fn scheme(&self) -> &'static str {
+        "abs"
+    }
+
+    fn normalize(&self, url: &Url) -> Result<Url, String> {
+        Object::parse(url, |_| None)?.url()
+    }
+
+    fn resolve(&self, url: &Url) -> Result<Url, SourceFailure> {
+        let object = Object::of(url)?;
+        object.served(&object.in_path(), "versionid")
+    }
+
+    fn sign<'a>(&'a self, signer: Signer<'a>, request: &'a mut Parts) -> Asked<'a, ()> {
+        Box::pin(async move {
+            let version = HeaderValue::from_static(API_VERSION);
+            request.headers.insert("x-ms-version", version);
+            match signer.auth {
+                Some(Auth::Key { id, secret, .. }) => sign::azure(id, secret, request).await,
+                other => sign::plainly(other, request),
+            }
+        })
+    }
+
+    fn list<'a>(&'a self, asker: &'a Asker<'a>, cursor: Option<&'a str>) -> Asked<'a, Page> {
+        Box::pin(async move {
+            let folder = Object::of(asker.url())?;
+            let query = [
+                ("restype", Some("container")),
+                ("comp", Some("list")),
+                ("prefix", Some(&*folder.key).filter(|key| !key.is_empty())),
+                ("marker", cursor),
+            ];
+            let url = with_query(&folder.in_path(), &query).map_err(final_)?;
+            let listing = xml::parse(&asker.get(url).await?.text, &["Blob"]);
+            let listing = listing.filter(|listing| listing.rest.has("EnumerationResults"));
+            let listing = listing.ok_or_else(|| asker.malformed())?;
+            let blobs = listing.records.iter();
+            let files = blobs.filter(|it| it.get("ResourceType") != Some("directory"));
+            let entry = |it: &Fields| {
+                folder.entry(it.get("Name")?, it.get("Content-Length"), it.get("Etag"))
+            };
+            let next = listing.rest.get("NextMarker").map(str::to_owned);
+            Ok(Page::new(bounded(files.filter_map(entry))?, next))
+        })
+    }
+}

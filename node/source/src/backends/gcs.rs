@@ -1,0 +1,67 @@
+//! Google Cloud Storage. Objects are read by its XML API, which has ranges and entity tags, and listed by its JSON API.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use dfnode_tracker::SourceFailure;
+use serde::Deserialize;
+use url::Url;
+
+use super::object::Object;
+use crate::backend::{Asked, Backend};
+use crate::failure::final_;
+use crate::listing::{Asker, Page, bounded};
+use crate::url_parts::with_query;
+
+pub(super) struct Gcs;
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Listing {
+    #[serde(default)]
+    items: Vec<Item>,
+    next_page_token: Option<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Item {
+    name: String,
+    size: Option<String>,
+    /// In base64. The XML API's entity tag has it in hexadecimal.
+    md5_hash: Option<String>,
+}
+
+impl Backend for Gcs {
+    fn scheme(&self) -> &'static str {
+        "gs"
+    }
+
+    fn normalize(&self, url: &Url) -> Result<Url, String> {
+        Object::parse(url, |_| Some("storage.googleapis.com".to_owned()))?.url()
+    }
+
+    fn resolve(&self, url: &Url) -> Result<Url, SourceFailure> {
+        let object = Object::of(url)?;
+        object.served(&object.in_path(), "generation")
+    }
+
+    fn list<'a>(&'a self, asker: &'a Asker<'a>, cursor: Option<&'a str>) -> Asked<'a, Page> {
+        Box::pin(async move {
+            let folder = Object::of(asker.url())?;
+            let url = format!("{}/storage/v1/b/{}/o", folder.endpoint, folder.bucket);
+            let query = [("prefix", Some(&*folder.key)), ("pageToken", cursor)];
+            let url = with_query(&url, &query).map_err(final_)?;
+            let listing: Listing = asker.json(url).await?;
+            let entry = |item: &Item| {
+                let md5 = item
+                    .md5_hash
+                    .as_ref()
+                    .and_then(|it| STANDARD.decode(it).ok());
+                let etag = md5.map(hex::encode);
+                folder.entry(&item.name, item.size.as_deref(), etag.as_deref())
+            };
+            let entries = bounded(listing.items.iter().filter_map(entry))?;
+            Ok(Page::new(entries, listing.next_page_token))
+        })
+    }
+}

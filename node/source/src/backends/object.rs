@@ -1,0 +1,106 @@
+//! The URL of an object in a store: `SCHEME://BUCKET/KEY?endpoint=URL&versionId=VERSION`.
+
+use dfnode_tracker::SourceFailure;
+use url::Url;
+
+use crate::failure::final_;
+use crate::listing::Entry;
+use crate::url_parts::{self, Parts, encode_path, with_query};
+
+/// An object, or with a key that is empty or ends in `/` a folder.
+#[derive(Debug, Clone)]
+pub(super) struct Object {
+    scheme: String,
+    pub(super) bucket: String,
+    pub(super) key: String,
+    /// Without a final `/`.
+    pub(super) endpoint: String,
+    version: Option<String>,
+}
+
+impl Object {
+    /// Parses `url`. `usual` gives the endpoint of a region, if the URL names no endpoint.
+    pub(super) fn parse(
+        url: &Url,
+        usual: impl FnOnce(Option<&str>) -> Option<String>,
+    ) -> Result<Self, String> {
+        let Parts {
+            host,
+            path,
+            parameters: [endpoint, region, version],
+        } = url_parts::parse(url, ["endpoint", "region", "versionId"])?;
+        let scheme = url.scheme().to_owned();
+        if url.port().is_some() || !url_parts::is_name(&host) {
+            return Err(format!(
+                "write {scheme}://BUCKET/KEY, and name the server with --endpoint URL"
+            ));
+        }
+        if region.as_deref().is_some_and(|region| !is_region(region)) {
+            return Err("a region has only letters, digits and `-`".to_owned());
+        }
+        let endpoint = endpoint.or_else(|| usual(region.as_deref()));
+        let missing = || format!("name the server of {scheme}://{host} with --endpoint URL");
+        Ok(Self {
+            endpoint: url_parts::endpoint(&endpoint.ok_or_else(missing)?)?,
+            scheme,
+            bucket: host,
+            key: path,
+            version,
+        })
+    }
+
+    /// Parses a URL that is normalized.
+    pub(super) fn of(url: &Url) -> Result<Self, SourceFailure> {
+        Self::parse(url, |_| None).map_err(final_)
+    }
+
+    /// The normalized URL.
+    pub(super) fn url(&self) -> Result<Url, String> {
+        let Self { scheme, bucket, .. } = self;
+        with_query(
+            &format!("{scheme}://{bucket}/{}", encode_path(&self.key)),
+            &[
+                ("endpoint", Some(&self.endpoint)),
+                ("versionId", self.version.as_deref()),
+            ],
+        )
+    }
+
+    /// The bucket's URL, with the bucket in the path.
+    pub(super) fn in_path(&self) -> String {
+        format!("{}/{}", self.endpoint, self.bucket)
+    }
+
+    /// The object's URL below `bucket`. `parameter` selects the version.
+    pub(super) fn served(&self, bucket: &str, parameter: &str) -> Result<Url, SourceFailure> {
+        if self.key.is_empty() {
+            return Err(final_("the URL names a bucket; download it with -r"));
+        }
+        let url = format!("{bucket}/{}", encode_path(&self.key));
+        with_query(&url, &[(parameter, self.version.as_deref())]).map_err(final_)
+    }
+
+    /// The entry for the listed `key`. `None` for the mark of a folder, and for what is not below this folder.
+    pub(super) fn entry(
+        &self,
+        key: &str,
+        length: Option<&str>,
+        etag: Option<&str>,
+    ) -> Option<Entry> {
+        let path = key.strip_prefix(&self.key)?;
+        let object = Self {
+            key: key.to_owned(),
+            version: None,
+            ..self.clone()
+        };
+        let mut entry = Entry::new(path, object.url().ok()?);
+        entry.length = length.and_then(|length| length.parse().ok());
+        entry.tag = etag.map(|etag| etag.trim_matches('"').to_owned());
+        Some(entry).filter(|_| !path.is_empty() && !path.ends_with('/'))
+    }
+}
+
+pub(super) fn is_region(text: &str) -> bool {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-';
+    (1..64).contains(&text.len()) && text.bytes().all(is_plain)
+}

@@ -1,0 +1,201 @@
+//! Model hubs: git repositories whose files are named by their digests.
+//!
+//! Before a file is read, [`Source::pin`] has the hub name its digest and authorize the caller. A listed digest
+//! authorizes nothing by itself: the caller must have read a file of the same repository, and bytes that came from
+//! another repository need a content proof.
+
+mod hugging_face;
+mod modelscope;
+mod place;
+mod repositories;
+
+use std::time::Duration;
+
+use dfnode_tracker::{SourceFailure, VersionId};
+use hyper::Method;
+use hyper::header::HeaderMap;
+use hyper::http::request::Parts;
+use url::Url;
+
+pub use self::place::Place;
+pub(crate) use self::repositories::Repositories;
+use crate::auth::Auth;
+use crate::backend::{Asked, Backend};
+use crate::failure::final_;
+use crate::listing::{Asker, Entry, Page, version_of_tag};
+use crate::sign::{self, Signer};
+use crate::{ContentName, ReadRequest, Source};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Hub {
+    HuggingFace,
+    ModelScope,
+}
+
+/// What a hub says of a file.
+#[derive(Debug, Clone)]
+struct File {
+    /// The commit or other revision under which to read it.
+    revision: String,
+    /// A SHA-256, or git's SHA-1 for a small file of Hugging Face.
+    digest: Option<String>,
+}
+
+/// How to read a file that the hub has just authorized.
+#[derive(Debug, Clone)]
+pub struct Pinned {
+    /// The URL to read.
+    pub url: Url,
+    /// The content, if the hub names its SHA-256.
+    pub content: Option<ContentName>,
+    /// Otherwise the version, if the hub names any digest.
+    pub version: Option<VersionId>,
+}
+
+impl Hub {
+    fn of(url: &Url) -> Option<Self> {
+        let all = [Self::HuggingFace, Self::ModelScope];
+        all.into_iter().find(|hub| hub.name() == url.scheme())
+    }
+
+    const fn name(self) -> &'static str {
+        match self {
+            Self::HuggingFace => "hf",
+            Self::ModelScope => "modelscope",
+        }
+    }
+
+    const fn default_endpoint(self) -> &'static str {
+        match self {
+            Self::HuggingFace => "huggingface.co",
+            Self::ModelScope => "modelscope.cn",
+        }
+    }
+
+    const fn default_revision(self) -> &'static str {
+        match self {
+            Self::HuggingFace => "main",
+            Self::ModelScope => "master",
+        }
+    }
+}
+
+/// Whether `text` is a commit or a digest.
+pub fn is_hash(text: &str) -> bool {
+    let is_digit = |byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
+    matches!(text.len(), 40 | 64) && text.bytes().all(is_digit)
+}
+
+/// The entry for `file`, if that is below `folder`.
+fn entry(folder: &Place, file: &Place, length: Option<u64>, digest: Option<&str>) -> Option<Entry> {
+    let path = file
+        .path
+        .strip_prefix(&folder.path)
+        .filter(|path| !path.is_empty())?;
+    Some(Entry {
+        length,
+        // A gated repository lists asterisks.
+        tag: digest.filter(|digest| is_hash(digest)).map(str::to_owned),
+        ..Entry::new(path, file.url().ok()?)
+    })
+}
+
+impl Backend for Hub {
+    fn scheme(&self) -> &'static str {
+        self.name()
+    }
+
+    fn normalize(&self, url: &Url) -> Result<Url, String> {
+        Place::parse(*self, url)?.url()
+    }
+
+    fn resolve(&self, url: &Url) -> Result<Url, SourceFailure> {
+        let place = Place::of_request(*self, url)?;
+        match self {
+            Self::HuggingFace => hugging_face::file_url(&place),
+            Self::ModelScope => modelscope::file_url(&place),
+        }
+    }
+
+    fn sign<'a>(&'a self, signer: Signer<'a>, request: &'a mut Parts) -> Asked<'a, ()> {
+        Box::pin(async move {
+            if let (Self::ModelScope, Some(Auth::Bearer { token })) = (self, signer.auth) {
+                sign::set(request, "cookie", &format!("m_session_id={token}"))?;
+            }
+            sign::plainly(signer.auth, request)
+        })
+    }
+
+    fn is_answer(&self, method: &Method, headers: &HeaderMap) -> bool {
+        method == Method::HEAD && headers.contains_key(hugging_face::COMMIT)
+    }
+
+    fn list<'a>(&'a self, asker: &'a Asker<'a>, cursor: Option<&'a str>) -> Asked<'a, Page> {
+        Box::pin(async move {
+            let folder = Place::of_request(*self, asker.url())?;
+            let page = match self {
+                Self::HuggingFace => hugging_face::list(asker, &folder, cursor).await?,
+                Self::ModelScope => modelscope::list(asker, &folder, cursor).await?,
+            };
+            let repositories = &asker.source.repositories;
+            repositories.keep_listing(asker.request, &folder, &page);
+            Ok(page)
+        })
+    }
+}
+
+impl Source {
+    /// Has the hub authorize the caller for the file at the request's URL, and name its digest. Returns `None` for the
+    /// URL of any other source.
+    ///
+    /// A listing that is at most `max_age` old spares the request, once the caller has read a file of the repository.
+    ///
+    /// # Errors
+    /// If the hub fails, refuses the caller, or has no such file.
+    #[doc(hidden)]
+    pub async fn pin(
+        &self,
+        request: &ReadRequest,
+        max_age: Duration,
+    ) -> Result<Option<Pinned>, SourceFailure> {
+        let Some(place) = Place::of(&request.what.url) else {
+            return Ok(None);
+        };
+        let (place, asker) = (place.map_err(final_)?, Asker::new(self, request)?);
+        if place.path.is_empty() || place.path.ends_with('/') {
+            return Err(final_("the URL names a folder; download it with -r"));
+        }
+        let ask = |listed| {
+            let (asker, place) = (&asker, &place);
+            async move {
+                match place.hub {
+                    Hub::HuggingFace => hugging_face::describe(asker, place).await,
+                    Hub::ModelScope => modelscope::describe(asker, place, listed).await,
+                }
+            }
+        };
+        let file = self
+            .repositories
+            .file(request, &place, max_age, ask)
+            .await?;
+        let place = place.at(&file.revision, &place.path);
+        let Some(digest) = file.digest else {
+            return Ok(Some(Pinned {
+                url: place.url().map_err(final_)?,
+                content: None,
+                version: None,
+            }));
+        };
+        let content = format!("sha256:{digest}").parse().ok().map(|digest| {
+            let roots = request.what.cacert.as_deref().map(blake3::hash);
+            let roots = roots.map_or_else(String::new, |hash| format!("?{hash}"));
+            let authority = format!("{}/{}{roots}", place.endpoint, place.name());
+            ContentName { digest, authority }
+        });
+        Ok(Some(Pinned {
+            url: place.pinned(&digest).map_err(final_)?,
+            version: content.is_none().then(|| version_of_tag(&digest)),
+            content,
+        }))
+    }
+}

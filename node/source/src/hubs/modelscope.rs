@@ -1,0 +1,153 @@
+//! The requests of the ModelScope hub.
+
+use dfnode_tracker::SourceFailure;
+use hyper::{Method, StatusCode};
+use serde::Deserialize;
+use url::Url;
+
+use super::{File, Place, entry, is_hash};
+use crate::failure::final_;
+use crate::http::range_header;
+use crate::listing::{Asker, Page, bounded};
+use crate::url_parts::with_query;
+
+/// The hub silently cuts a model's listing at this length.
+const MAX_LISTED: usize = 3000;
+/// The length of a page of a data set's listing.
+const PAGE_ENTRIES: usize = 200;
+/// The limit on the pages that are searched for one file's digest.
+const MAX_SEARCHED_PAGES: usize = 16;
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Listing {
+    data: Data,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Data {
+    files: Option<Vec<Item>>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Item {
+    path: String,
+    r#type: String,
+    size: Option<u64>,
+    sha256: Option<String>,
+}
+
+fn api(place: &Place, end: &str, query: &[(&str, Option<&str>)]) -> Result<Url, SourceFailure> {
+    let query = [&[("Revision", Some(&*place.revision))], query].concat();
+    with_query(
+        &format!("{}/api/v1/{}/{end}", place.endpoint, place.name()),
+        &query,
+    )
+    .map_err(final_)
+}
+
+pub(super) fn file_url(place: &Place) -> Result<Url, SourceFailure> {
+    api(place, "repo", &[("FilePath", Some(&place.path))])
+}
+
+fn is_paged(place: &Place) -> bool {
+    place.kind == "datasets"
+}
+
+async fn items(
+    asker: &Asker<'_>,
+    folder: &Place,
+    is_deep: bool,
+    page: usize,
+) -> Result<Vec<Item>, SourceFailure> {
+    let numbers = [page, PAGE_ENTRIES].map(|number| is_paged(folder).then(|| number.to_string()));
+    let query = [
+        ("Recursive", Some(if is_deep { "True" } else { "False" })),
+        (
+            "Root",
+            Some(folder.path.trim_end_matches('/')).filter(|root| !root.is_empty()),
+        ),
+        ("PageNumber", numbers[0].as_deref()),
+        ("PageSize", numbers[1].as_deref()),
+    ];
+    let end = if is_paged(folder) {
+        "repo/tree"
+    } else {
+        "repo/files"
+    };
+    let listing: Listing = asker.json(api(folder, end, &query)?).await?;
+    Ok(listing.data.files.unwrap_or_default())
+}
+
+/// Finds the digest of a file unless it is `listed`, and reads its first byte, because a listing proves no right.
+pub(super) async fn describe(
+    asker: &Asker<'_>,
+    place: &Place,
+    listed: Option<File>,
+) -> Result<File, SourceFailure> {
+    let mut digest = listed.and_then(|file| file.digest);
+    let folder = place.at(
+        &place.revision,
+        &place.path[..place.path.rfind('/').unwrap_or(0)],
+    );
+    let mut pages = 1..=if is_paged(place) {
+        MAX_SEARCHED_PAGES
+    } else {
+        1
+    };
+    while digest.is_none()
+        && let Some(page) = pages.next()
+    {
+        let items = items(asker, &folder, false, page).await?;
+        let is_last = items.len() < PAGE_ENTRIES;
+        digest = items
+            .into_iter()
+            .find(|item| item.path == place.path)
+            .and_then(|item| item.sha256);
+        if is_last {
+            break;
+        }
+    }
+    let answer = asker
+        .ask(Method::GET, file_url(place)?, &range_header(&(0..1)))
+        .await?;
+    // An empty file has no first byte.
+    if answer.response.status() != StatusCode::RANGE_NOT_SATISFIABLE {
+        dfnode_http::drain(asker.accept(&Method::GET, answer)?.response).await;
+    }
+    Ok(File {
+        revision: place.revision.clone(),
+        digest: digest.filter(|digest| is_hash(digest)),
+    })
+}
+
+/// A cursor is the number of a page.
+pub(super) async fn list(
+    asker: &Asker<'_>,
+    folder: &Place,
+    cursor: Option<&str>,
+) -> Result<Page, SourceFailure> {
+    let page = cursor.and_then(|page| page.parse().ok()).unwrap_or(1_usize);
+    let mut all = items(asker, folder, true, page).await?;
+    let is_cut = all.len() >= MAX_LISTED;
+    if is_cut {
+        all = items(asker, folder, false, page).await?;
+    }
+    if all.len() >= MAX_LISTED {
+        return Err(final_(format!(
+            "the hub lists only {MAX_LISTED} entries of a folder; name the files instead, with -i FILE"
+        )));
+    }
+    let entries = all.iter().filter_map(|item| {
+        let at = |path: &str| folder.at(&folder.revision, path);
+        match &*item.r#type {
+            "tree" => entry(folder, &at(&format!("{}/", item.path)), None, None).filter(|_| is_cut),
+            _ => entry(folder, &at(&item.path), item.size, item.sha256.as_deref()),
+        }
+    });
+    let has_more = is_paged(folder) && all.len() >= PAGE_ENTRIES;
+    let next = has_more.then(|| page.saturating_add(1).to_string());
+    Ok(Page::new(bounded(entries)?, next))
+}

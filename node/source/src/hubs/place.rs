@@ -1,0 +1,148 @@
+//! The URL of a file or folder at a hub: `SCHEME://[KIND/]OWNER/REPOSITORY[@REVISION]/PATH?endpoint=URL&revision=NAME`.
+
+use dfnode_tracker::SourceFailure;
+use url::Url;
+
+use super::Hub;
+use crate::failure::final_;
+use crate::url_parts::{self, decode, encode_path, is_name, with_query};
+
+const KINDS: [&str; 3] = ["models", "datasets", "spaces"];
+/// The limit on the name of a revision, which the node keeps for each listed file.
+const MAX_REVISION_BYTES: usize = 255;
+
+/// A path in a revision of a repository.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Place {
+    pub(super) hub: Hub,
+    /// The hub's URL, without a final `/`.
+    pub(super) endpoint: String,
+    /// `models`, `datasets` or `spaces`.
+    pub kind: &'static str,
+    /// `OWNER/REPOSITORY`.
+    pub repository: String,
+    /// A branch, tag or commit.
+    pub revision: String,
+    /// That of a folder is empty or ends in `/`.
+    pub path: String,
+}
+
+impl Place {
+    /// Parses a caller's URL. Returns `None` if it is not a hub's.
+    pub fn of(url: &Url) -> Option<Result<Self, String>> {
+        Some(Self::parse(Hub::of(url)?, url))
+    }
+
+    pub(super) fn parse(hub: Hub, url: &Url) -> Result<Self, String> {
+        let parts = url_parts::parse(url, ["endpoint", "revision"])?;
+        let [endpoint, revision] = parts.parameters;
+        // A revision may hold an encoded `/`, so the path is split before it is decoded.
+        let whole = format!("{}{}", parts.host, url.path());
+        let kind = KINDS.into_iter().find(|kind| *kind == parts.host);
+        let mut segments = whole.split('/').skip(kind.iter().len()).map(decode);
+        let (owner, name) = (
+            segments.next().unwrap_or_default(),
+            segments.next().unwrap_or_default(),
+        );
+        let (name, in_name) = name
+            .split_once('@')
+            .map_or((&*name, None), |(name, at)| (name, Some(at)));
+        if !is_name(&owner) || !is_name(name) || url.port().is_some() {
+            return Err(format!(
+                "write {}://OWNER/REPOSITORY/PATH, and name another hub with --endpoint URL",
+                url.scheme()
+            ));
+        }
+        let revision = revision
+            .as_deref()
+            .or(in_name)
+            .unwrap_or_else(|| hub.default_revision());
+        if revision.len() > MAX_REVISION_BYTES
+            || revision
+                .split('/')
+                .any(|part| matches!(part, "" | "." | ".."))
+        {
+            return Err("a revision is the name of a branch, a tag or a commit".to_owned());
+        }
+        Ok(Self {
+            hub,
+            endpoint: url_parts::endpoint(
+                endpoint
+                    .as_deref()
+                    .unwrap_or_else(|| hub.default_endpoint()),
+            )?,
+            kind: kind.unwrap_or(KINDS[0]),
+            repository: format!("{owner}/{name}"),
+            revision: revision.to_owned(),
+            path: segments.collect::<Vec<_>>().join("/"),
+        })
+    }
+
+    /// Parses a normalized or a [pinned](Self::pinned) URL.
+    pub(super) fn of_request(hub: Hub, url: &Url) -> Result<Self, SourceFailure> {
+        let Some(revision) = url.fragment().map(decode) else {
+            return Self::parse(hub, url).map_err(final_);
+        };
+        let mut plain = url.clone();
+        plain.set_fragment(None);
+        let endpoint = url.query_pairs().filter(|(name, _)| name == "endpoint");
+        plain.query_pairs_mut().clear().extend_pairs(endpoint);
+        let place = Self::parse(hub, &plain).map_err(final_)?;
+        Ok(Self { revision, ..place })
+    }
+
+    /// The normalized URL.
+    ///
+    /// # Errors
+    /// Only if a field was set to something that no URL has.
+    pub fn url(&self) -> Result<Url, String> {
+        self.url_with("revision", &self.revision)
+    }
+
+    /// The URL of the file with this digest. The revision is in the fragment, so that it does not name the task.
+    ///
+    /// No caller can send such a URL, and so plant one file under the digest of another: [`Self::parse`] refuses it.
+    pub(super) fn pinned(&self, digest: &str) -> Result<Url, String> {
+        let mut url = self.url_with("digest", digest)?;
+        url.set_fragment(Some(&url_parts::encode(&self.revision)));
+        Ok(url)
+    }
+
+    fn url_with(&self, name: &str, value: &str) -> Result<Url, String> {
+        let (scheme, path) = (self.hub.name(), encode_path(&self.path));
+        // An owner may be called `datasets`.
+        let is_plain = !KINDS
+            .iter()
+            .any(|kind| self.repository.starts_with(&format!("{kind}/")));
+        let name_with_kind = if is_plain {
+            self.short_name()
+        } else {
+            self.name()
+        };
+        let query = [("endpoint", Some(&*self.endpoint)), (name, Some(value))];
+        with_query(&format!("{scheme}://{name_with_kind}/{path}"), &query)
+    }
+
+    /// `KIND/OWNER/REPOSITORY`.
+    pub(super) fn name(&self) -> String {
+        format!("{}/{}", self.kind, self.repository)
+    }
+
+    /// The name, in which a model needs no kind.
+    pub(super) fn short_name(&self) -> String {
+        if self.kind == KINDS[0] {
+            self.repository.clone()
+        } else {
+            self.name()
+        }
+    }
+
+    /// Another path and revision of this repository.
+    pub(super) fn at(&self, revision: &str, path: &str) -> Self {
+        Self {
+            revision: revision.to_owned(),
+            path: path.to_owned(),
+            ..self.clone()
+        }
+    }
+}

@@ -1,0 +1,124 @@
+//! Remembers for a short time what hubs have listed for each credential, and whether it may read their files.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use dfnode_tracker::SourceFailure;
+use tokio::time::Instant;
+
+use super::{File, Place, is_hash};
+use crate::{Page, ReadRequest};
+
+/// How long a read of one file authorizes for the others. Any other authorization lasts as long.
+const AUTHORIZATION_TTL: Duration = Duration::from_mins(1);
+/// The limit on listed files of all repositories together. Further ones cost a request each.
+const MAX_FILES: usize = 100_000;
+/// The limit on pairs of repository and credential.
+const MAX_REPOSITORIES: usize = 256;
+/// A listing that nobody has used for this long is dropped when another comes.
+const IDLE_TTL: Duration = Duration::from_mins(10);
+
+/// Keys are hashes, because a credential is secret and a path may be long.
+#[derive(Debug, Default)]
+pub(crate) struct Repositories(Mutex<BTreeMap<[u8; 32], Repository>>);
+
+#[derive(Debug)]
+struct Repository {
+    /// By revision and path, with the time of the listing.
+    files: BTreeMap<[u8; 32], (File, Instant)>,
+    /// When a file was last read. It is locked during that request, so that other files wait for the outcome.
+    read_at: Arc<tokio::sync::Mutex<Option<Instant>>>,
+    used_at: Instant,
+}
+
+fn key_of(request: &ReadRequest, place: &Place) -> [u8; 32] {
+    let fields = (place.hub, &place.endpoint, place.name(), request.secrets());
+    let mut hasher = blake3::Hasher::new();
+    hasher.update(format!("{fields:?}").as_bytes());
+    hasher.update(request.what.cacert.as_deref().unwrap_or_default());
+    hasher.finalize().into()
+}
+
+fn file_key(place: &Place) -> [u8; 32] {
+    blake3::hash(format!("{:?}", (&place.revision, &place.path)).as_bytes()).into()
+}
+
+/// Whether a gated repository may give this file to anybody, as a part of its card or its terms.
+fn may_be_on_display(path: &str) -> bool {
+    const WORDS: [&str; 6] = ["readme", "licen", "notice", "policy", "terms", "copying"];
+    const ENDINGS: [&str; 12] = [
+        "md", "pdf", "png", "jpg", "jpeg", "gif", "svg", "webp", "avif", "mp4", "webm", "mov",
+    ];
+    let path = path.to_ascii_lowercase();
+    let has_ending = |(_, ending)| ENDINGS.contains(&ending);
+    path.split('/').any(|part| part.starts_with('.'))
+        || WORDS.iter().any(|word| path.contains(word))
+        || path.rsplit_once('.').is_some_and(has_ending)
+}
+
+impl Repositories {
+    pub(super) fn keep_listing(&self, request: &ReadRequest, folder: &Place, page: &Page) {
+        let (mut all, key, now) = (self.lock(), key_of(request, folder), Instant::now());
+        all.retain(|_, repository| now - repository.used_at < IDLE_TTL);
+        if all.len() >= MAX_REPOSITORIES && !all.contains_key(&key) {
+            return;
+        }
+        let kept: usize = all.values().map(|repository| repository.files.len()).sum();
+        let repository = all.entry(key).or_insert_with(|| Repository {
+            files: BTreeMap::new(),
+            read_at: Arc::default(),
+            used_at: now,
+        });
+        let files = page.entries.iter().filter_map(|entry| {
+            let place = Place::parse(folder.hub, &entry.url).ok()?;
+            let (key, digest) = (file_key(&place), Some(entry.tag.clone()?));
+            let revision = place.revision;
+            Some((key, (File { revision, digest }, now)))
+        });
+        repository
+            .files
+            .extend(files.take(MAX_FILES.saturating_sub(kept)));
+        repository.used_at = now;
+    }
+
+    /// Returns the listed file if the caller may read the repository. Otherwise `ask` must read from the hub; it gets
+    /// what is listed.
+    pub(super) async fn file<F: Future<Output = Result<File, SourceFailure>>>(
+        &self,
+        request: &ReadRequest,
+        place: &Place,
+        max_age: Duration,
+        ask: impl FnOnce(Option<File>) -> F,
+    ) -> Result<File, SourceFailure> {
+        let listed = self
+            .lock()
+            .get_mut(&key_of(request, place))
+            .and_then(|repository| {
+                let (file, at) = repository.files.get(&file_key(place))?;
+                let is_fresh =
+                    is_hash(&place.revision) || at.elapsed() < max_age.min(AUTHORIZATION_TTL);
+                repository.used_at = Instant::now();
+                is_fresh.then(|| (file.clone(), Arc::clone(&repository.read_at)))
+            });
+        let Some((file, read_at)) = listed else {
+            return ask(None).await;
+        };
+        let mut read_at = read_at.lock().await;
+        if read_at.is_some_and(|at| at.elapsed() < AUTHORIZATION_TTL) {
+            return Ok(file);
+        }
+        if may_be_on_display(&place.path) {
+            drop(read_at);
+            return ask(Some(file)).await;
+        }
+        let asked = Instant::now();
+        let file = ask(Some(file)).await?;
+        *read_at = Some(asked);
+        Ok(file)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<[u8; 32], Repository>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

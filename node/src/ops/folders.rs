@@ -1,0 +1,34 @@
+//! The operation that lists a folder of a source.
+
+use std::sync::Arc;
+
+use dfnode_api::get::{Fetch, GetError};
+use dfnode_api::principal::Principal;
+use dfnode_source::Page;
+use serde::{Deserialize, Serialize};
+
+use super::dispatch::Operations;
+use super::operation::OpError;
+
+/// Lists a page of the folder at a request's URL, with that request's credentials.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct ListFolder {
+    /// The folder.
+    pub request: Fetch,
+    /// The cursor from an earlier page.
+    pub cursor: Option<String>,
+}
+
+pub(super) async fn list(
+    node: Arc<Operations>,
+    who: Principal,
+    ListFolder { request, cursor }: ListFolder,
+) -> Result<Result<Page, GetError>, OpError> {
+    let uid = if let Principal::Owner(caller) | Principal::User(caller) = who {
+        caller.uid
+    } else {
+        rustix::process::getuid().as_raw()
+    };
+    let settings = node.settings.borrow().of_sources();
+    Ok(Box::pin(node.sources.list(settings, uid, request, cursor.as_deref())).await)
+}
