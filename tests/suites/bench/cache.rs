@@ -82,7 +82,8 @@ pub(crate) fn measure(plan: &Plan) -> Report {
         let step = (files / ELSEWHERE).max(1);
         let some = (0..ELSEWHERE).map(move |n| files - 1 - n * step);
         runtime.block_on(fetch(&origin, cluster.nodes()[1].data(), some));
-        values.push(float(origin.copies("file").gets));
+        // A validation reads one byte.
+        values.push(float(origin.copies("file").body_bytes / plan.file.0));
         report.row(
             &format!("{files} files"),
             values.into_iter().map(Some).collect(),
