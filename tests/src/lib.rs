@@ -41,6 +41,7 @@ pub mod releases;
 pub mod servers;
 pub mod shared_host;
 pub mod sizes;
+pub mod stores;
 pub mod terminal;
 pub mod wait;
 

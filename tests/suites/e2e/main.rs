@@ -18,6 +18,7 @@ mod faults;
 mod get;
 mod host;
 mod install;
+mod stores;
 mod support;
 
 #[test]

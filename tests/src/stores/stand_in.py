@@ -1,0 +1,263 @@
+"""Stands in for the servers that cannot run in a test: OSS, COS, OBS, GCS, the two hubs, and the services of roles.
+
+    stand_in.py KIND [SECONDS_TO_THE_FIRST_BYTE BYTES_PER_SECOND]
+
+It listens on ports 9000 and 9001, takes objects by `PUT /upload/KEY`, and prints one line for each request. The bucket
+is `bucket`, and every repository has the same files. A repository whose name begins with `gated` lists for anybody and
+gives files but `README.md` only for the token; one that begins with `liar` lists true digests and sends zeros.
+"""
+
+import base64
+import hashlib
+import hmac
+import json
+import sys
+import threading
+import time
+from dataclasses import dataclass
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from urllib.parse import parse_qsl, quote, unquote, urlsplit
+
+KIND = sys.argv[1]
+DELAY, RATE = map(float, sys.argv[2:] or (0, 0))
+KEY_ID, SECRET = "dfnodetest", "dfnodesecret1234"
+PAGE = 1000
+# A hub keeps files from this length on in LFS.
+LARGE = 1_000_000
+# A role's token works for this many requests, each of which gets at most a MiB. The next waits until it has expired.
+TOKEN_USES = 24
+TOKEN_SECONDS = 2
+
+
+@dataclass(frozen=True)
+class Blob:
+    body: bytes
+    md5: str
+    sha256: str
+    git: str
+
+    @staticmethod
+    def of(body: bytes) -> "Blob":
+        git = hashlib.sha1(b"blob %d\0" % len(body) + body)
+        return Blob(body, hashlib.md5(body).hexdigest(), hashlib.sha256(body).hexdigest(), git.hexdigest())
+
+    def digest(self) -> str:
+        return self.sha256 if len(self.body) >= LARGE else self.git
+
+
+objects: dict[str, Blob] = {}
+commits: dict[str, dict[str, Blob]] = {}
+uses: list[int] = []
+uploads = [0]
+lock = threading.Lock()
+
+
+def head_commit() -> str:
+    with lock:
+        commit = f"{uploads[0]:040x}"
+        if commit not in commits:
+            commits[commit] = dict(objects)
+        return commit
+
+
+def mac(key: bytes, text: str, algorithm: str) -> bytes:
+    return hmac.new(key, text.encode(), algorithm).digest()
+
+
+class Handler(BaseHTTPRequestHandler):
+    protocol_version = "HTTP/1.1"
+    disable_nagle_algorithm = True
+
+    def log_message(self, format: str, *args: object) -> None:
+        pass
+
+    def reply(self, status: int, body: bytes | memoryview = b"", headers: dict[str, str] | None = None) -> None:
+        is_head = self.command == "HEAD"
+        sys.stdout.write(f"{self.command} {self.path} {status} {0 if is_head else len(body)}\n")
+        sys.stdout.flush()
+        self.send_response(status)
+        for name, value in {"Content-Length": str(len(body)), **(headers or {})}.items():
+            self.send_header(name, value)
+        time.sleep(DELAY)
+        self.end_headers()
+        began, step = time.monotonic(), 1 << 19
+        for at in range(0, 0 if is_head else len(body), step):
+            if RATE:
+                time.sleep(max(0.0, began + min(at + step, len(body)) / RATE - time.monotonic()))
+            self.wfile.write(body[at : at + step])
+
+    def reply_json(self, value: object, headers: dict[str, str] | None = None) -> None:
+        self.reply(200, json.dumps(value).encode(), headers)
+
+    def reply_file(self, body: bytes, tag: str, headers: dict[str, str] | None = None, most: int = 1 << 62) -> None:
+        headers = {"ETag": f'"{tag}"', **(headers or {})}
+        if self.headers.get("If-Match", headers["ETag"]) != headers["ETag"]:
+            return self.reply(412)
+        if "Range" not in self.headers:
+            return self.reply(200, memoryview(body), headers)
+        start, _, end = self.headers["Range"].removeprefix("bytes=").partition("-")
+        first = int(start)
+        last = min(int(end or len(body)), len(body) - 1, first + most - 1)
+        if first > last:
+            return self.reply(416, b"", {"Content-Range": f"bytes */{len(body)}"})
+        headers["Content-Range"] = f"bytes {first}-{last}/{len(body)}"
+        self.reply(206, memoryview(body)[first : last + 1], headers)
+
+    def answer(self) -> None:
+        url = urlsplit(self.path)
+        self.place, self.query = unquote(url.path), dict(parse_qsl(url.query, keep_blank_values=True))
+        body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
+        if self.place.startswith("/upload/"):
+            with lock:
+                objects[self.place.removeprefix("/upload/")] = Blob.of(body)
+                uploads[0] += 1
+            return self.reply(200)
+        if self.place.startswith(("/latest/", "/token")):
+            return self.role(body)
+        try:
+            {"hf": self.hugging_face, "modelscope": self.modelscope, "gs": self.gcs}.get(KIND, self.store)()
+        except KeyError:
+            self.reply(404)
+
+    do_GET = do_HEAD = do_PUT = do_POST = answer
+
+    def role(self, body: bytes) -> None:
+        """EC2's metadata service, and Google's exchange of a service account's assertion."""
+        if self.place == "/token":
+            is_assertion = dict(parse_qsl(body.decode())).get("assertion", "").count(".") == 2
+            return self.reply_json({"access_token": SECRET if is_assertion else "", "expires_in": 3600})
+        if not self.place.endswith("/role"):
+            return self.reply(200, b"role")
+        uses.append(0)
+        expiry = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(time.time() + TOKEN_SECONDS))
+        key = {"AccessKeyId": KEY_ID, "SecretAccessKey": SECRET, "Token": str(len(uses) - 1)}
+        self.reply_json({"Code": "Success", "Expiration": expiry, **key})
+
+    def signature(self) -> str:
+        """What the `Authorization` header must end with, by each vendor's manual."""
+        own = sorted((name.lower(), value) for name, value in self.headers.items())
+        lines = "".join(f"{name}:{value}\n" for name, value in own if name.startswith(f"x-{KIND}-"))
+        query = sorted((quote(name, safe=""), quote(value, safe="")) for name, value in self.query.items())
+        sent = self.headers.get("Authorization", "")
+        if KIND == "obs":
+            text = f"{self.command}\n\n\n{self.headers['Date']}\n{lines}{quote(self.place)}"
+            return f"OBS {KEY_ID}:" + base64.b64encode(mac(SECRET.encode(), text, "sha1")).decode()
+        if KIND == "cos":
+            fields = dict(pair.partition("=")[::2] for pair in sent.split("&"))
+            names, span = fields.get("q-header-list", "").split(";"), fields.get("q-key-time", "")
+            signed = "&".join(f"{name}={quote(value, safe='')}" for name, value in own if name in names)
+            parameters = "&".join(f"{name.lower()}={value}" for name, value in query)
+            text = f"{self.command.lower()}\n{self.place}\n{parameters}\n{signed}\n"
+            text = f"sha1\n{span}\n{hashlib.sha1(text.encode()).hexdigest()}\n"
+            return "q-signature=" + mac(mac(SECRET.encode(), span, "sha1").hex().encode(), text, "sha1").hex()
+        moment = self.headers.get("x-oss-date", "")
+        scope = f"{moment[:8]}/cn-hangzhou/oss/aliyun_v4_request"
+        parameters = "&".join(f"{name}={value}" if value else name for name, value in query)
+        text = f"{self.command}\n{quote(self.place)}\n{parameters}\n{lines}\n\nUNSIGNED-PAYLOAD"
+        text = f"OSS4-HMAC-SHA256\n{moment}\n{scope}\n{hashlib.sha256(text.encode()).hexdigest()}"
+        key = f"aliyun_v4{SECRET}".encode()
+        for step in [*scope.split("/"), text]:
+            key = mac(key, step, "sha256")
+        return f"Signature={key.hex()}"
+
+    def store(self) -> None:
+        """OSS, COS and OBS check signatures. S3 checks only a role's token, if there is one."""
+        most = 1 << 62
+        if KIND != "s3" and not self.headers.get("Authorization", "").endswith(self.signature()):
+            return self.reply(403, b"<Error><Code>SignatureDoesNotMatch</Code></Error>")
+        if KIND == "s3" and self.place.startswith("/bucket/role"):
+            if "x-amz-security-token" not in self.headers:
+                return self.reply(403, b"<Error><Code>AccessDenied</Code></Error>")
+            token, most = int(self.headers["x-amz-security-token"]), 1 << 20
+            uses[token] += 1
+            if uses[token] > TOKEN_USES:
+                time.sleep(TOKEN_SECONDS)
+                return self.reply(400, b"<Error><Code>ExpiredToken</Code></Error>")
+        if self.place != "/bucket/":
+            blob = objects[self.place.removeprefix("/bucket/")]
+            return self.reply_file(blob.body, blob.md5, most=most)
+        keys = self.keys(self.query.get("prefix", ""), self.query.get("marker", ""))
+        items = "".join(
+            f"<Contents><Key>{quote(key)}</Key><ETag>&quot;{objects[key].md5}&quot;</ETag>"
+            f"<Size>{len(objects[key].body)}</Size></Contents>"
+            for key in keys[:PAGE]
+        )
+        more = f"<EncodingType>url</EncodingType><IsTruncated>{str(len(keys) > PAGE).lower()}</IsTruncated>"
+        self.reply(200, f"<ListBucketResult>{more}{items}</ListBucketResult>".encode())
+
+    def keys(self, prefix: str, after: str) -> list[str]:
+        return sorted(key for key in objects if key.startswith(prefix) and key > after)
+
+    def has_token(self) -> bool:
+        return self.headers.get("Authorization") == f"Bearer {SECRET}"
+
+    def gcs(self) -> None:
+        if not self.has_token():
+            return self.reply(401)
+        if self.place != "/storage/v1/b/bucket/o":
+            blob = objects[self.place.removeprefix("/bucket/")]
+            return self.reply_file(blob.body, blob.md5)
+        keys = self.keys(self.query.get("prefix", ""), self.query.get("pageToken", ""))
+        hashes = {key: base64.b64encode(bytes.fromhex(objects[key].md5)).decode() for key in keys[:PAGE]}
+        items = [{"name": key, "size": str(len(objects[key].body)), "md5Hash": md5} for key, md5 in hashes.items()]
+        self.reply_json({"items": items, "nextPageToken": keys[PAGE - 1] if len(keys) > PAGE else None})
+
+    def hugging_face(self) -> None:
+        if self.place.startswith("/cdn/"):
+            _, _, name, commit, path = self.place.split("/", 4)
+            blob = commits[commit][path]
+            # The token must not follow a redirect to another port.
+            if "Authorization" in self.headers:
+                return self.reply(400)
+            return self.reply_file(bytes(len(blob.body)) if name.startswith("liar") else blob.body, blob.md5)
+        _, _, name, verb, revision, path = (self.place.removeprefix("/api/models").split("/", 5) + [""])[:6]
+        commit = head_commit() if revision == "main" else revision
+        files = commits[commit]
+        if verb == "revision":
+            return self.reply_json({"id": name, "sha": commit, "siblings": [{"rfilename": path} for path in files]})
+        if verb == "tree":
+            start = int(self.query.get("cursor", 0))
+            below = sorted(key for key in files if key.startswith(f"{path}/" if path else ""))
+            items = []
+            for key in below[start : start + PAGE]:
+                blob, size = files[key], len(files[key].body)
+                large = {"lfs": {"oid": blob.sha256, "size": size, "pointerSize": 130}} if size >= LARGE else {}
+                items.append({"type": "file", "path": key, "size": size, "oid": blob.git, **large})
+            link = f'<http://{self.headers["Host"]}{quote(self.place)}?recursive=true&cursor={start + PAGE}>; rel="next"'
+            return self.reply_json(items, {"Link": link} if len(below) > start + PAGE else {})
+        if name.startswith("gated") and path != "README.md" and not self.has_token():
+            return self.reply(401, b"", {"X-Error-Code": "GatedRepo"})
+        blob, headers = files[path], {"X-Repo-Commit": commit}
+        if len(blob.body) < LARGE:
+            return self.reply_file(blob.body, blob.git, headers)
+        headers["X-Linked-Etag"], headers["X-Linked-Size"] = f'"{blob.digest()}"', str(len(blob.body))
+        headers["Location"] = f"http://{self.headers['Host'].split(':')[0]}:9001/cdn/{name}/{commit}/{quote(path)}"
+        self.reply(302, b"", headers)
+
+    def modelscope(self) -> None:
+        if self.place.endswith("/repo"):
+            if not self.has_token():
+                return self.reply(401)
+            blob = objects[self.query["FilePath"]]
+            return self.reply_file(blob.body, blob.md5)
+        root = self.query["Root"] + "/" if "Root" in self.query else ""
+        items: dict[str, object] = {}
+        for key in self.keys(root, ""):
+            folder, slash, _ = key.removeprefix(root).partition("/")
+            if slash and self.query["Recursive"] != "True":
+                items[folder] = {"Path": root + folder, "Type": "tree", "Size": 0, "Sha256": ""}
+            else:
+                items[key] = {"Path": key, "Type": "blob", "Size": len(objects[key].body), "Sha256": objects[key].sha256}
+        self.reply_json({"Code": 200, "Data": {"Files": list(items.values())[:3000]}})
+
+
+class Server(ThreadingHTTPServer):
+    request_queue_size = 256
+
+    def handle_error(self, request: object, client_address: object) -> None:
+        if not isinstance(sys.exc_info()[1], ConnectionError):
+            raise
+
+
+threading.Thread(target=Server(("", 9001), Handler).serve_forever, daemon=True).start()
+Server(("", 9000), Handler).serve_forever()
