@@ -25,6 +25,7 @@ mod pair;
 mod proxy;
 mod pull;
 mod small;
+mod store;
 mod torrent;
 
 use std::path::PathBuf;
@@ -70,6 +71,8 @@ enum Benchmark {
     Cache(cache::Plan),
     /// Measures the memory and time of one node with many downloads at once.
     Many(many::Plan),
+    /// An object and a folder from MinIO, compared with s5cmd. Needs .ci/store-tools.
+    Store(store::Plan),
 }
 
 fn main() {
@@ -100,6 +103,7 @@ fn main() {
             [&engines::PROGRAMS[..], &registries::PROGRAMS].concat()
         }
         Benchmark::FlashCrowd(plan) => plan.programs(),
+        Benchmark::Store(_) => vec!["python3"],
         Benchmark::Files(_)
         | Benchmark::Small(_)
         | Benchmark::Pair(_)
@@ -124,6 +128,7 @@ fn main() {
         Benchmark::Bystanders(plan) => bystanders::measure(&plan),
         Benchmark::Cache(plan) => cache::measure(&plan),
         Benchmark::Many(plan) => many::measure(&plan),
+        Benchmark::Store(plan) => store::measure(&plan),
     };
     if arguments.json {
         println!("{}", report.to_json());
