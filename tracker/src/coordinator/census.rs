@@ -77,6 +77,13 @@ impl Table {
         }
     }
 
+    /// Marks all blocks as unread when the last registrant has removed them, so that the next need not stall first.
+    pub(super) fn lose_all(&mut self, cx: &mut Context<'_>, limits: SourceLimits) {
+        self.leases.fresh = BlockSet::new();
+        self.leases.return_lost(&BlockSet::new());
+        self.search_holders(cx, limits);
+    }
+
     /// Drops the registrants that were silent, and marks blocks that no node holds as unread.
     fn end_census(&mut self, cx: &mut Context<'_>, limits: SourceLimits) {
         self.census_until = None;

@@ -187,8 +187,13 @@ impl Coordinators {
 
     pub(crate) fn handle_leave(&mut self, cx: &mut Context<'_>, from: PeerId, task: &TaskId) {
         let limits = self.limits;
-        self.tables
-            .change(task, |table| table.drop_registrant(cx, limits, &from));
+        self.tables.change(task, |table| {
+            let was_known = table.registrants.contains(&from);
+            table.drop_registrant(cx, limits, &from);
+            if was_known && table.registrants.len() == 0 {
+                table.lose_all(cx, limits);
+            }
+        });
     }
 
     /// Handles another rank's request for this node's table. A node that cannot coordinate the task does not respond:

@@ -8,7 +8,7 @@ use super::cluster::{Cluster, task};
 use super::coordinators::read_whole;
 use super::sessions::pair;
 use crate::local::Footprint;
-use crate::message::{Message, Outcome, Registered};
+use crate::message::{Extent, Message, Outcome, Registered};
 use crate::output::Output;
 use crate::tracker::Tracker;
 
@@ -49,6 +49,20 @@ fn forgetting_a_task_withdraws_its_events() {
     assert!(cluster.done.iter().any(|(.., output)| withdrawn(output)));
     cluster.pass(LONG);
     nothing_is_left(&cluster);
+}
+
+#[test]
+fn a_removed_file_is_read_again_without_a_stall() {
+    let mut cluster = Cluster::new(1);
+    cluster.want(0);
+    read_whole(&mut cluster, 0);
+    cluster.pass(Duration::from_secs(5));
+    cluster.nodes[0].forget(cluster.now, &task());
+    cluster.settle();
+    cluster.want(0);
+    cluster.confirm(0);
+    let (_, _, lease) = cluster.reads().pop().expect("a read");
+    assert!(matches!(lease.extent, Extent::Blocks { .. }), "{lease:?}");
 }
 
 #[test]
