@@ -61,6 +61,12 @@ pub(crate) async fn command(args: GetArgs) -> Result<Exit, Failure> {
     let sums = args.digest_from.as_deref();
     let sums = sums.map(|text| SumsPlace::of(text, url)).transpose()?;
     let (shared, path) = (Shared::new(&args, &options)?, output_path(&args));
+    if !dfnode_source::is_web(url) && !is_stdout(&path) && path.is_dir() {
+        let path = path.display();
+        return Err(Failure::usage(format!(
+            "{path} is a folder; to download a folder add -r, and for a file name it with -o"
+        )));
+    }
     let (quiet, json) = (options.quiet == Some(true), options.json == Some(true));
     let progress = Progress::new(quiet || json, url, &path);
     let mut session = Session::new(&shared, request, &path, progress);

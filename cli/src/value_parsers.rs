@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
+use std::path::Path;
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -296,6 +297,11 @@ impl FromStr for RemoveTarget {
     }
 }
 
+/// Reads a pattern for the paths below a folder.
+pub(crate) fn pattern(text: &str) -> Result<glob::Pattern, glob::PatternError> {
+    text.trim_start_matches("./").parse()
+}
+
 /// Reads a URL that can be downloaded.
 pub(crate) fn source_url(text: &str) -> Result<Url, ValueError> {
     let url = match text.parse::<Url>() {
@@ -303,6 +309,15 @@ pub(crate) fn source_url(text: &str) -> Result<Url, ValueError> {
             if check_scheme(&url).is_ok() || text.contains("://") && helper_of(&url).is_some() =>
         {
             url
+        }
+        Err(url::ParseError::RelativeUrlWithoutBase)
+            if !text.starts_with("//") && Path::new(text).exists() =>
+        {
+            let url = std::path::absolute(text).unwrap_or_else(|_| text.into());
+            return wrong(format!(
+                "that is a path: write file://{}, or `-i {text}` for a list of URLs",
+                url.display()
+            ));
         }
         // `localhost:8000/file` parses: as the scheme `localhost`.
         Ok(_) | Err(url::ParseError::RelativeUrlWithoutBase) if !text.contains("://") => {
@@ -316,7 +331,7 @@ pub(crate) fn source_url(text: &str) -> Result<Url, ValueError> {
             let unknown = unknown
                 .map(|unknown| unknown.to_string())
                 .unwrap_or_default();
-            return wrong(format!("{unknown}; PATH has no program {program}"));
+            return wrong(format!("{unknown}; PATH has no executable {program}"));
         }
         Err(error) => return wrong(format!("invalid URL: {error}")),
     };

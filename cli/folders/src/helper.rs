@@ -118,6 +118,10 @@ impl Helper {
                     last.map_or_else(|| format!("exit code {code}"), str::to_owned),
                 )
             }
+            Err(error) if error.kind() == io::ErrorKind::NotFound => (
+                1,
+                "its first line names no interpreter that exists, or ends in CRLF".to_owned(),
+            ),
             Err(error) => (1, error.to_string()),
         };
         let mut message = format!("{} {}: {message}", self.0.display(), words[0]).into_bytes();

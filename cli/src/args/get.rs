@@ -101,11 +101,11 @@ pub(crate) struct FolderArgs {
     pub(crate) input: Option<PathBuf>,
 
     /// Only the files and folders whose path matches, such as `*.json`; can be repeated
-    #[arg(long, value_name = "GLOB")]
+    #[arg(long, value_name = "GLOB", value_parser = crate::value_parsers::pattern)]
     pub(crate) include: Vec<Pattern>,
 
     /// No files and folders whose path matches; can be repeated
-    #[arg(long, value_name = "GLOB")]
+    #[arg(long, value_name = "GLOB", value_parser = crate::value_parsers::pattern)]
     pub(crate) exclude: Vec<Pattern>,
 
     /// Print the files instead of downloading them

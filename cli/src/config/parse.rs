@@ -119,14 +119,21 @@ fn describe(key: &str, error: &Error) -> String {
     let message = error.message();
     if !message.starts_with("unknown field") {
         let message = message.replace("a sequence", "a list in [brackets]");
+        let message = message.replace("struct NodeKey", "a table [source.NAME]");
         return format!("{key}: {}", without_secret(&message));
     }
     // The message quotes the unknown key, and then the known ones.
+    let (table, key) = (key, message.split('`').nth(1).unwrap_or(key));
     let known = message.split('`').skip(3).step_by(2);
     let distances = known.map(|known| (strsim::osa_distance(known, &key.to_lowercase()), known));
     let advice = match distances.min() {
-        _ if keys().iter().any(|known| known == key) => "move it above [get]".to_owned(),
+        _ if table == key && keys().iter().any(|known| known == key) => {
+            "move it above [get]".to_owned()
+        }
         Some((..=MAX_TYPOS, known)) => format!("did you mean `{known}`?"),
+        Some(_) | None if table != key => {
+            "settings of the node belong above [source.NAME]".to_owned()
+        }
         Some(_) | None => "`dfnode run --help` lists the settings".to_owned(),
     };
     format!("unknown key `{key}`; {advice}")

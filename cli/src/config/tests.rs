@@ -169,6 +169,15 @@ fn get_options_have_their_own_table() {
 }
 
 #[test]
+fn a_typo_in_a_key_of_the_node_is_named() {
+    let error = error("[source.a]\nurl = 's3://b'\nuser = ['root']\n", &[]);
+    assert!(
+        error.contains("unknown key `user`; did you mean `users`?"),
+        "{error}"
+    );
+}
+
+#[test]
 fn an_unknown_key_is_refused_with_its_line() {
     let error = error("zone = 'a'\nzoen = 'b'\n", &[]);
     assert!(

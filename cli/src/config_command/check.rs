@@ -4,7 +4,7 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, anyhow, ensure};
 use dfnode_gossip::Zone;
 use dfnode_node::discovery::read_join_file;
 use dfnode_node::outbound::{HttpProxy, trusting};
@@ -44,7 +44,20 @@ pub(crate) fn without_key(settings: &Settings) -> Vec<Failure> {
             .as_deref()
             .map(|zone| Ok(Zone::try_new(zone).map(drop)?)),
     ];
-    let faults = files.into_iter().flatten().filter_map(Result::err);
+    let keys = values.source.iter().map(|(name, key)| {
+        key.check()
+            .map_err(|error| anyhow!("[source.{name}]: {error}"))
+    });
+    let mounts = values.shared_mount.iter().map(|mount| {
+        let found = fs::metadata(mount).map(drop);
+        found.with_context(|| format!("cannot find the shared mount {}", mount.display()))
+    });
+    let faults = files
+        .into_iter()
+        .flatten()
+        .chain(keys)
+        .chain(mounts)
+        .filter_map(Result::err);
     let mut faults: Vec<Failure> = faults
         .map(|error| Failure::new(Exit::Usage, error))
         .collect();

@@ -23,7 +23,7 @@ use super::plan::{self, Item, Plan};
 use super::progress::Progress;
 use super::report::Report;
 use super::session::{Keep, Session};
-use super::{Shared, interrupted, interruptible, is_stdout, request};
+use super::{Shared, interrupted, interruptible, is_stdout, name, request};
 use crate::args::{GetArgs, GetOptions};
 use crate::exit::{Exit, Failure};
 use crate::{print, text_file, value_parsers};
@@ -184,11 +184,10 @@ async fn run(
         print_plan(&plan, manner, is_json)?;
         return tally.outcome(count);
     }
-    *progress = Progress::new(
-        options.quiet == Some(true) || is_json,
-        &urls[0],
-        &plan.folder,
-    );
+    // A snapshot's folder is named by its commit.
+    let model = args.folder.hub_cache.then(|| name::of_folder(&urls[0]));
+    let label = model.as_ref().unwrap_or(&plan.folder);
+    *progress = Progress::new(options.quiet == Some(true) || is_json, &urls[0], label);
     let at_once = args
         .folder
         .parallel

@@ -14,7 +14,7 @@ use dfnode_folders::local;
 use dfnode_node::get::{Auth, Fetch, GetError, Role};
 use dfnode_source::hubs::{Place, is_hash};
 use dfnode_source::supply::FILE_SCHEME;
-use dfnode_source::{check_scheme, is_web, named_region};
+use dfnode_source::{check_scheme, is_web, named_region, normalize};
 use tokio::sync::{Mutex, OnceCell};
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
@@ -195,6 +195,9 @@ impl Opened {
             (Some(GetError::SourceRefused { .. }), None) if url.scheme() == FILE_SCHEME => {
                 return Failure::from(GetError::Changed);
             }
+            (Some(GetError::NotFound), _) if !is_web(url) && url.scheme() != FILE_SCHEME => {
+                anyhow!("{error:#}; {}", not_found_advice(url))
+            }
             _ => return failure,
         };
         Failure::new(failure.exit, explained)
@@ -205,6 +208,25 @@ impl Opened {
 pub(super) fn is_hub_branch(url: &Url) -> bool {
     let is_branch = matches!(Place::of(url), Some(Ok(place)) if !is_hash(&place.revision));
     is_branch && url.scheme() != "hf"
+}
+
+fn not_found_advice(url: &Url) -> String {
+    let normal = normalize(url).unwrap_or_else(|_| url.clone());
+    let endpoint = normal.query_pairs().find(|(name, _)| name == "endpoint");
+    let asked = endpoint.map_or_else(String::new, |(_, it)| {
+        format!(" and that {it} is its server")
+    });
+    let what = match url.scheme() {
+        "hf" | "modelscope" => "the repository, revision and path,",
+        _ if asked.is_empty() => "the path",
+        _ => "the bucket and key,",
+    };
+    let hint = match url.path() {
+        path if path.contains('*') => "; for a pattern, use -r and --include",
+        path if path.ends_with('/') => "",
+        _ => "; a folder needs -r",
+    };
+    format!("check {what}{asked}{hint}")
 }
 
 fn no_credential(what: String) -> Failure {

@@ -65,6 +65,9 @@ pub(super) async fn make(
         ..Plan::default()
     };
     let (template, is_alone) = (request::template(args, options)?, urls.len() == 1);
+    if !is_alone || args.folder.input.is_some() {
+        check_is_no_file(&plan.folder)?;
+    }
     for url in urls {
         let mut base = request::for_url(&template, args, url)?;
         let output = args.output.clone().unwrap_or_default();
@@ -109,13 +112,23 @@ pub(super) async fn make(
         plan.bases.push((base, snapshot));
     }
     if plan.items.is_empty() && plan.missing.is_empty() {
-        return Err(no_file(Exit::Other));
+        return Err(anyhow!("found no matching file; check the URL and the filters").into());
     }
     Ok(plan)
 }
 
+fn check_is_no_file(folder: &Path) -> Result<(), Failure> {
+    if folder.exists() && !folder.is_dir() {
+        let folder = folder.display();
+        return Err(Failure::usage(format!(
+            "{folder} is a file; name a folder with -o"
+        )));
+    }
+    Ok(())
+}
+
 fn no_file(exit: Exit) -> Failure {
-    let what = anyhow!("found no matching file; check the URL and the filters");
+    let what = anyhow!("found no file there; check the URL, and leave out -r if it names a file");
     Failure::new(exit, what)
 }
 
@@ -132,6 +145,7 @@ impl Plan {
         selection: &Selection,
         folder: &Path,
     ) -> Result<(), Failure> {
+        check_is_no_file(folder)?;
         let missed = self.missing.len();
         let files = self.list(shared, base, selection, folder).await?;
         let is_selected = !selection.include.is_empty() || !selection.exclude.is_empty();

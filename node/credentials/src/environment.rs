@@ -37,6 +37,31 @@ pub struct Environment {
     trouble: Arc<Mutex<Option<String>>>,
 }
 
+/// Reads lines of `NAME=VALUE`.
+pub(crate) fn read_variables(path: &Path) -> Result<Vec<(String, String)>, String> {
+    let read = dfnode_base::trusted_path::open(path)
+        .and_then(|file| text::read(file, MAX_TEXT_BYTES as u64));
+    let text = read.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+    let mut variables = Vec::new();
+    for (index, line) in text.lines().map(str::trim).enumerate() {
+        match line.trim_start_matches("export ").split_once('=') {
+            _ if line.is_empty() || line.starts_with('#') => {}
+            Some((name, value)) => {
+                let value = value.trim().trim_matches(['"', '\'']);
+                variables.push((name.trim().to_owned(), value.to_owned()));
+            }
+            None => {
+                return Err(format!(
+                    "{}, line {}: write NAME=VALUE",
+                    path.display(),
+                    index + 1
+                ));
+            }
+        }
+    }
+    Ok(variables)
+}
+
 impl Environment {
     /// The variables of this process. Services that issue credentials are reached by `routes`.
     pub fn of_process(routes: Arc<Routes>, cacert: Vec<Vec<u8>>) -> Self {
@@ -69,27 +94,7 @@ impl Environment {
 
     /// The same network, and only the variables in `path`, which has lines of the form `NAME=VALUE`.
     pub(crate) fn with_file(&self, path: &Path) -> Result<Self, String> {
-        let read = dfnode_base::trusted_path::open(path)
-            .and_then(|file| text::read(file, MAX_TEXT_BYTES as u64));
-        let text = read.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
-        let mut variables = Vec::new();
-        for (index, line) in text.lines().map(str::trim).enumerate() {
-            match line.trim_start_matches("export ").split_once('=') {
-                _ if line.is_empty() || line.starts_with('#') => {}
-                Some((name, value)) => {
-                    let value = value.trim().trim_matches(['"', '\'']);
-                    variables.push((name.trim().to_owned(), value.to_owned()));
-                }
-                None => {
-                    return Err(format!(
-                        "{}, line {}: write NAME=VALUE",
-                        path.display(),
-                        index + 1
-                    ));
-                }
-            }
-        }
-        Ok(self.with_only(variables))
+        Ok(self.with_only(read_variables(path)?))
     }
 
     pub(crate) fn has_variables_of(&self, other: &Self) -> bool {

@@ -204,7 +204,17 @@ impl Login {
             .await
             .as_ref()
             .and_then(|it| it.trouble.clone());
+        let profile = self.environment.get(&["AWS_PROFILE"]);
+        let trouble = trouble.or_else(|| {
+            let profile = profile.filter(|_| self.scheme == "s3")?;
+            Some(format!(
+                "the profile `{profile}` has none, or does not exist"
+            ))
+        });
         match (auth, trouble) {
+            (Some(_), _) if self.options.auth.is_some() => {
+                "check the credential in your flags, and its right to read this".to_owned()
+            }
             (Some(Auth::Key { id, .. }), _) => {
                 format!("check the key {id}, its secret, and its right to read this ({usual})")
             }
@@ -216,7 +226,9 @@ impl Login {
                 "an endpoint in a URL gets no credential; name it with --endpoint".to_owned()
             }
             (None, Some(trouble)) => format!("found no credential, because {trouble}"),
-            (None, None) => format!("found no credential of yours; set {usual}"),
+            (None, None) => format!(
+                "found no credential of yours, and the node has none that works; set {usual}"
+            ),
         }
     }
 }

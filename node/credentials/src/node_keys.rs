@@ -10,11 +10,12 @@ use dfnode_source::{Auth, normalize};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
+use tracing::info;
 use url::Url;
 
-use crate::environment::Environment;
+use crate::environment::{Environment, read_variables};
 use crate::login::{Login, Options};
-use crate::providers::{user_name, usual_sources};
+use crate::providers::{has_user, user_name, usual_sources};
 
 /// How soon a changed file of credentials takes effect.
 const REREAD_AFTER: Duration = Duration::from_secs(1);
@@ -46,15 +47,35 @@ pub struct NodeKey {
 fn prefix<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Url, D::Error> {
     let url = Url::deserialize(deserializer)?;
     let is_plain = url.has_host() && url.query().is_none() && url.fragment().is_none();
+    let is_plain = is_plain && !url.path().contains('*');
     // A key serves all revisions of a repository.
     let is_plain = is_plain && !(Place::of(&url).is_some() && url.path().contains('@'));
-    let what = "`url` must be that of a store, a hub or HDFS, such as s3://BUCKET/FOLDER, and name no revision";
+    let what = "`url` must be that of a store, a hub or HDFS, such as s3://BUCKET/FOLDER, without a pattern or revision";
     Some(url)
         .filter(|url| is_plain && usual_sources(url.scheme()).is_some())
         .ok_or_else(|| serde::de::Error::custom(what))
 }
 
 impl NodeKey {
+    /// Checks its file and its users.
+    ///
+    /// # Errors
+    /// With a message for the operator.
+    pub fn check(&self) -> Result<(), String> {
+        if let Some(path) = &self.credentials
+            && read_variables(path)?.is_empty()
+        {
+            let usual = usual_sources(self.url.scheme()).unwrap_or_default();
+            return Err(format!("{} has no variables; set {usual}", path.display()));
+        }
+        let is_known =
+            |user: &&String| *user == "*" || user.parse::<u32>().is_ok() || has_user(user);
+        let unknown = self.users.iter().find(|user| !is_known(user));
+        unknown.map_or(Ok(()), |user| {
+            Err(format!("/etc/passwd has no user `{user}`; write its id"))
+        })
+    }
+
     fn admits(&self, uid: u32) -> bool {
         let is_listed = |name: &str| self.users.iter().any(|user| user == name);
         is_listed("*")
@@ -134,6 +155,14 @@ impl NodeKeys {
             // The key's region replaces the caller's.
             let url = if key.region.is_some() { &bare } else { url };
             if login.is_for(url) {
+                if let Some(uid) = user {
+                    info!(
+                        key = name,
+                        uid,
+                        is_admitted = admits(key),
+                        "a key of the node covers the URL"
+                    );
+                }
                 let auth = if admits(key) {
                     login.auth(REREAD_AFTER).await.map_err(about)?
                 } else {
@@ -141,6 +170,10 @@ impl NodeKeys {
                 };
                 return Ok((normalize(&login.locate(url))?, auth));
             }
+            info!(
+                key = name,
+                "the caller names another endpoint than the node's key"
+            );
         }
         Ok((normalize(url)?, None))
     }

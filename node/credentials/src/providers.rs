@@ -194,6 +194,12 @@ pub(crate) fn user_name(uid: u32) -> Option<String> {
     line.split(':').next().map(str::to_owned)
 }
 
+pub(crate) fn has_user(name: &str) -> bool {
+    let users = fs::read("/etc/passwd").unwrap_or_default();
+    let mut lines = users.split(|byte| *byte == b'\n');
+    lines.any(|line| line.starts_with(format!("{name}:").as_bytes()))
+}
+
 fn own_name() -> Option<String> {
     user_name(rustix::process::getuid().as_raw()).or_else(|| std::env::var("USER").ok())
 }

@@ -173,7 +173,7 @@ class Handler(BaseHTTPRequestHandler):
             if uses[token] > TOKEN_USES:
                 time.sleep(TOKEN_SECONDS)
                 return self.reply(400, b"<Error><Code>ExpiredToken</Code></Error>")
-        if self.place != "/bucket/":
+        if self.place.rstrip("/") != "/bucket":
             blob = objects[self.place.removeprefix("/bucket/")]
             return self.reply_file(blob.body, blob.md5, most=most)
         keys = self.keys(self.query.get("prefix", ""), self.query.get("marker", ""))

@@ -40,7 +40,8 @@ pub fn program_name(scheme: &str) -> String {
 /// Parses `LENGTH VERSION`.
 pub fn description(text: &str) -> Option<Description> {
     let (length, version) = text.trim().split_once(' ')?;
-    Some(Description::new(length.parse().ok()?, version.trim()))
+    let version = Some(version.trim()).filter(|it| !it.contains('\n'))?;
+    Some(Description::new(length.parse().ok()?, version))
 }
 
 /// What the node asks. It travels as two numbers of eight bytes.

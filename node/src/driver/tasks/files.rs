@@ -269,6 +269,8 @@ pub(super) fn storable(url: &Url) -> String {
         let _ = url.set_username("");
         let _ = url.set_password(None);
     }
-    let query = url.query().map_or("", |_| HIDDEN_QUERY);
+    // The query of a store names only its endpoint and version.
+    let query = url.query().filter(|_| dfnode_source::is_web(&url));
+    let query = query.map_or("", |_| HIDDEN_QUERY);
     format!("{}{query}", &url[..Position::AfterPath])
 }

@@ -106,7 +106,7 @@ fn endless_responses_end_at_their_limits() {
     let _node = home.start_node("exec dfnode run");
     home.run(ranges);
     home.run(
-        "exits 1 dfget -r $URL/endless/ -O tree; says 'the page has over'
+        "exits 8 dfget -r $URL/endless/ -O tree; says 'sends over'
         exits 1 dfnode get $URL/file --digest-from endless; says 'too long'
         exits 2 dfnode get $URL/file --digest-from /dev/zero; says 'too long'",
     );
