@@ -223,7 +223,8 @@ class Handler(BaseHTTPRequestHandler):
                 blob, size = files[key], len(files[key].body)
                 large = {"lfs": {"oid": blob.sha256, "size": size, "pointerSize": 130}} if size >= LARGE else {}
                 items.append({"type": "file", "path": key, "size": size, "oid": blob.git, **large})
-            link = f'<http://{self.headers["Host"]}{quote(self.place)}?recursive=true&cursor={start + PAGE}>; rel="next"'
+            target = f"{self.headers['Host']}{quote(self.place)}?recursive=true&cursor={start + PAGE}"
+            link = f'<http://{target}>; rel="next"'
             return self.reply_json(items, {"Link": link} if len(below) > start + PAGE else {})
         if name.startswith("gated") and path != "README.md" and not self.has_token():
             return self.reply(401, b"", {"X-Error-Code": "GatedRepo"})
@@ -247,7 +248,8 @@ class Handler(BaseHTTPRequestHandler):
             if slash and self.query["Recursive"] != "True":
                 items[folder] = {"Path": root + folder, "Type": "tree", "Size": 0, "Sha256": ""}
             else:
-                items[key] = {"Path": key, "Type": "blob", "Size": len(objects[key].body), "Sha256": objects[key].sha256}
+                blob = objects[key]
+                items[key] = {"Path": key, "Type": "blob", "Size": len(blob.body), "Sha256": blob.sha256}
         self.reply_json({"Code": 200, "Data": {"Files": list(items.values())[:3000]}})
 
 

@@ -172,8 +172,8 @@ fn any_name_works(store: &Store<'_>, node: &Node<'_>) {
             &format!("dfnode get \"$URL/odd/{spelled}\" -o one; cmp one 'expected/{key}'"),
         );
     }
-    // A web server has a page for a folder.
-    if store.kind != Kind::WebDav {
+    // These answer for a folder as for a file.
+    if !matches!(store.kind, Kind::WebDav | Kind::SeaweedFs) {
         store.run(node, "if dfnode get $URL/odd/deep/er -o folder 2> said; then exit 1; fi; grep -- -r said; [ ! -e folder ]");
     }
     let written =
