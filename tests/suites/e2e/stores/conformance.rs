@@ -190,9 +190,14 @@ fn any_name_works(store: &Store<'_>, node: &Node<'_>) {
 
 fn long_listings_are_whole(store: &Store<'_>, node: &Node<'_>) {
     let count = if full() { 10_000 } else { 1050 };
-    // ModelScope lists no more than 3,000 entries of one folder.
+    // ModelScope lists no more than 3,000 entries of one folder, and rclone without a cache reads it anew for each.
+    let each = if store.kind == Kind::WebDav {
+        100
+    } else {
+        2500
+    };
     let keys: Vec<_> = (0..count)
-        .map(|index| format!("many/{}/{index:05}", index / 2500))
+        .map(|index| format!("many/{:03}/{index:05}", index / each))
         .collect();
     store.put(&keys.iter().map(|key| (&**key, &[][..])).collect::<Vec<_>>());
     let listed = store
