@@ -3,6 +3,7 @@
 pub(crate) mod batch;
 mod checksum;
 mod embedded;
+mod keep;
 mod name;
 mod netrc;
 mod node;

@@ -17,12 +17,13 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use url::Url;
 
+use super::keep::Keep;
 use super::opener::is_hub_branch;
 use super::output::symlinks;
 use super::plan::{self, Item, Plan};
 use super::progress::Progress;
 use super::report::Report;
-use super::session::{Keep, Session};
+use super::session::Session;
 use super::{Shared, interrupted, interruptible, is_stdout, name, request};
 use crate::args::{GetArgs, GetOptions};
 use crate::exit::{Exit, Failure};

@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::anyhow;
@@ -13,13 +13,13 @@ use dfnode_node::ambient::Clock;
 use dfnode_node::control::{ClientError, FrameError, RemoteDownload};
 use dfnode_node::disk::is_full;
 use dfnode_node::get::{CacheFile, Fetch, GetError, GetEvent, GetProgress, GetSummary};
-use dfnode_tracker::{TaskId, VersionId};
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use url::Url;
 
 use super::checksum::Checksum;
+use super::keep::Keep;
 use super::node::{ActiveDownload, DownloadError};
 use super::opener::Opened;
 use super::output::{Output, OutputError};
@@ -61,26 +61,12 @@ pub(super) struct Session<'a> {
     reached: u64,
 }
 
-/// How a file of a folder or list is recognized, so that it is written only if it has changed.
-#[derive(Debug)]
-pub(super) struct Keep {
-    pub(super) path: PathBuf,
-    /// Tells its URL from others.
-    pub(super) name: TaskId,
-    /// Whether one byte is asked for, to learn the version and whether the source confirms it.
-    pub(super) is_probing: bool,
-    /// The version that the listing names. The request accepts any that is cached, so another must be validated.
-    pub(super) expected: Option<VersionId>,
-    /// The name of the content, if the URL can have no other.
-    pub(super) pinned: Option<VersionId>,
-}
-
 /// How an attempt ended without success.
-enum Attempt {
+pub(super) enum Attempt {
     Lost(ClientError),
     /// The cached version is not the listed one.
     Outdated,
-    /// The output is not, or no longer, of the version that a probe has found.
+    /// The output is not of the version that a probe has found.
     Differs,
     Failed(Failure),
 }
@@ -90,24 +76,6 @@ impl From<DownloadError> for Attempt {
         match error {
             DownloadError::Failed(error) => Self::Failed(error.into()),
             DownloadError::Lost(error) => Self::Lost(error),
-        }
-    }
-}
-
-impl Keep {
-    /// What to stamp the output with, given the version that the node has `found`. `None` if it is unchanged.
-    fn version_to_write(&mut self, found: VersionId) -> Result<Option<VersionId>, Attempt> {
-        if self.expected.take_if(|it| *it != found).is_some() {
-            self.is_probing = self.path.is_file();
-            return Err(Attempt::Outdated);
-        }
-        let version = self.pinned.unwrap_or(found);
-        if stamp::has(&self.path, self.name, version) {
-            Ok(None)
-        } else if std::mem::take(&mut self.is_probing) {
-            Err(Attempt::Differs)
-        } else {
-            Ok(Some(version))
         }
     }
 }
