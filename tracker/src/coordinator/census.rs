@@ -79,6 +79,10 @@ impl Table {
 
     /// Marks all blocks as unread when the last registrant has removed them, so that the next need not stall first.
     pub(super) fn lose_all(&mut self, cx: &mut Context<'_>, limits: SourceLimits) {
+        // Nothing was read, and a search would delay the next probe.
+        if self.leases.meta.is_none() {
+            return;
+        }
         self.leases.fresh = BlockSet::new();
         self.leases.return_lost(&BlockSet::new());
         self.search_holders(cx, limits);

@@ -60,3 +60,12 @@ fn a_claim_adopts_no_version() {
     let view = cluster.nodes[1].task(&task()).expect("a task");
     assert!(view.meta.is_none() && view.neighbours == 0);
 }
+
+#[test]
+fn a_claim_after_an_abandoned_one_is_granted() {
+    let mut cluster = Cluster::new(3);
+    for node in [0, 0, 1, 1, 2, 2] {
+        claim(&mut cluster, node).expect("a lease");
+        end_claim(&mut cluster, node);
+    }
+}
