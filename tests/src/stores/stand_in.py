@@ -3,8 +3,11 @@
     stand_in.py KIND [SECONDS_TO_THE_FIRST_BYTE BYTES_PER_SECOND]
 
 It listens on ports 9000 and 9001, takes objects by `PUT /upload/KEY`, and prints one line for each request. The bucket
-is `bucket`, and every repository has the same files. A repository whose name begins with `gated` lists for anybody and
-gives files but `README.md` only for the token; one that begins with `liar` lists true digests and sends zeros.
+is `bucket`, and every repository has the same files. After `PUT /fail/STATUS` every request gets that status.
+
+On Hugging Face a repository whose name begins with `gated` lists for anybody and gives files but `README.md` only for
+the token; `private` answers only the token; `liar` lists true digests and sends zeros. One with `xet` in its name
+offers Xet, but does not serve it. On ModelScope the files of all but `public` need the token.
 """
 
 import base64
@@ -21,6 +24,7 @@ from urllib.parse import parse_qsl, quote, unquote, urlsplit
 KIND = sys.argv[1]
 DELAY, RATE = map(float, sys.argv[2:] or (0, 0))
 KEY_ID, SECRET = "dfnodetest", "dfnodesecret1234"
+TOKEN_WITHOUT_RIGHTS = "no-rights-secret"
 PAGE = 1000
 # A hub keeps files from this length on in LFS.
 LARGE = 1_000_000
@@ -44,11 +48,15 @@ class Blob:
     def digest(self) -> str:
         return self.sha256 if len(self.body) >= LARGE else self.git
 
+    def xet_hash(self) -> str:
+        return self.sha256[::-1]
+
 
 objects: dict[str, Blob] = {}
 commits: dict[str, dict[str, Blob]] = {}
 uses: list[int] = []
 uploads = [0]
+failures: list[int] = []
 lock = threading.Lock()
 
 
@@ -112,6 +120,11 @@ class Handler(BaseHTTPRequestHandler):
                 objects[self.place.removeprefix("/upload/")] = Blob.of(body)
                 uploads[0] += 1
             return self.reply(200)
+        if self.place.startswith("/fail/"):
+            failures.append(int(self.place.removeprefix("/fail/")))
+            return self.reply(200)
+        if failures:
+            return self.reply(failures[-1])
         if self.place.startswith(("/latest/", "/token")):
             return self.role(body)
         try:
@@ -202,6 +215,9 @@ class Handler(BaseHTTPRequestHandler):
         items = [{"name": key, "size": str(len(objects[key].body)), "md5Hash": md5} for key, md5 in hashes.items()]
         self.reply_json({"items": items, "nextPageToken": keys[PAGE - 1] if len(keys) > PAGE else None})
 
+    def origin(self) -> str:
+        return f"{self.headers.get('X-Forwarded-Proto', 'http')}://{self.headers['Host']}"
+
     def hugging_face(self) -> None:
         if self.place.startswith("/cdn/"):
             _, _, name, commit, path = self.place.split("/", 4)
@@ -210,37 +226,70 @@ class Handler(BaseHTTPRequestHandler):
             if "Authorization" in self.headers:
                 return self.reply(400)
             return self.reply_file(bytes(len(blob.body)) if name.startswith("liar") else blob.body, blob.md5)
-        _, _, name, verb, revision, path = (self.place.removeprefix("/api/models").split("/", 5) + [""])[:6]
+        if self.place.startswith("/api/resolve-cache/models/"):
+            verb, (owner, name, revision, path) = "resolve-cache", self.place.split("/", 7)[4:]
+        else:
+            _, owner, name, verb, revision, path = (self.place.removeprefix("/api/models").split("/", 5) + [""] * 4)[:6]
+        if name.startswith("private") and not self.has_token():
+            return self.refuse(404, "RepoNotFound")
         commit = head_commit() if revision == "main" else revision
         files = commits[commit]
         if verb == "revision":
-            return self.reply_json({"id": name, "sha": commit, "siblings": [{"rfilename": path} for path in files]})
+            access = {"private": name.startswith("private"), "gated": name.startswith("gated") and "auto"}
+            siblings = [{"rfilename": path} for path in files]
+            return self.reply_json({"id": f"{owner}/{name}", "sha": commit, "siblings": siblings, **access})
         if verb == "tree":
-            start = int(self.query.get("cursor", 0))
-            below = sorted(key for key in files if key.startswith(f"{path}/" if path else ""))
-            items = []
-            for key in below[start : start + PAGE]:
-                blob, size = files[key], len(files[key].body)
-                large = {"lfs": {"oid": blob.sha256, "size": size, "pointerSize": 130}} if size >= LARGE else {}
-                items.append({"type": "file", "path": key, "size": size, "oid": blob.git, **large})
-            target = f"{self.headers['Host']}{quote(self.place)}?recursive=true&cursor={start + PAGE}"
-            link = f'<http://{target}>; rel="next"'
-            return self.reply_json(items, {"Link": link} if len(below) > start + PAGE else {})
+            return self.tree(files, path, "xet" in name)
         if name.startswith("gated") and path != "README.md" and not self.has_token():
-            return self.reply(401, b"", {"X-Error-Code": "GatedRepo"})
-        blob, headers = files[path], {"X-Repo-Commit": commit}
+            return self.refuse(403, "GatedRepo")
+        blob = files[path]
+        if verb == "resolve-cache":
+            return self.reply_file(blob.body, blob.git, {"X-Repo-Commit": commit})
+        self.resolve(f"{owner}/{name}", commit, path, blob)
+
+    def refuse(self, status: int, code: str) -> None:
+        """The hub sends `status` to a user whom it knows, and 401 to others."""
+        is_known = self.headers.get("Authorization") == f"Bearer {TOKEN_WITHOUT_RIGHTS}"
+        self.reply(status if is_known else 401, b"", {"X-Error-Code": code})
+
+    def tree(self, files: dict[str, Blob], folder: str, has_xet: bool) -> None:
+        start = int(self.query.get("cursor", 0))
+        below = sorted(key for key in files if key.startswith(f"{folder}/" if folder else ""))
+        items = []
+        for key in below[start : start + PAGE]:
+            blob, size = files[key], len(files[key].body)
+            item = {"type": "file", "path": key, "size": size, "oid": blob.git}
+            if size >= LARGE:
+                item["lfs"] = {"oid": blob.sha256, "size": size, "pointerSize": 130}
+                item |= {"xetHash": blob.xet_hash()} if has_xet else {}
+            items.append(item)
+        link = f'<{self.origin()}{quote(self.place)}?recursive=true&cursor={start + PAGE}>; rel="next"'
+        self.reply_json(items, {"Link": link} if len(below) > start + PAGE else {})
+
+    def resolve(self, repository: str, commit: str, path: str, blob: Blob) -> None:
+        """Redirects to the hub's own cache for a small file, and to another port for a large one."""
+        headers, end = {"X-Repo-Commit": commit, "X-Linked-Etag": f'"{blob.digest()}"'}, f"{commit}/{quote(path)}"
         if len(blob.body) < LARGE:
-            return self.reply_file(blob.body, blob.git, headers)
-        headers["X-Linked-Etag"], headers["X-Linked-Size"] = f'"{blob.digest()}"', str(len(blob.body))
-        headers["Location"] = f"http://{self.headers['Host'].split(':')[0]}:9001/cdn/{name}/{commit}/{quote(path)}"
+            headers["Location"] = f"/api/resolve-cache/models/{repository}/{end}?etag=%22{blob.git}%22"
+            return self.reply(307, b"", headers)
+        headers["X-Linked-Size"], name = str(len(blob.body)), repository.partition("/")[2]
+        if "xet" in name:
+            headers["X-Xet-Hash"] = blob.xet_hash()
+            headers["Link"] = f'<{self.origin()}/api/models/{repository}/xet-read-token/{commit}>; rel="xet-auth"'
+            if self.headers.get("Accept") == "application/vnd.xet-fileinfo+json":
+                return self.reply_json({"hash": blob.xet_hash(), "size": len(blob.body)}, headers)
+        host = self.headers["Host"].split(":")[0]
+        headers["Location"] = f"http://{host}:9001/cdn/{name}/{end}?Signature={time.monotonic_ns()}"
         self.reply(302, b"", headers)
 
     def modelscope(self) -> None:
         if self.place.endswith("/repo"):
-            if not self.has_token():
+            if not self.place.endswith("/public/repo") and not self.has_token():
                 return self.reply(401)
             blob = objects[self.query["FilePath"]]
             return self.reply_file(blob.body, blob.md5)
+        if not self.place.endswith(("/repo/files", "/repo/tree")):
+            return self.reply(404)
         root = self.query["Root"] + "/" if "Root" in self.query else ""
         items: dict[str, object] = {}
         for key in self.keys(root, ""):

@@ -44,7 +44,7 @@ fn model() -> Vec<(String, Vec<u8>)> {
 fn file_requests(log: &str) -> (usize, u64) {
     let of_files = log
         .lines()
-        .filter(|line| line.contains("/resolve/") || line.contains("/cdn/"));
+        .filter(|line| line.contains("/resolve") || line.contains("/cdn/"));
     let bytes = of_files.map(|line| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap());
     bytes.fold((0, 0), |(count, sum), bytes| (count + 1, sum + bytes))
 }
