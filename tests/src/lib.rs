@@ -43,6 +43,7 @@ pub mod shared_host;
 pub mod sizes;
 pub mod stores;
 pub mod terminal;
+pub mod tools;
 pub mod wait;
 
 /// Runs the [helper process](helper_process) that the environment asks for, or returns at once.

@@ -15,10 +15,13 @@ pub use self::servers::Kind;
 use crate::binary::tools_folder;
 use crate::cluster::Node;
 use crate::lab::{Finished, Host, Job, Lab, Process};
+use crate::registries::Identity;
 
 /// The key that every store accepts, and the token of the hubs.
 pub const KEY_ID: &str = "dfnodetest";
 pub const SECRET: &str = "dfnodesecret1234";
+/// A token that the stand-in of Hugging Face knows, and that opens nothing.
+pub const SECRET_WITHOUT_RIGHTS: &str = "no-rights-secret";
 /// Where every server listens.
 pub const ENDPOINT: &str = "http://source.test:9000";
 /// A mount that all hosts of a lab have.
@@ -34,7 +37,7 @@ pub fn tool(path: &str) -> PathBuf {
 
 /// Whether those tools are installed. If not, reports the test as skipped, or panics with `CI=true`.
 pub fn has_tools() -> bool {
-    let is_there = tool("hub.done").exists();
+    let is_there = tool("boto3.done").exists();
     if !is_there {
         skip_unless_ci("needs the servers that .ci/store-tools installs");
     }
@@ -47,24 +50,49 @@ pub struct Store<'lab> {
     host: &'lab Host,
     /// Holds the files of a kind that serves a folder.
     folder: tempfile::TempDir,
+    /// The authority of its certificate, if it speaks TLS.
+    authority: Option<PathBuf>,
     processes: Vec<Process>,
 }
 
 impl<'lab> Store<'lab> {
     pub fn start(lab: &'lab Lab, kind: Kind) -> Self {
+        let mut store = Self::prepare(lab, kind);
+        store.start_servers();
+        store
+    }
+
+    /// Starts a MinIO that speaks TLS. `identity` must be valid for 127.0.0.1 too.
+    pub(crate) fn start_minio_with_tls(
+        lab: &'lab Lab,
+        kind: Kind,
+        identity: &Identity,
+        authority: &Path,
+    ) -> Self {
+        let mut store = Self::prepare(lab, kind);
+        let certificates = store.folder.path().join(".minio/certs");
+        fs::create_dir_all(&certificates).unwrap();
+        fs::copy(&identity.certificate, certificates.join("public.crt")).unwrap();
+        fs::copy(&identity.key, certificates.join("private.key")).unwrap();
+        store.authority = Some(authority.to_owned());
+        store.start_servers();
+        store
+    }
+
+    fn prepare(lab: &'lab Lab, kind: Kind) -> Self {
         let parent = if kind == Kind::Nas {
             Path::new(SHARED_MOUNT)
         } else {
             lab.source().dir()
         };
-        let mut store = Self {
+        let store = Self {
             kind,
             host: lab.source(),
             folder: tempfile::tempdir_in(parent).unwrap(),
+            authority: None,
             processes: Vec::new(),
         };
         fs::create_dir(store.path("")).unwrap();
-        store.start_servers();
         store
     }
 
@@ -96,15 +124,21 @@ impl<'lab> Store<'lab> {
         let list = self.folder.path().join("uploads.json");
         fs::write(&list, serde_json::to_vec(&files).unwrap()).unwrap();
         let mut upload = self.host.command("sh");
-        let script = r#"exec python3 -c "$0" "$1" < "$2""#;
-        upload
-            .args(["-c", script, include_str!("upload.py"), protocol])
-            .arg(list);
+        let script = r#"exec python3 -c "$@" < "$0""#;
+        upload.args(["-c", script]).arg(list);
+        upload.args([include_str!("upload.py"), protocol]);
+        upload.args(&self.authority);
         let done = Job::new(upload).within(TIME_LIMIT).run();
         assert_eq!(done.code, Some(0), "{}\n{}", done.stderr, self.log());
         for file in files.values() {
             fs::remove_file(file).unwrap();
         }
+    }
+
+    /// Makes a stand-in answer every further request with `status`.
+    pub fn fail_with(&self, status: u16) {
+        let put = format!("curl -fsS -X PUT http://127.0.0.1:9000/fail/{status}");
+        self.host.configure(&put);
     }
 
     /// What the servers have printed. A stand-in prints `METHOD TARGET STATUS BYTES` for each request.

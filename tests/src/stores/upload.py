@@ -1,21 +1,24 @@
 """Fills a store with no help from dfnode: `upload.py PROTOCOL`, with a JSON object of keys and files on stdin.
 
-It waits until the server on port 9000 of this host is ready, and makes the bucket `bucket` first.
+It waits until the server on port 9000 of this host is ready, and makes the bucket `bucket` first. With the further
+argument `AUTHORITY`, a file in PEM, it speaks TLS.
 """
 
 import base64
 import hashlib
 import hmac
 import json
+import ssl
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 from email.utils import formatdate
-from http.client import HTTPConnection, HTTPException
+from http.client import HTTPConnection, HTTPException, HTTPSConnection
 from pathlib import Path
 from urllib.parse import quote, urlsplit
 
 PROTOCOL = sys.argv[1]
+TLS = ssl.create_default_context(cafile=sys.argv[2]) if sys.argv[2:] else None
 KEY_ID, SECRET, HOST = "dfnodetest", "dfnodesecret1234", "127.0.0.1:9000"
 GIVE_UP_SECONDS = 150
 
@@ -25,7 +28,7 @@ def mac(key: bytes, text: str) -> bytes:
 
 
 def send(method: str, target: str, body: bytes, headers: dict[str, str], host: str = HOST) -> None:
-    connection = HTTPConnection(host, timeout=120)
+    connection = HTTPSConnection(host, timeout=120, context=TLS) if TLS else HTTPConnection(host, timeout=120)
     connection.request(method, target, body, headers)
     response = connection.getresponse()
     text = response.read()
