@@ -5,6 +5,7 @@
 mod bool_flag;
 mod doctor;
 mod examples;
+mod exec;
 mod get;
 pub(crate) mod habits;
 mod node;
@@ -19,6 +20,7 @@ use crate::value_parsers::StatusAddr;
 
 pub(crate) use doctor::DoctorArgs;
 pub(crate) use examples::with_examples;
+pub(crate) use exec::{EnvArgs, EnvFormat, ExecArgs};
 pub(crate) use get::{EmbeddedArgs, GetArgs, GetOptions, NetrcArgs, StoreArgs};
 pub(crate) use node::NodeArgs;
 
@@ -45,6 +47,10 @@ pub(crate) enum Command {
     Run(Box<NodeArgs>),
     /// Download a URL
     Get(Box<GetArgs>),
+    /// Run a program so that its downloads go through this host's node
+    Exec(ExecArgs),
+    /// Print the variables that `exec` sets, for a shell, a Dockerfile or a pod
+    Env(EnvArgs),
     /// Show the status of this host's node
     Status(ListArgs),
     /// List the node's peers
@@ -87,6 +93,7 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("run", "find peers on this network"),
     ("run --join host-a --cluster-key FILE", "join the cluster of host-a"),
     ("run --cache-size 50G --total-limit 100M", "limit disk and bandwidth"),
+    ("run --store https://minio.lan --packages", "also S3 clients and pip"),
     ("get https://example.org/a.iso", "save as a.iso"),
     ("get URL -o b.iso", "choose the name"),
     ("get URL --digest-from SHA256SUMS", "verify the published checksum"),
@@ -94,6 +101,10 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("get URL -o - | tar -xz", "unpack during the download"),
     ("get s3://BUCKET/data/ -o data", "a folder of a bucket"),
     ("get hf://OWNER/MODEL --hub-cache", "a model, for transformers"),
+    ("exec -- hf download OWNER/MODEL", "a model, by the hub's own tool"),
+    ("exec -- pip install torch", "if the node has --packages"),
+    ("env > dfnode.env", "a script for a shell to source"),
+    ("env --format pod", "the lines for a pod's container"),
     ("status", "show the node, its cluster and its cache"),
     ("status --json", "the same for scripts"),
     ("peers", "list the other hosts"),

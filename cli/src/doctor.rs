@@ -13,6 +13,7 @@ mod page;
 mod paths;
 mod pulls;
 mod sharing;
+mod tools;
 
 use std::path::Path;
 
@@ -51,6 +52,7 @@ pub(crate) async fn command(args: &DoctorArgs) -> Result<Exit, Failure> {
     let needs_trust = root.is_none() && engines::need_trust(&reports, args);
     checks.extend(authority::check(&subject, needs_trust));
     checks.extend(subject.pulls.as_ref().and_then(pulls::of_this_host));
+    checks.extend(tools::check(&subject));
     checks.extend(sharing::check(&subject.unshared));
     checks.extend(engines::check(&subject, args, &reports, root).await);
     show(args, &checks, json!({ "paths": paths }))

@@ -7,6 +7,7 @@ mod config_command;
 mod data_dir;
 mod dfget;
 mod doctor;
+mod exec;
 mod exit;
 mod get;
 mod identity;
@@ -48,10 +49,10 @@ use exit::{Exit, Failure};
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
 fn main() -> ExitCode {
-    raise_file_limit();
     let words: Vec<_> = std::env::args_os().collect();
     let (name, outcome) = match words.split_first() {
         Some((program, words)) if Path::new(program).ends_with(dfget::NAME) => {
+            raise_file_limit();
             (dfget::NAME, dfget::command(words.to_vec()))
         }
         _ => ("dfnode", dfnode(&words)),
@@ -74,6 +75,10 @@ fn dfnode(words: &[OsString]) -> Result<Exit, Failure> {
     let explain = |error| habits::explain(error, words);
     let matches = parser.try_get_matches_from(words).map_err(explain)?;
     let cli = Cli::from_arg_matches(&matches).map_err(explain)?;
+    // Another program would inherit the limit.
+    if !matches!(cli.command, Command::Exec(_)) {
+        raise_file_limit();
+    }
     dispatch(cli, leaf(&matches))
 }
 
@@ -114,6 +119,8 @@ fn dispatch(cli: Cli, matches: &ArgMatches) -> Result<Exit, Failure> {
             print::warnings(config::warnings::of_get(&args));
             run_on(one_thread(&cli.log)?, get::command(*args))
         }
+        Command::Exec(args) => run_on(one_thread(&cli.log)?, exec::command(&args)),
+        Command::Env(args) => run_on(one_thread(&cli.log)?, exec::env::command(&args)),
         Command::Status(args) => run_on(one_thread(&cli.log)?, list::status(&args)),
         Command::Peers(args) => run_on(one_thread(&cli.log)?, list::peers(&args)),
         Command::Tasks(args) => run_on(one_thread(&cli.log)?, list::tasks(&args)),

@@ -126,7 +126,7 @@ async fn start_proxy(
     settings: &Settings,
     node: Handle,
 ) -> anyhow::Result<Proxy> {
-    let mut proxy = Proxy::start(config.clone(), node).await?;
+    let mut proxy = Proxy::start_with(config.clone(), settings.values.tools(), node).await?;
     let upstreams = &settings.values.pod_upstream;
     if let Some(StatusAddr::At(addr)) = settings.values.pod_proxy {
         let listener = TcpListener::bind(addr).await.with_context(|| {

@@ -13,10 +13,11 @@ use dfnode_base::metrics::MetricRow;
 use dfnode_base::metrics::Metrics;
 use dfnode_gossip::PeerId;
 use dfnode_http::Routes;
+use dfnode_source::hubs::{File, Place, Question};
 use dfnode_source::is_web;
 use dfnode_store::notes::{Found, Note, Reach};
 use dfnode_store::{Returns, SpaceWatch, SpaceWatches};
-use dfnode_tracker::TaskId;
+use dfnode_tracker::{SourceFailure, TaskId};
 use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -107,6 +108,25 @@ impl Handle {
         let command = Command::Claim(Box::new(claim));
         self.ops.commands.send(command).await.ok()?;
         answer.await
+    }
+
+    /// Asks a hub once about the file at `place`, with only the credentials of `request`, whose URL names that place.
+    #[doc(hidden)]
+    pub async fn describe(
+        &self,
+        request: &Fetch,
+        place: &Place,
+        question: Question,
+    ) -> Result<File, SourceFailure> {
+        Box::pin(self.ops.sources.describe(request, place, question)).await
+    }
+
+    /// The request that reads `url` with the node's own key, if one covers it. Use it only for a client to whom the
+    /// store has just given that object.
+    #[doc(hidden)]
+    pub async fn with_own_key(&self, url: &Url) -> Result<Option<Fetch>, String> {
+        let settings = self.ops.settings.borrow().of_sources();
+        Box::pin(self.ops.sources.with_own_key(settings, url)).await
     }
 
     /// Runs an [operation](crate::ops) for `who`. The program vouches for that principal.

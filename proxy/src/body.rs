@@ -4,9 +4,10 @@ use std::error::Error;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
+use futures::{StreamExt as _, stream};
 use http_body_util::combinators::UnsyncBoxBody;
-use http_body_util::{BodyExt as _, Empty, Full};
+use http_body_util::{BodyExt as _, BodyStream, Empty, Full, StreamBody};
 use hyper::body::{Frame, Incoming, SizeHint};
 
 /// An error while streaming a body.
@@ -61,6 +62,55 @@ impl hyper::body::Body for Received {
 
     fn is_end_stream(&self) -> bool {
         self.error.is_none() && self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+/// Reads a whole body. If it is longer than `limit` or breaks off, returns a body that does the same.
+pub(crate) async fn within(mut body: Body, limit: usize) -> Result<Bytes, Body> {
+    let (mut read, mut error) = (BytesMut::new(), None);
+    while error.is_none() && read.len() <= limit {
+        match body.frame().await {
+            None => return Ok(read.freeze()),
+            Some(Ok(frame)) => read.extend_from_slice(&frame.into_data().unwrap_or_default()),
+            Some(Err(broken)) => error = Some(Err(broken)),
+        }
+    }
+    let front = [Ok(Frame::data(read.freeze()))].into_iter().chain(error);
+    Err(StreamBody::new(stream::iter(front).chain(BodyStream::new(body))).boxed_unsync())
+}
+
+/// Tells `count` the length of each piece of `body`.
+pub(crate) fn counting(body: Body, count: impl FnMut(u64) + Send + 'static) -> Body {
+    let count = Box::new(count);
+    Counted { body, count }.boxed_unsync()
+}
+
+struct Counted {
+    body: Body,
+    count: Box<dyn FnMut(u64) + Send>,
+}
+
+impl hyper::body::Body for Counted {
+    type Data = Bytes;
+    type Error = BodyError;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+        let frame = ready!(Pin::new(&mut self.body).poll_frame(cx));
+        if let Some(bytes) = frame.iter().flatten().find_map(Frame::data_ref) {
+            (self.count)(bytes.len() as u64);
+        }
+        Poll::Ready(frame)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {

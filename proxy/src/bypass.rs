@@ -41,6 +41,14 @@ pub(crate) enum Bypass {
     Response,
     NodeFailed,
     MirrorLogin,
+    /// The request changes an object or a file, which is no loss.
+    Write,
+    CustomerKey,
+    PartNumber,
+    ResponseOverride,
+    NoKey,
+    Short,
+    HubPath,
 }
 
 impl Bypass {
@@ -51,6 +59,28 @@ impl Bypass {
             Self::NoContent => return ("no-content", None),
             Self::Refused => return ("refused", None),
             Self::FromNode => return ("from-node", None),
+            Self::Write => return ("write", None),
+            Self::CustomerKey => (
+                "customer-key",
+                "the object is encrypted with the client's own key (SSE-C)",
+            ),
+            Self::PartNumber => ("part-number", "the client asks for a part by its number"),
+            Self::ResponseOverride => (
+                "response-override",
+                "the client chooses the response's headers with `response-` parameters",
+            ),
+            Self::NoKey => (
+                "no-key",
+                "the client signs its ranges, and the node has no key of its own; add a [source.NAME] for the bucket",
+            ),
+            Self::Short => (
+                "short",
+                "the store sends so short a range along with its authorization",
+            ),
+            Self::HubPath => (
+                "hub-path",
+                "the hub's URL does not name a file as OWNER/REPOSITORY, revision and path",
+            ),
             Self::NoAuthority => (
                 "no-authority",
                 "the node has no certificate authority; run `dfnode ca install`",

@@ -2,7 +2,7 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use dfnode_node::Handle;
@@ -22,8 +22,9 @@ use crate::intercept::ca::{Ca, CaError};
 use crate::registry::base::Base;
 use crate::registry::images::{ImagePart, ListImageParts};
 use crate::shared::ProxyContext;
-use crate::survey;
+use crate::tools::{self, Tools};
 use crate::upstream::{Upstream, dial_config};
+use crate::{survey, usage};
 
 /// Delay after a failed `accept`, for example when file descriptors run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -64,6 +65,7 @@ pub struct Proxy {
     /// The listeners for pods. Each has its own connections to upstreams and its own authorizations.
     pods: Vec<Arc<ProxyContext>>,
     addr: SocketAddr,
+    tools: Mutex<Tools>,
 }
 
 fn mirror(config: &Config) -> Result<Base, StartError> {
@@ -73,6 +75,7 @@ fn mirror(config: &Config) -> Result<Base, StartError> {
 /// Makes the context of the listener at `listen`.
 fn context(
     config: Config,
+    tools: &Tools,
     node: Handle,
     listen: SocketAddr,
     allowlist: Option<Arc<Allowlist>>,
@@ -91,6 +94,7 @@ fn context(
     let mirror = mirror(&config)?;
     let mut context = ProxyContext::new(config, node, listen, upstream, mirror, ca);
     context.allowlist = allowlist;
+    context.set_tools(tools);
     Ok(context)
 }
 
@@ -120,19 +124,33 @@ impl Proxy {
     /// # Errors
     /// See [`StartError`]; nothing is left running.
     pub async fn start(config: Config, node: Handle) -> Result<Self, StartError> {
+        Self::start_with(config, Tools::default(), node).await
+    }
+
+    /// Like [`start`](Self::start), with other than the default [`Tools`].
+    ///
+    /// # Errors
+    /// See [`StartError`]; nothing is left running.
+    pub async fn start_with(
+        config: Config,
+        tools: Tools,
+        node: Handle,
+    ) -> Result<Self, StartError> {
         let bind = |source| StartError::Bind {
             addr: config.listen,
             source,
         };
         let listener = TcpListener::bind(config.listen).await.map_err(bind)?;
         let listen = listener.local_addr().map_err(bind)?;
-        let shared = Arc::new(context(config, node, listen, None)?);
+        let shared = Arc::new(context(config, &tools, node, listen, None)?);
         let stats = Arc::clone(&shared.stats);
         shared.node.show_metrics(move || stats.rows());
         let bypasses = Arc::clone(&shared.bypasses);
         let list = move |_, _: ListUnshared| std::future::ready(Ok(bypasses.unshared()));
         shared.node.offer(list);
         survey::answer_for(&shared);
+        usage::answer_for(&shared);
+        tools::view::answer_for(&shared);
         let node = Arc::downgrade(&shared);
         shared.node.offer(move |_, _: ListImageParts| {
             let notes = node.upgrade().map(|shared| shared.node.own_notes());
@@ -155,6 +173,7 @@ impl Proxy {
             shared,
             pods: Vec::new(),
             addr: listen,
+            tools: Mutex::new(tools),
         })
     }
 
@@ -176,7 +195,9 @@ impl Proxy {
         let listen = listen.map_err(|source| StartError::Bind { addr, source })?;
         config.max_connections = config.max_connections.min(MAX_POD_CONNECTIONS);
         let (node, allowlist) = (&self.shared.node, Arc::new(Allowlist::new(upstreams)));
-        let mut pods = context(config, node.clone(), listen, Some(Arc::clone(&allowlist)))?;
+        let tools = self.tools.get_mut().unwrap_or_else(PoisonError::into_inner);
+        let confined = Some(Arc::clone(&allowlist));
+        let mut pods = context(config, tools, node.clone(), listen, confined)?;
         pods.stats = Arc::clone(&self.shared.stats);
         pods.bypasses = Arc::clone(&self.shared.bypasses);
         let help = "Upstreams that pods were not allowed to reach";
@@ -202,6 +223,13 @@ impl Proxy {
             shared.hosts.list(&config.registries);
             shared.rules.send_replace(config.rules.clone());
         }
+    }
+
+    /// Applies `tools` to new connections and requests.
+    pub fn update_tools(&self, tools: Tools) {
+        let mut current = self.tools.lock().unwrap_or_else(PoisonError::into_inner);
+        self.contexts().for_each(|shared| shared.set_tools(&tools));
+        *current = tools;
     }
 
     /// Refuses new pulls, and resolves when those under way have finished and all connections are closed.

@@ -49,6 +49,12 @@ impl<K: Ord + Clone, V: Clone> Recent<K, V> {
         entries.insert(key, (Instant::now(), value));
     }
 
+    /// Removes an entry, and returns it unless it has expired.
+    pub(crate) fn take(&self, key: &K) -> Option<V> {
+        let (at, value) = self.lock().remove(key)?;
+        (at.elapsed() < self.lifetime).then_some(value)
+    }
+
     pub(crate) fn remove(&self, key: &K) {
         self.lock().remove(key);
     }

@@ -11,25 +11,29 @@ use rustls::crypto::CryptoProvider;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-use tracing::{debug, info};
+use tracing::{debug, info, warn};
 
 use crate::bypass::Bypasses;
 use crate::config::{Config, Rule, Timeouts};
 use crate::drain::Drain;
+use crate::hub::Hubs;
 use crate::intercept::ca::Ca;
 use crate::intercept::distrust::Distrust;
 use crate::intercept::hosts::Hosts;
 use crate::intercept::leaf::LeafCache;
 use crate::keyed_lock::KeyedLocks;
-use crate::origin::{Authority, Origin};
+use crate::origin::{Authority, Origin, Scheme};
 use crate::pulls::Pulls;
 use crate::registry::authorization_cache::{AuthorizationCache, Key};
 use crate::registry::base::Base;
 use crate::registry::images::Images;
 use crate::registry::sha512::CorruptBlobs;
 use crate::registry::token_state::Tokens;
+use crate::s3::Stores;
 use crate::stats::Stats;
+use crate::tools::{Servers, StoreUrl, Tools};
 use crate::upstream::Upstream;
+use crate::usage::Accounts;
 
 /// State shared by all connections.
 pub(crate) struct ProxyContext {
@@ -49,6 +53,10 @@ pub(crate) struct ProxyContext {
     pub(crate) tokens: Tokens,
     pub(crate) images: Images,
     pub(crate) rules: watch::Sender<Vec<Rule>>,
+    servers: watch::Sender<Arc<Servers>>,
+    pub(crate) hubs: Hubs,
+    pub(crate) stores: Stores,
+    pub(crate) accounts: Arc<Accounts>,
     pub(crate) prefetch: bool,
     pub(crate) timeouts: Timeouts,
     /// The upstream of mirror requests that name none.
@@ -103,6 +111,10 @@ impl ProxyContext {
             tokens: Tokens::new(),
             images: Images::new(),
             rules: watch::Sender::new(config.rules),
+            servers: watch::Sender::new(Arc::new(Servers::of(&Tools::default(), false))),
+            hubs: Hubs::default(),
+            stores: Stores::default(),
+            accounts: Arc::default(),
             prefetch: config.prefetch,
             timeouts: config.timeouts,
             mirror,
@@ -119,6 +131,31 @@ impl ProxyContext {
             tasks: TaskTracker::new(),
             stop: CancellationToken::new(),
             node,
+        }
+    }
+
+    pub(crate) fn servers(&self) -> Arc<Servers> {
+        Arc::clone(&self.servers.borrow())
+    }
+
+    /// Applies `tools` to new connections and requests.
+    pub(crate) fn set_tools(&self, tools: &Tools) {
+        let servers = Servers::of(tools, self.allowlist.is_some());
+        self.hosts.list_for_tools(servers.hosts.clone());
+        self.servers.send_replace(Arc::new(servers));
+        let has_tls = |store: &StoreUrl| store.0.origin.scheme == Scheme::Https;
+        if tools.packages || tools.stores.iter().any(has_tls) {
+            self.create_authority();
+        }
+    }
+
+    /// Creates the certificate authority unless it exists. No trust store is changed.
+    pub(crate) fn create_authority(&self) {
+        let certificates = self.leaves.lock().unwrap_or_else(PoisonError::into_inner);
+        if certificates.leaves.is_none()
+            && let Err(error) = Ca::load_or_create(&certificates.data)
+        {
+            warn!(%error, "cannot create a certificate authority; TLS connections are tunnelled");
         }
     }
 

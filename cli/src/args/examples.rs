@@ -13,6 +13,10 @@ const OVERVIEW: &[(&str, &str)] = &[
         "get https://example.org/a.iso",
         "download, sharing with other hosts",
     ),
+    (
+        "exec -- hf download OWNER/MODEL",
+        "the same with your own tools",
+    ),
     ("setup docker --write", "pull images through the node"),
     ("status", "see what the node does"),
     ("doctor", "find out what is wrong"),

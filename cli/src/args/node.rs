@@ -10,7 +10,7 @@ use dfnode_node::limits::ByteSize;
 use dfnode_node::outbound::DirectRule;
 use dfnode_node::source::NodeKey;
 use dfnode_node::{Config, OutagePulls, Settings};
-use dfnode_proxy::{HostPattern, Rule};
+use dfnode_proxy::{HostPattern, HubUrl, Rule, StoreUrl, Tools};
 use serde::{Deserialize, Serialize};
 use url::Url;
 
@@ -263,8 +263,45 @@ pub(crate) struct NodeArgs {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) mirror_upstream: Option<Url>,
 
-    /// Which images the cluster serves while their registry is down: `public`, `off`, or `all`, which gives private
-    /// ones to any client and trusts members with tags [default: public]
+    /// The hub behind `HF_ENDPOINT=http://127.0.0.1:65001/hf` [default: <https://huggingface.co>]
+    #[arg(
+        long,
+        value_name = "URL",
+        env = "DFNODE_HUB_UPSTREAM",
+        help_heading = "Proxy"
+    )]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) hub_upstream: Option<HubUrl>,
+
+    /// The hub behind `MODELSCOPE_ENDPOINT=http://127.0.0.1:65001/modelscope` [default: <https://modelscope.cn>]
+    #[arg(
+        long,
+        value_name = "URL",
+        env = "DFNODE_MODELSCOPE_UPSTREAM",
+        help_heading = "Proxy"
+    )]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) modelscope_upstream: Option<HubUrl>,
+
+    /// Share what S3 clients read from the store with this endpoint; most need the node to have a key for the bucket
+    #[arg(
+        long,
+        value_name = "URL",
+        env = "DFNODE_STORE",
+        value_delimiter = ',',
+        help_heading = "Proxy"
+    )]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) store: Vec<StoreUrl>,
+
+    /// Share the files of apt, dnf, apk, pip, uv, conda, npm, Maven, Go, cargo and git-lfs; name your own https
+    /// servers with --registry
+    #[arg(long, env = "DFNODE_PACKAGES", bool_flag(), help_heading = "Proxy")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) packages: Option<bool>,
+
+    /// Which images and models the cluster serves while their source is down: `public`, `off`, or `all`, which gives
+    /// private images to any client and trusts members with tags [default: public]
     #[arg(
         long,
         value_name = "WHICH",
@@ -333,6 +370,10 @@ impl NodeArgs {
         "max-age",
         "registry",
         "proxy-rule",
+        "hub-upstream",
+        "modelscope-upstream",
+        "store",
+        "packages",
         "outage-pulls",
         "log-level",
         "shared-mount",
@@ -347,9 +388,20 @@ impl NodeArgs {
             open: Some(false),
             no_compression: Some(false),
             standard_tls: Some(false),
+            packages: Some(false),
             outage_pulls: Some(OutagePulls::default()),
             ..Self::default()
         }
+    }
+
+    /// What the proxy shares besides images.
+    pub(crate) fn tools(&self) -> Tools {
+        let mut tools = Tools::default();
+        tools.hub.clone_from(&self.hub_upstream);
+        tools.modelscope.clone_from(&self.modelscope_upstream);
+        tools.stores.clone_from(&self.store);
+        tools.packages = self.packages == Some(true);
+        tools
     }
 
     /// Returns the live settings of a node with these values. `config` carries those that it has fields for.

@@ -131,6 +131,10 @@ fn flags_and_keys_match() {
         registry = ['registry.example']
         proxy-rule = ['^https?://mirror[.]example/']
         prefetch = true
+        hub-upstream = 'https://hub.example'
+        modelscope-upstream = 'https://hub.example'
+        store = ['https://store.example']
+        packages = true
         outage-pulls = 'all'
         mirror-upstream = 'https://registry.example'
         upstream-proxy = 'http://proxy.example:3128'

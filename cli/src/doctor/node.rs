@@ -12,7 +12,10 @@ use dfnode_node::Warning;
 use dfnode_node::checkup::Checkup;
 use dfnode_node::control::{Client, ClientError};
 use dfnode_node::get::{Role, Status};
-use dfnode_proxy::{HostPulls, ListUnshared, PROXY_PORT, ShowPulls, Unshared};
+use dfnode_proxy::{
+    HostPulls, ListUnshared, PROXY_PORT, ShowPulls, ShowTools, ShowUsage, ToolsView, Unshared,
+    Usage,
+};
 use indicatif::HumanDuration;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -44,6 +47,8 @@ pub(super) struct Subject {
     pub(super) unshared: Vec<Unshared>,
     /// The pulls that came through its proxy.
     pub(super) pulls: Option<HostPulls>,
+    /// How programs use its proxy, and what this user's have got through it.
+    pub(super) tools: Option<(ToolsView, Usage)>,
 }
 
 impl Subject {
@@ -62,6 +67,7 @@ impl Subject {
             warnings: Vec::new(),
             unshared: Vec::new(),
             pulls: None,
+            tools: None,
         };
         let process = match find(typed, args.config.as_deref()).await {
             Ok((data_dir, client)) => {
@@ -86,6 +92,11 @@ impl Subject {
             subject.unshared = unshared;
             let pulls = client.call(&ShowPulls::default()).await;
             subject.pulls = pulls.ok().and_then(Result::ok);
+            if let Ok(Ok(view)) = client.call(&ShowTools::default()).await
+                && let Ok(Ok(usage)) = client.call(&ShowUsage::default()).await
+            {
+                subject.tools = Some((view, usage));
+            }
         }
         let mut checks = vec![process];
         checks.extend(faults.iter().map(configuration));

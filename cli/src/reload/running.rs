@@ -115,6 +115,7 @@ impl<'a> Running<'a> {
             .await;
         if let Some((proxy, config)) = proxy.zip(of_proxy) {
             proxy.update(&config);
+            proxy.update_tools(live.values.tools());
         }
         self.settings = next;
         Ok(changes)

@@ -8,7 +8,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dfnode_credentials::{Environment, NodeKey, NodeKeys};
+use dfnode_credentials::{Environment, NodeKey, NodeKeys, User};
+use dfnode_source::hubs::{File, Place, Question};
 use dfnode_source::supply::{FILE_SCHEME, Sharing, Supply};
 use dfnode_source::{Auth, Page, Source, check_scheme, is_web, normalize};
 use dfnode_tracker::{Extent, SourceFailure};
@@ -80,19 +81,54 @@ impl Sources {
             // The descriptor is the only proof of the caller's rights.
             return Err(lacks_descriptor());
         }
+        if request.content.is_some() || request.seen.is_some() {
+            // The proxy has had its client authorized. No request over the control socket has these.
+            return Ok(request);
+        }
         self.log_in(&settings, uid, &mut request).await?;
-        let is_hub = dfnode_source::hubs::Place::of(&request.url).is_some();
-        if is_hub && request.source == SourcePolicy::Never {
+        let Some(place) = Place::of(&request.url).transpose().map_err(usage)? else {
+            return Ok(request);
+        };
+        if request.source == SourcePolicy::Never {
             let what = "a hub must name each file's digest, so --no-source cannot be used";
             return Err(usage(what.to_owned()));
         }
+        let question = Question {
+            max_age: request.max_age.unwrap_or(settings.max_age),
+            wants_length: false,
+        };
+        let file = with_retries(|| self.describe(&request, &place, question)).await?;
+        request.pinned_to(&place, &file).map_err(usage)
+    }
+
+    /// Asks a hub once about the file at `place`, with only the credentials of `request`, whose URL names that place.
+    ///
+    /// # Errors
+    /// If the hub fails, refuses the caller, or has no such file.
+    pub async fn describe(
+        &self,
+        request: &Fetch,
+        place: &Place,
+        question: Question,
+    ) -> Result<File, SourceFailure> {
         let read = request.for_source(Extent::Probe, Vec::new());
-        let max_age = request.max_age.unwrap_or(settings.max_age);
-        if let Some(pinned) = with_retries(|| self.source.pin(&read, max_age)).await? {
-            request.seen = pinned.version.map(|version| (version, Instant::now()));
-            (request.url, request.content) = (pinned.url, pinned.content);
-        }
-        Ok(request)
+        self.source.describe(&read, place, question).await
+    }
+
+    /// The request that reads `url` with the node's key, whatever users that names. `None` if no key covers the URL.
+    ///
+    /// # Errors
+    /// With a message for the operator, if the URL is malformed or the credential cannot be had.
+    pub async fn with_own_key(
+        &self,
+        settings: SourceSettings,
+        url: &Url,
+    ) -> Result<Option<Fetch>, String> {
+        let (url, auth) = self
+            .keys
+            .apply(&settings.keys, url, User::Authorized)
+            .await?;
+        Ok(auth.map(|auth| Fetch::new(url).with_auth(auth)))
     }
 
     /// Lists a page of the folder at the request's URL, for the local user `uid`.
@@ -121,7 +157,7 @@ impl Sources {
 
     /// The URL that names the task of `url`, or `url` itself if that is malformed.
     pub async fn name(&self, settings: SourceSettings, url: &Url) -> Url {
-        let applied = self.keys.apply(&settings.keys, url, None).await;
+        let applied = self.keys.apply(&settings.keys, url, User::Nobody).await;
         applied.map_or_else(|_| url.clone(), |(url, _)| url)
     }
 
@@ -137,7 +173,9 @@ impl Sources {
             request.url = normalize(&request.url).map_err(usage)?;
             return Ok(());
         }
-        let applied = self.keys.apply(&settings.keys, &request.url, Some(uid));
+        let applied = self
+            .keys
+            .apply(&settings.keys, &request.url, User::Local(uid));
         let (url, auth) = applied.await.map_err(usage)?;
         request.url = url;
         if let Some(auth) = auth {

@@ -13,4 +13,4 @@ mod tests;
 
 pub use self::environment::Environment;
 pub use self::login::{Login, Options};
-pub use self::node_keys::{NodeKey, NodeKeys};
+pub use self::node_keys::{NodeKey, NodeKeys, User};

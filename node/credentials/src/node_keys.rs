@@ -95,6 +95,17 @@ impl NodeKey {
     }
 }
 
+/// Who wants to use a key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum User {
+    /// The caller needs only the key's endpoint.
+    Nobody,
+    /// A local user, whom the key must name.
+    Local(u32),
+    /// A client of the proxy, to whom the source has just given this object.
+    Authorized,
+}
+
 /// The logins of a node's keys.
 #[derive(Debug)]
 pub struct NodeKeys {
@@ -130,7 +141,7 @@ impl NodeKeys {
         &self,
         keys: &BTreeMap<String, NodeKey>,
         url: &Url,
-        user: Option<u32>,
+        user: User,
     ) -> Result<(Url, Option<Auth>), String> {
         let mut bare = url.clone();
         bare.query_pairs_mut()
@@ -147,7 +158,11 @@ impl NodeKeys {
             Ok(probe) => keys.iter().filter(|(_, key)| key.covers(&probe)).collect(),
             Err(_) => Vec::new(),
         };
-        let admits = |key: &NodeKey| user.is_some_and(|uid| key.admits(uid));
+        let admits = |key: &NodeKey| match user {
+            User::Nobody => false,
+            User::Local(uid) => key.admits(uid),
+            User::Authorized => true,
+        };
         covering.sort_by_cached_key(|(_, key)| (admits(key), key.url.path().len()));
         for (name, key) in covering.into_iter().rev() {
             let about = |error| format!("the node's [source.{name}]: {error}");
@@ -155,7 +170,7 @@ impl NodeKeys {
             // The key's region replaces the caller's.
             let url = if key.region.is_some() { &bare } else { url };
             if login.is_for(url) {
-                if let Some(uid) = user {
+                if let User::Local(uid) = user {
                     info!(
                         key = name,
                         uid,
@@ -170,10 +185,12 @@ impl NodeKeys {
                 };
                 return Ok((normalize(&login.locate(url))?, auth));
             }
-            info!(
-                key = name,
-                "the caller names another endpoint than the node's key"
-            );
+            if user != User::Authorized {
+                info!(
+                    key = name,
+                    "the caller names another endpoint than the node's key"
+                );
+            }
         }
         Ok((normalize(url)?, None))
     }

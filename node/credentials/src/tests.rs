@@ -115,7 +115,9 @@ async fn a_nodes_key_stays_within_its_prefix() {
         ("webhdfs://n:9870/data/f", 7, true),
         ("hdfs://n:1/data/f", 7, false),
     ] {
-        let applied = node.apply(&keys, &url.parse().unwrap(), Some(uid)).await;
+        let applied = node
+            .apply(&keys, &url.parse().unwrap(), User::Local(uid))
+            .await;
         assert_eq!(matches!(applied, Ok((_, Some(_)))), has_key, "{url} {uid}");
     }
 }

@@ -58,6 +58,7 @@ pub use self::resume::{Resume, RetryPolicy};
 pub use self::routes::Routes;
 pub use self::socket::keep_alive;
 pub use self::stream::Stream;
+pub use self::system_store::system_roots;
 pub use self::tls::{TlsError, TlsTrust};
 pub use self::trust::{OWN_CA_NAME, TrustError, trusting};
 pub use self::via::Via;

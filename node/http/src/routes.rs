@@ -47,6 +47,12 @@ impl Routes {
         &self.via
     }
 
+    /// Whether any connections go through an upstream proxy.
+    #[doc(hidden)]
+    pub const fn has_proxy(&self) -> bool {
+        self.http.is_some() || self.https.is_some()
+    }
+
     /// Records that this node's request for `origin` came back to it, so that the next ones go direct.
     pub fn record_loop(&self, origin: Origin) {
         let mut loops = self.loops();

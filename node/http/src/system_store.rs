@@ -27,6 +27,11 @@ pub(super) fn current() -> Arc<SystemStore> {
     read_if_older(Duration::MAX)
 }
 
+/// The certificates that this process trusts by its system or its variables, in DER, without those that dfnode made.
+pub fn system_roots() -> Vec<CertificateDer<'static>> {
+    current().certificates.clone()
+}
+
 /// Reloads the store unless it was just loaded. Returns the same `Arc` if nothing changed.
 pub(super) fn renewed() -> Arc<SystemStore> {
     read_if_older(RELOAD_INTERVAL)

@@ -46,6 +46,19 @@ const NEUTRAL: &[&str] = &[
     "want-content-digest",
     "want-digest",
     "want-repr-digest",
+    // A GET has no body that this could describe.
+    "content-type",
+    // What package managers and hubs' clients say about themselves.
+    "cache-store",
+    "cargo-protocol",
+    "expires",
+    "npm-auth-type",
+    "npm-command",
+    "npm-in-ci",
+    "npm-scope",
+    "npm-session",
+    "snapshot-identifier",
+    "x-aliyun-region-id",
     // Request ids for distributed tracing.
     "amz-sdk-invocation-id",
     "amz-sdk-request",
@@ -79,6 +92,7 @@ const REPLACED: &[&str] = &["accept-encoding", "connection", "host", "range", "t
 const NEUTRAL_PREFIXES: &[&str] = &[
     "ot-baggage-",
     "ot-tracer-",
+    "pacote-",
     "sec-fetch-",
     "uberctx-",
     "x-b3-",

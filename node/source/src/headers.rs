@@ -41,9 +41,30 @@ pub fn check_header_count(headers: &[(String, String)]) -> Result<(), String> {
     Ok(())
 }
 
+/// Reserved headers that a caller's signature may cover. No value of theirs that a store accepts selects other bytes.
+const KEPT_IF_SIGNED: &[HeaderName] = &[
+    header::ACCEPT_ENCODING,
+    header::CONTENT_LENGTH,
+    header::IF_MATCH,
+];
+
+/// Whether `authorization` is a signature of S3's kind that covers the header `name`.
+pub fn is_signed(authorization: &str, name: &str) -> bool {
+    let mut fields = authorization.split([' ', ',']);
+    let names = fields.find_map(|field| field.strip_prefix("SignedHeaders="));
+    names.is_some_and(|names| names.split(';').any(|it| it.eq_ignore_ascii_case(name)))
+}
+
 /// Parses the caller's headers and drops those that callers cannot set.
 pub(super) fn of_caller(headers: &[(String, String)]) -> Result<HeaderMap, SourceFailure> {
     check_header_count(headers).map_err(final_)?;
+    let is_authorization = |(name, _): &&(String, _)| name.eq_ignore_ascii_case("authorization");
+    let signature = headers.iter().find(is_authorization);
+    let must_stay = |name: &HeaderName, value: &HeaderValue| {
+        KEPT_IF_SIGNED.contains(name)
+            && (name != header::CONTENT_LENGTH || value == "0")
+            && signature.is_some_and(|(_, text)| is_signed(text, name.as_str()))
+    };
     let mut map = HeaderMap::new();
     for (name, value) in headers {
         let bad = || SourceFailure::Final {
@@ -51,15 +72,13 @@ pub(super) fn of_caller(headers: &[(String, String)]) -> Result<HeaderMap, Sourc
         };
         let parsed = HeaderName::from_bytes(name.trim().as_bytes()).map_err(|_| bad())?;
         let mut value = HeaderValue::from_str(value.trim()).map_err(|_| bad())?;
-        if !RESERVED_HEADERS.contains(&parsed) {
+        if !RESERVED_HEADERS.contains(&parsed) || must_stay(&parsed, &value) {
             value.set_sensitive(HeaderRole::of(name) == HeaderRole::Credential);
             map.append(parsed, value);
         }
     }
-    map.insert(
-        header::ACCEPT_ENCODING,
-        HeaderValue::from_static("identity"),
-    );
+    let identity = HeaderValue::from_static("identity");
+    map.entry(header::ACCEPT_ENCODING).or_insert(identity);
     Ok(map)
 }
 
@@ -80,6 +99,21 @@ mod tests {
         let mut left: Vec<&str> = map.keys().map(HeaderName::as_str).collect();
         left.sort_unstable();
         assert_eq!(left, ["accept-encoding", "x-customer"]);
+    }
+
+    #[test]
+    fn signed_headers_keep_their_values() {
+        let signature =
+            "AWS4-HMAC-SHA256 Credential=a, SignedHeaders=accept-encoding;range,Signature=1";
+        let list = [
+            ("Authorization", signature),
+            ("Accept-Encoding", "gzip"),
+            ("If-Match", "x"),
+            ("Range", "bytes=1-"),
+        ];
+        let map = of_caller(&headers(&list)).expect("valid");
+        assert_eq!(map[header::ACCEPT_ENCODING], "gzip");
+        assert_eq!(map.len(), 2);
     }
 
     #[test]

@@ -70,7 +70,7 @@ pub use self::content::ContentName;
 pub use self::content::authority;
 pub use self::head::{named_version, validated_version, varies};
 pub use self::header_role::HeaderRole;
-pub use self::headers::check_header_count;
+pub use self::headers::{check_header_count, is_signed};
 pub use self::held::{Held, held};
 pub use self::listing::{Entry, Page};
 pub use self::ranged::Description;

@@ -20,6 +20,7 @@ use crate::serve::test_image::TEST_REGISTRY;
 use crate::serve::{outage, tunnel};
 use crate::shared::ProxyContext;
 use crate::upstream::UpstreamError;
+use crate::usage::Account;
 
 /// How to handle a connection.
 enum Route {
@@ -56,6 +57,7 @@ pub(crate) async fn serve(
         }
     };
     let client = hyper::upgrade::on(&mut request);
+    let account: Account = request.extensions_mut().remove().unwrap_or_default();
     match route {
         Route::Intercept(leaves) => {
             let interception = Interception {
@@ -63,6 +65,7 @@ pub(crate) async fn serve(
                 target,
                 leaves,
                 socket,
+                account,
                 headers: std::mem::take(request.headers_mut()),
             };
             shared.spawn(async move {
@@ -76,6 +79,7 @@ pub(crate) async fn serve(
             shared.stats.tunnels.add(1);
             debug!(host = %target, "tunnel");
             let closing = shared.drain.closing.clone();
+            let stream = account.count_tunnel(&target, why, stream);
             shared.spawn(async move {
                 tunnel::join(client, stream, closing).await;
                 drop(permit);
@@ -138,6 +142,10 @@ async fn obstacle(
     };
     match shared.upstream.handshake(target).await {
         Ok(()) => hosts.record_handshake(target.clone()),
+        // Whether the cluster can stand in for a hub depends on the model.
+        Err(error) if error.is_outage() && shared.servers().hubs_at(&origin).next().is_some() => {
+            return Ok(None);
+        }
         Err(error) if error.is_outage() && Box::pin(outage::has_notes(shared, &origin)).await => {
             return Ok(None);
         }

@@ -6,12 +6,13 @@ use std::sync::Arc;
 use dfnode_node::outbound::{ConnectionLogins, Via};
 use hyper::body::{Body as _, Incoming};
 use hyper::header::{HOST, HeaderValue};
-use hyper::{Method, Request, Response, StatusCode};
+use hyper::{Method, Request, Response, StatusCode, Uri};
 use tokio::net::TcpStream;
 use tracing::debug;
 
 use crate::accept::connect;
 use crate::accept::exchange;
+use crate::accept::hub_endpoint::Endpoint;
 use crate::accept::mirror;
 use crate::accept::server;
 use crate::body::{self, Body};
@@ -25,7 +26,9 @@ use crate::shared::ProxyContext;
 /// Serves a connection to the proxy's listener until it closes.
 pub(crate) async fn serve_connection(shared: &Arc<ProxyContext>, stream: TcpStream) {
     let socket = ClientSocket::of(&stream);
-    let service = |request: Request<Incoming>| {
+    let account = shared.accounts.of(socket.and_then(ClientSocket::user));
+    let service = |mut request: Request<Incoming>| {
+        request.extensions_mut().insert(account.clone());
         let shared = Arc::clone(shared);
         async move { Ok::<_, Infallible>(answer(&shared, socket, request).await) }
     };
@@ -48,7 +51,7 @@ async fn answer(
     if request.method() == Method::CONNECT {
         return Box::pin(connect::serve(shared, socket, request)).await;
     }
-    if request.uri().scheme().is_none() {
+    if request.uri().scheme().is_none() || is_for_own_hub(shared, socket, request.uri()) {
         return Box::pin(mirror::serve(shared, request.map(body::incoming))).await;
     }
     let Some(origin) = Origin::of_uri(request.uri()) else {
@@ -81,6 +84,18 @@ async fn answer(
         answer.headers_mut().insert("proxy-support", support);
     }
     answer
+}
+
+/// Whether a client has this listener both as its hub and as its proxy.
+fn is_for_own_hub(shared: &ProxyContext, socket: Option<ClientSocket>, uri: &Uri) -> bool {
+    let is_own = |origin: Origin| {
+        let (authority, own) = (&origin.authority, socket.map(|socket| socket.proxy));
+        own.is_some_and(|own| {
+            let is_alias = own.ip().is_loopback() && mirror::is_loopback(authority);
+            authority.port() == own.port() && (is_alias || authority.host().parse() == Ok(own.ip()))
+        })
+    };
+    Endpoint::of(shared, uri).is_some() && Origin::of_uri(uri).is_some_and(is_own)
 }
 
 /// Records a loop if this node sent the request, and returns whether to respond with 508.

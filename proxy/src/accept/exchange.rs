@@ -10,14 +10,15 @@ use hyper::{Method, Request, Response, Version};
 
 use crate::body::{self, Body};
 use crate::bypass::Bypass;
-use crate::error_response;
 use crate::origin::Origin;
-use crate::pulls;
 use crate::registry::path::{self, ContentPath};
 use crate::serve::outage::{HasAlternative, IsPull};
 use crate::serve::{blob, file, lookup, manifest, relay, test_image, token};
 use crate::shared::ProxyContext;
+use crate::tools::packages;
 use crate::upstream::head;
+use crate::usage::Account;
+use crate::{error_response, hub, pulls, s3};
 
 /// The beginning of the headers that hosts and snapshotters address to Dragonfly's proxy.
 const DRAGONFLY: &str = "x-dragonfly-";
@@ -52,10 +53,12 @@ pub(crate) async fn serve(
     let client = pulls::client_of_blob(&request);
     let marks = request.extensions();
     let is_last = marks.get::<HasAlternative>().is_none() && marks.get::<ToMirror>().is_none();
+    let account = marks.get::<Account>().cloned().unwrap_or_default();
     let answer = route(shared, origin, request).await;
     if is_last || !answer.status().is_server_error() {
         shared.pulls.record(client, &origin.authority, &answer);
     }
+    let answer = account.count(&origin.authority, answer);
     answer.map(|content| body::holding(content, pull))
 }
 
@@ -84,6 +87,18 @@ async fn route(
     }
     let is_simple = request.body().is_end_stream();
     let is_theirs_alone = is_theirs && relay::protocol(request.headers()).is_none();
+    if is_theirs_alone {
+        let (servers, uri) = (shared.servers(), request.uri());
+        let target = |site| Some((site, hub::Target::of(site, uri)?));
+        let of_hub = servers.hubs_at(origin).find_map(target);
+        if let Some((site, target)) = of_hub {
+            let shareable = for_sharing(&request);
+            return Box::pin(hub::serve(shared, site, target, shareable, request)).await;
+        }
+        if let Some(object) = servers.stores.iter().find_map(|it| it.object(origin, uri)) {
+            return Box::pin(s3::serve(shared, origin, &object, request)).await;
+        }
+    }
     let why = match is_simple.then(|| for_sharing(&request)) {
         Some(question) if is_theirs_alone && lookup::takes(&question) => {
             let original = request.map(drop);
@@ -114,8 +129,15 @@ async fn share(
     is_theirs: bool,
 ) -> Result<Response<Body>, Bypass> {
     let has_rule = || file::is_shared(shared, origin, request);
-    // A file can have a path like that of a tag.
     let path = ContentPath::of(request.uri().path());
+    if path.is_none()
+        && is_theirs
+        && shared.servers().packages
+        && let Some(request) = packages::shared_request(request)
+    {
+        return file::serve(shared, origin, &request).await;
+    }
+    // A file can have a path like that of a tag.
     match path.filter(|path| path.digest().is_some() || !has_rule()) {
         None if !has_rule() => Err(Bypass::NoContent),
         _ if !is_theirs => Err(Bypass::OtherTarget),

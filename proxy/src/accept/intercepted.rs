@@ -27,6 +27,7 @@ use crate::origin::{Authority, Origin, Scheme};
 use crate::serve::test_image::TEST_REGISTRY;
 use crate::serve::tunnel;
 use crate::shared::ProxyContext;
+use crate::usage::Account;
 
 /// Timeout for a client's hello, and for the rest of its handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -43,6 +44,7 @@ pub(super) struct Interception {
     pub(super) target: Authority,
     pub(super) leaves: Arc<LeafCache>,
     pub(super) socket: Option<ClientSocket>,
+    pub(super) account: Account,
     /// The headers of the CONNECT.
     pub(super) headers: HeaderMap,
 }
@@ -87,6 +89,7 @@ impl Interception {
         let mut there = shared.upstream.tunnel(&self.target, &self.headers).await?;
         there.write_all(received).await?;
         there.flush().await?;
+        let there = self.account.count_tunnel(&self.target, why, there);
         tunnel::copy(client, there, shared.drain.closing.clone()).await;
         Ok(())
     }
@@ -110,6 +113,7 @@ impl Interception {
             let (shared, origin) = (Arc::clone(&self.shared), Arc::clone(&origin));
             let mut request = request.map(body::incoming);
             request.extensions_mut().insert(link.clone());
+            request.extensions_mut().insert(self.account.clone());
             async move { Ok::<_, Infallible>(exchange::serve(&shared, &origin, request).await) }
         };
         let served = server::serve(&self.shared, stream, service).await;

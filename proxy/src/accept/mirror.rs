@@ -11,6 +11,7 @@ use hyper::{Method, Request, Response, StatusCode, Uri};
 use tokio::time::timeout;
 use url::{Url, form_urlencoded};
 
+use crate::accept::hub_endpoint::Endpoint;
 use crate::accept::mirror_links::Links;
 use crate::accept::{exchange, mirror_chain};
 use crate::body::Body;
@@ -22,6 +23,7 @@ use crate::serve::outage::HasAlternative;
 use crate::serve::relay;
 use crate::shared::ProxyContext;
 use crate::upstream::{copy, head};
+use crate::usage::Account;
 
 /// How long a server on loopback has to show that it speaks TLS. One that does not may wait for a line's end.
 const LOCAL_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -50,6 +52,9 @@ pub(crate) async fn serve(
             StatusCode::FORBIDDEN,
             "a web page may not use the mirror of this host",
         );
+    }
+    if let Some(endpoint) = Endpoint::of(shared, request.uri()) {
+        return endpoint.serve(shared, request).await;
     }
     let named = request.headers_mut().remove(DRAGONFLY_REGISTRY);
     let uri = request.uri();
@@ -83,10 +88,12 @@ pub(crate) async fn serve(
     let is_read =
         matches!(*request.method(), Method::GET | Method::HEAD) && request.body().is_end_stream();
     let mut answer = if is_read {
-        let (asked, logins) = (
+        let (mut asked, logins) = (
             head(&request),
             request.extensions().get::<ConnectionLogins>().cloned(),
         );
+        let account = request.extensions().get::<Account>().cloned();
+        asked.extensions_mut().insert(account.unwrap_or_default());
         let ask = |alternative| registry.read(shared, &asked, logins.clone(), alternative);
         Box::pin(mirror_chain::serve(shared, &mirrors, &asked, ask)).await
     } else {
@@ -131,7 +138,8 @@ impl Registry {
         alternative: Option<HasAlternative>,
     ) -> Response<Body> {
         let request = || {
-            let mut request = copy(request);
+            let (extensions, mut request) = (request.extensions().clone(), copy(request));
+            *request.extensions_mut() = extensions;
             if let Some(logins) = &logins {
                 request.extensions_mut().insert(logins.clone());
             }

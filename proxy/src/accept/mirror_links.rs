@@ -26,6 +26,50 @@ fn pattern(text: &str) -> Regex {
     Regex::new(text).expect("the pattern is constant")
 }
 
+/// Replaces each URL in `headers` with what `for_client` makes of it, which learns whether it may lead through the
+/// proxy. Returns `None` if `for_client` does.
+pub(super) fn rewrite(
+    headers: &mut HeaderMap,
+    for_client: impl Fn(&str, bool) -> Option<String>,
+) -> Option<()> {
+    for (name, urls) in [
+        (LOCATION, &WHOLE),
+        (CONTENT_LOCATION, &WHOLE),
+        (LINK, &LINKS),
+        (WWW_AUTHENTICATE, &REALMS),
+    ] {
+        // Clients replace the query of a token request, so `ns` could get lost.
+        let may_use_mirror = name != WWW_AUTHENTICATE;
+        if let Entry::Occupied(mut values) = headers.entry(name) {
+            for value in values.iter_mut() {
+                *value = rewrite_value(value, urls, |url| for_client(url, may_use_mirror))?;
+            }
+        }
+    }
+    Some(())
+}
+
+fn rewrite_value(
+    value: &HeaderValue,
+    urls: &Regex,
+    for_client: impl Fn(&str) -> Option<String>,
+) -> Option<HeaderValue> {
+    let text = in_ascii(value);
+    let (mut new, mut copied) = (String::new(), 0);
+    for found in urls.captures_iter(&text) {
+        if let Some(url) = found.iter().skip(1).flatten().next() {
+            new.push_str(&text[copied..url.start()]);
+            new.push_str(&for_client(url.as_str())?);
+            copied = url.end();
+        }
+    }
+    new.push_str(&text[copied..]);
+    if new == text {
+        return Some(value.clone());
+    }
+    new.try_into().ok()
+}
+
 /// One request to the mirror.
 pub(crate) struct Links {
     /// The URL that the registry is asked for.
@@ -51,43 +95,9 @@ impl Links {
 
     /// Rewrites the URLs in `headers`. Returns `None` if one is invalid or names the mirror itself.
     pub(crate) fn translate(&self, headers: &mut HeaderMap) -> Option<()> {
-        for (name, urls) in [
-            (LOCATION, &WHOLE),
-            (CONTENT_LOCATION, &WHOLE),
-            (LINK, &LINKS),
-            (WWW_AUTHENTICATE, &REALMS),
-        ] {
-            // Clients replace the query of a token request, so `ns` could get lost.
-            let may_use_mirror = name != WWW_AUTHENTICATE;
-            if let Entry::Occupied(mut values) = headers.entry(name) {
-                for value in values.iter_mut() {
-                    *value = self.rewrite(value, urls, may_use_mirror)?;
-                }
-            }
-        }
-        Some(())
-    }
-
-    fn rewrite(
-        &self,
-        value: &HeaderValue,
-        urls: &Regex,
-        may_use_mirror: bool,
-    ) -> Option<HeaderValue> {
-        let text = in_ascii(value);
-        let (mut new, mut copied) = (String::new(), 0);
-        for found in urls.captures_iter(&text) {
-            if let Some(url) = found.iter().skip(1).flatten().next() {
-                new.push_str(&text[copied..url.start()]);
-                new.push_str(&self.for_client(url.as_str(), may_use_mirror)?);
-                copied = url.end();
-            }
-        }
-        new.push_str(&text[copied..]);
-        if new == text {
-            return Some(value.clone());
-        }
-        new.try_into().ok()
+        rewrite(headers, |reference, may_use_mirror| {
+            self.for_client(reference, may_use_mirror)
+        })
     }
 
     /// Returns a reference that leads the client where `reference` leads a direct client.

@@ -4,6 +4,7 @@ pub(crate) mod connect;
 pub(crate) mod entry;
 pub(crate) mod exchange;
 mod half_close;
+mod hub_endpoint;
 mod intercepted;
 pub(crate) mod mirror;
 pub(crate) mod mirror_chain;

@@ -18,7 +18,7 @@ const UID_AT: usize = 80;
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ClientSocket {
     client: SocketAddr,
-    proxy: SocketAddr,
+    pub(crate) proxy: SocketAddr,
 }
 
 impl ClientSocket {
@@ -31,7 +31,7 @@ impl ClientSocket {
     }
 
     /// Asks the kernel who owns the client's end. It knows that only within this network namespace.
-    fn user(self) -> Option<u32> {
+    pub(crate) fn user(self) -> Option<u32> {
         let family = match self.client {
             SocketAddr::V4(_) => AddressFamily::INET,
             SocketAddr::V6(_) => AddressFamily::INET6,

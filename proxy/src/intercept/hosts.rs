@@ -60,6 +60,8 @@ pub(crate) enum Verdict {
 #[derive(Debug)]
 pub(crate) struct Hosts {
     listed: watch::Sender<Vec<HostPattern>>,
+    /// The hubs, stores and package servers.
+    of_tools: watch::Sender<Vec<HostPattern>>,
     verdicts: Recent<Authority, (Instant, Verdict)>,
     certificate_requests: Recent<Authority>,
     handshakes: Recent<Authority>,
@@ -70,6 +72,7 @@ impl Hosts {
     pub(crate) fn new(further: &[HostPattern]) -> Self {
         let hosts = Self {
             listed: watch::Sender::default(),
+            of_tools: watch::Sender::default(),
             verdicts: Recent::new(Duration::MAX),
             certificate_requests: Recent::new(CERTIFICATE_AGE),
             handshakes: Recent::new(HANDSHAKE_AGE),
@@ -85,12 +88,16 @@ impl Hosts {
             .send_replace(public.chain(further.iter().cloned()).collect());
     }
 
-    /// Whether the host is a built-in or configured registry.
+    /// Replaces the hosts that are intercepted although they are no registries.
+    pub(crate) fn list_for_tools(&self, hosts: Vec<HostPattern>) {
+        self.of_tools.send_replace(hosts);
+    }
+
+    /// Whether the host is built in or configured.
     pub(crate) fn is_listed(&self, host: &Authority) -> bool {
-        self.listed
-            .borrow()
-            .iter()
-            .any(|pattern| pattern.matches(host))
+        [&self.listed, &self.of_tools]
+            .into_iter()
+            .any(|list| list.borrow().iter().any(|pattern| pattern.matches(host)))
     }
 
     /// Whether the host has recently asked for a client's certificate.

@@ -1,14 +1,16 @@
 //! Builds responses from downloads on the node, for both blobs and files.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use dfnode_node::get::{ByteStream, Fetch, GetError, GetRequest, StreamError};
+use dfnode_node::get::{ByteStream, Fetch, GetError, StreamError};
 use dfnode_tracker::VersionId;
 use hyper::header::{
     ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_RANGE, HeaderMap, HeaderName, HeaderValue,
 };
 use hyper::{Request, Response, StatusCode};
 use thiserror::Error;
+use tokio::time::timeout;
 use url::Url;
 
 use crate::body::{self, Body};
@@ -16,6 +18,7 @@ use crate::origin::Origin;
 use crate::serve::failover::{FailoverBody, Source, Validator};
 use crate::serve::range::RequestedRange;
 use crate::shared::ProxyContext;
+use crate::usage::Origins;
 
 /// Returns the URL for the node to download, or `None` if a `Url` cannot represent the request exactly.
 pub(crate) fn url_of<B>(origin: &Origin, request: &Request<B>) -> Option<Url> {
@@ -38,20 +41,31 @@ pub(crate) async fn open(
     get: impl Into<Fetch>,
     wanted: RequestedRange,
 ) -> Result<Started, OpenError> {
+    open_within(shared, get.into(), wanted, Duration::MAX).await
+}
+
+/// Like [`open`], for a client whose length is known. After `patience` the response begins without the node.
+pub(crate) async fn open_within(
+    shared: &ProxyContext,
+    get: Fetch,
+    wanted: RequestedRange,
+    patience: Duration,
+) -> Result<Started, OpenError> {
     let range = match wanted {
         RequestedRange::From(first, last) => Some((first, last)),
         RequestedRange::All | RequestedRange::Last(_) => None,
     };
-    let mut stream = Box::new(shared.download(get.into(), range).await?);
-    let (length, late) = match stream.started().await {
-        Ok(Some(length)) => (Some(length), None),
-        Ok(None) => {
+    let mut stream = Box::new(shared.download(get, range).await?);
+    let (length, late) = match timeout(patience, stream.started()).await {
+        Err(_) => (None, None),
+        Ok(Ok(Some(length))) => (Some(length), None),
+        Ok(Ok(None)) => {
             // The body may never end, so it is not prefetched.
             stream.set_lingers(false);
             return Err(OpenError::NoLength);
         }
-        Err(error) if is_recoverable(&error) => (None, Some(error)),
-        Err(error) => return Err(error.into()),
+        Ok(Err(error)) if is_recoverable(&error) => (None, Some(error)),
+        Ok(Err(error)) => return Err(error.into()),
     };
     Ok(Started {
         stream,
@@ -87,7 +101,7 @@ pub(crate) struct Started {
     pub(crate) stream: Box<ByteStream>,
     /// `None` if the node has not started to deliver.
     pub(crate) length: Option<u64>,
-    /// The reason why it has not.
+    /// The failure or stall that keeps it from that.
     pub(crate) late: Option<StreamError>,
 }
 
@@ -108,7 +122,7 @@ pub(crate) async fn part(
     shared: &Arc<ProxyContext>,
     origin: &Origin,
     request: Request<()>,
-    get: GetRequest,
+    get: impl Into<Fetch>,
     started: Started,
     wanted: RequestedRange,
     whole: Whole,
@@ -144,7 +158,10 @@ pub(crate) async fn part(
         CONTENT_LENGTH,
         (end - first).to_string(),
     );
+    let (get, origins) = (get.into(), Arc::<Origins>::default());
+    answer.extensions_mut().insert(Arc::clone(&origins));
     let source = Source {
+        origins,
         shared: Arc::clone(shared),
         origin: origin.clone(),
         request,

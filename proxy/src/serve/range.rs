@@ -54,6 +54,15 @@ impl RequestedRange {
         }
     }
 
+    /// The same range without [`Self::Last`]. `None` if that needs the `length`, or cannot be satisfied.
+    pub(crate) fn without_suffix(self, length: Option<u64>) -> Option<Self> {
+        let Self::Last(_) = self else {
+            return Some(self);
+        };
+        let (first, _) = self.within(length?)?;
+        Some(Self::From(first, None))
+    }
+
     /// Returns the start and exclusive end within `length` bytes, or `None` if the range is unsatisfiable.
     pub(crate) fn within(self, length: u64) -> Option<(u64, u64)> {
         match self {

@@ -8,10 +8,12 @@ use std::sync::Arc;
 use dfnode_base::descriptor::Descriptor;
 use dfnode_base::limits::Limiter;
 use dfnode_http::Allowlist;
+use dfnode_source::hubs::{File, Place};
 use dfnode_source::supply::Supply;
 use dfnode_source::{Auth, ReadRequest, Redacted, SourceRequest, is_web};
 use dfnode_tracker::Extent;
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 use url::{Position, Url};
 
 use super::{Claim, GetRequest};
@@ -152,6 +154,18 @@ impl Fetch {
         ReadRequest::new(what, self.auth.clone())
             .with_allowlist(self.allowlist.clone())
             .with_supply(self.supplied.as_ref().and_then(|it| it.supply.clone()))
+    }
+
+    /// Makes this the request for `file`, which the hub has just described to this caller.
+    ///
+    /// # Errors
+    /// As [`Place::url`].
+    #[doc(hidden)]
+    pub fn pinned_to(mut self, place: &Place, file: &File) -> Result<Self, String> {
+        let pinned = place.pin(file, self.cacert.as_deref())?;
+        self.seen = pinned.version.map(|version| (version, Instant::now()));
+        (self.request.url, self.request.content) = (pinned.url, pinned.content);
+        Ok(self)
     }
 
     /// Changes the URL. Headers and credential are dropped unless the origin stays the same.

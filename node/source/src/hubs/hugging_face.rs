@@ -2,14 +2,15 @@
 
 use dfnode_tracker::SourceFailure;
 use hyper::Method;
-use hyper::header::{ETAG, HeaderMap, LINK};
+use hyper::header::{CONTENT_LENGTH, ETAG, HeaderMap, LINK, LOCATION};
 use serde::Deserialize;
 use url::Url;
 
 use super::{File, Place, entry, is_hash};
 use crate::failure::final_;
-use crate::head::text;
+use crate::head::{number, text};
 use crate::listing::{Asker, Page, bounded};
+use crate::response::Response;
 use crate::url_parts::{encode, encode_path, with_query};
 
 /// The header that names the commit of a file.
@@ -49,18 +50,36 @@ pub(super) fn file_url(place: &Place) -> Result<Url, SourceFailure> {
 }
 
 /// Asks for the head of a file, which the hub gives only to those who may read it.
-pub(super) async fn describe(asker: &Asker<'_>, place: &Place) -> Result<File, SourceFailure> {
-    let answer = asker
-        .send(Method::HEAD, file_url(place)?, &HeaderMap::new())
-        .await?;
+pub(super) async fn describe(
+    asker: &Asker<'_>,
+    place: &Place,
+    wants_length: bool,
+) -> Result<File, SourceFailure> {
+    let (url, none) = (file_url(place)?, HeaderMap::new());
+    let answer = asker.send(Method::HEAD, url.clone(), &none).await?;
     let headers = answer.response.headers();
     let commit = text(headers, COMMIT).filter(|commit| is_hash(commit));
     let tag = text(headers, "x-linked-etag").or_else(|| text(headers, ETAG));
     let tag = tag.map(|tag| tag.trim_start_matches("W/").trim_matches('"'));
-    Ok(File {
+    let mut file = File {
         revision: commit.ok_or_else(|| asker.malformed())?.to_owned(),
         digest: tag.filter(|tag| is_hash(tag)).map(str::to_owned),
-    })
+        length: length_of(&answer.response),
+    };
+    // For a small file the hub redirects to a cache of its own, which alone names the length.
+    let target = text(headers, LOCATION).and_then(|target| url.join(target).ok());
+    if let Some(target) = target.filter(|target| target.origin() == url.origin())
+        && wants_length
+        && file.length.is_none()
+    {
+        file.length = length_of(&asker.send(Method::HEAD, target, &none).await?.response);
+    }
+    Ok(file)
+}
+
+fn length_of(response: &Response) -> Option<u64> {
+    let own = text(response.headers(), CONTENT_LENGTH).filter(|_| response.status().is_success());
+    number(text(response.headers(), "x-linked-size").or(own)?)
 }
 
 /// A cursor is `COMMIT?QUERY`.

@@ -1,6 +1,6 @@
 //! Model hubs: git repositories whose files are named by their digests.
 //!
-//! Before a file is read, [`Source::pin`] has the hub name its digest and authorize the caller. A listed digest
+//! Before a file is read, [`Source::describe`] has the hub name its digest and authorize the caller. A listed digest
 //! authorizes nothing by itself: the caller must have read a file of the same repository, and bytes that came from
 //! another repository need a content proof.
 
@@ -15,10 +15,12 @@ use dfnode_tracker::{SourceFailure, VersionId};
 use hyper::Method;
 use hyper::header::HeaderMap;
 use hyper::http::request::Parts;
+use serde::{Deserialize, Serialize};
 use url::Url;
 
 pub use self::place::Place;
 pub(crate) use self::repositories::Repositories;
+pub use self::repositories::may_be_on_display;
 use crate::auth::Auth;
 use crate::backend::{Asked, Backend};
 use crate::failure::final_;
@@ -26,19 +28,33 @@ use crate::listing::{Asker, Entry, Page, version_of_tag};
 use crate::sign::{self, Signer};
 use crate::{ContentName, ReadRequest, Source};
 
+/// A kind of hub.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Hub {
+pub enum Hub {
+    /// huggingface.co, and servers that imitate it.
     HuggingFace,
+    /// modelscope.cn, and servers that imitate it.
     ModelScope,
 }
 
 /// What a hub says of a file.
-#[derive(Debug, Clone)]
-struct File {
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct File {
     /// The commit or other revision under which to read it.
-    revision: String,
+    pub revision: String,
     /// A SHA-256, or git's SHA-1 for a small file of Hugging Face.
-    digest: Option<String>,
+    pub digest: Option<String>,
+    /// The length, if the hub has named it.
+    pub length: Option<u64>,
+}
+
+/// What a caller needs to know of a file.
+#[derive(Debug, Clone, Copy)]
+pub struct Question {
+    /// A listing that is at most this old spares the request, once the caller has read a file of the repository.
+    pub max_age: Duration,
+    /// Whether the length is worth a further request.
+    pub wants_length: bool,
 }
 
 /// How to read a file that the hub has just authorized.
@@ -72,7 +88,8 @@ impl Hub {
         }
     }
 
-    const fn default_revision(self) -> &'static str {
+    /// The branch that clients read unless they name another.
+    pub const fn default_revision(self) -> &'static str {
         match self {
             Self::HuggingFace => "main",
             Self::ModelScope => "master",
@@ -110,11 +127,7 @@ impl Backend for Hub {
     }
 
     fn resolve(&self, url: &Url) -> Result<Url, SourceFailure> {
-        let place = Place::of_request(*self, url)?;
-        match self {
-            Self::HuggingFace => hugging_face::file_url(&place),
-            Self::ModelScope => modelscope::file_url(&place),
-        }
+        Place::of_request(*self, url)?.served_at()
     }
 
     fn sign<'a>(&'a self, signer: Signer<'a>, request: &'a mut Parts) -> Asked<'a, ()> {
@@ -145,57 +158,71 @@ impl Backend for Hub {
 }
 
 impl Source {
-    /// Has the hub authorize the caller for the file at the request's URL, and name its digest. Returns `None` for the
-    /// URL of any other source.
-    ///
-    /// A listing that is at most `max_age` old spares the request, once the caller has read a file of the repository.
+    /// Has the hub authorize the caller for the file at `place`, and name its digest. `request` is for that place.
     ///
     /// # Errors
     /// If the hub fails, refuses the caller, or has no such file.
     #[doc(hidden)]
-    pub async fn pin(
+    pub async fn describe(
         &self,
         request: &ReadRequest,
-        max_age: Duration,
-    ) -> Result<Option<Pinned>, SourceFailure> {
-        let Some(place) = Place::of(&request.what.url) else {
-            return Ok(None);
-        };
-        let (place, asker) = (place.map_err(final_)?, Asker::new(self, request)?);
+        place: &Place,
+        question: Question,
+    ) -> Result<File, SourceFailure> {
+        let asker = &Asker::new(self, request)?;
         if place.path.is_empty() || place.path.ends_with('/') {
             return Err(final_("the URL names a folder; download it with -r"));
         }
-        let ask = |listed| {
-            let (asker, place) = (&asker, &place);
-            async move {
-                match place.hub {
-                    Hub::HuggingFace => hugging_face::describe(asker, place).await,
-                    Hub::ModelScope => modelscope::describe(asker, place, listed).await,
+        let ask = |listed| async move {
+            match place.hub {
+                Hub::HuggingFace => {
+                    hugging_face::describe(asker, place, question.wants_length).await
                 }
+                Hub::ModelScope => modelscope::describe(asker, place, listed).await,
             }
         };
-        let file = self
-            .repositories
-            .file(request, &place, max_age, ask)
-            .await?;
-        let place = place.at(&file.revision, &place.path);
-        let Some(digest) = file.digest else {
-            return Ok(Some(Pinned {
-                url: place.url().map_err(final_)?,
+        let repositories = &self.repositories;
+        repositories
+            .file(request, place, question.max_age, ask)
+            .await
+    }
+}
+
+impl Place {
+    /// The web URL of the file.
+    ///
+    /// # Errors
+    /// Only if a field was set to something that no URL has.
+    pub fn served_at(&self) -> Result<Url, SourceFailure> {
+        match self.hub {
+            Hub::HuggingFace => hugging_face::file_url(self),
+            Hub::ModelScope => modelscope::file_url(self),
+        }
+    }
+
+    /// How to read `file`, which the hub has just described, with the caller's own roots in `cacert`.
+    ///
+    /// # Errors
+    /// As [`Self::url`].
+    pub fn pin(&self, file: &File, cacert: Option<&[u8]>) -> Result<Pinned, String> {
+        let place = self.at(&file.revision, &self.path);
+        let Some(digest) = &file.digest else {
+            return Ok(Pinned {
+                url: place.url()?,
                 content: None,
                 version: None,
-            }));
+            });
         };
         let content = format!("sha256:{digest}").parse().ok().map(|digest| {
-            let roots = request.what.cacert.as_deref().map(blake3::hash);
+            let roots = cacert.map(blake3::hash);
             let roots = roots.map_or_else(String::new, |hash| format!("?{hash}"));
             let authority = format!("{}/{}{roots}", place.endpoint, place.name());
             ContentName { digest, authority }
         });
-        Ok(Some(Pinned {
-            url: place.pinned(&digest).map_err(final_)?,
-            version: content.is_none().then(|| version_of_tag(&digest)),
+        Ok(Pinned {
+            url: place.pinned(digest)?,
+            version: content.is_none().then(|| version_of_tag(digest)),
             content,
-        }))
+        })
     }
 }

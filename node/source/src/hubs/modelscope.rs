@@ -8,7 +8,7 @@ use url::Url;
 use super::{File, Place, entry, is_hash};
 use crate::failure::final_;
 use crate::http::range_header;
-use crate::listing::{Asker, Page, bounded};
+use crate::listing::{Asker, Entry, Page, bounded};
 use crate::url_parts::with_query;
 
 /// The hub silently cuts a model's listing at this length.
@@ -37,6 +37,13 @@ struct Item {
     r#type: String,
     size: Option<u64>,
     sha256: Option<String>,
+}
+
+impl Item {
+    fn entry(&self, folder: &Place) -> Option<Entry> {
+        let file = folder.at(&folder.revision, &self.path);
+        entry(folder, &file, self.size, self.sha256.as_deref())
+    }
 }
 
 fn api(place: &Place, end: &str, query: &[(&str, Option<&str>)]) -> Result<Url, SourceFailure> {
@@ -87,7 +94,7 @@ pub(super) async fn describe(
     place: &Place,
     listed: Option<File>,
 ) -> Result<File, SourceFailure> {
-    let mut digest = listed.and_then(|file| file.digest);
+    let mut file = listed;
     let folder = place.at(
         &place.revision,
         &place.path[..place.path.rfind('/').unwrap_or(0)],
@@ -97,15 +104,21 @@ pub(super) async fn describe(
     } else {
         1
     };
-    while digest.is_none()
+    while file.is_none()
         && let Some(page) = pages.next()
     {
         let items = items(asker, &folder, false, page).await?;
         let is_last = items.len() < PAGE_ENTRIES;
-        digest = items
-            .into_iter()
-            .find(|item| item.path == place.path)
-            .and_then(|item| item.sha256);
+        // The other files of the folder need no listing of their own.
+        let files = items.iter().filter_map(|item| item.entry(&folder));
+        let (kept, repositories) = (Page::new(bounded(files)?, None), &asker.source.repositories);
+        repositories.keep_listing(asker.request, &folder, &kept);
+        let item = items.into_iter().find(|item| item.path == place.path);
+        file = item.map(|item| File {
+            revision: place.revision.clone(),
+            digest: item.sha256.filter(|digest| is_hash(digest)),
+            length: item.size,
+        });
         if is_last {
             break;
         }
@@ -117,10 +130,11 @@ pub(super) async fn describe(
     if answer.response.status() != StatusCode::RANGE_NOT_SATISFIABLE {
         dfnode_http::drain(asker.accept(&Method::GET, answer)?.response).await;
     }
-    Ok(File {
+    Ok(file.unwrap_or_else(|| File {
         revision: place.revision.clone(),
-        digest: digest.filter(|digest| is_hash(digest)),
-    })
+        digest: None,
+        length: None,
+    }))
 }
 
 /// A cursor is the number of a page.
@@ -144,7 +158,7 @@ pub(super) async fn list(
         let at = |path: &str| folder.at(&folder.revision, path);
         match &*item.r#type {
             "tree" => entry(folder, &at(&format!("{}/", item.path)), None, None).filter(|_| is_cut),
-            _ => entry(folder, &at(&item.path), item.size, item.sha256.as_deref()),
+            _ => item.entry(folder),
         }
     });
     let has_more = is_paged(folder) && all.len() >= PAGE_ENTRIES;

@@ -14,9 +14,10 @@ const MAX_REVISION_BYTES: usize = 255;
 /// A path in a revision of a repository.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Place {
-    pub(super) hub: Hub,
+    /// The kind of hub.
+    pub hub: Hub,
     /// The hub's URL, without a final `/`.
-    pub(super) endpoint: String,
+    pub endpoint: String,
     /// `models`, `datasets` or `spaces`.
     pub kind: &'static str,
     /// `OWNER/REPOSITORY`.
@@ -31,6 +32,25 @@ impl Place {
     /// Parses a caller's URL. Returns `None` if it is not a hub's.
     pub fn of(url: &Url) -> Option<Result<Self, String>> {
         Some(Self::parse(Hub::of(url)?, url))
+    }
+
+    /// The top folder of a repository, in its default revision. Returns `None` if a name is invalid.
+    pub fn top(hub: Hub, endpoint: &str, kind: &str, owner: &str, name: &str) -> Option<Self> {
+        let place = Self {
+            hub,
+            endpoint: url_parts::endpoint(endpoint).ok()?,
+            kind: KINDS.into_iter().find(|known| *known == kind)?,
+            repository: format!("{owner}/{name}"),
+            revision: hub.default_revision().to_owned(),
+            path: String::new(),
+        };
+        (is_name(owner) && is_name(name)).then_some(place)
+    }
+
+    /// Whether the URL names exactly this place. It does not if the path has `..`, for example.
+    pub fn is_exact(&self) -> bool {
+        let parsed = self.url().and_then(|url| Self::parse(self.hub, &url));
+        parsed.as_ref() == Ok(self)
     }
 
     pub(super) fn parse(hub: Hub, url: &Url) -> Result<Self, String> {
@@ -124,7 +144,7 @@ impl Place {
     }
 
     /// `KIND/OWNER/REPOSITORY`.
-    pub(super) fn name(&self) -> String {
+    pub fn name(&self) -> String {
         format!("{}/{}", self.kind, self.repository)
     }
 
@@ -138,7 +158,8 @@ impl Place {
     }
 
     /// Another path and revision of this repository.
-    pub(super) fn at(&self, revision: &str, path: &str) -> Self {
+    #[must_use]
+    pub fn at(&self, revision: &str, path: &str) -> Self {
         Self {
             revision: revision.to_owned(),
             path: path.to_owned(),

@@ -45,7 +45,7 @@ fn file_key(place: &Place) -> [u8; 32] {
 }
 
 /// Whether a gated repository may give this file to anybody, as a part of its card or its terms.
-fn may_be_on_display(path: &str) -> bool {
+pub fn may_be_on_display(path: &str) -> bool {
     const WORDS: [&str; 6] = ["readme", "licen", "notice", "policy", "terms", "copying"];
     const ENDINGS: [&str; 12] = [
         "md", "pdf", "png", "jpg", "jpeg", "gif", "svg", "webp", "avif", "mp4", "webm", "mov",
@@ -73,8 +73,12 @@ impl Repositories {
         let files = page.entries.iter().filter_map(|entry| {
             let place = Place::parse(folder.hub, &entry.url).ok()?;
             let (key, digest) = (file_key(&place), Some(entry.tag.clone()?));
-            let revision = place.revision;
-            Some((key, (File { revision, digest }, now)))
+            let file = File {
+                revision: place.revision,
+                digest,
+                length: entry.length,
+            };
+            Some((key, (file, now)))
         });
         repository
             .files

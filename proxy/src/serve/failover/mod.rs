@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dfnode_base::backoff::Backoff;
-use dfnode_node::get::{ByteStream, GetError, GetRequest, StreamError};
+use dfnode_node::get::{ByteStream, Fetch, GetError, StreamError};
 use dfnode_node::store::{SpaceWatch, WORTH_BYTES};
 use dfnode_tracker::{TaskId, VersionId};
 use futures::stream;
@@ -25,6 +25,7 @@ pub(crate) use self::validator::Validator;
 use crate::body::{Body, BodyError};
 use crate::origin::Origin;
 use crate::shared::ProxyContext;
+use crate::usage::Origins;
 
 /// How long an upstream may send nothing before the request is retried.
 const UPSTREAM_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -80,12 +81,13 @@ pub(crate) struct Source {
     /// The client's request, for requests on its behalf.
     pub(crate) request: Request<()>,
     /// The request to the node.
-    pub(crate) get: GetRequest,
+    pub(crate) get: Fetch,
     /// The only version that the node may deliver.
     pub(crate) version: Option<VersionId>,
     /// The resource's length.
     pub(crate) length: u64,
     pub(crate) validator: Validator,
+    pub(crate) origins: Arc<Origins>,
 }
 
 impl FailoverBody {
@@ -174,6 +176,9 @@ impl FailoverBody {
         match read {
             Ok(Some(bytes)) => {
                 self.source.shared.stats.blob_bytes.add(bytes.len() as u64);
+                if let Some(node) = &self.node {
+                    self.source.origins.note(node.progress());
+                }
                 self.node_bytes += bytes.len() as u64;
                 Ok(Some(bytes))
             }
@@ -289,11 +294,7 @@ impl FailoverBody {
             return Ok(());
         }
         let remaining = Some((self.at, Some(self.end - 1)));
-        match source
-            .shared
-            .download(source.get.clone().into(), remaining)
-            .await
-        {
+        match source.shared.download(source.get.clone(), remaining).await {
             Ok(mut node) => {
                 node.expect(source.version, source.length);
                 if matches!(self.retry, Retry::FreeSpace(_)) {

@@ -8,13 +8,16 @@ use dfnode_base::backoff::Backoff;
 use dfnode_http::{Resume, RetryPolicy};
 use dfnode_node::source::{Held, held};
 use http_body_util::BodyExt as _;
-use hyper::header::{ACCEPT_ENCODING, HeaderValue, IF_MATCH, IF_UNMODIFIED_SINCE, RANGE};
+use hyper::header::{
+    ACCEPT_ENCODING, HeaderName, HeaderValue, IF_MATCH, IF_UNMODIFIED_SINCE, RANGE,
+};
 use hyper::{Response, StatusCode};
 use tokio::time::{sleep, timeout};
 
 use super::Source;
 use super::validator::Validator;
 use crate::body::Body;
+use crate::s3::is_signed;
 use crate::serve::redirect;
 use crate::upstream::copy;
 
@@ -39,7 +42,7 @@ struct Part {
     body: Body,
     /// The offset of its first byte.
     first: u64,
-    /// Whether the upstream ignored the range and sends the whole resource.
+    /// Whether the upstream sends all that the client wants: it ignores ranges, or the client has signed its own.
     is_whole: bool,
     /// Whether any bytes were forwarded.
     has_delivered: bool,
@@ -114,6 +117,7 @@ impl Upstream {
         Ok(bytes.filter(|bytes| !bytes.is_empty()).inspect(|bytes| {
             part.has_delivered = true;
             source.shared.stats.fallback_bytes.add(bytes.len() as u64);
+            source.origins.note_direct(bytes.len() as u64);
         }))
     }
 
@@ -140,24 +144,34 @@ impl Source {
     /// Requests `at..end` from the upstream. Returns `None` if there is no usable response.
     async fn request_range(&self, at: u64, end: u64) -> Result<Option<Part>, HasChanged> {
         let mut request = copy(&self.request);
-        let headers = request.headers_mut();
+        let mut set = |name: HeaderName, value| {
+            if !is_signed(&self.request, &name) {
+                request.headers_mut().insert(name, value);
+            }
+        };
         let Ok(range) = HeaderValue::try_from(format!("bytes={at}-{}", end - 1)) else {
             return Ok(None);
         };
-        headers.insert(RANGE, range);
-        headers.insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
+        set(RANGE, range);
+        set(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
         match self.validator.clone() {
-            Validator::Digest => None,
-            Validator::Etag(etag) => headers.insert(IF_MATCH, etag),
-            Validator::Date(date) => headers.insert(IF_UNMODIFIED_SINCE, date),
+            Validator::Digest => {}
+            Validator::Etag(etag) => set(IF_MATCH, etag),
+            Validator::Date(date) => set(IF_UNMODIFIED_SINCE, date),
             Validator::Unknown => return Err(HasChanged),
-        };
+        }
         match redirect::send(&self.shared, &self.origin, request).await {
             // The validator came without a redirect, and says nothing about another URL.
             Ok(last) if last.was_redirected && self.validator != Validator::Digest => {
                 Err(HasChanged)
             }
-            Ok(last) => interpret(last.answer, at, self.length, &self.validator),
+            Ok(last) => {
+                let mut part = interpret(last.answer, at, self.length, &self.validator)?;
+                if let Some(part) = part.as_mut().filter(|_| is_signed(&self.request, &RANGE)) {
+                    part.is_whole = true;
+                }
+                Ok(part)
+            }
             Err(_) => Ok(None),
         }
     }

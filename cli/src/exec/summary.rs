@@ -1,0 +1,83 @@
+//! Says what came through the node, and what went past the cluster.
+
+use std::cmp::Reverse;
+
+use dfnode_proxy::{Passed, Usage};
+use indicatif::HumanBytes;
+
+/// Indexes, logins and other traffic that nobody could share are mentioned only from this length on.
+const NOTABLE_BYTES: u64 = 1024 * 1024;
+/// The limit on the lines about what went past the cluster.
+const MAX_LINES: usize = 8;
+
+pub(crate) fn lines(usage: &Usage) -> Vec<String> {
+    let mut passed: Vec<_> = usage.passed.iter().collect();
+    passed.retain(|row| why(row).is_some());
+    passed.sort_by_key(|row| Reverse(row.bytes));
+    let passed = passed.into_iter().take(MAX_LINES).filter_map(|row| {
+        let (bytes, host, why) = (HumanBytes(row.bytes), &row.host, why(row)?);
+        Some(format!("{bytes} from {host} went past the cluster: {why}"))
+    });
+    [shared(usage)].into_iter().chain(passed).collect()
+}
+
+fn shared(usage: &Usage) -> String {
+    if usage.shared == 0 {
+        return "nothing was shared".to_owned();
+    }
+    // Requests that wait for the same bytes each count them.
+    let fetched = usage.from_peers.saturating_add(usage.from_source);
+    let share = |bytes: u64| {
+        let scaled = u128::from(bytes) * u128::from(usage.shared) / u128::from(fetched.max(1));
+        bytes.min(u64::try_from(scaled).unwrap_or(u64::MAX))
+    };
+    let [all, peers, source, cache] = [
+        usage.shared,
+        share(usage.from_peers),
+        share(usage.from_source),
+        usage.shared.saturating_sub(fetched),
+    ]
+    .map(HumanBytes);
+    format!(
+        "{all} through the node: {peers} from peers, {source} from the source, {cache} from its cache"
+    )
+}
+
+/// The reason in words, if the row is worth a line.
+fn why(row: &Passed) -> Option<&str> {
+    let unknown = match &*row.reason {
+        "no-registry" => {
+            "the node does not intercept this host; see --store, --packages and --registry"
+        }
+        "no-content" => {
+            "these are indexes, or files that the node does not know; see --store, --packages and --proxy-rule"
+        }
+        _ => return row.why.as_deref(),
+    };
+    (row.bytes >= NOTABLE_BYTES).then_some(unknown)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn origins_add_up_and_small_indexes_are_omitted() {
+        let row = |reason, why: Option<&str>, bytes: u64| json!({"host": "h:1", "reason": reason, "why": why, "count": 1, "bytes": bytes});
+        let passed = [
+            row("no-content", None, 900),
+            row("no-key", Some("no key"), 5),
+            row("no-registry", None, 2 << 20),
+        ];
+        let usage = json!({"shared": 90, "from_peers": 120, "from_source": 60, "passed": passed});
+        let lines = lines(&from_value(usage).unwrap());
+        assert_eq!(
+            lines[0],
+            "90 B through the node: 60 B from peers, 30 B from the source, 0 B from its cache"
+        );
+        assert!(lines[1].starts_with("2.00 MiB from h:1 went past the cluster: the node does not"));
+        assert_eq!(lines[2..], ["5 B from h:1 went past the cluster: no key"]);
+    }
+}

@@ -1,0 +1,241 @@
+//! Serves a HEAD or GET of a hub's file. The hub's redirect never reaches the client, which would follow it past the node.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dfnode_node::get::{Fetch, SourcePolicy};
+use dfnode_source::hubs::{File, Hub, Place, Question, is_hash};
+use dfnode_tracker::SourceFailure;
+use hyper::header::{
+    ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_TYPE, ETAG, HeaderMap, HeaderName, HeaderValue,
+    USER_AGENT, WARNING,
+};
+use hyper::{Method, Request, Response, StatusCode};
+use tracing::{debug, warn};
+use url::Position;
+
+use super::notes::{self, Record};
+use super::{STAND_IN, Site, ask_or_recall, key_of};
+use crate::body::{self, Body};
+use crate::bypass::Bypass;
+use crate::registry::credential::{
+    Credential, check_for_content, for_source, is_plain, may_identify,
+};
+use crate::serve::download::{Whole, open, part, set};
+use crate::serve::failover::Validator;
+use crate::serve::range::RequestedRange;
+use crate::shared::ProxyContext;
+
+pub(super) const COMMIT: HeaderName = HeaderName::from_static("x-repo-commit");
+pub(super) const ERROR_CODE: HeaderName = HeaderName::from_static("x-error-code");
+pub(super) const NO_SUCH_FILE: &str = "EntryNotFound";
+const LINKED_ETAG: HeaderName = HeaderName::from_static("x-linked-etag");
+const LINKED_SIZE: HeaderName = HeaderName::from_static("x-linked-size");
+
+/// Who has described a file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Witness {
+    Hub,
+    Notes,
+}
+
+/// Serves the request, or says why it must be relayed.
+pub(super) async fn serve(
+    shared: &Arc<ProxyContext>,
+    site: &Site,
+    place: &Place,
+    request: Request<()>,
+) -> Result<Response<Body>, Bypass> {
+    let headers = request.headers();
+    check_for_content(headers)?;
+    if !is_plain(headers) {
+        return Err(Bypass::Header);
+    }
+    let is_head = request.method() == Method::HEAD;
+    let wanted = RequestedRange::of(headers).ok_or(Bypass::Range)?;
+    let fetch = fetch_of(shared, place, headers).ok_or(Bypass::HubPath)?;
+    let key = (
+        Credential::of(headers, shared.authorizations.hash_key()),
+        key_of(&[fetch.url.as_str()]),
+    );
+    let (file, witness) = match shared.hubs.announced.take(&key).filter(|_| !is_head) {
+        Some(announced) => announced,
+        None => match describe(shared, site, place, &fetch, is_head).await? {
+            Described::File(file, witness) => (file, witness),
+            Described::Absent { commit } => return Ok(absent(commit)),
+        },
+    };
+    let about = headers_of(site, &file, witness).ok_or(Bypass::Response)?;
+    if !is_head {
+        let read = Read {
+            site,
+            place,
+            file,
+            witness,
+            about,
+        };
+        return read.serve(shared, request, fetch, wanted).await;
+    }
+    let mut answer = Response::new(body::empty());
+    *answer.headers_mut() = about;
+    let length = file.length.ok_or(Bypass::Response)?;
+    set(answer.headers_mut(), CONTENT_LENGTH, length.to_string());
+    shared.hubs.announced.insert(key, (file, witness));
+    Ok(answer)
+}
+
+/// The node's request with the client's login. It has no `Accept`, which would make another task.
+pub(super) fn fetch_of(shared: &ProxyContext, place: &Place, headers: &HeaderMap) -> Option<Fetch> {
+    let mut fetch = Fetch::new(place.url().ok()?).with_allowlist(shared.allowlist.clone());
+    fetch.headers = for_source(headers);
+    fetch.headers.retain(|(name, _)| {
+        name.parse()
+            .is_ok_and(|name| name == USER_AGENT || may_identify(&name))
+    });
+    Some(fetch)
+}
+
+enum Described {
+    File(File, Witness),
+    /// The notes say that this commit lacks the file.
+    Absent {
+        commit: String,
+    },
+}
+
+async fn describe(
+    shared: &Arc<ProxyContext>,
+    site: &Site,
+    place: &Place,
+    fetch: &Fetch,
+    wants_length: bool,
+) -> Result<Described, Bypass> {
+    // A digest must not be older than the listing against which the client checks the file.
+    let listed = shared.hubs.listed.get(&notes::repository_key(place));
+    let question = Question {
+        max_age: listed.map_or(Duration::ZERO, |at| at.elapsed()),
+        wants_length,
+    };
+    shared.stats.authorisations.add(1);
+    let asking = shared.node.describe(fetch, place, question);
+    let is_down = |answer: &Result<_, _>| {
+        matches!(
+            answer,
+            Err(SourceFailure::Transient { .. } | SourceFailure::Busy { .. })
+        )
+    };
+    let recalling = notes::recall_file(shared, place);
+    match ask_or_recall(shared, site, asking, is_down, Box::pin(recalling)).await {
+        Ok(Ok(file)) => {
+            notes::saw_file(shared, place, fetch, &file);
+            Ok(Described::File(file, Witness::Hub))
+        }
+        // The client must see the hub's own words.
+        Ok(Err(SourceFailure::Refused { .. })) => {
+            shared.stats.refusals.add(1);
+            notes::saw_refusal(shared, place);
+            Err(Bypass::Refused)
+        }
+        Ok(Err(SourceFailure::NotFound)) => Err(Bypass::Refused),
+        Ok(Err(error)) => {
+            debug!(hub = site.endpoint, %error, "the hub does not describe a file");
+            Err(Bypass::Response)
+        }
+        Err((_, Record::File(file))) => {
+            let (model, file_name) = (&place.repository, &place.path);
+            warn!(
+                model,
+                file = file_name,
+                "the hub is down or busy; looking for the file in the cluster, unconfirmed"
+            );
+            Ok(Described::File(file, Witness::Notes))
+        }
+        Err((commit, _)) => Ok(Described::Absent { commit }),
+    }
+}
+
+fn absent(commit: String) -> Response<Body> {
+    let mut answer = Response::new(body::empty());
+    *answer.status_mut() = StatusCode::NOT_FOUND;
+    let headers = answer.headers_mut();
+    set(headers, COMMIT, commit);
+    headers.insert(ERROR_CODE, HeaderValue::from_static(NO_SUCH_FILE));
+    headers.insert(WARNING, STAND_IN);
+    answer
+}
+
+/// The headers from which a client learns a file's commit and digest. `None` if it has no digest.
+fn headers_of(site: &Site, file: &File, witness: Witness) -> Option<HeaderMap> {
+    let (mut headers, tag) = (HeaderMap::new(), format!("\"{}\"", file.digest.as_ref()?));
+    let octets = HeaderValue::from_static("application/octet-stream");
+    headers.insert(CONTENT_TYPE, octets);
+    headers.insert(ACCEPT_RANGES, HeaderValue::from_static("bytes"));
+    set(&mut headers, ETAG, tag.clone());
+    set(&mut headers, LINKED_ETAG, tag);
+    if let Some(length) = file.length {
+        set(&mut headers, LINKED_SIZE, length.to_string());
+    }
+    if site.hub == Hub::HuggingFace {
+        set(&mut headers, COMMIT, file.revision.clone());
+    }
+    if witness == Witness::Notes {
+        headers.insert(WARNING, STAND_IN);
+    }
+    Some(headers)
+}
+
+/// A file that the client may read.
+struct Read<'a> {
+    site: &'a Site,
+    place: &'a Place,
+    file: File,
+    witness: Witness,
+    about: HeaderMap,
+}
+
+impl Read<'_> {
+    async fn serve(
+        self,
+        shared: &Arc<ProxyContext>,
+        mut request: Request<()>,
+        fetch: Fetch,
+        wanted: RequestedRange,
+    ) -> Result<Response<Body>, Bypass> {
+        let (site, file) = (self.site, &self.file);
+        let wanted = wanted.without_suffix(file.length).ok_or(Bypass::Range)?;
+        let pinned = fetch.pinned_to(self.place, file);
+        let mut fetch = pinned.map_err(|_| Bypass::Response)?;
+        if self.witness == Witness::Notes {
+            fetch.source = SourcePolicy::Never;
+        }
+        let failed = || {
+            shared.stats.fallbacks.add(1);
+            Bypass::NodeFailed
+        };
+        let started = open(shared, fetch.clone(), wanted).await;
+        let started = started.map_err(|error| {
+            debug!(hub = site.endpoint, %error, "the node cannot serve the file");
+            failed()
+        })?;
+        let length = started.length.or(file.length).ok_or_else(failed)?;
+        if file.length.is_some_and(|told| told != length) {
+            return Err(failed());
+        }
+        // A branch may move, so the hub can continue a response only at a commit.
+        let mut validator = Validator::Unknown;
+        let pinned = self.place.at(&file.revision, &self.place.path).served_at();
+        if let Some(url) = pinned.ok().filter(|_| is_hash(&file.revision))
+            && let Ok(uri) = url[Position::BeforePath..].parse()
+        {
+            (*request.uri_mut(), validator) = (uri, Validator::Digest);
+        }
+        let whole = Whole {
+            length,
+            validator,
+            version: started.stream.version(),
+            about: self.about,
+        };
+        let answer = part(shared, &site.origin, request, fetch, started, wanted, whole);
+        answer.await.ok_or(Bypass::NodeFailed)
+    }
+}

@@ -1,0 +1,164 @@
+//! Serves the clients of model hubs.
+//!
+//! `path` says what a request is for. `file` has the hub authorize the client and serves the task that `hf://` and
+//! `modelscope://` URLs have. `listing` relays what leads to the files, without the offers of Xet, which would bypass
+//! the node. `notes` keeps what the hub gives to anybody, so that both can stand in for a hub that is down.
+
+mod file;
+mod listing;
+mod notes;
+mod path;
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dfnode_source::hubs::{File, Hub};
+use hyper::body::Body as _;
+use hyper::header::{ACCEPT, HeaderMap, HeaderValue, LINK};
+use hyper::{Method, Request, Response};
+use tokio::time::Instant;
+use tokio::time::timeout;
+
+pub(crate) use self::path::Target;
+use crate::body::Body;
+use crate::bypass::Bypass;
+use crate::keyed_lock::KeyedLocks;
+use crate::origin::Origin;
+use crate::recent::Recent;
+use crate::registry::credential::Credential;
+use crate::serve::relay;
+use crate::shared::ProxyContext;
+use crate::tools::HubUrl;
+use crate::upstream::head;
+
+/// How long a hub may take before the cluster stands in. Its clients give up after 10 s.
+const PATIENCE: Duration = Duration::from_secs(5);
+/// How long the hub's word about a caller's rights counts.
+const AUTHORIZATION_TTL: Duration = Duration::from_mins(1);
+/// How often an unchanged note is written again.
+const RENEWAL: Duration = Duration::from_mins(10);
+/// How long after a listing its client may still be downloading.
+const LISTING_TTL: Duration = Duration::from_hours(1);
+
+/// A hub and where it is.
+#[derive(Debug, Clone)]
+pub(crate) struct Site {
+    pub(crate) hub: Hub,
+    pub(crate) origin: Origin,
+    /// Empty, or segments that each begin with a slash.
+    pub(crate) prefix: String,
+    /// The whole URL, without a final `/`.
+    pub(crate) endpoint: String,
+}
+
+impl Site {
+    pub(crate) fn new(hub: Hub, url: &HubUrl) -> Self {
+        Self {
+            hub,
+            origin: url.origin.clone(),
+            prefix: url.path.clone(),
+            endpoint: url.to_string(),
+        }
+    }
+}
+
+/// A hash of names that a client chose, and that may be long.
+type Key = [u8; 32];
+
+fn key_of(names: &[&str]) -> Key {
+    blake3::hash(format!("{names:?}").as_bytes()).into()
+}
+
+/// What one listener has lately learned of hubs.
+#[derive(Debug)]
+pub(crate) struct Hubs {
+    /// The files that a HEAD was answered for. Each authorizes one GET.
+    announced: Recent<(Credential, Key), (File, file::Witness)>,
+    /// When the listing of each repository was last relayed.
+    listed: Recent<Key, Instant>,
+    /// Whether each revision gives its files to anybody.
+    public: Recent<Key, bool>,
+    checking: KeyedLocks<Key>,
+    /// What each note was last written for.
+    noted: Recent<Key, Key>,
+}
+
+impl Default for Hubs {
+    fn default() -> Self {
+        Self {
+            announced: Recent::new(AUTHORIZATION_TTL),
+            listed: Recent::new(LISTING_TTL),
+            public: Recent::new(AUTHORIZATION_TTL),
+            checking: KeyedLocks::default(),
+            noted: Recent::new(RENEWAL),
+        }
+    }
+}
+
+/// Serves a request to a hub. `shareable` is its head without the headers that are addressed to a proxy.
+pub(crate) async fn serve(
+    shared: &Arc<ProxyContext>,
+    site: &Site,
+    target: Target,
+    shareable: Request<()>,
+    mut request: Request<Body>,
+) -> Response<Body> {
+    let is_read =
+        matches!(*request.method(), Method::GET | Method::HEAD) && request.body().is_end_stream();
+    let (place, why) = match target {
+        Target::Listing(top) => return listing::serve(shared, site, top, request).await,
+        _ if !is_read => return relay::relay(shared, &site.origin, request, Bypass::Write).await,
+        Target::File(place) => match file::serve(shared, site, &place, shareable).await {
+            Ok(answer) => return answer,
+            Err(why) => (Some(place), why),
+        },
+        Target::OtherFile => (None, Bypass::HubPath),
+    };
+    // With this header the hub describes a file of Xet instead of sending it.
+    request.headers_mut().remove(ACCEPT);
+    let asked = head(&request);
+    let mut answer = relay::relay(shared, &site.origin, request, why).await;
+    hide_xet(answer.headers_mut());
+    if let Some(place) = place {
+        notes::saw_relayed(shared, site, place, &asked, &answer);
+    }
+    answer
+}
+
+fn hide_xet(headers: &mut HeaderMap) {
+    if headers.remove("x-xet-hash").is_some() {
+        headers.remove(LINK);
+    }
+}
+
+/// Waits for the hub. If it is slow or `is_down`, returns what `recalling` finds instead, if anything.
+async fn ask_or_recall<T, N>(
+    shared: &ProxyContext,
+    site: &Site,
+    asking: impl Future<Output = T>,
+    is_down: impl FnOnce(&T) -> bool,
+    recalling: impl Future<Output = Option<N>>,
+) -> Result<T, N> {
+    let (mut asking, host) = (pin!(asking), &site.origin.authority);
+    let patience = shared.upstream.patience(host, PATIENCE);
+    let answered = timeout(patience, &mut asking).await.ok();
+    if answered.is_none() {
+        shared.upstream.note_timeout(host);
+    }
+    if answered.as_ref().is_none_or(is_down)
+        && let Some(noted) = recalling.await
+    {
+        shared.stats.outage_responses.add(1);
+        return Err(noted);
+    }
+    match answered {
+        Some(answer) => Ok(answer),
+        None => Ok(asking.await),
+    }
+}
+
+/// The `Warning` of a response that the hub has not confirmed.
+const STAND_IN: HeaderValue = HeaderValue::from_static(
+    "299 - \"dfnode: the hub is down or busy; the cluster serves this model\"",
+);

@@ -1,0 +1,154 @@
+//! Says what a request to a hub is for.
+
+use dfnode_source::hubs::{Hub, Place};
+use hyper::Uri;
+use percent_encoding::percent_decode_str;
+use url::form_urlencoded;
+
+use super::Site;
+
+/// What a request is for.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Target {
+    File(Place),
+    /// A file that no URL of the node names.
+    OtherFile,
+    /// A repository's description or a list of its files, with its top folder if it has an owner.
+    Listing(Option<Place>),
+}
+
+impl Target {
+    /// Returns `None` for everything else, such as uploads, searches and the hub's registry.
+    pub(crate) fn of(site: &Site, uri: &Uri) -> Option<Self> {
+        let path = uri.path().strip_prefix(&site.prefix)?.strip_prefix('/')?;
+        let segments: Vec<_> = path.split('/').collect();
+        let query = uri.query().unwrap_or_default();
+        let top = |kind, owner, name| Place::top(site.hub, &site.endpoint, kind, owner, name);
+        let file = |place: Option<Place>| {
+            let is_file = |place: &Place| !place.path.split('/').any(str::is_empty);
+            let place = place.filter(|place| is_file(place) && place.is_exact());
+            Some(place.map_or(Self::OtherFile, Self::File))
+        };
+        let resolved = |kind, owner, name, revision, path: &[&str]| {
+            let top = top(kind, owner, name).filter(|_| matches!(query, "" | "download=true"))?;
+            Some(top.at(&decode(revision)?, &decode(&path.join("/"))?))
+        };
+        match (site.hub, &segments[..]) {
+            (Hub::HuggingFace, ["api", kind @ ("models" | "datasets" | "spaces"), rest @ ..]) => {
+                match rest {
+                    [owner, name] | [owner, name, "revision" | "tree" | "paths-info", ..] => {
+                        Some(Self::Listing(top(kind, owner, name)))
+                    }
+                    [_, "tree" | "paths-info", ..] => Some(Self::Listing(None)),
+                    _ => None,
+                }
+            }
+            (Hub::ModelScope, ["api" | "openapi", "v1", kind, owner, name, rest @ ..]) => {
+                match rest {
+                    ["repo"] => file(top(kind, owner, name).and_then(|top| queried(&top, query))),
+                    [] | ["revisions"] | ["repo", "files" | "tree"] => {
+                        Some(Self::Listing(Some(top(kind, owner, name)?)))
+                    }
+                    _ => None,
+                }
+            }
+            (_, ["api" | "v2", ..]) => None,
+            (
+                _,
+                [
+                    kind @ ("models" | "datasets" | "spaces"),
+                    owner,
+                    name,
+                    "resolve",
+                    revision,
+                    path @ ..,
+                ],
+            ) => file(resolved(kind, owner, name, revision, path)),
+            (Hub::HuggingFace, [owner, name, "resolve", revision, path @ ..])
+                if !matches!(*owner, "datasets" | "spaces") =>
+            {
+                file(resolved("models", owner, name, revision, path))
+            }
+            (Hub::HuggingFace, [_, "resolve", ..] | [_, _, "resolve", ..]) => Some(Self::OtherFile),
+            _ => None,
+        }
+    }
+}
+
+fn decode(text: &str) -> Option<String> {
+    Some(percent_decode_str(text).decode_utf8().ok()?.into_owned())
+}
+
+/// The file that ModelScope's query names.
+fn queried(top: &Place, query: &str) -> Option<Place> {
+    let (mut revision, mut path) = (None, None);
+    for (name, value) in form_urlencoded::parse(query.as_bytes()) {
+        let repeated = match &*name {
+            "Revision" => revision.replace(value),
+            "FilePath" => path.replace(value),
+            "Source" => None,
+            "View" if value.eq_ignore_ascii_case("false") => None,
+            _ => return None,
+        };
+        if repeated.is_some() {
+            return None;
+        }
+    }
+    Some(top.at(&revision?, &path?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn target(hub: Hub, path: &str) -> String {
+        let site = Site::new(hub, &"https://h/at".parse().unwrap());
+        match Target::of(&site, &format!("/at{path}").parse().unwrap()) {
+            Some(Target::File(it)) => format!("{} {} {}", it.name(), it.revision, it.path),
+            Some(Target::Listing(top)) => format!("list {:?}", top.map(|top| top.name())),
+            other => format!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn the_paths_of_hugging_face_are_known() {
+        for (path, expected) in [
+            ("/o/r/resolve/main/a/b%20c", "models/o/r main a/b c"),
+            (
+                "/datasets/o/r/resolve/refs%2Fpr%2F1/a?download=true",
+                "datasets/o/r refs/pr/1 a",
+            ),
+            ("/api/models/o/r/tree/main", "list Some(\"models/o/r\")"),
+            ("/api/models/gpt2/tree/main", "list None"),
+            ("/gpt2/resolve/main/a", "Some(OtherFile)"),
+            ("/datasets/squad/resolve/main/a", "Some(OtherFile)"),
+            ("/o/r/resolve/main/a?other=1", "Some(OtherFile)"),
+            ("/o/r/resolve/main/%2e%2e/a", "Some(OtherFile)"),
+            ("/o/r/resolve/main/a//b", "Some(OtherFile)"),
+            ("/o/r@x/resolve/main/a", "Some(OtherFile)"),
+            ("/api/models/o/r/commit/main", "None"),
+            ("/v2/o/resolve/blobs/a", "None"),
+        ] {
+            assert_eq!(target(Hub::HuggingFace, path), expected, "{path}");
+        }
+    }
+
+    #[test]
+    fn the_paths_of_modelscope_are_known() {
+        for (path, expected) in [
+            (
+                "/api/v1/models/o/r/repo?Revision=v1&FilePath=a%2Fb+c",
+                "models/o/r v1 a/b c",
+            ),
+            ("/models/o/r/resolve/master/a", "models/o/r master a"),
+            (
+                "/api/v1/models/o/r/repo?Revision=v1&FilePath=a&FilePath=b",
+                "Some(OtherFile)",
+            ),
+            ("/api/v1/models/o/r/repo/files", "list Some(\"models/o/r\")"),
+            ("/api/v1/login", "None"),
+        ] {
+            assert_eq!(target(Hub::ModelScope, path), expected, "{path}");
+        }
+    }
+}

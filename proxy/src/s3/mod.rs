@@ -1,0 +1,153 @@
+//! Serves the clients of S3 stores.
+//!
+//! `request` says which object a request reads, or why it must be relayed. `authorize` sends the client's own signed
+//! request to the store, at the cost of few bytes. The node then reads that version with its own key, or else with the
+//! client's request, unless the signature covers a range. `ahead` fetches the ranges that a client will ask for next.
+
+mod ahead;
+mod authorize;
+mod request;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dfnode_node::get::Fetch;
+use hyper::header::{HeaderMap, RANGE};
+use hyper::{Request, Response};
+use tokio::time::Instant;
+use tracing::{debug, warn};
+
+use self::ahead::Readers;
+use self::authorize::{Grants, Verdict};
+use self::request::Read;
+pub(crate) use self::request::{Object, Store, is_signed};
+use crate::body::Body;
+use crate::bypass::Bypass;
+use crate::origin::Origin;
+use crate::serve::download::{Whole, open_within, part, url_of};
+use crate::serve::failover::Validator;
+use crate::serve::relay;
+use crate::shared::ProxyContext;
+use crate::upstream::head;
+use crate::usage::Account;
+
+/// How long the head of a response waits for the node. Run:ai's streamer asks again after 4 s without one.
+const HEAD_DELAY: Duration = Duration::from_secs(1);
+
+/// What one listener remembers of stores' clients.
+#[derive(Debug, Default)]
+pub(crate) struct Stores {
+    grants: Grants,
+    readers: Readers,
+}
+
+/// Serves a request for an object.
+pub(crate) async fn serve(
+    shared: &Arc<ProxyContext>,
+    origin: &Origin,
+    object: &Object,
+    request: Request<Body>,
+) -> Response<Body> {
+    let account = request.extensions().get::<Account>().cloned();
+    let why = match Read::of(&request) {
+        Ok(read) => {
+            let client = Client {
+                shared,
+                origin,
+                request: as_sent(&request),
+                read,
+            };
+            match client.serve(object, account.unwrap_or_default()).await {
+                Ok(answer) => return answer,
+                Err(why) => why,
+            }
+        }
+        Err(why) => why,
+    };
+    relay::relay(shared, origin, request, why).await
+}
+
+/// The head of a request with all that its signature may cover.
+fn as_sent(request: &Request<Body>) -> Request<()> {
+    let mut sent = head(request);
+    relay::strip(sent.headers_mut());
+    sent
+}
+
+/// A GET that can be shared.
+struct Client<'a> {
+    shared: &'a Arc<ProxyContext>,
+    origin: &'a Origin,
+    request: Request<()>,
+    read: Read,
+}
+
+impl Client<'_> {
+    async fn serve(self, object: &Object, account: Account) -> Result<Response<Body>, Bypass> {
+        let (shared, origin) = (self.shared, self.origin);
+        let mut fetch = match self.with_node_key(object).await {
+            Some(fetch) => fetch,
+            None => self.with_client_signature()?,
+        };
+        let grant = match Box::pin(authorize::check(&self)).await? {
+            Verdict::Granted(grant) => grant,
+            Verdict::Answered(answer, why) => {
+                shared.bypasses.add(&origin.authority, why);
+                let mut answer = relay::respond(shared, Ok(answer), None);
+                answer.extensions_mut().insert(why);
+                return Ok(answer);
+            }
+        };
+        let (version, length) = (grant.version, grant.length);
+        let wanted = self.read.wanted.without_suffix(Some(length));
+        let wanted = wanted.ok_or(Bypass::Range)?;
+        let range = wanted.within(length).ok_or(Bypass::Refused)?;
+        (fetch.seen, fetch.max_age) = (Some((version, Instant::now())), Some(Duration::ZERO));
+        let failed = || {
+            shared.stats.fallbacks.add(1);
+            Bypass::NodeFailed
+        };
+        let started = open_within(shared, fetch.clone(), wanted, HEAD_DELAY).await;
+        let started = started.map_err(|error| {
+            debug!(host = %origin.authority, %error, "the node cannot serve the object");
+            failed()
+        })?;
+        // The client may read only the version that the store gave to it.
+        let found = (started.stream.version(), started.length);
+        if found.0.is_some() && found != (Some(version), Some(length)) {
+            return Err(failed());
+        }
+        ahead::follow(shared, &fetch, &grant, range.0..range.1, account);
+        let whole = Whole {
+            length,
+            validator: Validator::Etag(grant.etag.clone()),
+            version: Some(version),
+            about: HeaderMap::clone(&grant.about),
+        };
+        let answer = part(shared, origin, self.request, fetch, started, wanted, whole);
+        answer.await.ok_or(Bypass::NodeFailed)
+    }
+
+    async fn with_node_key(&self, object: &Object) -> Option<Fetch> {
+        let url = object.url(self.read.version.as_deref())?;
+        let fetch = self.shared.node.with_own_key(&url).await;
+        let unusable = |error: &String| {
+            if self.shared.stores.grants.is_first_failure(error) {
+                warn!(host = %self.origin.authority, "{error}; objects are read without that key");
+            }
+        };
+        fetch.inspect_err(unusable).ok()?
+    }
+
+    /// The node can add a range to a request whose signature covers none.
+    fn with_client_signature(&self) -> Result<Fetch, Bypass> {
+        if is_signed(&self.request, &RANGE) {
+            return Err(Bypass::NoKey);
+        }
+        let url = url_of(self.origin, &self.request).ok_or(Bypass::OtherTarget)?;
+        let mut fetch = Fetch::new(url);
+        fetch.headers = request::for_source(&self.request)?;
+        fetch.filter = vec![request::OPERATION.to_owned()];
+        Ok(fetch)
+    }
+}

@@ -1,0 +1,115 @@
+//! The hubs, stores and package servers whose clients share through the proxy.
+
+pub(crate) mod packages;
+mod server_url;
+pub(crate) mod view;
+
+use dfnode_node::outbound::HostPattern;
+use dfnode_source::hubs::Hub;
+
+pub use self::server_url::{HubUrl, ParseServerError, StoreUrl};
+use crate::hub::Site;
+use crate::origin::Origin;
+use crate::s3::Store;
+
+const HUGGING_FACE: &str = "https://huggingface.co";
+const MODELSCOPE: &str = "https://modelscope.cn";
+/// The hubs that are known without any setting.
+const PUBLIC_HUBS: [(Hub, &str); 3] = [
+    (Hub::HuggingFace, HUGGING_FACE),
+    (Hub::ModelScope, MODELSCOPE),
+    (Hub::ModelScope, "https://www.modelscope.cn"),
+];
+/// The paths at which the proxy's listener stands for a hub.
+pub const HUB_PATH: &str = "/hf";
+/// The same for ModelScope.
+pub const MODELSCOPE_PATH: &str = "/modelscope";
+
+/// What the proxy shares besides images and the URLs that match a rule.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Tools {
+    /// The hub behind [`HUB_PATH`]. Default: huggingface.co.
+    pub hub: Option<HubUrl>,
+    /// The hub behind [`MODELSCOPE_PATH`]. Default: modelscope.cn.
+    pub modelscope: Option<HubUrl>,
+    /// The S3 stores whose objects are shared. Default: none.
+    pub stores: Vec<StoreUrl>,
+    /// Whether the files of package managers are shared. Default: no.
+    pub packages: bool,
+}
+
+/// [`Tools`], prepared for lookups.
+#[derive(Debug)]
+pub(crate) struct Servers {
+    /// Those behind the listener's two paths come first.
+    hubs: Vec<Site>,
+    pub(crate) stores: Vec<Store>,
+    pub(crate) packages: bool,
+    /// The hosts to intercept.
+    pub(crate) hosts: Vec<HostPattern>,
+}
+
+impl Servers {
+    /// Pods cannot be expected to trust the node's authority, so for them only a hub that was named is intercepted.
+    pub(crate) fn of(tools: &Tools, is_for_pods: bool) -> Self {
+        let public = |hub, url: &str| Site::new(hub, &url.parse().expect("the URL is constant"));
+        let named = [
+            (Hub::HuggingFace, &tools.hub, HUGGING_FACE),
+            (Hub::ModelScope, &tools.modelscope, MODELSCOPE),
+        ];
+        let (mut hubs, mut hosts) = (Vec::new(), Vec::new());
+        for (hub, url, usual) in named {
+            let site = url.as_ref().map(|url| Site::new(hub, url));
+            hosts.extend(site.iter().map(|site| site.origin.authority.to_string()));
+            hubs.push(site.unwrap_or_else(|| public(hub, usual)));
+        }
+        hubs.extend(PUBLIC_HUBS.map(|(hub, url)| public(hub, url)));
+        if !is_for_pods {
+            hosts.extend(hubs.iter().map(|site| site.origin.authority.to_string()));
+        }
+        let stores: Vec<_> = tools.stores.iter().flat_map(Store::all_of).collect();
+        hosts.extend(stores.iter().map(Store::hosts));
+        if tools.packages {
+            hosts.extend(packages::hosts().map(str::to_owned));
+        }
+        Self {
+            hubs,
+            stores,
+            packages: tools.packages,
+            hosts: hosts.iter().filter_map(|host| host.parse().ok()).collect(),
+        }
+    }
+
+    /// The listener's paths, each with its hub.
+    pub(crate) fn endpoints(&self) -> [(&'static str, &Site); 2] {
+        [(HUB_PATH, &self.hubs[0]), (MODELSCOPE_PATH, &self.hubs[1])]
+    }
+
+    pub(crate) fn hubs_at<'a>(&'a self, origin: &'a Origin) -> impl Iterator<Item = &'a Site> {
+        self.hubs.iter().filter(move |site| site.origin == *origin)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::origin::Authority;
+
+    #[test]
+    fn only_named_hubs_are_intercepted_for_pods() {
+        let mut tools = Tools::default();
+        let is_intercepted = |tools: &Tools, is_for_pods, host| {
+            let host = Authority::parse(host, Some(443)).unwrap();
+            let hosts = Servers::of(tools, is_for_pods).hosts;
+            hosts.iter().any(|pattern| pattern.matches(&host))
+        };
+        assert!(is_intercepted(&tools, false, "huggingface.co"));
+        assert!(!is_intercepted(&tools, true, "huggingface.co"));
+        assert!(!is_intercepted(&tools, false, "registry.npmjs.org"));
+        tools.hub = "https://huggingface.co".parse().ok();
+        tools.packages = true;
+        assert!(is_intercepted(&tools, true, "huggingface.co"));
+        assert!(is_intercepted(&tools, false, "registry.npmjs.org"));
+    }
+}

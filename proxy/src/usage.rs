@@ -1,0 +1,270 @@
+//! Counts, for each local user, what came through the node and what went past the cluster.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use dfnode_node::get::GetProgress;
+use dfnode_node::ops::{Operation, Principal, Right};
+use hyper::Response;
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio_util::io::InspectReader;
+
+use crate::body::{self, Body};
+use crate::bypass::Bypass;
+use crate::origin::Authority;
+use crate::shared::ProxyContext;
+
+/// The limit on users. Further ones are not counted.
+const MAX_USERS: usize = 256;
+/// The limit on a user's pairs of host and reason. The one with the fewest bytes makes room.
+const MAX_ROWS: usize = 64;
+
+/// Asks a node with a proxy what the caller's programs have got through it since it started.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ShowUsage;
+
+impl Operation for ShowUsage {
+    const NAME: &'static str = "proxy-usage";
+    const RIGHT: Right = Right::Use;
+    type Reply = Usage;
+}
+
+/// One user's totals.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Usage {
+    /// The bytes of all responses that the node served.
+    pub shared: u64,
+    /// The bytes that peers sent for them. Requests that wait for the same bytes each count them.
+    pub from_peers: u64,
+    /// The same for the source.
+    pub from_source: u64,
+    /// What went past the cluster.
+    pub passed: Vec<Passed>,
+}
+
+/// The requests or tunnels to one host that went past the cluster for one reason.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Passed {
+    /// The upstream's host and port.
+    pub host: String,
+    /// The value of `reason` in `dfnode_proxy_bypasses_total`.
+    pub reason: String,
+    /// The reason in words, if content that could be shared was lost.
+    pub why: Option<String>,
+    /// How many there were.
+    pub count: u64,
+    /// The bytes that the upstream sent.
+    pub bytes: u64,
+}
+
+impl Usage {
+    /// What was added after `earlier`.
+    #[must_use]
+    pub fn since(mut self, earlier: &Self) -> Self {
+        self.shared = self.shared.saturating_sub(earlier.shared);
+        self.from_peers = self.from_peers.saturating_sub(earlier.from_peers);
+        self.from_source = self.from_source.saturating_sub(earlier.from_source);
+        for row in &mut self.passed {
+            let mut rows = earlier.passed.iter();
+            if let Some(old) = rows.find(|old| (&old.host, &old.reason) == (&row.host, &row.reason))
+            {
+                row.count = row.count.saturating_sub(old.count);
+                row.bytes = row.bytes.saturating_sub(old.bytes);
+            }
+        }
+        self.passed.retain(|row| row.count > 0 || row.bytes > 0);
+        self
+    }
+}
+
+/// Where the bytes of one download come from. A response that the node serves has this among its extensions.
+#[derive(Debug, Default)]
+pub(crate) struct Origins {
+    from_peers: AtomicU64,
+    from_source: AtomicU64,
+    /// What the upstream sent during failover.
+    direct: AtomicU64,
+}
+
+impl Origins {
+    pub(crate) fn note(&self, progress: &GetProgress) {
+        self.from_peers.fetch_max(progress.from_peers, Relaxed);
+        self.from_source.fetch_max(progress.from_source, Relaxed);
+    }
+
+    pub(crate) fn note_direct(&self, bytes: u64) {
+        self.direct.fetch_add(bytes, Relaxed);
+    }
+}
+
+#[derive(Debug, Default)]
+struct Row {
+    count: AtomicU64,
+    bytes: AtomicU64,
+}
+
+#[derive(Debug, Default)]
+struct Totals {
+    shared: AtomicU64,
+    from_peers: AtomicU64,
+    from_source: AtomicU64,
+    passed: Mutex<BTreeMap<(Authority, Bypass), Arc<Row>>>,
+}
+
+/// The totals of one client's user. The default belongs to nobody.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Account(Arc<Totals>);
+
+/// The accounts of one listener.
+#[derive(Debug, Default)]
+pub(crate) struct Accounts(Mutex<BTreeMap<u32, Account>>);
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Accounts {
+    pub(crate) fn of(&self, uid: Option<u32>) -> Account {
+        let mut all = lock(&self.0);
+        match uid.filter(|uid| all.len() < MAX_USERS || all.contains_key(uid)) {
+            Some(uid) => all.entry(uid).or_default().clone(),
+            None => Account::default(),
+        }
+    }
+}
+
+impl Account {
+    /// Counts the body of a response from `host` while it is sent.
+    pub(crate) fn count(&self, host: &Authority, mut answer: Response<Body>) -> Response<Body> {
+        if let Some(origins) = answer.extensions_mut().remove::<Arc<Origins>>() {
+            let (account, mut tally) = (self.clone(), self.tally(origins));
+            return answer.map(|content| {
+                body::counting(content, move |bytes| {
+                    account.0.shared.fetch_add(bytes, Relaxed);
+                    tally();
+                })
+            });
+        }
+        let Some(row) = answer.extensions().get().map(|why| self.row(host, *why)) else {
+            return answer;
+        };
+        answer.map(|content| {
+            body::counting(content, move |bytes| {
+                row.bytes.fetch_add(bytes, Relaxed);
+            })
+        })
+    }
+
+    /// Returns a function that adds what is new in `origins`.
+    pub(crate) fn tally(&self, origins: Arc<Origins>) -> impl FnMut() + Send + use<> {
+        let (totals, mut peers, mut source) = (Arc::clone(&self.0), 0, 0);
+        move || {
+            let now = origins.from_peers.load(Relaxed);
+            let before = std::mem::replace(&mut peers, now);
+            totals.from_peers.fetch_add(now - before, Relaxed);
+            let now = origins.from_source.load(Relaxed) + origins.direct.load(Relaxed);
+            let before = std::mem::replace(&mut source, now);
+            totals.from_source.fetch_add(now - before, Relaxed);
+        }
+    }
+
+    /// Counts what `host` sends through a tunnel.
+    pub(crate) fn count_tunnel<S: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        host: &Authority,
+        why: Bypass,
+        there: S,
+    ) -> impl AsyncRead + AsyncWrite + Unpin + use<S> {
+        let row = self.row(host, why);
+        InspectReader::new(there, move |bytes| {
+            row.bytes.fetch_add(bytes.len() as u64, Relaxed);
+        })
+    }
+
+    fn row(&self, host: &Authority, why: Bypass) -> Arc<Row> {
+        let (mut rows, key) = (lock(&self.0.passed), (host.clone(), why));
+        if rows.len() >= MAX_ROWS && !rows.contains_key(&key) {
+            let least = rows.iter().min_by_key(|(_, row)| row.bytes.load(Relaxed));
+            if let Some(least) = least.map(|(key, _)| key.clone()) {
+                rows.remove(&least);
+            }
+        }
+        let row = rows.entry(key).or_default();
+        row.count.fetch_add(1, Relaxed);
+        Arc::clone(row)
+    }
+
+    fn usage(&self) -> Usage {
+        let rows = lock(&self.0.passed);
+        let passed = rows.iter().map(|((host, bypass), row)| {
+            let (reason, why) = bypass.words();
+            Passed {
+                host: host.to_string(),
+                reason: reason.to_owned(),
+                why: why.map(str::to_owned),
+                count: row.count.load(Relaxed),
+                bytes: row.bytes.load(Relaxed),
+            }
+        });
+        Usage {
+            shared: self.0.shared.load(Relaxed),
+            from_peers: self.0.from_peers.load(Relaxed),
+            from_source: self.0.from_source.load(Relaxed),
+            passed: passed.collect(),
+        }
+    }
+}
+
+/// Makes the node of `shared` tell each user its own totals of that listener.
+pub(crate) fn answer_for(shared: &ProxyContext) {
+    let accounts = Arc::clone(&shared.accounts);
+    shared.node.offer(move |who, ShowUsage| {
+        let uid = if let Principal::Owner(caller) | Principal::User(caller) = who {
+            caller.uid
+        } else {
+            rustix::process::geteuid().as_raw()
+        };
+        std::future::ready(Ok(accounts.of(Some(uid)).usage()))
+    });
+}
+
+#[cfg(test)]
+mod tests {
+    use http_body_util::BodyExt as _;
+
+    use super::*;
+
+    fn host(number: usize) -> Authority {
+        Authority::parse(&format!("h{number}"), Some(443)).unwrap()
+    }
+
+    async fn relay(account: &Account, number: usize, text: &'static str) {
+        let mut answer = Response::new(body::full(text));
+        answer.extensions_mut().insert(Bypass::Range);
+        let counted = account.count(&host(number), answer);
+        counted.into_body().collect().await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn users_see_only_their_own_bounded_rows() {
+        let accounts = Accounts::default();
+        let account = accounts.of(Some(1));
+        relay(&account, 0, "large").await;
+        for number in 1..=MAX_ROWS {
+            relay(&account, number, "s").await;
+        }
+        let before = accounts.of(Some(1)).usage();
+        assert_eq!((before.passed.len(), before.passed[0].bytes), (MAX_ROWS, 5));
+        assert_eq!(accounts.of(Some(2)).usage(), Usage::default());
+        relay(&account, 0, "new").await;
+        let added = account.usage().since(&before).passed;
+        assert_eq!((added.len(), added[0].count, added[0].bytes), (1, 1, 3));
+    }
+}
