@@ -20,6 +20,7 @@ mod host;
 mod install;
 mod stores;
 mod support;
+mod tools;
 
 #[test]
 #[ignore = "helper process that other tests start"]
