@@ -22,7 +22,8 @@ const MAX_USERS: usize = 256;
 /// The limit on a user's pairs of host and reason. The one with the fewest bytes makes room.
 const MAX_ROWS: usize = 64;
 
-/// Asks a node with a proxy what the caller's programs have got through it since it started.
+/// Asks a node with a proxy what the caller's programs have got through it since it started. Root gets
+/// the sum of all users.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct ShowUsage;
@@ -68,19 +69,29 @@ impl Usage {
     /// What was added after `earlier`.
     #[must_use]
     pub fn since(mut self, earlier: &Self) -> Self {
-        self.shared = self.shared.saturating_sub(earlier.shared);
-        self.from_peers = self.from_peers.saturating_sub(earlier.from_peers);
-        self.from_source = self.from_source.saturating_sub(earlier.from_source);
-        for row in &mut self.passed {
-            let mut rows = earlier.passed.iter();
-            if let Some(old) = rows.find(|old| (&old.host, &old.reason) == (&row.host, &row.reason))
-            {
-                row.count = row.count.saturating_sub(old.count);
-                row.bytes = row.bytes.saturating_sub(old.bytes);
+        self.combine(earlier, u64::saturating_sub);
+        self
+    }
+
+    fn combine(&mut self, other: &Self, with: fn(u64, u64) -> u64) {
+        self.shared = with(self.shared, other.shared);
+        self.from_peers = with(self.from_peers, other.from_peers);
+        self.from_source = with(self.from_source, other.from_source);
+        for theirs in &other.passed {
+            let mut rows = self.passed.iter_mut();
+            match rows.find(|row| (&row.host, &row.reason) == (&theirs.host, &theirs.reason)) {
+                Some(row) => {
+                    row.count = with(row.count, theirs.count);
+                    row.bytes = with(row.bytes, theirs.bytes);
+                }
+                None => self.passed.push(Passed {
+                    count: with(0, theirs.count),
+                    bytes: with(0, theirs.bytes),
+                    ..theirs.clone()
+                }),
             }
         }
         self.passed.retain(|row| row.count > 0 || row.bytes > 0);
-        self
     }
 }
 
@@ -137,6 +148,15 @@ impl Accounts {
             Some(uid) => all.entry(uid).or_default().clone(),
             None => Account::default(),
         }
+    }
+
+    /// Root gets the sum of all users, because its programs change their user, as apt does.
+    fn usage(&self, uid: u32) -> Usage {
+        let (all, mut sum) = (lock(&self.0), Usage::default());
+        for (_, account) in all.iter().filter(|(user, _)| uid == 0 || **user == uid) {
+            sum.combine(&account.usage(), u64::saturating_add);
+        }
+        sum
     }
 }
 
@@ -231,7 +251,7 @@ pub(crate) fn answer_for(shared: &ProxyContext) {
         } else {
             rustix::process::geteuid().as_raw()
         };
-        std::future::ready(Ok(accounts.of(Some(uid)).usage()))
+        std::future::ready(Ok(accounts.usage(uid)))
     });
 }
 
@@ -260,9 +280,10 @@ mod tests {
         for number in 1..=MAX_ROWS {
             relay(&account, number, "s").await;
         }
-        let before = accounts.of(Some(1)).usage();
+        let before = accounts.usage(1);
         assert_eq!((before.passed.len(), before.passed[0].bytes), (MAX_ROWS, 5));
-        assert_eq!(accounts.of(Some(2)).usage(), Usage::default());
+        assert_eq!(accounts.usage(2), Usage::default());
+        assert_eq!(accounts.usage(0), before);
         relay(&account, 0, "new").await;
         let added = account.usage().since(&before).passed;
         assert_eq!((added.len(), added[0].count, added[0].bytes), (1, 1, 3));
