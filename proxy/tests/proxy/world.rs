@@ -8,7 +8,7 @@ use dfnode_node::cluster_key::{ClusterKeys, Token};
 use dfnode_node::ops::Principal;
 use dfnode_node::outbound::trusting;
 use dfnode_node::{Config as NodeConfig, Handle, Node};
-use dfnode_proxy::{Ca, Config, ListUnshared, Proxy};
+use dfnode_proxy::{Ca, Config, ListUnshared, Proxy, Tools};
 use reqwest::{Client, RequestBuilder, Response, StatusCode};
 use tempfile::TempDir;
 
@@ -103,6 +103,12 @@ impl World {
 
     pub(crate) fn host(&self, number: usize) -> &Host {
         &self.hosts[number]
+    }
+
+    pub(crate) fn set_tools(&self, tools: &Tools) {
+        for host in &self.hosts {
+            host.proxy.update_tools(tools.clone());
+        }
     }
 
     pub(crate) async fn kill_node(&mut self, number: usize) {

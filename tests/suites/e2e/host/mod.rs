@@ -1,7 +1,9 @@
 //! A node on its host: settings, users, restrictions, pods and `doctor`.
 
 mod configuration;
+mod daemon;
 mod doctor;
+mod exec;
 mod multi_user;
 mod no_home;
 mod pods;

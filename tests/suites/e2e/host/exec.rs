@@ -1,0 +1,84 @@
+//! `dfnode exec` and `dfnode env`, with a real daemon on loopback.
+
+use std::fs;
+use std::process::Command;
+
+use dfnode_tests::lab::{Finished, Job, Process};
+use dfnode_tests::wait::wait_until;
+use rustix::process::Signal;
+use tempfile::TempDir;
+
+use super::daemon::{Daemon, dfnode};
+
+fn exec(folder: &TempDir, script: &str) -> Command {
+    let mut command = dfnode(folder, "exec");
+    command.args(["--", "/bin/sh", "-c", script]);
+    command
+}
+
+fn run(mut command: Command, variables: &[(&str, &str)]) -> Finished {
+    command.envs(variables.iter().copied());
+    Job::new(command).run()
+}
+
+#[test]
+fn without_a_node_the_program_runs_unchanged() {
+    let folder = TempDir::new().unwrap();
+    let ran = run(exec(&folder, "echo $HF_ENDPOINT$https_proxy; exit 7"), &[]);
+    assert_eq!((ran.code, &*ran.stdout), (Some(7), "\n"));
+    assert!(ran.stderr.contains("no node runs here"), "{}", ran.stderr);
+    let printed = run(dfnode(&folder, "env"), &[]);
+    assert_eq!((printed.code, &*printed.stdout), (Some(0), ""));
+    let pod = run(dfnode(&folder, "env --format pod"), &[]).stdout;
+    assert!(pod.contains("\"http://dfnode-proxy.kube-system:65003/hf\""));
+}
+
+#[test]
+fn the_users_own_settings_stay_in_force() {
+    let daemon = Daemon::start("packages = true");
+    let (folder, proxy) = (&daemon.folder, daemon.addr("proxy"));
+    let authority = fs::read_to_string(folder.path().join("data/proxy-ca.crt")).unwrap();
+    fs::write(folder.path().join("own.pem"), "my own\n").unwrap();
+    let own = [
+        ("HF_ENDPOINT", "https://other.invalid"),
+        ("AWS_CA_BUNDLE", "own.pem"),
+        ("MAMBA_SSL_VERIFY", "false"),
+        ("NO_PROXY", "mine.invalid"),
+    ];
+    let script = "echo $HF_ENDPOINT $MODELSCOPE_ENDPOINT $HTTPS_PROXY $MAMBA_SSL_VERIFY ${no_proxy%%,127*}; \
+        /bin/cat $AWS_CA_BUNDLE";
+    let expected = format!(
+        "https://other.invalid http://{proxy}/modelscope http://{proxy} false mine.invalid,localhost\n\
+         my own\n{authority}"
+    );
+    let ran = run(exec(folder, script), &own);
+    assert_eq!(ran.stdout, expected);
+    assert!(ran.stderr.contains("--hub-upstream"), "{}", ran.stderr);
+
+    let lines = run(dfnode(folder, "env"), &own).stdout;
+    let mut shell = Command::new("/bin/sh");
+    shell.env_clear().args(["-c", &(lines + script)]);
+    assert_eq!(run(shell, &own).stdout, expected);
+
+    let other = [("https_proxy", "http://other.invalid:3128")];
+    let ran = run(exec(folder, "echo $https_proxy$HF_ENDPOINT"), &other);
+    assert_eq!(ran.stdout, "http://other.invalid:3128\n");
+    assert!(ran.stderr.contains("--upstream-proxy"), "{}", ran.stderr);
+}
+
+#[test]
+fn signals_and_exit_codes_are_the_programs() {
+    let daemon = Daemon::start("");
+    let folder = &daemon.folder;
+    assert_eq!(run(exec(folder, "kill -9 $$"), &[]).code, Some(137));
+    let mut missing = dfnode(folder, "exec");
+    missing.args(["--", "/no/such/program"]);
+    assert_eq!(run(missing, &[]).code, Some(127));
+
+    let script = "trap 'exit 5' TERM; echo ready; while :; do /bin/sleep 0.1; done";
+    let mut process = Process::start(&mut exec(folder, script), &folder.path().join("exec.log"));
+    wait_until("the program's start", || process.log().contains("ready"));
+    process.signal(Signal::TERM);
+    assert_eq!(process.wait().code(), Some(5));
+    assert!(process.log().contains("dfnode: nothing was shared"));
+}
