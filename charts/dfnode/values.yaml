@@ -14,7 +14,7 @@ imagePullSecrets: []
 existingSecret: ""
 existingSecretKey: cluster.key
 
-# Keys of dfnode.toml (docs/guides/configuration.md), such as `cache-size: 50G`.
+# Keys of dfnode.toml (docs/guides/configuration.md), such as `cache-size: 50G`. `source` holds the tables [source.NAME].
 config: {}
 # Certificate authorities of private registries, in PEM.
 caCertificates: ""
@@ -39,7 +39,7 @@ outagePulls: public
 # The host's label that gives its node the zone. The pods get the right to `get` nodes for it; "" turns both off.
 zoneLabel: topology.kubernetes.io/zone
 
-# A Service through which pods use their own host's node, as an HTTP proxy or a registry mirror.
+# A Service through which pods use their own host's node, as an HTTP proxy, a registry mirror or a hub of models.
 podProxy:
   # The only servers that pods reach through it, such as registry.example or .example. Without any it is off.
   upstreams: []

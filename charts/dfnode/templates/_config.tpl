@@ -8,8 +8,12 @@
 
 {{/* JSON's strings, numbers and lists are valid TOML, whereas toToml turns 4 into 4.0. */}}
 {{- define "dfnode.toml" -}}
-{{- range $key, $value := . }}
+{{- range $key, $value := omit . "source" }}
 {{ $key }} = {{ toRawJson $value }}
+{{- end }}
+{{- range $name, $table := .source }}
+[source.{{ toRawJson $name }}]
+{{- include "dfnode.toml" $table }}
 {{- end }}
 {{- end }}
 

@@ -35,9 +35,9 @@ spec:
         {{- omit . "app.kubernetes.io/name" | toYaml | nindent 8 }}
       {{- end }}
       annotations:
-        {{- /* The files that these keys name are not mounted here. */}}
+        {{- /* The files and variables that these keys need are missing here. */}}
         dfnode.toml: |
-          {{- include "dfnode.toml" (omit (.Values.config | default dict) "cacert" "join-file") | trim | nindent 10 }}
+          {{- include "dfnode.toml" (omit (.Values.config | default dict) "cacert" "join-file" "source") | trim | nindent 10 }}
     spec:
       restartPolicy: Never
       # It runs beside a ready pod, because with these tolerations the scheduler might choose a dead host.
