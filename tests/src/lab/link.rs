@@ -158,11 +158,15 @@ pub(super) fn plug(
         HOST_SIDE,
         "nodad",
     ]);
-    // Outgoing traffic is shaped at the host's end, incoming traffic at the switch's.
-    shape.plug(host, HOST_SIDE);
-    shape.plug(switch, port);
+    add_shapers(host, switch, port, shape);
     switch.ip(&["link", "set", port, "master", BRIDGE, "up"]);
     host.ip(&["link", "set", HOST_SIDE, "up"]);
+}
+
+/// Shapes outgoing traffic at the host's end of a link, and incoming traffic at the switch's.
+pub(super) fn add_shapers(host: &Netns, switch: &Netns, port: &str, shape: Shape) {
+    shape.plug(host, HOST_SIDE);
+    shape.plug(switch, port);
 }
 
 /// Connects two switches.

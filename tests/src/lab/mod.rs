@@ -72,6 +72,13 @@ impl Lab {
         &self.source
     }
 
+    /// Shapes the links of all hosts and of the source, which must be unshaped.
+    pub fn shape_links(&self, shape: Shape) {
+        for host in self.hosts.iter().chain([&self.source]) {
+            link::add_shapers(&host.netns, &self.switches[host.zone], &host.port, shape);
+        }
+    }
+
     /// Gives the link of the host of that number another rate.
     pub fn reshape(&self, index: usize, shape: Shape) {
         let host = &self.hosts[index];

@@ -20,6 +20,7 @@ mod flash_crowd;
 mod idle;
 mod many;
 mod memory;
+mod model;
 mod network;
 mod pair;
 mod proxy;
@@ -73,6 +74,8 @@ enum Benchmark {
     Many(many::Plan),
     /// An object and a folder from MinIO, compared with s5cmd. Needs .ci/store-tools.
     Store(store::Plan),
+    /// All hosts download a model with `hf` or boto3: directly, and through the nodes. Needs .ci/store-tools.
+    Model(model::Plan),
 }
 
 fn main() {
@@ -104,6 +107,7 @@ fn main() {
         }
         Benchmark::FlashCrowd(plan) => plan.programs(),
         Benchmark::Store(_) => vec!["python3"],
+        Benchmark::Model(_) => vec!["python3", "nginx"],
         Benchmark::Files(_)
         | Benchmark::Small(_)
         | Benchmark::Pair(_)
@@ -129,6 +133,7 @@ fn main() {
         Benchmark::Cache(plan) => cache::measure(&plan),
         Benchmark::Many(plan) => many::measure(&plan),
         Benchmark::Store(plan) => store::measure(&plan),
+        Benchmark::Model(plan) => model::measure(&plan),
     };
     if arguments.json {
         println!("{}", report.to_json());
