@@ -193,21 +193,14 @@ impl<'lab> Kubernetes<'lab> {
         storage.image_running(repository, layers, &sleep)
     }
 
-    /// Creates an idle pod without any privilege on `host`.
+    /// Creates an [`idle_pod`].
     pub fn create_pod(&self, name: &str, host: &Host, image: &str) {
-        let security = json!({"runAsUser": 65534, "allowPrivilegeEscalation": false, "capabilities": {"drop": ["ALL"]}});
-        let pod = json!({
-            "apiVersion": "v1",
-            "kind": "Pod",
-            "metadata": {"name": name, "labels": {"app": name}},
-            "spec": {
-                "nodeName": host.name(),
-                "terminationGracePeriodSeconds": 0,
-                "automountServiceAccountToken": false,
-                "containers": [{"name": "idle", "image": image, "imagePullPolicy": "IfNotPresent", "securityContext": security}],
-            },
-        });
-        self.run(&format!("kubectl create -f - <<'END'\n{pod}\nEND"));
+        self.create(&idle_pod(name, host, image));
+    }
+
+    /// Creates an object from its manifest.
+    pub fn create(&self, object: &Value) {
+        self.run(&format!("kubectl create -f - <<'END'\n{object}\nEND"));
     }
 
     /// Waits until the pod runs.
@@ -217,6 +210,22 @@ impl<'lab> Kubernetes<'lab> {
             "kubectl wait --for condition=Ready --timeout {seconds}s pod/{name}"
         ));
     }
+}
+
+/// Returns the manifest of an idle pod without any privilege on `host`.
+pub fn idle_pod(name: &str, host: &Host, image: &str) -> Value {
+    let security = json!({"runAsUser": 65534, "allowPrivilegeEscalation": false, "capabilities": {"drop": ["ALL"]}});
+    json!({
+        "apiVersion": "v1",
+        "kind": "Pod",
+        "metadata": {"name": name, "labels": {"app": name}},
+        "spec": {
+            "nodeName": host.name(),
+            "terminationGracePeriodSeconds": 0,
+            "automountServiceAccountToken": false,
+            "containers": [{"name": "idle", "image": image, "imagePullPolicy": "IfNotPresent", "securityContext": security}],
+        },
+    })
 }
 
 /// The pid of the host's first process.

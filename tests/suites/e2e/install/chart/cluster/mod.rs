@@ -1,6 +1,7 @@
 //! The chart in a real Kubernetes of three hosts. All steps share one cluster, because its start is slow.
 
 mod faults;
+mod models;
 mod releases;
 mod site;
 mod uses;
@@ -32,6 +33,7 @@ fn the_chart_works_in_a_real_kubernetes() {
     let mut site = Site {
         cluster: Kubernetes::start(&lab, registries.storage()),
         registries,
+        lab: &lab,
         hosts: lab.hosts(),
     };
     for (name, step) in named![
@@ -43,6 +45,7 @@ fn the_chart_works_in_a_real_kubernetes() {
         uses::verdicts_follow_the_hosts_configuration,
         uses::the_socket_and_tmp_are_usable,
         uses::a_pod_reaches_only_named_upstreams,
+        models::pods_share_a_model_by_one_variable,
         faults::the_cache_yields_to_other_writers,
         faults::a_node_that_cannot_serve_is_bypassed,
         releases::an_upgrade_that_loses_values_is_refused,

@@ -7,7 +7,8 @@ use std::{fs, thread};
 
 use dfnode_tests::engines::cri;
 use dfnode_tests::kubernetes::wait_for;
-use dfnode_tests::lab::{Host, Job};
+use dfnode_tests::lab::{Host, Job, SOURCE_NAME};
+use dfnode_tests::stores::ENDPOINT;
 use serde_json::json;
 
 use super::site::Site;
@@ -49,8 +50,8 @@ pub(super) fn install(site: &mut Site<'_>) {
     Job::new(copy).run().expect_success("cp");
     let values = json!({
         "image": {"repository": "registry.test/dfnode", "tag": "latest"},
-        "config": {"cache-size": "200M"},
-        "podProxy": {"upstreams": ["registry.test", "localhost"]},
+        "config": {"cache-size": "200M", "hub-upstream": ENDPOINT},
+        "podProxy": {"upstreams": ["registry.test", "localhost", SOURCE_NAME]},
         "minReadySeconds": 0,
         // Until the upgrade no node is restarted, however busy the machine is.
         "livenessProbe": {"failureThreshold": 1000},

@@ -3,7 +3,7 @@
 use dfnode_node::control::Client;
 use dfnode_proxy::ListImageParts;
 use dfnode_tests::kubernetes::{Kubernetes, root_of, wait_for};
-use dfnode_tests::lab::{Host, Job};
+use dfnode_tests::lab::{Host, Job, Lab};
 use dfnode_tests::registries::{Image, Registries, curl};
 use serde_json::Value;
 use tokio::runtime::Builder;
@@ -13,6 +13,7 @@ use crate::install::chart::helm::{items, text};
 pub(super) struct Site<'lab> {
     pub(super) cluster: Kubernetes<'lab>,
     pub(super) registries: Registries,
+    pub(super) lab: &'lab Lab,
     pub(super) hosts: &'lab [Host],
 }
 

@@ -1,0 +1,90 @@
+//! A step in which pods download a model with the real client of Hugging Face.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::process::Command;
+use std::{fs, thread};
+
+use dfnode_tests::checks::{ONE_COPY, as_float};
+use dfnode_tests::files::{noise, sha256};
+use dfnode_tests::kubernetes::idle_pod;
+use dfnode_tests::lab::{Host, Job};
+use dfnode_tests::stores::{Kind, Store, has_tools, tool};
+use serde_json::json;
+
+use super::site::Site;
+use super::uses::POD_PROXY;
+
+const WEIGHTS_BYTES: u64 = 8_000_000;
+/// Gives the client a folder that it can write, and keeps it from calling home.
+const CLIENT_SETUP: &str = "HOME=/scratch HF_HUB_DISABLE_TELEMETRY=1 HF_HUB_DISABLE_UPDATE_CHECK=1";
+
+pub(super) fn pods_share_a_model_by_one_variable(site: &mut Site<'_>) {
+    if !has_tools() {
+        return;
+    }
+    let hub = Store::start(site.lab, Kind::StandIn("hf"));
+    let weights = noise(1, WEIGHTS_BYTES.try_into().unwrap());
+    hub.put(&[("model.safetensors", &weights), ("config.json", b"{}")]);
+    site.image("test/client", 1000);
+    let client = fs::canonicalize(tool("hub")).unwrap();
+    let pods = [&site.hosts[0], &site.hosts[2]].map(|host| create_pod(site, host, &client));
+    for pod in &pods {
+        site.cluster.wait_for_pod(pod);
+    }
+
+    // The hub offers Xet for this repository, which would take the client past the node.
+    let script = format!(
+        "{CLIENT_SETUP} {0}/bin/python {0}/bin/hf download owner/xet --local-dir /scratch/model; sha256sum /scratch/model/*",
+        client.display()
+    );
+    let cluster = &site.cluster;
+    let download = |pod: &str| {
+        let printed = cluster.run(&format!("kubectl exec {pod} -- sh -ec '{script}'"));
+        for content in [&weights[..], b"{}"] {
+            assert!(printed.contains(&sha256(content)), "{pod}: {printed}");
+        }
+    };
+    thread::scope(|scope| {
+        for pod in &pods {
+            scope.spawn(|| download(pod));
+        }
+    });
+
+    let log = hub.log();
+    let body_bytes = |line: &str| line.rsplit(' ').next()?.parse::<u64>().ok();
+    let copies = as_float(log.lines().filter_map(body_bytes).sum()) / as_float(WEIGHTS_BYTES);
+    eprintln!("two pods cost {copies:.3} copies of the model");
+    assert!((1.0..=ONE_COPY).contains(&copies), "{log}");
+    cluster.run(&format!("kubectl delete pod {}", pods.join(" ")));
+}
+
+/// Creates a pod without privileges whose only variable is `HF_ENDPOINT`, and returns its name.
+///
+/// The pod mounts the virtual environment `client` and its Python, because the hosts' disks are too small for an image
+/// with them.
+fn create_pod(site: &Site<'_>, host: &Host, client: &Path) -> String {
+    let mut python = Command::new(client.join("bin/python"));
+    python.args(["-c", "import sys; print(sys.base_prefix, end='')"]);
+    let done = Job::new(python).run();
+    let prefix = Path::new(&done.expect_success("python").stdout);
+    let system = ["/usr", "/lib", "/lib64"].map(Path::new);
+    let folders = BTreeSet::from_iter([client, prefix].into_iter().chain(system));
+    let folders = folders.into_iter().filter(|folder| folder.exists());
+    let mut volumes = vec![json!({"name": "scratch", "emptyDir": {}})];
+    let mut mounts = vec![json!({"name": "scratch", "mountPath": "/scratch"})];
+    for (index, path) in folders.enumerate() {
+        let name = format!("host-{index}");
+        volumes.push(json!({"name": name, "hostPath": {"path": path}}));
+        mounts.push(json!({"name": name, "mountPath": path, "readOnly": true}));
+    }
+
+    let name = format!("client-{}", host.name());
+    let mut pod = idle_pod(&name, host, "registry.test/test/client");
+    pod["spec"]["volumes"] = volumes.into();
+    let container = &mut pod["spec"]["containers"][0];
+    container["volumeMounts"] = mounts.into();
+    container["env"] = json!([{"name": "HF_ENDPOINT", "value": format!("{POD_PROXY}/hf")}]);
+    site.cluster.create(&pod);
+    name
+}
