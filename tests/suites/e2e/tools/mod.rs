@@ -1,5 +1,6 @@
 //! People's own tools, unchanged, through a node.
 
+mod copies;
 mod hubs;
 mod refusals;
 
