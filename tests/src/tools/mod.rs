@@ -68,7 +68,12 @@ pub struct Site {
 
 impl Site {
     pub fn new(hosts: usize) -> Self {
-        let mut lab = Lab::new(hosts, Shape::Unshaped, Shape::Unshaped);
+        Self::with_links(hosts, Shape::Unshaped)
+    }
+
+    /// A site whose hosts and servers all have links of this shape.
+    pub fn with_links(hosts: usize, shape: Shape) -> Self {
+        let mut lab = Lab::new(hosts, shape, shape);
         // apt downloads as a user of its own.
         fs::set_permissions(lab.dir(), fs::Permissions::from_mode(0o755)).unwrap();
         let signer = Authority::create(&lab.dir().join("certificates"));

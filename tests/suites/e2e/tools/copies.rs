@@ -7,7 +7,7 @@ use dfnode_testkit::skip::{skip, skip_unless_ci};
 use dfnode_tests::checks::{ONE_COPY, as_float};
 use dfnode_tests::cluster::{Cluster, Node};
 use dfnode_tests::files::{noise, sha256};
-use dfnode_tests::lab::run_all;
+use dfnode_tests::lab::{Shape, run_all};
 use dfnode_tests::sizes::full;
 use dfnode_tests::stores::{self, KEY_ID, Kind, SECRET, Store};
 use dfnode_tests::tools::{HUB, PACKAGES, S3, Site, exec, expect_success, home, shell};
@@ -20,6 +20,8 @@ use self::Source::{
 use super::{Digests, digests, options};
 
 const HOSTS: usize = 3;
+/// On unshaped links the source sends megabytes before a node can end a range that another host has taken over.
+const LINKS: Shape = Shape::Mbit(200);
 /// What each host may cost the source beyond the one copy: handshakes, indexes and authorization.
 const BYTES_PER_HOST: f64 = 200_000.0;
 const MIB: usize = 1 << 20;
@@ -195,7 +197,7 @@ impl Source {
 }
 
 fn costs_one_copy(tool: &str, source: Source, script: &str) {
-    let Some((site, _turn)) = super::site(HOSTS + 1, source.programs()) else {
+    let Some((site, _turn)) = super::site_with_links(HOSTS + 1, LINKS, source.programs()) else {
         return;
     };
     let payload = noise(1, source.payload_bytes());

@@ -10,7 +10,7 @@ use std::path::Path;
 
 use dfnode_tests::cluster::{Cluster, Options};
 use dfnode_tests::files::sha256_of;
-use dfnode_tests::lab::{Turn, share_turn};
+use dfnode_tests::lab::{Shape, Turn, share_turn};
 use dfnode_tests::stores::has_tools;
 use dfnode_tests::tools::Site;
 
@@ -19,9 +19,13 @@ type Digests = BTreeMap<String, String>;
 
 /// A site of `hosts` hosts, unless the test lacks something.
 fn site(hosts: usize, programs: &[&str]) -> Option<(Site, Turn)> {
+    site_with_links(hosts, Shape::Unshaped, programs)
+}
+
+fn site_with_links(hosts: usize, shape: Shape, programs: &[&str]) -> Option<(Site, Turn)> {
     let programs = [&["python3", "nginx", "curl"], programs].concat();
     let turn = share_turn(&programs).filter(|_| has_tools())?;
-    Some((Site::new(hosts), turn))
+    Some((Site::with_links(hosts, shape), turn))
 }
 
 /// The options of nodes that run with the words of `flags`, and with `more`.
