@@ -478,14 +478,16 @@ impl Session {
 
     /// Splits `fresh` bytes into those from peers and those from the source.
     fn split(&self, state: &TaskState, fresh: u64) -> (u64, u64) {
-        let source = state
-            .from_source
-            .saturating_sub(self.reported.from_source)
-            .min(fresh);
-        let peers = state
-            .from_peers
-            .saturating_sub(self.reported.from_peers)
-            .min(fresh);
+        let source = state.from_source.saturating_sub(self.reported.from_source);
+        let peers = state.from_peers.saturating_sub(self.reported.from_peers);
+        // The task may have fetched the ranges of other callers too. This one gets its share of each origin.
+        let all = u128::from(source) + u128::from(peers);
+        if self.request.range.is_some() && all > u128::from(fresh) {
+            let share = u128::from(fresh) * u128::from(source) / all;
+            let source = u64::try_from(share).unwrap_or(fresh);
+            return (fresh - source, source);
+        }
+        let (source, peers) = (source.min(fresh), peers.min(fresh));
         // A block is counted when verified but reported when written, so the sums may differ briefly.
         if peers >= source {
             (fresh - source, source)
