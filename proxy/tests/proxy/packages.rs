@@ -9,8 +9,8 @@ use crate::world::{World, collect};
 #[tokio::test(flavor = "multi_thread")]
 async fn packages_are_shared_and_indexes_relayed() {
     let (world, bytes) = (World::start(2).await, content(1, 100_000));
-    let served = bytes.clone();
-    let server = Scripted::start(move |request| file(request, &served, "\"abc\"")).await;
+    let payload = bytes.clone();
+    let server = Scripted::start(move |request| file(request, &payload, "\"abc\"")).await;
     let copies = async |path: &str| {
         let before = server.bytes();
         for host in 0..2 {

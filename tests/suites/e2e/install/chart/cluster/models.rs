@@ -69,7 +69,7 @@ fn create_pod(site: &Site<'_>, host: &Host, client: &Path) -> String {
     let done = Job::new(python).run();
     let prefix = Path::new(&done.expect_success("python").stdout);
     let system = ["/usr", "/lib", "/lib64"].map(Path::new);
-    let folders = BTreeSet::from_iter([client, prefix].into_iter().chain(system));
+    let folders: BTreeSet<_> = [client, prefix].into_iter().chain(system).collect();
     let folders = folders.into_iter().filter(|folder| folder.exists());
     let mut volumes = vec![json!({"name": "scratch", "emptyDir": {}})];
     let mut mounts = vec![json!({"name": "scratch", "mountPath": "/scratch"})];
