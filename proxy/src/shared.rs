@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use dfnode_node::Handle;
 use dfnode_node::get::{ByteStream, Caller, Fetch, GetError};
 use dfnode_node::outbound::Allowlist;
+use dfnode_tracker::TaskId;
 use rustls::crypto::CryptoProvider;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
@@ -24,6 +25,7 @@ use crate::intercept::leaf::LeafCache;
 use crate::keyed_lock::KeyedLocks;
 use crate::origin::{Authority, Origin, Scheme};
 use crate::pulls::Pulls;
+use crate::recent::Recent;
 use crate::registry::authorization_cache::{AuthorizationCache, Key};
 use crate::registry::base::Base;
 use crate::registry::images::Images;
@@ -56,6 +58,8 @@ pub(crate) struct ProxyContext {
     servers: watch::Sender<Arc<Servers>>,
     pub(crate) hubs: Hubs,
     pub(crate) stores: Stores,
+    /// The tasks that have delivered a signed range's bytes within the stall timeout.
+    pub(crate) advancing: Recent<TaskId>,
     pub(crate) accounts: Arc<Accounts>,
     pub(crate) prefetch: bool,
     pub(crate) timeouts: Timeouts,
@@ -114,6 +118,7 @@ impl ProxyContext {
             servers: watch::Sender::new(Arc::new(Servers::of(&Tools::default(), false))),
             hubs: Hubs::default(),
             stores: Stores::default(),
+            advancing: Recent::new(config.timeouts.node),
             accounts: Arc::default(),
             prefetch: config.prefetch,
             timeouts: config.timeouts,

@@ -84,20 +84,26 @@ pub(super) fn follow(
     let Some(ahead) = ahead.filter(|_| !shared.prefetch) else {
         return;
     };
-    let (node, caller, version) = (shared.node.clone(), shared.caller, grant.version);
+    let (own, version) = (Arc::clone(shared), grant.version);
     let mut fetch = fetch.clone().with_allowlist(shared.allowlist.clone());
     fetch.range = Some((ahead.start, Some(ahead.end - 1)));
     shared.spawn(async move {
-        let Ok(mut download) = node.fetch(caller, fetch).await else {
+        let Ok(mut download) = own.node.fetch(own.caller, fetch).await else {
             return;
         };
-        let origins = Arc::<Origins>::default();
+        let (origins, mut task) = (Arc::<Origins>::default(), None);
         let mut tally = account.tally(Arc::clone(&origins));
         while let Ok(Some(Ok(event))) = timeout(IDLE_TTL, download.next()).await {
             match event {
                 GetEvent::Started(started) if started.version != version => break,
-                GetEvent::Progress(progress) => origins.note(&progress),
-                GetEvent::Started(_) | GetEvent::Restarted | GetEvent::Done(_) => {}
+                GetEvent::Started(started) => task = Some(started.task),
+                GetEvent::Progress(progress) => {
+                    origins.note(&progress);
+                    if let Some(task) = task {
+                        own.advancing.insert(task, ());
+                    }
+                }
+                GetEvent::Restarted | GetEvent::Done(_) => {}
             }
             tally();
         }

@@ -16,6 +16,7 @@ use futures::stream;
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::Request;
 use hyper::body::Frame;
+use hyper::header::RANGE;
 use tokio::select;
 use tokio::time::Instant;
 use tracing::{info, warn};
@@ -24,6 +25,7 @@ use self::upstream::{HasChanged, Upstream};
 pub(crate) use self::validator::Validator;
 use crate::body::{Body, BodyError};
 use crate::origin::Origin;
+use crate::s3::is_signed;
 use crate::shared::ProxyContext;
 use crate::usage::Origins;
 
@@ -56,7 +58,9 @@ pub(crate) struct FailoverBody {
     is_last_try: bool,
     /// Whether the upstream is known to have another version.
     has_changed: bool,
-    /// Node stalls since the last byte, counted once `has_changed` is set.
+    /// Whether the client has signed its range, as those of stores do with many at once.
+    has_signed_range: bool,
+    /// Node stalls since the last byte that led to no failover.
     stalls: u32,
     retry: Retry,
 }
@@ -97,6 +101,7 @@ impl FailoverBody {
             node.follow_equal_versions();
         }
         Self {
+            has_signed_range: is_signed(&source.request, &RANGE),
             source,
             node: Some(node),
             upstream: None,
@@ -178,13 +183,27 @@ impl FailoverBody {
                 self.source.shared.stats.blob_bytes.add(bytes.len() as u64);
                 if let Some(node) = &self.node {
                     self.source.origins.note(node.progress());
+                    if let Some(task) = node.task().filter(|_| self.has_signed_range) {
+                        self.source.shared.advancing.insert(task, ());
+                    }
                 }
                 self.node_bytes += bytes.len() as u64;
                 Ok(Some(bytes))
             }
             Ok(None) => Err("the node's file is shorter than it was".into()),
+            Err(StreamError::Stalled(_)) if self.waits_its_turn() => Ok(None),
             Err(error) => self.fail_over(&error).map(|()| None),
         }
+    }
+
+    /// Whether a stalled range only waits behind others of its object. Failover would read all of it once more.
+    fn waits_its_turn(&mut self) -> bool {
+        let task = self.node.as_ref().and_then(|node| node.task());
+        let is_queued = self.has_signed_range
+            && self.stalls + 1 < MAX_STALLS
+            && task.is_some_and(|task| self.source.shared.advancing.has(&task));
+        self.stalls += u32::from(is_queued);
+        is_queued
     }
 
     /// Fails over to the upstream at the current offset. A node that only stalled is tried again later.
