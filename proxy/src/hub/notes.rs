@@ -12,7 +12,7 @@ use dfnode_source::hubs::{File, Hub, Place, Question, is_hash, may_be_on_display
 use dfnode_source::is_credentialed;
 use dfnode_tracker::SourceFailure;
 use hyper::header::{HOST, HeaderMap};
-use hyper::{Method, Request, Response, StatusCode};
+use hyper::{Request, Response, StatusCode};
 use serde::{Deserialize, Serialize};
 
 use super::file::{COMMIT, ERROR_CODE, NO_SUCH_FILE, fetch_of};
@@ -230,7 +230,7 @@ pub(super) fn saw_page(
             let Ok(answer) = relay::send_in_time(&own, &origin, copy(&request)).await else {
                 return;
             };
-            if is_refusal(answer.status()) {
+            if is_refusal(&answer) {
                 return book.close().await;
             }
             let Some(page) = Page::of(answer).await.1 else {
@@ -263,11 +263,13 @@ fn branch_of(top: &Place, request: &Request<()>, record: &Record) -> Option<(Str
     Some((branch_name(&top.at(&revision, "")), Record::Commit(sha)))
 }
 
-fn is_refusal(status: StatusCode) -> bool {
-    matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN)
+/// To a user whom it knows, the hub denies that a private repository exists.
+fn is_refusal(answer: &Response<Body>) -> bool {
+    let code = answer.headers().get(ERROR_CODE);
+    matches!(answer.status().as_u16(), 401 | 403) || code.is_some_and(|code| code == "RepoNotFound")
 }
 
-/// Notes that a file is absent, or that a listing is refused. `place` is that file, or the top folder.
+/// Notes that a file is absent, or that the model is refused. `place` is the file, or for a listing the top folder.
 pub(super) fn saw_relayed(
     shared: &Arc<ProxyContext>,
     site: &Site,
@@ -277,25 +279,32 @@ pub(super) fn saw_relayed(
 ) {
     let (own, origin, mut request) = (Arc::clone(shared), site.origin.clone(), head(request));
     let has_login = remove_login(request.headers_mut());
-    let is_closed = place.path.is_empty() && !has_login && is_refusal(answer.status());
+    let is_refused = is_refusal(answer);
     let commit = commit_without_file(answer).filter(|_| !place.path.is_empty());
-    if !is_closed && commit.is_none() {
+    if !is_refused && commit.is_none() {
         return;
     }
     shared.spawn(async move {
         let Some(book) = Book::of(&own, &place) else {
             return;
         };
-        let Some(commit) = commit else {
-            return book.close().await;
-        };
-        if has_login && own.hubs.public.get(&revision_key(&place.at(&commit, ""))) != Some(true) {
-            *request.method_mut() = Method::HEAD;
-            request.headers_mut().remove(HOST);
+        request.headers_mut().remove(HOST);
+        let without_login = async || {
             let answer = relay::send_in_time(&own, &origin, copy(&request)).await;
-            if answer.ok().as_ref().and_then(commit_without_file) != Some(commit.clone()) {
-                return;
+            answer.ok()
+        };
+        let Some(commit) = commit else {
+            if !has_login || without_login().await.as_ref().is_some_and(is_refusal) {
+                book.close().await;
             }
+            return;
+        };
+        let is_known = own.hubs.public.get(&revision_key(&place.at(&commit, ""))) == Some(true);
+        if has_login
+            && !is_known
+            && without_login().await.as_ref().and_then(commit_without_file) != Some(commit.clone())
+        {
+            return;
         }
         book.write_at(&place, &commit, Record::Absent).await;
     });

@@ -17,6 +17,8 @@ const COMMIT: &str = "00000000000000000000000000000000000000c1";
 const WEIGHTS: &str = "/o/r/resolve/main/weights";
 const TREE: &str = "/api/models/o/r/tree/main";
 const TOKEN: &str = "Bearer good";
+/// A valid token without the right.
+const STRANGER: &str = "Bearer stranger";
 
 #[derive(Clone, Copy, Default)]
 struct State {
@@ -46,6 +48,9 @@ fn respond(request: &Request<Bytes>, state: State) -> Response<Bytes> {
             reply(200, &[], &tree)
         }
         "cdn" => file(request, &weights(), "\"cdn\""),
+        _ if state.is_gated && header(request, "authorization") == STRANGER => {
+            reply(404, &[("x-error-code", "RepoNotFound")], "")
+        }
         _ if state.is_gated && !has_token => reply(401, &[("x-error-code", "GatedRepo")], ""),
         "weights" => {
             let linked = [("x-linked-etag", &*digest), ("x-linked-size", "1000000")];
@@ -164,11 +169,16 @@ async fn an_outage_gives_only_what_anybody_could_get() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_refusal_closes_the_model_on_all_hosts() {
+    closes_the_model("Bearer bad", 401).await;
+    closes_the_model(STRANGER, 404).await;
+}
+
+async fn closes_the_model(token: &str, status: u16) {
     let site = Site::start().await;
     site.get(0, WEIGHTS, None).await;
     site.wait_for_note("branch main").await;
     site.state.lock().unwrap().is_gated = true;
-    assert_eq!(site.get(0, WEIGHTS, Some("Bearer bad")).await.status, 401);
+    assert_eq!(site.get(0, WEIGHTS, Some(token)).await.status, status);
     site.wait_for_note("closed").await;
     site.state.lock().unwrap().is_down = true;
     for host in 0..2 {
