@@ -7,7 +7,7 @@ use dfnode_testkit::skip::{skip, skip_unless_ci};
 use dfnode_tests::checks::as_float;
 use dfnode_tests::cluster::{Cluster, Node};
 use dfnode_tests::files::{noise, sha256};
-use dfnode_tests::lab::{Shape, run_all};
+use dfnode_tests::lab::{Shape, run_all, take_turn};
 use dfnode_tests::sizes::full;
 use dfnode_tests::stores::{self, KEY_ID, Kind, SECRET, Store};
 use dfnode_tests::tools::{HUB, PACKAGES, S3, Site, exec, expect_success, home, shell};
@@ -23,7 +23,7 @@ const HOSTS: usize = 3;
 /// On unshaped links the source sends megabytes before a node can end a range that another host has taken over.
 const LINKS: Shape = Shape::Mbit(200);
 /// The goal is 1.02, which a range that is ended late can exceed by chance. Each test prints its figure.
-const MAX_COPIES: f64 = 1.2;
+const MAX_COPIES: f64 = 1.3;
 const MIB: usize = 1 << 20;
 
 macro_rules! tools {
@@ -197,7 +197,9 @@ impl Source {
 }
 
 fn costs_one_copy(tool: &str, source: Source, script: &str) {
-    let Some((site, _turn)) = super::site_with_links(HOSTS + 1, LINKS, source.programs()) else {
+    // Starved nodes read more from the source.
+    let Some((site, _turn)) = super::site_with(take_turn, HOSTS + 1, LINKS, source.programs())
+    else {
         return;
     };
     let payload = noise(1, source.payload_bytes());

@@ -19,12 +19,17 @@ type Digests = BTreeMap<String, String>;
 
 /// A site of `hosts` hosts, unless the test lacks something.
 fn site(hosts: usize, programs: &[&str]) -> Option<(Site, Turn)> {
-    site_with_links(hosts, Shape::Unshaped, programs)
+    site_with(share_turn, hosts, Shape::Unshaped, programs)
 }
 
-fn site_with_links(hosts: usize, shape: Shape, programs: &[&str]) -> Option<(Site, Turn)> {
+fn site_with(
+    wait_for_turn: fn(&[&str]) -> Option<Turn>,
+    hosts: usize,
+    shape: Shape,
+    programs: &[&str],
+) -> Option<(Site, Turn)> {
     let programs = [&["python3", "nginx", "curl"], programs].concat();
-    let turn = share_turn(&programs).filter(|_| has_tools())?;
+    let turn = wait_for_turn(&programs).filter(|_| has_tools())?;
     Some((Site::with_links(hosts, shape), turn))
 }
 
