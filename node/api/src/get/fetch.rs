@@ -32,6 +32,8 @@ pub struct Fetch {
     allowlist: Option<Arc<Allowlist>>,
     #[serde(skip)]
     claim: Option<Box<Claim>>,
+    #[serde(skip)]
+    is_background: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     supplied: Option<Box<Supplied>>,
 }
@@ -94,6 +96,20 @@ impl Fetch {
     #[doc(hidden)]
     pub fn claim(&self) -> Option<&Claim> {
         self.claim.as_deref()
+    }
+
+    /// Marks the request as one for which nobody waits, so that it yields to all others.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn in_background(mut self) -> Self {
+        self.is_background = true;
+        self
+    }
+
+    /// Whether the request yields to all others.
+    #[doc(hidden)]
+    pub const fn is_background(&self) -> bool {
+        self.is_background
     }
 
     /// Passes the file of a `file://` URL, or else a socket on which the caller serves the program `helper`.
@@ -196,6 +212,7 @@ impl Fetch {
             auth,
             allowlist: None,
             claim: _,
+            is_background: _,
             supplied: None,
         } = self
         else {
@@ -221,6 +238,7 @@ impl From<GetRequest> for Fetch {
             auth: None,
             allowlist: None,
             claim: None,
+            is_background: false,
             supplied: None,
         }
     }
