@@ -43,6 +43,7 @@ pub(crate) async fn command(args: &DoctorArgs) -> Result<Exit, Failure> {
         checks.extend(cluster::check(checkup));
         checks.extend(paths::check(&paths));
         checks.extend(cluster::warnings(&subject.warnings, checkup));
+        checks.extend(cluster::parents(&subject.warnings));
     }
     checks.extend(key::check(&subject));
     checks.push(clock::check(subject.checkup()));

@@ -12,6 +12,7 @@ use dfnode_node::disk::is_full;
 use dfnode_node::folder;
 use dfnode_node::get::Role;
 use dfnode_node::identity::IdentityError;
+use dfnode_node::parent::ParentConfig;
 use dfnode_node::store::{OpenError, StoreConfig, disk_bytes};
 use dfnode_node::{Config, StartError, StartOptions};
 use dfnode_proxy::Config as ProxyConfig;
@@ -67,7 +68,26 @@ pub(crate) fn start_options(settings: &Settings, role: Role) -> Result<StartOpti
         let folder = named.parent().filter(|_| named.ends_with(SOCKET_NAME));
         options.extra_socket = Some(absolute(folder.unwrap_or(named)));
     }
+    if role == Role::Daemon {
+        options.parents = parent_config(settings)?;
+    }
     Ok(options)
+}
+
+/// Reads the token for the node's parents, if it has any.
+pub(crate) fn parent_config(settings: &Settings) -> Result<Option<ParentConfig>, Failure> {
+    let values = &settings.values;
+    if values.parent.is_empty() {
+        return Ok(None);
+    }
+    let Some(file) = values.parent_token_file.as_deref().map(absolute) else {
+        return Err(Failure::usage(
+            "--parent needs --parent-token-file; `dfnode access grant NAME --role viewer` prints a token in the parent's cluster",
+        ));
+    };
+    let unusable = |error| Failure::usage(format!("cannot use {}: {error}", file.display()));
+    let config = ParentConfig::new(values.parent.clone(), file.clone());
+    config.map(Some).map_err(unusable)
 }
 
 /// The configuration of a node that `settings` describe.

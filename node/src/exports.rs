@@ -93,6 +93,11 @@ pub mod outbound {
     }
 }
 
+/// Nodes of another cluster, which a node asks for bytes before it reads a source.
+pub mod parent {
+    pub use dfnode_source::parent::{ParentConfig, ParentUrl, is_about_a_parent};
+}
+
 /// The user that the packages' systemd service runs as.
 pub mod service_user {
     pub use dfnode_base::service_user::owner_of;

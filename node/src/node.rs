@@ -15,6 +15,7 @@ use dfnode_credentials::Environment;
 use dfnode_gossip::{Gossip, Member, Now};
 use dfnode_http::Routes;
 use dfnode_source::Source;
+use dfnode_source::parent::{ParentConfig, Parents};
 use dfnode_store::notes::book::Book;
 use dfnode_store::{Opened, Store, StoreEvent, StoredTasks, clear, remove_oldest_file};
 use dfnode_tracker::LocalTracker;
@@ -66,6 +67,8 @@ pub struct StartOptions {
     pub standard_tls: bool,
     /// A folder in which the control socket is offered once more, apart from the keys and the cache. Default: none.
     pub extra_socket: Option<PathBuf>,
+    /// Nodes of another cluster, which are asked for bytes before a source is. Default: none.
+    pub parents: Option<ParentConfig>,
 }
 
 impl StartOptions {
@@ -75,6 +78,7 @@ impl StartOptions {
             routes,
             standard_tls: false,
             extra_socket: None,
+            parents: None,
         }
     }
 }
@@ -159,13 +163,17 @@ impl Node {
         };
         let (commands, commanded) = mpsc::channel(COMMANDS_AHEAD);
         let (settings, watched) = watch::channel(Settings::of(&config));
-        let context = resources.context(&config, about, watched);
+        let context = resources.context(&config, options, about, watched);
+        if let Some(parents) = context.parents.clone() {
+            context.spawn(async move { parents.keep_checking().await });
+        }
         let keys = config.keys.accepted();
         let url_keys: Vec<_> = keys.map(|key| key.derive(URL_PURPOSE)).collect();
         let ops = Arc::new(Operations {
             rows: RwLock::default(),
             commands,
             checker: Checker::new(&config, settings.subscribe()),
+            parents: context.parents.clone(),
             host_local: Arc::clone(&context.here),
             sources: Sources::new(
                 context.source.clone(),
@@ -352,6 +360,7 @@ impl Resources {
     fn context(
         &self,
         config: &Config,
+        options: &StartOptions,
         about: NodeInfo,
         settings: watch::Receiver<Settings>,
     ) -> DriverContext {
@@ -359,8 +368,11 @@ impl Resources {
         let counted = Arc::clone(&stats);
         metrics.add_rows(move || counted.rows());
         let read = settings.clone();
+        let (me, parents) = (self.identity.peer(), options.parents.as_ref());
         DriverContext {
-            me: self.identity.peer(),
+            me,
+            parents: parents
+                .map(|it| Arc::new(Parents::new(it, &self.source, me, metrics.clone()))),
             identity: self.identity.clone(),
             data: config.data.clone(),
             transport: self.transport.clone(),

@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use clap::Args;
 use dfnode_node::limits::ByteSize;
 use dfnode_node::outbound::DirectRule;
+use dfnode_node::parent::ParentUrl;
 use dfnode_node::source::NodeKey;
 use dfnode_node::{Config, OutagePulls, Settings};
 use dfnode_proxy::{HostPattern, HubUrl, Rule, StoreUrl, Tools};
@@ -192,6 +193,16 @@ pub(crate) struct NodeArgs {
     #[arg(long, value_name = "FILE", env = "DFNODE_CACERT")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) cacert: Option<PathBuf>,
+
+    /// Take files from this node of another cluster instead of their source; the first that responds is used
+    #[arg(long, value_name = "URL", env = "DFNODE_PARENT", value_delimiter = ',')]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) parent: Vec<ParentUrl>,
+
+    /// A file with the token for --parent
+    #[arg(long, value_name = "FILE", env = "DFNODE_PARENT_TOKEN_FILE")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) parent_token_file: Option<PathBuf>,
 
     /// The proxy's listen address, or `off` [default: 127.0.0.1:65001]
     #[arg(

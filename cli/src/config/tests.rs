@@ -142,6 +142,8 @@ fn flags_and_keys_match() {
         source-concurrency = 4
         max-age = '30s'
         cacert = '/c'
+        parent = ['https://hub.example:65002']
+        parent-token-file = '/t'
         log-format = 'json'
         log-level = 'debug'
         shared-mount = ['/mnt/nas']

@@ -15,12 +15,13 @@ use crate::config::{Settings, certificates};
 use crate::exit::{Exit, Failure};
 use crate::key;
 use crate::log;
-use crate::start::proxy_config;
+use crate::start::{parent_config, proxy_config};
 
 /// Returns all errors in the settings.
 pub(crate) fn check(settings: &Settings) -> Vec<Failure> {
     let mut faults = without_key(settings);
     faults.extend(key::membership(settings).err());
+    faults.extend(parent_config(settings).err());
     faults
 }
 

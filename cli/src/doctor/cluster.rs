@@ -1,6 +1,7 @@
 //! Checks the membership: who is in the cluster, and who should be.
 
 use dfnode_node::checkup::{Checkup, Host, Relation};
+use dfnode_node::parent::is_about_a_parent;
 use dfnode_node::transport::Reach;
 use dfnode_node::{Warning, WarningKind};
 use indicatif::HumanDuration;
@@ -42,6 +43,12 @@ pub(super) fn warnings(warnings: &[Warning], checkup: &Checkup) -> Vec<Check> {
             Check::fail(topic, &warning.problem, &warning.remedy).noted_if(checkup.members > 0)
         })
         .collect()
+}
+
+/// Shows the parents that the node does not use.
+pub(super) fn parents(warnings: &[Warning]) -> impl Iterator<Item = Check> {
+    let about_parents = warnings.iter().filter(|it| is_about_a_parent(it));
+    about_parents.map(|it| Check::fail("parent", &it.problem, &it.remedy))
 }
 
 /// Names the probed hosts that match.

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use dfnode_node::checkup::{Checkup, Relation};
 use dfnode_node::cluster_key::{KEY_FILE, SYSTEM_KEY_FILE};
+use dfnode_node::parent::is_about_a_parent;
 use dfnode_node::trusted_path::writable_key;
 use dfnode_node::{Warning, WarningKind, identity};
 use dfnode_proxy::Ca;
@@ -43,7 +44,8 @@ pub(super) fn check(subject: &Subject) -> Vec<Check> {
         .collect();
     // Only the node knows which key file it was started with, and whether another host has its key.
     for warning in &subject.warnings {
-        if warning.kind == WarningKind::Other && !warnings.contains(warning) {
+        let is_about_keys = warning.kind == WarningKind::Other && !is_about_a_parent(warning);
+        if is_about_keys && !warnings.contains(warning) {
             warnings.push(warning.clone());
         }
     }

@@ -72,6 +72,11 @@ impl Clients {
         })
     }
 
+    /// The client for requests without a caller.
+    pub(super) fn common(&self) -> Client {
+        self.common.clone()
+    }
+
     /// Resolves a URL's host.
     pub(super) async fn addresses(&self, url: &Url, limit: Duration) -> Option<Vec<IpAddr>> {
         let origin = Origin::of_url(url)?;

@@ -5,6 +5,7 @@
 
 mod first;
 mod part;
+mod through_parent;
 mod validate;
 
 use std::net::IpAddr;
@@ -30,6 +31,7 @@ use super::head::{ContentRange, read as read_head, restrict, varies};
 use super::headers::of_caller;
 use super::held::{Held, held};
 use super::hints::{Hints, Key, Strategy};
+use super::parent::Parents;
 use super::redact::host_of;
 use super::request::{ReadRequest, SourceRequest};
 use super::response::{FirstResponse, Response};
@@ -73,7 +75,17 @@ impl HttpReader {
         sink: &Sink,
     ) -> Result<u64, ReadError> {
         let context = self.context(endpoint, request, Arc::clone(&sink.redirects))?;
-        Read { context, sink }.run().await
+        let read = Read {
+            context,
+            sink,
+            parents: request.parents.as_deref(),
+        };
+        read.run().await
+    }
+
+    /// The client for requests without a caller.
+    pub(crate) fn common_client(&self) -> Client {
+        self.clients.common()
     }
 
     /// Resolves the host of `url`, if possible within `limit`.
@@ -297,6 +309,7 @@ impl RequestContext<'_> {
 struct Read<'a> {
     context: RequestContext<'a>,
     sink: &'a Sink,
+    parents: Option<&'a Parents>,
 }
 
 impl Read<'_> {
@@ -315,7 +328,7 @@ impl Read<'_> {
             Extent::Blocks { meta, run } => {
                 let range = meta.layout.range_of_run(run);
                 let from = (*from).clamp(range.start, range.end);
-                self.part(meta, from..range.end).await
+                self.part_through(meta, from..range.end).await
             }
             Extent::Validate { meta } => self.validate(meta).await,
         }

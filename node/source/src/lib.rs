@@ -2,7 +2,8 @@
 //!
 //! `backends` lists the kinds of sources, and `backend` says what each provides. `http` reads HTTP(S) for them, and
 //! `parts` uses several connections for that. `ranged` reads all that has no conditional ranges: WebHDFS, and the files
-//! and helpers in `supply`. `auth` decides which parts of a request are secret.
+//! and helpers in `supply`. `auth` decides which parts of a request are secret. `parent` takes the bytes from another
+//! cluster.
 //!
 //! Each read runs as a tokio task and sends a [`SourceHead`], the bytes and the result through a bounded channel, so a
 //! slow receiver applies backpressure to the source. Dropping a [`SourceRead`] cancels it.
@@ -30,6 +31,7 @@ mod hints;
 mod http;
 pub mod hubs;
 mod listing;
+pub mod parent;
 mod parts;
 mod ranged;
 mod redact;

@@ -11,6 +11,8 @@ use url::Url;
 
 use super::auth::{Auth, secrets};
 use super::content::ContentName;
+use super::parent::Parents;
+use super::parent::protocol::Reason;
 use super::redact::Redacted;
 use super::response::FirstResponse;
 use super::supply::Supply;
@@ -47,6 +49,7 @@ pub struct ReadRequest {
     pub(crate) first_response: Option<FirstResponse>,
     pub(crate) supply: Option<Supply>,
     pub(crate) read_ahead_limit: Option<Arc<AtomicU64>>,
+    pub(crate) parents: Option<Arc<Parents>>,
 }
 
 impl ReadRequest {
@@ -59,6 +62,7 @@ impl ReadRequest {
             first_response: None,
             supply: None,
             read_ahead_limit: None,
+            parents: None,
         }
     }
 
@@ -90,6 +94,22 @@ impl ReadRequest {
     #[must_use]
     pub fn with_read_ahead_limit(mut self, limit: Arc<AtomicU64>) -> Self {
         self.read_ahead_limit = Some(limit);
+        self
+    }
+
+    /// Takes the bytes from `parents` if the request `may_cross` to them, and otherwise counts it as a bypass.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_parents(
+        mut self,
+        parents: Option<&Arc<Parents>>,
+        may_cross: impl FnOnce() -> bool,
+    ) -> Self {
+        match parents.filter(|_| !matches!(self.what.extent, Extent::Validate { .. })) {
+            Some(parents) if may_cross() => self.parents = Some(Arc::clone(parents)),
+            Some(parents) => parents.count(Reason::UnfitRequest),
+            None => {}
+        }
         self
     }
 

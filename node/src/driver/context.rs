@@ -12,6 +12,7 @@ use dfnode_base::limits::Limiter;
 use dfnode_base::metrics::Metrics;
 use dfnode_gossip::{Now, PeerId};
 use dfnode_source::Source;
+use dfnode_source::parent::Parents;
 use dfnode_store::Store;
 use dfnode_tracker::LocalTracker;
 use dfnode_transport::Transport;
@@ -40,6 +41,7 @@ pub(crate) struct DriverContext {
     pub(crate) store: Store,
     pub(crate) compression: Arc<Compression>,
     pub(crate) source: Source,
+    pub(crate) parents: Option<Arc<Parents>>,
     pub(crate) here: Arc<HostLocal>,
     pub(crate) limits: Limits,
     /// Keys the hashes of callers' credentials; equal in the whole cluster.

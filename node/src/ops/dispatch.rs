@@ -33,6 +33,7 @@ pub(crate) struct Operations {
     pub(crate) checker: Checker,
     pub(crate) host_local: Arc<HostLocal>,
     pub(crate) sources: Sources,
+    pub(crate) parents: Option<Arc<dfnode_source::parent::Parents>>,
     pub(crate) settings: watch::Receiver<Settings>,
     /// The keys for hashes of URLs, one for each accepted cluster key.
     pub(crate) url_keys: Vec<[u8; 32]>,

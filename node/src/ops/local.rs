@@ -42,6 +42,7 @@ pub(super) async fn warnings(
             identity::KEY_FILE
         ),
     }));
+    warnings.extend(node.parents.iter().flat_map(|parents| parents.warnings()));
     let further = node.further_warnings.get();
     warnings.extend(further.into_iter().flat_map(|more| more()));
     Ok(warnings)

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use dfnode_source::secrets;
+use dfnode_source::{ContentName, is_web, secrets};
 use dfnode_tracker::{Selector, Signature, TaskId};
 use url::Url;
 
@@ -104,6 +104,25 @@ impl Fetch {
     pub fn has_credentials(&self) -> bool {
         // Only the presence of a hash matters, so any key will do.
         Credential::of(self, &NOTHING).is_secret()
+    }
+
+    /// Whether another cluster may be told this request's URL, and would mean the same content by it.
+    ///
+    /// The mark of a host-local URL is in the tag or the authority, so such a request never crosses.
+    #[doc(hidden)]
+    pub fn may_cross(&self) -> bool {
+        let url = &self.url;
+        if !is_web(url) || self.cacert.is_some() || Signature::of(url).is_there() {
+            return false;
+        }
+        match &self.content {
+            Some(content) => {
+                url.query().is_none()
+                    && url.path().ends_with(&format!("/blobs/{}", content.digest))
+                    && *content == ContentName::new(content.digest.clone(), url)
+            }
+            None => task_of(self, None) == task_of(&GetRequest::new(url.clone()), None),
+        }
     }
 }
 
@@ -315,6 +334,37 @@ mod tests {
         let hash = blake3::hash(b"one").to_string();
         let forged = request("https://h/f", &[(OWN_ROOTS, &hash)]);
         assert_ne!(one, task_of(&forged, None));
+    }
+
+    #[test]
+    fn only_requests_that_their_url_describes_cross() {
+        let crosses = |url: &str, change: &dyn Fn(&mut Fetch)| {
+            let mut fetch = request(url, &[("Authorization", "Bearer x"), ("Accept", "*/*")]);
+            change(&mut fetch);
+            fetch.may_cross()
+        };
+        let file = "http://h/f?a=1";
+        assert!(crosses(file, &|_| {}));
+        assert!(!crosses(file, &|it| it.filter = vec!["a".to_owned()]));
+        assert!(!crosses(file, &|it| it.tag = "host-1/".to_owned()));
+        assert!(!crosses(file, &|it| it.cacert = Some(Vec::new())));
+        assert!(!crosses(file, &|it| it.headers[1].1 = "a/b".to_owned()));
+        assert!(!crosses("http://h/f?X-Amz-Signature=a", &|_| {}));
+        assert!(!crosses("s3://bucket/f", &|_| {}));
+
+        let digest = dfnode_tracker::Digest::Sha256([1; 32]);
+        let named = |url: &str, mark: &str| {
+            crosses(url, &|it| {
+                let mut content = ContentName::new(digest.clone(), &it.url);
+                content.authority.push_str(mark);
+                it.content = Some(content);
+            })
+        };
+        let blob = format!("http://h/v2/a/blobs/{digest}");
+        assert!(named(&blob, ""));
+        assert!(!named(&blob, "@host-1"));
+        assert!(!named(&format!("{blob}?ns=b"), ""));
+        assert!(!named(&format!("http://h/v2/a/manifests/{digest}"), ""));
     }
 
     #[test]

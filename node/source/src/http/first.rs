@@ -14,6 +14,8 @@ use crate::body::{ReadError, Tail, Window};
 use crate::failure::final_;
 use crate::held::{Held, held};
 use crate::hints::Strategy;
+use crate::parent::Parents;
+use crate::parent::protocol::Reason;
 use crate::response::Response;
 use crate::validators::settles_in;
 
@@ -39,10 +41,11 @@ impl Read<'_> {
     /// Performs a task's first read, which fetches the metadata and the first bytes in one response.
     pub(super) async fn probe(&self) -> Result<u64, ReadError> {
         let (hints, key) = self.hints();
+        let parents = self.parents();
         let first = self.context.take_first_response();
         let first = first.filter(|_| hints.strategy(key) < Strategy::Whole);
         if let Some(first) = first
-            && let Some(bytes) = self.begin_with(first).await?
+            && let Some(bytes) = self.begin_with(first, parents).await?
         {
             return Ok(bytes);
         }
@@ -57,7 +60,7 @@ impl Read<'_> {
         } else {
             PROBE_BYTES
         };
-        let asked = range_header(&(0..length));
+        let asked = range_header(&(0..if parents.is_some() { 1 } else { length }));
         let mut answer = match self.context.get(None, &asked).await {
             Ok(answer) => answer,
             // Some servers close the connection on a range request.
@@ -70,6 +73,16 @@ impl Read<'_> {
             drop(answer);
             sleep(delay).await;
             answer = self.context.get(None, &asked).await?;
+        }
+        match (parents, answer.held) {
+            (Some(parents), Held::Part { first: 0, .. }) => {
+                if let Some(bytes) = self.begin_through(parents, answer, length).await? {
+                    return Ok(bytes);
+                }
+                answer = self.context.get(None, &range_header(&(0..length))).await?;
+            }
+            (Some(parents), Held::Whole { .. }) => parents.count(Reason::UnfitResponse),
+            _ => {}
         }
         match answer.held {
             Held::Part {
@@ -93,7 +106,11 @@ impl Read<'_> {
     /// Performs the probe with the response to the caller's own request. Returns `None` if that is of no use.
     ///
     /// Of a longer file it is only the beginning, which counts if the source sends the rest of the same version.
-    async fn begin_with(&self, first: ParsedResponse) -> Result<Option<u64>, ReadError> {
+    async fn begin_with(
+        &self,
+        first: ParsedResponse,
+        parents: Option<&Parents>,
+    ) -> Result<Option<u64>, ReadError> {
         let (have, total) = match first.held {
             Held::Whole {
                 length: Some(..=MAX_SMALL_FILE_BYTES),
@@ -117,6 +134,9 @@ impl Read<'_> {
         }
         if have >= end || !first.head.validators.are_strong() {
             return Ok(None);
+        }
+        if let Some(parents) = parents {
+            return self.begin_through(parents, first, end).await;
         }
         let mut asked = range_header(&(have..end));
         asked.extend(unchanged_headers(&first.head.validators));
@@ -156,7 +176,7 @@ impl Read<'_> {
     }
 
     /// Delivers the first `have` bytes of a version that is either resumable or no longer than that.
-    async fn begin(&self, answer: ParsedResponse, have: u64) -> Result<u64, ReadError> {
+    pub(super) async fn begin(&self, answer: ParsedResponse, have: u64) -> Result<u64, ReadError> {
         self.note_given(&answer);
         self.emit_head((answer.head, answer.varies), 0).await?;
         let window = Window {

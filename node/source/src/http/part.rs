@@ -21,9 +21,28 @@ const MAX_MISMATCHES: usize = 5;
 /// How many of those attempts are conditional. A failed condition transfers no body.
 const MAX_FAILED_CONDITIONS: usize = 3;
 
+/// A response with bytes of a known version.
+pub(super) struct FoundPart {
+    pub(super) answer: ParsedResponse,
+    window: Window,
+    /// The remembered redirect target that gave it, if any.
+    redirect: Option<Target>,
+}
+
 impl Read<'_> {
     /// Reads a range of a known version.
     pub(super) async fn part(&self, meta: &Meta, range: Range<u64>) -> Result<u64, ReadError> {
+        let start = range.start;
+        let found = self.find_part(meta, range).await?;
+        self.give(meta, start, found).await
+    }
+
+    /// Asks until a response has the beginning of that range.
+    pub(super) async fn find_part(
+        &self,
+        meta: &Meta,
+        range: Range<u64>,
+    ) -> Result<FoundPart, ReadError> {
         let (hints, key) = self.hints();
         let mut redirect = hints.redirect(key, meta.version);
         let mut others = Mismatches::default();
@@ -44,9 +63,11 @@ impl Read<'_> {
                 match asked {
                     Ok(answer) => {
                         if let Fit::Good(window) = answer.fit(meta, &range, is_conditional) {
-                            return self
-                                .give(meta, range.start, answer, window, Some(redirect))
-                                .await;
+                            return Ok(FoundPart {
+                                answer,
+                                window,
+                                redirect: Some(redirect),
+                            });
                         }
                         drain(answer.response).await;
                     }
@@ -64,7 +85,11 @@ impl Read<'_> {
                     if !is_conditional && by_range {
                         hints.fall_back(key, Strategy::Unconditional);
                     }
-                    return self.give(meta, range.start, answer, window, None).await;
+                    return Ok(FoundPart {
+                        answer,
+                        window,
+                        redirect: None,
+                    });
                 }
                 Fit::Other => {
                     count += 1;
@@ -99,14 +124,17 @@ impl Read<'_> {
     }
 
     /// Delivers bytes of a known version, starting at `offset`.
-    async fn give(
+    pub(super) async fn give(
         &self,
         meta: &Meta,
         offset: u64,
-        answer: ParsedResponse,
-        window: Window,
-        redirect: Option<Target>,
+        found: FoundPart,
     ) -> Result<u64, ReadError> {
+        let FoundPart {
+            answer,
+            window,
+            redirect,
+        } = found;
         let (hints, key) = self.hints();
         hints.record_version(key, meta.version, answer.redirect.or(redirect));
         self.emit_head((answer.head, answer.varies), offset).await?;

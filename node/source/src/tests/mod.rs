@@ -3,6 +3,7 @@
 mod credentials;
 mod extents;
 mod failures;
+mod parents;
 mod servers;
 
 use std::net::SocketAddr;

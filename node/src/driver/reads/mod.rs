@@ -110,6 +110,7 @@ impl Reads {
         let mut request = request
             .for_source(lease.extent, limits)
             .with_first_response(first)
+            .with_parents(self.context.parents.as_ref(), || request.may_cross())
             .with_read_ahead_limit(Arc::clone(&read_ahead_limit));
         request.set_from(wanted_from.map_or(0, |(first, _)| first));
         let (context, intake) = (self.context.clone(), Arc::clone(&self.intake));
