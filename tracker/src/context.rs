@@ -11,6 +11,7 @@ use crate::ledger::Verify;
 use crate::message::Message;
 use crate::output::{BlameReason, Output};
 use crate::pauses::Pauses;
+use crate::priority::Priorities;
 use crate::rng::Rng;
 use crate::slots::Slots;
 use crate::small_files::SmallFiles;
@@ -47,6 +48,7 @@ pub(crate) struct Context<'a> {
     pub(crate) has_many_reads: bool,
     pub(crate) verify: Verify,
     pub(crate) slots: &'a mut Slots,
+    pub(crate) priorities: &'a mut Priorities,
     pub(crate) small_files: &'a mut SmallFiles,
     pub(crate) pauses: &'a mut Pauses,
     pub(crate) announced: &'a mut Announced,

@@ -1,6 +1,9 @@
 //! The bodies of the fuzz targets listed in `docs/internals/fuzzing.md`. Compiled only for fuzzing and tests.
 
-use crate::wire::{MAX_MESSAGE_BYTES, decode, decode_body, encode, encode_body, encoded_len};
+use crate::wire::{
+    MAX_MESSAGE_BYTES, decode, decode_body, decode_priority, encode, encode_body, encode_priority,
+    encoded_len,
+};
 use crate::{
     BlockIndex, Digest, Extent, Holds, Layout, Lease, MAX_BLOCKS, MAX_PEERS_NAMED, Message, Meta,
     Outcome, Progress,
@@ -18,6 +21,9 @@ const MAX_LOOKED_AT: u32 = 64;
 
 /// Checks that a decoded message is valid and round-trips.
 pub fn message(bytes: &[u8]) {
+    if let Ok(Some(priority)) = decode_priority(bytes) {
+        assert_eq!(encode_priority(&priority), bytes);
+    }
     let Ok(Some(message)) = decode(bytes) else {
         return;
     };

@@ -24,6 +24,7 @@ mod output;
 #[doc(hidden)]
 pub mod packed;
 mod pauses;
+mod priority;
 mod rate_limit;
 mod reads;
 mod registration;
@@ -64,6 +65,7 @@ pub use message::{
 };
 pub use meta::{Freshness, MAX_VALIDATOR_BYTES, Meta, SourceFailure, SourceHead, Validators};
 pub use output::{BlameReason, Output, ReadPlan, TaskEvent, TaskFailure, Verdict};
+pub use priority::Priority;
 pub use rate_limit::RateLimit;
 pub use rng::Rng;
 pub use scope::Part;

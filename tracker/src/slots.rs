@@ -1,9 +1,13 @@
 //! The host's transfer slots, shared fairly among its tasks.
 
+mod direction;
+mod share;
+
 use std::collections::BTreeMap;
 
 use dfnode_gossip::Now;
 
+pub(crate) use self::direction::Direction;
 use crate::ids::TaskId;
 
 /// A task without transfers gets one even if all slots are taken, until the total reaches this multiple of the slot
@@ -12,7 +16,7 @@ const OVERCOMMIT: usize = 4;
 /// The rate is measured in this many windows per second.
 const WINDOWS_PER_SECOND: u64 = 5;
 
-/// The slots of one direction. Each task is limited to an equal share; otherwise a large task would immediately reuse
+/// The slots of one direction and class. Each task is limited to an equal share; otherwise a large task would immediately reuse
 /// each slot that it frees and starve small tasks.
 #[derive(Debug)]
 pub(crate) struct SlotPool {
@@ -114,8 +118,8 @@ impl SlotPool {
 /// The upload and download slots.
 #[derive(Debug)]
 pub(crate) struct Slots {
-    pub(crate) uploads: SlotPool,
-    pub(crate) downloads: SlotPool,
+    pub(crate) uploads: Direction,
+    pub(crate) downloads: Direction,
 }
 
 impl Slots {

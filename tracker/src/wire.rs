@@ -14,6 +14,7 @@ use crate::message::{
     Outcome, SignedBatch,
 };
 use crate::meta::Meta;
+use crate::priority::Priority;
 use crate::rate_limit::RateLimit;
 use crate::scope::MAX_PARTS;
 use crate::small_files::FileMessage;
@@ -36,6 +37,8 @@ const MAX_LEASES: usize = 64;
 const RATE_LIMIT: u8 = 14;
 /// The kind of a [`FileMessage`].
 const FILE_MESSAGE: u8 = 27;
+/// The kind of a [`Priority`].
+const PRIORITY: u8 = 40;
 /// Maximum number of suggestions per offer.
 const MAX_SUGGESTED: usize = 16;
 
@@ -176,6 +179,20 @@ pub fn encode_rate_limit(limit: &RateLimit) -> Vec<u8> {
 pub fn decode_rate_limit(bytes: &[u8]) -> Result<Option<RateLimit>, WireError> {
     let (kind, body) = split_header(bytes)?;
     (kind == RATE_LIMIT).then(|| decode_body(body)).transpose()
+}
+
+/// Encodes a priority with its header. To [`decode`], that is a message of an unknown kind.
+pub fn encode_priority(priority: &Priority) -> Vec<u8> {
+    with_header(PRIORITY, &encode_body(priority))
+}
+
+/// Decodes a priority that fills `bytes`. `Ok(None)` for a message of another kind.
+///
+/// # Errors
+/// [`WireError`]: the sender broke the protocol.
+pub fn decode_priority(bytes: &[u8]) -> Result<Option<Priority>, WireError> {
+    let (kind, body) = split_header(bytes)?;
+    (kind == PRIORITY).then(|| decode_body(body)).transpose()
 }
 
 /// Encodes a message about a small file with its header. To [`decode`], that is a message of an unknown kind.

@@ -40,7 +40,7 @@ impl Driver {
             } else if let Some(task) = self.callers.poll_joined() {
                 self.judge_callers(now, task);
             } else {
-                return;
+                return self.reads.pace(now, &self.machines.tracker);
             }
         }
     }

@@ -16,6 +16,7 @@ crate::counters! {
         violations: "violations" => "Protocol violations by peers",
         blocks_dropped: "blocks_dropped" => "Blocks that were dropped unverified or useless",
         source_reads: "source_reads" => "Source reads started",
+        background_waits: "background_read_waits" => "Times that a background read of a source was found waiting for its share of the link",
         downloads: "downloads" => "Downloads that local callers asked for",
         unconfirmed: "unconfirmed_downloads" => "Downloads that got a version without the source's confirmation",
         unshared: "unshared_downloads" => "Downloads that could not share the response of other hosts",

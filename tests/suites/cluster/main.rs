@@ -15,6 +15,7 @@ mod forgers;
 mod large_cache;
 mod liars;
 mod operations;
+mod priorities;
 mod removal;
 mod restart;
 mod settings;

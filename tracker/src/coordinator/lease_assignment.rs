@@ -154,6 +154,18 @@ impl Table {
                 .any(|(peer, known)| better(peer, known))
     }
 
+    /// Whether a registrant whose callers wait can read the whole file.
+    pub(super) fn has_foreground_reader(&self) -> bool {
+        self.registrants.iter().any(|(peer, known)| {
+            !known.is_background
+                && known.may_read()
+                && known.wants_all()
+                && !known.is_weak()
+                && !known.fails
+                && self.is_reader(peer)
+        })
+    }
+
     /// Grants leases to randomly chosen registrants while there is something to read.
     pub(super) fn grant_others(&mut self, cx: &mut Context<'_>, limits: SourceLimits) {
         let now = cx.now;

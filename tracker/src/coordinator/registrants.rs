@@ -53,6 +53,8 @@ pub(super) struct Registrant {
     pub(super) limit: u64,
     /// Whether it leaves the reading to hosts with a much higher limit.
     pub(super) is_outpaced: bool,
+    /// Whether it has only background callers.
+    pub(super) is_background: bool,
     /// The first and the latest of its consecutive stall reports.
     pub(super) stalled: Option<(Now, Now)>,
     /// When the pending liveness check was sent.
@@ -85,6 +87,7 @@ impl Registrant {
             is_slow: false,
             limit: u64::MAX,
             is_outpaced: false,
+            is_background: false,
             stalled: None,
             asked: None,
             version: None,

@@ -274,6 +274,7 @@ impl Table {
         known.asked = None;
         known.addr = register.addr.or(known.addr);
         known.wants = register.wants;
+        known.is_background = cx.priorities.take_for_register(from, &self.task);
         known.reported_at = cx.now;
         if !register.can_read {
             // The next `can_read` will be for a new caller, which may have other credentials.

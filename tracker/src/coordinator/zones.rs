@@ -295,13 +295,13 @@ impl Table {
     }
 
     /// Whether `peer` may be leased blocks. If any gateway can read, only gateways and registrants that want parts
-    /// qualify. A registrant with a low [rate limit](super::rate_limits) does not.
+    /// qualify. A registrant with a low [rate limit](super::rate_limits) does not, nor a background one that
+    /// can leave the reading to a foreground one.
     pub(super) fn is_reader(&self, peer: &PeerId) -> bool {
-        if self
-            .registrants
-            .get(peer)
-            .is_some_and(|known| known.is_outpaced)
-        {
+        let known = self.registrants.get(peer);
+        if known.is_some_and(|known| {
+            known.is_outpaced || known.is_background && self.has_foreground_reader()
+        }) {
             return false;
         }
         let reads = |gateway| {

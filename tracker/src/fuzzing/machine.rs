@@ -110,6 +110,7 @@ impl Bench {
         let [from, number, version] = input.array();
         let (from, id) = (peer(from), task(number));
         match step % 19 {
+            _ if step >= u8::MAX - 1 => self.priority(step, from, number, version),
             0..=4 => {
                 // Violations are expected. They only must not corrupt the state.
                 if let Ok(Some(mut message)) = decode(input.chunk()) {
@@ -203,6 +204,20 @@ impl Bench {
                 _ => self.tracker.handle_wrong_digest(now, &id),
             },
         }
+    }
+
+    /// Changes the priority of local callers, or delivers a peer's.
+    fn priority(&mut self, step: u8, from: PeerId, number: u8, hops: u8) {
+        let task = task(number);
+        if step == u8::MAX {
+            return self.tracker.set_background(self.now, &task, hops == 0);
+        }
+        let priority = crate::Priority {
+            task,
+            precedes_hello: number & 2 == 0,
+            hops,
+        };
+        self.tracker.handle_priority(from, priority);
     }
 
     fn leases(&self, id: TaskId) -> Option<u64> {

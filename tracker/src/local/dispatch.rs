@@ -28,6 +28,33 @@ impl LocalTracker {
         result
     }
 
+    /// Processes the internal effects of an input: messages to this node and peers to isolate.
+    pub(super) fn settle(&mut self, now: Now) {
+        loop {
+            if let Some(message) = self.to_self.pop_front() {
+                if let Some(confirmation) = self.confirmation(now, &self.view.me(), &message) {
+                    self.handle_confirmation(now, &confirmation);
+                }
+                if let Some(priority) = self.priority(&message) {
+                    self.handle_priority(self.view.me(), priority);
+                }
+                let limit = self.rate_limit(&message);
+                // This node's own messages cannot be violations.
+                let _ = self.dispatch(now, self.view.me(), message);
+                if let Some(limit) = limit {
+                    self.note_rate_limit(now, self.view.me(), &limit);
+                }
+            } else if let Some((peer, reason)) = self.blamed.pop() {
+                self.isolate(now, peer, reason);
+            } else if self.tasks.is_packing_due() {
+                self.tasks.pack(&mut context!(self, now));
+            } else {
+                self.tasks.refresh();
+                return;
+            }
+        }
+    }
+
     pub(super) fn dispatch(
         &mut self,
         now: Now,
@@ -119,6 +146,7 @@ impl LocalTracker {
         let mut cx = context!(self, now);
         let Some(task) = self.tasks.get_mut(&id) else {
             if matches!(message, Message::Hello(_) | Message::Offer(_)) {
+                cx.priorities.lose(from);
                 cx.send(from, Message::Bye(id));
             }
             return Ok(());

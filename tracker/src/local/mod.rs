@@ -10,6 +10,7 @@ mod inputs;
 mod interface;
 mod inventories;
 mod isolation;
+mod priorities;
 mod rate_limits;
 mod small_files;
 mod tasks;
@@ -35,9 +36,10 @@ use crate::message::{Message, SignedBatch};
 use crate::meta::Meta;
 use crate::output::{BlameReason, Output};
 use crate::pauses::Pauses;
+use crate::priority::Priorities;
 use crate::reads::Unsigned;
 use crate::rng::Rng;
-use crate::slots::{SlotPool, Slots};
+use crate::slots::{Direction, Slots};
 use crate::small_files::SmallFiles;
 use crate::task::{DownloadRequest, Task};
 use crate::view::View;
@@ -120,6 +122,7 @@ pub struct LocalTracker {
     rounds: Rounds,
     churn: Churn,
     slots: Slots,
+    priorities: Priorities,
     small_files: SmallFiles,
     pauses: Pauses,
     announced: Announced,
@@ -145,6 +148,7 @@ macro_rules! context {
             has_many_reads: $self.has_many_reads,
             verify: $self.verify,
             slots: &mut $self.slots,
+            priorities: &mut $self.priorities,
             small_files: &mut $self.small_files,
             pauses: &mut $self.pauses,
             announced: &mut $self.announced,
@@ -178,9 +182,10 @@ impl LocalTracker {
             rounds: Rounds::default(),
             churn: Churn::default(),
             slots: Slots {
-                uploads: SlotPool::new(config.upload_slots.max(1)),
-                downloads: SlotPool::new(config.download_slots.max(1)),
+                uploads: Direction::new(config.upload_slots.max(1)),
+                downloads: Direction::new(config.download_slots.max(1)),
             },
+            priorities: Priorities::default(),
             small_files: SmallFiles::default(),
             pauses: Pauses::default(),
             announced: Announced::default(),
@@ -279,6 +284,7 @@ impl LocalTracker {
             LinkState::Up => self.links.insert(peer, LinkActivity::new(now)),
             LinkState::Down => {
                 self.small_files.lose(&peer);
+                self.priorities.lose(peer);
                 self.links.remove(&peer)
             }
         };
@@ -460,30 +466,6 @@ impl LocalTracker {
     /// The name of [`Self::acting_coordinators`] in the first release.
     pub fn acting_homes(&self) -> usize {
         self.acting_coordinators()
-    }
-
-    /// Processes the internal effects of an input: messages to this node and peers to isolate.
-    fn settle(&mut self, now: Now) {
-        loop {
-            if let Some(message) = self.to_self.pop_front() {
-                if let Some(confirmation) = self.confirmation(now, &self.view.me(), &message) {
-                    self.handle_confirmation(now, &confirmation);
-                }
-                let limit = self.rate_limit(&message);
-                // This node's own messages cannot be violations.
-                let _ = self.dispatch(now, self.view.me(), message);
-                if let Some(limit) = limit {
-                    self.note_rate_limit(now, self.view.me(), &limit);
-                }
-            } else if let Some((peer, reason)) = self.blamed.pop() {
-                self.isolate(now, peer, reason);
-            } else if self.tasks.is_packing_due() {
-                self.tasks.pack(&mut context!(self, now));
-            } else {
-                self.tasks.refresh();
-                return;
-            }
-        }
     }
 }
 

@@ -52,6 +52,7 @@ impl Session {
             return true;
         };
         let ends = known.wants && !have.wants;
+        let begins = !known.wants && have.wants;
         known.wants = have.wants;
         let before = known.have.len();
         for block in blocks.iter() {
@@ -65,6 +66,9 @@ impl Session {
         self.ask_digests(cx, from, &blocks);
         if ends {
             self.end_uploads_to(cx, from);
+        }
+        if begins {
+            self.raise_priority(cx);
         }
         if wants {
             if self.concurrency.partners == 0 {
@@ -103,7 +107,7 @@ impl Session {
         // Advertise the first blocks immediately, because a starting swarm pays the delay at every hop.
         let wait = if self.have.len() <= UNBATCHED_BLOCKS {
             Duration::ZERO
-        } else if self.near_run_blocks(cx.now, &cx.slots.uploads) > 1 {
+        } else if self.near_run_blocks(cx.now, cx.slots.uploads.pool(self.class())) > 1 {
             RUN_HAVE_BATCH
         } else {
             HAVE_BATCH

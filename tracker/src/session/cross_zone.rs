@@ -13,11 +13,13 @@ use std::time::Duration;
 use dfnode_gossip::{Now, PeerId};
 
 use super::neighbour::{HandshakeState, Neighbour};
+use super::priorities::BACKGROUND_PATIENCE;
 use super::{QUIET, Session};
 use crate::blocks::BlockSet;
 use crate::context::Context;
 use crate::ids::BlockIndex;
 use crate::message::{Border, Message, PeerRef};
+use crate::priority::Class;
 
 /// Maximum number of concurrent cross-zone transfers per direction. A gateway's other slots serve its own zone.
 const CROSS_ZONE_TRANSFERS: usize = 6;
@@ -69,6 +71,13 @@ impl ZoneGateway {
     /// The idle timeout of a cross-zone transfer.
     pub(super) fn idle_timeout(&self) -> Duration {
         self.crossing * 2
+    }
+}
+
+const fn starved_after(class: Class) -> Duration {
+    match class {
+        Class::Foreground => STARVED,
+        Class::Background => BACKGROUND_PATIENCE,
     }
 }
 
@@ -150,7 +159,8 @@ impl Session {
     /// Chooses the block to ask a neighbour in another zone for.
     pub(super) fn pick_across(&self, cx: &Context<'_>, theirs: &BlockSet) -> Option<BlockIndex> {
         let (now, me) = (cx.now, cx.view.me());
-        let starved = now.saturating_since(self.last_gain) >= self.border_timeout(now, STARVED);
+        let timeout = self.border_timeout(now, starved_after(self.class()));
+        let starved = now.saturating_since(self.last_gain) >= timeout;
         if self.gateway.gateways.is_empty() && !starved {
             return None;
         }
@@ -253,7 +263,8 @@ impl Session {
     /// If the peer is starved, the nodes in its zone that are not downloading are ignored, because they may be lying or
     /// dead.
     pub(super) fn has_use_across(&self, now: Now, peer: &Neighbour) -> bool {
-        let starved = now.saturating_since(peer.grew) >= self.border_timeout(now, STARVED);
+        let timeout = self.border_timeout(now, starved_after(peer.class()));
+        let starved = now.saturating_since(peer.grew) >= timeout;
         let mut theirs = peer.have.clone();
         let mut out = 0;
         for other in self.peers.values().filter(|other| other.zone == peer.zone) {

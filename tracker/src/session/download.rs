@@ -66,7 +66,7 @@ impl Session {
         let most = match self.limit {
             Some(limit) if limit.bytes_per_sec < u64::MAX => 1,
             _ if self.sharing >= MAX_SHARING => 1,
-            Some(_) | None => self.run_blocks(cx.now, &cx.slots.downloads, &from),
+            Some(_) | None => self.run_blocks(cx.now, cx.slots.downloads.pool(self.class()), &from),
         };
         let run = self.run_from(first, &from, most.min(runs::allowed_by(offer.grant)));
         for block in run.clone() {
@@ -100,7 +100,7 @@ impl Session {
         self.wanted.entry(block).or_default().push(wanted);
         self.out.insert(block);
         if has_slot {
-            cx.slots.downloads.take(self.task);
+            cx.slots.downloads.take(cx.now, self.task, self.class());
         } else {
             self.sharing += 1;
         }
@@ -117,7 +117,7 @@ impl Session {
     /// Undoes the accounting of a request that was removed.
     fn release(&mut self, cx: &mut Context<'_>, request: &BlockRequest) {
         if request.has_slot {
-            cx.slots.downloads.release(&self.task, 1);
+            cx.slots.downloads.release(&self.task, self.class(), 1);
         } else {
             self.sharing -= 1;
         }
@@ -176,7 +176,9 @@ impl Session {
                 self.transfer_time = (self.transfer_time * 7 + took) / 8;
             }
         }
-        cx.slots.downloads.note_moved(cx.now, self.bytes_of(block));
+        cx.slots
+            .downloads
+            .note_moved(cx.now, self.class(), self.bytes_of(block));
         self.cancel_wanted(cx, block);
         self.gain(cx, block);
         self.request_offers(cx);

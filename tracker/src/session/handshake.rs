@@ -12,6 +12,7 @@ use crate::holds::Holds;
 use crate::ledger::BatchIndex;
 use crate::message::{Hello, Message, PeerRef};
 use crate::output::Output;
+use crate::priority::Class;
 
 /// Up to this many batches are pushed with a `Hello`. If there are more, the neighbour requests them.
 const FEW_BATCHES: usize = 2;
@@ -89,7 +90,7 @@ impl Session {
         self.update_rates(cx.now);
         self.lost_neighbours = true;
         self.forget_asked_digests(cx.now);
-        abort_uploads(cx, self.task, *peer, &mut lost.uploads);
+        abort_uploads(cx, self.task, *peer, &mut lost);
         self.release_wanted_of(cx, peer);
     }
 
@@ -137,6 +138,7 @@ impl Session {
         from: PeerId,
         hello: &Hello,
     ) -> bool {
+        let hops = cx.priorities.take_for_hello(from, &self.task);
         if !self.peers.contains_key(&from)
             && self.peers.len() >= MAX_NEIGHBOURS
             && !self.evict_neighbour(cx, &from, hello.wants)
@@ -174,6 +176,11 @@ impl Session {
         known.same_version = same;
         known.start = known.start.filter(|_| same);
         known.wants = hello.wants;
+        let classes = (known.class(), Class::at(hops));
+        known.hops = hops;
+        let uploads = &mut cx.slots.uploads;
+        uploads.reclassify(self.task, classes, known.uploads.len());
+        self.has_met_background |= known.class() == Class::Background;
         known.last_heard = now;
         known.asked = None;
         known.silent = false;
@@ -195,6 +202,7 @@ impl Session {
             }
         }
         self.arm_tick(now);
+        self.raise_priority(cx);
         self.update_rates(now);
         self.request_offers(cx);
         self.offer(cx);

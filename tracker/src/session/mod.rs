@@ -15,6 +15,7 @@ mod nearby;
 mod neighbour;
 mod offer_requests;
 mod picking;
+mod priorities;
 mod runs;
 mod upload;
 
@@ -56,6 +57,10 @@ const STRAGGLING_BLOCKS: u32 = 10;
 
 /// The swarm of one task as one node sees it.
 #[derive(Debug)]
+#[expect(
+    clippy::struct_excessive_bools,
+    reason = "the flags are independent, not states of one machine"
+)]
 pub(crate) struct Session {
     task: TaskId,
     pub(crate) meta: Option<Meta>,
@@ -73,6 +78,10 @@ pub(crate) struct Session {
     pub(crate) readers: u32,
     /// This node's rate limit for the task, if it ever had one.
     pub(crate) limit: Option<RateLimit>,
+    /// The [hops](crate::priority) to the nearest caller that waits, as the neighbours were last told.
+    pub(crate) hops: u8,
+    /// Whether any neighbour has been background. If not, offers skip the search for one.
+    has_met_background: bool,
     began: Now,
     pub(crate) last_gain: Now,
     peers: BTreeMap<PeerId, Neighbour>,
@@ -118,6 +127,8 @@ impl Session {
             awaited: BlockSet::new(),
             readers: 0,
             limit: None,
+            hops: 0,
+            has_met_background: false,
             began: now,
             last_gain: now,
             peers: BTreeMap::new(),
@@ -201,6 +212,10 @@ impl Session {
 
     /// Starts downloading.
     pub(crate) fn want(&mut self, cx: &mut Context<'_>) {
+        if !self.is_complete() {
+            self.update_priority(cx);
+            cx.slots.downloads.note_active(cx.now, self.class());
+        }
         if !self.wants {
             self.wants = true;
             self.began = cx.now;
@@ -394,6 +409,9 @@ impl Session {
         }
         if self.tick_at.is_some_and(|at| cx.now >= at) {
             self.tick_at = None;
+            if self.wants {
+                self.update_priority(cx);
+            }
             self.update_rates(cx.now);
             self.end_silent_uploads(cx);
             self.end_silent_wants(cx);

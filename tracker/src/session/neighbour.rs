@@ -12,6 +12,7 @@ use crate::context::Context;
 use crate::ids::{BlockIndex, VersionId};
 use crate::ledger::BatchIndex;
 use crate::message::DeclineReason;
+use crate::priority::Class;
 
 /// The progress of the `Hello` exchange.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -72,6 +73,8 @@ pub(super) struct Neighbour {
     /// Whether its version is ours: only then are blocks exchanged.
     pub(super) same_version: bool,
     pub(super) wants: bool,
+    /// Its [hops](crate::priority) to the nearest caller that waits.
+    pub(super) hops: u8,
     /// When its download started, on our clock.
     pub(super) began: Now,
     /// The baseline for comparing its progress with ours.
@@ -111,6 +114,7 @@ impl Neighbour {
             version: None,
             same_version: false,
             wants: false,
+            hops: 0,
             began: now,
             start: None,
             uploads: BTreeMap::new(),
@@ -126,6 +130,11 @@ impl Neighbour {
             asked: None,
             silent: false,
         }
+    }
+
+    /// The class of our uploads to it.
+    pub(super) const fn class(&self) -> Class {
+        Class::at(self.hops)
     }
 
     pub(super) fn spoke_within(&self, now: Now, time: Duration) -> bool {

@@ -27,7 +27,7 @@ impl Session {
     /// with a weak link downloads nothing while its stream makes progress, because all other nodes wait for its blocks.
     pub(super) fn free_slots(&self, cx: &Context<'_>) -> usize {
         let out = (self.out.len() as usize).saturating_sub(self.sharing);
-        let free = cx.slots.downloads.free(&self.task);
+        let free = cx.slots.downloads.free(cx.now, &self.task, self.class());
         if free == 0 {
             return 0;
         }

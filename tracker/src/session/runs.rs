@@ -65,7 +65,7 @@ impl Session {
     }
 
     /// The length of a block of the current version.
-    pub(super) fn bytes_of(&self, block: BlockIndex) -> u64 {
+    pub(crate) fn bytes_of(&self, block: BlockIndex) -> u64 {
         let range = self.meta.as_ref().map(|meta| meta.layout.range_of(block));
         range.map_or(0, |range| range.end - range.start)
     }

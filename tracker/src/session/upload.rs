@@ -1,6 +1,5 @@
 //! The upload side: making offers and tracking the resulting transfers.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -13,6 +12,7 @@ use crate::context::Context;
 use crate::ids::{BlockIndex, TaskId};
 use crate::message::{Cancel, DeclineReason, Message, UploadOffer, Want};
 use crate::output::Output;
+use crate::priority::Class;
 
 /// A neighbour with a pending offer or upload times out after this long without activity. Acknowledging block data
 /// counts as activity.
@@ -24,6 +24,8 @@ const SUSPECT_AFTER: Duration = Duration::from_millis(250);
 const FULL_BACKOFF: Duration = Duration::from_millis(250);
 /// The retry delay after [`DeclineReason::Nothing`] if no `Room` arrives.
 const NOTHING_BACKOFF: Duration = Duration::from_millis(500);
+/// The retry delay of an upload that yields. The neighbour probably yields too, and sends `Room` when its turn comes.
+const YIELDING_BACKOFF: Duration = Duration::from_secs(4);
 /// The number of blocks suggested per offer.
 const SUGGESTED: usize = 4;
 /// The number of blocks from which they are chosen.
@@ -32,8 +34,18 @@ const MAX_CANDIDATES: usize = 256;
 impl Session {
     /// Offers uploads while there are free slots and somebody to offer to.
     pub(crate) fn offer(&mut self, cx: &mut Context<'_>) {
+        self.offer_to(cx, Class::Foreground);
+        if self.has_met_background {
+            self.offer_to(cx, Class::Background);
+        }
+    }
+
+    fn offer_to(&mut self, cx: &mut Context<'_>, class: Class) {
         // Fast path: this runs for every message, and usually no slot is free.
-        if cx.slots.uploads.free(&self.task) == 0 || cx.view.leech() || self.have.is_empty() {
+        if cx.slots.uploads.free(cx.now, &self.task, class) == 0
+            || cx.view.leech()
+            || self.have.is_empty()
+        {
             return;
         }
         let Some(version) = self.meta.as_ref().map(|meta| meta.version) else {
@@ -44,15 +56,15 @@ impl Session {
         } else {
             self.max_transfers()
         };
-        while cx.slots.uploads.free(&self.task) > 0
-            && cx.slots.uploads.of(&self.task) < max_transfers
+        while cx.slots.uploads.free(cx.now, &self.task, class) > 0
+            && cx.slots.uploads.pool(class).of(&self.task) < max_transfers
         {
-            let Some(peer) = self.most_behind(cx) else {
+            let Some(peer) = self.most_behind(cx, class) else {
                 return;
             };
             let suggest = self.suggestions(&peer);
             self.next_offer_id = self.next_offer_id.wrapping_add(1);
-            let allowed = self.run_blocks(cx.now, &cx.slots.uploads, &peer);
+            let allowed = self.run_blocks(cx.now, cx.slots.uploads.pool(class), &peer);
             let grant = runs::offer_id(self.next_offer_id, allowed);
             self.advertise_suggested(cx, peer, version, &suggest);
             let Some(known) = self.peers.get_mut(&peer) else {
@@ -70,7 +82,7 @@ impl Session {
             );
             // Suggest a different block to each neighbour, or they would all fetch the same one.
             self.count_sent(suggested, 1);
-            cx.slots.uploads.take(self.task);
+            cx.slots.uploads.take(cx.now, self.task, class);
             cx.send(
                 peer,
                 Message::Offer(UploadOffer {
@@ -84,7 +96,7 @@ impl Session {
     }
 
     /// Picks the neighbour for the next offer: the one furthest behind among those with the fewest uploads from us.
-    fn most_behind(&self, cx: &mut Context<'_>) -> Option<PeerId> {
+    fn most_behind(&self, cx: &mut Context<'_>, class: Class) -> Option<PeerId> {
         let across = self.uploads_across() > 0;
         let willing: Vec<(&PeerId, &Neighbour)> = self
             .peers
@@ -92,7 +104,8 @@ impl Session {
             .filter(|(_, peer)| {
                 peer.is_partner()
                     && peer.wants
-                    && peer.uploads.len() < cx.slots.uploads.max()
+                    && peer.class() == class
+                    && peer.uploads.len() < cx.slots.uploads.pool(class).max()
                     && (across || !peer.far)
                     && peer.accepts_offers(cx.now)
             })
@@ -157,9 +170,11 @@ impl Session {
             let start = peer.start.filter(|_| peer.wants && peer.is_partner());
             start.is_some_and(|start| start.shows_weakness(now, peer.have.len(), ours))
         };
-        // A partial download has few blocks regardless of link speed.
-        self.concurrency.weak =
-            self.wants && self.scope.parts().is_empty() && self.peers.values().any(shows_weakness);
+        // A partial or background download has few blocks regardless of link speed.
+        self.concurrency.weak = self.wants
+            && self.class() == Class::Foreground
+            && self.scope.parts().is_empty()
+            && self.peers.values().any(shows_weakness);
     }
 
     /// Rare blocks that the neighbour lacks, least often sent first.
@@ -210,7 +225,7 @@ impl Session {
         if !(is_first || follows) || !holds {
             if is_first {
                 known.uploads.remove(&want.grant);
-                cx.slots.uploads.release(&self.task, 1);
+                cx.slots.uploads.release(&self.task, known.class(), 1);
             }
             let what = Cancel {
                 task: self.task,
@@ -275,8 +290,9 @@ impl Session {
         };
         let suggested = suggested.clone();
         known.uploads.remove(&grant);
-        cx.slots.uploads.release(&self.task, 1);
+        cx.slots.uploads.release(&self.task, known.class(), 1);
         let timeout = match reason {
+            _ if cx.slots.uploads.yields(cx.now, known.class()) => YIELDING_BACKOFF,
             DeclineReason::Nothing => NOTHING_BACKOFF,
             DeclineReason::Full => FULL_BACKOFF,
         };
@@ -337,7 +353,13 @@ impl Session {
         }
         if done {
             self.heard(cx.now, &to);
-            cx.slots.uploads.note_moved(cx.now, self.bytes_of(block));
+            let class = self
+                .peers
+                .get(&to)
+                .map_or(Class::Foreground, Neighbour::class);
+            cx.slots
+                .uploads
+                .note_moved(cx.now, class, self.bytes_of(block));
         } else if let Some(version) = self.meta.as_ref().map(|meta| meta.version) {
             cx.send(
                 to,
@@ -366,7 +388,7 @@ impl Session {
             if blocks.is_empty() {
                 let grant = *grant;
                 known.uploads.remove(&grant);
-                cx.slots.uploads.release(&self.task, 1);
+                cx.slots.uploads.release(&self.task, known.class(), 1);
             }
             return true;
         }
@@ -384,12 +406,12 @@ impl Session {
             .retain(|_, upload| matches!(upload, Upload::Sending { .. }));
         cx.slots
             .uploads
-            .release(&self.task, before - known.uploads.len());
+            .release(&self.task, known.class(), before - known.uploads.len());
     }
 
     pub(super) fn cancel_all_uploads(&mut self, cx: &mut Context<'_>) {
         for (id, peer) in &mut self.peers {
-            abort_uploads(cx, self.task, *id, &mut peer.uploads);
+            abort_uploads(cx, self.task, *id, peer);
         }
     }
 
@@ -407,21 +429,18 @@ impl Session {
             }
             peer.silent = true;
             self.lost_neighbours = true;
-            abort_uploads(cx, self.task, *id, &mut peer.uploads);
+            abort_uploads(cx, self.task, *id, peer);
         }
     }
 }
 
 /// Aborts all uploads to a neighbour without notifying it. A live neighbour cancels its requests itself, which also
 /// shows that it is alive.
-pub(super) fn abort_uploads(
-    cx: &mut Context<'_>,
-    task: TaskId,
-    to: PeerId,
-    uploads: &mut BTreeMap<u32, Upload>,
-) {
-    cx.slots.uploads.release(&task, uploads.len());
-    for upload in std::mem::take(uploads).into_values() {
+pub(super) fn abort_uploads(cx: &mut Context<'_>, task: TaskId, to: PeerId, peer: &mut Neighbour) {
+    cx.slots
+        .uploads
+        .release(&task, peer.class(), peer.uploads.len());
+    for upload in std::mem::take(&mut peer.uploads).into_values() {
         for &block in upload.blocks() {
             cx.out.push_back(Output::StopSend { to, task, block });
         }

@@ -21,7 +21,7 @@ const MAX_READS: usize = 8;
 impl Task {
     pub(super) fn ask_if_due(&mut self, cx: &mut Context<'_>, interested: usize) -> Option<Step> {
         // Arriving blocks do not help a caller that waits for a ruling.
-        let gained = Some(self.session.last_gain).filter(|_| self.current);
+        let gained = Some(self.session.last_progress(cx)).filter(|_| self.current);
         let waiting = self.waits().then(|| gained.unwrap_or_default());
         let peers = interested.max(self.session.neighbour_count());
         match self.registration.handle_timeout(cx, waiting, peers) {
@@ -59,7 +59,7 @@ impl Task {
             validated_ms: self.knowledge.validated_ms(cx.now, self.version()),
             stalled: wants
                 && (self.losses.should_report
-                    || cx.now.saturating_since(self.session.last_gain)
+                    || cx.now.saturating_since(self.session.last_progress(cx))
                         >= Duration::from_millis(500)),
             addr: None,
             parts: self.session.scope.parts().to_vec(),

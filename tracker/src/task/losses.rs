@@ -67,7 +67,9 @@ impl Task {
         let holes = self.session.holes(cx.now);
         let stay = holes.iter().any(|block| self.losses.holes.contains(block));
         self.losses.holes = holes;
-        self.losses.should_report = stay && cx.rng.below(ONE_IN) == 0;
+        // Neighbours that yield are quiet, so their blocks look lost.
+        let is_held_back = self.session.last_progress(cx) > self.session.last_gain;
+        self.losses.should_report = stay && !is_held_back && cx.rng.below(ONE_IN) == 0;
         let asks = self.session.needs_neighbours() || self.losses.should_report;
         if asks && !self.registration.is_asking() {
             self.registration.register_now(cx.now);

@@ -7,6 +7,7 @@ mod confirmations;
 mod coordination;
 mod losses;
 mod packed;
+mod priorities;
 mod reads;
 mod reports;
 mod small_file;

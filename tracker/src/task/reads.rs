@@ -207,6 +207,7 @@ impl Task {
     pub(crate) fn handle_source_bytes(&mut self, cx: &mut Context<'_>, lease: u64, bytes: u64) {
         if let Some(read) = self.reads.get_mut(&lease) {
             read.bytes = read.bytes.max(bytes);
+            cx.slots.downloads.note_active(cx.now, self.session.class());
         }
         self.tick_reads(cx);
     }
@@ -229,6 +230,8 @@ impl Task {
         let Some(version) = current else {
             return (Verdict::Useless, None);
         };
+        let (class, bytes) = (self.session.class(), self.session.bytes_of(block));
+        cx.slots.downloads.note_read(cx.now, class, bytes);
         if read.purpose == Purpose::Arbitration {
             return self.arbitrate(cx, lease, block, digest, version);
         }

@@ -135,6 +135,19 @@ fn a_rate_limit_has_fixed_bytes() {
 }
 
 #[test]
+fn a_priority_has_fixed_bytes() {
+    let priority = Priority {
+        task: crate::TaskId::from_bytes([7; 32]),
+        precedes_hello: true,
+        hops: 8,
+    };
+    let bytes = [&[1, 40, 34, 0, 0, 0][..], &[7; 32], &[1, 8]].concat();
+    assert_eq!(encode_priority(&priority), bytes);
+    assert_eq!(decode_priority(&bytes), Ok(Some(priority)));
+    assert_eq!(decode(&bytes), Ok(None));
+}
+
+#[test]
 fn file_messages_have_fixed_bytes() {
     let task = crate::TaskId::from_bytes([7; 32]);
     let version = crate::VersionId::from_bytes([8; 32]);

@@ -157,6 +157,10 @@ impl Mesh {
                 false,
             );
         }
+        if let Some(priority) = tracker.priority(message) {
+            let bytes = wire::encode_priority(&priority).into();
+            self.send_encoded(now, tracker, to, bytes, priority.needs_link());
+        }
         self.send_encoded(
             now,
             tracker,

@@ -52,7 +52,7 @@ impl Mesh {
                     debug!(peer = %from.short(), %violation, "a packet was dropped");
                 }
             }
-            Ok(None) => handle_other_kind(now, tracker, from, bytes),
+            Ok(None) => handle_other_kind(now, tracker, from, bytes, false),
             Err(error) => debug!(peer = %from.short(), %error, "a packet was dropped"),
         }
     }
@@ -77,7 +77,7 @@ impl Mesh {
             }
             Ok(None) => match wire::decode_file_message(bytes) {
                 Ok(Some(message)) => tracker.handle_file_message(now, from, message),
-                Ok(None) | Err(_) => handle_other_kind(now, tracker, from, bytes),
+                Ok(None) | Err(_) => handle_other_kind(now, tracker, from, bytes, true),
             },
             Err(error) => {
                 self.note_violation(from, &error);
@@ -92,8 +92,20 @@ impl Mesh {
     }
 }
 
-/// Handles a confirmation or a rate limit, and skips a message of any other kind.
-fn handle_other_kind(now: Now, tracker: &mut LocalTracker, from: PeerId, bytes: &[u8]) {
+/// Handles a priority, a confirmation or a rate limit, and skips a message of any other kind.
+fn handle_other_kind(
+    now: Now,
+    tracker: &mut LocalTracker,
+    from: PeerId,
+    bytes: &[u8],
+    is_on_link: bool,
+) {
+    if let Ok(Some(priority)) = wire::decode_priority(bytes) {
+        if is_on_link || !priority.needs_link() {
+            tracker.handle_priority(from, priority);
+        }
+        return;
+    }
     match (
         wire::decode_confirmation(bytes),
         wire::decode_rate_limit(bytes),

@@ -10,12 +10,14 @@ mod reading;
 mod requests;
 
 use std::collections::BTreeMap;
+use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use dfnode_api::access::CallerId;
+use dfnode_base::limits::{ByteRate, Limiter};
 use dfnode_gossip::Now;
-use dfnode_tracker::{Extent, Lease, ReadPlan, SourceFailure, SourceHead, TaskId};
+use dfnode_tracker::{Extent, Lease, LocalTracker, ReadPlan, SourceFailure, SourceHead, TaskId};
 use tokio::sync::oneshot;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::{debug, info};
@@ -40,6 +42,8 @@ pub(super) struct Reads {
     /// Recent authorization requests, until a validation lease takes them.
     checks: BTreeMap<CallerId, SharedCheck>,
     intake: Arc<Intake>,
+    /// The reads that yield to the foreground, and their rates.
+    paced: Vec<((TaskId, u64), u64)>,
 }
 
 struct Running {
@@ -49,6 +53,8 @@ struct Running {
     extent: Extent,
     /// The offset up to which the read may request parts ahead.
     read_ahead_limit: Arc<AtomicU64>,
+    /// Has a rate while the read yields.
+    pace: Limiter,
 }
 
 /// What the callers of a task should hear about its source.
@@ -66,6 +72,7 @@ impl Reads {
             running: BTreeMap::new(),
             checks: BTreeMap::new(),
             intake: Arc::new(Intake::new()),
+            paced: Vec::new(),
         }
     }
 
@@ -99,7 +106,16 @@ impl Reads {
         let request = &applicant.request;
         info!(task = %task.short(), lease = lease.id, extent = ?ExtentName(&lease.extent), "reading the source");
         self.context.stats.source_reads.add(1);
-        let limits = vec![self.context.limits.download.clone(), tasks.limiter(&task)];
+        let paced = self
+            .paced
+            .iter()
+            .find(|(read, _)| *read == (task, lease.id));
+        let pace = Limiter::of(paced.and_then(|(_, rate)| rate_of(*rate)));
+        let limits = vec![
+            pace.clone(),
+            self.context.limits.download.clone(),
+            tasks.limiter(&task),
+        ];
         let extent = lease.extent.clone();
         let check = self.take_shared_check(now, access, caller, &extent);
         let is_for_other_hosts =
@@ -120,6 +136,7 @@ impl Reads {
             caller,
             extent,
             read_ahead_limit,
+            pace,
         };
         // This cancels an earlier read with the same key.
         self.running.insert(key, running);
@@ -131,6 +148,22 @@ impl Reads {
                 context.report(Report::End { key, end }).await;
             }
         });
+    }
+
+    /// Holds background reads to the rates that the tracker gives them, and releases all others.
+    pub(super) fn pace(&mut self, now: Now, tracker: &LocalTracker) {
+        let limits = tracker.read_limits(now);
+        if limits == self.paced {
+            return;
+        }
+        let released = self.paced.iter().map(|(read, _)| (*read, None));
+        let limited = limits.iter().map(|(read, rate)| (*read, rate_of(*rate)));
+        for ((task, lease), rate) in released.chain(limited).collect::<BTreeMap<_, _>>() {
+            if let Some(running) = self.running.get(&ReadKey { task, lease }) {
+                running.pace.set(rate);
+            }
+        }
+        self.paced = limits;
     }
 
     /// Cancels a read. Its queued reports are ignored.
@@ -172,6 +205,9 @@ impl Reads {
                 let limit = machines.tracker.read_ahead_limit(&key.task, key.lease);
                 let running = self.running.get(&key)?;
                 running.read_ahead_limit.store(limit, Ordering::Relaxed);
+                if running.pace.is_exhausted() {
+                    self.context.stats.background_waits.add(1);
+                }
                 machines
                     .tracker
                     .handle_source_bytes(now, &key.task, key.lease, bytes);
@@ -351,6 +387,10 @@ impl Reads {
         }
         is_told.then_some(Notice::Failed(task, failure))
     }
+}
+
+fn rate_of(bytes_per_sec: u64) -> Option<ByteRate> {
+    NonZeroU64::new(bytes_per_sec).map(ByteRate::per_sec)
 }
 
 /// An extent in a log line.

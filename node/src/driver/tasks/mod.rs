@@ -113,6 +113,7 @@ impl Tasks {
         }
         let state = entry.state.subscribe();
         self.adjust_limit(task);
+        self.report_priority(now, &mut machines.tracker, task);
         self.ensure_file(now, machines, task);
         self.recall_previous(now, &mut machines.tracker, task);
         state
@@ -122,7 +123,7 @@ impl Tasks {
     pub(super) fn leave(&mut self, now: Now, machines: &mut Machines, caller: CallerId) {
         let task = caller.task;
         let Some(entry) = self.entries.get_mut(&task) else {
-            return;
+            return machines.tracker.set_background(now, &task, false);
         };
         entry.requests.remove(&caller.number);
         if entry.requests.is_empty() {
@@ -142,6 +143,15 @@ impl Tasks {
             machines.tracker.service_down(now, &task);
         }
         self.adjust_limit(task);
+        self.report_priority(now, &mut machines.tracker, task);
+    }
+
+    /// Tells the tracker whether the task has callers, and all of them are background.
+    fn report_priority(&self, now: Now, tracker: &mut LocalTracker, task: TaskId) {
+        let is_background = self.entries.get(&task).is_some_and(|entry| {
+            !entry.requests.is_empty() && entry.requests.values().all(|it| it.is_background())
+        });
+        tracker.set_background(now, &task, is_background);
     }
 
     fn entry(&mut self, task: TaskId) -> &mut Entry {

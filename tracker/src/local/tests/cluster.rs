@@ -27,7 +27,7 @@ pub(super) struct Cluster {
     pub(super) dead: BTreeSet<usize>,
     /// Stopped processes: their timers do not run and their messages wait, but their hosts are up.
     pub(super) paused: BTreeSet<usize>,
-    /// Nodes that emulate an older release by ignoring inventories and sending no confirmations.
+    /// Nodes that emulate an older release by ignoring inventories and priorities, and sending no confirmations.
     pub(super) older: BTreeSet<usize>,
     /// Selects the messages that the network loses.
     pub(super) loses: fn(&Message) -> bool,
@@ -279,6 +279,11 @@ impl Cluster {
                 self.nodes[to].handle_confirmation(self.now, &confirmation);
             }
             let peer = self.members[from].peer;
+            let priority = self.nodes[from].priority(&message);
+            let is_understood = !self.older.contains(&from) && !self.older.contains(&to);
+            if let Some(priority) = priority.filter(|_| is_understood) {
+                self.nodes[to].handle_priority(peer, priority);
+            }
             let limit = self.nodes[from].rate_limit(&message);
             self.nodes[to]
                 .handle_message(self.now, peer, message)

@@ -17,6 +17,7 @@ mod offers;
 mod packing;
 mod parts;
 mod pauses;
+mod priorities;
 mod rate_limits;
 mod runs;
 mod sessions;
