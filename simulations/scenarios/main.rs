@@ -3,6 +3,7 @@
 mod crowds;
 mod deaths;
 mod lies;
+mod priorities;
 mod replays;
 mod sources;
 mod trial;

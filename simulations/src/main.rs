@@ -15,6 +15,7 @@ use mimalloc::MiMalloc;
 use crate::command::day::DayArgs;
 use crate::command::flash_crowd::FlashCrowd;
 use crate::command::growth::Growth;
+use crate::command::preheat::PreheatArgs;
 use crate::command::sweep::{Run, Sweep};
 
 /// Counts allocations for the leak check of `day`.
@@ -38,6 +39,8 @@ enum Command {
     Growth(Growth),
     /// Simulate a day of tasks, churn and evictions, then check that all state returns to its baseline.
     Day(DayArgs),
+    /// Every host pulls a file, alone or beside a preheat.
+    Preheat(PreheatArgs),
     /// Run and check one scenario of the catalogue, or list them all if no name is given.
     Run(Run),
     /// Run the catalogue over many seeds.
@@ -51,6 +54,7 @@ fn main() -> anyhow::Result<()> {
         Command::FlashCrowd(command) => command.run(),
         Command::Growth(command) => command.run(),
         Command::Day(command) => command.run(|| HEAP.allocated()),
+        Command::Preheat(command) => command.run(),
         Command::Run(command) => command.run(),
         Command::Sweep(command) => command.run(),
     }

@@ -3,6 +3,7 @@
 pub(crate) mod day;
 pub(crate) mod flash_crowd;
 pub(crate) mod growth;
+pub(crate) mod preheat;
 mod progress;
 mod seeds;
 mod setting;
