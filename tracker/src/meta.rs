@@ -9,6 +9,8 @@ use crate::layout::Layout;
 
 /// The longest validator kept; a longer one counts as none.
 pub const MAX_VALIDATOR_BYTES: usize = 256;
+/// The authority in the version id of content that came from none. Every real one has a scheme.
+const NO_AUTHORITY: &str = "";
 
 /// The HTTP validators that distinguish versions of a resource.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -152,6 +154,29 @@ impl Meta {
             ranges: head.ranges,
             single: single || !head.ranges && head.length.is_none(),
         })
+    }
+
+    /// The metadata of content that a node has found on its host and hashed. No authority has given it, so it is not
+    /// public, and every caller needs a content proof. All nodes derive the same.
+    #[doc(hidden)]
+    pub fn without_source(digest: Digest, layout: Layout) -> Self {
+        Self {
+            version: VersionId::of_content(&digest, NO_AUTHORITY),
+            layout,
+            validators: Validators::default(),
+            digest: Some(digest),
+            public: false,
+            ranges: true,
+            single: false,
+        }
+    }
+
+    /// Whether only peers have this version. A read of it ends as [`SourceFailure::Changed`], so that the callers'
+    /// authority replaces it once its holders are gone.
+    #[doc(hidden)]
+    pub fn has_no_source(&self) -> bool {
+        let is_it = |digest| VersionId::of_content(digest, NO_AUTHORITY) == self.version;
+        self.digest.as_ref().is_some_and(is_it)
     }
 
     /// Whether this version's validators belong to the URL that gave `head`. A version with a digest belongs to none.

@@ -60,7 +60,7 @@ impl Driver {
                     self.callers
                         .register_whole(now, &mut self.machines, &self.tasks, caller);
                     self.reads
-                        .ask_for_proof(&self.machines.access, caller, meta);
+                        .ask_for_proof(now, &mut self.machines, caller, meta);
                 }
                 AccessOutput::Revalidate(caller) => {
                     self.callers

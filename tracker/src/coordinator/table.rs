@@ -212,6 +212,10 @@ impl Table {
         if self.leases.meta.is_some() || register.leases.iter().any(awaits_source) {
             return None;
         }
+        // Nobody could read the rest.
+        if meta.has_no_source() && register.holds != Holds::All {
+            return None;
+        }
         // An active reader will report the current version, whereas a holder's may be stale. A stream without a reader
         // can never be completed.
         let is_remnant = self.leases.has_dropped_response && register.holds != Holds::All;

@@ -174,6 +174,15 @@ impl LocalTracker {
         self.settle(now);
     }
 
+    /// Has a wanted block requested from peers before all others.
+    #[doc(hidden)]
+    pub fn hasten(&mut self, now: Now, id: &TaskId, block: BlockIndex) {
+        if let Some(task) = self.tasks.get_mut(id) {
+            task.session.hasten(block);
+        }
+        self.settle(now);
+    }
+
     /// Reports that the complete file does not match the digest that a caller specified.
     pub fn handle_wrong_digest(&mut self, now: Now, id: &TaskId) {
         let mut cx = context!(self, now);

@@ -95,6 +95,8 @@ pub(crate) struct Session {
     sharing: usize,
     /// The first missing wanted block, and when it becomes overdue.
     front: (BlockIndex, Now),
+    /// Blocks that are requested before all others, because callers get nothing without them.
+    urgent: Vec<BlockIndex>,
     counts: Counts,
     /// Digests that neighbours were asked for.
     asked: digests::Asked,
@@ -138,6 +140,7 @@ impl Session {
             out: BlockSet::new(),
             sharing: 0,
             front: (BlockIndex(0), now),
+            urgent: Vec::new(),
             counts: Counts::default(),
             asked: digests::Asked::default(),
             have_queue: Vec::new(),

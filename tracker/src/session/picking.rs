@@ -27,6 +27,9 @@ const FRONT_TIMEOUT_MS: u64 = 2000;
 /// Two nodes have a backlog if each holds more than this many blocks that the other lacks.
 const BACKLOG_BLOCKS: usize = 64;
 
+/// The limit on urgent blocks. The oldest gives way.
+const MAX_URGENT_BLOCKS: usize = 24;
+
 /// The deadline for a block that has just become the first missing one.
 pub(super) fn front_due(cx: &Context<'_>) -> Now {
     let [low, high, ..] = *cx.view.me().as_bytes();
@@ -35,9 +38,19 @@ pub(super) fn front_due(cx: &Context<'_>) -> Now {
 }
 
 impl Session {
+    /// Has `block` requested before all others.
+    pub(crate) fn hasten(&mut self, block: BlockIndex) {
+        self.urgent
+            .retain(|one| *one != block && !self.have.contains(*one));
+        if self.urgent.len() >= MAX_URGENT_BLOCKS {
+            self.urgent.remove(0);
+        }
+        self.urgent.push(block);
+    }
+
     /// Chooses the block to request from `from`.
     ///
-    /// The first missing block comes first if it is overdue. Rare blocks come next, so that they survive the loss of
+    /// Urgent blocks come first, and the first missing block if it is overdue. Rare blocks come next, so that they survive the loss of
     /// their holders, unless both nodes [trade in order](Self::trades_in_order). Then comes the lowest block, so that
     /// callers can stream. If no other block is left, a slow request to another neighbour is hedged.
     pub(super) fn pick(
@@ -47,6 +60,10 @@ impl Session {
         suggested: &[BlockIndex],
     ) -> Option<BlockIndex> {
         let theirs = &self.peers.get(from)?.have;
+        let mut urgent = self.urgent.iter().copied();
+        if let Some(block) = urgent.find(|block| theirs.contains(*block) && self.is_free(*block)) {
+            return Some(block);
+        }
         if self.is_far(from) {
             return self.pick_across(cx, theirs);
         }

@@ -102,8 +102,11 @@ impl Task {
                 self.handle_source_end(cx, lease, Err(SourceFailure::Final { what }));
                 return None;
             };
-            let is_late = self.wish.is_some_and(|wish| wish.named.is_some())
-                && self.version().is_some_and(|known| known != meta.version);
+            let is_late =
+                self.wish.is_some_and(|wish| wish.named.is_some())
+                    && self.session.meta.as_ref().is_some_and(|known| {
+                        known.version != meta.version && !known.has_no_source()
+                    });
             if is_late {
                 // Another authority's reader was first. The content is the same, so its version remains valid.
                 self.end_read(cx, lease, Some(LeaseEnd::Returned));

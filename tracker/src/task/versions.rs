@@ -28,8 +28,8 @@ impl Task {
         let Some(wish) = self.wish else { return false };
         let is_theirs = wish
             .named
-            .zip(self.version())
-            .is_none_or(|(named, version)| named == version);
+            .zip(self.session.meta.as_ref())
+            .is_none_or(|(named, meta)| named == meta.version || meta.has_no_source());
         wish.can_read && is_theirs && !self.is_refused
     }
 

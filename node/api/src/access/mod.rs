@@ -304,7 +304,9 @@ impl Access {
             let named = request.content.as_ref().zip(meta);
             request.source != SourcePolicy::Never
                 && !is_refused
-                && named.is_none_or(|(content, meta)| content.version() == meta.version)
+                && named.is_none_or(|(content, meta)| {
+                    content.version() == meta.version || meta.has_no_source()
+                })
         };
         // The newest caller's credentials are the freshest.
         let readers = || {

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dfnode_api::access::Answer;
+use dfnode_api::get::ContentName;
 use dfnode_base::ambient;
 use dfnode_source::ReadRequest;
 use dfnode_tracker::{BlockIndex, Meta, SourceFailure, TaskId};
@@ -26,20 +27,41 @@ const SAMPLE_TIMEOUT: Duration = Duration::from_mins(10);
 /// How often to look for a sample in an outside file.
 const OUTSIDE_POLL: Duration = Duration::from_millis(100);
 
-/// Compares random samples from the source of `request` with the local copy.
+/// How long the hosts of a cluster take their samples from the same blocks.
+const DRAW_PERIOD_MS: u64 = 3_600_000;
+
+/// A range within a block.
+type Sample = (BlockIndex, Range<u64>);
+
+/// Draws the samples for the authority of `content`, which cannot predict them without the cluster's `key`.
+///
+/// No caller gets a byte before these blocks have arrived. All hosts draw the same ones, so that a crowd spreads them
+/// first.
+pub(super) fn samples(key: &[u8; 32], content: &ContentName, meta: &Meta) -> Vec<Sample> {
+    let period = ambient::unix_millis() / DRAW_PERIOD_MS;
+    let mut draws = blake3::Hasher::new_keyed(&blake3::derive_key("dfnode 1 content proof", key))
+        .update(content.version().as_bytes())
+        .update(&period.to_le_bytes())
+        .finalize_xof();
+    let sample = |_| {
+        let mut draw = [0; 8];
+        draws.fill(&mut draw);
+        pick(meta, u64::from_le_bytes(draw), ambient::seed())
+    };
+    // Registries count requests for manifests, so small content is compared in one. Empty content discloses nothing.
+    let count = if is_small(meta) { 1 } else { SAMPLES };
+    (0..count).filter_map(sample).collect()
+}
+
+/// Compares `samples` from the source of `request` with the local copy.
 pub(super) async fn ask(
     context: &DriverContext,
     task: TaskId,
     meta: &Meta,
+    samples: Vec<Sample>,
     request: ReadRequest,
 ) -> Answer {
-    // Registries count requests for manifests, so small content is compared in one.
-    let samples = if is_small(meta) { 1 } else { SAMPLES };
-    for _ in 0..samples {
-        let Some((block, range)) = pick(meta, ambient::seed()) else {
-            // Empty content discloses nothing.
-            return Answer::Same;
-        };
+    for (block, range) in samples {
         let ours = match local_sample(context, task, meta, block, &range).await {
             Ok(ours) => ours,
             Err(what) => return Answer::Failed(SourceFailure::Transient { what }),
@@ -57,17 +79,18 @@ fn is_small(meta: &Meta) -> bool {
     meta.layout.blocks() == Some(1)
 }
 
-/// Picks a random range within one block, or all of small content.
-fn pick(meta: &Meta, seed: u64) -> Option<(BlockIndex, Range<u64>)> {
+/// Picks a block by one random number and a range within it by the other, or all of small content.
+fn pick(meta: &Meta, for_block: u64, for_range: u64) -> Option<Sample> {
     let length = meta.layout.length().filter(|length| *length > 0)?;
     if is_small(meta) {
         return Some((BlockIndex(0), 0..length));
     }
     let last_start = length.saturating_sub(SAMPLE_BYTES);
-    let start = seed % (last_start + 1);
-    let block = meta.layout.block_at(start)?;
-    let end = (start + SAMPLE_BYTES).min(meta.layout.range_of(block).end);
-    Some((block, start..end))
+    let block = meta.layout.block_at(for_block % (last_start + 1))?;
+    let whole = meta.layout.range_of(block);
+    let slack = (whole.end - whole.start).saturating_sub(SAMPLE_BYTES);
+    let start = whole.start + for_range % (slack + 1);
+    Some((block, start..whole.end.min(start + SAMPLE_BYTES)))
 }
 
 /// Reads a sample from the store, waiting until its block is downloaded.
@@ -132,22 +155,35 @@ mod tests {
 
     #[test]
     fn empty_content_has_no_sample() {
-        assert_eq!(pick(&meta(0), 7), None);
+        assert_eq!(pick(&meta(0), 7, 7), None);
     }
 
     #[test]
     fn one_block_is_compared_whole() {
-        assert_eq!(pick(&meta(20_000), 7), Some((BlockIndex(0), 0..20_000)));
+        assert_eq!(pick(&meta(20_000), 7, 7), Some((BlockIndex(0), 0..20_000)));
+    }
+
+    #[test]
+    fn only_hosts_of_one_cluster_draw_alike() {
+        let blocks = |key, url: &str| {
+            let content = ContentName::new(Digest::Sha256([1; 32]), &url.parse().unwrap());
+            let drawn = samples(&[key; 32], &content, &meta(1 << 30));
+            drawn.into_iter().map(|one| one.0).collect::<Vec<_>>()
+        };
+        // The period may end between two draws, but not twice.
+        assert!((0..2).any(|_| blocks(1, "https://a") == blocks(1, "https://a")));
+        assert_ne!(blocks(1, "https://a"), blocks(2, "https://a"));
+        assert_ne!(blocks(1, "https://a"), blocks(1, "https://b"));
     }
 
     proptest! {
         #[test]
-        fn a_sample_stays_within_its_block(length in 100_000_u64..3_000_000_000, seed: u64) {
+        fn a_sample_stays_within_its_block(length in 100_000_u64..3_000_000_000, one: u64, other: u64) {
             let meta = meta(length);
-            let (block, range) = pick(&meta, seed).unwrap();
+            let (block, range) = pick(&meta, one, other).unwrap();
             let whole = meta.layout.range_of(block);
             prop_assert!(whole.start <= range.start && range.end <= whole.end);
-            prop_assert!(!range.is_empty() && range.end - range.start <= SAMPLE_BYTES);
+            prop_assert!(range.end - range.start == SAMPLE_BYTES);
         }
     }
 }

@@ -90,6 +90,10 @@ impl Reads {
             task,
             lease: lease.id,
         };
+        if matches!(&lease.extent, Extent::Blocks { meta, .. } | Extent::Validate { meta } if meta.has_no_source())
+        {
+            return tracker.handle_source_end(now, &task, lease.id, Err(SourceFailure::Changed));
+        }
         let Some((caller, applicant)) = access.reader_of(task, tasks.meta(task)) else {
             if !access.has_refused_caller(task) {
                 return tracker.stop_reading(now, &task);

@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
 use super::{Reads, Report, content_proof};
-use crate::driver::context::DriverContext;
+use crate::driver::context::{DriverContext, Machines};
 
 /// How long a caller without secrets waits to learn whether the source varies on its headers. Most sources do not.
 const VARY_CHECK_TIMEOUT: Duration = Duration::from_secs(5);
@@ -134,15 +134,28 @@ impl Reads {
     }
 
     /// Asks the authority that authorized a caller to prove that it holds the cached bytes.
-    pub(in crate::driver) fn ask_for_proof(&self, access: &Access, caller: CallerId, meta: Meta) {
-        let Some(applicant) = access.applicant(caller) else {
+    pub(in crate::driver) fn ask_for_proof(
+        &self,
+        now: Now,
+        machines: &mut Machines,
+        caller: CallerId,
+        meta: Meta,
+    ) {
+        let Some(applicant) = machines.access.applicant(caller) else {
             return;
         };
+        let Some(named) = &applicant.request.content else {
+            return;
+        };
+        let samples = content_proof::samples(&self.context.credential_key, named, &meta);
+        for (block, _) in &samples {
+            machines.tracker.hasten(now, &caller.task, *block);
+        }
         let request = applicant.request.for_source(Extent::Probe, Vec::new());
         let context = self.context.clone();
         self.context.spawn(async move {
             let version = meta.version;
-            let answer = content_proof::ask(&context, caller.task, &meta, request).await;
+            let answer = content_proof::ask(&context, caller.task, &meta, samples, request).await;
             context
                 .report(Report::Answer {
                     caller,

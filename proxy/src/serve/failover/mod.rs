@@ -97,7 +97,7 @@ pub(crate) struct Source {
 impl FailoverBody {
     pub(crate) fn new(source: Source, mut node: Box<ByteStream>, range: Range<u64>) -> Self {
         node.expect(source.version, source.length);
-        if matches!(source.validator, Validator::Unknown) {
+        if matches!(source.validator, Validator::Unknown | Validator::Digest) {
             node.follow_equal_versions();
         }
         Self {
