@@ -54,6 +54,8 @@ containerd:
   configDir: /etc/containerd
   # The host's folder that containerd's `config_path` names.
   hostsDir: /etc/containerd/certs.d
+  # containerd's root folder on the host. The node reads the layers in it and offers them to the cluster; "" turns that off.
+  root: /var/lib/containerd
   # Whether to read the host's /etc/docker/certs.d, for registries' certificates. Turn it off where /etc is read-only.
   dockerCerts: true
   # containerd's socket, such as /run/containerd/containerd.sock. With it the container `mirror` makes a test pull, so

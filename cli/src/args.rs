@@ -6,6 +6,7 @@ mod bool_flag;
 mod doctor;
 mod examples;
 mod exec;
+mod folder;
 mod get;
 pub(crate) mod habits;
 mod node;

@@ -8,6 +8,7 @@ mod cluster;
 mod disk;
 mod engines;
 mod key;
+mod layers;
 mod node;
 mod page;
 mod paths;
@@ -53,6 +54,7 @@ pub(crate) async fn command(args: &DoctorArgs) -> Result<Exit, Failure> {
     let needs_trust = root.is_none() && engines::need_trust(&reports, args);
     checks.extend(authority::check(&subject, needs_trust));
     checks.extend(subject.pulls.as_ref().and_then(pulls::of_this_host));
+    checks.extend(layers::check(&subject.layers, &reports));
     checks.extend(tools::check(&subject));
     checks.extend(sharing::check(&subject.unshared));
     checks.extend(engines::check(&subject, args, &reports, root).await);

@@ -102,6 +102,7 @@ pub(crate) fn survey(root: &Path, proxy: SocketAddr, data: &Path) -> Survey {
         host: Host::new(root, print::note),
         proxy,
         certificate: Ca::certificate_path(data),
+        containerd_root: file.containerd_root(),
         has_upstream: file.upstream_proxy.is_some(),
         mirror_upstream: file.mirror_upstream.map(String::from),
         hosts_dir: None,

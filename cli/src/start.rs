@@ -61,6 +61,7 @@ pub(crate) fn name_owner(mut failure: Failure, data: &Path) -> Failure {
 pub(crate) fn start_options(settings: &Settings, role: Role) -> Result<StartOptions, Failure> {
     let mut options = StartOptions::new(routes(settings, role)?);
     options.standard_tls = settings.values.standard_tls == Some(true);
+    options.containerd_root = settings.values.containerd_root();
     if let Some(named) = &settings.values.extra_socket
         && role == Role::Daemon
     {

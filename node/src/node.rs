@@ -69,6 +69,8 @@ pub struct StartOptions {
     pub extra_socket: Option<PathBuf>,
     /// Nodes of another cluster, which are asked for bytes before a source is. Default: none.
     pub parents: Option<ParentConfig>,
+    /// The root folder of a containerd whose layers a daemon offers to the cluster, without a copy. Default: none.
+    pub containerd_root: Option<PathBuf>,
 }
 
 impl StartOptions {
@@ -79,6 +81,7 @@ impl StartOptions {
             standard_tls: false,
             extra_socket: None,
             parents: None,
+            containerd_root: None,
         }
     }
 }
@@ -169,7 +172,9 @@ impl Node {
         }
         let keys = config.keys.accepted();
         let url_keys: Vec<_> = keys.map(|key| key.derive(URL_PURPOSE)).collect();
+        let (found, layers) = watch::channel(ops::Layers::default());
         let ops = Arc::new(Operations {
+            layers,
             rows: RwLock::default(),
             commands,
             checker: Checker::new(&config, settings.subscribe()),
@@ -205,6 +210,8 @@ impl Node {
         let (tasks, stop) = (context.tasks.clone(), context.stop.clone());
         tasks.spawn(ops::serve_peers(Arc::clone(&handle.ops), transport.clone()));
         tasks.spawn(Arc::clone(&handle.ops.notes).save_changes(stop.clone()));
+        let root = options.containerd_root.clone();
+        ops::watch_containerd(&handle.ops, &context, root, found);
         for listener in control {
             let owner = Caller {
                 uid: rustix::process::geteuid().as_raw(),

@@ -191,6 +191,8 @@ impl<'lab> Node<'lab> {
         let mut command = self.host.command("env");
         command.args(["-i", "PATH=/usr/sbin:/usr/bin:/sbin:/bin"]);
         command.arg(format!("HOME={}", self.host.dir().display()));
+        // Without a private root, the node would see the images of the machine that runs the tests.
+        command.arg("DFNODE_CONTAINERD_ROOT=off");
         if let Ok(level) = env::var(LOG_LEVEL) {
             command.arg(format!("DFNODE_LOG_LEVEL={level}"));
         }

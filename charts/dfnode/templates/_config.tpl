@@ -23,6 +23,7 @@
 {{- $reserved := dict
   "advertise" "extraArgs"
   "cluster-key" "existingSecret"
+  "containerd-root" "containerd.root"
   "data" "dataDir"
   "drain-timeout" "terminationGracePeriodSeconds"
   "extra-socket" "socketDir"
@@ -64,6 +65,7 @@ unknown variable and refuses an unknown key. `config` and `extraEnv` take preced
 {{- $upstreams := include "dfnode.podUpstreams" . }}
 {{- $address := (.Values.podProxy | default dict).address | default "0.0.0.0" | replace "::" "[::]" }}
 {{- $settings := dict
+  "containerd-root" (.Values.containerd.root | default "off")
   "extra-socket" "/run/dfnode/dfnode.sock"
   "keep-free" (.Values.keepFree | default "20%")
   "outage-pulls" (eq (toString .Values.outagePulls) "false" | ternary "off" .Values.outagePulls)

@@ -94,6 +94,11 @@ spec:
               mountPath: /etc/ssl/host
               readOnly: true
             {{- end }}
+            {{- if $containerd.root }}
+            - name: dfnode-containerd-content
+              mountPath: {{ print (clean $containerd.root) "/io.containerd.content.v1.content" | quote }}
+              readOnly: true
+            {{- end }}
             {{- if $hasToken }}
             - name: dfnode-token
               mountPath: /var/run/secrets/kubernetes.io/serviceaccount
@@ -171,6 +176,13 @@ spec:
         - name: dfnode-host-certificates
           hostPath:
             path: {{ quote . }}
+            type: DirectoryOrCreate
+        {{- end }}
+        {{- with $containerd.root }}
+        # Only the content store, which any user can read once it is mounted.
+        - name: dfnode-containerd-content
+          hostPath:
+            path: {{ print (clean .) "/io.containerd.content.v1.content" | quote }}
             type: DirectoryOrCreate
         {{- end }}
         {{- if $hasToken }}

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use crate::containerd::layers;
 use crate::engine::{self, Engine, HOSTS_FILE, Mode};
 use crate::host::Host;
 use crate::inspect::Survey;
@@ -52,18 +53,25 @@ pub fn restore(
 /// # Errors
 /// If a file cannot be restored.
 pub fn undo(host: &Host, engine: Engine, hosts_dir: Option<&Path>) -> anyhow::Result<String> {
-    let restored = restore(host, engine, hosts_dir)?;
+    let mut restored = restore(host, engine, hosts_dir)?;
     if hosts_dir.is_none() {
         trust::remove_if_unused(host)?;
     }
-    Ok(if restored.is_empty() {
-        "nothing to undo: found no files written by dfnode".to_owned()
-    } else if engine == Engine::Podman || restored.iter().all(|path| path.ends_with(HOSTS_FILE)) {
+    if restored.is_empty() {
+        return Ok("nothing to undo: found no files written by dfnode".to_owned());
+    }
+    let has_layers = restored
+        .iter()
+        .any(|path| path == Path::new(layers::DROP_IN));
+    restored.retain(|path| path != Path::new(layers::DROP_IN) && !path.ends_with(HOSTS_FILE));
+    let mut steps = Vec::new();
+    if engine != Engine::Podman && !restored.is_empty() {
+        steps.push(Service::load(host, engine::name(engine)).restart());
+    }
+    steps.extend(has_layers.then(|| layers::RESTART.to_owned()));
+    Ok(if steps.is_empty() {
         "There is nothing to restart.".to_owned()
     } else {
-        format!(
-            "Then: {}",
-            Service::load(host, engine::name(engine)).restart()
-        )
+        format!("Then: {}", steps.join("; "))
     })
 }

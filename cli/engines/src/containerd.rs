@@ -3,6 +3,7 @@
 mod config;
 mod endpoints;
 mod installation;
+pub(crate) mod layers;
 mod planner;
 
 use std::path::{Path, PathBuf};
@@ -43,7 +44,11 @@ pub(crate) fn plans(context: &Context<'_>, mode: Mode) -> Result<Vec<Plan>, Find
         }
         Ok(planner.plan)
     };
-    all.iter().map(plan).collect()
+    let mut plans = all.iter().map(plan).collect::<Result<Vec<_>, Finding>>()?;
+    if let Some(last) = plans.last_mut() {
+        layers::plan(context, last);
+    }
+    Ok(plans)
 }
 
 /// Plans for `--hosts-dir`, which is written even if the configuration cannot be read.

@@ -9,6 +9,8 @@ pub(crate) const MARK: &str =
     "# Written by `dfnode setup`; `dfnode setup ENGINE --undo` takes it back.";
 /// containerd's usual folder of `hosts.toml` files.
 pub(crate) const CONTAINERD_HOSTS_DIR: &str = "/etc/containerd/certs.d";
+/// containerd's usual root folder.
+pub const CONTAINERD_ROOT: &str = "/var/lib/containerd";
 /// docker's folder of `hosts.toml` files.
 pub(crate) const DOCKER_HOSTS_DIR: &str = "/etc/docker/certs.d";
 pub(crate) const DOCKER_SETTINGS: &str = "/etc/docker/daemon.json";

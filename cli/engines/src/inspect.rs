@@ -83,6 +83,8 @@ fn summarize(survey: &Survey, engine: Engine, plan: Plan) -> EngineReport {
         !plan.is_blocked() || survey.hosts_dir.is_some() || Journal::exists(&survey.host, engine);
     let findings = plan
         .pending()
+        // The node itself knows whether it can read the layers.
+        .filter(|change| change.scope != Scope::Layers)
         .map(|change| change.problem.as_str())
         .chain(plan.untrusted.then_some(report::UNTRUSTED))
         .map(|problem| Finding::new(problem, &remedy))
@@ -128,6 +130,8 @@ pub struct Survey {
     pub has_upstream: bool,
     /// The `mirror-upstream` in that file.
     pub mirror_upstream: Option<String>,
+    /// The root folder of the containerd whose layers the node offers.
+    pub containerd_root: Option<PathBuf>,
     /// The only folder that may be changed.
     pub hosts_dir: Option<PathBuf>,
 }
@@ -164,6 +168,7 @@ impl Survey {
             host: journal.map_or_else(|_| host.clone(), |journal| journal.original_host()),
             proxy: reachable(self.proxy),
             certificate: &self.certificate,
+            containerd_root: self.containerd_root.as_deref(),
             has_upstream: self.has_upstream,
             mirror_upstream: self.mirror_upstream.as_deref(),
             hosts_dir,

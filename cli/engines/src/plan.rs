@@ -20,6 +20,8 @@ pub(crate) struct Context<'a> {
     pub(crate) has_upstream: bool,
     /// The `mirror-upstream` in that file.
     pub(crate) mirror_upstream: Option<&'a str>,
+    /// The root folder of the containerd whose layers the node offers.
+    pub(crate) containerd_root: Option<&'a Path>,
     /// The only folder that may be changed.
     pub(crate) hosts_dir: Option<&'a Path>,
 }
@@ -46,6 +48,8 @@ pub(crate) enum Scope {
     Reload,
     /// Those of some registries or users.
     Some,
+    /// None, but the cluster may lack the layers that the engine holds.
+    Layers,
 }
 
 /// A file that the engine needs.

@@ -34,10 +34,7 @@ impl Service {
             drop_ins(host, "system.conf.d"),
         ]
         .concat();
-        let unit = FOLDERS
-            .iter()
-            .map(|folder| PathBuf::from(format!("{folder}/system/{name}.service")))
-            .rfind(|path| host.has(path));
+        let unit = unit(host, name);
         let mut files: Vec<_> = unit.iter().cloned().collect();
         files.extend(drop_ins(host, &format!("system/{name}.service.d")));
         for (value, path) in [
@@ -106,6 +103,14 @@ impl Service {
             None => format!("systemctl daemon-reload && systemctl restart {}", self.name),
         }
     }
+}
+
+/// Returns the file of a service's unit.
+pub(crate) fn unit(host: &Host, name: &str) -> Option<PathBuf> {
+    FOLDERS
+        .iter()
+        .map(|folder| PathBuf::from(format!("{folder}/system/{name}.service")))
+        .rfind(|path| host.has(path))
 }
 
 /// Returns the drop-ins of a folder in the order in which systemd reads them.

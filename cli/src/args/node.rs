@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use url::Url;
 
 use super::bool_flag::BoolFlag as _;
+use super::folder::FolderOrOff;
 use super::{GetOptions, LogFormat};
 use crate::config::absolute;
 use crate::keep_free::KeepFree;
@@ -322,6 +323,17 @@ pub(crate) struct NodeArgs {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) outage_pulls: Option<OutagePulls>,
 
+    /// containerd's root folder, whose layers the node offers to the cluster without keeping a copy, or `off` [default:
+    /// /var/lib/containerd]
+    #[arg(
+        long,
+        value_name = "DIR",
+        env = "DFNODE_CONTAINERD_ROOT",
+        help_heading = "Proxy"
+    )]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) containerd_root: Option<FolderOrOff>,
+
     /// An http:// or https:// proxy for reaching sources and registries [default: `http_proxy` and `https_proxy`]
     #[arg(
         long,
@@ -401,8 +413,15 @@ impl NodeArgs {
             standard_tls: Some(false),
             packages: Some(false),
             outage_pulls: Some(OutagePulls::default()),
+            containerd_root: Some(FolderOrOff::of_containerd()),
             ..Self::default()
         }
+    }
+
+    /// The root folder of the containerd whose layers the node offers.
+    pub(crate) fn containerd_root(&self) -> Option<PathBuf> {
+        let named = self.containerd_root.clone();
+        named.unwrap_or_else(FolderOrOff::of_containerd).0
     }
 
     /// What the proxy shares besides images.

@@ -136,6 +136,7 @@ fn flags_and_keys_match() {
         store = ['https://store.example']
         packages = true
         outage-pulls = 'all'
+        containerd-root = 'off'
         mirror-upstream = 'https://registry.example'
         upstream-proxy = 'http://proxy.example:3128'
         upstream-direct = ['registry.example']

@@ -12,6 +12,7 @@ use dfnode_node::Warning;
 use dfnode_node::checkup::Checkup;
 use dfnode_node::control::{Client, ClientError};
 use dfnode_node::get::{Role, Status};
+use dfnode_node::ops::{Layers, ShowLayers};
 use dfnode_proxy::{
     HostPulls, ListUnshared, PROXY_PORT, ShowPulls, ShowTools, ShowUsage, ToolsView, Unshared,
     Usage,
@@ -47,6 +48,8 @@ pub(super) struct Subject {
     pub(super) unshared: Vec<Unshared>,
     /// The pulls that came through its proxy.
     pub(super) pulls: Option<HostPulls>,
+    /// What it offers of containerd's layers.
+    pub(super) layers: Layers,
     /// How programs use its proxy, and what this user's have got through it.
     pub(super) tools: Option<(ToolsView, Usage)>,
 }
@@ -67,6 +70,7 @@ impl Subject {
             warnings: Vec::new(),
             unshared: Vec::new(),
             pulls: None,
+            layers: Layers::default(),
             tools: None,
         };
         let process = match find(typed, args.config.as_deref()).await {
@@ -97,6 +101,12 @@ impl Subject {
             {
                 subject.tools = Some((view, usage));
             }
+        }
+        if subject.running.is_some()
+            && let Ok((_, mut client)) = find(typed, args.config.as_deref()).await
+            && let Ok(Ok(layers)) = client.call(&ShowLayers::default()).await
+        {
+            subject.layers = layers;
         }
         let mut checks = vec![process];
         checks.extend(faults.iter().map(configuration));

@@ -38,6 +38,7 @@ use dfnode_api::get::{
 use dfnode_api::principal::Principal;
 use dfnode_base::ambient::Clock;
 use dfnode_gossip::{EventKind, Gossip, Now, Subject};
+use dfnode_store::outside::{HashedFile, OfferError};
 use dfnode_store::{StoreEvent, StoredTasks};
 use dfnode_tracker::{LocalTracker, TaskId};
 use dfnode_transport::discovery::{Discovery, Search};
@@ -95,6 +96,8 @@ pub(crate) enum Command {
     ClusterView(oneshot::Sender<ClusterView>),
     /// Apply the live settings.
     SettingsChanged,
+    /// Make a file of this host a task.
+    Offer(Box<HashedFile>, oneshot::Sender<Result<(), OfferError>>),
     /// Forget a task.
     Remove(
         Principal,
@@ -300,6 +303,9 @@ impl Driver {
                 let settings = self.context.apply_settings();
                 self.mesh.set_targets(&settings, &mut self.inputs.discovery);
                 self.tasks.adjust_limits();
+            }
+            Command::Offer(file, reply) => {
+                drop(reply.send(self.tasks.offer(now, &mut self.machines, *file)));
             }
             Command::Remove(who, request, reply) => {
                 drop(reply.send(self.remove(now, who, &request)));

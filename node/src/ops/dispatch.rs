@@ -38,6 +38,7 @@ pub(crate) struct Operations {
     /// The keys for hashes of URLs, one for each accepted cluster key.
     pub(crate) url_keys: Vec<[u8; 32]>,
     pub(crate) notes: Arc<Book>,
+    pub(crate) layers: watch::Receiver<super::Layers>,
     pub(crate) has_twin: CancellationToken,
     pub(crate) leave: CancellationToken,
     pub(crate) further_warnings: OnceLock<Box<dyn Fn() -> Vec<Warning> + Send + Sync>>,

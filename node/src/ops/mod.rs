@@ -7,6 +7,7 @@ mod cluster;
 mod dispatch;
 mod everywhere;
 mod folders;
+mod layers;
 mod local;
 mod notes;
 mod operation;
@@ -20,6 +21,8 @@ use dfnode_api::get::{GetError, PeerView, RemoveError, RemoveOutcome, Status, Ta
 use self::everywhere::RemoveCopies;
 pub use self::everywhere::{ClusterRemoval, RemoveEverywhere, Removed};
 pub use self::folders::ListFolder;
+pub use self::layers::ShowLayers;
+pub(crate) use self::layers::watch_containerd;
 pub use self::local::ListTasksAfter;
 pub(crate) use self::local::{ListPeers, ListTasks, ListWarnings, RunCheckup, ShowStatus, Stop};
 pub(crate) use self::notes::Topic;
@@ -30,6 +33,7 @@ use crate::Warning;
 use crate::checkup::Checkup;
 pub use dfnode_api::principal::{Principal, Right};
 pub use dfnode_source::{Entry, Page};
+pub use dfnode_store::containerd::Layers;
 
 /// Defines operations from rows of the form `name: request => reply, right, handler;`.
 macro_rules! operations {
@@ -65,6 +69,7 @@ operations! {
     "remove":           Remove          => Result<RemoveOutcome, RemoveError>, Use,    removal::remove;
     "announce-removal": AnnounceRemoval => Result<RemoveOutcome, RemoveError>, Manage, removal::announce;
     "list-folder":      ListFolder      => Result<Page, GetError>,             Use,    folders::list;
+    "layers":           ShowLayers      => Layers,                             Use,    layers::show;
     "remove-everywhere": RemoveEverywhere => Result<ClusterRemoval, RemoveError>, Manage, everywhere::remove;
     "remove-copies": RemoveCopies => Removed, Member, everywhere::remove_copies;
     "find-notes": FindNotes => Vec<SentNote>, Member, notes::find_here;
@@ -85,7 +90,7 @@ mod tests {
         let user = allowed(Principal::User(Caller { uid: 1000 }));
         assert_eq!(
             user,
-            [&views[..], &["checkup", "remove", "list-folder"]].concat()
+            [&views[..], &["checkup", "remove", "list-folder", "layers"]].concat()
         );
         let peer = allowed(Principal::Peer(PeerId::from_bytes([1; 32])));
         assert_eq!(peer, ["remove-copies", "find-notes", "keep-notes"]);

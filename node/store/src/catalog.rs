@@ -254,6 +254,17 @@ impl Catalog {
         });
     }
 
+    /// Takes back a task's reservation. Evicting it would free nothing, so it is not evictable until the next one.
+    pub(super) fn exempt(&mut self, task: TaskId) {
+        self.change(task, |catalog| {
+            if let Some(slot) = catalog.slots.get_mut(&task) {
+                slot.admitted = false;
+                slot.entry.set_part(true);
+                slot.entry.set_charge(0);
+            }
+        });
+    }
+
     /// Updates the charges of streams whose length is still unknown.
     pub(super) fn measure_streams(&mut self) {
         for task in std::mem::take(&mut self.streams) {

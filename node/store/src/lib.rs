@@ -16,6 +16,7 @@ mod backlog;
 mod catalog;
 mod committer;
 mod config;
+pub mod containerd;
 mod entry;
 mod error;
 #[cfg(any(fuzzing, test))]

@@ -75,10 +75,11 @@ pub(super) fn reopen(
             if is_lent && let Some(entry) = inner.entry(found.task) {
                 inner.committer.touch(&entry, 0);
             }
-            if has_outside {
-                record::restore(&inner, &mut found);
+            if has_outside && !record::restore(&inner, &mut found) {
+                inner.remove(found.task);
+            } else {
+                tasks.push(&found);
             }
-            tasks.push(&found);
         } else {
             warn!(task = %found.task, "a task of the cache is dropped: its file is missing or too short");
             inner.committer.schedule_removal(found.task);

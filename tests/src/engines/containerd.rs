@@ -100,6 +100,14 @@ impl<'lab> Containerd<'lab> {
         Ok(digest.unwrap_or_default().to_owned())
     }
 
+    /// Removes the images that `ctr` has pulled, and waits for the garbage collection.
+    pub(super) fn remove_images(&self) {
+        let names = run(self.client(Way::Native, &["images", "ls", "-q"])).unwrap();
+        let mut remove = self.client(Way::Native, &["images", "rm", "--sync"]);
+        remove.args(names.stdout.lines());
+        run(remove).unwrap();
+    }
+
     /// Pulls through CRI, as a kubelet does, and returns the image's id.
     pub(super) fn cri(&self, image: &str, user: Option<User>) -> Result<String, Box<Finished>> {
         cri::pull(self.host, &self.socket, &full_name(image), user)

@@ -131,6 +131,11 @@ impl<'lab> Engines<'lab> {
             .get_or_insert_with(|| Containerd::start(host, way))
     }
 
+    /// Has containerd remove all images and collect their files.
+    pub fn remove_images(&mut self) {
+        self.containerd().remove_images();
+    }
+
     /// Pulls `image` with `client` as `user`. Returns the digest of the configuration, or for `ctr` that of the
     /// manifest.
     pub fn pull(

@@ -3,12 +3,13 @@
 use std::fs::File;
 use std::net::SocketAddr;
 use std::os::unix::fs::FileExt as _;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use dfnode_node::cluster_key::{ClusterKeys, Token};
 use dfnode_node::get::{Caller, Download, GetError, GetEvent, GetProgress, GetRequest, GetSummary};
-use dfnode_node::{Config, Handle, Node};
+use dfnode_node::{Config, Handle, Node, StartOptions};
 use tempfile::TempDir;
 use url::Url;
 
@@ -70,6 +71,17 @@ impl Cluster {
         self.addrs.push(node.listen_addr());
         self.nodes.push(Some(node));
         index
+    }
+
+    /// Adds a node that offers the layers of the containerd in `root`.
+    pub(crate) async fn add_beside(&mut self, root: &Path) -> usize {
+        let config = self.config(self.nodes.len());
+        let mut options = StartOptions::new(config.source.routes().unwrap());
+        options.containerd_root = Some(root.to_owned());
+        let node = Node::start_with(config, options).await.unwrap();
+        self.addrs.push(node.listen_addr());
+        self.nodes.push(Some(node));
+        self.nodes.len() - 1
     }
 
     /// Returns the default configuration of a node.

@@ -13,6 +13,7 @@ mod failures;
 mod fixture;
 mod forgers;
 mod large_cache;
+mod layers;
 mod liars;
 mod operations;
 mod priorities;

@@ -1,7 +1,8 @@
-//! Removes tasks, and restores them after a restart.
+//! Removes tasks, and enters those that the store has without a download.
 
 use dfnode_gossip::Now;
 use dfnode_store::StoredTask;
+use dfnode_store::outside::{HashedFile, OfferError};
 use dfnode_tracker::TaskId;
 use tracing::info;
 use url::Url;
@@ -70,6 +71,26 @@ impl Tasks {
                 machines.access.forget(task);
             }
         }
+    }
+
+    /// Makes a file of this host a task. It replaces an incomplete one, whose authority has not shown the rest.
+    pub(in crate::driver) fn offer(
+        &mut self,
+        now: Now,
+        machines: &mut Machines,
+        file: HashedFile,
+    ) -> Result<(), OfferError> {
+        let (task, context) = (file.task(), self.context.clone());
+        // The event of an eviction may be on its way, and would make the tracker forget the new task.
+        let is_evicted = self.contains(task) && context.store.about(task).is_none();
+        if self.has_callers(task) || is_evicted || context.store.has_outside(task) {
+            return Err(OfferError::InUse);
+        }
+        self.remove(now, machines, task);
+        let sign = |bytes: &[u8]| context.identity.sign(bytes);
+        let stored = context.store.add_reference(file, context.me, sign)?;
+        self.restore(now, machines, stored);
+        Ok(())
     }
 
     /// Restores a task that was in the store when the node started.

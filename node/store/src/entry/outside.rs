@@ -10,7 +10,7 @@ use bytes::Bytes;
 use dfnode_tracker::{BlockDigest, BlockIndex, BlockSet};
 use tracing::debug;
 
-use super::{Entry, Stage, State, read_range};
+use super::{Entry, Stage, State, Verification, read_range};
 use crate::outside::Fallback;
 use crate::progress::Progress;
 
@@ -25,6 +25,16 @@ pub(crate) enum Custody {
     Abandoned,
     /// The file has its name, and belongs to the caller.
     Kept,
+    /// The file had all of the content before the store came to it, and replaces the task's own.
+    Referenced,
+    /// A referenced file was deleted or damaged, or may not be used any longer.
+    Released,
+}
+
+impl Custody {
+    pub(crate) const fn is_reference(self) -> bool {
+        matches!(self, Self::Referenced | Self::Released)
+    }
 }
 
 #[derive(Clone)]
@@ -33,7 +43,7 @@ pub(super) struct Outside {
     custody: Custody,
     /// The blocks that are in this file and not in the task's own.
     blocks: BlockSet,
-    /// Their digests, and those of the pending blocks that are to join them.
+    /// Their digests, and those of the pending blocks that are to join them. A reference has all digests.
     digests: BTreeMap<BlockIndex, BlockDigest>,
     /// The blocks that a waiting caller has in its draft, recalled ones included.
     placed: BlockSet,
@@ -61,6 +71,12 @@ impl Outside {
         self.blocks.contains(block)
     }
 
+    fn release(&mut self) {
+        if self.custody == Custody::Referenced {
+            self.custody = Custody::Released;
+        }
+    }
+
     fn seal(&mut self, fallback: Option<Fallback>) {
         if self.is_placing() {
             (self.custody, self.fallback) = (Custody::Sealed, fallback);
@@ -68,14 +84,16 @@ impl Outside {
     }
 
     pub(super) fn abandon(&mut self) {
-        if self.custody != Custody::Kept {
+        if matches!(self.custody, Custody::Placing | Custody::Sealed) {
             (self.custody, self.placed) = (Custody::Abandoned, BlockSet::new());
         }
     }
 
     /// Stops reading a block from this file. Returns whether the file had it.
     pub(super) fn forget(&mut self, block: BlockIndex) -> bool {
-        self.digests.remove(&block);
+        if self.custody != Custody::Referenced {
+            self.digests.remove(&block);
+        }
         self.blocks.remove(block)
     }
 }
@@ -119,19 +137,57 @@ impl Entry {
         is_free
     }
 
-    /// Takes a complete file that exists already for all blocks that the task lacks and `digests` has.
-    pub(crate) fn adopt_outside(&self, file: File, mut digests: BTreeMap<BlockIndex, BlockDigest>) {
+    /// Takes a complete file that exists already for all blocks that the task lacks and `digests` has. Returns `false`
+    /// if the task is gone or has an outside file.
+    pub(crate) fn adopt_outside(
+        &self,
+        file: File,
+        mut digests: BTreeMap<BlockIndex, BlockDigest>,
+        custody: Custody,
+    ) -> bool {
         let mut state = self.lock();
+        if state.stage != Stage::Ready || state.outside.is_some() {
+            return false;
+        }
         let count = state.meta.layout.blocks().unwrap_or(0);
         let written = self.progress.borrow().written.clone();
-        digests.retain(|block, _| block.0 < count && !written.contains(*block));
-        let mut outside = Outside::new(file, Custody::Kept);
-        for block in digests.keys() {
-            outside.blocks.insert(*block);
-        }
+        let is_reference = custody.is_reference();
+        digests.retain(|block, _| block.0 < count && (is_reference || !written.contains(*block)));
+        let mut outside = Outside::new(file, custody);
+        outside.blocks = digests.keys().copied().collect();
+        outside.blocks.subtract(&written);
         outside.digests = digests;
+        state.fresh = None;
         state.complete = written.len() + outside.blocks.len() == count;
         state.outside = Some(Box::new(outside));
+        true
+    }
+
+    /// Stops relying on a referenced file.
+    pub(crate) fn release_reference(&self) {
+        if let Some(outside) = &mut self.lock().outside {
+            outside.release();
+        }
+    }
+
+    /// Reads all blocks from the referenced file from here on, unless the task's own file is in use. Returns whether it
+    /// does.
+    pub(crate) fn rely_on_reference(&self) -> bool {
+        let state = &mut *self.lock();
+        let is_idle = state.complete && state.pending.is_empty() && !self.progress.is_watched();
+        let is_referenced = |it: &&mut Box<Outside>| it.custody == Custody::Referenced;
+        let Some(outside) = state.outside.as_mut().filter(is_referenced) else {
+            return false;
+        };
+        if !is_idle || state.meta.layout.blocks() != u32::try_from(outside.digests.len()).ok() {
+            return false;
+        }
+        outside.blocks = outside.digests.keys().copied().collect();
+        state.verification = Verification::default();
+        self.progress.change(|progress| {
+            progress.written = BlockSet::new();
+            true
+        })
     }
 
     pub(crate) fn seal(&self, fallback: Option<Fallback>) {
@@ -176,7 +232,10 @@ impl Entry {
         // Closing a deleted file frees its space, which is too slow for the lock.
         let released = self.lock().outside.take_if(|outside| {
             outside.blocks.is_empty()
-                && matches!(outside.custody, Custody::Kept | Custody::Abandoned)
+                && matches!(
+                    outside.custody,
+                    Custody::Kept | Custody::Abandoned | Custody::Released
+                )
         });
         released.is_some()
     }
@@ -263,6 +322,7 @@ impl Entry {
         let Some(outside) = state.outside.as_mut().filter(|it| it.holds(block)) else {
             return false;
         };
+        outside.release();
         outside.forget(block);
         outside.seal(Some(Fallback::Unsuitable));
         // Only the draft's caller has seen the block. Other readers need not start over.

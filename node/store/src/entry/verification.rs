@@ -52,6 +52,14 @@ impl Digests {
         self.0.into_iter().filter_map(agreed).collect()
     }
 
+    /// Whether the signers have given exactly these digests.
+    pub(crate) fn are_only(&self, digests: &BTreeMap<BlockIndex, BlockDigest>) -> bool {
+        let agrees = |(block, all): (&BlockIndex, &Vec<BlockDigest>)| {
+            all.iter().all(|one| Some(one) == digests.get(block))
+        };
+        self.0.len() == digests.len() && self.0.iter().all(agrees)
+    }
+
     /// Whether `bytes` match one of the block's digests, or the block has none.
     pub(crate) fn allow(&self, block: BlockIndex, bytes: &[u8]) -> bool {
         !self.0.contains_key(&block) || self.confirm(block, bytes)

@@ -5,11 +5,13 @@
 //! [`Progress`] lists only the blocks in that. A [`Reader`] *recalls* the others: it copies them there.
 //!
 //! The file is a caller's output. The store writes it while it is a nameless draft ([`Placement`]), and then only reads.
+//! Or it is a *reference*: a file that had all of the content before the store came to it ([`HashedFile`]).
 
 mod holes;
 mod placement;
 mod reader;
 pub(crate) mod record;
+pub(crate) mod reference;
 mod upkeep;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -21,11 +23,12 @@ use tokio::sync::Notify;
 pub use self::holes::fill_holes;
 pub use self::placement::{Invitation, Placement};
 pub use self::reader::Reader;
-use crate::entry::Entry;
+pub use self::reference::{HashedFile, OfferError};
+use crate::entry::{Custody, Entry};
 use crate::{Progress, Store};
 pub use dfnode_base::descriptor::Descriptor;
 
-/// The limit on outside files. Each takes a descriptor.
+/// The limit on outputs. Each takes a descriptor.
 pub(crate) const MAX_OUTSIDE_FILES: usize = 128;
 
 /// Why an output is not written once, or not all of it.
@@ -82,6 +85,17 @@ struct Lists {
     entries: BTreeMap<TaskId, Arc<Entry>>,
     /// The number of [`Reader`]s of every task that has one.
     readers: BTreeMap<TaskId, usize>,
+}
+
+impl Lists {
+    fn references(&self) -> impl Iterator<Item = &Arc<Entry>> {
+        let all = self.entries.values();
+        all.filter(|entry| entry.custody().is_some_and(Custody::is_reference))
+    }
+
+    fn has_most_outputs(&self) -> bool {
+        self.entries.len() - self.references().count() >= MAX_OUTSIDE_FILES
+    }
 }
 
 impl Registry {

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use rustix::fs::{OFlags, fcntl_getfl, statfs};
 
-use super::{Descriptor, Fallback, MAX_OUTSIDE_FILES, record};
+use super::{Descriptor, Fallback, record};
 use crate::entry::Entry;
 use crate::inner::Inner;
 
@@ -56,7 +56,7 @@ impl Invitation {
         if lists.readers.get(&entry.task) != Some(&1) {
             return Err(Fallback::SecondCaller);
         }
-        if lists.entries.len() >= MAX_OUTSIDE_FILES {
+        if lists.has_most_outputs() {
             return Err(Fallback::TooMany);
         }
         if !entry.begin_placing(draft) {

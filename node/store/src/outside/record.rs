@@ -16,13 +16,16 @@ use std::time::Duration;
 use rustix::fs::{Mode, OFlags, open};
 use tracing::{debug, info};
 
-use crate::entry::{Digests, Entry};
+use crate::entry::{Custody, Digests, Entry};
 use crate::index::Indexed;
 use crate::inner::{Inner, unlink};
 use dfnode_base::descriptor::{Descriptor, run_aside};
 
 /// How long a start waits for a path, which may lead through a file system that hangs.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// What precedes the path of a reference. That of an output stands alone.
+const REFERENCE_MARK: &[u8] = b"reference:";
 
 /// The record that belongs to the cache file at `path`.
 pub(crate) fn path_of(path: &Path) -> PathBuf {
@@ -34,13 +37,21 @@ fn own_path(file: &File) -> String {
     format!("/proc/self/fd/{}", file.as_raw_fd())
 }
 
+/// The path that an open file has at present. Blocks briefly.
+pub(super) fn current_path(file: &File) -> io::Result<PathBuf> {
+    fs::read_link(own_path(file))
+}
+
 /// Records the current path of the task's outside file. Blocking.
 pub(super) fn update(entry: &Entry) {
     let (Some(file), record) = (entry.outside_file(), path_of(&entry.path)) else {
         return;
     };
     let write = || {
-        let path = fs::read_link(own_path(&file))?.into_os_string().into_vec();
+        let mut path = current_path(&file)?.into_os_string().into_vec();
+        if entry.custody().is_some_and(Custody::is_reference) {
+            path = [REFERENCE_MARK, &path].concat();
+        }
         if fs::read(&record).is_ok_and(|known| known == path) {
             return Ok(());
         }
@@ -49,7 +60,7 @@ pub(super) fn update(entry: &Entry) {
         options.open(&record)?.write_all(&path)
     };
     if let Err(error) = write() {
-        debug!(task = %entry.task, %error, "cannot record the path of an output");
+        debug!(task = %entry.task, %error, "cannot record the path of an outside file");
     }
     if !entry.has_outside() {
         // The task was removed meanwhile.
@@ -57,41 +68,56 @@ pub(super) fn update(entry: &Entry) {
     }
 }
 
-/// Opens the outside file of a restored task, and adds its blocks to `found`. Blocking.
-pub(crate) fn restore(inner: &Inner, found: &mut Indexed) {
+/// Opens the outside file of a restored task, and adds its blocks to `found`. Returns `false` if the task was only a
+/// reference to a file that is gone. Blocking.
+pub(crate) fn restore(inner: &Inner, found: &mut Indexed) -> bool {
     let Some(entry) = inner.entry(found.task) else {
-        return;
+        return true;
     };
     let record = path_of(&entry.path);
-    match open_recorded(&record, inner.folder.clone(), entry.whole_bytes()) {
+    let text = fs::read(&record).unwrap_or_default();
+    let (path, custody, beside) = match text.strip_prefix(REFERENCE_MARK) {
+        Some(path) => (path, Custody::Referenced, None),
+        None => (&text[..], Custody::Kept, Some(inner.folder.clone())),
+    };
+    let path = OsString::from_vec(path.to_vec()).into();
+    match open_recorded(path, beside, entry.whole_bytes()) {
         Ok(file) => {
-            entry.adopt_outside(file, Digests::of(&found.batches).undisputed());
+            entry.adopt_outside(file, Digests::of(&found.batches).undisputed(), custody);
             inner.outside.add(&entry);
+            if custody.is_reference() && found.have.is_empty() {
+                inner.catalog().exempt(found.task);
+            }
             (found.have, found.record.complete) = (entry.held().written, entry.is_complete());
+            true
         }
         Err(error) => {
             let url = &found.record.about.url;
-            info!(task = %found.task, url, %error, "cannot open the output that holds a cached file; it will be downloaded again when it is needed");
+            info!(task = %found.task, url, %error, "cannot open the outside file that holds a cached file; it will be downloaded again when it is needed");
             unlink(&record);
+            !custody.is_reference() || !found.have.is_empty()
         }
     }
 }
 
-fn open_recorded(record: &Path, folder: PathBuf, length: u64) -> io::Result<File> {
-    let path = PathBuf::from(OsString::from_vec(fs::read(record)?));
+fn open_recorded(path: PathBuf, beside: Option<PathBuf>, length: u64) -> io::Result<File> {
     let (send, opened) = mpsc::sync_channel(1);
     if !Descriptor::is_welcome() {
         return Err(io::ErrorKind::TimedOut.into());
     }
-    run_aside(move || drop(send.send(open_regular(&path, &folder, length))));
+    run_aside(move || drop(send.send(open_regular(&path, beside.as_deref(), length))));
     let opened = opened.recv_timeout(OPEN_TIMEOUT);
     opened.map_err(|_| io::ErrorKind::TimedOut)?
 }
 
-/// Opens `path` only if it is a regular file of `length` bytes on the file system of `folder`.
-fn open_regular(path: &Path, folder: &Path, length: u64) -> io::Result<File> {
+/// Opens `path` only if it is a regular file of `length` bytes, and on the file system of any folder `beside`.
+fn open_regular(path: &Path, beside: Option<&Path>, length: u64) -> io::Result<File> {
     let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    let found = Descriptor::from(open(path, flags, Mode::empty())?).beside(folder);
+    let found = open(path, flags, Mode::empty())?;
+    let found = match beside {
+        Some(folder) => Descriptor::from(found).beside(folder),
+        None => Some(File::from(found)),
+    };
     let is_it = |file: &File| {
         file.metadata()
             .is_ok_and(|it| it.is_file() && it.len() == length)

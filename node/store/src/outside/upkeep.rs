@@ -1,4 +1,4 @@
-//! Takes the content of deleted outputs and abandoned drafts into the cache, and lets go of their descriptors.
+//! Takes the content of deleted outside files and abandoned drafts into the cache, and lets go of their descriptors.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -10,7 +10,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
-use super::{MAX_OUTSIDE_FILES, record};
+use super::record;
 use crate::Store;
 use crate::entry::{Custody, Entry};
 use crate::inner::{Inner, unlink};
@@ -42,7 +42,7 @@ impl Store {
             let (inner, taken) = (Arc::clone(self.inner()), Arc::clone(&entry));
             let reserved = spawn_blocking(move || inner.reserve_rest(&taken)).await;
             if reserved.unwrap_or(false) {
-                info!(task = %entry.task.short(), "an output is gone; the cache takes its content");
+                info!(task = %entry.task.short(), "an outside file is gone; the cache takes its content");
                 self.recall(&entry, 0..u64::MAX, &AtomicU64::new(0)).await;
             } else {
                 drop(pin);
@@ -56,9 +56,10 @@ impl Store {
     #[doc(hidden)]
     pub async fn recall_drafts(&self) {
         let entries = self.inner().outside_entries();
+        let is_draft = |custody: Custody| custody != Custody::Kept && !custody.is_reference();
         let drafts = entries
             .iter()
-            .filter(|entry| entry.custody() != Some(Custody::Kept));
+            .filter(|entry| entry.custody().is_some_and(is_draft));
         let drafts: Vec<_> = drafts.collect();
         let recall = async {
             for entry in drafts {
@@ -90,6 +91,16 @@ impl Inner {
     fn check_outside(&self) -> Vec<Arc<Entry>> {
         let (mut orphans, mut kept) = (Vec::new(), Vec::new());
         for entry in self.outside_entries() {
+            if entry.custody() == Some(Custody::Referenced) {
+                if !entry.is_outside_deleted() {
+                    self.drop_own_copy(&entry);
+                    continue;
+                }
+                entry.release_reference();
+            }
+            if entry.custody() == Some(Custody::Released) && !self.is_worth_copying(&entry) {
+                self.evict_outside(&entry);
+            }
             if entry.release_empty_outside() {
                 unlink(&record::path_of(&entry.path));
                 self.committer.touch(&entry, 0);
@@ -98,20 +109,20 @@ impl Inner {
             let mut lists = self.outside.lock();
             match entry.custody() {
                 None => lists.entries.retain(|_, one| !Arc::ptr_eq(one, &entry)),
-                Some(Custody::Placing | Custody::Sealed) => {}
+                Some(Custody::Placing | Custody::Sealed | Custody::Referenced) => {}
                 // Readers recall what they need, within their own reservation.
                 Some(_) if lists.readers.contains_key(&entry.task) => {}
                 Some(Custody::Kept) if !is_deleted => {
                     self.release_reservation(&entry);
                     kept.push(entry);
                 }
-                Some(Custody::Kept | Custody::Abandoned) => orphans.push(entry),
+                Some(Custody::Kept | Custody::Abandoned | Custody::Released) => orphans.push(entry),
             }
         }
         for entry in &kept {
             record::update(entry);
         }
-        let is_full = self.outside.lock().entries.len() >= MAX_OUTSIDE_FILES;
+        let is_full = self.outside.lock().has_most_outputs();
         let oldest = kept.iter().min_by_key(|entry| entry.used_at_ms());
         if let Some(entry) = oldest.filter(|_| is_full) {
             self.evict_outside(entry);
@@ -138,6 +149,12 @@ impl Inner {
 
     fn evict_outside(&self, entry: &Entry) {
         if entry.has_outside() {
+            let mut catalog = self.catalog();
+            if !entry.progress.borrow().gone {
+                // A reference is exempt from eviction.
+                catalog.admit(entry.task, entry.charge());
+            }
+            drop(catalog);
             self.evict(entry.task);
         }
     }

@@ -11,6 +11,7 @@ mod model;
 mod newer;
 mod outside;
 mod packed;
+mod references;
 mod released;
 mod room;
 mod set_aside;

@@ -2,6 +2,7 @@
 
 mod authorization;
 mod drain;
+mod layers;
 mod pass_through;
 mod pull_faults;
 mod pulls;

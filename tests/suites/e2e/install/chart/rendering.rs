@@ -39,6 +39,22 @@ fn the_defaults_are_valid_and_unprivileged() {
 }
 
 #[test]
+fn the_node_reads_only_containerds_content_store() {
+    const CONTENT: &str = "/data/containerd/io.containerd.content.v1.content";
+    let Some(helm) = Helm::find() else { return };
+    for (root, setting) in [("/data/containerd", "/data/containerd"), ("", "off")] {
+        let values = json!({"existingSecret": "key", "containerd": {"root": root}});
+        let release = helm.render(&values).unwrap();
+        assert_eq!(release.variable("DFNODE_CONTAINERD_ROOT"), setting);
+        let pod = &release.pod()["spec"];
+        let mut mounts = items(&pod["containers"][0]["volumeMounts"]);
+        let is_mounted = mounts.any(|one| one["mountPath"] == CONTENT && one["readOnly"] == true);
+        let has_volume = items(&pod["volumes"]).any(|one| one["hostPath"]["path"] == CONTENT);
+        assert_eq!([is_mounted, has_volume], [!root.is_empty(); 2]);
+    }
+}
+
+#[test]
 fn a_hung_node_is_killed_within_seconds() {
     let Some(helm) = Helm::find() else { return };
     let release = helm.render(&json!({"existingSecret": "key"})).unwrap();

@@ -32,6 +32,7 @@ fn the_deb_serves_from_installation_to_removal() {
     pulls_with_three_commands(&scene, &host, INSTALL_DEB);
     unit_is_valid_and_hardened(&host);
     has_man_pages_and_completions(&host);
+    reads_layers_from_setup_to_undo(&host);
     reads_files_that_root_wrote(&host);
     reload_applies_or_fails(&host);
     everybody_downloads_with_and_without_the_service(&host);
@@ -142,6 +143,27 @@ fn unit_is_valid_and_hardened(host: &Systemd) {
           cat root/proc/sys/kernel/{{random/boot_id,overflowuid}}",
         host.property("MainPID")
     ));
+}
+
+fn reads_layers_from_setup_to_undo(host: &Systemd) {
+    // Recent versions of containerd close their root to other users.
+    host.sh(
+        r"blobs=/var/lib/containerd/io.containerd.content.v1.content/blobs/sha256
+          mkdir -p $blobs; chmod 700 /var/lib/containerd; head -c 300000 /dev/urandom >/layer
+          touch -d '1 hour ago' /layer; mv /layer $blobs/$(sha256sum </layer | cut -c-64)
+          dfnode setup containerd --write; systemctl daemon-reload; systemctl restart dfnode",
+    );
+    let doctor = "(dfnode doctor --skip docker,podman || true) | tr -s ' \\n' ' ' | grep";
+    host.wait_until(&format!("{doctor} 'offers 1 layer'"));
+    host.sh("test $(stat -c %a /var/lib/containerd) = 700
+         dfnode setup containerd --undo 2>&1 | grep 'restart dfnode'
+         test ! -e /etc/systemd/system/dfnode.service.d/containerd.conf
+         dfnode setup containerd --write; rm /etc/systemd/system/dfnode.service.d/containerd.conf
+         systemctl daemon-reload; systemctl restart dfnode");
+    host.wait_until(&format!(
+        "{doctor} 'cannot read containerd.s layers.*Permission denied'"
+    ));
+    host.sh("dfnode setup containerd --undo");
 }
 
 fn has_man_pages_and_completions(host: &Systemd) {

@@ -1,0 +1,276 @@
+//! Turns a file that exists already into a task that its digest names, without a copy.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use dfnode_base::ambient;
+use dfnode_base::limits::Limiter;
+use dfnode_gossip::PeerId;
+use dfnode_tracker::{
+    BlockDigest, BlockIndex, BlockSet, Digest, Layout, MAX_BATCH_DIGESTS, Meta, SignedBatch, TaskId,
+};
+use rustix::process::{Resource, getrlimit};
+use tokio::task::spawn_blocking;
+
+use super::record;
+use crate::entry::{Custody, Entry, read_range};
+use crate::inner::{Inner, unlink};
+use crate::whole_digest::{Algorithm, Hasher};
+use crate::{About, ReserveError, Store, StoredTask};
+
+/// The limit on references. Each takes a descriptor, and its digests stay in memory.
+pub(crate) const MAX_REFERENCES: usize = 1024;
+/// References take at most one in this many of the process's descriptors.
+const DESCRIPTOR_SHARE: u64 = 4;
+/// Bytes that are hashed between two waits for the rate limit.
+const SLICE_BYTES: u32 = 8 * 1024 * 1024;
+/// If a reference ends this soon after its last use, the cache evicts other files to take its content.
+const RECENT_USE_MS: u64 = 3_600_000;
+
+/// An open file, with the digests of its content and of each block.
+#[derive(Debug)]
+pub struct HashedFile {
+    file: File,
+    digest: Digest,
+    layout: Layout,
+    blocks: Vec<BlockDigest>,
+}
+
+/// Why a file has not become a task.
+#[derive(Debug, thiserror::Error)]
+pub enum OfferError {
+    /// Callers are downloading the same content, or it lies in another outside file. That task is unchanged.
+    #[error("its content is in use")]
+    InUse,
+    /// The store has as many references as it may.
+    #[error("the node offers as many files by reference as it may")]
+    TooMany,
+    /// The cache's disk is full or fails. Nothing is stored.
+    #[error("cannot record it in the cache: {0}")]
+    Io(#[from] io::Error),
+}
+
+impl HashedFile {
+    /// Reads a regular file once, no faster than `limit` allows. Dropping the future ends the work.
+    ///
+    /// # Errors
+    /// If the file cannot be read, or becomes shorter.
+    pub async fn of(file: File, limit: &Limiter) -> io::Result<Self> {
+        let measure = move || Ok::<_, io::Error>((file.metadata()?.len(), file));
+        let (length, mut file) = spawn_blocking(measure).await??;
+        let layout = Layout::of_length(length).ok_or(io::ErrorKind::FileTooLarge)?;
+        let (count, step) = (
+            layout.blocks().unwrap_or(0),
+            SLICE_BYTES / layout.block_bytes(),
+        );
+        let (mut whole, mut blocks) = (Hasher::new(&[Algorithm::Sha256]), Vec::new());
+        for first in (0..count).step_by(step as usize) {
+            let run = first..count.min(first + step);
+            let bytes = layout.range_of_run(&run);
+            limit.take(bytes.end - bytes.start).await;
+            let slice = move || {
+                for block in run {
+                    let bytes = read_range(&file, &layout.range_of(BlockIndex(block)), true);
+                    let bytes = bytes.map_err(io::Error::other)?;
+                    let bytes = bytes.ok_or(io::ErrorKind::UnexpectedEof)?;
+                    whole.update(&bytes);
+                    blocks.push(BlockDigest::of(&bytes));
+                }
+                Ok::<_, io::Error>((file, whole, blocks))
+            };
+            (file, whole, blocks) = spawn_blocking(slice).await??;
+        }
+        Ok(Self {
+            file,
+            digest: whole.finish().remove(0),
+            layout,
+            blocks,
+        })
+    }
+
+    /// The SHA-256 of the content.
+    pub const fn digest(&self) -> &Digest {
+        &self.digest
+    }
+
+    /// The task that the digest names.
+    pub fn task(&self) -> TaskId {
+        TaskId::of_digest(&self.digest)
+    }
+
+    fn digests(&self) -> BTreeMap<BlockIndex, BlockDigest> {
+        let indexes = (0..).map(BlockIndex);
+        indexes.zip(self.blocks.iter().copied()).collect()
+    }
+
+    fn batches(
+        &self,
+        meta: &Meta,
+        signer: PeerId,
+        sign: impl Fn(&[u8]) -> [u8; 64],
+    ) -> Vec<SignedBatch> {
+        let (task, version) = (self.task(), meta.version);
+        let firsts = (0..).step_by(MAX_BATCH_DIGESTS).map(BlockIndex);
+        let batch = |(digests, first): (&[BlockDigest], _)| SignedBatch {
+            version,
+            signer,
+            first,
+            digests: digests.to_vec(),
+            signature: sign(&SignedBatch::signing_bytes(&task, &version, first, digests)).to_vec(),
+        };
+        let chunks = self.blocks.chunks(MAX_BATCH_DIGESTS);
+        chunks.zip(firsts).map(batch).collect()
+    }
+}
+
+impl Store {
+    /// Lets `file` replace the cache's copy of its content, if that is whole and has the same blocks. The task keeps its
+    /// version and its authorities. Returns the file if there is no such copy. Blocking.
+    #[doc(hidden)]
+    pub fn replace_copy(&self, file: HashedFile) -> Option<HashedFile> {
+        let (inner, digests) = (self.inner(), file.digests());
+        let is_same = |entry: &Arc<Entry>| {
+            entry.progress.borrow().is_whole()
+                && entry.meta().layout == file.layout
+                && inner
+                    .digests(entry)
+                    .is_ok_and(|signed| signed.are_only(&digests))
+        };
+        let entry = inner.entry(file.task()).filter(is_same);
+        let Some(entry) = entry.filter(|_| self.has_room_for_reference()) else {
+            return Some(file);
+        };
+        inner.refer(&entry, file.file, digests);
+        None
+    }
+
+    /// Stores `file` as a private task [without a source](Meta::without_source), whose digests `signer` signs. The store
+    /// must not have that task. Blocks briefly.
+    ///
+    /// # Errors
+    /// See [`OfferError`].
+    #[doc(hidden)]
+    pub fn add_reference(
+        &self,
+        file: HashedFile,
+        signer: PeerId,
+        sign: impl Fn(&[u8]) -> [u8; 64],
+    ) -> Result<StoredTask, OfferError> {
+        let (inner, task) = (self.inner(), file.task());
+        if inner.entry(task).is_some() {
+            return Err(OfferError::InUse);
+        }
+        if !self.has_room_for_reference() {
+            return Err(OfferError::TooMany);
+        }
+        let meta = Meta::without_source(file.digest.clone(), file.layout);
+        let about = About {
+            url: Some(file.digest.to_string()),
+            digest: Some(file.digest.clone()),
+            credentialed: true,
+            ..About::default()
+        };
+        let (entry, _) = inner.enter(task, &meta, about.clone());
+        let (batches, digests) = (file.batches(&meta, signer, sign), file.digests());
+        let create = || {
+            entry.create_file()?;
+            let mut all = batches.iter().cloned();
+            all.try_for_each(|batch| entry.put_batch(batch).map_err(io::Error::other))
+        };
+        if let Err(error) = create() {
+            inner.remove_generation(task, Some(entry.generation), ReserveError::Gone);
+            return Err(error.into());
+        }
+        entry.announce();
+        inner.catalog().exempt(task);
+        inner.catalog().set_used_at_ms(task, 0);
+        inner.refer(&entry, file.file, digests);
+        Ok(StoredTask {
+            task,
+            have: BlockSet::all(meta.layout.blocks().unwrap_or(0)),
+            meta,
+            about,
+            batches,
+            complete: true,
+            used_at_ms: 0,
+        })
+    }
+
+    /// Whether some of a task's blocks may lie in an outside file.
+    #[doc(hidden)]
+    pub fn has_outside(&self, task: TaskId) -> bool {
+        let entry = self.inner().outside.entry(task);
+        entry.is_some_and(|entry| entry.has_outside())
+    }
+
+    pub(crate) fn has_room_for_reference(&self) -> bool {
+        let count = self.inner().outside.lock().references().count();
+        let descriptors = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+        count < MAX_REFERENCES && (count as u64) < descriptors / DESCRIPTOR_SHARE
+    }
+
+    /// Treats the referenced files at some paths as deleted. Blocking.
+    pub(crate) fn release_references(&self, is_unwanted: impl Fn(&Path) -> bool) {
+        let entries: Vec<_> = self.inner().outside.lock().references().cloned().collect();
+        for entry in entries {
+            let path = entry.outside_file().map(|file| record::current_path(&file));
+            if matches!(path, Some(Ok(path)) if is_unwanted(&path)) {
+                entry.release_reference();
+            }
+        }
+    }
+}
+
+impl Inner {
+    fn refer(&self, entry: &Arc<Entry>, file: File, digests: BTreeMap<BlockIndex, BlockDigest>) {
+        if entry.adopt_outside(file, digests, Custody::Referenced) {
+            record::update(entry);
+            self.outside.add(entry);
+            self.committer.touch(entry, 0);
+        }
+    }
+
+    /// Frees the space that a referenced task has in the cache, unless the task is in use. Blocking.
+    pub(super) fn drop_own_copy(&self, entry: &Arc<Entry>) {
+        let (task, has_blocks) = (entry.task, entry.written_bytes() > 0);
+        if !has_blocks && !self.catalog().is_evictable(task) {
+            return;
+        }
+        // Closing the last descriptor frees the space, which is too slow for the locks.
+        let _old = has_blocks.then(|| entry.file());
+        // No reader can come and open the old file while this is held.
+        let lists = self.outside.lock();
+        let mut catalog = self.catalog();
+        if lists.readers.contains_key(&task)
+            || catalog.is_pinned(task)
+            || !entry.rely_on_reference()
+        {
+            return;
+        }
+        catalog.exempt(task);
+        drop(catalog);
+        if has_blocks {
+            // Callers may still read the old file by their descriptors, so it is replaced and not truncated.
+            unlink(&entry.path);
+            entry.close_file();
+            // After a failure, the next use creates the file.
+            drop(entry.file());
+        }
+        drop(lists);
+        self.committer.touch(entry, 0);
+    }
+
+    /// Whether the cache should take the content of a released reference. Content that nobody has asked for is dropped,
+    /// because its owner deleted it to free the space.
+    pub(super) fn is_worth_copying(&self, entry: &Entry) -> bool {
+        let (used_at_ms, quota) = (entry.used_at_ms(), self.config().cache_bytes);
+        let rest = entry.whole_bytes().saturating_sub(entry.charge());
+        let catalog = self.catalog();
+        catalog.is_pinned(entry.task)
+            || ambient::unix_millis().saturating_sub(used_at_ms) < RECENT_USE_MS
+            || used_at_ms > 0 && rest <= quota.saturating_sub(catalog.used_bytes())
+    }
+}
