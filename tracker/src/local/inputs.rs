@@ -174,6 +174,16 @@ impl LocalTracker {
         self.settle(now);
     }
 
+    /// Tells the coordinator of a task that was restored after the start. The next inventory may be minutes away.
+    #[doc(hidden)]
+    pub fn register_held(&mut self, now: Now, id: &TaskId) {
+        let cx = context!(self, now);
+        if let Some(task) = self.tasks.get_mut(id) {
+            task.register_held(&cx);
+        }
+        self.settle(now);
+    }
+
     /// Has a wanted block requested from peers before all others.
     #[doc(hidden)]
     pub fn hasten(&mut self, now: Now, id: &TaskId, block: BlockIndex) {

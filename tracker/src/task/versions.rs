@@ -117,6 +117,11 @@ impl Task {
         self.emit(cx, TaskEvent::Restarted);
     }
 
+    /// Registers although the task is at rest.
+    pub(crate) fn register_held(&mut self, cx: &Context<'_>) {
+        self.registration.renew(cx.now);
+    }
+
     /// Restores a task from the store at startup.
     pub(crate) fn restore(
         &mut self,

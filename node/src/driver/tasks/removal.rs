@@ -90,6 +90,7 @@ impl Tasks {
         let sign = |bytes: &[u8]| context.identity.sign(bytes);
         let stored = context.store.add_reference(file, context.me, sign)?;
         self.restore(now, machines, stored);
+        machines.tracker.register_held(now, &task);
         Ok(())
     }
 

@@ -57,7 +57,7 @@ fn an_image_from_before_dfnode_costs_no_layer() {
     let mut cluster =
         proxy_nodes::prepare(&lab, &[("DFNODE_CONTAINERD_ROOT", "/var/lib/containerd")]);
     cluster.start_all();
-    // A coordinator that joins after a layer is offered hears of it only seconds later.
+    // The layers are offered after the inventories that new members get.
     age_layers(first);
     let doctor = ["doctor", "--skip", "docker,podman,containerd"];
     cluster.nodes()[0].wait_until_printed(&doctor, "the node offers 2 layers");
