@@ -20,6 +20,7 @@ use crate::{
     Subject, Violation,
 };
 
+mod cards;
 mod clock;
 mod events;
 mod footprint;
@@ -54,6 +55,8 @@ pub struct Gossip {
     written: BTreeSet<Key>,
     /// Our slots from before the last restart, and when each is withdrawn unless it is written again.
     inherited: BTreeMap<Key, Now>,
+    own_card: Option<Bytes>,
+    has_card_news: bool,
     clock: Clock,
     schedule: SyncSchedule,
     /// Counts membership changes and events that gossip missed. Shows whether a push/pull was useful.
@@ -81,6 +84,8 @@ impl Gossip {
             outbox: Outbox::new(&config, now),
             written: BTreeSet::new(),
             inherited: BTreeMap::new(),
+            own_card: None,
+            has_card_news: false,
             clock,
             schedule: SyncSchedule::new(now),
             learnt: 0,

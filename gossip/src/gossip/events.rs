@@ -8,7 +8,7 @@ use rand::seq::IteratorRandom;
 use super::Gossip;
 use crate::slots::{Change, Key, MAX_SLOTS_PER_ORIGIN, expires_on_restart};
 use crate::swim::transmissions;
-use crate::wire::{Item, MAX_EVENTS_BYTES, Unsigned, events_datagram, split_items};
+use crate::wire::{Item, KindCode, MAX_EVENTS_BYTES, Unsigned, events_datagram, split_items};
 use crate::{EventKind, MAX_BODY_BYTES, Member, Now, Output, PublishError, Subject, Violation};
 
 /// Number of members that each gossip round sends to.
@@ -60,6 +60,7 @@ impl Gossip {
         if is_own && claims && expires_on_restart(key.kind) && !self.written.contains(&key) {
             self.inherited.insert(key, now + REPUBLISH_TIMEOUT);
         }
+        self.has_card_news |= key.kind == KindCode::CARD;
         self.learnt += u64::from(age >= MISSED_AGE);
         self.report_changes();
         if key.origin != self.me().peer && self.roster.get(&key.origin).is_none() {
@@ -76,6 +77,13 @@ impl Gossip {
     fn may_inherit(&mut self, now: Now, key: &Key, item: &Item) -> bool {
         if !self.clock.is_plausible(now, item.event.clock) {
             // The timestamp is implausible. Adopting it could exhaust the clock's range and block our later writes.
+            return false;
+        }
+        if key.kind == KindCode::CARD
+            && let Some(card) = self.own_card.clone()
+        {
+            self.clock.tick(now, item.event.clock);
+            let _infallible = self.rewrite(now, key, Some(card));
             return false;
         }
         if self.written.contains(key) && !key.kind.is_signed() {

@@ -23,6 +23,9 @@ impl KindCode {
     /// The lowest of all codes; no kind has it.
     pub(crate) const FIRST: Self = Self(0);
 
+    /// A member's card. It is no [`EventKind`], because that public enum cannot grow.
+    pub(crate) const CARD: Self = Self(0x04);
+
     pub(crate) const fn known(self) -> Option<EventKind> {
         match self.0 {
             0x01 => Some(EventKind::DownloadStart),

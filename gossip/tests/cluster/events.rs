@@ -305,3 +305,28 @@ fn events_survive_packet_loss() {
     println!("all everywhere after {took:?}");
     assert!(took.is_some());
 }
+
+#[test]
+fn the_latest_card_reaches_members_and_joiners_also_after_a_restart() {
+    let mut world = World::new(SEED);
+    world.cluster(10, secs(1));
+    world.run(secs(5));
+    let peer = world.peer(4);
+    let all_hold = |body: &'static [u8]| {
+        move |world: &World| {
+            let card = |index: usize| world.nodes[index].gossip.card(&peer);
+            world.alive().all(|it| card(it).as_deref() == Some(body))
+        }
+    };
+    for body in [b"one", b"two"] {
+        world.set_card(4, body);
+        assert!(world.run_until(secs(3), all_hold(body)).is_some());
+        assert!(world.nodes[0].gossip.take_card_news());
+    }
+    world.join(0);
+    world.restart(4, 2);
+    world.set_card(4, b"new");
+    world.sync(4, 0);
+    assert!(world.run_until(secs(10), all_hold(b"new")).is_some());
+    assert!(world.nodes[0].seen.events.is_empty(), "a card is no event");
+}

@@ -228,6 +228,12 @@ impl World {
         self.after(index);
     }
 
+    pub(crate) fn set_card(&mut self, index: Index, body: &'static [u8]) {
+        let now = self.now;
+        self.nodes[index].gossip.set_card(now, body.into()).unwrap();
+        self.after(index);
+    }
+
     pub(crate) fn withdraw(&mut self, index: Index, subject: Subject, kind: EventKind) {
         let now = self.now;
         self.nodes[index].gossip.withdraw(now, subject, kind);
