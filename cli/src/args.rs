@@ -10,6 +10,8 @@ mod folder;
 mod get;
 pub(crate) mod habits;
 mod node;
+mod node_settings;
+mod steer;
 
 use std::path::PathBuf;
 
@@ -24,6 +26,9 @@ pub(crate) use examples::with_examples;
 pub(crate) use exec::{EnvArgs, EnvFormat, ExecArgs};
 pub(crate) use get::{EmbeddedArgs, GetArgs, GetOptions, NetrcArgs, StoreArgs};
 pub(crate) use node::NodeArgs;
+pub(crate) use steer::{
+    AccessCommand, GrantedRole, JobArgs, JobsArgs, KeyArg, SettingArgs, SteerArgs, SteerCommand,
+};
 
 /// Peer-to-peer file distribution: a file is read from its source once, and the hosts share it with each other.
 #[derive(Debug, Parser)]
@@ -60,6 +65,8 @@ pub(crate) enum Command {
     Tasks(ListArgs),
     /// Remove a file from the cache
     Rm(RmArgs),
+    #[command(flatten)]
+    Steer(SteerCommand),
     /// Make the running node apply its configuration file, and say what needs a restart
     Reload(ListArgs),
     /// Generate or show a cluster key
@@ -72,7 +79,7 @@ pub(crate) enum Command {
     Setup(SetupArgs),
     /// Check the node, its cluster and this host's container engines, and say how to fix each problem
     Doctor(DoctorArgs),
-    /// Check or print the configuration
+    /// Check or print the configuration, or change the cluster's settings
     #[command(subcommand)]
     Config(ConfigCommand),
     /// Print a shell's completion script
@@ -115,6 +122,30 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("rm https://example.org/a.iso", "remove it from this host's cache"),
     ("rm URL --cluster", "remove it from every host's cache"),
     ("rm --all", "empty this host's cache"),
+    ("preheat r.example/app:1 --wait", "on all hosts, and wait"),
+    ("preheat hf://OWNER/MODEL --label gpu=h100", "on the hosts with a label"),
+    ("pin r.example/base:1", "on three hosts, whichever die"),
+    ("pin s3://BUCKET/data/ --every-zone", "on one host in each zone"),
+    ("unpin r.example/base:1", "let the caches evict it again"),
+    ("unpin 123456789", "the same by the pin's id"),
+    ("jobs", "list the pins and preheats"),
+    ("jobs 123456789 --cancel", "end one"),
+    ("has r.example/app:1", "exit code 0 if this host has all of it"),
+    ("has https://example.org/a.iso", "the same for a file"),
+    ("block https://example.org/a.iso", "remove and refuse it on all hosts"),
+    ("block", "list what is blocked"),
+    ("unblock https://example.org/a.iso", "allow it again"),
+    ("unblock example.org", "end the block of a whole source"),
+    ("hosts", "list names, zones and labels"),
+    ("hosts --json", "the same for scripts"),
+    ("access new-key ~/.dfnode.key", "make a key"),
+    ("access show-key ~/.dfnode.key", "print its public key"),
+    ("access grant harbor --role operator", "print a token for a program"),
+    ("access revoke harbor", "end its role"),
+    ("access list", "list the keys and their roles"),
+    ("access adopt --access-key new.key", "after a change of the admin keys"),
+    ("audit", "who changed what, and what was refused"),
+    ("audit --json", "the same for scripts"),
     ("reload", "apply the edited configuration file (as root)"),
     ("key new", "print a key for a new cluster"),
     ("key show", "print this host's key, to copy it to another host"),
@@ -131,6 +162,9 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("config check", "check this host's configuration"),
     ("config check --config new.toml", "check a file before installing it"),
     ("config print", "show each setting and its origin"),
+    ("config set --cluster cache-ttl=7d", "change all hosts"),
+    ("config unset --cluster cache-ttl", "take that back"),
+    ("config list", "list the cluster's settings"),
     ("completions bash > ~/.dfnode.bash", "a script for .bashrc to source"),
     ("man ~/.local/share/man/man1", "install the man pages for this user"),
 ];
@@ -233,6 +267,12 @@ pub(crate) enum ConfigCommand {
     Check(Box<NodeArgs>),
     /// Print each setting that `dfnode run` would use, and where it comes from
     Print(Box<NodeArgs>),
+    /// Set a live setting for the whole cluster or a zone
+    Set(SettingArgs),
+    /// Take back a setting of the cluster
+    Unset(SettingArgs),
+    /// List the cluster's settings
+    List(SteerArgs),
 }
 
 /// Arguments of `dfnode status`, `peers`, `tasks` and `reload`.
@@ -283,6 +323,9 @@ pub(crate) struct RmArgs {
         hide_default_value = true
     )]
     pub(crate) tag: String,
+
+    #[command(flatten)]
+    pub(crate) key: KeyArg,
 
     /// Print JSON
     #[arg(long)]

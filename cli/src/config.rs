@@ -1,8 +1,9 @@
 //! Resolves settings from flags, environment variables and the configuration file, in that order of precedence.
 //!
-//! All three are parsed into [`NodeArgs`] and merged key by key as TOML tables.
+//! All three are parsed into [`NodeArgs`] and merged key by key as TOML tables. A daemon puts the [`cluster`]'s below them.
 
 mod certificates;
+pub(crate) mod cluster;
 mod file;
 mod folders;
 mod parse;
@@ -39,6 +40,8 @@ pub(crate) enum Origin {
     Variable(String),
     /// From this file.
     File(PathBuf),
+    /// From the cluster's settings, for this zone or for all.
+    Cluster(Option<String>),
     /// The value was not set.
     Default,
 }
@@ -49,6 +52,8 @@ impl fmt::Display for Origin {
             Self::Flag(flag) => f.write_str(flag),
             Self::Variable(name) => f.write_str(name),
             Self::File(path) => path.display().fmt(f),
+            Self::Cluster(None) => f.write_str("the cluster"),
+            Self::Cluster(Some(zone)) => write!(f, "the cluster, for zone {zone}"),
             Self::Default => f.write_str("default"),
         }
     }

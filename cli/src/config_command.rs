@@ -4,20 +4,26 @@ mod check;
 mod render;
 
 use std::num::NonZeroU8;
+use std::time::Duration;
 
 use clap::{ArgMatches, Args as _};
 use dfnode_node::get::Role;
 use dfnode_node::limits::ByteSize;
+use tokio::time::timeout;
 
 use crate::args::{LogArgs, LogFormat, NodeArgs};
 use crate::config::{Settings, Upstream, variable_error};
 use crate::exit::{Exit, Failure};
 use crate::key::Membership;
 use crate::start::node_config;
+use crate::steer::settings::of_daemon;
 use crate::value_parsers::{Span, StatusAddr};
 use crate::{log, print};
 
 pub(crate) use check::{check as faults, without_key as faults_without_key};
+
+/// How long `config print` waits for the daemon, which knows the cluster's settings.
+const DAEMON_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// `dfnode config check`.
 pub(crate) fn check(args: &NodeArgs, log: &LogArgs, matches: &ArgMatches) -> Result<Exit, Failure> {
@@ -36,7 +42,9 @@ pub(crate) fn check(args: &NodeArgs, log: &LogArgs, matches: &ArgMatches) -> Res
 }
 
 /// `dfnode config print`.
-pub(crate) fn print(settings: &Settings) -> Result<Exit, Failure> {
+pub(crate) async fn print(settings: Settings) -> Result<Exit, Failure> {
+    let cluster = timeout(DAEMON_TIMEOUT, of_daemon(&settings)).await;
+    let settings = &settings.with_cluster(&cluster.ok().flatten().unwrap_or_default());
     print::warnings(&settings.warnings);
     print::text(&render::render(settings, &defaults(settings)?)?)
 }
@@ -55,6 +63,7 @@ fn defaults(settings: &Settings) -> Result<NodeArgs, Failure> {
         proxy: Some(StatusAddr::At(proxy.listen)),
         prefetch: Some(proxy.prefetch),
         mirror_upstream: Some(proxy.mirror_upstream),
+        host_name: Some(crate::daemon::system_name()),
         leech: Some(config.labels.leech),
         cache_size: Some(ByteSize(config.store.cache_bytes)),
         source_concurrency: u8::try_from(config.tracker.source_readers)

@@ -25,7 +25,7 @@ pub(crate) enum Exit {
     Timeout = 7,
     /// The source cannot be reached, or fails.
     SourceFailed = 8,
-    /// A problem with the cluster or its key.
+    /// A block, a missing role, or a problem with the cluster or its key.
     Cluster = 9,
     /// `--no-source` was given and no peer has the file.
     NoSource = 10,
@@ -45,7 +45,7 @@ Exit codes:
     6  no space left
     7  the timeout expired
     8  the source cannot be reached, or fails
-    9  a problem with the cluster or its key
+    9  blocked by an operator, or a problem with the cluster or its key
    10  --no-source, and no peer has it
   130  interrupted; verified data is kept, and the same command resumes";
 

@@ -10,6 +10,7 @@ mod node;
 pub(crate) mod opener;
 mod output;
 mod plan;
+pub(crate) mod prepare;
 mod progress;
 mod report;
 mod request;

@@ -1,8 +1,8 @@
 //! `dfnode status`, `peers`, `tasks` and `rm`.
 
 mod removal;
-mod table;
-mod view;
+pub(crate) mod table;
+pub(crate) mod view;
 
 use std::path::Path;
 
@@ -19,6 +19,7 @@ use crate::data_dir::{DataDir, find};
 use crate::exit::{Exit, Failure};
 use crate::get::opener::{Opener, helper_of};
 use crate::print;
+use crate::steer::Steer;
 use crate::value_parsers::RemoveTarget;
 
 /// `dfnode status`.
@@ -89,7 +90,15 @@ pub(crate) async fn remove(args: RmArgs) -> Result<Exit, Failure> {
             TaskName::Id(find_task(&ids(&all_tasks(&args.data_dir).await?), &id)?)
         }
     };
-    let (outcome, hosts) = removal::remove(&data_dir, client, what, args.cluster).await?;
+    let (outcome, hosts) = if args.cluster && args.key.access_key.is_some() {
+        removal::remove_with_key(
+            &Steer::new(&args.data_dir, &args.key, args.json).await?,
+            what,
+        )
+        .await?
+    } else {
+        removal::remove(&data_dir, client, what, args.cluster).await?
+    };
     if args.json {
         return print::json(&removal::json(&outcome, hosts.as_deref()));
     }

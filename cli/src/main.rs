@@ -4,6 +4,7 @@ mod args;
 mod ca;
 mod config;
 mod config_command;
+mod daemon;
 mod data_dir;
 mod dfget;
 mod doctor;
@@ -23,6 +24,7 @@ mod run;
 mod setup;
 mod signals;
 mod start;
+mod steer;
 mod systemd;
 mod text_file;
 mod threads;
@@ -125,6 +127,7 @@ fn dispatch(cli: Cli, matches: &ArgMatches) -> Result<Exit, Failure> {
         Command::Peers(args) => run_on(one_thread(&cli.log)?, list::peers(&args)),
         Command::Tasks(args) => run_on(one_thread(&cli.log)?, list::tasks(&args)),
         Command::Rm(args) => run_on(one_thread(&cli.log)?, list::remove(args)),
+        Command::Steer(command) => run_on(one_thread(&cli.log)?, steer::command(command)),
         Command::Reload(args) => run_on(one_thread(&cli.log)?, reload::command(&args)),
         Command::Completions { shell } => manual::print_completions(shell),
         Command::Man { folder } => manual::write_pages(&folder),
@@ -136,7 +139,18 @@ fn dispatch(cli: Cli, matches: &ArgMatches) -> Result<Exit, Failure> {
             config_command::check(&args, &cli.log, matches)
         }
         Command::Config(ConfigCommand::Print(args)) => {
-            config_command::print(&Settings::load(&args, &cli.log, matches)?)
+            let settings = Settings::load(&args, &cli.log, matches)?;
+            let runtime = Builder::new_current_thread().enable_all().build()?;
+            run_on(runtime, config_command::print(settings))
+        }
+        Command::Config(ConfigCommand::Set(args)) => {
+            run_on(one_thread(&cli.log)?, steer::settings::set(args))
+        }
+        Command::Config(ConfigCommand::Unset(args)) => {
+            run_on(one_thread(&cli.log)?, steer::settings::unset(args))
+        }
+        Command::Config(ConfigCommand::List(args)) => {
+            run_on(one_thread(&cli.log)?, steer::settings::list(args))
         }
     }
 }

@@ -5,30 +5,28 @@ use std::io;
 use std::pin::{Pin, pin};
 use std::time::Duration;
 
-use anyhow::{Context as _, anyhow};
+use anyhow::anyhow;
 use dfnode_node::cluster_key::KeyOrigin;
 use dfnode_node::control::{Client, ClientError};
 use dfnode_node::get::Role;
 use dfnode_node::transport::BindError;
 use dfnode_node::trusted_path::writable_key;
-use dfnode_node::{Config, Handle, Node, StartError};
+use dfnode_node::{Config, Handle, Node, StartError, StartOptions};
 use dfnode_proxy::Proxy;
-use tokio::net::TcpListener;
+use dfnode_steering::Saved;
 use tokio::signal::unix::Signal;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
 use crate::config::{Settings, absolute};
+use crate::daemon::{Services, ServicesConfig};
 use crate::data_dir::DataDir;
 use crate::exit::{Exit, Failure};
 use crate::key::{self, Membership};
 use crate::reload::{self, Load, Running};
-use crate::start::{
-    is_folder_in_use, make_folder, name_owner, node_config, proxy_config, start_options,
-};
-use crate::value_parsers::StatusAddr;
+use crate::start::{is_folder_in_use, make_folder, name_owner, node_config, start_options};
 use crate::zone::HostZone;
-use crate::{identity, signals};
+use crate::{identity, log, signals};
 
 /// The retry interval while another node is releasing the data folder.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
@@ -60,11 +58,11 @@ pub(crate) async fn command(settings: Settings, load: Load<'_>) -> Result<Exit, 
     let mut signal = pin!(signals::shutdown_requested());
     let mut is_restart = false;
     loop {
-        let (node, proxy) =
-            start_serving(&running.settings, &membership, &zone, is_restart).await?;
+        let (node, services) =
+            Box::pin(start_serving(&mut running, &membership, &zone, is_restart)).await?;
         let run = run_until_stopped(
             node,
-            proxy,
+            services,
             &mut running,
             &mut zone,
             &mut hangups,
@@ -77,78 +75,69 @@ pub(crate) async fn command(settings: Settings, load: Load<'_>) -> Result<Exit, 
     }
 }
 
-/// Starts the node and its proxy.
+/// Starts the node and what runs beside it.
 async fn start_serving(
-    settings: &Settings,
+    running: &mut Running<'_>,
     membership: &Membership,
     zone: &HostZone,
     is_restart: bool,
-) -> Result<(Node, Option<Proxy>), Failure> {
-    let named_key = key::NamedKey::of(membership, settings);
-    let proxy = proxy_config(settings)?;
+) -> Result<(Node, Services), Failure> {
+    let own = node_config(&running.settings, membership.clone(), Role::Daemon)?;
+    let zone = zone.zone().unwrap_or(own.labels.zone);
+    let saved = Saved::load(
+        &own.data,
+        &own.keys,
+        running.settings.values.admins(),
+        zone.as_str(),
+    );
+    (running.cluster, running.roots) = (saved.settings(), own.source.cacert);
+    let settings = &running.in_effect();
     let mut config = node_config(settings, membership.clone(), Role::Daemon)?;
-    config.labels.zone = zone.zone().unwrap_or(config.labels.zone);
-    let node = start(config, settings, is_restart).await?;
+    (config.labels.zone, config.source.cacert) = (zone, running.roots.clone());
+    let of_services = ServicesConfig::of(settings, &running.roots)?;
+    if running.cluster.contains_key("log-level") {
+        log::set_level(settings.values.log_level.as_deref())?;
+    }
+    let named_key = key::NamedKey::of(membership, settings);
+    let mut options = start_options(settings, Role::Daemon)?;
+    options.policy = Some(saved.policy());
+    let node = start(config, options, settings, is_restart).await?;
     dfnode_proxy::answer_without_proxy(&node.handle());
     if let Some(key) = named_key {
         key.remember(node.handle());
     }
-    if let Membership::Keyed(_, KeyOrigin::File(file)) = membership {
-        let file = absolute(file);
-        let warnings = move || Vec::from_iter(writable_key(&file));
-        node.handle().show_warnings(warnings);
-    }
-    let proxy = match proxy {
-        None => None,
-        Some(config) => match start_proxy(config, settings, node.handle()).await {
-            Ok(proxy) => Some(proxy),
-            Err(error) => {
-                // Do not keep running without the configured proxy.
-                node.handle().shutdown();
-                node.stopped().await;
-                return Err(Failure::new(Exit::Other, error));
-            }
-        },
+    let services = match Services::start(of_services, saved, settings, node.handle()).await {
+        Ok(services) => services,
+        Err(failure) => {
+            // Do not keep running without a configured part.
+            node.handle().shutdown();
+            node.stopped().await;
+            return Err(failure);
+        }
     };
+    let key_file = match membership {
+        Membership::Keyed(_, KeyOrigin::File(file)) => Some(absolute(file)),
+        Membership::Keyed(..) | Membership::Open | Membership::Alone => None,
+    };
+    let of_steering = services.steering.warnings();
+    node.handle().show_warnings(move || {
+        let of_key = key_file.as_deref().and_then(writable_key);
+        of_key.into_iter().chain(of_steering()).collect()
+    });
     info!(
         listen = %node.listen_addr(),
-        proxy = proxy.as_ref().map(|proxy| format!("http://{}/", proxy.addr())),
+        proxy = services.proxy.as_ref().map(|proxy| format!("http://{}/", proxy.addr())),
         status = node.status_addr().map(|address| format!("http://{address}/")),
         data = %settings.data.display(),
         "serving"
     );
-    Ok((node, proxy))
-}
-
-/// Starts the proxy, and its listener for pods if there is one.
-async fn start_proxy(
-    config: dfnode_proxy::Config,
-    settings: &Settings,
-    node: Handle,
-) -> anyhow::Result<Proxy> {
-    let mut proxy = Proxy::start_with(config.clone(), settings.values.tools(), node).await?;
-    let upstreams = &settings.values.pod_upstream;
-    if let Some(StatusAddr::At(addr)) = settings.values.pod_proxy {
-        let listener = TcpListener::bind(addr).await.with_context(|| {
-            format!("cannot listen on {addr} for pods; give another address with --pod-proxy")
-        })?;
-        info!(listen = %listener.local_addr()?, "serving pods");
-        if upstreams.is_empty() {
-            warn!(
-                "pods can reach nothing through this node; name their upstreams with --pod-upstream"
-            );
-        }
-        proxy.serve_pods(listener, config, upstreams.clone())?;
-    } else if !upstreams.is_empty() {
-        warn!("--pod-upstream restricts only the clients of --pod-proxy, which is off");
-    }
-    Ok(proxy)
+    Ok((node, services))
 }
 
 /// Returns `None` if the node has stopped in order to start again with a new identity or its zone.
 async fn run_until_stopped(
     node: Node,
-    proxy: Option<Proxy>,
+    mut services: Services,
     running: &mut Running<'_>,
     zone: &mut HostZone,
     hangups: &mut Signal,
@@ -162,12 +151,18 @@ async fn run_until_stopped(
         biased;
         () = signal => false,
         // The node was stopped through the control socket.
-        () = &mut stopped => return Ok(Some(Exit::Ok)),
+        () = &mut stopped => {
+            services.steering.stop().await;
+            return Ok(Some(Exit::Ok));
+        }
         () = identity::renewed(&handle, &data) => true,
         () = zone.appeared() => true,
-        never = serve_reloads(&handle, proxy.as_ref(), running, hangups) => match never {},
+        never = serve_reloads(&handle, &mut services, running, hangups) => match never {},
     };
-    let drain_timeout = running.settings.values.drain_timeout;
+    let Services { proxy, steering } = services;
+    // Nobody waits for a job, so its reads must not hold up the drain.
+    steering.stop().await;
+    let drain_timeout = running.in_effect().values.drain_timeout;
     let drain_timeout = drain_timeout.map_or(DRAIN_TIMEOUT, |span| span.0);
     if is_restart {
         // Only pulls are waited for, because `get` resumes by itself and can then share.
@@ -195,10 +190,10 @@ async fn run_until_stopped(
     }
 }
 
-/// Reloads the configuration on `SIGHUP` and for `dfnode reload`.
+/// Reloads the configuration on `SIGHUP` and for `dfnode reload`, and follows the cluster's settings.
 async fn serve_reloads(
     node: &Handle,
-    proxy: Option<&Proxy>,
+    services: &mut Services,
     running: &mut Running<'_>,
     hangups: &mut Signal,
 ) -> Infallible {
@@ -209,8 +204,12 @@ async fn serve_reloads(
         let reply = tokio::select! {
             _ = hangups.recv() => None,
             Some(reply) = requests.recv() => Some(reply),
+            cluster = services.steering.changed_settings() => {
+                running.follow(cluster, node, services).await;
+                continue;
+            }
         };
-        let outcome = running.reload(node, proxy).await;
+        let outcome = running.reload(node, services).await;
         if let Some(reply) = reply {
             // The client may have left.
             let _ = reply.send(outcome);
@@ -264,9 +263,13 @@ fn announce(membership: &Membership, settings: &Settings) {
 }
 
 /// Starts the node, taking the folder over from an embedded node if necessary.
-async fn start(config: Config, settings: &Settings, is_restart: bool) -> Result<Node, Failure> {
+async fn start(
+    config: Config,
+    options: StartOptions,
+    settings: &Settings,
+    is_restart: bool,
+) -> Result<Node, Failure> {
     let data_dir = DataDir::new(settings.data.clone());
-    let options = start_options(settings, Role::Daemon)?;
     let mut last = None;
     for _ in 0..MAX_ATTEMPTS {
         match Node::start_with(config.clone(), options.clone()).await {

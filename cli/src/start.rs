@@ -16,8 +16,10 @@ use dfnode_node::parent::ParentConfig;
 use dfnode_node::store::{OpenError, StoreConfig, disk_bytes};
 use dfnode_node::{Config, StartError, StartOptions};
 use dfnode_proxy::Config as ProxyConfig;
+use dfnode_steering::StatusTls;
 use rustix::io::Errno;
 
+use crate::args::NodeArgs;
 use crate::config::{FOLDER_MODE, Settings, absolute, certificates, routes};
 use crate::exit::{Exit, Failure};
 use crate::key::Membership;
@@ -71,6 +73,7 @@ pub(crate) fn start_options(settings: &Settings, role: Role) -> Result<StartOpti
     }
     if role == Role::Daemon {
         options.parents = parent_config(settings)?;
+        options.status_tls = status_tls(&settings.values)?;
     }
     Ok(options)
 }
@@ -89,6 +92,19 @@ pub(crate) fn parent_config(settings: &Settings) -> Result<Option<ParentConfig>,
     let unusable = |error| Failure::usage(format!("cannot use {}: {error}", file.display()));
     let config = ParentConfig::new(values.parent.clone(), file.clone());
     config.map(Some).map_err(unusable)
+}
+
+/// The status page's certificate, if it has one.
+pub(crate) fn status_tls(values: &NodeArgs) -> Result<Option<StatusTls>, Failure> {
+    match (&values.status_cert, &values.status_key) {
+        (None, None) => Ok(None),
+        (None, Some(_)) => Err(Failure::usage("--status-key needs --status-cert")),
+        (Some(certificate), key) => {
+            let loaded =
+                dfnode_steering::status_tls(certificate, key.as_ref().unwrap_or(certificate));
+            loaded.map(Some).map_err(Failure::usage)
+        }
+    }
 }
 
 /// The configuration of a node that `settings` describe.

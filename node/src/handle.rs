@@ -1,6 +1,6 @@
 //! The node's API for programs in the same process and for the control socket.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use dfnode_api::claims::ClaimRequest;
@@ -16,7 +16,7 @@ use dfnode_http::Routes;
 use dfnode_source::hubs::{File, Place, Question};
 use dfnode_source::is_web;
 use dfnode_store::notes::{Found, Note, Reach};
-use dfnode_store::{Returns, SpaceWatch, SpaceWatches};
+use dfnode_store::{Returns, SpaceWatch, SpaceWatches, Store};
 use dfnode_tracker::{SourceFailure, TaskId};
 use serde_json::Value;
 use tokio::sync::watch;
@@ -28,6 +28,7 @@ use crate::Warning;
 use crate::checkup::{Checkup, ProxyState};
 use crate::control::Service;
 use crate::driver::{Activity, Command, DownloadJob};
+use crate::hooks::Hooks;
 use crate::ops::{
     AnnounceRemoval, Call, ListPeers, ListTasks, ListWarnings, OpError, Operation, Operations,
     Principal, Remove, RunCheckup, ShowStatus, Survey, Topic, survey,
@@ -46,6 +47,8 @@ pub struct Handle {
     pub(crate) metrics: Metrics,
     pub(crate) settings: watch::Sender<Settings>,
     pub(crate) routes: Arc<Routes>,
+    /// A handle may outlive its node, but must not keep the cache locked.
+    pub(crate) store: Weak<Store>,
 }
 
 impl Handle {
@@ -71,6 +74,11 @@ impl Handle {
             return Ok(download);
         }
         if !is_web(&request.url) {
+            // A hub's file is checked again under its digest.
+            if let Err(blocked) = self.ops.policy.check_url(&request.url) {
+                sender.fail(blocked.into());
+                return Ok(download);
+            }
             let (settings, limit) = (self.ops.settings.borrow().of_sources(), request.timeout);
             let prepared = Box::pin(self.ops.sources.prepare(settings, caller.uid, request));
             match timeout(limit.unwrap_or(Duration::MAX), prepared).await {
@@ -127,6 +135,12 @@ impl Handle {
     pub async fn with_own_key(&self, url: &Url) -> Result<Option<Fetch>, String> {
         let settings = self.ops.settings.borrow().of_sources();
         Box::pin(self.ops.sources.with_own_key(settings, url)).await
+    }
+
+    /// The side of this handle that is internal to dfnode.
+    #[doc(hidden)]
+    pub const fn hooks(&self) -> Hooks<'_> {
+        Hooks(self)
     }
 
     /// Runs an [operation](crate::ops) for `who`. The program vouches for that principal.

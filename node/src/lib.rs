@@ -12,6 +12,8 @@ mod full_disk;
 pub mod fuzzing;
 mod handle;
 mod here;
+#[doc(hidden)]
+pub mod hooks;
 pub mod json;
 mod node;
 pub mod ops;

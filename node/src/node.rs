@@ -40,6 +40,7 @@ use crate::faults::Faults;
 use crate::full_disk;
 use crate::handle::Handle;
 use crate::here::HostLocal;
+use crate::hooks::Policy;
 use crate::ops::{self, Operations};
 use crate::settings::Settings;
 use crate::start_error::StartError;
@@ -71,6 +72,11 @@ pub struct StartOptions {
     pub parents: Option<ParentConfig>,
     /// The root folder of a containerd whose layers a daemon offers to the cluster, without a copy. Default: none.
     pub containerd_root: Option<PathBuf>,
+    /// The settings with which the status page also accepts TLS on its port. Default: none.
+    pub status_tls: Option<Arc<rustls::ServerConfig>>,
+    /// The decisions of the cluster's operators.
+    #[doc(hidden)]
+    pub policy: Option<Arc<Policy>>,
 }
 
 impl StartOptions {
@@ -82,6 +88,8 @@ impl StartOptions {
             extra_socket: None,
             parents: None,
             containerd_root: None,
+            status_tls: None,
+            policy: None,
         }
     }
 }
@@ -90,7 +98,7 @@ impl StartOptions {
 #[derive(Debug)]
 pub struct Node {
     handle: Handle,
-    store: Store,
+    store: Arc<Store>,
     transport: Transport,
     looping: JoinHandle<()>,
     tasks: TaskTracker,
@@ -152,7 +160,7 @@ impl Node {
     async fn begin(config: Config, options: &StartOptions) -> Result<Self, StartError> {
         let now = Clock::now();
         let resources = Resources::open(&config, options)?;
-        let page = status_page(&config).await?;
+        let page = status_page(&config, options).await?;
         let control = bind_control_sockets(&config, options)?;
         let listen = resources.transport.local_addr();
         let status = page.as_ref().map(StatusPage::addr);
@@ -170,6 +178,7 @@ impl Node {
         if let Some(parents) = context.parents.clone() {
             context.spawn(async move { parents.keep_checking().await });
         }
+        let store = Arc::new(resources.store.clone());
         let keys = config.keys.accepted();
         let url_keys: Vec<_> = keys.map(|key| key.derive(URL_PURPOSE)).collect();
         let (found, layers) = watch::channel(ops::Layers::default());
@@ -187,6 +196,9 @@ impl Node {
             settings: settings.subscribe(),
             notes: Arc::new(Book::new(&config.data, url_keys.clone())),
             url_keys,
+            policy: Arc::clone(&context.policy),
+            news: Arc::clone(&context.news),
+            api: OnceLock::new(),
             has_twin: context.transport.twins().found.clone(),
             leave: context.leave.clone(),
             further_warnings: OnceLock::new(),
@@ -202,26 +214,21 @@ impl Node {
             metrics: context.metrics.clone(),
             settings,
             routes: Arc::clone(&options.routes),
+            store: Arc::downgrade(&store),
         };
         let (gossip, tracker) = resources.machines(&config, now);
         let joining = Joining::new(now, &config);
         let discovery = start_discovery(&config, &joining, &resources.transport);
-        let (store, transport) = (resources.store, resources.transport);
+        let transport = resources.transport;
         let (tasks, stop) = (context.tasks.clone(), context.stop.clone());
         tasks.spawn(ops::serve_peers(Arc::clone(&handle.ops), transport.clone()));
         tasks.spawn(Arc::clone(&handle.ops.notes).save_changes(stop.clone()));
         let root = options.containerd_root.clone();
         ops::watch_containerd(&handle.ops, &context, root, found);
         for listener in control {
-            let owner = Caller {
-                uid: rustix::process::geteuid().as_raw(),
-            };
-            tasks.spawn(control::serve(
-                listener,
-                owner,
-                handle.clone(),
-                stop.clone(),
-            ));
+            let uid = rustix::process::geteuid().as_raw();
+            let (handle, stop) = (handle.clone(), stop.clone());
+            tasks.spawn(control::serve(listener, Caller { uid }, handle, stop));
         }
         if let Some(page) = page {
             tasks.spawn(page.serve(handle.clone(), config.data.as_path().into(), stop.clone()));
@@ -388,6 +395,8 @@ impl Resources {
             source: self.source.clone(),
             here: Arc::new(HostLocal::new(self.source.clone())),
             limits: Limits::new(&config.limits),
+            policy: options.policy.clone().unwrap_or_default(),
+            news: Arc::default(),
             credential_key: config.keys.current().derive(CREDENTIAL_PURPOSE),
             settings,
             activity: Arc::new(Activity::new(about.began)),
@@ -403,11 +412,14 @@ impl Resources {
     }
 }
 
-async fn status_page(config: &Config) -> Result<Option<StatusPage>, StartError> {
+async fn status_page(
+    config: &Config,
+    options: &StartOptions,
+) -> Result<Option<StatusPage>, StartError> {
     let Some(addr) = config.status.filter(|_| config.role == Role::Daemon) else {
         return Ok(None);
     };
-    let page = StatusPage::bind(addr).await;
+    let page = StatusPage::bind(addr, options.status_tls.clone()).await;
     page.map(Some)
         .map_err(|source| StartError::Status { addr, source })
 }

@@ -12,6 +12,7 @@
 //! - `registry` holds what is known about registries, and `shared` the context that all handlers use.
 //! - `bypass` counts what is relayed or tunnelled, by its reason, and `pulls` records which engines use the proxy; `survey` tells both.
 //! - `usage` counts the bytes of each local user, for `dfnode exec`.
+//! - `image` reads a whole image for a preheat, through the same handlers.
 //! - `drain` lets the pulls under way finish before the proxy stops.
 //! - `upstream` sends requests through [`dfnode_node::outbound`].
 
@@ -24,6 +25,8 @@ mod error_response;
 #[cfg(any(fuzzing, test))]
 pub mod fuzzing;
 mod hub;
+#[doc(hidden)]
+pub mod image;
 mod intercept;
 mod keyed_lock;
 mod long_notes;

@@ -73,7 +73,7 @@ fn mirror(config: &Config) -> Result<Base, StartError> {
 }
 
 /// Makes the context of the listener at `listen`.
-fn context(
+pub(crate) fn context(
     config: Config,
     tools: &Tools,
     node: Handle,

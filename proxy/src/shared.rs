@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use dfnode_node::Handle;
 use dfnode_node::get::{ByteStream, Caller, Fetch, GetError};
+use dfnode_node::hooks::Blocked;
 use dfnode_node::outbound::Allowlist;
 use dfnode_tracker::TaskId;
 use rustls::crypto::CryptoProvider;
@@ -29,6 +30,7 @@ use crate::recent::Recent;
 use crate::registry::authorization_cache::{AuthorizationCache, Key};
 use crate::registry::base::Base;
 use crate::registry::images::Images;
+use crate::registry::path::ContentPath;
 use crate::registry::sha512::CorruptBlobs;
 use crate::registry::token_state::Tokens;
 use crate::s3::Stores;
@@ -183,6 +185,19 @@ impl ProxyContext {
         let mut stream = ByteStream::new(download, range, self.timeouts.node);
         stream.set_lingers(self.prefetch);
         Ok(stream)
+    }
+
+    /// Checks a path at `origin`, and the digest in it, against the operators' blocks.
+    pub(crate) fn check_blocks(&self, origin: &Origin, path: &str) -> Result<(), Blocked> {
+        let policy = self.node.hooks().policy();
+        if !policy.has_blocks() {
+            return Ok(());
+        }
+        let digest = ContentPath::of(path).and_then(|path| path.digest());
+        digest.map_or(Ok(()), |digest| policy.check_digest(&digest))?;
+        origin
+            .url(path)
+            .map_or(Ok(()), |url| policy.check_url(&url))
     }
 
     /// Takes a connection permit. At the limit, counts a refusal and returns `None`.

@@ -4,6 +4,7 @@ mod crowds;
 mod deaths;
 mod lies;
 mod priorities;
+mod record;
 mod replays;
 mod sources;
 mod trial;

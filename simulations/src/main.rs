@@ -16,6 +16,7 @@ use crate::command::day::DayArgs;
 use crate::command::flash_crowd::FlashCrowd;
 use crate::command::growth::Growth;
 use crate::command::preheat::PreheatArgs;
+use crate::command::record::RecordArgs;
 use crate::command::sweep::{Run, Sweep};
 
 /// Counts allocations for the leak check of `day`.
@@ -41,6 +42,8 @@ enum Command {
     Day(DayArgs),
     /// Every host pulls a file, alone or beside a preheat.
     Preheat(PreheatArgs),
+    /// Measure how fast a change of the cluster's record reaches all hosts, and what the record costs at rest.
+    Record(RecordArgs),
     /// Run and check one scenario of the catalogue, or list them all if no name is given.
     Run(Run),
     /// Run the catalogue over many seeds.
@@ -55,6 +58,10 @@ fn main() -> anyhow::Result<()> {
         Command::Growth(command) => command.run(),
         Command::Day(command) => command.run(|| HEAP.allocated()),
         Command::Preheat(command) => command.run(),
+        Command::Record(command) => {
+            command.run();
+            Ok(())
+        }
         Command::Run(command) => command.run(),
         Command::Sweep(command) => command.run(),
     }

@@ -9,7 +9,7 @@ const IMPURE: &[&str] = &[
 
 #[test]
 fn gossip_and_tracker_have_no_io_dependencies() {
-    for package in ["dfnode-gossip", "dfnode-tracker"] {
+    for package in ["dfnode-gossip", "dfnode-record", "dfnode-tracker"] {
         let listed = Command::new(env!("CARGO"))
             .args([
                 "tree",

@@ -12,4 +12,4 @@ pub mod stamp;
 mod walk;
 
 pub use self::selection::Selection;
-pub use self::walk::{Files, Walk};
+pub use self::walk::{Files, Walk, is_folder};

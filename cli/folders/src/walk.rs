@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use dfnode_source::{Entry, Page};
+use dfnode_source::hubs::Place;
+use dfnode_source::{Entry, Page, is_web};
 use url::Url;
 
 use crate::Selection;
@@ -13,6 +14,12 @@ const MAX_ENTRIES: usize = 1_000_000;
 const PAGE_COST: usize = 10;
 /// The limit on nested folders that are listed one by one. A link to a parent folder on the server nests without end.
 const MAX_DEPTH: usize = 32;
+
+/// Whether `url` is a folder even without a flag. Only a web server has a file at a URL that ends in `/`.
+pub fn is_folder(url: &Url) -> bool {
+    let is_repository = matches!(Place::of(url), Some(Ok(place)) if place.path.is_empty());
+    is_repository || (url.path().is_empty() || url.path().ends_with('/')) && !is_web(url)
+}
 
 /// The selected files of a folder.
 #[derive(Debug, Default)]

@@ -18,7 +18,7 @@ use crate::rate::{Rate, text_or_number};
 use crate::value_parsers::{self, Endpoint, Filter, Range, Span};
 
 /// What to download, and how.
-#[derive(Debug, Clone, Args)]
+#[derive(Debug, Clone, Default, Args)]
 #[command(after_help = exit::HELP)]
 pub(crate) struct GetArgs {
     #[arg(

@@ -6,19 +6,19 @@ use std::num::NonZeroU8;
 use std::path::PathBuf;
 
 use clap::Args;
+use dfnode_node::OutagePulls;
 use dfnode_node::limits::ByteSize;
 use dfnode_node::outbound::DirectRule;
 use dfnode_node::parent::ParentUrl;
 use dfnode_node::source::NodeKey;
-use dfnode_node::{Config, OutagePulls, Settings};
-use dfnode_proxy::{HostPattern, HubUrl, Rule, StoreUrl, Tools};
+use dfnode_proxy::{HostPattern, HubUrl, Rule, StoreUrl};
+use dfnode_steering::{Label, PublicKey};
 use serde::{Deserialize, Serialize};
 use url::Url;
 
 use super::bool_flag::BoolFlag as _;
 use super::folder::FolderOrOff;
 use super::{GetOptions, LogFormat};
-use crate::config::absolute;
 use crate::keep_free::KeepFree;
 use crate::rate::{Rate, text_or_number};
 use crate::value_parsers::{Advertised, Endpoint, Span, StatusAddr};
@@ -357,6 +357,69 @@ pub(crate) struct NodeArgs {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) upstream_direct: Vec<DirectRule>,
 
+    /// This host's name in the cluster [default: the system's]
+    #[arg(
+        long,
+        value_name = "NAME",
+        env = "DFNODE_HOST_NAME",
+        help_heading = "Steering"
+    )]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) host_name: Option<String>,
+
+    /// A label by which preheats and pins choose this host, such as `gpu=h100`
+    #[arg(
+        long,
+        value_name = "KEY=VALUE",
+        env = "DFNODE_LABEL",
+        value_delimiter = ',',
+        help_heading = "Steering"
+    )]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) label: Vec<Label>,
+
+    /// The public key of an admin; with one, steering the cluster needs a role [default: root on any member may steer]
+    #[arg(
+        long,
+        value_name = "KEY",
+        env = "DFNODE_ADMIN_KEY",
+        value_delimiter = ',',
+        help_heading = "Steering"
+    )]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) admin_key: Vec<PublicKey>,
+
+    /// Let requests through the HTTP API name this source; name token servers and the targets of redirects too
+    #[arg(
+        long,
+        value_name = "HOST[:PORT]",
+        env = "DFNODE_API_UPSTREAM",
+        value_delimiter = ',',
+        help_heading = "Steering"
+    )]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) api_upstream: Vec<HostPattern>,
+
+    /// A PEM certificate with which --status also speaks TLS, as tokens from other hosts need; it may be renewed in place
+    #[arg(
+        long,
+        value_name = "FILE",
+        env = "DFNODE_STATUS_CERT",
+        help_heading = "Steering"
+    )]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) status_cert: Option<PathBuf>,
+
+    /// The private key of --status-cert [default: in that file]
+    #[arg(
+        long,
+        value_name = "FILE",
+        env = "DFNODE_STATUS_KEY",
+        help_heading = "Steering"
+    )]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) status_key: Option<PathBuf>,
+
     /// As `--log-format`.
     #[arg(skip)]
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -376,78 +439,4 @@ pub(crate) struct NodeArgs {
     #[arg(skip)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) get: Option<GetOptions>,
-}
-
-impl NodeArgs {
-    /// The keys that `dfnode reload` applies. All others need a restart.
-    pub(crate) const LIVE: &[&str] = &[
-        "join",
-        "join-file",
-        "no-compression",
-        "total-limit",
-        "local-limit",
-        "cache-size",
-        "keep-free",
-        "cache-ttl",
-        "drain-timeout",
-        "max-age",
-        "registry",
-        "proxy-rule",
-        "hub-upstream",
-        "modelscope-upstream",
-        "store",
-        "packages",
-        "outage-pulls",
-        "log-level",
-        "shared-mount",
-        "source",
-    ];
-
-    /// The defaults that follow neither from the host nor from the library, for `dfnode config print`.
-    pub(crate) fn constant_defaults() -> Self {
-        Self {
-            no_mdns: Some(false),
-            no_hard_links: Some(false),
-            open: Some(false),
-            no_compression: Some(false),
-            standard_tls: Some(false),
-            packages: Some(false),
-            outage_pulls: Some(OutagePulls::default()),
-            containerd_root: Some(FolderOrOff::of_containerd()),
-            ..Self::default()
-        }
-    }
-
-    /// The root folder of the containerd whose layers the node offers.
-    pub(crate) fn containerd_root(&self) -> Option<PathBuf> {
-        let named = self.containerd_root.clone();
-        named.unwrap_or_else(FolderOrOff::of_containerd).0
-    }
-
-    /// What the proxy shares besides images.
-    pub(crate) fn tools(&self) -> Tools {
-        let mut tools = Tools::default();
-        tools.hub.clone_from(&self.hub_upstream);
-        tools.modelscope.clone_from(&self.modelscope_upstream);
-        tools.stores.clone_from(&self.store);
-        tools.packages = self.packages == Some(true);
-        tools
-    }
-
-    /// Returns the live settings of a node with these values. `config` carries those that it has fields for.
-    pub(crate) fn live(&self, config: &Config) -> Settings {
-        let mut settings = Settings::of(config);
-        settings.set_compresses(self.no_compression != Some(true));
-        settings.set_writes_outputs(self.no_hard_links != Some(true));
-        settings.set_shrinks_to_floor(self.keep_free.is_some());
-        settings.set_outage_pulls(self.outage_pulls.unwrap_or_default());
-        settings.set_source_keys(self.source.clone());
-        settings.set_shared_mounts(
-            self.shared_mount
-                .iter()
-                .map(|mount| absolute(mount))
-                .collect(),
-        );
-        settings
-    }
 }

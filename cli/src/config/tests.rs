@@ -145,6 +145,12 @@ fn flags_and_keys_match() {
         cacert = '/c'
         parent = ['https://hub.example:65002']
         parent-token-file = '/t'
+        host-name = 'a'
+        label = ['gpu=h100']
+        admin-key = ['dfnode_public_0000000000000000000000000000000000000000000000000000000000000000']
+        api-upstream = ['r.example']
+        status-cert = '/c'
+        status-key = '/k'
         log-format = 'json'
         log-level = 'debug'
         shared-mount = ['/mnt/nas']

@@ -12,10 +12,11 @@ use dfnode_node::trusted_path;
 use dfnode_proxy::Proxy;
 
 use crate::config::{Settings, certificates};
+use crate::daemon::ServicesConfig;
 use crate::exit::{Exit, Failure};
 use crate::key;
 use crate::log;
-use crate::start::{parent_config, proxy_config};
+use crate::start::{parent_config, proxy_config, status_tls};
 
 /// Returns all errors in the settings.
 pub(crate) fn check(settings: &Settings) -> Vec<Failure> {
@@ -70,6 +71,7 @@ pub(crate) fn without_key(settings: &Settings) -> Vec<Failure> {
     );
     faults.extend(values.join_file.iter().flat_map(|path| members(path)));
     faults.extend(proxy(settings).err());
+    faults.extend(status_tls(values).err());
     faults
 }
 
@@ -77,6 +79,7 @@ fn proxy(settings: &Settings) -> Result<(), Failure> {
     let mut settings = settings.clone();
     // The certificate file is checked separately.
     settings.values.cacert = None;
+    ServicesConfig::of(&settings, &[])?;
     let config = proxy_config(&settings)?;
     let checked = config.map_or(Ok(()), |config| Proxy::check(&config));
     checked.map_err(|error| Failure::new(Exit::Usage, error))

@@ -125,7 +125,7 @@ fn urls(args: &GetArgs) -> Result<Vec<Url>, Failure> {
 }
 
 /// Refuses a command that would send the credential of one store to another.
-fn check_one_store(args: &GetArgs, urls: &[Url]) -> Result<(), Failure> {
+pub(super) fn check_one_store(args: &GetArgs, urls: &[Url]) -> Result<(), Failure> {
     let stores = || {
         urls.iter()
             .filter(|url| !is_web(url) && url.scheme() != FILE_SCHEME)

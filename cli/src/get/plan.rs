@@ -46,11 +46,9 @@ pub(super) struct Plan {
     pub(super) folder: PathBuf,
 }
 
-/// Whether `url` is downloaded as a folder. Only a web server has a file at a URL that ends in `/`.
+/// Whether `url` is downloaded as a folder.
 pub(super) fn is_folder(args: &GetArgs, url: &Url) -> bool {
-    let is_repository = matches!(Place::of(url), Some(Ok(place)) if place.path.is_empty());
-    let ends_as_folder = url.path().is_empty() || url.path().ends_with('/');
-    args.folder.recursive || is_repository || ends_as_folder && !is_web(url)
+    args.folder.recursive || dfnode_folders::is_folder(url)
 }
 
 /// Lists the folders among `urls`.

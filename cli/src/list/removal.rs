@@ -2,7 +2,8 @@
 
 use dfnode_node::control::Client;
 use dfnode_node::get::{RemoveError, RemoveOutcome, RemoveRequest, TaskName};
-use dfnode_node::ops::{HostReply, OpErrorKind, RemoveEverywhere, Removed};
+use dfnode_node::ops::{ClusterRemoval, HostReply, OpErrorKind, RemoveEverywhere, Removed};
+use dfnode_steering::commands::removal::RemoveFile;
 use dfnode_tracker::TaskId;
 use serde_json::{Value, json};
 
@@ -10,6 +11,7 @@ use super::view;
 use crate::data_dir::DataDir;
 use crate::exit::{Exit, Failure};
 use crate::print;
+use crate::steer::Steer;
 
 /// What each member did. It is unknown unless the members were asked.
 type Hosts = Option<Vec<HostReply<Removed>>>;
@@ -40,6 +42,20 @@ pub(super) async fn remove(
     Ok((outcome.map_err(failure)?, None))
 }
 
+/// Removes a task from the cluster in the name of a key.
+pub(super) async fn remove_with_key(
+    steer: &Steer,
+    what: TaskName,
+) -> Result<(RemoveOutcome, Hosts), Failure> {
+    let (name, filter, tag) = match what {
+        TaskName::Url { url, filter, tag } => (url.into(), filter, tag),
+        TaskName::Id(task) => (task.to_string(), Vec::new(), String::new()),
+    };
+    let removal: ClusterRemoval =
+        serde_json::from_value(steer.call(RemoveFile { name, filter, tag }).await?)?;
+    Ok((removal.outcome, Some(removal.hosts)))
+}
+
 /// `dfnode rm --all`.
 pub(super) async fn remove_all(
     mut client: Client,
@@ -67,7 +83,7 @@ pub(super) async fn remove_all(
     let left = match client.status().await?.cache_bytes {
         0 => "the cache is empty".to_owned(),
         bytes => format!(
-            "{} remain, in use or private to other users",
+            "{} remain, in use, pinned or private to other users",
             view::size(bytes)
         ),
     };
@@ -89,7 +105,7 @@ fn remainder(host: &HostReply<Removed>) -> Option<(&'static str, &str)> {
         Ok(removed) if removed.in_use == 0 => return None,
         Ok(_) => (
             "in-use",
-            "keeps a copy that is being downloaded; try again later",
+            "keeps a copy that is being downloaded or is pinned; try again later, or block it",
         ),
         Err(error) if error.kind == OpErrorKind::Silent => ("silent", "did not answer"),
         Err(error) if error.kind == OpErrorKind::TooOld => (
@@ -190,7 +206,7 @@ mod tests {
             [
                 "not cached on this host; removed on 1 of 5 hosts".to_owned(),
                 format!(
-                    "  {} at 10.0.0.2:1: keeps a copy that is being downloaded; try again later",
+                    "  {} at 10.0.0.2:1: keeps a copy that is being downloaded or is pinned; try again later, or block it",
                     id(1)
                 ),
                 format!("  {} at 10.0.0.3:1: did not answer", id(2)),

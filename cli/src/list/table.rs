@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 const GAP: usize = 2;
 
 /// Renders a table. Each column but the last is padded to its widest cell.
-pub(super) fn table<const N: usize>(heading: [&str; N], rows: &[[String; N]]) -> String {
+pub(crate) fn table<const N: usize>(heading: [&str; N], rows: &[[String; N]]) -> String {
     let heading = heading.map(str::to_owned);
     let lines = || std::iter::once(&heading).chain(rows);
     let mut widths = [0; N];

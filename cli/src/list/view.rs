@@ -15,7 +15,7 @@ use crate::data_dir::DataDir;
 const SHORT_NAME: usize = 16;
 
 /// Formats a byte count with a binary unit.
-pub(super) fn size(bytes: u64) -> String {
+pub(crate) fn size(bytes: u64) -> String {
     BinaryBytes(bytes).to_string()
 }
 

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use dfnode_node::cluster_key::KeyOrigin;
 use dfnode_node::get::Role;
 use dfnode_node::{Handle, text};
-use dfnode_proxy::Proxy;
+use dfnode_steering::commands::settings::ClusterSettings;
 use serde::{Deserialize, Serialize};
 use toml::Table;
 use tracing::{error, info, warn};
@@ -14,10 +14,11 @@ use tracing::{error, info, warn};
 use crate::args::NodeArgs;
 use crate::config::{DEFAULT_PATH, Settings, keys, overlay, table_of};
 use crate::config_command::faults_without_key;
+use crate::daemon::{Services, ServicesConfig};
 use crate::exit::Failure;
 use crate::key::{self, Membership};
 use crate::log;
-use crate::start::{node_config, proxy_config};
+use crate::start::node_config;
 use crate::text_file::MAX_FILE_BYTES;
 
 /// Resolves the daemon's flags and variables over the named file.
@@ -25,7 +26,11 @@ pub(crate) type Load<'a> = &'a dyn Fn(Option<PathBuf>) -> Result<Settings, Failu
 
 /// A daemon's settings: those of its start, and the live ones of its last reload.
 pub(crate) struct Running<'a> {
+    /// The host's own.
     pub(crate) settings: Settings,
+    pub(crate) cluster: ClusterSettings,
+    /// The certificates that `cacert` held at the start.
+    pub(crate) roots: Vec<Vec<u8>>,
     load: Load<'a>,
     /// The files that are read only at the start: the key that names each, its path and its hash.
     files: Vec<(&'static str, PathBuf, Option<blake3::Hash>)>,
@@ -75,6 +80,8 @@ impl<'a> Running<'a> {
         Self {
             files: files.collect(),
             settings,
+            cluster: ClusterSettings::new(),
+            roots: Vec::new(),
             load,
         }
     }
@@ -83,9 +90,9 @@ impl<'a> Running<'a> {
     pub(crate) async fn reload(
         &mut self,
         node: &Handle,
-        proxy: Option<&Proxy>,
+        services: &Services,
     ) -> Result<Changes, String> {
-        let changes = self.apply(node, proxy).await.map_err(|failure| {
+        let changes = self.apply(node, services).await.map_err(|failure| {
             let why = format!("the configuration was not reloaded: {:#}", failure.error);
             error!("{why}");
             why
@@ -102,23 +109,64 @@ impl<'a> Running<'a> {
         Ok(changes)
     }
 
-    async fn apply(&mut self, node: &Handle, proxy: Option<&Proxy>) -> Result<Changes, Failure> {
-        let (next, changes) = self.read()?;
-        let mut live = next.clone();
+    /// Applies the cluster's changed settings, without reading the file.
+    pub(crate) async fn follow(
+        &mut self,
+        cluster: ClusterSettings,
+        node: &Handle,
+        services: &Services,
+    ) {
+        self.cluster = cluster;
+        for warning in self
+            .in_effect()
+            .warnings
+            .iter()
+            .skip(self.settings.warnings.len())
+        {
+            warn!("{warning}");
+        }
+        if let Err(failure) = self.enact(&self.settings, node, services).await {
+            error!(
+                "the cluster's settings were not applied: {:#}",
+                failure.error
+            );
+        }
+    }
+
+    /// The host's settings over the cluster's.
+    pub(crate) fn in_effect(&self) -> Settings {
+        self.over_cluster(&self.settings)
+    }
+
+    fn over_cluster(&self, own: &Settings) -> Settings {
+        let mut settings = own.with_cluster(&self.cluster);
         // The certificates of the start stay in use, even if their file is gone.
-        live.values.cacert = None;
+        settings.values.cacert = None;
+        settings
+    }
+
+    async fn apply(&mut self, node: &Handle, services: &Services) -> Result<Changes, Failure> {
+        let (next, changes) = self.read()?;
+        self.enact(&next, node, services).await?;
+        self.settings = next;
+        Ok(changes)
+    }
+
+    async fn enact(
+        &self,
+        own: &Settings,
+        node: &Handle,
+        services: &Services,
+    ) -> Result<(), Failure> {
+        let live = self.over_cluster(own);
         let of_node = node_config(&live, Membership::Alone, Role::Daemon)?;
-        let of_proxy = proxy_config(&live)?;
+        let of_services = ServicesConfig::of(&live, &self.roots)?;
         log::set_level(live.values.log_level.as_deref())?;
         // Nothing fails from here on.
         node.update(|settings| *settings = live.values.live(&of_node))
             .await;
-        if let Some((proxy, config)) = proxy.zip(of_proxy) {
-            proxy.update(&config);
-            proxy.update_tools(live.values.tools());
-        }
-        self.settings = next;
-        Ok(changes)
+        services.update(of_services, &live);
+        Ok(())
     }
 
     /// Returns the running settings with the file's live ones, and the differences.

@@ -5,6 +5,7 @@
 pub mod access;
 pub mod claims;
 pub mod get;
+pub mod policy;
 pub mod principal;
 pub mod sources;
 pub mod wanted;

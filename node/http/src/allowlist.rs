@@ -22,6 +22,8 @@ const MAX_LOGGED: usize = 256;
 #[derive(Debug)]
 pub struct Allowlist {
     patterns: Vec<HostPattern>,
+    /// Who is confined, and the flag that names the patterns.
+    clients: (&'static str, &'static str),
     refusals: AtomicU64,
     logged: Mutex<BTreeSet<Authority>>,
 }
@@ -29,10 +31,10 @@ pub struct Allowlist {
 /// Why an allowlist refuses a host.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Forbidden {
-    #[error("pods may reach only the hosts that the node's --pod-upstream names")]
-    Unnamed,
-    #[error("pods may not reach loopback or link-local addresses")]
-    Local,
+    #[error("{0} may reach only the hosts that the node's {1} names")]
+    Unnamed(&'static str, &'static str),
+    #[error("{0} may not reach loopback or link-local addresses")]
+    Local(&'static str),
 }
 
 impl Allowlist {
@@ -40,8 +42,18 @@ impl Allowlist {
     pub fn new(patterns: Vec<HostPattern>) -> Self {
         Self {
             patterns,
+            clients: ("pods", "--pod-upstream"),
             refusals: AtomicU64::new(0),
             logged: Mutex::default(),
+        }
+    }
+
+    /// Like [`Self::new`], for the clients of the HTTP API.
+    #[doc(hidden)]
+    pub fn for_api(patterns: Vec<HostPattern>) -> Self {
+        Self {
+            clients: ("clients of the API", "--api-upstream"),
+            ..Self::new(patterns)
         }
     }
 
@@ -61,16 +73,16 @@ impl Allowlist {
     ) -> Result<(), DialError> {
         let mut addresses = addresses.into_iter().chain(host.host().parse().ok());
         let why = if addresses.any(is_local) {
-            Forbidden::Local
+            Forbidden::Local(self.clients.0)
         } else if self.patterns.iter().any(|pattern| pattern.matches(host)) {
             return Ok(());
         } else {
-            Forbidden::Unnamed
+            Forbidden::Unnamed(self.clients.0, self.clients.1)
         };
         self.refusals.fetch_add(1, Ordering::Relaxed);
         let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
         if logged.len() < MAX_LOGGED && logged.insert(host.clone()) {
-            warn!(%host, "refused a connection for a pod: {why}");
+            warn!(%host, "refused a connection: {why}");
         }
         let why = io::Error::new(io::ErrorKind::PermissionDenied, why);
         Err(DialError::Refused(host.to_string(), why))

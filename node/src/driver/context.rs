@@ -30,6 +30,7 @@ use super::stats::Stats;
 use crate::config::LimitsConfig;
 use crate::faults::Faults;
 use crate::here::HostLocal;
+use crate::hooks::{News, Policy};
 use crate::settings::Settings;
 
 /// Handles to the sockets, the disk and the counters.
@@ -44,6 +45,8 @@ pub(crate) struct DriverContext {
     pub(crate) parents: Option<Arc<Parents>>,
     pub(crate) here: Arc<HostLocal>,
     pub(crate) limits: Limits,
+    pub(crate) policy: Arc<Policy>,
+    pub(crate) news: Arc<News>,
     /// Keys the hashes of callers' credentials; equal in the whole cluster.
     pub(crate) credential_key: [u8; 32],
     /// The live settings. Never hold a borrow across an `await`.

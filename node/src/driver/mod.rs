@@ -16,6 +16,7 @@
 
 mod activity;
 mod callers;
+mod commands;
 mod compat;
 mod context;
 mod exchange;
@@ -29,29 +30,23 @@ mod views;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use dfnode_api::access::{Access, task_of_url};
-use dfnode_api::claims::ClaimRequest;
-use dfnode_api::get::{
-    PeerView, RemoveError, RemoveOutcome, RemoveRequest, Status, TaskName, TaskView,
-};
-use dfnode_api::principal::Principal;
+use dfnode_api::access::Access;
 use dfnode_base::ambient::Clock;
-use dfnode_gossip::{EventKind, Gossip, Now, Subject};
-use dfnode_store::outside::{HashedFile, OfferError};
+use dfnode_gossip::{Gossip, Now};
 use dfnode_store::{StoreEvent, StoredTasks};
-use dfnode_tracker::{LocalTracker, TaskId};
+use dfnode_tracker::LocalTracker;
 use dfnode_transport::discovery::{Discovery, Search};
 use dfnode_transport::{Arrival, Incoming};
 use futures::FutureExt as _;
 use tokio::select;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep_until;
 
 pub(crate) use self::activity::Activity;
 use self::callers::Callers;
 pub(crate) use self::callers::DownloadJob;
+pub(crate) use self::commands::Command;
 use self::context::{Context, Machines};
 pub(crate) use self::context::{DriverContext, Limits, NodeInfo};
 use self::exchange::Exchange;
@@ -61,9 +56,6 @@ pub(crate) use self::mesh::generation::{GENERATION_FILE, next as next_generation
 use self::reads::Reads;
 pub(crate) use self::stats::Stats;
 use self::tasks::Tasks;
-use self::views::Views;
-use crate::Warning;
-use crate::checkup::ClusterView;
 
 /// Capacity of the channel for callers' commands.
 pub(crate) const COMMANDS_AHEAD: usize = 256;
@@ -75,36 +67,6 @@ const HOUSEKEEPING: Duration = Duration::from_secs(5);
 const MIN_SLEEP: Duration = Duration::from_millis(1);
 /// Maximum number of inputs handled between two timer checks.
 const BATCH: usize = 64;
-
-/// A request from a local caller to the loop.
-pub(crate) enum Command {
-    /// Begin a download.
-    Get(DownloadJob),
-    /// Ask for the first read of a file.
-    Claim(Box<ClaimRequest>),
-    /// Report the node's status.
-    Status(oneshot::Sender<Status>),
-    /// List the node's current problems.
-    Warnings(oneshot::Sender<Vec<Warning>>),
-    /// List all peers.
-    Peers(oneshot::Sender<Vec<PeerView>>),
-    /// List a page of the tasks after this one, in id order.
-    Tasks(Option<TaskId>, oneshot::Sender<Vec<TaskView>>),
-    /// List up to this many recently used tasks that the principal may see.
-    NewestTasks(Principal, usize, oneshot::Sender<Vec<TaskView>>),
-    /// Describe the cluster for a checkup.
-    ClusterView(oneshot::Sender<ClusterView>),
-    /// Apply the live settings.
-    SettingsChanged,
-    /// Make a file of this host a task.
-    Offer(Box<HashedFile>, oneshot::Sender<Result<(), OfferError>>),
-    /// Forget a task.
-    Remove(
-        Principal,
-        RemoveRequest,
-        oneshot::Sender<Result<RemoveOutcome, RemoveError>>,
-    ),
-}
 
 /// The loop's input channels.
 pub(crate) struct Inputs {
@@ -268,100 +230,6 @@ impl Driver {
                 callers.handle_report(now, machines, (tasks, reads), mesh.is_alone(), report);
             }
         }
-    }
-
-    fn handle_command(&mut self, now: Now, command: Command) {
-        let views = Views {
-            context: &self.context,
-            machines: &self.machines,
-            mesh: &self.mesh,
-            exchange: &self.exchange,
-            tasks: &self.tasks,
-            callers: &self.callers,
-        };
-        // The caller may have stopped waiting for the reply.
-        match command {
-            Command::Get(job) => {
-                self.callers
-                    .handle_get(now, &mut self.machines, &mut self.tasks, job);
-            }
-            Command::Claim(claim) => self.callers.handle_claim(now, &mut self.machines, *claim),
-            Command::Status(reply) => drop(reply.send(views.status(now))),
-            Command::Warnings(reply) => {
-                drop(reply.send(self.mesh.warnings(&self.inputs.discovery)));
-            }
-            Command::Peers(reply) => drop(reply.send(views.peer_views(now))),
-            Command::Tasks(last, reply) => {
-                drop(reply.send(views.task_views(self.tasks.after(last))));
-            }
-            Command::NewestTasks(who, count, reply) => {
-                let newest = self.tasks.newest(&self.machines, who, count);
-                drop(reply.send(views.task_views(newest)));
-            }
-            Command::ClusterView(reply) => drop(reply.send(self.mesh.cluster_view(now))),
-            Command::SettingsChanged => {
-                let settings = self.context.apply_settings();
-                self.mesh.set_targets(&settings, &mut self.inputs.discovery);
-                self.tasks.adjust_limits();
-            }
-            Command::Offer(file, reply) => {
-                drop(reply.send(self.tasks.offer(now, &mut self.machines, *file)));
-            }
-            Command::Remove(who, request, reply) => {
-                drop(reply.send(self.remove(now, who, &request)));
-            }
-        }
-    }
-
-    /// The task that a caller names.
-    fn named(&self, name: &TaskName) -> TaskId {
-        let (url, filter, tag) = match name {
-            TaskName::Id(task) => return *task,
-            TaskName::Url { url, filter, tag } => (url, filter, tag),
-        };
-        let of = |tag: &str| task_of_url(url, filter, tag, &[], None);
-        if self.machines.access.is_redirected_here(of(tag)) {
-            return of(&self.context.here.tag(tag));
-        }
-        compat::task_or_inherited(&self.tasks, url, filter, tag)
-    }
-
-    fn remove(
-        &mut self,
-        now: Now,
-        who: Principal,
-        request: &RemoveRequest,
-    ) -> Result<RemoveOutcome, RemoveError> {
-        let (task, cluster) = (self.named(&request.what), request.cluster);
-        let was_here = self.tasks.has_any_version(task);
-        let users = self
-            .machines
-            .access
-            .private_users(task, self.tasks.meta(task));
-        if !who.may_see(users) || !was_here && !cluster {
-            return Err(RemoveError::NotFound);
-        }
-        if self.tasks.has_callers(task) {
-            return Err(RemoveError::InUse);
-        }
-        if cluster {
-            let subject = Subject::from_bytes(*task.as_bytes());
-            // Gossip ignores an unchanged event, but hosts may have the task again since an earlier removal.
-            self.mesh.withdraw(now, subject, EventKind::FileRemove);
-            let published = self
-                .mesh
-                .publish(now, subject, EventKind::FileRemove, Bytes::new());
-            published.map_err(|error| RemoveError::Internal {
-                what: error.to_string(),
-            })?;
-        }
-        let freed_bytes = self.tasks.remove(now, &mut self.machines, task);
-        Ok(RemoveOutcome {
-            task,
-            was_here,
-            freed_bytes,
-            announced: cluster,
-        })
     }
 
     fn handle_time(&mut self, now: Now) {

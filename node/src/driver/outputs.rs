@@ -25,6 +25,10 @@ impl Driver {
             } else if let Some(event) = self.mesh.poll_event(now, tracker) {
                 if event.kind == EventKind::FileRemove {
                     let task = TaskId::from_bytes(*event.subject.as_bytes());
+                    let policy = &self.context.policy;
+                    if policy.removals_need_role() || policy.is_pinned(&task) {
+                        continue;
+                    }
                     self.tasks.remove(now, &mut self.machines, task);
                 }
                 self.machines.tracker.handle_event(now, &event);

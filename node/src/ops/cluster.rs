@@ -65,7 +65,7 @@ pub(crate) async fn survey<O: Operation>(
 }
 
 /// Runs an operation on every live member, with this node as the principal. This node's own reply is the first.
-pub(super) async fn ask_all<O: Operation>(
+pub(crate) async fn ask_all<O: Operation>(
     node: &Arc<Operations>,
     request: O,
 ) -> Result<Vec<HostReply<O::Reply>>, OpError> {
@@ -84,7 +84,7 @@ pub(super) async fn ask_all<O: Operation>(
     Ok(hosts)
 }
 
-pub(super) async fn ask<O: Operation>(
+pub(crate) async fn ask<O: Operation>(
     transport: &Transport,
     member: Member,
     call: &Call,

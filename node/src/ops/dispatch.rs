@@ -3,7 +3,7 @@
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, OnceLock, PoisonError, RwLock, Weak};
 
 use dfnode_api::get::TaskName;
 use dfnode_api::principal::Principal;
@@ -19,6 +19,7 @@ use crate::Warning;
 use crate::checkup::Checker;
 use crate::driver::Command;
 use crate::here::HostLocal;
+use crate::hooks::{Api, News, Policy};
 use crate::settings::Settings;
 
 /// A handler of requests `O` with replies `R`.
@@ -39,6 +40,9 @@ pub(crate) struct Operations {
     pub(crate) url_keys: Vec<[u8; 32]>,
     pub(crate) notes: Arc<Book>,
     pub(crate) layers: watch::Receiver<super::Layers>,
+    pub(crate) policy: Arc<Policy>,
+    pub(crate) news: Arc<News>,
+    pub(crate) api: OnceLock<Weak<dyn Api>>,
     pub(crate) has_twin: CancellationToken,
     pub(crate) leave: CancellationToken,
     pub(crate) further_warnings: OnceLock<Box<dyn Fn() -> Vec<Warning> + Send + Sync>>,
@@ -98,7 +102,7 @@ impl Operations {
     }
 
     /// Sends a command to the driver and waits for its reply.
-    pub(super) async fn ask_driver<T>(
+    pub(crate) async fn ask_driver<T>(
         &self,
         command: impl FnOnce(oneshot::Sender<T>) -> Command,
     ) -> Result<T, OpError> {
@@ -109,7 +113,7 @@ impl Operations {
     }
 
     /// Gives a task's URL the spelling that a download would give it.
-    pub(super) async fn normalize(&self, name: &mut TaskName) {
+    pub(crate) async fn normalize(&self, name: &mut TaskName) {
         if let TaskName::Url { url, .. } = name {
             let settings = self.settings.borrow().of_sources();
             *url = Box::pin(self.sources.name(settings, url)).await;

@@ -15,7 +15,7 @@ use super::cluster::{HostReply, ask_all};
 use super::dispatch::Operations;
 use super::local::find_tasks;
 use super::operation::OpError;
-use super::removal::remove_task;
+use super::removal::{check_is_open, remove_task};
 
 /// The limit on tasks that one removal announces in addition to the named one. Each takes one of this node's gossip
 /// slots for a day.
@@ -47,7 +47,7 @@ pub struct ClusterRemoval {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Removed {
-    /// The number of copies that it keeps, because callers are downloading them.
+    /// The number of copies that it keeps, because callers are downloading them or they are pinned.
     pub in_use: u32,
     freed_bytes: u64,
     /// Up to [`MAX_ANNOUNCED`] of the tasks that it removed.
@@ -55,10 +55,13 @@ pub struct Removed {
 }
 
 /// One member's part of the removal.
-#[derive(Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum RemoveCopies {
+#[non_exhaustive]
+pub enum RemoveCopies {
+    /// One task.
     Task(TaskId),
+    /// Every copy of a URL.
     Url {
         /// The URL's hash under each of the asker's keys, of which the member shares at least one.
         hashes: BTreeSet<String>,
@@ -70,10 +73,23 @@ pub(crate) enum RemoveCopies {
 pub(super) async fn remove(
     node: Arc<Operations>,
     _: Principal,
-    RemoveEverywhere(mut what): RemoveEverywhere,
+    RemoveEverywhere(what): RemoveEverywhere,
 ) -> Result<Result<ClusterRemoval, RemoveError>, OpError> {
+    check_is_open(&node)?;
+    remove_by(&node, what, |copies| ask_all(&node, copies)).await
+}
+
+/// Removes a file from all members, each of which `ask` has do its part.
+pub(crate) async fn remove_by<F>(
+    node: &Operations,
+    mut what: TaskName,
+    ask: impl FnOnce(RemoveCopies) -> F,
+) -> Result<Result<ClusterRemoval, RemoveError>, OpError>
+where
+    F: Future<Output = Result<Vec<HostReply<Removed>>, OpError>>,
+{
     node.normalize(&mut what).await;
-    let mut outcome = match remove_task(&node, Principal::Program, what.clone(), true).await? {
+    let mut outcome = match remove_task(node, Principal::Program, what.clone(), true).await? {
         Ok(outcome) => outcome,
         Err(error) => return Ok(Err(error)),
     };
@@ -88,7 +104,7 @@ pub(super) async fn remove(
         }
         TaskName::Url { .. } | TaskName::Id(_) => RemoveCopies::Task(outcome.task),
     };
-    let mut hosts = ask_all(&node, copies).await?;
+    let mut hosts = ask(copies).await?;
     if let Ok(own) = &hosts[0].reply {
         outcome.was_here |= !own.tasks.is_empty();
         outcome.freed_bytes += own.freed_bytes;
@@ -100,7 +116,7 @@ pub(super) async fn remove(
     found.remove(&outcome.task);
     for task in found.into_iter().take(MAX_ANNOUNCED) {
         // This fails only for a task in use here, which this node's reply counts.
-        let _ = remove_task(&node, Principal::Program, TaskName::Id(task), true).await?;
+        let _ = remove_task(node, Principal::Program, TaskName::Id(task), true).await?;
     }
     Ok(Ok(ClusterRemoval { outcome, hosts }))
 }
@@ -110,13 +126,21 @@ pub(super) async fn remove_copies(
     _: Principal,
     copies: RemoveCopies,
 ) -> Result<Removed, OpError> {
+    check_is_open(&node)?;
+    remove_here(&node, copies).await
+}
+
+pub(crate) async fn remove_here(
+    node: &Operations,
+    copies: RemoveCopies,
+) -> Result<Removed, OpError> {
     let tasks = match copies {
         RemoveCopies::Task(task) => vec![task],
         RemoveCopies::Url {
             host: Some(host), ..
         } if host != node.host_local.tag("") => Vec::new(),
         RemoveCopies::Url { hashes, .. } => {
-            let views = find_tasks(&node, None, usize::MAX, |view| {
+            let views = find_tasks(node, None, usize::MAX, |view| {
                 node.url_keys
                     .iter()
                     .any(|key| hashes.contains(&hash(key, &view.url)))
@@ -126,7 +150,7 @@ pub(super) async fn remove_copies(
     };
     let mut removed = Removed::default();
     for task in tasks {
-        match remove_task(&node, Principal::Program, TaskName::Id(task), false).await? {
+        match remove_task(node, Principal::Program, TaskName::Id(task), false).await? {
             Ok(outcome) => {
                 removed.freed_bytes += outcome.freed_bytes;
                 removed.tasks.push(task);

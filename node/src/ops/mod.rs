@@ -14,12 +14,14 @@ mod operation;
 mod removal;
 
 pub use self::cluster::{HostReply, Survey};
-pub(crate) use self::cluster::{serve_peers, survey};
+pub(crate) use self::cluster::{ask, ask_all, serve_peers, survey};
 pub(crate) use self::dispatch::Operations;
 use dfnode_api::get::{GetError, PeerView, RemoveError, RemoveOutcome, Status, TaskView};
 
-use self::everywhere::RemoveCopies;
+#[doc(hidden)]
+pub use self::everywhere::RemoveCopies;
 pub use self::everywhere::{ClusterRemoval, RemoveEverywhere, Removed};
+pub(crate) use self::everywhere::{remove_by, remove_here};
 pub use self::folders::ListFolder;
 pub use self::layers::ShowLayers;
 pub(crate) use self::layers::watch_containerd;

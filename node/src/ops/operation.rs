@@ -82,6 +82,11 @@ impl OpError {
         Self::new(OpErrorKind::Failed, message)
     }
 
+    /// Creates an error of the kind [`OpErrorKind::Forbidden`].
+    pub fn forbidden(message: impl Into<String>) -> Self {
+        Self::new(OpErrorKind::Forbidden, message)
+    }
+
     pub(crate) fn too_old(name: &str) -> Self {
         let message = format!("the node is too old for `{name}`; upgrade and restart it");
         Self::new(OpErrorKind::TooOld, message)

@@ -31,7 +31,17 @@ pub(super) async fn announce(
     _: Principal,
     AnnounceRemoval(what): AnnounceRemoval,
 ) -> Result<Result<RemoveOutcome, RemoveError>, OpError> {
+    check_is_open(&node)?;
     remove_task(&node, Principal::Program, what, true).await
+}
+
+/// Refuses a removal from the cluster that no operator has signed, unless every member may remove.
+pub(super) fn check_is_open(node: &Operations) -> Result<(), OpError> {
+    if node.policy.removals_need_role() {
+        let what = "this cluster has admin keys, so a removal needs an operator's key; give it with --access-key";
+        return Err(OpError::forbidden(what));
+    }
+    Ok(())
 }
 
 pub(super) async fn remove_task(

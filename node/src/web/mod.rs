@@ -1,10 +1,11 @@
 //! Serves the status page, the JSON API and Prometheus metrics. The server listens on loopback by default. Its
-//! clients are not authenticated, so it runs [operations](crate::ops) as a viewer.
+//! clients are not authenticated, so it runs [operations](crate::ops) as a viewer. The program may add
+//! [routes](crate::hooks::Api) that take a token.
 
+mod connection;
 mod metrics;
 mod page;
 
-use std::convert::Infallible;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
@@ -15,20 +16,19 @@ use bytes::Bytes;
 use dfnode_api::get::PeerView;
 use http_body_util::Full;
 use hyper::body::Incoming;
-use hyper::header::{CACHE_CONTROL, CONTENT_TYPE, HOST, HeaderValue};
-use hyper::service::service_fn;
+use hyper::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
 use hyper::{Method, Request, Response, StatusCode};
-use hyper_util::rt::TokioIo;
 use serde::Serialize;
 use serde_json::{Value, json};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{debug, warn};
 use url::form_urlencoded;
 
+use self::connection::Server;
 use crate::WarningKind;
 use crate::handle::Handle;
 use crate::json;
@@ -37,8 +37,6 @@ use crate::ops::{ListPeers, ListTasks, ListWarnings, ShowStatus};
 
 /// Maximum number of concurrent connections.
 const MAX_CONNECTIONS: usize = 64;
-/// Maximum lifetime of a connection.
-const CONNECTION_TIMEOUT: Duration = Duration::from_mins(1);
 /// Backoff after a failed `accept`.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
@@ -47,16 +45,24 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 pub(crate) struct StatusPage {
     listener: TcpListener,
     addr: SocketAddr,
+    tls: Option<Arc<rustls::ServerConfig>>,
 }
 
 type Answer = Response<Full<Bytes>>;
 
 impl StatusPage {
     /// Opens the port.
-    pub(crate) async fn bind(addr: SocketAddr) -> io::Result<Self> {
+    pub(crate) async fn bind(
+        addr: SocketAddr,
+        tls: Option<Arc<rustls::ServerConfig>>,
+    ) -> io::Result<Self> {
         let listener = TcpListener::bind(addr).await?;
         let addr = listener.local_addr()?;
-        Ok(Self { listener, addr })
+        Ok(Self {
+            listener,
+            addr,
+            tls,
+        })
     }
 
     /// The local address.
@@ -68,7 +74,12 @@ impl StatusPage {
     pub(crate) async fn serve(self, handle: Handle, data: Arc<Path>, stop: CancellationToken) {
         let room = Arc::new(Semaphore::new(MAX_CONNECTIONS));
         let tasks = TaskTracker::new();
-        let for_all = !self.addr.ip().is_loopback();
+        let server = Arc::new(Server {
+            handle,
+            data,
+            tls: self.tls.map(Into::into),
+            takes_any_host: !self.addr.ip().is_loopback(),
+        });
         loop {
             let accepted = tokio::select! {
                 biased;
@@ -76,11 +87,11 @@ impl StatusPage {
                 accepted = self.listener.accept() => accepted,
             };
             match (accepted, Arc::clone(&room).try_acquire_owned()) {
-                (Ok((stream, _)), Ok(permit)) => {
-                    let (handle, data, stop) = (handle.clone(), Arc::clone(&data), stop.clone());
+                (Ok((stream, addr)), Ok(permit)) => {
+                    let (server, stop) = (Arc::clone(&server), stop.clone());
                     tasks.spawn(async move {
                         let _ = stop
-                            .run_until_cancelled(serve_connection(stream, handle, data, for_all))
+                            .run_until_cancelled(Box::pin(server.serve(stream, addr)))
                             .await;
                         drop(permit);
                     });
@@ -92,27 +103,6 @@ impl StatusPage {
                 }
             }
         }
-    }
-}
-
-async fn serve_connection(stream: TcpStream, handle: Handle, data: Arc<Path>, for_all: bool) {
-    let service = service_fn(move |request: Request<Incoming>| {
-        let (handle, data) = (handle.clone(), Arc::clone(&data));
-        async move {
-            // On other addresses than loopback, the legitimate host names are unknown.
-            let is_meant = for_all || names_this_host(request.headers().get(HOST));
-            let answer = if is_meant {
-                answer(&request, &handle, &data).await
-            } else {
-                elsewhere()
-            };
-            Ok::<_, Infallible>(answer)
-        }
-    });
-    let connection =
-        hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), service);
-    if let Ok(Err(error)) = timeout(CONNECTION_TIMEOUT, connection).await {
-        debug!(%error, "a connection to the status page broke");
     }
 }
 

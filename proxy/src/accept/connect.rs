@@ -46,6 +46,9 @@ pub(crate) async fn serve(
     if let Err(why) = shared.upstream.check(&origin).await {
         return error_response::forbidden(&why);
     }
+    if let Err(blocked) = shared.check_blocks(&origin, "/") {
+        return error_response::forbidden(&blocked);
+    }
     let Some(permit) = shared.try_permit() else {
         return error_response::too_many_connections();
     };

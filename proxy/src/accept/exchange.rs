@@ -41,6 +41,11 @@ pub(crate) async fn serve(
         return error_response::forbidden(&why);
     }
     let path = request.uri().path();
+    if matches!(*request.method(), Method::GET | Method::HEAD)
+        && let Err(blocked) = shared.check_blocks(origin, path)
+    {
+        return error_response::forbidden(&blocked);
+    }
     let is_token = shared.tokens.is_realm(origin, path);
     let has_fallback = request.extensions().get::<HasFallback>().is_some();
     let depends_on_proxy = !has_fallback && (is_token || path.contains("/v2/"));

@@ -65,6 +65,10 @@ pub(super) async fn serve(
             Described::Absent { commit } => return Ok(absent(commit)),
         },
     };
+    let pinned = fetch.clone().pinned_to(place, &file);
+    if let Ok(Err(blocked)) = pinned.map(|it| shared.node.hooks().policy().check_request(&it)) {
+        return Ok(crate::error_response::forbidden(&blocked));
+    }
     let about = headers_of(site, &file, witness).ok_or(Bypass::Response)?;
     if !is_head {
         let read = Read {

@@ -81,11 +81,6 @@ pub(crate) async fn fetch_token(
     shared: &ProxyContext,
     url: &Url,
 ) -> Result<Option<HeaderValue>, UpstreamError> {
-    #[derive(Deserialize)]
-    struct Tokens {
-        token: Option<String>,
-        access_token: Option<String>,
-    }
     let request = Request::get(&url[Position::BeforePath..Position::AfterQuery])
         .header(USER_AGENT, concat!("dfnode/", env!("CARGO_PKG_VERSION")))
         .body(body::empty());
@@ -100,11 +95,25 @@ pub(crate) async fn fetch_token(
         status if status.is_server_error() => return Err(UpstreamError::Down(host)),
         _ => return Ok(None),
     }
+    token_of(shared, &origin, answer).await
+}
+
+/// Reads the value for `Authorization` from a token server's response.
+pub(crate) async fn token_of(
+    shared: &ProxyContext,
+    origin: &Origin,
+    answer: Response<Body>,
+) -> Result<Option<HeaderValue>, UpstreamError> {
+    #[derive(Deserialize)]
+    struct Tokens {
+        token: Option<String>,
+        access_token: Option<String>,
+    }
     let bytes = gather(answer.into_body(), MAX_TOKEN_BYTES);
     let tokens: Option<Tokens> = match timeout(shared.timeouts.response, bytes).await {
         Ok(Gathered::All(bytes)) => serde_json::from_slice(&bytes).ok(),
         Ok(Gathered::More(_)) => None,
-        Err(_) => return Err(UpstreamError::Silent(host)),
+        Err(_) => return Err(UpstreamError::Silent(origin.authority.to_string())),
     };
     let token = tokens.and_then(|tokens| tokens.token.or(tokens.access_token));
     Ok(token.and_then(|token| format!("Bearer {token}").try_into().ok()))

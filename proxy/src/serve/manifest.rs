@@ -14,6 +14,7 @@ use tracing::{debug, warn};
 
 use crate::body::{self, Body};
 use crate::bypass::Bypass;
+use crate::error_response;
 use crate::origin::Origin;
 use crate::registry::credential::{check_for_content, for_source};
 use crate::registry::path::ContentPath;
@@ -61,6 +62,9 @@ pub(crate) async fn serve(
         content.digest.parse().map_err(|_| Bypass::Response)?,
         content.length,
     );
+    if let Err(blocked) = shared.node.hooks().policy().check_digest(&named) {
+        return Ok(error_response::forbidden(&blocked));
+    }
     let (prefix, repository) = (path.prefix, path.repository);
     url.set_path(&format!("{prefix}/v2/{repository}/manifests/{named}"));
     let mut get = GetRequest::new(url);

@@ -5,6 +5,7 @@ pub(crate) mod flash_crowd;
 pub(crate) mod growth;
 pub(crate) mod preheat;
 mod progress;
+pub(crate) mod record;
 mod seeds;
 mod setting;
 mod size;

@@ -105,7 +105,7 @@ impl Origin {
     /// Publishes `content` at /`name` atomically. The file is dated back, so that its validator is strong at once.
     pub fn publish(&self, name: &str, content: &[u8]) {
         static PUBLISHED: AtomicU64 = AtomicU64::new(0);
-        let hidden = self.dir.join("temp").join(name);
+        let hidden = self.dir.join("temp").join(name.replace('/', "-"));
         fs::write(&hidden, content).unwrap();
         let date = Duration::from_secs(1_700_000_000 + PUBLISHED.fetch_add(1, Ordering::Relaxed));
         let file = fs::File::open(&hidden).unwrap();

@@ -12,6 +12,7 @@ mod inventories;
 mod isolation;
 mod priorities;
 mod rate_limits;
+mod replicas;
 mod small_files;
 mod tasks;
 

@@ -69,6 +69,8 @@ pub(crate) struct Task {
     pub(crate) session: Session,
     registration: Registration,
     wish: Option<DownloadRequest>,
+    /// Whether the node takes blocks whether or not the source authorizes its callers.
+    pub(crate) is_replica: bool,
     pub(crate) claim: Option<Claim>,
     reads: BTreeMap<u64, Read>,
     /// Finished reads whose blocks have not spread yet, by lease id.
@@ -105,6 +107,7 @@ impl Task {
             session: Session::new(id, now),
             registration: Registration::new(id, now),
             wish: None,
+            is_replica: false,
             claim: None,
             reads: BTreeMap::new(),
             spreading: BTreeMap::new(),
@@ -290,6 +293,7 @@ impl Task {
     /// Stops the download after the last local caller left.
     pub(crate) fn service_down(&mut self, cx: &mut Context<'_>) {
         self.wish = None;
+        self.is_replica = false;
         self.inquiry = None;
         self.cancel_file_request(cx);
         self.session.unwant(cx);

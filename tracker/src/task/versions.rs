@@ -40,6 +40,7 @@ impl Task {
         };
         let Some(wish) = self.wish else { return true };
         wish.named.is_some()
+            || self.is_replica
             || self.authorized_version == Some(meta.version)
             || (meta.public && !wish.credentialed)
     }

@@ -164,6 +164,11 @@ impl Access {
         self.callers.insert(caller, applicant);
     }
 
+    /// Hides a task that is copied for no caller from all but root, unless its version is public.
+    pub fn hide(&mut self, task: TaskId) {
+        self.tasks.entry(task).or_default().mark_credentialed();
+    }
+
     /// Removes a caller.
     pub fn leave(&mut self, caller: CallerId) {
         self.callers.remove(&caller);

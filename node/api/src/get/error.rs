@@ -86,8 +86,8 @@ pub enum RemoveError {
     /// Only root and the user that the node runs as may remove from the whole cluster.
     #[error("only root and the user that the node runs as may do this")]
     Forbidden,
-    /// A download of the task is under way.
-    #[error("the task is being downloaded")]
+    /// A download of the task is under way, or it is pinned.
+    #[error("the task is being downloaded, or is pinned")]
     InUse,
     /// A failure of the node itself, such as a disk error.
     #[error("{what}")]

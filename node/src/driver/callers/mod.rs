@@ -6,6 +6,7 @@ mod bypassed;
 mod direct;
 mod direct_sink;
 mod job;
+mod replica;
 mod runs;
 mod serve;
 mod session;
@@ -39,6 +40,7 @@ use super::compat;
 use super::context::Machines;
 use super::reads::Reads;
 use super::tasks::{Tasks, part_of, wanted};
+use crate::hooks::Replica;
 
 type Context = super::context::Context<Report>;
 
@@ -75,6 +77,7 @@ pub(super) struct Callers {
     context: Context,
     /// The callers that are in a task.
     waiting: BTreeMap<CallerId, Waiting>,
+    replicas: BTreeMap<CallerId, Replica>,
     claims: OpenClaims,
     /// The tasks that have callers.
     active: BTreeMap<TaskId, Stall>,
@@ -114,6 +117,7 @@ impl Callers {
             bypassed: Bypassed::load(&context.data),
             context,
             waiting: BTreeMap::new(),
+            replicas: BTreeMap::new(),
             claims: OpenClaims::default(),
             active: BTreeMap::new(),
             joined: VecDeque::new(),
@@ -184,6 +188,9 @@ impl Callers {
             job.sender.fail(GetError::Usage { what });
             return;
         }
+        if let Err(blocked) = self.context.policy.check_request(&job.request) {
+            return job.sender.fail(blocked.into());
+        }
         self.context.stats.downloads.add(1);
         self.context.activity.busy();
         self.running += 1;
@@ -213,6 +220,7 @@ impl Callers {
             Report::IsAlone(reply) => drop(reply.send(is_alone)),
             Report::Left(caller) => {
                 self.waiting.remove(&caller);
+                self.replicas.remove(&caller);
                 if self.callers_of(caller.task).next().is_none() {
                     self.active.remove(&caller.task);
                 }
@@ -390,6 +398,7 @@ impl Callers {
         tasks: &Tasks,
         task: TaskId,
     ) {
+        self.register_replicas(now, &mut machines.tracker, task);
         for (_, waiting) in self.callers_of(task) {
             self.register(
                 now,

@@ -12,7 +12,7 @@ mod syncs;
 mod twins;
 
 use bytes::Bytes;
-use dfnode_gossip::{Event, EventKind, Gossip, Now, Output, PeerId, PublishError, Subject};
+use dfnode_gossip::{Event, EventKind, Gossip, Member, Now, Output, PeerId, PublishError, Subject};
 use dfnode_tracker::{LocalTracker, MemberChange};
 use dfnode_transport::discovery::{Candidate, Discovery};
 use dfnode_transport::{ConnectError, Link, PacketKind};
@@ -129,6 +129,21 @@ impl Mesh {
         self.gossip.publish(now, subject, kind, body)
     }
 
+    /// Replaces this node's card.
+    pub(super) fn set_card(&mut self, now: Now, card: Bytes) {
+        if let Err(error) = self.gossip.set_card(now, card) {
+            debug!(%error, "the node's card was not published");
+        }
+        self.context.news.members.notify_one();
+    }
+
+    /// The live members with their cards, this node first.
+    pub(super) fn members(&self) -> Vec<(Member, Option<Bytes>)> {
+        let all = [self.gossip.me()].into_iter().chain(self.gossip.members());
+        all.map(|member| (member.clone(), self.gossip.card(&member.peer)))
+            .collect()
+    }
+
     /// Withdraws an event of this node.
     pub(super) fn withdraw(&mut self, now: Now, subject: Subject, kind: EventKind) {
         self.gossip.withdraw(now, subject, kind);
@@ -136,6 +151,9 @@ impl Mesh {
 
     /// Performs the outputs of gossip, up to the next event of a member, which it returns.
     pub(super) fn poll_event(&mut self, now: Now, tracker: &mut LocalTracker) -> Option<Event> {
+        if self.gossip.take_card_news() {
+            self.context.news.members.notify_one();
+        }
         loop {
             match self.gossip.poll_output()? {
                 Output::Datagram { to, bytes } => {
@@ -148,11 +166,13 @@ impl Mesh {
                     self.departures.handle_up(&member);
                     self.check_address(member.peer);
                     self.note_first_peer();
+                    self.context.news.members.notify_one();
                     tracker.handle_member(now, &MemberChange::Up(member));
                 }
                 Output::Down(peer) => {
                     debug!(peer = %peer.short(), "member down");
                     self.departures.handle_down(now, peer);
+                    self.context.news.members.notify_one();
                     tracker.handle_member(now, &MemberChange::Down(peer));
                 }
                 Output::Event(event) => {

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use bytes::Bytes;
 use dfnode_gossip::{Member, Now, PeerId};
 use dfnode_tracker::LocalTracker;
 use dfnode_transport::{Link, PacketKind, SyncReply};
@@ -21,6 +22,8 @@ const MAX_HASH_REQUESTS: usize = 64;
 const HASH_REQUEST: u8 = 0;
 /// First byte of a state hash packet that needs no response.
 const HASH_RESPONSE: u8 = 1;
+/// First byte of a packet that carries a [hint](crate::hooks::Hooks::send_hint) instead.
+const HINT: u8 = 2;
 
 /// The exchanges of state under way.
 #[derive(Default)]
@@ -55,6 +58,15 @@ impl Mesh {
         self.send_state_hash(peer, None, HASH_RESPONSE);
     }
 
+    /// Sends the program's hint to a live member.
+    pub(in crate::driver) fn send_hint(&self, peer: &PeerId, hint: &[u8]) {
+        if let Some(member) = self.gossip.member(peer) {
+            let packet = [&[HINT], hint].concat();
+            self.context.stats.gossip_sent.add(packet.len() as u64);
+            self.send_packet(PacketKind::Glance, peer, Some(&member.addrs), &packet);
+        }
+    }
+
     fn send_state_hash(&self, peer: &PeerId, addrs: Option<&[SocketAddr]>, tag: u8) {
         self.send_packet(
             PacketKind::Glance,
@@ -75,6 +87,11 @@ impl Mesh {
         let Some((tag, state_hash)) = bytes.split_first() else {
             return;
         };
+        if *tag == HINT {
+            self.context.stats.gossip_received.add(bytes.len() as u64);
+            let hint = Bytes::copy_from_slice(state_hash);
+            return drop(self.context.news.hints.try_send((from, hint)));
+        }
         let same = state_hash == self.gossip.state_hash();
         if same {
             self.gossip.state_hash_matched(from);

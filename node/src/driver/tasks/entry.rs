@@ -20,6 +20,8 @@ pub(super) struct Entry {
     /// Whether callers were moved here because this is the previous version of their task.
     pub(super) is_previous: bool,
     pub(super) url: Option<Url>,
+    /// Whether `url` is only the word of the member that asked for a copy.
+    pub(super) is_hearsay: bool,
     /// The digest that names the task. It overrides a digest in a peer's metadata.
     pub(super) named: Option<Digest>,
     /// What the callers want, by their number.
@@ -67,6 +69,7 @@ impl Entry {
         Self {
             is_previous: false,
             url,
+            is_hearsay: false,
             named: None,
             requests: BTreeMap::new(),
             meta: None,

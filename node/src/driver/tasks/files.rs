@@ -98,7 +98,8 @@ impl Tasks {
             authorities: if entry.is_content() {
                 machines.access.authorities(task, meta.version)
             } else {
-                entry.url.as_ref().map(authority).into_iter().collect()
+                let url = entry.url.as_ref().filter(|_| !entry.is_hearsay);
+                url.map(authority).into_iter().collect()
             },
             validated_at_ms,
         };

@@ -119,6 +119,19 @@ impl Tasks {
         state
     }
 
+    /// Like [`Self::enter`], for a copy from peers.
+    pub(super) fn enter_replica(
+        &mut self,
+        now: Now,
+        machines: &mut Machines,
+        caller: CallerId,
+        request: Arc<Fetch>,
+    ) -> watch::Receiver<TaskState> {
+        let entry = self.entry(caller.task);
+        entry.is_hearsay |= entry.url.is_none();
+        self.enter(now, machines, caller, request)
+    }
+
     /// Removes a caller's request. After the last one, the task may be evicted.
     pub(super) fn leave(&mut self, now: Now, machines: &mut Machines, caller: CallerId) {
         let task = caller.task;

@@ -1,0 +1,262 @@
+//! Arguments of the commands that steer the cluster.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand, ValueEnum};
+use dfnode_steering::Label;
+use glob::Pattern;
+
+use super::{DataDirArgs, NetrcArgs, StoreArgs};
+use crate::value_parsers::{self, Span};
+
+/// The commands.
+#[derive(Debug, Subcommand)]
+pub(crate) enum SteerCommand {
+    /// Bring images, files or folders to hosts before they are needed
+    Preheat(Box<JobArgs>),
+    /// Keep images, files or folders on hosts, also on those that join later
+    Pin {
+        #[command(flatten)]
+        job: Box<JobArgs>,
+
+        /// Let clusters that name this one as their parent have these files, even if they need a login
+        #[arg(long, help_heading = "Hosts")]
+        export: bool,
+    },
+    /// End a pin; its files stay in the caches until they are evicted
+    Unpin {
+        /// The pin's id, or what was pinned
+        #[arg(value_name = "ID|IMAGE|URL")]
+        job: String,
+
+        #[command(flatten)]
+        common: SteerArgs,
+    },
+    /// List the cluster's pins and preheats, or show or cancel one
+    Jobs(JobsArgs),
+    /// Say by the exit code whether this host has all of an image, a file or a job: 0 if so, 4 if not
+    Has {
+        /// What to look for; a pin or preheat of that name says which digest a tag means
+        #[arg(value_name = "IMAGE|URL|ID")]
+        name: String,
+
+        #[command(flatten)]
+        common: SteerArgs,
+    },
+    /// Make every host remove and refuse something, or list what is blocked
+    Block {
+        /// A URL, a folder's URL that ends in `/`, a digest, or a source's HOST[:PORT]
+        #[arg(value_name = "URL|DIGEST|SOURCE")]
+        rule: Option<String>,
+
+        /// What refused callers are told
+        #[arg(long, value_name = "TEXT", requires = "rule")]
+        reason: Option<String>,
+
+        #[command(flatten)]
+        common: SteerArgs,
+    },
+    /// End a block
+    Unblock {
+        /// What was blocked
+        #[arg(value_name = "URL|DIGEST|SOURCE")]
+        rule: String,
+
+        #[command(flatten)]
+        common: SteerArgs,
+    },
+    /// List the cluster's hosts with their names, zones and labels
+    Hosts(SteerArgs),
+    /// Manage the keys and tokens that may steer the cluster
+    #[command(subcommand)]
+    Access(AccessCommand),
+    /// Show the changes that this host has accepted, and the attempts that it has refused
+    Audit(SteerArgs),
+}
+
+/// What all these commands take.
+#[derive(Debug, Clone, Args)]
+#[command(next_help_heading = "Node")]
+pub(crate) struct SteerArgs {
+    #[command(flatten)]
+    pub(crate) key: KeyArg,
+
+    /// Print JSON
+    #[arg(long)]
+    pub(crate) json: bool,
+
+    #[command(flatten)]
+    pub(crate) data_dir: DataDirArgs,
+}
+
+/// The user's key.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct KeyArg {
+    /// The file of your key or token; the variable may also hold the token itself [default: none, which does for root in a
+    /// cluster without admin keys]
+    #[arg(
+        long,
+        value_name = "FILE",
+        env = "DFNODE_ACCESS_KEY",
+        hide_env_values = true
+    )]
+    pub(crate) access_key: Option<PathBuf>,
+}
+
+/// Arguments of `dfnode preheat` and `pin`.
+#[derive(Debug, Args)]
+pub(crate) struct JobArgs {
+    /// Images as docker names them, and URLs of files or folders as `get` takes them
+    #[arg(value_name = "IMAGE|URL", required = true)]
+    pub(crate) names: Vec<String>,
+
+    /// Show the progress until all hosts are ready; the job goes on if you leave
+    #[arg(long)]
+    pub(crate) wait: bool,
+
+    /// The images' platform, such as `linux/arm64`, or `all`; can be repeated [default: this host's]
+    #[arg(long, value_name = "PLATFORM", value_delimiter = ',')]
+    pub(crate) platform: Vec<String>,
+
+    /// Take all files below a web server's URL; a repository, and a store's URL that ends in `/`, need no flag
+    #[arg(short, long)]
+    pub(crate) recursive: bool,
+
+    /// Of folders, only the paths that match, such as `*.json`; can be repeated
+    #[arg(long, value_name = "GLOB", value_parser = value_parsers::pattern)]
+    pub(crate) include: Vec<Pattern>,
+
+    /// Of folders, no paths that match; can be repeated
+    #[arg(long, value_name = "GLOB", value_parser = value_parsers::pattern)]
+    pub(crate) exclude: Vec<Pattern>,
+
+    /// Send headers to the sources of URLs, as for `get`; images use docker's logins
+    #[arg(short = 'H', long, value_name = "@FILE|K: V")]
+    pub(crate) header: Vec<String>,
+
+    #[command(flatten)]
+    pub(crate) netrc: NetrcArgs,
+
+    /// So many hosts, all, or these [default: all; for a pin without --label or --zone, 3]
+    #[arg(long, value_name = "N|all|NAME,…", help_heading = "Hosts")]
+    pub(crate) hosts: Option<String>,
+
+    /// Only hosts with this label; can be repeated
+    #[arg(
+        long,
+        value_name = "KEY=VALUE",
+        value_delimiter = ',',
+        help_heading = "Hosts"
+    )]
+    pub(crate) label: Vec<Label>,
+
+    /// Only hosts in this zone
+    #[arg(long, value_name = "ZONE", help_heading = "Hosts")]
+    pub(crate) zone: Option<String>,
+
+    /// One host in every zone, or as many as --hosts says
+    #[arg(long, conflicts_with = "zone", help_heading = "Hosts")]
+    pub(crate) every_zone: bool,
+
+    #[command(flatten)]
+    pub(crate) store: StoreArgs,
+
+    #[command(flatten)]
+    pub(crate) common: SteerArgs,
+}
+
+/// Arguments of `dfnode jobs`.
+#[derive(Debug, Args)]
+pub(crate) struct JobsArgs {
+    /// Show this job, with its hosts
+    #[arg(value_name = "ID|IMAGE|URL")]
+    pub(crate) job: Option<String>,
+
+    /// Show its progress until all hosts are ready
+    #[arg(long, requires = "job")]
+    pub(crate) wait: bool,
+
+    /// End it
+    #[arg(long, requires = "job", conflicts_with = "wait")]
+    pub(crate) cancel: bool,
+
+    #[command(flatten)]
+    pub(crate) common: SteerArgs,
+}
+
+/// Subcommands of `dfnode access`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum AccessCommand {
+    /// Make a key for yourself, and print its public key
+    NewKey {
+        /// The file for the secret, which must not exist
+        file: PathBuf,
+    },
+    /// Print the public key of a key
+    ShowKey {
+        /// The file of the secret
+        file: PathBuf,
+    },
+    /// Give a role to a person's key, or print a new token with that role
+    Grant {
+        /// Who gets the role
+        name: String,
+
+        /// A viewer looks; an operator also preheats, pins, blocks, removes and sets
+        #[arg(long, value_name = "ROLE")]
+        role: GrantedRole,
+
+        /// The person's public key [default: make a token]
+        #[arg(long, value_name = "KEY")]
+        public_key: Option<String>,
+
+        /// End the role after this time, such as `90d` [default: never]
+        #[arg(long, value_name = "TIME")]
+        expires: Option<Span>,
+
+        #[command(flatten)]
+        common: SteerArgs,
+    },
+    /// End a role for good; what the key has pinned, blocked and set stays, in your name
+    Revoke {
+        /// The name under which the role was granted
+        name: String,
+
+        /// Drop what the key has written, as for a stolen one
+        #[arg(long)]
+        discard: bool,
+
+        #[command(flatten)]
+        common: SteerArgs,
+    },
+    /// List this host's admin keys and the cluster's roles
+    List(SteerArgs),
+    /// After a change of the admin keys, sign again the pins, blocks, settings and roles that have lost their effect
+    Adopt(SteerArgs),
+}
+
+/// The roles that can be granted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum GrantedRole {
+    Viewer,
+    Operator,
+}
+
+/// Arguments of `dfnode config set` and `unset`.
+#[derive(Debug, Args)]
+pub(crate) struct SettingArgs {
+    /// For `set`, KEY=VALUE with a live setting, such as `total-limit=100M`; for `unset`, the key
+    #[arg(value_name = "SETTING")]
+    pub(crate) setting: String,
+
+    /// For every host that does not set the key itself; this command changes no host's own file
+    #[arg(long, required = true)]
+    pub(crate) cluster: bool,
+
+    /// Only for the hosts in this zone
+    #[arg(long, value_name = "ZONE")]
+    pub(crate) zone: Option<String>,
+
+    #[command(flatten)]
+    pub(crate) common: SteerArgs,
+}

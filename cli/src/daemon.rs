@@ -1,0 +1,134 @@
+//! The parts of a daemon beside its node: the proxy and the steering.
+
+use anyhow::{Context as _, anyhow};
+use dfnode_node::Handle;
+use dfnode_proxy::Proxy;
+use dfnode_steering::{Saved, Steering, check_card};
+use tokio::net::TcpListener;
+use tracing::{info, warn};
+
+use crate::config::{Settings, cluster};
+use crate::exit::{Exit, Failure};
+use crate::start::proxy_config;
+use crate::value_parsers::StatusAddr;
+
+/// What runs beside the node.
+#[derive(Debug)]
+pub(crate) struct Services {
+    pub(crate) proxy: Option<Proxy>,
+    pub(crate) steering: Steering,
+}
+
+/// Their settings, which are checked before anything starts or changes.
+#[derive(Debug)]
+pub(crate) struct ServicesConfig {
+    proxy: Option<dfnode_proxy::Config>,
+    steering: dfnode_steering::Config,
+}
+
+impl ServicesConfig {
+    /// `roots` are trusted beside those that `settings` name.
+    pub(crate) fn of(settings: &Settings, roots: &[Vec<u8>]) -> Result<Self, Failure> {
+        let (values, mut listening) = (&settings.values, settings.clone());
+        let proxy_of = |settings| {
+            let mut config = proxy_config(settings)?;
+            if let Some(config) = &mut config {
+                config.cacert.extend_from_slice(roots);
+            }
+            Ok::<_, Failure>(config)
+        };
+        // Preheats read images with these settings even if the proxy is off.
+        listening
+            .values
+            .proxy
+            .take_if(|proxy| *proxy == StatusAddr::Off);
+        let steering = dfnode_steering::Config {
+            admins: values.admins(),
+            name: values.host_name.clone().unwrap_or_else(system_name),
+            labels: values
+                .label
+                .iter()
+                .map(|label| (label.0.clone(), label.1.clone()))
+                .collect(),
+            upstreams: values.api_upstream.clone(),
+            proxy: proxy_of(&listening)?.ok_or_else(|| anyhow!("the proxy has no settings"))?,
+            check_setting: cluster::check,
+        };
+        check_card(&steering.name, &steering.labels).map_err(Failure::usage)?;
+        Ok(Self {
+            proxy: proxy_of(settings)?,
+            steering,
+        })
+    }
+}
+
+/// The host's name, in the letters that a name may have.
+pub(crate) fn system_name() -> String {
+    let name = rustix::system::uname()
+        .nodename()
+        .to_string_lossy()
+        .into_owned();
+    let name = name.replace(
+        |it: char| !it.is_ascii_alphanumeric() && !".-_".contains(it),
+        "",
+    );
+    if name.is_empty() {
+        "unnamed".to_owned()
+    } else {
+        name
+    }
+}
+
+impl Services {
+    pub(crate) async fn start(
+        config: ServicesConfig,
+        saved: Saved,
+        settings: &Settings,
+        node: Handle,
+    ) -> Result<Self, Failure> {
+        let steering = Steering::start(saved, config.steering, node.clone()).await?;
+        let proxy = match config.proxy {
+            Some(config) => Some(
+                start_proxy(config, settings, node)
+                    .await
+                    .map_err(|error| Failure::new(Exit::Other, error))?,
+            ),
+            None => None,
+        };
+        Ok(Self { proxy, steering })
+    }
+
+    /// Applies the live settings.
+    pub(crate) fn update(&self, config: ServicesConfig, settings: &Settings) {
+        if let Some((proxy, config)) = self.proxy.as_ref().zip(config.proxy) {
+            proxy.update(&config);
+            proxy.update_tools(settings.values.tools());
+        }
+        self.steering.update(config.steering);
+    }
+}
+
+/// Starts the proxy, and its listener for pods if there is one.
+async fn start_proxy(
+    config: dfnode_proxy::Config,
+    settings: &Settings,
+    node: Handle,
+) -> anyhow::Result<Proxy> {
+    let mut proxy = Proxy::start_with(config.clone(), settings.values.tools(), node).await?;
+    let upstreams = &settings.values.pod_upstream;
+    if let Some(StatusAddr::At(addr)) = settings.values.pod_proxy {
+        let listener = TcpListener::bind(addr).await.with_context(|| {
+            format!("cannot listen on {addr} for pods; give another address with --pod-proxy")
+        })?;
+        info!(listen = %listener.local_addr()?, "serving pods");
+        if upstreams.is_empty() {
+            warn!(
+                "pods can reach nothing through this node; name their upstreams with --pod-upstream"
+            );
+        }
+        proxy.serve_pods(listener, config, upstreams.clone())?;
+    } else if !upstreams.is_empty() {
+        warn!("--pod-upstream restricts only the clients of --pod-proxy, which is off");
+    }
+    Ok(proxy)
+}

@@ -1,0 +1,120 @@
+//! `dfnode access`.
+
+use std::path::Path;
+
+use anyhow::Context as _;
+use dfnode_base::{ambient, private_file};
+use dfnode_steering::commands::access::{Adopt, GrantRole, ListRoles, Resigned, RevokeRole};
+use dfnode_steering::{Role, SecretKey, Signer as _};
+
+use super::{Steer, read_key, table_or, time};
+use crate::args::{AccessCommand, GrantedRole};
+use crate::config::absolute;
+use crate::exit::{Exit, Failure};
+use crate::print;
+
+pub(super) async fn command(command: AccessCommand) -> Result<Exit, Failure> {
+    match command {
+        AccessCommand::NewKey { file } => new_key(&file),
+        AccessCommand::ShowKey { file } => print::line(read_key(&file)?.public()),
+        AccessCommand::Grant {
+            name,
+            role,
+            public_key,
+            expires,
+            common,
+        } => {
+            // clap would repeat a secret that was given by mistake.
+            let public_key = public_key.map(|text| text.parse()).transpose();
+            let public_key = public_key.map_err(|error| Failure::new(Exit::Usage, error))?;
+            let role = if role == GrantedRole::Viewer {
+                Role::Viewer
+            } else {
+                Role::Operator
+            };
+            let done = format!("gave {name} the role {role}");
+            let request = GrantRole {
+                name,
+                role,
+                public_key,
+                seconds: expires.map(|span| span.0.as_secs()),
+            };
+            let steer = Steer::of(&common).await?;
+            let shown = steer.show(request, |granted| match &granted.token {
+                Some(token) => {
+                    print::note(format!("{done}; no node keeps this token, so store it now"));
+                    format!("{}\n", token.reveal())
+                }
+                None => format!("{done}\n"),
+            });
+            shown.await
+        }
+        AccessCommand::Revoke {
+            name,
+            discard,
+            common,
+        } => {
+            let done = format!("revoked the key of {name}\n");
+            let text = |kept: &Resigned| done + &lines("kept in your name", kept);
+            Steer::of(&common)
+                .await?
+                .show(RevokeRole { name, discard }, text)
+                .await
+        }
+        AccessCommand::Adopt(common) => {
+            let text = |it: &Resigned| {
+                if it.entries.is_empty() {
+                    "nothing on this host lacks a valid signer\n".to_owned()
+                } else {
+                    lines("signed again", it)
+                }
+            };
+            Steer::of(&common).await?.show(Adopt {}, text).await
+        }
+        AccessCommand::List(common) => list(&Steer::of(&common).await?).await,
+    }
+}
+
+fn lines(what: &str, resigned: &Resigned) -> String {
+    resigned
+        .entries
+        .iter()
+        .flat_map(|entry| [what, ": ", entry, "\n"])
+        .collect()
+}
+
+fn new_key(file: &Path) -> Result<Exit, Failure> {
+    let key = SecretKey::from_bytes(ambient::random_bytes());
+    let created = private_file::create(&absolute(file), format!("{}\n", key.reveal()).as_bytes());
+    if !created.with_context(|| format!("cannot write {}", file.display()))? {
+        return Err(Failure::usage(format!(
+            "{} exists, and stays as it is; name another file",
+            file.display()
+        )));
+    }
+    print::line(key.public())
+}
+
+async fn list(steer: &Steer) -> Result<Exit, Failure> {
+    let shown = steer.show(ListRoles {}, |keys| {
+        if keys.iter().all(|key| key.role != Role::Admin.to_string()) {
+            print::note("this host has no admin-key, so root on any member may do everything");
+        }
+        let rows = keys.iter().map(|it| {
+            let expires = it.expires_unix_ms.map_or_else(|| "never".to_owned(), time);
+            [
+                it.name.clone(),
+                it.role.clone(),
+                it.state.clone(),
+                expires,
+                it.public_key.clone(),
+            ]
+        });
+        table_or(
+            "no key has a role",
+            ["NAME", "ROLE", "STATE", "EXPIRES", "PUBLIC KEY"],
+            rows,
+        )
+    });
+    shown.await
+}

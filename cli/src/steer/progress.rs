@@ -1,0 +1,184 @@
+//! Shows how far a job is, once or until it ends.
+
+use std::io::IsTerminal as _;
+use std::time::Duration;
+
+use anyhow::anyhow;
+use dfnode_steering::jobs::{HostProgress, JobState, JobView, ShowJob};
+use tokio::time::{Instant, sleep};
+
+use super::{Steer, table_or};
+use crate::exit::{Exit, Failure};
+use crate::list::view::size;
+use crate::{print, signals};
+
+/// How often the job is asked for.
+const POLL_PERIOD: Duration = Duration::from_millis(250);
+/// How often a line is printed: on a terminal, where it replaces the last, and elsewhere.
+const REDRAW_PERIOD: Duration = Duration::from_millis(500);
+const LINE_PERIOD: Duration = Duration::from_secs(2);
+
+pub(super) const fn kind(job: &JobView) -> &'static str {
+    if job.pin { "pin" } else { "preheat" }
+}
+
+pub(super) fn name(job: &JobView) -> String {
+    match &job.names[..] {
+        [first, _, ..] => format!("{first} and {} more", job.names.len() - 1),
+        names => names.concat(),
+    }
+}
+
+pub(super) fn heading(job: &JobView) -> String {
+    let export = if job.export { ", exported" } else { "" };
+    format!(
+        "{} {}: {} on {}{export}",
+        kind(job),
+        job.id,
+        name(job),
+        job.place
+    )
+}
+
+/// Says in one line how many hosts are ready, when all will be, and which lags.
+fn summary(job: &JobView) -> String {
+    let (ready, wanted) = (job.ready, job.wanted);
+    match (job.state, &job.error) {
+        (JobState::Ready, _) => {
+            return format!(
+                "{ready} of {wanted} hosts ready, with {} each",
+                size(job.bytes)
+            );
+        }
+        (JobState::Running, _) => {}
+        (state, Some(error)) => return format!("{state}: {error}"),
+        (state, None) => return state.to_string(),
+    }
+    let all = u128::from(job.bytes) * wanted as u128;
+    let percent = (u128::from(job.done_bytes) * 100).checked_div(all);
+    let done = percent
+        .map(|percent| format!(", {} %", percent.min(100)))
+        .unwrap_or_default();
+    let mut parts = vec![format!("{ready} of {wanted} hosts ready{done}")];
+    parts.extend(job.forecast.iter().map(|it| {
+        format!(
+            "all {wanted} ready in about {}; the limit is {}",
+            span(it.seconds),
+            it.limit
+        )
+    }));
+    parts.extend(job.hosts.first().and_then(|host| match &host.problem {
+        Some(problem) => Some(format!("{} {problem}", host.name)),
+        None => {
+            (!host.ready && ready > 0).then(|| format!("{} has {}", host.name, size(host.bytes)))
+        }
+    }));
+    parts.join("; ")
+}
+
+fn span(seconds: f64) -> String {
+    if seconds < 120.0 {
+        format!("{:.0} s", seconds.max(1.0))
+    } else if seconds < 7200.0 {
+        format!("{:.0} min", seconds / 60.0)
+    } else {
+        format!("{:.0} h", seconds / 3600.0)
+    }
+}
+
+pub(super) fn details(job: &JobView) -> String {
+    let row = |host: &HostProgress| {
+        let state =
+            host.problem
+                .as_deref()
+                .unwrap_or(if host.ready { "ready" } else { "fetching" });
+        [
+            host.name.clone(),
+            host.address.clone(),
+            size(host.bytes),
+            state.to_owned(),
+        ]
+    };
+    let hosts = table_or(
+        "",
+        ["HOST", "ADDRESS", "HAS", "STATE"],
+        job.hosts.iter().map(row),
+    );
+    let text = format!("{}, by {}\n{}\n{hosts}", heading(job), job.by, summary(job));
+    format!("{}\n", text.trim_end())
+}
+
+/// Shows the progress until the job has come to rest. With `--json` that is one object on each line.
+pub(super) async fn wait(steer: &Steer, job: JobView) -> Result<Exit, Failure> {
+    let (id, is_terminal) = (job.id, std::io::stderr().is_terminal() && !steer.is_json);
+    let outcome = tokio::select! {
+        outcome = follow(steer, job, is_terminal) => outcome,
+        () = signals::shutdown_requested() => {
+            Err(Failure::new(Exit::Interrupted, anyhow!("the job goes on; `dfnode jobs {id} --cancel` ends it")))
+        }
+    };
+    if is_terminal {
+        print::to_stderr("\r\x1b[K");
+    }
+    let job = outcome?;
+    if steer.is_json {
+        print::line(serde_json::to_string(&job)?)?;
+    } else if job.state == JobState::Ready {
+        print::line(summary(&job))?;
+    }
+    if job.state == JobState::Ready {
+        Ok(Exit::Ok)
+    } else {
+        Err(anyhow!("{} {id} {}", kind(&job), summary(&job)).into())
+    }
+}
+
+async fn follow(steer: &Steer, mut job: JobView, is_terminal: bool) -> Result<JobView, Failure> {
+    let mut due = Instant::now();
+    while job.state == JobState::Running {
+        if due <= Instant::now() {
+            due = Instant::now()
+                + if is_terminal || steer.is_json {
+                    REDRAW_PERIOD
+                } else {
+                    LINE_PERIOD
+                };
+            if steer.is_json {
+                print::line(serde_json::to_string(&job)?)?;
+            } else if is_terminal {
+                // Without wrapping, the next line replaces all of this one.
+                print::to_stderr(&format!("\r\x1b[?7l{}\x1b[K\x1b[?7h", summary(&job)));
+            } else {
+                print::note(summary(&job));
+            }
+        }
+        sleep(POLL_PERIOD).await;
+        job = steer
+            .call(ShowJob {
+                job: job.id.to_string(),
+            })
+            .await?;
+    }
+    Ok(job)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_line_has_count_forecast_and_laggard() {
+        let job = json!({
+            "id": 7, "pin": false, "export": false, "names": ["a"], "place": "", "by": "", "created_unix_ms": 0,
+            "state": "running", "files": 1, "bytes": 100, "done_bytes": 10_000, "wanted": 400, "ready": 2, "too_old": [],
+            "hosts": [{"name": "h7", "problem": "does not answer"}],
+            "forecast": {"seconds": 90.2, "limit": "the source"},
+        });
+        assert_eq!(
+            summary(&serde_json::from_value(job).unwrap()),
+            "2 of 400 hosts ready, 25 %; all 400 ready in about 90 s; the limit is the source; h7 does not answer"
+        );
+    }
+}

@@ -1,0 +1,70 @@
+//! `dfnode config set`, `unset` and `list`, and the cluster's settings for `config print`.
+
+use dfnode_steering::commands::WithKey;
+use dfnode_steering::commands::settings::{
+    ClusterSettings, ListSettings, SetSetting, UnsetSetting, for_zone,
+};
+
+use super::{Steer, table_or};
+use crate::args::{SettingArgs, SteerArgs};
+use crate::config::Settings;
+use crate::data_dir::{DataDir, connect_if_trusted};
+use crate::exit::{Exit, Failure};
+
+pub(crate) async fn set(args: SettingArgs) -> Result<Exit, Failure> {
+    let Some((key, value)) = args.setting.split_once('=') else {
+        return Err(Failure::usage("write KEY=VALUE, such as total-limit=100M"));
+    };
+    let (key, value) = (key.trim().to_owned(), value.trim().to_owned());
+    Steer::of(&args.common)
+        .await?
+        .write(SetSetting {
+            key,
+            value,
+            zone: args.zone,
+        })
+        .await
+}
+
+pub(crate) async fn unset(args: SettingArgs) -> Result<Exit, Failure> {
+    let request = UnsetSetting {
+        key: args.setting,
+        zone: args.zone,
+    };
+    Steer::of(&args.common).await?.write(request).await
+}
+
+pub(crate) async fn list(args: SteerArgs) -> Result<Exit, Failure> {
+    let steer = Steer::of(&args).await?;
+    let shown = steer.show(ListSettings {}, |settings| {
+        let rows = settings.iter().map(|it| {
+            [
+                it.key.clone(),
+                it.value.clone(),
+                it.zone.clone().unwrap_or_default(),
+            ]
+        });
+        table_or(
+            "the cluster has no settings",
+            ["KEY", "VALUE", "ZONE"],
+            rows,
+        )
+    });
+    shown.await
+}
+
+/// The cluster's settings for the daemon in the folder of `settings`, if one runs there.
+pub(crate) async fn of_daemon(settings: &Settings) -> Option<ClusterSettings> {
+    let mut client = connect_if_trusted(&DataDir::new(settings.data.clone()))
+        .await
+        .ok()?;
+    let zone = client.status().await.ok()?.zone;
+    let request = WithKey {
+        key: None,
+        command: ListSettings {},
+    };
+    Some(for_zone(
+        client.call(&request).await.ok()?.ok()?.ok()?,
+        &zone,
+    ))
+}

@@ -1,0 +1,158 @@
+//! Who runs a command, and whether they may.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use dfnode_base::ambient::unix_millis;
+use dfnode_node::get::Caller;
+use dfnode_node::ops::{Principal, Right};
+use dfnode_node::outbound::Allowlist;
+use dfnode_record::{Draft, Entry, Record, Role, SecretKey, Signer};
+
+use crate::audit::name_of;
+use crate::error::Error;
+use crate::shared::Shared;
+
+/// The user as whom the API's clients download. No host has it.
+const NO_USER: Caller = Caller { uid: u32::MAX };
+
+/// The one who asks.
+#[derive(Debug, Clone)]
+pub(crate) struct Actor {
+    front: Front,
+    key: Option<SecretKey>,
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Front {
+    Socket(Principal),
+    Api(SocketAddr),
+}
+
+impl Actor {
+    pub(crate) const fn local(who: Principal, key: Option<SecretKey>) -> Self {
+        Self {
+            front: Front::Socket(who),
+            key,
+        }
+    }
+
+    pub(crate) const fn remote(addr: SocketAddr, key: SecretKey) -> Self {
+        Self {
+            front: Front::Api(addr),
+            key: Some(key),
+        }
+    }
+
+    pub(crate) const fn is_remote(&self) -> bool {
+        matches!(self.front, Front::Api(_))
+    }
+
+    /// The user as whom sources are read.
+    pub(crate) const fn caller(&self) -> Caller {
+        match self.front {
+            Front::Socket(Principal::Owner(caller) | Principal::User(caller)) => caller,
+            Front::Socket(_) | Front::Api(_) => NO_USER,
+        }
+    }
+
+    /// The sources that this actor may name. `None` if it may name any, as a user of this host can anyway.
+    pub(crate) fn allowlist(&self, shared: &Shared) -> Option<Arc<Allowlist>> {
+        let upstreams = || shared.config.borrow().upstreams.clone();
+        self.is_remote()
+            .then(|| Arc::new(Allowlist::for_api(upstreams())))
+    }
+
+    /// Checks that the actor has `role`. A refusal of `what` goes into the audit log.
+    pub(crate) fn require(&self, shared: &Shared, role: Role, what: &str) -> Result<(), Error> {
+        let record = shared.record();
+        let outcome = self.check(&record, role);
+        if let Err(error) = &outcome {
+            let name = self.key.as_ref().map(|key| name_of(&record, &key.public()));
+            let who = name.unwrap_or_else(|| "no key".to_owned());
+            shared
+                .audit
+                .add(who, &self.via(shared), what, Some(error.to_string()));
+        }
+        outcome
+    }
+
+    /// Logs an action that leaves no entry in the record.
+    pub(crate) fn log(&self, shared: &Shared, what: &str) {
+        let who = name_of(&shared.record(), &self.signer(shared).public());
+        shared.audit.add(who, &self.via(shared), what, None);
+    }
+
+    fn check(&self, record: &Record, role: Role) -> Result<(), Error> {
+        let Some(key) = self.key.as_ref().map(Signer::public) else {
+            let is_root = matches!(self.front, Front::Socket(who) if who.has(Right::Manage));
+            let is_open = record.admins().is_empty();
+            // Root can read the record's file anyway.
+            if is_root && (is_open || role == Role::Viewer) {
+                return Ok(());
+            }
+            let root = if is_open || role == Role::Viewer {
+                "root, or "
+            } else {
+                ""
+            };
+            return Err(Error::Unauthenticated(format!(
+                "this needs {root}a key with the role {role}; name its file with --access-key"
+            )));
+        };
+        match (record.role_of(unix_millis(), &key), record.grant_of(&key)) {
+            (Some(has), _) if has >= role => Ok(()),
+            (Some(has), _) => Err(Error::Forbidden(format!("this needs the role {role}, and the key has the role {has}"))),
+            (None, Some(grant)) => {
+                let end = if grant.is_revoked { "is revoked" } else { "has expired" };
+                Err(Error::Unauthenticated(format!("the key of {} {end}; ask an admin for another", grant.name)))
+            }
+            (None, None) => Err(Error::Unauthenticated(
+                "this host knows no role for the key; an admin gives one with `dfnode access grant`".to_owned(),
+            )),
+        }
+    }
+
+    /// Writes `drafts` in the actor's name, and returns when they are on this host's disk.
+    pub(crate) async fn write(
+        &self,
+        shared: &Arc<Shared>,
+        drafts: Vec<Draft>,
+    ) -> Result<Vec<Arc<Entry>>, Error> {
+        let entries = self.sign(shared, drafts)?;
+        shared.save().await;
+        Ok(entries)
+    }
+
+    /// Like [`Self::write`], without the wait for the disk.
+    pub(crate) fn sign(
+        &self,
+        shared: &Arc<Shared>,
+        drafts: Vec<Draft>,
+    ) -> Result<Vec<Arc<Entry>>, Error> {
+        shared.write(self.signer(shared), &self.via(shared), drafts)
+    }
+
+    /// The principal whose tasks the actor may know of. A viewer sees the names of all jobs anyway.
+    pub(crate) fn sight(&self, shared: &Shared) -> Principal {
+        match self.front {
+            Front::Socket(who) if self.check(&shared.record(), Role::Viewer).is_err() => who,
+            Front::Socket(_) | Front::Api(_) => Principal::Program,
+        }
+    }
+
+    fn signer<'a>(&'a self, shared: &'a Shared) -> &'a (dyn Signer + Sync) {
+        match &self.key {
+            Some(key) => key,
+            None => &shared.identity,
+        }
+    }
+
+    fn via(&self, shared: &Shared) -> String {
+        let host = shared.config.borrow().name.clone();
+        match self.front {
+            Front::Socket(_) => format!("user {} on {host}", self.caller().uid),
+            Front::Api(addr) => format!("{} through {host}", addr.ip().to_canonical()),
+        }
+    }
+}

@@ -1,0 +1,295 @@
+//! The routes of the HTTP API that take a token.
+//!
+//! A route's request is one JSON object, made of its body, its query and the names in its path.
+
+pub(crate) mod harbor;
+mod openapi;
+pub(crate) mod tls;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use dfnode_http::Body;
+use dfnode_node::hooks::{Api, ApiClient};
+use dfnode_record::{Role, SecretKey};
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use http_body_util::{BodyExt as _, Full, Limited};
+use hyper::body::Incoming;
+use hyper::header::{
+    AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE, HeaderMap, HeaderValue, WWW_AUTHENTICATE,
+};
+use hyper::http::request::Parts;
+use hyper::{Method, Request, Response, StatusCode};
+use percent_encoding::percent_decode_str;
+use schemars::{JsonSchema, Schema, SchemaGenerator};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Map, Value, json};
+use tokio::time::timeout;
+use url::form_urlencoded;
+
+use crate::actor::Actor;
+use crate::commands::{self, Command};
+use crate::error::Error;
+use crate::shared::Shared;
+
+const OPENAPI_PATH: &str = "/api/v1/openapi.json";
+const MAX_BODY_BYTES: usize = 256 * 1024;
+const BODY_TIMEOUT: Duration = Duration::from_secs(10);
+
+type Handler = Box<
+    dyn Fn(Arc<Shared>, Actor, Value) -> BoxFuture<'static, Result<Value, Error>> + Send + Sync,
+>;
+
+/// One method of one path.
+pub(crate) struct Route {
+    name: &'static str,
+    method: Method,
+    /// A segment in braces stands for a field of the request.
+    path: &'static str,
+    role: Role,
+    handler: Handler,
+    /// The schemas of its request and its reply.
+    schemas: fn(&mut SchemaGenerator) -> [Schema; 2],
+}
+
+impl Route {
+    pub(crate) fn of<C: Command, F>(
+        method: Method,
+        path: &'static str,
+        handler: fn(Arc<Shared>, Actor, C) -> F,
+    ) -> Self
+    where
+        F: Future<Output = Result<C::Reply, Error>> + Send + 'static,
+    {
+        Self::new(
+            C::NAME,
+            method,
+            path,
+            C::ROLE.unwrap_or(Role::Viewer),
+            handler,
+        )
+    }
+
+    fn new<Q, R, F>(
+        name: &'static str,
+        method: Method,
+        path: &'static str,
+        role: Role,
+        handler: fn(Arc<Shared>, Actor, Q) -> F,
+    ) -> Self
+    where
+        Q: DeserializeOwned + JsonSchema + Send + 'static,
+        R: Serialize + JsonSchema,
+        F: Future<Output = Result<R, Error>> + Send + 'static,
+    {
+        let handler: Handler = Box::new(move |shared, actor, request| {
+            Box::pin(async move {
+                let request = serde_json::from_value(request)?;
+                Ok(serde_json::to_value(
+                    handler(shared, actor, request).await?,
+                )?)
+            })
+        });
+        let schemas = |generator: &mut SchemaGenerator| {
+            [Q::json_schema(generator), generator.subschema_for::<R>()]
+        };
+        Self {
+            name,
+            method,
+            path,
+            role,
+            handler,
+            schemas,
+        }
+    }
+
+    /// The fields that `path` gives, if it is this route's.
+    fn fields_of(&self, path: &str) -> Option<Map<String, Value>> {
+        let (mut fields, mut given) = (Map::new(), path.split('/'));
+        for wanted in self.path.split('/') {
+            let given = given.next()?;
+            if let Some(name) = wanted.strip_prefix('{').and_then(|it| it.strip_suffix('}')) {
+                fields.insert(
+                    name.to_owned(),
+                    percent_decode_str(given).decode_utf8_lossy().into(),
+                );
+            } else if wanted != given {
+                return None;
+            }
+        }
+        given.next().is_none().then_some(fields)
+    }
+}
+
+fn all_routes() -> Vec<Route> {
+    commands::routes()
+        .into_iter()
+        .chain(harbor::routes())
+        .collect()
+}
+
+/// The routes of one daemon.
+pub(crate) struct Routes {
+    shared: Arc<Shared>,
+    routes: Vec<Route>,
+}
+
+impl Routes {
+    pub(crate) fn new(shared: Arc<Shared>) -> Self {
+        Self {
+            shared,
+            routes: all_routes(),
+        }
+    }
+
+    async fn respond(
+        &self,
+        request: Request<Incoming>,
+        client: ApiClient,
+    ) -> Result<Response<Body>, Error> {
+        let (head, body) = request.into_parts();
+        if head.uri.path() == OPENAPI_PATH {
+            return Ok(json_response(
+                StatusCode::OK,
+                &openapi::describe(&self.routes),
+            ));
+        }
+        let mut routes = self
+            .routes
+            .iter()
+            .filter(|route| route.method == head.method);
+        let Some((route, fields)) =
+            routes.find_map(|route| Some((route, route.fields_of(head.uri.path())?)))
+        else {
+            let error = format!(
+                "this path takes no {}; {OPENAPI_PATH} describes it",
+                head.method
+            );
+            return Ok(json_response(
+                StatusCode::METHOD_NOT_ALLOWED,
+                &json!({"error": error}),
+            ));
+        };
+        let actor = authenticate(&head.headers, client)?;
+        actor.require(&self.shared, route.role, route.name)?;
+        let body = timeout(BODY_TIMEOUT, Limited::new(body, MAX_BODY_BYTES).collect()).await;
+        let broken = || {
+            Error::Invalid(format!(
+                "the body is incomplete, or longer than {MAX_BODY_BYTES} bytes"
+            ))
+        };
+        let body = body
+            .ok()
+            .and_then(Result::ok)
+            .ok_or_else(broken)?
+            .to_bytes();
+        let running = (route.handler)(
+            Arc::clone(&self.shared),
+            actor,
+            merge(&head, &body, fields)?,
+        );
+        Ok(json_response(StatusCode::OK, &running.await?))
+    }
+}
+
+impl Api for Routes {
+    fn takes(&self, path: &str) -> bool {
+        path == OPENAPI_PATH
+            || self
+                .routes
+                .iter()
+                .any(|route| route.fields_of(path).is_some())
+    }
+
+    fn answer(
+        self: Arc<Self>,
+        request: Request<Incoming>,
+        client: ApiClient,
+    ) -> BoxFuture<'static, Response<Body>> {
+        async move {
+            self.respond(request, client)
+                .await
+                .unwrap_or_else(|error| error_response(&error))
+        }
+        .boxed()
+    }
+}
+
+/// Reads a client's token. It is the bearer's, or the password of any user.
+pub(crate) fn authenticate(headers: &HeaderMap, client: ApiClient) -> Result<Actor, Error> {
+    if !client.has_tls && !client.addr.ip().to_canonical().is_loopback() {
+        return Err(Error::Forbidden(
+            "a token from another host is taken only over TLS; give the node --status-cert and --status-key, and use https".to_owned(),
+        ));
+    }
+    let header = headers
+        .get(AUTHORIZATION)
+        .and_then(|value| value.to_str().ok()?.split_once(' '));
+    let token = header.and_then(
+        |(scheme, value)| match scheme.to_ascii_lowercase().as_str() {
+            "bearer" => Some(value.to_owned()),
+            "basic" => Some(
+                String::from_utf8(STANDARD.decode(value.trim()).ok()?)
+                    .ok()?
+                    .split_once(':')?
+                    .1
+                    .to_owned(),
+            ),
+            _ => None,
+        },
+    );
+    let missing = || {
+        Error::Unauthenticated(
+            "send `Authorization: Bearer TOKEN`; `dfnode access grant` makes a token".to_owned(),
+        )
+    };
+    let key = token.ok_or_else(missing)?.parse::<SecretKey>();
+    Ok(Actor::remote(
+        client.addr,
+        key.map_err(|error| Error::Unauthenticated(error.to_string()))?,
+    ))
+}
+
+fn merge(head: &Parts, body: &[u8], fields: Map<String, Value>) -> Result<Value, Error> {
+    let mut request = if body.is_empty() {
+        Map::new()
+    } else {
+        serde_json::from_slice(body)?
+    };
+    let query = form_urlencoded::parse(head.uri.query().unwrap_or_default().as_bytes());
+    request.extend(query.map(|(name, value)| (name.into_owned(), value.into())));
+    request.extend(fields);
+    Ok(request.into())
+}
+
+pub(crate) fn error_response(error: &Error) -> Response<Body> {
+    let status = match error {
+        Error::Invalid(_) => StatusCode::BAD_REQUEST,
+        Error::Unauthenticated(_) => StatusCode::UNAUTHORIZED,
+        Error::Forbidden(_) => StatusCode::FORBIDDEN,
+        Error::NotFound(_) => StatusCode::NOT_FOUND,
+        Error::Source(..) => StatusCode::BAD_GATEWAY,
+        Error::Failed(_) => StatusCode::INTERNAL_SERVER_ERROR,
+    };
+    let mut response = json_response(status, &json!({"error": error.to_string()}));
+    if status == StatusCode::UNAUTHORIZED {
+        response
+            .headers_mut()
+            .insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+    }
+    response
+}
+
+fn json_response(status: StatusCode, value: &Value) -> Response<Body> {
+    let body = Full::from(format!("{value}\n")).map_err(|never| match never {});
+    let mut response = Response::new(body.boxed_unsync());
+    *response.status_mut() = status;
+    let headers = response.headers_mut();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    response
+}

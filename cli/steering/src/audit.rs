@@ -1,0 +1,203 @@
+//! The audit log: every change that this node has accepted, and attempts that it has refused.
+
+use std::fs::OpenOptions;
+use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Mutex;
+
+use dfnode_base::ambient::unix_millis;
+use dfnode_record::{Applied, Entry, PublicKey, Record, Refusal};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
+use tokio::task::spawn_blocking;
+use tracing::{info, warn};
+
+use crate::commands::describe;
+use crate::error::printable;
+use crate::shared::lock;
+
+const FILE: &str = "audit.log";
+const OLDER_FILE: &str = "audit.log.1";
+/// The length at which the file replaces the older one.
+const MAX_FILE_BYTES: u64 = 8 * 1024 * 1024;
+/// The limit on lines that wait for the disk. It is above the entries of a full record.
+const MAX_WAITING: usize = 100_000;
+/// Anybody can cause refusals, which must not push the changes out.
+const MAX_REFUSALS_PER_MINUTE: u32 = 10;
+/// How many lines a reader gets.
+const MAX_READ: usize = 1000;
+
+/// One change or refusal.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct AuditLine {
+    /// When this node learnt of it, in milliseconds since 1970.
+    pub unix_ms: u64,
+    /// The name of the key.
+    pub who: String,
+    /// The user or address, and the host, from which the request came.
+    pub via: String,
+    /// What was done or tried.
+    pub what: String,
+    /// Why it was refused, if it was.
+    pub refused: Option<String>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Audit {
+    /// The node's folder. The lock keeps writes in order.
+    folder: tokio::sync::Mutex<PathBuf>,
+    waiting: Mutex<Vec<AuditLine>>,
+    added: Notify,
+    /// A minute, and the refusals in it.
+    refusals: Mutex<(u64, u32)>,
+}
+
+/// The name under which a key appears.
+pub(crate) fn name_of(record: &Record, key: &PublicKey) -> String {
+    let short = key.peer().short();
+    match record.grant_of(key) {
+        _ if record.admins().contains(key) => format!("admin {short}"),
+        Some(grant) => printable(&grant.name),
+        None if record.admins().is_empty() => format!("node {short}"),
+        None => format!("key {short}"),
+    }
+}
+
+impl Audit {
+    pub(crate) fn new(data: &Path) -> Self {
+        Self {
+            folder: tokio::sync::Mutex::new(data.to_owned()),
+            waiting: Mutex::default(),
+            added: Notify::new(),
+            refusals: Mutex::default(),
+        }
+    }
+
+    /// Logs what operators wrote. A job's own entries are left out.
+    pub(crate) fn note(&self, record: &Record, applied: &Applied, sender: &str) {
+        let is_own = |entry: &Entry| entry.body.parent().is_none();
+        for entry in applied.accepted.iter().filter(|entry| is_own(entry)) {
+            self.add(
+                name_of(record, &entry.author),
+                &entry.body.via,
+                &describe(entry),
+                None,
+            );
+        }
+        for (entry, refusal) in &applied.refused {
+            let who = match refusal {
+                Refusal::Outdated | Refusal::Orphan => continue,
+                Refusal::Malformed | Refusal::Forged => "nobody".to_owned(),
+                Refusal::NoRole | Refusal::Revoked | Refusal::Full => {
+                    name_of(record, &entry.author)
+                }
+            };
+            self.add(who, sender, &describe(entry), Some(refusal.to_string()));
+        }
+    }
+
+    pub(crate) fn add(&self, who: String, via: &str, what: &str, refused: Option<String>) {
+        let (unix_ms, via, what) = (unix_millis(), printable(via), printable(what));
+        if let Some(why) = &refused {
+            let (mut refusals, minute) = (lock(&self.refusals), unix_ms / 60_000);
+            let count = if refusals.0 == minute {
+                refusals.1.saturating_add(1)
+            } else {
+                1
+            };
+            *refusals = (minute, count);
+            if count > MAX_REFUSALS_PER_MINUTE {
+                return;
+            }
+            warn!(who, via, "refused: {what}: {why}");
+        } else {
+            info!(who, via, "{what}");
+        }
+        let mut waiting = lock(&self.waiting);
+        if waiting.len() < MAX_WAITING {
+            waiting.push(AuditLine {
+                unix_ms,
+                who,
+                via,
+                what,
+                refused,
+            });
+            self.added.notify_one();
+        }
+    }
+
+    /// Waits until a line may wait for [`Self::flush`].
+    pub(crate) async fn has_lines(&self) {
+        self.added.notified().await;
+    }
+
+    pub(crate) async fn flush(&self) {
+        let folder = self.folder.lock().await;
+        let (path, lines) = (folder.clone(), std::mem::take(&mut *lock(&self.waiting)));
+        if !lines.is_empty()
+            && let Ok(Err(error)) = spawn_blocking(move || append(&path, &lines)).await
+        {
+            warn!(%error, "cannot write the audit log");
+        }
+    }
+
+    /// The last lines, the oldest first.
+    pub(crate) async fn read(&self) -> Vec<AuditLine> {
+        self.flush().await;
+        let folder = self.folder.lock().await.clone();
+        let read = move || {
+            let bytes =
+                [OLDER_FILE, FILE].map(|name| std::fs::read(folder.join(name)).unwrap_or_default());
+            let lines = bytes
+                .iter()
+                .flat_map(|bytes| bytes.split(|byte| *byte == b'\n'));
+            let lines = lines
+                .rev()
+                .filter_map(|line| serde_json::from_slice(line).ok());
+            let mut lines: Vec<_> = lines.take(MAX_READ).collect();
+            lines.reverse();
+            lines
+        };
+        spawn_blocking(read).await.unwrap_or_default()
+    }
+}
+
+fn append(folder: &Path, lines: &[AuditLine]) -> io::Result<()> {
+    let path = folder.join(FILE);
+    if path.metadata().is_ok_and(|it| it.len() >= MAX_FILE_BYTES) {
+        std::fs::rename(&path, folder.join(OLDER_FILE))?;
+    }
+    let mut bytes = Vec::new();
+    for line in lines {
+        serde_json::to_writer(&mut bytes, line)?;
+        bytes.push(b'\n');
+    }
+    let mut file = OpenOptions::new()
+        .append(true)
+        .create(true)
+        .mode(0o600)
+        .open(path)?;
+    file.write_all(&bytes)?;
+    file.sync_data()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn refusals_cannot_flood_the_log() {
+        let folder = tempfile::tempdir().unwrap();
+        let audit = Audit::new(folder.path());
+        for _ in 0..100 {
+            audit.add("a".to_owned(), "b", "tried", Some("no".to_owned()));
+        }
+        audit.add("a".to_owned(), "b", "did\n\x1b[2J", None);
+        let lines = audit.read().await;
+        // The minute may have changed in between.
+        assert!((11..=21).contains(&lines.len()), "{}", lines.len());
+        assert_eq!(lines.last().unwrap().what, "did  [2J");
+    }
+}

@@ -1,0 +1,261 @@
+//! Grants and revokes roles.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dfnode_base::ambient::{random_bytes, unix_millis};
+use dfnode_record::{
+    Draft, Entry, GRANT_PREFIX, Grant, PublicKey, Record, Role, SecretKey, Signer as _,
+};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::removal;
+use crate::actor::Actor;
+use crate::error::{Error, printable};
+use crate::shared::{Shared, draft};
+
+const MAX_NAME_BYTES: usize = 64;
+/// An entry that claims a later time than this from now is not adopted. It would outrank all later writes.
+const MAX_LEAD: Duration = Duration::from_hours(24);
+
+/// Gives a role to a person's key, or makes a token with it.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct GrantRole {
+    /// Who gets it.
+    pub name: String,
+    /// `viewer` or `operator`.
+    #[schemars(with = "String")]
+    pub role: Role,
+    /// The person's public key. Without one, the reply has a new token.
+    #[schemars(with = "Option<String>")]
+    pub public_key: Option<PublicKey>,
+    /// After how many seconds the role ends.
+    pub seconds: Option<u64>,
+}
+
+/// The reply to a grant.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct Granted {
+    /// The new token. No node keeps it.
+    #[schemars(with = "Option<String>")]
+    pub token: Option<SecretKey>,
+}
+
+/// Ends a role.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RevokeRole {
+    /// The name under which it was granted.
+    pub name: String,
+    /// Whether to drop the key's pins, blocks and settings too, instead of keeping them in the admin's name.
+    #[serde(default)]
+    pub discard: bool,
+}
+
+/// Signs again what has no effect on this host because its signer is unknown, as after a change of the admin keys.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Adopt {}
+
+/// What an admin has signed again.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct Resigned {
+    /// Each entry, as the audit log has it.
+    pub entries: Vec<String>,
+}
+
+/// Lists this host's admin keys and the cluster's grants.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ListRoles {}
+
+/// A key with a role.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct KeyView {
+    /// Who has it.
+    pub name: String,
+    /// `viewer`, `operator` or `admin`.
+    pub role: String,
+    /// `valid`, `expired` or `revoked`.
+    pub state: String,
+    /// When the role ends, in milliseconds since 1970.
+    pub expires_unix_ms: Option<u64>,
+    /// The public key.
+    pub public_key: String,
+}
+
+fn grants(record: &Record) -> impl Iterator<Item = (PublicKey, Grant)> {
+    record.starting_with(GRANT_PREFIX).filter_map(|entry| {
+        let holder = PublicKey::of_digits(entry.body.key.strip_prefix(GRANT_PREFIX)?)?;
+        Some((holder, entry.value()?))
+    })
+}
+
+pub(crate) async fn grant(
+    shared: Arc<Shared>,
+    actor: Actor,
+    request: GrantRole,
+) -> Result<Granted, Error> {
+    let GrantRole {
+        name,
+        role,
+        public_key,
+        seconds,
+    } = request;
+    let invalid = |what: &str| Err(Error::Invalid(what.to_owned()));
+    let is_allowed = |it: char| it.is_alphanumeric() || ".-_@".contains(it);
+    if name.is_empty() || name.len() > MAX_NAME_BYTES || !name.chars().all(is_allowed) {
+        return invalid("a name has 1 to 64 letters, digits and `.-_@`");
+    }
+    if role == Role::Admin {
+        return invalid(
+            "an admin's key is not granted; add it as `admin-key` to the configuration of every host",
+        );
+    }
+    if seconds == Some(0) {
+        return invalid("the role would end at once; give a longer time, or none");
+    }
+    let token = SecretKey::from_bytes(random_bytes());
+    let holder = public_key.unwrap_or_else(|| token.public());
+    let expires = seconds.map(|it| unix_millis().saturating_add(it.saturating_mul(1000)));
+    let mut drafts = {
+        let record = shared.record();
+        if record.grant_of(&holder).is_some_and(|it| it.is_revoked) {
+            return invalid(
+                "that key is revoked for good; make another with `dfnode access new-key`",
+            );
+        }
+        if grants(&record).any(|(other, it)| other != holder && it.name == name && !it.is_revoked) {
+            return invalid("another key has that name; revoke it first, or choose another name");
+        }
+        // A viewer's entries would lose their effect.
+        let is_lowered = |entry: &&Arc<Entry>| entry.author == holder && role == Role::Viewer;
+        resigned(record.starting_with("").filter(is_lowered))
+    };
+    drafts.push(draft(
+        Grant::key(&holder),
+        Some(&Grant {
+            name,
+            role,
+            expires,
+            is_revoked: false,
+        }),
+    )?);
+    actor.write(&shared, drafts).await?;
+    Ok(Granted {
+        token: public_key.is_none().then_some(token),
+    })
+}
+
+pub(crate) async fn revoke(
+    shared: Arc<Shared>,
+    actor: Actor,
+    request: RevokeRole,
+) -> Result<Resigned, Error> {
+    let (mut drafts, mut revocations) = (Vec::new(), Vec::new());
+    {
+        let record = shared.record();
+        for (holder, grant) in
+            grants(&record).filter(|(_, it)| it.name == request.name && !it.is_revoked)
+        {
+            let is_kept = |entry: &&Arc<Entry>| entry.author == holder && !request.discard;
+            drafts.extend(resigned(record.starting_with("").filter(is_kept)));
+            revocations.push(draft(
+                Grant::key(&holder),
+                Some(&Grant {
+                    is_revoked: true,
+                    ..grant
+                }),
+            )?);
+        }
+    }
+    if revocations.is_empty() {
+        let name = printable(&request.name);
+        return Err(Error::NotFound(format!(
+            "no key has the name {name}; `dfnode access list` shows them"
+        )));
+    }
+    drafts.extend(revocations);
+    let mut entries = actor.write(&shared, drafts).await?;
+    entries.retain(|entry| !entry.body.key.starts_with(GRANT_PREFIX));
+    Ok(Resigned::of(&entries))
+}
+
+pub(crate) async fn adopt(shared: Arc<Shared>, actor: Actor, _: Adopt) -> Result<Resigned, Error> {
+    let drafts = resigned(shared.record().dormant());
+    Ok(Resigned::of(&actor.write(&shared, drafts).await?))
+}
+
+impl Resigned {
+    fn of(entries: &[Arc<Entry>]) -> Self {
+        Self {
+            entries: entries.iter().map(|entry| super::describe(entry)).collect(),
+        }
+    }
+}
+
+/// A job's own entries follow it, and a removal would happen again.
+pub(crate) fn is_worth_adopting(entry: &Entry) -> bool {
+    let latest = u128::from(unix_millis()) + MAX_LEAD.as_millis();
+    entry.body.parent().is_none()
+        && !entry.body.key.starts_with(removal::PREFIX)
+        && u128::from(entry.body.number) < latest
+}
+
+/// The same values with the next numbers, so that later writes beyond a partition still win.
+fn resigned<'a>(entries: impl Iterator<Item = &'a Arc<Entry>>) -> Vec<Draft> {
+    let again = |entry: &Arc<Entry>| Draft {
+        number: entry.body.number + 1,
+        ..entry.body.clone()
+    };
+    entries
+        .filter(|entry| is_worth_adopting(entry))
+        .map(again)
+        .collect()
+}
+
+pub(crate) async fn list(
+    shared: Arc<Shared>,
+    _: Actor,
+    _: ListRoles,
+) -> Result<Vec<KeyView>, Error> {
+    let record = shared.record();
+    let admins = record.admins().iter().map(|key| KeyView {
+        name: crate::audit::name_of(&record, key),
+        role: Role::Admin.to_string(),
+        state: "valid".to_owned(),
+        expires_unix_ms: None,
+        public_key: key.to_string(),
+    });
+    let mut granted: Vec<_> = grants(&record).collect();
+    granted.sort_by(|one, other| one.1.name.cmp(&other.1.name));
+    let granted = granted.into_iter().map(|(key, grant)| KeyView {
+        state: match grant.role_at(unix_millis()) {
+            Some(_) => "valid",
+            None if grant.is_revoked => "revoked",
+            None => "expired",
+        }
+        .to_owned(),
+        name: printable(&grant.name),
+        role: grant.role.to_string(),
+        expires_unix_ms: grant.expires,
+        public_key: key.to_string(),
+    });
+    Ok(admins.chain(granted).collect())
+}
+
+pub(super) fn describe(entry: &Entry) -> Option<String> {
+    let Grant {
+        name,
+        role,
+        is_revoked,
+        ..
+    } = entry.value()?;
+    Some(if is_revoked {
+        format!("revoked the key of {name}")
+    } else {
+        format!("gave {name} the role {role}")
+    })
+}

@@ -1,0 +1,115 @@
+//! The commands that look at the members, or concern only the asked host.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use dfnode_node::control::Service as _;
+use dfnode_node::ops::Principal;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::actor::Actor;
+use crate::audit::AuditLine;
+use crate::error::Error;
+use crate::shared::Shared;
+
+/// Lists the members, and those that went down within an hour.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ListHosts {}
+
+/// A member.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct HostView {
+    /// Its name, or its address if it is too old to have one.
+    pub name: String,
+    /// Its id.
+    pub peer: String,
+    /// Its first address.
+    pub address: String,
+    /// Its zone.
+    pub zone: String,
+    /// Its labels.
+    pub labels: BTreeMap<String, String>,
+    /// `alive`, `down`, or `too-old` to obey.
+    pub state: String,
+}
+
+/// Reads the last thousand lines of this host's audit log.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ReadAudit {}
+
+/// Runs this host's test of the network and the disk.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RunCheckup {}
+
+/// Makes this host read its configuration file again.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Reload {}
+
+/// Stops this host's node.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Stop {}
+
+pub(crate) async fn list(
+    shared: Arc<Shared>,
+    _: Actor,
+    _: ListHosts,
+) -> Result<Vec<HostView>, Error> {
+    let roster = shared.roster();
+    let views = roster.all().map(|host| HostView {
+        name: host.name(),
+        peer: host.member.peer.to_string(),
+        address: host.address(),
+        zone: host.member.labels.zone.to_string(),
+        labels: host
+            .card
+            .as_ref()
+            .map(|card| card.labels.clone())
+            .unwrap_or_default(),
+        state: match (&host.card, host.down_since) {
+            (_, Some(_)) => "down",
+            (Some(_), None) => "alive",
+            (None, None) => "too-old",
+        }
+        .to_owned(),
+    });
+    let mut views: Vec<_> = views.collect();
+    views.sort_by(|one, other| one.name.cmp(&other.name));
+    Ok(views)
+}
+
+pub(crate) async fn audit(
+    shared: Arc<Shared>,
+    _: Actor,
+    _: ReadAudit,
+) -> Result<Vec<AuditLine>, Error> {
+    Ok(shared.audit.read().await)
+}
+
+pub(crate) async fn checkup(shared: Arc<Shared>, _: Actor, _: RunCheckup) -> Result<Value, Error> {
+    perform(&shared, "checkup").await
+}
+
+pub(crate) async fn reload(shared: Arc<Shared>, actor: Actor, _: Reload) -> Result<Value, Error> {
+    actor.log(&shared, "reloaded this host's configuration");
+    let outcome: Result<Value, String> = serde_json::from_value(perform(&shared, "reload").await?)?;
+    outcome.map_err(Error::Failed)
+}
+
+pub(crate) async fn stop(shared: Arc<Shared>, actor: Actor, _: Stop) -> Result<Value, Error> {
+    actor.log(&shared, "stopped this host's node");
+    shared.save().await;
+    perform(&shared, "stop").await
+}
+
+/// Runs one of the node's operations that take no request.
+async fn perform(shared: &Shared, name: &str) -> Result<Value, Error> {
+    let call = serde_json::from_value(json!({"name": name, "request": null}))?;
+    Ok(shared.node.perform(Principal::Program, call).await?)
+}

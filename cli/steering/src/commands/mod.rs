@@ -1,0 +1,174 @@
+//! The table of commands. The control socket and the HTTP API carry each, after the same check of its role.
+
+pub mod access;
+pub mod blocks;
+pub mod host;
+pub mod removal;
+pub mod settings;
+
+use std::sync::Arc;
+
+use dfnode_node::ops::{OpError, Operation, Principal, Right};
+use dfnode_record::{Entry, GRANT_PREFIX, Role, SecretKey};
+use hyper::Method;
+use schemars::JsonSchema;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use self::access::{Adopt, GrantRole, Granted, KeyView, ListRoles, Resigned, RevokeRole};
+use self::blocks::{AddBlock, BlockView, ListBlocks, RemoveBlock};
+use self::host::{HostView, ListHosts, ReadAudit, Reload, RunCheckup, Stop};
+use self::removal::RemoveFile;
+use self::settings::{ListSettings, SetSetting, SettingView, UnsetSetting};
+use crate::actor::Actor;
+use crate::api::Route;
+use crate::audit::AuditLine;
+use crate::error::Error;
+use crate::jobs::{self, CancelJob, Has, HasReply, JobView, ListJobs, ShowJob, StartJob};
+use crate::shared::Shared;
+
+/// A request of an operator or a program.
+pub trait Command: Serialize + DeserializeOwned + JsonSchema + Send + Sync + 'static {
+    /// The name under which it travels over the control socket.
+    const NAME: &'static str;
+    /// The role that it requires. Without one, any user of this host may ask, and over HTTP a viewer.
+    const ROLE: Option<Role>;
+    /// The reply.
+    type Reply: Serialize + DeserializeOwned + JsonSchema + Send + 'static;
+}
+
+/// A command on the control socket, with the key of its user.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct WithKey<C> {
+    /// The key, which the node forgets after it has signed.
+    pub key: Option<SecretKey>,
+    /// The command.
+    pub command: C,
+}
+
+impl<C: Command> Operation for WithKey<C> {
+    const NAME: &'static str = C::NAME;
+    const RIGHT: Right = Right::Use;
+    type Reply = Result<C::Reply, Error>;
+}
+
+/// The reply to a change. The members learn of it within seconds.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Written {
+    /// What was written.
+    pub what: String,
+    /// The addresses of the members that will not obey: older releases, and nodes of a single download.
+    pub too_old: Vec<String>,
+}
+
+impl Written {
+    pub(crate) fn of(shared: &Shared, entries: &[Arc<Entry>]) -> Self {
+        let all: Vec<_> = entries.iter().map(|entry| describe(entry)).collect();
+        Self {
+            what: all.join("; "),
+            too_old: shared.roster().too_old(),
+        }
+    }
+}
+
+/// Defines commands from rows of the form `name, method path: request => reply, role, handler;`.
+macro_rules! commands {
+    ($($name:literal, $method:ident $path:literal: $request:ty => $reply:ty, $role:expr, $handler:path;)*) => {
+        $(impl Command for $request {
+            const NAME: &'static str = $name;
+            const ROLE: Option<Role> = $role;
+            type Reply = $reply;
+        })*
+
+        /// Offers all commands on the control socket.
+        pub(crate) fn offer_all(shared: &Arc<Shared>) {
+            $(offer_command::<$request, _>(shared, $handler);)*
+            removal::offer_to_members(shared);
+        }
+
+        /// The commands as routes.
+        pub(crate) fn routes() -> Vec<Route> {
+            vec![$(Route::of::<$request, _>(Method::$method, $path, $handler)),*]
+        }
+    };
+}
+
+const VIEWER: Option<Role> = Some(Role::Viewer);
+const OPERATOR: Option<Role> = Some(Role::Operator);
+const ADMIN: Option<Role> = Some(Role::Admin);
+
+commands! {
+    "start-job",     POST   "/api/v1/jobs":                StartJob     => JobView,           OPERATOR, jobs::start_job;
+    "list-jobs",     GET    "/api/v1/jobs":                ListJobs     => Vec<JobView>,      VIEWER,   jobs::list;
+    "show-job",      GET    "/api/v1/jobs/{job}":          ShowJob      => JobView,           VIEWER,   jobs::show;
+    "cancel-job",    DELETE "/api/v1/jobs/{job}":          CancelJob    => Written,           OPERATOR, jobs::cancel;
+    "has",           POST   "/api/v1/has":                 Has          => HasReply,          None,     jobs::has;
+    "add-block",     POST   "/api/v1/blocks":              AddBlock     => Written,           OPERATOR, blocks::add;
+    "list-blocks",   GET    "/api/v1/blocks":              ListBlocks   => Vec<BlockView>,    VIEWER,   blocks::list;
+    "remove-block",  DELETE "/api/v1/blocks":              RemoveBlock  => Written,           OPERATOR, blocks::remove;
+    "remove-file",   POST   "/api/v1/removals":            RemoveFile   => serde_json::Value, OPERATOR, removal::remove;
+    "set-setting",   PUT    "/api/v1/settings/{key}":      SetSetting   => Written,           OPERATOR, settings::set;
+    "unset-setting", DELETE "/api/v1/settings/{key}":      UnsetSetting => Written,           OPERATOR, settings::unset;
+    "list-settings", GET    "/api/v1/settings":            ListSettings => Vec<SettingView>,  None,     settings::list;
+    "grant-role",    POST   "/api/v1/roles":               GrantRole    => Granted,           ADMIN,    access::grant;
+    "list-roles",    GET    "/api/v1/roles":               ListRoles    => Vec<KeyView>,      VIEWER,   access::list;
+    "revoke-role",   POST   "/api/v1/roles/{name}/revoke": RevokeRole   => Resigned,          ADMIN,    access::revoke;
+    "adopt",         POST   "/api/v1/adopt":               Adopt        => Resigned,          ADMIN,    access::adopt;
+    "read-audit",    GET    "/api/v1/audit":               ReadAudit    => Vec<AuditLine>,    VIEWER,   host::audit;
+    "list-hosts",    GET    "/api/v1/hosts":               ListHosts    => Vec<HostView>,     None,     host::list;
+    "run-checkup",   POST   "/api/v1/checkup":             RunCheckup   => serde_json::Value, VIEWER,   host::checkup;
+    "reload-host",   POST   "/api/v1/reload":              Reload       => serde_json::Value, ADMIN,    host::reload;
+    "stop-host",     POST   "/api/v1/stop":                Stop         => serde_json::Value, ADMIN,    host::stop;
+}
+
+/// Gives the node a handler that does not keep steering alive.
+pub(crate) fn offer<O: Operation, F>(
+    shared: &Arc<Shared>,
+    handler: impl Fn(Arc<Shared>, Principal, O) -> F + Send + Sync + 'static,
+) where
+    F: Future<Output = Result<O::Reply, OpError>> + Send + 'static,
+{
+    let weak = Arc::downgrade(shared);
+    shared.node.offer(move |who, request: O| {
+        let shared = weak.upgrade().filter(|shared| !shared.stop.is_cancelled());
+        let running = shared.map(|shared| Box::pin(handler(shared, who, request)));
+        async move {
+            running
+                .ok_or_else(|| OpError::failed("the node is stopping"))?
+                .await
+        }
+    });
+}
+
+fn offer_command<C: Command, F>(shared: &Arc<Shared>, handler: fn(Arc<Shared>, Actor, C) -> F)
+where
+    F: Future<Output = Result<C::Reply, Error>> + Send + 'static,
+{
+    offer(
+        shared,
+        move |shared, who, WithKey::<C> { key, command }| async move {
+            let actor = Actor::local(who, key);
+            Ok(
+                match C::ROLE.map(|role| actor.require(&shared, role, C::NAME)) {
+                    Some(Err(refusal)) => Err(refusal),
+                    Some(Ok(())) | None => handler(shared, actor, command).await,
+                },
+            )
+        },
+    );
+}
+
+/// Says what an entry does, for the audit log.
+pub(crate) fn describe(entry: &Entry) -> String {
+    let key = &entry.body.key;
+    let (kind, _) = key.split_at(key.find('/').map_or(0, |at| at + 1));
+    let text = match kind {
+        GRANT_PREFIX => access::describe(entry),
+        blocks::PREFIX => blocks::describe(entry),
+        settings::PREFIX => settings::describe(entry),
+        removal::PREFIX => removal::describe(entry),
+        jobs::PREFIX => jobs::describe(entry),
+        _ => None,
+    };
+    crate::error::printable(&text.unwrap_or_else(|| format!("wrote {key}")))
+}

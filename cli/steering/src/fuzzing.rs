@@ -1,0 +1,144 @@
+//! The fuzz targets listed in `docs/internals/fuzzing.md`. Compiled only for fuzzing and tests.
+
+use std::collections::BTreeSet;
+
+use dfnode_node::hooks::block_rule;
+use dfnode_proxy::image::{ImageName, listed_parts};
+use dfnode_record::{Draft, Hint, Page, PublicKey, Pull, Record, SecretKey, Signer as _};
+use tokio::time::Instant;
+
+use crate::commands::{blocks, describe, settings};
+use crate::jobs::{self, StartJob, shown_name};
+use crate::roster::{Card, Label, Roster};
+
+const OPERATOR: SecretKey = SecretKey::from_bytes([1; 32]);
+
+fn is_plain(text: &str) -> bool {
+    !text.contains(char::is_control)
+}
+
+/// Checks that no message or file makes a record with an admin take an entry.
+pub fn messages(bytes: &[u8]) {
+    let mut record = Record::new([OPERATOR.public()].into());
+    if let Some(hint) = Hint::decode(bytes) {
+        assert_eq!(Hint::decode(&hint.encode()), Some(hint));
+    }
+    if let Ok(pull) = serde_json::from_slice::<Pull>(bytes) {
+        assert_eq!(record.page(&pull).entries, []);
+    }
+    if let Ok(page) = serde_json::from_slice::<Page>(bytes) {
+        let refused = record.apply(0, page.entries).refused;
+        assert!(refused.iter().all(|(entry, _)| is_plain(&describe(entry))));
+    }
+    crate::saved::read_into(&mut record, &String::from_utf8_lossy(bytes));
+    assert_eq!(record.starting_with("").count(), 0);
+}
+
+/// Signs lines of `KEY VALUE`. Checks that their order does not matter, and that all that is shown of them is plain text.
+pub fn entries(bytes: &[u8]) {
+    let draft = |line: &str| {
+        let (key, value) = line
+            .split_once(' ')
+            .map_or((line, None), |(key, value)| (key, Some(value.to_owned())));
+        Draft {
+            key: key.to_owned(),
+            number: 1,
+            value,
+            delegate: Some(OPERATOR.public()),
+            ..Draft::default()
+        }
+    };
+    let text = String::from_utf8_lossy(bytes);
+    let mut all: Vec<_> = text
+        .lines()
+        .take(8)
+        .map(|line| draft(line).sign(&OPERATOR))
+        .collect();
+    let [record, reversed] = [(); 2].map(|()| {
+        let mut record = Record::new(BTreeSet::new());
+        all.reverse();
+        record.apply(0, all.clone());
+        record
+    });
+    assert_eq!(record.hash(), reversed.hash());
+    assert!(all.iter().all(|entry| is_plain(&describe(entry))));
+    assert!(
+        blocks::in_effect(&record)
+            .iter()
+            .all(|(rule, reason)| is_plain(rule) && is_plain(reason))
+    );
+    assert!(
+        settings::in_effect(&record, "z")
+            .iter()
+            .all(|(key, it)| is_plain(key) && is_plain(&it.value))
+    );
+    let roster = Roster::default().next(
+        Instant::now(),
+        (1..4)
+            .map(|number| crate::roster::example(number, |_| {}))
+            .collect(),
+    );
+    for view in jobs::unsurveyed(&record, &roster) {
+        let hosts = view
+            .hosts
+            .iter()
+            .flat_map(|host| [&host.name, &host.address].into_iter().chain(&host.problem));
+        assert!(
+            view.names
+                .iter()
+                .chain(&view.error)
+                .chain([&view.place])
+                .chain(hosts)
+                .all(|text| is_plain(text))
+        );
+    }
+}
+
+/// Checks that names, rules, labels and keys read the same again, and that requests, cards and manifests cannot panic.
+pub fn texts(bytes: &[u8]) {
+    let text = &*String::from_utf8_lossy(bytes);
+    if let Ok(image) = text.parse::<ImageName>() {
+        assert_eq!(
+            image.url().and_then(|url| url.as_str().parse().ok()),
+            Some(image)
+        );
+    }
+    assert!(shown_name(text).as_deref().map_or(true, is_plain));
+    if let Ok(rule) = block_rule(text) {
+        assert!(is_plain(&rule));
+    }
+    if let Ok(label) = text.parse::<Label>() {
+        assert_eq!(label.to_string().parse(), Ok(label));
+    }
+    assert!(text.parse::<PublicKey>().is_err() || text.parse::<SecretKey>().is_err());
+    assert!(Card::decode(bytes).is_none_or(|card| is_plain(&card.name)));
+    assert_ne!(
+        listed_parts(bytes, &["linux/amd64".to_owned()]),
+        Ok(Vec::new())
+    );
+    let requests = serde_json::from_slice::<StartJob>(bytes)
+        .ok()
+        .into_iter()
+        .chain(crate::api::harbor::read(bytes));
+    for spec in requests.filter_map(|request| request.spec().ok()) {
+        assert!(
+            is_plain(&spec.name())
+                && is_plain(&spec.hosts.to_string())
+                && spec.hosts.count != Some(0)
+        );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_corpora_pass() {
+        dfnode_testkit::corpus::replay(&[
+            ("steering_messages", messages),
+            ("steering_entries", entries),
+            ("steering_texts", texts),
+        ]);
+    }
+}

@@ -1,0 +1,197 @@
+//! Copies a job's files from peers to this host.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dfnode_base::backoff::Backoff;
+use dfnode_node::get::GetError;
+use dfnode_node::hooks::{Replica, ReplicaName};
+use dfnode_node::store::Store;
+use dfnode_tracker::TaskId;
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use serde::{Deserialize, Serialize};
+use tokio::time::sleep;
+use tracing::warn;
+
+use super::feeder::FILES_AT_ONCE;
+use super::model::{File, Job};
+use crate::error::printable;
+use crate::shared::{Shared, lock};
+
+/// The pauses between the attempts at a file, and then between the passes over all files.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(30));
+const ATTEMPTS: u32 = 4;
+/// A pass ends after this many failed files.
+const MAX_FAILURES: usize = 16;
+/// How often a host looks whether it still has all of a job. Files can be damaged, or lie in outputs that are deleted.
+const CHECK_PERIOD: Duration = Duration::from_secs(30);
+
+/// What this host knows of its own part in a job.
+#[derive(Debug, Default)]
+pub(super) struct Local {
+    pub(super) problem: Option<Problem>,
+    /// The files of which the cluster has another version than the listed one.
+    pub(super) changed: BTreeSet<TaskId>,
+}
+
+/// Why a host does not get a job's files. It reads as a sentence about that host.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum Problem {
+    NoCopy,
+    #[serde(untagged)]
+    Other(String),
+}
+
+impl fmt::Display for Problem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::NoCopy => f.write_str("finds no host that has it"),
+            Self::Other(what) => f.write_str(&printable(what)),
+        }
+    }
+}
+
+/// Sets or clears this host's problem with a job.
+pub(super) fn report(shared: &Shared, job: &Job, problem: Option<Problem>) {
+    let mut all = lock(&shared.jobs.local);
+    let local = all.entry(job.id).or_default();
+    if let Some(problem) = problem
+        .as_ref()
+        .filter(|new| local.problem.as_ref() != Some(new))
+    {
+        warn!(
+            job = job.id,
+            "{} is not on this host, which {problem}",
+            job.name()
+        );
+    }
+    local.problem = problem;
+}
+
+/// How much of a file this host has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Held {
+    All,
+    Bytes(u64),
+    /// A version that the source has not confirmed since the job began.
+    Older,
+}
+
+pub(super) fn held(store: &Store, job: &Job, file: &File, changed: &BTreeSet<TaskId>) -> Held {
+    let Some(stored) = store.summary(file.task) else {
+        return Held::Bytes(0);
+    };
+    let is_right = stored.meta.version == file.version
+        || matches!(file.name, ReplicaName::Content(_))
+        || stored.about.validated_at_ms >= job.spec.created
+        || changed.contains(&file.task);
+    if !is_right {
+        Held::Older
+    } else if stored.complete && stored.meta.layout.blocks() == Some(stored.blocks) {
+        Held::All
+    } else {
+        Held::Bytes(stored.bytes.min(file.length))
+    }
+}
+
+/// Copies the files as they are listed. It ends when this host has all of a preheat.
+pub(super) async fn run(shared: Arc<Shared>, id: u32) {
+    let mut failed_passes = 0;
+    while let Some((job, problem)) = Box::pin(pass(&shared, id)).await {
+        let has_failed = problem.is_some();
+        report(&shared, &job, problem);
+        if !has_failed && !job.spec.is_pin {
+            return;
+        }
+        failed_passes = if has_failed { failed_passes + 1 } else { 0 };
+        sleep(if has_failed {
+            BACKOFF.delay(ATTEMPTS.saturating_add(failed_passes))
+        } else {
+            CHECK_PERIOD
+        })
+        .await;
+    }
+}
+
+/// Tries each file. Returns `None` if the job is gone.
+async fn pass(shared: &Shared, id: u32) -> Option<(Arc<Job>, Option<Problem>)> {
+    let (mut jobs, mut running) = (shared.jobs.all.subscribe(), FuturesUnordered::new());
+    let (mut tried, mut failures) = (BTreeSet::new(), Vec::new());
+    let (mut job, mut next) = (jobs.borrow_and_update().get(&id).cloned()?, 0);
+    loop {
+        while running.len() < FILES_AT_ONCE
+            && failures.len() < MAX_FAILURES
+            && let Some(file) = job.files.get(next)
+        {
+            if tried.insert((file.task, file.version)) {
+                running.push(Box::pin(copy(shared, Arc::clone(&job), next)));
+            }
+            next += 1;
+        }
+        if running.is_empty() && (job.is_listed || !failures.is_empty()) {
+            return Some((job, failures.pop()));
+        }
+        tokio::select! {
+            Some(outcome) = running.next() => failures.extend(outcome.err()),
+            _ = jobs.changed() => {
+                // Lists may arrive in any order.
+                let current = jobs.borrow_and_update().get(&id).cloned()?;
+                next = if Arc::ptr_eq(&current, &job) { next } else { 0 };
+                job = current;
+            }
+        }
+    }
+}
+
+async fn copy(shared: &Shared, job: Arc<Job>, index: usize) -> Result<(), Problem> {
+    let (hooks, file) = (shared.node.hooks(), &job.files[index]);
+    let held_now = || {
+        let (store, mut all) = (hooks.store()?, lock(&shared.jobs.local));
+        Some(held(
+            &store,
+            &job,
+            file,
+            &all.entry(job.id).or_default().changed,
+        ))
+    };
+    let mut attempt = 0;
+    while let Some(before) = held_now().filter(|held| *held != Held::All) {
+        let url = file
+            .url
+            .parse()
+            .map_err(|_| Problem::Other("cannot read the job's list".to_owned()))?;
+        let replica = Replica {
+            name: file.name.clone(),
+            version: file.version,
+            url,
+            wants_newest: before == Held::Older,
+        };
+        let permit = shared.jobs.copies.acquire().await;
+        let outcome = hooks.replicate(replica).await;
+        drop(permit);
+        attempt += 1;
+        match outcome {
+            Ok(()) => {
+                if held_now() == Some(Held::Older) {
+                    lock(&shared.jobs.local)
+                        .entry(job.id)
+                        .or_default()
+                        .changed
+                        .insert(file.task);
+                }
+                break;
+            }
+            Err(_) if attempt < ATTEMPTS => sleep(BACKOFF.delay(attempt - 1)).await,
+            Err(GetError::NoSource | GetError::SourceFailed { .. }) => return Err(Problem::NoCopy),
+            Err(GetError::NoSpace) => return Err(Problem::Other("has no space left".to_owned())),
+            Err(error) => return Err(Problem::Other(format!("has failed: {error}"))),
+        }
+    }
+    // A long pass must not hide the rest of the process.
+    tokio::task::consume_budget().await;
+    Ok(())
+}

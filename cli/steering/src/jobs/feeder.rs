@@ -1,0 +1,344 @@
+//! The asking host's part: it alone reads the source, lists the files as they begin, and sees a preheat to its end.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use dfnode_base::ambient::unix_millis;
+use dfnode_node::get::{Caller, Download, GetError, GetEvent, Started};
+use dfnode_node::hooks::{ReplicaName, plain};
+use dfnode_node::store::Pin;
+use dfnode_record::MAX_VALUE_BYTES;
+use dfnode_tracker::TaskId;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::{Instant, sleep};
+use tracing::{info, warn};
+
+use super::model::{End, Feed, File, feed_key, list_key};
+use super::resolve::{Source, Wanted};
+use super::survey;
+use super::view::JobState;
+use crate::error::{Error, printable};
+use crate::shared::{Shared, draft, lock};
+
+/// How many files of a job a host transfers at once.
+pub(super) const FILES_AT_ONCE: usize = 8;
+/// How often new files are listed. Each list costs every member a request, so the pause grows with their number.
+const LIST_PAUSE: Duration = Duration::from_millis(100);
+const MAX_LIST_PAUSE: Duration = Duration::from_secs(3);
+/// The limit on the length of a listed URL.
+const MAX_URL_BYTES: usize = 2048;
+/// How often the hosts are asked whether they are ready.
+const SURVEY_PAUSE: Duration = Duration::from_millis(250);
+/// A preheat fails if all is read and its hosts gain nothing for this long.
+const STALL_TIMEOUT: Duration = Duration::from_mins(2);
+
+/// The reads of one job, the first of which has begun.
+pub(super) struct Feeder {
+    first: Option<Begun>,
+    files: Vec<Wanted>,
+    caller: Caller,
+    known: Mutex<Known>,
+}
+
+struct Begun {
+    download: Download,
+    started: Started,
+    url: String,
+}
+
+/// What the reads have found.
+#[derive(Default)]
+struct Known {
+    unlisted: Vec<File>,
+    lists: usize,
+    /// The files stay here until the hosts have them.
+    pins: BTreeMap<TaskId, Pin>,
+}
+
+impl Feeder {
+    /// Begins the first file, so that a wrong name or login is an error of the command.
+    pub(super) async fn open(
+        shared: &Shared,
+        caller: Caller,
+        files: Vec<Wanted>,
+    ) -> Result<Self, Error> {
+        let first = files
+            .first()
+            .ok_or_else(|| Error::Invalid("there is no file".to_owned()))?;
+        let first = begin(shared, caller, first)
+            .await
+            .map_err(|error| Error::Source(first.name.clone(), error))?;
+        Ok(Self {
+            first: Some(first),
+            files,
+            caller,
+            known: Mutex::default(),
+        })
+    }
+
+    pub(super) fn feed(&self) -> Feed {
+        let lengths = self.files.iter().filter_map(|file| file.length);
+        Feed {
+            bytes: lengths.fold(0, u64::saturating_add),
+            files: self.files.len(),
+            ..Feed::default()
+        }
+    }
+
+    pub(super) async fn run(mut self, shared: Arc<Shared>, id: u32, permit: OwnedSemaphorePermit) {
+        let (first, mut jobs) = (self.first.take(), shared.jobs.all.subscribe());
+        let outcome = tokio::select! {
+            outcome = Box::pin(self.read_all(&shared, first)) => outcome.and_then(|()| self.list(&shared, id)),
+            error = self.keep_listing(&shared, id) => Err(error),
+            _ = async { jobs.wait_for(|all| all.get(&id).is_none_or(|job| !job.is_active())).await.is_ok() } => return,
+        };
+        let mut feed = self.feed();
+        // The credentials are not needed any longer.
+        drop((std::mem::take(&mut self.files), permit));
+        match outcome {
+            Ok(()) => feed.lists = Some(lock(&self.known).lists),
+            Err(error) => feed.error = Some(printable(&error.to_string())),
+        }
+        conclude(&shared, id, &feed);
+        supervise(shared, id).await;
+    }
+
+    async fn read_all(&self, shared: &Shared, mut first: Option<Begun>) -> Result<(), Error> {
+        let reads =
+            (0..self.files.len()).map(|index| Box::pin(self.read(shared, index, first.take())));
+        stream::iter(reads)
+            .buffer_unordered(FILES_AT_ONCE)
+            .try_collect()
+            .await
+    }
+
+    async fn read(&self, shared: &Shared, index: usize, begun: Option<Begun>) -> Result<(), Error> {
+        let wanted = &self.files[index];
+        let mut outcome = self.read_once(shared, wanted, begun).await;
+        // A registry's token may have expired, and the next request gets another.
+        if matches!(
+            (&outcome, &wanted.source),
+            (Err(GetError::SourceRefused { .. }), Source::Image(..))
+        ) {
+            outcome = self.read_once(shared, wanted, None).await;
+        }
+        outcome.map_err(|error| Error::Source(wanted.name.clone(), error))
+    }
+
+    async fn read_once(
+        &self,
+        shared: &Shared,
+        wanted: &Wanted,
+        begun: Option<Begun>,
+    ) -> Result<(), GetError> {
+        let Begun {
+            mut download,
+            mut started,
+            url,
+        } = match begun {
+            Some(begun) => begun,
+            None => begin(shared, self.caller, wanted).await?,
+        };
+        self.note(shared, &started, started.length, &url)?;
+        loop {
+            match download.next().await.unwrap_or(Err(GetError::Cancelled))? {
+                GetEvent::Started(again) => {
+                    started = again;
+                    self.note(shared, &started, started.length, &url)?;
+                }
+                GetEvent::Done(summary) => {
+                    return self.note(
+                        shared,
+                        &started,
+                        Some(summary.bytes).filter(|_| started.length.is_none()),
+                        &url,
+                    );
+                }
+                GetEvent::Progress(_) | GetEvent::Restarted => {}
+            }
+        }
+    }
+
+    /// Has a file listed, once its length is known.
+    fn note(
+        &self,
+        shared: &Shared,
+        started: &Started,
+        length: Option<u64>,
+        url: &str,
+    ) -> Result<(), GetError> {
+        let (store, task) = (
+            shared.node.hooks().store().ok_or(GetError::Cancelled)?,
+            started.task,
+        );
+        let mut known = lock(&self.known);
+        known.pins.entry(task).or_insert_with(|| store.pin(task));
+        let stored = store
+            .summary(task)
+            .filter(|stored| stored.meta.version == started.version);
+        let unshared = || GetError::Usage {
+            what: "the source's response cannot be shared between hosts".to_owned(),
+        };
+        let digest = stored
+            .ok_or_else(unshared)?
+            .about
+            .digest
+            .filter(|digest| TaskId::of_digest(digest) == task);
+        let name = digest.map_or(ReplicaName::Task(task), ReplicaName::Content);
+        let file = length.map(|length| File {
+            name,
+            task,
+            version: started.version,
+            length,
+            url: url.to_owned(),
+        });
+        known.unlisted.extend(file);
+        Ok(())
+    }
+
+    async fn keep_listing(&self, shared: &Arc<Shared>, id: u32) -> Error {
+        loop {
+            if let Err(error) = self.list(shared, id) {
+                return error;
+            }
+            let lists = u32::try_from(lock(&self.known).lists).unwrap_or(u32::MAX);
+            sleep(LIST_PAUSE.saturating_mul(1 + lists / 8).min(MAX_LIST_PAUSE)).await;
+        }
+    }
+
+    /// Writes the files that have begun since the last call.
+    fn list(&self, shared: &Arc<Shared>, id: u32) -> Result<(), Error> {
+        let (mut known, mut drafts) = (lock(&self.known), Vec::new());
+        let mut files = std::mem::take(&mut known.unlisted).into_iter().peekable();
+        while files.peek().is_some() {
+            let mut room = MAX_VALUE_BYTES;
+            let mut fits = |file: &File| {
+                room =
+                    room.saturating_sub(serde_json::to_string(file).map_or(0, |it| it.len()) + 2);
+                room > 0
+            };
+            let list: Vec<_> = std::iter::from_fn(|| files.next_if(&mut fits)).collect();
+            drafts.push(draft(list_key(id, known.lists), Some(&list))?);
+            known.lists += 1;
+        }
+        drop(known);
+        shared.write(&shared.identity, "", drafts).map(drop)
+    }
+}
+
+async fn begin(shared: &Shared, caller: Caller, wanted: &Wanted) -> Result<Begun, GetError> {
+    let fetch = match &wanted.source {
+        Source::Image(reader, part) => Box::pin(reader.request(part)).await?,
+        Source::Url(fetch) => *fetch.clone(),
+    };
+    let mut url = plain(&fetch.url);
+    url.truncate(url.floor_char_boundary(MAX_URL_BYTES));
+    let mut download = Box::pin(shared.node.fetch(caller, fetch.in_background())).await?;
+    loop {
+        if let GetEvent::Started(started) =
+            download.next().await.unwrap_or(Err(GetError::Cancelled))?
+        {
+            return Ok(Begun {
+                download,
+                started,
+                url,
+            });
+        }
+    }
+}
+
+pub(super) fn write_feed(shared: &Arc<Shared>, id: u32, feed: &Feed) -> Result<(), Error> {
+    let written = shared.write(&shared.identity, "", vec![draft(feed_key(id), Some(feed))?]);
+    super::refresh(shared);
+    written.map(drop)
+}
+
+fn conclude(shared: &Arc<Shared>, id: u32, feed: &Feed) {
+    let name = shared
+        .jobs
+        .get(id)
+        .map(|job| job.name())
+        .unwrap_or_default();
+    match (&feed.error, &feed.end) {
+        (Some(error), _) => warn!(job = id, "the job for {name} has failed: {error}"),
+        (None, Some(end)) => info!(job = id, "{name} is ready on {} hosts", end.ready),
+        (None, None) => {}
+    }
+    if let Err(error) = write_feed(shared, id, feed) {
+        warn!(job = id, %error, "cannot record the job's state");
+    }
+}
+
+/// Waits until the hosts have what this one has read, and records the end of a preheat.
+async fn supervise(shared: Arc<Shared>, id: u32) {
+    let (mut best, mut gained) = (0, Instant::now());
+    while let Some(job) = shared
+        .jobs
+        .get(id)
+        .filter(|job| job.is_active() && !job.spec.is_pin)
+    {
+        let Some(view) = survey::views(&shared, vec![Arc::clone(&job)]).await.pop() else {
+            return;
+        };
+        if view.done_bytes != best {
+            (best, gained) = (view.done_bytes, Instant::now());
+        }
+        let is_stalled = gained.elapsed() > STALL_TIMEOUT;
+        if view.state != JobState::Running || is_stalled {
+            let error = view
+                .error
+                .clone()
+                .or_else(|| (view.state != JobState::Ready).then(|| view.shortfall()));
+            let end = End {
+                unix_ms: unix_millis(),
+                wanted: view.wanted,
+                ready: view.ready,
+                hosts: view.hosts,
+            };
+            return conclude(
+                &shared,
+                id,
+                &Feed {
+                    error,
+                    end: Some(end),
+                    ..job.feed.clone()
+                },
+            );
+        }
+        sleep(SURVEY_PAUSE).await;
+    }
+}
+
+/// Takes up this host's jobs after a restart. Their credentials are gone.
+pub(super) fn resume(shared: &Arc<Shared>) {
+    for job in shared
+        .jobs
+        .all()
+        .values()
+        .filter(|job| job.feeder == shared.node.peer() && job.is_active())
+    {
+        let (own, id) = (Arc::clone(shared), job.id);
+        if job.feed.lists.is_some() {
+            shared.spawn(async move {
+                // The members must be known first.
+                sleep(super::placement::GRACE).await;
+                supervise(own, id).await;
+            });
+        } else {
+            let error = Some(
+                "the asking host restarted before it had read everything; start the job again"
+                    .to_owned(),
+            );
+            conclude(
+                shared,
+                id,
+                &Feed {
+                    error,
+                    ..job.feed.clone()
+                },
+            );
+        }
+    }
+}

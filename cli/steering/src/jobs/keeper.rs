@@ -1,0 +1,275 @@
+//! Decides which jobs this host holds, and keeps their files from eviction.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use dfnode_node::hooks::{Policy, ReplicaName};
+use dfnode_node::metrics::Metric;
+use dfnode_node::store::{Pin, Store};
+use dfnode_tracker::TaskId;
+use indicatif::BinaryBytes;
+use tokio::time::{Instant, sleep};
+use tokio_util::task::AbortOnDropHandle;
+
+use super::copy::{self, Problem, report};
+use super::model::Job;
+use super::placement::{GRACE, place};
+use super::survey;
+use crate::roster::Roster;
+use crate::shared::{Shared, lock};
+
+const PINNED_BYTES: Metric = Metric::new(
+    "pinned_bytes",
+    "Bytes of the pins that this host holds or fetches",
+);
+const PINS_MISSING: Metric =
+    Metric::new("pins_missing", "Pins that this host should hold and cannot");
+/// Graces end and cache sizes change without a signal.
+const PERIOD: Duration = Duration::from_secs(2);
+/// The pause between two questions whether the chosen hosts have a pin.
+const HANDOVER_PAUSE: Duration = Duration::from_secs(10);
+
+struct Keeper {
+    shared: Arc<Shared>,
+    began: Instant,
+    /// The jobs of the last plan.
+    seen: BTreeSet<u32>,
+    /// The jobs from the disk. The first members that a node sees are not all, so it might take itself for chosen.
+    inherited: BTreeSet<u32>,
+    holdings: BTreeMap<u32, Holding>,
+    /// For each job, its state when it was checked against the blocks, and the result.
+    blocked: BTreeMap<u32, (Arc<Job>, Option<String>)>,
+}
+
+/// A job that this host holds.
+struct Holding {
+    job: Arc<Job>,
+    duty: Duty,
+    pins: BTreeMap<TaskId, Pin>,
+    /// Ends when the files need no protection any more.
+    work: AbortOnDropHandle<()>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Duty {
+    /// The host is chosen.
+    Copy,
+    /// It is not, but keeps what it has of a pin until the chosen hosts have that.
+    HandOver,
+}
+
+pub(super) fn start(shared: &Arc<Shared>) {
+    let mut keeper = Keeper {
+        shared: Arc::clone(shared),
+        began: Instant::now(),
+        seen: BTreeSet::new(),
+        inherited: shared.jobs.all().keys().copied().collect(),
+        holdings: BTreeMap::new(),
+        blocked: BTreeMap::new(),
+    };
+    let (mut jobs, mut rosters, own) = (
+        shared.jobs.all.subscribe(),
+        shared.roster.subscribe(),
+        Arc::clone(shared),
+    );
+    keeper.plan();
+    shared.spawn(async move {
+        loop {
+            tokio::select! {
+                _ = jobs.changed() => {}
+                _ = rosters.changed(), if !keeper.seen.is_empty() => {}
+                () = own.jobs.blocks_changed.notified() => keeper.blocked.clear(),
+                () = sleep(PERIOD), if !keeper.seen.is_empty() => {}
+            }
+            keeper.plan();
+        }
+    });
+}
+
+impl Keeper {
+    fn plan(&mut self) {
+        let shared = Arc::clone(&self.shared);
+        let Some(store) = shared.node.hooks().store() else {
+            return;
+        };
+        let (all, roster) = (shared.jobs.all(), shared.roster());
+        let mut jobs: Vec<_> = all.values().filter(|job| job.is_active()).collect();
+        // A new job takes no room from the pins that are here.
+        jobs.sort_by_key(|job| {
+            (
+                !job.spec.is_pin,
+                !self.holdings.contains_key(&job.id),
+                job.spec.created,
+            )
+        });
+        let mut room = Room {
+            cache_bytes: store.stats().cache_bytes,
+            pinned_bytes: 0,
+            pinned: BTreeSet::new(),
+        };
+        let (mut holdings, mut declined, mut concerned) =
+            (BTreeMap::new(), BTreeSet::new(), BTreeSet::new());
+        for job in &jobs {
+            let Some(duty) = self.duty(job, &roster, &store) else {
+                continue;
+            };
+            let refusal = match self.block_of(job) {
+                Some(block) => Some(format!("refuses it, because {block}")),
+                None => room
+                    .take(job)
+                    .inspect(|_| declined.extend((duty == Duty::Copy).then_some(job.id))),
+            };
+            concerned.extend((duty == Duty::Copy).then_some(job.id));
+            match refusal {
+                Some(why) if duty == Duty::Copy => report(&shared, job, Some(Problem::Other(why))),
+                Some(_) => {}
+                None => drop(holdings.insert(job.id, self.hold(job, duty, &store))),
+            }
+        }
+        self.holdings = holdings;
+        self.seen = jobs.iter().map(|job| job.id).collect();
+        self.blocked
+            .retain(|id, _| self.holdings.contains_key(id) || concerned.contains(id));
+        lock(&shared.jobs.local).retain(|id, _| concerned.contains(id));
+        shared
+            .jobs
+            .declined
+            .send_if_modified(|known| std::mem::replace(known, declined) != *known);
+        shared.node.hooks().policy().set_pinned(room.pinned);
+        let gauge = |metric, value: u64| {
+            shared
+                .node
+                .metrics()
+                .set(metric, &[], value.try_into().unwrap_or(i64::MAX));
+        };
+        gauge(PINNED_BYTES, room.pinned_bytes);
+        gauge(PINS_MISSING, shared.jobs.warnings().len() as u64);
+    }
+
+    fn duty(&self, job: &Job, roster: &Roster, store: &Store) -> Option<Duty> {
+        let (me, is_inherited) = (self.shared.node.peer(), self.inherited.contains(&job.id));
+        let is_unsure =
+            is_inherited && job.spec.hosts.count.is_some() && self.began.elapsed() < GRACE;
+        let placement = place(job.id, &job.spec, job.feeder, roster, Instant::now());
+        let mut hosts = placement.chosen.iter().chain(&placement.declining);
+        if hosts.any(|host| host.member.peer == me) && !(is_unsure && job.spec.is_pin) {
+            return (!survey::is_abandoned(job, roster)).then_some(Duty::Copy);
+        }
+        let has_files = match self.holdings.get(&job.id) {
+            Some(holding) => holding.duty == Duty::Copy || !holding.work.is_finished(),
+            None if self.seen.contains(&job.id) => false,
+            None => {
+                job.feeder == me && !is_inherited
+                    || job
+                        .files
+                        .iter()
+                        .any(|file| store.summary(file.task).is_some())
+            }
+        };
+        (job.spec.is_pin && has_files).then_some(Duty::HandOver)
+    }
+
+    fn block_of(&mut self, job: &Arc<Job>) -> Option<String> {
+        if !self
+            .blocked
+            .get(&job.id)
+            .is_some_and(|(checked, _)| Arc::ptr_eq(checked, job))
+        {
+            let block = first_block(self.shared.node.hooks().policy(), job);
+            self.blocked.insert(job.id, (Arc::clone(job), block));
+        }
+        self.blocked.get(&job.id)?.1.clone()
+    }
+
+    fn hold(&mut self, job: &Arc<Job>, duty: Duty, store: &Store) -> Holding {
+        let (mut pins, mut is_current, mut work) = (BTreeMap::new(), false, None);
+        if let Some(old) = self.holdings.remove(&job.id) {
+            (pins, is_current) = (old.pins, Arc::ptr_eq(&old.job, job));
+            work = Some(old.work).filter(|_| old.duty == duty);
+        }
+        if work.as_ref().is_some_and(AbortOnDropHandle::is_finished) {
+            pins.clear();
+        } else if !is_current {
+            for file in &job.files {
+                pins.entry(file.task)
+                    .or_insert_with(|| store.pin(file.task));
+            }
+        }
+        let work = work.unwrap_or_else(|| {
+            report(&self.shared, job, None);
+            let shared = Arc::clone(&self.shared);
+            AbortOnDropHandle::new(match duty {
+                Duty::Copy => self.shared.spawn(copy::run(shared, job.id)),
+                Duty::HandOver => self
+                    .shared
+                    .spawn(hand_over(shared, job.id, self.began + GRACE)),
+            })
+        });
+        Holding {
+            job: Arc::clone(job),
+            duty,
+            pins,
+            work,
+        }
+    }
+}
+
+fn first_block(policy: &Policy, job: &Job) -> Option<String> {
+    let mut files = job.files.iter().filter(|_| policy.has_blocks());
+    let blocked = files.find_map(|file| {
+        let by_digest = match &file.name {
+            ReplicaName::Content(digest) => policy.check_digest(digest).err(),
+            ReplicaName::Task(_) => None,
+        };
+        by_digest.or_else(|| policy.check_url(&file.url.parse().ok()?).err())
+    });
+    blocked.map(|blocked| blocked.to_string())
+}
+
+/// The part of the cache that jobs may take.
+struct Room {
+    cache_bytes: u64,
+    pinned_bytes: u64,
+    pinned: BTreeSet<TaskId>,
+}
+
+impl Room {
+    /// Takes room for a job, or says why it does not fit. Pins share half of the cache, and a preheat has the rest.
+    fn take(&mut self, job: &Job) -> Option<String> {
+        let shared = job
+            .files
+            .iter()
+            .filter(|file| self.pinned.contains(&file.task));
+        let needed = shared.fold(job.bytes, |bytes, file| bytes.saturating_sub(file.length));
+        let (limit, what) = if job.spec.is_pin {
+            (self.cache_bytes / 2, "pins may take half of its cache")
+        } else {
+            (self.cache_bytes, "its cache is too small")
+        };
+        let left = limit.saturating_sub(self.pinned_bytes);
+        if needed > left {
+            return Some(format!(
+                "has no room for {}: {what}, and {} are left",
+                BinaryBytes(needed),
+                BinaryBytes(left)
+            ));
+        }
+        if job.spec.is_pin {
+            self.pinned_bytes += needed;
+            self.pinned.extend(job.files.iter().map(|file| file.task));
+        }
+        None
+    }
+}
+
+/// Ends when the chosen hosts have a pin, but not before `earliest`, when this host knows its members.
+async fn hand_over(shared: Arc<Shared>, id: u32, earliest: Instant) {
+    tokio::time::sleep_until(earliest).await;
+    while let Some(job) = shared.jobs.get(id) {
+        if survey::is_handed_over(&shared, &job).await {
+            return;
+        }
+        sleep(HANDOVER_PAUSE).await;
+    }
+}

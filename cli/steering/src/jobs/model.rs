@@ -1,0 +1,332 @@
+//! A job's entries in the record: the operator's [`Spec`], and the feeder's [`Feed`] and lists of files.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::sync::Arc;
+
+use dfnode_gossip::PeerId;
+use dfnode_node::hooks::ReplicaName;
+use dfnode_record::{Entry, Record, child_key};
+use dfnode_tracker::{TaskId, VersionId};
+use serde::{Deserialize, Serialize};
+
+use super::AllJobs;
+use super::view::HostProgress;
+use crate::error::printable;
+
+pub(crate) const PREFIX: &str = "job/";
+const FEED: &str = "feed";
+const FILES: &str = "files/";
+
+/// What an operator wants.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Spec {
+    /// The images, files and folders, without logins and queries.
+    pub(crate) names: Vec<String>,
+    pub(crate) is_pin: bool,
+    /// Whether other clusters may have the files.
+    pub(crate) is_exported: bool,
+    pub(crate) hosts: Selector,
+    /// In milliseconds since 1970.
+    pub(crate) created: u64,
+    /// Only a preheat is marked so. A pin is deleted.
+    pub(crate) is_cancelled: bool,
+}
+
+/// Which hosts hold the files.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Selector {
+    /// So many of the matching hosts, or all.
+    pub(crate) count: Option<usize>,
+    /// Whether the count is for each zone.
+    pub(crate) is_per_zone: bool,
+    pub(crate) names: BTreeSet<String>,
+    pub(crate) labels: BTreeMap<String, String>,
+    pub(crate) zone: Option<String>,
+}
+
+/// How far the feeder is.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Feed {
+    /// The sum of the lengths that the source has named so far.
+    pub(crate) bytes: u64,
+    /// The number of files.
+    pub(crate) files: usize,
+    /// The number of entries that list them, once all files are read.
+    pub(crate) lists: Option<usize>,
+    /// Why the job has failed.
+    pub(crate) error: Option<String>,
+    /// The end of a preheat.
+    pub(crate) end: Option<End>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct End {
+    pub(crate) unix_ms: u64,
+    pub(crate) wanted: usize,
+    pub(crate) ready: usize,
+    /// Some of the hosts, those that are not ready first.
+    pub(crate) hosts: Vec<HostProgress>,
+}
+
+/// A file, which is listed as `[digest or task, version, length, URL]`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "Listed", into = "Listed")]
+pub(crate) struct File {
+    pub(crate) name: ReplicaName,
+    pub(crate) task: TaskId,
+    pub(crate) version: VersionId,
+    pub(crate) length: u64,
+    /// Without login and query. It is for lists and blocks, and is never requested.
+    pub(crate) url: String,
+}
+
+type Listed = (String, String, u64, String);
+
+impl From<File> for Listed {
+    fn from(file: File) -> Self {
+        let name = match file.name {
+            ReplicaName::Task(task) => task.to_string(),
+            ReplicaName::Content(digest) => digest.to_string(),
+        };
+        (
+            name,
+            hex::encode(file.version.as_bytes()),
+            file.length,
+            file.url,
+        )
+    }
+}
+
+impl TryFrom<Listed> for File {
+    type Error = &'static str;
+
+    fn try_from((name, version, length, url): Listed) -> Result<Self, Self::Error> {
+        let name = match bytes_of(&name) {
+            Some(task) => ReplicaName::Task(TaskId::from_bytes(task)),
+            None => ReplicaName::Content(name.parse().map_err(|_| "no digest")?),
+        };
+        let version = VersionId::from_bytes(bytes_of(&version).ok_or("no version")?);
+        Ok(Self {
+            task: name.task(),
+            name,
+            version,
+            length,
+            url,
+        })
+    }
+}
+
+/// Reads 64 hex digits.
+pub(crate) fn bytes_of(digits: &str) -> Option<[u8; 32]> {
+    hex::decode(digits).ok()?.try_into().ok()
+}
+
+/// A job as the record has it.
+#[derive(Debug)]
+pub(crate) struct Job {
+    pub(crate) id: u32,
+    pub(crate) spec: Spec,
+    pub(crate) feeder: PeerId,
+    pub(crate) feed: Feed,
+    /// In the order of their listing. Of a file that was listed twice, this is the later version.
+    pub(crate) files: Vec<File>,
+    /// Whether all files are read, and their lists have arrived.
+    pub(crate) is_listed: bool,
+    /// The length of all files, as far as it is known.
+    pub(crate) bytes: u64,
+    /// The operator's entry, then the feeder's.
+    pub(crate) entries: Vec<Arc<Entry>>,
+}
+
+pub(crate) fn key_of(id: u32) -> String {
+    format!("{PREFIX}{id}")
+}
+
+pub(crate) fn feed_key(id: u32) -> String {
+    child_key(&key_of(id), FEED)
+}
+
+pub(crate) fn list_key(id: u32, number: usize) -> String {
+    child_key(&key_of(id), &format!("{FILES}{number:06}"))
+}
+
+impl Job {
+    pub(crate) fn of(id: u32, entries: Vec<Arc<Entry>>) -> Option<Self> {
+        let (own, children) = entries.split_first()?;
+        let mut spec: Spec = own.value()?;
+        spec.names = spec.names.iter().map(|name| printable(name)).collect();
+        let (feed_key, list_prefix) = (feed_key(id), child_key(&key_of(id), FILES));
+        let feed = children.iter().find(|entry| entry.body.key == feed_key);
+        let feed: Feed = feed.and_then(|entry| entry.value()).unwrap_or_default();
+        let lists = children
+            .iter()
+            .filter(|entry| entry.body.key.starts_with(&list_prefix));
+        let lists: Vec<Vec<File>> = lists.filter_map(|entry| entry.value()).collect();
+        let (is_listed, mut places, mut files) =
+            (feed.lists == Some(lists.len()), BTreeMap::new(), Vec::new());
+        for file in lists.into_iter().flatten() {
+            let place = *places.entry(file.task).or_insert(files.len());
+            match files.get_mut(place) {
+                Some(earlier) => *earlier = file,
+                None => files.push(file),
+            }
+        }
+        let listed = files
+            .iter()
+            .fold(0, |sum: u64, file| sum.saturating_add(file.length));
+        let bytes = if is_listed {
+            listed
+        } else {
+            listed.max(feed.bytes)
+        };
+        Some(Self {
+            id,
+            spec,
+            feeder: own.body.delegate?.peer(),
+            feed,
+            files,
+            is_listed,
+            bytes,
+            entries,
+        })
+    }
+
+    /// Whether hosts still act on it.
+    pub(crate) const fn is_active(&self) -> bool {
+        !self.spec.is_cancelled && self.feed.error.is_none() && self.feed.end.is_none()
+    }
+
+    pub(crate) fn name(&self) -> String {
+        self.spec.name()
+    }
+}
+
+impl Spec {
+    /// The first name, and the number of further ones.
+    pub(crate) fn name(&self) -> String {
+        match &self.names[..] {
+            [] => String::new(),
+            [only] => only.clone(),
+            [first, rest @ ..] => format!("{first} and {} more", rest.len()),
+        }
+    }
+}
+
+/// The record's jobs. Those that have not changed are taken from `known`.
+pub(super) fn read(record: &Record, known: &AllJobs) -> AllJobs {
+    let own = record
+        .starting_with(PREFIX)
+        .filter(|entry| entry.body.parent().is_none() && entry.body.value.is_some());
+    let jobs = own.filter_map(|own| {
+        let id = own
+            .body
+            .key
+            .strip_prefix(PREFIX)?
+            .parse()
+            .ok()
+            .filter(|id| key_of(*id) == own.body.key)?;
+        let children = child_key(&own.body.key, "");
+        let entries: Vec<_> = [own]
+            .into_iter()
+            .chain(record.starting_with(&children))
+            .cloned()
+            .collect();
+        let job = known.get(&id).filter(|job| job.entries == entries).cloned();
+        Some((id, job.or_else(|| Job::of(id, entries).map(Arc::new))?))
+    });
+    jobs.collect()
+}
+
+pub(crate) fn describe(entry: &Entry) -> Option<String> {
+    let id = entry.body.key.strip_prefix(PREFIX)?;
+    let Some(spec) = entry.value::<Spec>() else {
+        return Some(format!("ended pin {id}"));
+    };
+    let (name, hosts) = (spec.name(), &spec.hosts);
+    Some(match spec {
+        Spec {
+            is_cancelled: true, ..
+        } => format!("cancelled preheat {id} of {name}"),
+        Spec {
+            is_exported: true, ..
+        } => format!("started exported pin {id} of {name} on {hosts}"),
+        Spec { is_pin: true, .. } => format!("started pin {id} of {name} on {hosts}"),
+        Spec { .. } => format!("started preheat {id} of {name} on {hosts}"),
+    })
+}
+
+impl fmt::Display for Selector {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut words = vec![match self.count {
+            Some(1) => "1 host".to_owned(),
+            Some(count) => format!("{count} hosts"),
+            None if self.names.is_empty() => "all hosts".to_owned(),
+            None => self.names.iter().cloned().collect::<Vec<_>>().join(","),
+        }];
+        words.extend(
+            self.labels
+                .iter()
+                .map(|(key, value)| format!("with {key}={value}")),
+        );
+        words.extend(self.zone.iter().map(|zone| format!("in zone {zone}")));
+        words.extend(self.is_per_zone.then(|| "in every zone".to_owned()));
+        f.write_str(&printable(&words.join(" ")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dfnode_record::{Draft, SecretKey, Signer as _};
+
+    use super::*;
+
+    #[test]
+    fn stored_values_keep_their_meaning() {
+        let key = SecretKey::from_bytes([1; 32]);
+        let (a, b) = ("a".repeat(64), "b".repeat(64));
+        let spec = r#"{"names":["r/a:1"],"is_pin":true,"hosts":{"count":3,"is_per_zone":true,"labels":{"k":"v"}},"created":5}"#;
+        let mut entries = Vec::new();
+        for (name, value) in [
+            ("job/7", spec.to_owned()),
+            (
+                "job/7#feed",
+                r#"{"bytes":99,"files":2,"lists":2}"#.to_owned(),
+            ),
+            (
+                "job/7#files/000000",
+                format!(r#"[["{a}","{a}",1,"http://h/a"],["sha256:{a}","{a}",2,"http://h/b"]]"#),
+            ),
+            (
+                "job/7#files/000001",
+                format!(r#"[["{a}","{b}",4,"http://h/a"]]"#),
+            ),
+        ] {
+            let draft = Draft {
+                key: name.to_owned(),
+                value: Some(value),
+                delegate: Some(key.public()),
+                ..Draft::default()
+            };
+            entries.push(draft.sign(&key));
+        }
+        assert_eq!(
+            describe(&entries[0]).unwrap(),
+            "started pin 7 of r/a:1 on 3 hosts with k=v in every zone"
+        );
+        let job = Job::of(7, entries.clone()).unwrap();
+        assert_eq!((job.is_listed, job.bytes, job.files.len()), (true, 6, 2));
+        assert_eq!(
+            serde_json::to_string(&job.files[..1]).ok(),
+            entries[3].body.value
+        );
+        assert!(matches!(job.files[1].name, ReplicaName::Content(_)));
+        entries.remove(2);
+        let partial = Job::of(7, entries).unwrap();
+        assert_eq!((partial.is_listed, partial.bytes), (false, 99));
+    }
+}

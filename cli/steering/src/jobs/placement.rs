@@ -1,0 +1,247 @@
+//! Chooses a job's hosts. Every node computes the same from the members' cards, by rendezvous hashing.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use dfnode_gossip::PeerId;
+use tokio::time::Instant;
+
+use super::model::Spec;
+use crate::roster::{Host, Roster};
+
+/// A host that is down keeps its pins for this long, so that a restart copies nothing.
+pub(super) const GRACE: Duration = Duration::from_secs(35);
+
+/// The hosts of a job.
+#[derive(Debug, Default)]
+pub(super) struct Placement<'a> {
+    /// Those that hold it, the best rank first.
+    pub(super) chosen: Vec<&'a Host>,
+    /// Those that would, if it fitted their caches.
+    pub(super) declining: Vec<&'a Host>,
+    /// How many there should be.
+    pub(super) wanted: usize,
+}
+
+pub(super) fn place<'a>(
+    id: u32,
+    spec: &Spec,
+    feeder: PeerId,
+    roster: &'a Roster,
+    now: Instant,
+) -> Placement<'a> {
+    // A pin that replaces another stays on its hosts, which have the unchanged files.
+    let seed = word(blake3::hash(spec.names.first().map_or(&[], String::as_bytes)).as_bytes());
+    let mut hosts: Vec<_> = roster
+        .all()
+        .filter(|host| is_eligible(spec, host, now))
+        .collect();
+    hosts.sort_by_cached_key(|host| {
+        let peer = host.member.peer;
+        // The feeder of a preheat has the files anyway.
+        (
+            spec.is_pin || peer != feeder,
+            mix(seed ^ word(peer.as_bytes())),
+        )
+    });
+    let mut placement = Placement::default();
+    // For each zone or for all: how many hosts are chosen, and how many could be.
+    let mut groups = BTreeMap::<&str, (usize, usize)>::new();
+    for host in hosts {
+        let zone = if spec.hosts.is_per_zone {
+            host.member.labels.zone.as_str()
+        } else {
+            ""
+        };
+        let (chosen, eligible) = groups.entry(zone).or_default();
+        *eligible += 1;
+        if spec.hosts.count.is_some_and(|count| *chosen >= count) {
+            continue;
+        }
+        if host
+            .card
+            .as_ref()
+            .is_some_and(|card| card.declined.contains(&id))
+        {
+            placement.declining.push(host);
+        } else {
+            placement.chosen.push(host);
+            *chosen += 1;
+        }
+    }
+    let wanted = |&(_, eligible): &(usize, usize)| match spec.hosts.count {
+        // A pin waits for further hosts.
+        Some(count) if spec.is_pin => count,
+        Some(count) => count.min(eligible),
+        None => eligible,
+    };
+    placement.wanted = groups.values().map(wanted).fold(0, usize::saturating_add);
+    placement
+}
+
+fn is_eligible(spec: &Spec, host: &Host, now: Instant) -> bool {
+    let (Some(card), wanted) = (&host.card, &spec.hosts) else {
+        return false;
+    };
+    let is_there = if spec.is_pin {
+        // A host that never uploads is no replica.
+        let can_serve = wanted.count.is_none() || !host.member.labels.leech;
+        can_serve && host.down_since.is_none_or(|since| now - since < GRACE)
+    } else {
+        // Neither a new host nor a dead one holds a preheat up, unless it is named.
+        !wanted.names.is_empty() || host.down_since.is_none() && card.since <= spec.created
+    };
+    is_there
+        && (wanted.names.is_empty() || wanted.names.iter().any(|name| host.is_named(name)))
+        && wanted
+            .zone
+            .as_ref()
+            .is_none_or(|zone| zone == host.member.labels.zone.as_str())
+        && wanted
+            .labels
+            .iter()
+            .all(|(key, value)| card.labels.get(key) == Some(value))
+}
+
+fn word(bytes: &[u8; 32]) -> u64 {
+    u64::from_le_bytes(std::array::from_fn(|index| bytes[index]))
+}
+
+/// The finalizer of `SplitMix64`. A cryptographic hash for each host and job would take too long.
+const fn mix(mut word: u64) -> u64 {
+    word = (word ^ (word >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    word = (word ^ (word >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    word ^ (word >> 31)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::jobs::model::Selector;
+    use crate::roster::{Card, example};
+
+    fn roster(
+        before: &Roster,
+        now: Instant,
+        numbers: impl IntoIterator<Item = u8>,
+        change: impl Fn(u8, &mut Card),
+    ) -> Roster {
+        before.next(
+            now,
+            numbers
+                .into_iter()
+                .map(|number| example(number, |card| change(number, card)))
+                .collect(),
+        )
+    }
+
+    fn twelve(now: Instant) -> Roster {
+        roster(&Roster::default(), now, 1..=12, |_, _| {})
+    }
+
+    fn chosen(is_pin: bool, hosts: &Selector, roster: &Roster, now: Instant) -> Vec<u8> {
+        let spec = Spec {
+            names: vec!["a".to_owned()],
+            is_pin,
+            hosts: hosts.clone(),
+            created: 5,
+            ..Spec::default()
+        };
+        let placement = place(7, &spec, example(1, |_| {}).0.peer, roster, now);
+        placement
+            .chosen
+            .iter()
+            .map(|host| host.address()[7..].parse().unwrap())
+            .collect()
+    }
+
+    fn counted(count: usize) -> Selector {
+        Selector {
+            count: Some(count),
+            ..Selector::default()
+        }
+    }
+
+    #[test]
+    fn selectors_narrow_each_other() {
+        let (now, all) = (Instant::now(), Selector::default());
+        let sorted = |hosts| {
+            let mut numbers = chosen(true, &hosts, &twelve(now), now);
+            numbers.sort_unstable();
+            numbers
+        };
+        let gpus = Selector {
+            labels: [("gpu".to_owned(), "yes".to_owned())].into(),
+            ..all.clone()
+        };
+        assert_eq!(sorted(gpus.clone()), [3, 6, 9, 12]);
+        assert_eq!(
+            sorted(Selector {
+                zone: Some("z1".to_owned()),
+                ..gpus
+            }),
+            [3, 9]
+        );
+        let names = ["H2", "h4.lan", "10.0.0.5", "h"].map(str::to_owned).into();
+        assert_eq!(sorted(Selector { names, ..all }), [2, 4, 5]);
+        let per_zone = sorted(Selector {
+            is_per_zone: true,
+            ..counted(2)
+        });
+        assert_eq!(
+            (
+                per_zone.len(),
+                per_zone.iter().filter(|it| *it % 2 == 0).count()
+            ),
+            (4, 2)
+        );
+    }
+
+    /// Nodes of all releases must agree on the order.
+    #[test]
+    fn the_ranks_are_fixed() {
+        let now = Instant::now();
+        assert_eq!(chosen(true, &counted(4), &twelve(now), now), [6, 3, 10, 11]);
+        assert_eq!(chosen(false, &counted(1), &twelve(now), now), [1]);
+    }
+
+    #[test]
+    fn a_pin_moves_only_after_the_grace() {
+        let now = Instant::now();
+        let (before, ranks) = (twelve(now), chosen(true, &counted(4), &twelve(now), now));
+        let after = roster(
+            &before,
+            now,
+            (1..=12).filter(|it| *it != ranks[0]),
+            |_, _| {},
+        );
+        assert_eq!(
+            chosen(true, &counted(3), &after, now + GRACE / 2),
+            ranks[..3]
+        );
+        assert_eq!(chosen(true, &counted(3), &after, now + GRACE), ranks[1..]);
+    }
+
+    #[test]
+    fn the_next_rank_replaces_a_full_host() {
+        let now = Instant::now();
+        let ranks = chosen(true, &counted(4), &twelve(now), now);
+        let full = roster(&Roster::default(), now, 1..=12, |number, card| {
+            card.declined.extend((number == ranks[0]).then_some(7));
+        });
+        assert_eq!(chosen(true, &counted(3), &full, now), ranks[1..]);
+    }
+
+    #[test]
+    fn a_preheat_ignores_new_and_dead_hosts() {
+        let now = Instant::now();
+        let after = roster(&twelve(now), now, [1, 2, 13], |number, card| {
+            card.since = u64::from(number);
+        });
+        assert_eq!(chosen(false, &Selector::default(), &after, now), [1, 2]);
+        assert_eq!(
+            chosen(true, &Selector::default(), &after, now + GRACE).len(),
+            3
+        );
+    }
+}

@@ -1,0 +1,97 @@
+//! `has`: whether this host has all of an image, a file or a job.
+
+use std::sync::Arc;
+
+use dfnode_node::get::TaskName;
+use dfnode_proxy::image::{ImageName, RegistryLogin};
+use dfnode_tracker::TaskId;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::manage::named;
+use super::{resolve, shown_name, survey};
+use crate::actor::Actor;
+use crate::error::Error;
+use crate::shared::Shared;
+
+/// Says whether the asked host has all of something. A job of that name says what the name means.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Has {
+    /// An image, a URL, or a job's id.
+    pub name: String,
+    /// The login with which an image's registry is asked, if no job has its name.
+    #[schemars(skip)]
+    #[serde(default)]
+    pub login: RegistryLogin,
+}
+
+/// The answer.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct HasReply {
+    /// Whether all of it is in the cache. For private content that the asker may not see, that is false.
+    pub has: bool,
+}
+
+pub(crate) async fn has(
+    shared: Arc<Shared>,
+    actor: Actor,
+    request: Has,
+) -> Result<HasReply, Error> {
+    let (hooks, who) = (shared.node.hooks(), actor.sight(&shared));
+    let mut jobs = named(&shared, &request.name).into_iter();
+    if let Some(job) = jobs.find(|job| job.is_listed || job.is_active()) {
+        let tasks = job.files.iter().map(|file| file.task).collect();
+        if hooks.may_see(who, tasks).await {
+            return Ok(HasReply {
+                has: survey::here(&shared, &job).is_ready,
+            });
+        }
+    }
+    if request.name.parse::<u32>().is_ok() {
+        return Ok(HasReply { has: false });
+    }
+    let shown = shown_name(&request.name).map_err(Error::Invalid)?;
+    let tasks = if let Ok(image) = request.name.parse::<ImageName>() {
+        // The registry's answer shows that the asker may know of these parts.
+        let parts =
+            Box::pin(resolve::reader(&shared, &actor, image, request.login)?.parts(&[])).await;
+        let parts = parts.map_err(|error| Error::Source(shown, error))?;
+        // An engine that has pulled the image by its tag may never have asked for a manifest by its digest.
+        parts
+            .iter()
+            .filter(|part| !part.is_manifest)
+            .map(|part| TaskId::of_digest(&part.digest))
+            .collect()
+    } else {
+        let url = request
+            .name
+            .parse()
+            .map_err(|_| Error::Invalid("the URL is invalid".to_owned()))?;
+        let tasks = Vec::from_iter(
+            hooks
+                .task_of(TaskName::Url {
+                    url,
+                    filter: Vec::new(),
+                    tag: String::new(),
+                })
+                .await,
+        );
+        if hooks.may_see(who, tasks.clone()).await {
+            tasks
+        } else {
+            Vec::new()
+        }
+    };
+    let store = hooks
+        .store()
+        .ok_or_else(|| Error::Failed("the node is stopping".to_owned()))?;
+    let is_whole = |task: &TaskId| {
+        store
+            .summary(*task)
+            .is_some_and(|it| it.complete && it.meta.layout.blocks() == Some(it.blocks))
+    };
+    Ok(HasReply {
+        has: !tasks.is_empty() && tasks.iter().all(is_whole),
+    })
+}

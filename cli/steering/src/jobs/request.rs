@@ -1,0 +1,324 @@
+//! Checks the request for a new job, and writes the job once its source has answered.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dfnode_base::ambient::{seed, unix_millis};
+use dfnode_node::get::Fetch;
+use dfnode_node::hooks::plain;
+use dfnode_proxy::image::{ImageName, RegistryLogin};
+use dfnode_record::{Draft, MAX_VALUE_BYTES, Signer as _};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use super::feeder::{self, Feeder};
+use super::model::{Feed, Selector, Spec, key_of};
+use super::placement::place;
+use super::resolve::resolve;
+use super::view::JobView;
+use crate::actor::Actor;
+use crate::error::{Error, printable};
+use crate::roster::{Label, Roster};
+use crate::shared::{Shared, draft};
+
+/// How long the record keeps a preheat.
+const PREHEAT_LIFETIME: Duration = Duration::from_hours(24);
+/// The default number of hosts of a pin without a label or a zone.
+const REPLICAS: usize = 3;
+const MAX_NAMES: usize = 256;
+
+/// Brings images, files or folders to hosts before they are needed.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, default)]
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
+pub struct StartJob {
+    /// Images such as `registry.example/app:1`, and URLs.
+    pub names: Vec<String>,
+    /// Whether the hosts keep them until the job is cancelled. It replaces a pin of the same names and place.
+    pub pin: bool,
+    /// Whether clusters that name this one as their parent may have this pin's files.
+    pub export: bool,
+    /// `all`, a number, or names and addresses between commas. Default: all; for a pin without labels or zone, 3.
+    pub hosts: Option<String>,
+    /// Only hosts with all these labels.
+    pub labels: BTreeMap<String, String>,
+    /// Only hosts in this zone.
+    pub zone: Option<String>,
+    /// Whether the number of hosts is for each zone. Its default is then 1.
+    pub every_zone: bool,
+    /// The images' platforms, such as `linux/arm64`, or `all`. Default: that of the asked host.
+    pub platforms: Vec<String>,
+    /// Whether the URLs of web servers are folders.
+    pub recursive: bool,
+    /// Of folders, only the paths that match one of these patterns.
+    pub include: Vec<String>,
+    /// Of folders, no paths that match one of these patterns.
+    pub exclude: Vec<String>,
+    /// Headers for the source. A registry gets only `Authorization`.
+    pub headers: BTreeMap<String, String>,
+    /// The user at the source.
+    pub username: Option<String>,
+    /// That user's password.
+    pub password: Option<String>,
+    /// For each name, the request as the command has prepared it with its user's files and variables.
+    #[schemars(skip)]
+    pub prepared: BTreeMap<String, Prepared>,
+}
+
+/// A name with its credential.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Prepared {
+    /// The login for an image.
+    Image(RegistryLogin),
+    /// The request for a URL.
+    Url(Box<Fetch>),
+}
+
+/// A name as jobs show it: an image in full, and a URL without login and query.
+///
+/// # Errors
+/// With a message for the user.
+pub fn shown_name(name: &str) -> Result<String, String> {
+    match name.parse::<ImageName>() {
+        Ok(image) => Ok(image.to_string()),
+        Err(error)
+            if !name.contains("://") || name.starts_with("docker:") || name.starts_with("oci:") =>
+        {
+            Err(error.to_string())
+        }
+        Err(_) => name
+            .parse()
+            .map(|url| plain(&url))
+            .map_err(|error| format!("the URL is invalid: {error}")),
+    }
+}
+
+impl StartJob {
+    pub(crate) fn spec(&self) -> Result<Spec, String> {
+        if self.names.is_empty() || self.names.len() > MAX_NAMES {
+            return Err(format!("name 1 to {MAX_NAMES} images, files or folders"));
+        }
+        if self.export && !self.pin {
+            return Err("only a pin can be exported".to_owned());
+        }
+        let spec = Spec {
+            names: self
+                .names
+                .iter()
+                .map(|name| shown_name(name))
+                .collect::<Result<_, _>>()?,
+            is_pin: self.pin,
+            is_exported: self.export,
+            hosts: self.selector()?,
+            created: unix_millis(),
+            is_cancelled: false,
+        };
+        // The margin is for its cancellation.
+        if serde_json::to_string(&spec).is_ok_and(|text| text.len() + 16 > MAX_VALUE_BYTES) {
+            return Err(
+                "the names of files and hosts are too long together; make several jobs".to_owned(),
+            );
+        }
+        Ok(spec)
+    }
+
+    fn selector(&self) -> Result<Selector, String> {
+        let mut selector = Selector {
+            is_per_zone: self.every_zone,
+            zone: self.zone.clone(),
+            ..Selector::default()
+        };
+        for (key, value) in &self.labels {
+            let Label(key, value) = format!("{key}={value}").parse()?;
+            selector.labels.insert(key, value);
+        }
+        let is_narrowed = self.zone.is_some() || !self.labels.is_empty();
+        match self.hosts.as_deref().map(str::trim) {
+            None if self.every_zone => selector.count = Some(1),
+            None => selector.count = (self.pin && !is_narrowed).then_some(REPLICAS),
+            Some("all") => {}
+            Some(text) if text.bytes().all(|byte| byte.is_ascii_digit()) => {
+                let count = text
+                    .parse()
+                    .ok()
+                    .filter(|count| (1..=dfnode_gossip::MAX_MEMBERS).contains(count));
+                selector.count = Some(
+                    count.ok_or("the hosts are `all`, a number from 1, or names between commas")?,
+                );
+            }
+            Some(text) => {
+                selector.names = text
+                    .split(',')
+                    .map(|name| printable(name.trim()))
+                    .filter(|it| !it.is_empty())
+                    .collect();
+            }
+        }
+        if self.every_zone && (selector.count.is_none() || self.zone.is_some()) {
+            return Err("for every zone, give a number of hosts and no zone".to_owned());
+        }
+        Ok(selector)
+    }
+}
+
+/// Refuses a job that no host could finish.
+fn check_hosts(shared: &Shared, spec: &Spec, roster: &Roster) -> Result<(), String> {
+    for name in &spec.hosts.names {
+        match roster
+            .live()
+            .filter(|host| host.is_named(name))
+            .max_by_key(|host| host.card.is_some())
+        {
+            Some(host) if host.card.is_some() => {}
+            Some(_) => return Err(format!("{name} is too old to obey; upgrade and restart it")),
+            None => {
+                return Err(format!(
+                    "no live host is called {name}; `dfnode hosts` lists them"
+                ));
+            }
+        }
+    }
+    let me = shared.node.peer();
+    if roster.get(&me).is_some_and(|own| own.member.labels.leech) {
+        return Err("this host never uploads; run the command on another".to_owned());
+    }
+    // A pin may wait for its hosts.
+    if !spec.is_pin && place(0, spec, me, roster, Instant::now()).chosen.is_empty() {
+        return Err(format!(
+            "the cluster has none of {}; `dfnode hosts` lists labels and zones",
+            spec.hosts
+        ));
+    }
+    Ok(())
+}
+
+pub(crate) async fn start_job(
+    shared: Arc<Shared>,
+    actor: Actor,
+    request: StartJob,
+) -> Result<JobView, Error> {
+    let spec = request.spec().map_err(Error::Invalid)?;
+    check_hosts(&shared, &spec, &shared.roster()).map_err(Error::Invalid)?;
+    let permit = Arc::clone(&shared.jobs.fed).try_acquire_owned();
+    let permit = permit.map_err(|_| {
+        Error::Failed("this host reads for too many jobs; try later, or on another".to_owned())
+    })?;
+    let files = Box::pin(resolve(&shared, &actor, &request)).await?;
+    let feeder = Box::pin(Feeder::open(&shared, actor.caller(), files)).await?;
+    // Nothing waits between these two steps, so a client that leaves cannot part a job from its feeder.
+    let id = write(&shared, &actor, &spec, &feeder.feed())?;
+    shared.spawn(feeder.run(Arc::clone(&shared), id, permit));
+    shared.save().await;
+    super::manage::view_of(&shared, id).await
+}
+
+/// Writes a job that has failed before it began, for a client that asks for the reason later.
+pub(crate) async fn record_failure(
+    shared: &Arc<Shared>,
+    actor: &Actor,
+    request: &StartJob,
+    why: &Error,
+) -> Result<JobView, Error> {
+    let spec = Spec {
+        is_pin: false,
+        ..request.spec().map_err(Error::Invalid)?
+    };
+    let feed = Feed {
+        error: Some(printable(&why.to_string())),
+        ..Feed::default()
+    };
+    let id = write(shared, actor, &spec, &feed)?;
+    super::manage::view_of(shared, id).await
+}
+
+fn write(shared: &Arc<Shared>, actor: &Actor, spec: &Spec, feed: &Feed) -> Result<u32, Error> {
+    let mut ids =
+        std::iter::repeat_with(|| u32::try_from(100_000_000 + seed() % 900_000_000).unwrap_or(0));
+    let id = ids
+        .find(|id| shared.record().get(&key_of(*id)).is_none())
+        .unwrap_or(0);
+    let lifetime = u64::try_from(PREHEAT_LIFETIME.as_millis())
+        .ok()
+        .filter(|_| !spec.is_pin);
+    let own = Draft {
+        until: lifetime.map(|lifetime| spec.created + lifetime),
+        delegate: Some(shared.identity.public()),
+        ..draft(key_of(id), Some(spec))?
+    };
+    // The old pin ends only once the record has taken the new one.
+    actor.sign(shared, vec![own])?;
+    let place_of = |spec: &Spec| {
+        (
+            spec.is_pin,
+            spec.names.clone(),
+            spec.hosts.labels.clone(),
+            spec.hosts.zone.clone(),
+        )
+    };
+    let all = shared.jobs.all();
+    let replaced = all
+        .values()
+        .filter(|job| job.id != id && spec.is_pin && place_of(&job.spec) == place_of(spec));
+    let ends = replaced.map(|job| draft(key_of(job.id), None::<&()>));
+    actor.sign(shared, ends.collect::<Result<_, _>>()?)?;
+    feeder::write_feed(shared, id, feed)?;
+    Ok(id)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn hosts(mut request: serde_json::Value) -> Result<String, String> {
+        request["names"] = json!(["app"]);
+        let request: StartJob = serde_json::from_value(request).map_err(|it| it.to_string())?;
+        Ok(request.spec()?.hosts.to_string())
+    }
+
+    #[test]
+    fn each_kind_of_job_has_its_default_hosts() {
+        for (request, expected) in [
+            (json!({}), "all hosts"),
+            (json!({"pin": true}), "3 hosts"),
+            (
+                json!({"pin": true, "labels": {"a": "b"}}),
+                "all hosts with a=b",
+            ),
+            (
+                json!({"pin": true, "every_zone": true}),
+                "1 host in every zone",
+            ),
+            (json!({"hosts": " b, a,", "zone": "z"}), "a,b in zone z"),
+        ] {
+            assert_eq!(hosts(request).unwrap(), expected);
+        }
+    }
+
+    #[test]
+    fn senseless_requests_are_refused() {
+        for request in [
+            json!({"hosts": "0"}),
+            json!({"hosts": ""}),
+            json!({"hosts": "99999999999999999999999"}),
+            json!({"hosts": "all", "every_zone": true}),
+            json!({"labels": {"a b": "c"}}),
+            json!({"export": true}),
+        ] {
+            assert!(hosts(request.clone()).is_err(), "{request}");
+        }
+    }
+
+    #[test]
+    fn a_shown_name_holds_no_secret() {
+        assert_eq!(
+            shown_name("https://me:pw@h/a?sig=1#x").unwrap(),
+            "https://h/a"
+        );
+        assert_eq!(shown_name("https://h/v2/a/manifests/1").unwrap(), "h/a:1");
+    }
+}

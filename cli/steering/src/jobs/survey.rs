@@ -1,0 +1,253 @@
+//! Asks the chosen hosts how far they are. That costs nothing while nobody looks.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use dfnode_gossip::PeerId;
+use dfnode_node::ops::{Operation, Right};
+use futures::{FutureExt as _, StreamExt as _, stream};
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use super::copy::{Held, Problem, held};
+use super::forecast::History;
+use super::model::Job;
+use super::placement::{Placement, place};
+use super::view::JobView;
+use crate::roster::{Host, Roster};
+use crate::shared::{Shared, lock};
+
+/// The limit on hosts that are asked at once, and on the jobs in one question.
+const MAX_ASKED: usize = 64;
+const MAX_JOBS: usize = 256;
+/// How long a host has to reply, and all together.
+const HOST_TIMEOUT: Duration = Duration::from_secs(2);
+const SURVEY_TIMEOUT: Duration = Duration::from_secs(20);
+/// Replies are used again for this long, and for that much longer with each host.
+const FRESH_FOR: Duration = Duration::from_millis(200);
+const FRESH_PER_HOST: Duration = Duration::from_millis(5);
+/// How many of the chosen hosts must have a pin before another lets go of it.
+const MAX_WITNESSES: usize = 8;
+
+/// Asks a member how far it is with these jobs.
+#[derive(Serialize, Deserialize)]
+struct JobsHere(Vec<u32>);
+
+impl Operation for JobsHere {
+    const NAME: &'static str = "jobs-here";
+    const RIGHT: Right = Right::Member;
+    /// It lacks the jobs that the member does not know.
+    type Reply = BTreeMap<u32, Here>;
+}
+
+/// One host's state of a job.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Here {
+    pub(super) bytes: u64,
+    pub(super) is_ready: bool,
+    pub(super) problem: Option<Problem>,
+}
+
+/// What this node has heard of each job.
+pub(super) type Surveys = Mutex<BTreeMap<u32, Survey>>;
+
+#[derive(Debug, Default)]
+pub(super) struct Survey {
+    ended: Option<Instant>,
+    pub(super) replies: BTreeMap<PeerId, Here>,
+    pub(super) history: History,
+}
+
+pub(super) fn offer_to_members(shared: &Arc<Shared>) {
+    crate::commands::offer(shared, |shared, _, JobsHere(ids)| async move {
+        let jobs = ids
+            .into_iter()
+            .take(MAX_JOBS)
+            .filter_map(|id| shared.jobs.get(id));
+        Ok(jobs.map(|job| (job.id, here(&shared, &job))).collect())
+    });
+}
+
+pub(super) fn here(shared: &Shared, job: &Job) -> Here {
+    let Some(store) = shared.node.hooks().store() else {
+        return Here::default();
+    };
+    let local = lock(&shared.jobs.local)
+        .get(&job.id)
+        .map(|it| (it.problem.clone(), it.changed.clone()));
+    let (problem, changed): (_, BTreeSet<_>) = local.unwrap_or_default();
+    let mut here = Here {
+        bytes: 0,
+        is_ready: job.is_listed,
+        problem,
+    };
+    for file in &job.files {
+        let held = held(&store, job, file, &changed);
+        here.is_ready &= held == Held::All;
+        here.bytes = here.bytes.saturating_add(match held {
+            Held::All => file.length,
+            Held::Bytes(bytes) => bytes,
+            Held::Older => 0,
+        });
+    }
+    here
+}
+
+/// Whether the feeder has gone before it had read everything.
+pub(super) fn is_abandoned(job: &Job, roster: &Roster) -> bool {
+    job.feed.lists.is_none()
+        && roster
+            .get(&job.feeder)
+            .is_none_or(|feeder| feeder.down_since.is_some())
+}
+
+/// Whether enough of the chosen hosts have a pin.
+pub(super) async fn is_handed_over(shared: &Shared, job: &Job) -> bool {
+    let roster = shared.roster();
+    let Placement { chosen, .. } = place(job.id, &job.spec, job.feeder, &roster, Instant::now());
+    for host in chosen.iter().take(MAX_WITNESSES) {
+        let replies = ask(shared, host, vec![job.id], HOST_TIMEOUT).await;
+        if host.member.peer == shared.node.peer() || !replies.iter().all(|(_, here)| here.is_ready)
+        {
+            return false;
+        }
+    }
+    !chosen.is_empty()
+}
+
+async fn ask(shared: &Shared, host: &Host, ids: Vec<u32>, limit: Duration) -> Vec<(u32, Here)> {
+    let mut replies = match host.down_since {
+        Some(_) => Err("is down"),
+        None => shared
+            .node
+            .hooks()
+            .ask(&host.member, JobsHere(ids.clone()), limit)
+            .await
+            .map_err(|_| "does not answer"),
+    };
+    let reply = |id| {
+        let reply = replies
+            .as_mut()
+            .map_err(|why| *why)
+            .and_then(|all| all.remove(&id).ok_or("has not accepted the job yet"));
+        (
+            id,
+            reply.unwrap_or_else(|why| Here {
+                problem: Some(Problem::Other(why.to_owned())),
+                ..Here::default()
+            }),
+        )
+    };
+    ids.into_iter().map(reply).collect()
+}
+
+/// Describes jobs, with one question to each host that has a part in any.
+pub(super) async fn views(shared: &Shared, jobs: Vec<Arc<Job>>) -> Vec<JobView> {
+    let (roster, began) = (shared.roster(), Instant::now());
+    let placed = |job: &Job| {
+        job.is_active()
+            .then(|| place(job.id, &job.spec, job.feeder, &roster, began))
+    };
+    let placements: Vec<_> = jobs
+        .iter()
+        .map(|job| placed(job).unwrap_or_default())
+        .collect();
+    let mut asks = Vec::new();
+    for (peer, ids) in questions(shared, &roster, &jobs, &placements) {
+        for (host, ids) in roster
+            .get(&peer)
+            .into_iter()
+            .cycle()
+            .zip(ids.chunks(MAX_JOBS).map(<[u32]>::to_vec))
+        {
+            asks.push(
+                async move {
+                    let limit = SURVEY_TIMEOUT
+                        .saturating_sub(began.elapsed())
+                        .min(HOST_TIMEOUT);
+                    (peer, ask(shared, host, ids, limit).await, Instant::now())
+                }
+                .boxed(),
+            );
+        }
+    }
+    let answers: Vec<_> = stream::iter(asks)
+        .buffer_unordered(MAX_ASKED)
+        .collect()
+        .boxed()
+        .await;
+    let (record_names, now) = (signers(shared, &jobs), Instant::now());
+    let mut surveys = lock(&shared.jobs.surveys);
+    for (peer, replies, at) in answers {
+        for (id, here) in replies {
+            let survey = surveys.entry(id).or_default();
+            survey.ended = Some(now);
+            if here.problem.is_none() {
+                survey.history.add(peer, at, here.bytes);
+            }
+            survey.replies.insert(peer, here);
+        }
+    }
+    let all = jobs.iter().zip(&placements).zip(record_names);
+    let views = all.map(|((job, placement), by)| {
+        JobView::of(
+            job,
+            by,
+            &roster,
+            placement,
+            surveys.entry(job.id).or_default(),
+        )
+    });
+    let (views, current) = (views.collect(), shared.jobs.all());
+    surveys.retain(|id, _| current.get(id).is_some_and(|job| job.is_active()));
+    views
+}
+
+fn signers(shared: &Shared, jobs: &[Arc<Job>]) -> Vec<String> {
+    let record = shared.record();
+    jobs.iter()
+        .map(|job| crate::audit::name_of(&record, &job.entries[0].author))
+        .collect()
+}
+
+/// The jobs about which each host must be asked.
+fn questions(
+    shared: &Shared,
+    roster: &Roster,
+    jobs: &[Arc<Job>],
+    placements: &[Placement<'_>],
+) -> BTreeMap<PeerId, Vec<u32>> {
+    let (mut questions, mut surveys) = (BTreeMap::<_, Vec<_>>::new(), lock(&shared.jobs.surveys));
+    for (job, placement) in jobs
+        .iter()
+        .zip(placements)
+        .filter(|(job, _)| job.is_active())
+    {
+        let survey = surveys.entry(job.id).or_default();
+        let fresh_for =
+            FRESH_FOR + FRESH_PER_HOST * u32::try_from(placement.chosen.len()).unwrap_or(0);
+        let is_fresh = survey
+            .ended
+            .is_some_and(|ended| ended.elapsed() < fresh_for);
+        let feeder = roster.get(&job.feeder).filter(|_| !job.is_listed);
+        let hosts = placement
+            .chosen
+            .iter()
+            .chain(&placement.declining)
+            .copied()
+            .chain(feeder);
+        let peers: BTreeSet<_> = hosts.map(|host| host.member.peer).collect();
+        survey.replies.retain(|peer, _| peers.contains(peer));
+        survey.history.retain(&peers);
+        for peer in peers {
+            // A preheat is done for a host that has had it.
+            let is_known = |here: &Here| is_fresh || here.is_ready && !job.spec.is_pin;
+            if !survey.replies.get(&peer).is_some_and(is_known) {
+                questions.entry(peer).or_default().push(job.id);
+            }
+        }
+    }
+    questions
+}

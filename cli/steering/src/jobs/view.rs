@@ -1,0 +1,309 @@
+//! A job as users see it.
+
+use std::fmt;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::copy::Problem;
+use super::model::Job;
+use super::placement::Placement;
+use super::survey::{Survey, is_abandoned};
+use crate::error::printable;
+use crate::roster::{Host, Roster};
+
+/// The limit on the hosts that a view names. The record keeps those of a preheat's end.
+const MAX_HOSTS: usize = 32;
+/// The source is the limit while the slowest host needs at most this multiple of the feeder's time, and that much more.
+const SOURCE_FACTOR: f64 = 1.25;
+const SOURCE_MARGIN_SECONDS: f64 = 2.0;
+
+/// A preheat or a pin.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct JobView {
+    /// Its id, which every node knows.
+    pub id: u32,
+    /// Whether it is a pin.
+    pub pin: bool,
+    /// Whether other clusters may have its files.
+    pub export: bool,
+    /// Its images, files and folders.
+    pub names: Vec<String>,
+    /// Which hosts are to have them, in words.
+    pub place: String,
+    /// The name of the key that signed it.
+    pub by: String,
+    /// When it began, in milliseconds since 1970.
+    pub created_unix_ms: u64,
+    /// When a preheat ended.
+    pub ended_unix_ms: Option<u64>,
+    /// Its state.
+    pub state: JobState,
+    /// Why it has failed, or falls short.
+    pub error: Option<String>,
+    /// The number of files.
+    pub files: usize,
+    /// Their length, as far as it is known.
+    pub bytes: u64,
+    /// The bytes on all its hosts together.
+    pub done_bytes: u64,
+    /// How many hosts should have it.
+    pub wanted: usize,
+    /// How many do.
+    pub ready: usize,
+    /// Up to 32 of them, the furthest behind first.
+    pub hosts: Vec<HostProgress>,
+    /// When all will be ready, once that can be told.
+    pub forecast: Option<Forecast>,
+    /// The addresses of the members that cannot take part: older releases, and nodes of a single download.
+    pub too_old: Vec<String>,
+}
+
+/// The state of a job.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum JobState {
+    /// Hosts are fetching it.
+    Running,
+    /// All its hosts have it.
+    Ready,
+    /// A pin has too few hosts, or too few with room.
+    Short,
+    /// No host has a copy of a pin any more.
+    Lost,
+    /// It will not go on.
+    Failed,
+    /// An operator has ended a preheat.
+    Cancelled,
+}
+
+/// One host's part.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct HostProgress {
+    /// Its name.
+    pub name: String,
+    /// Its address.
+    pub address: String,
+    /// Whether it has everything.
+    pub ready: bool,
+    /// How much it has.
+    pub bytes: u64,
+    /// What keeps it from the rest, as the end of a sentence about it.
+    pub problem: Option<String>,
+}
+
+/// An estimate.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Forecast {
+    /// The time until all hosts are ready.
+    pub seconds: f64,
+    /// `the source`, or the way to the slowest host.
+    pub limit: String,
+}
+
+impl fmt::Display for JobState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Running => "running",
+            Self::Ready => "ready",
+            Self::Short => "short",
+            Self::Lost => "lost",
+            Self::Failed => "failed",
+            Self::Cancelled => "cancelled",
+        })
+    }
+}
+
+impl JobView {
+    pub(super) fn of(
+        job: &Job,
+        by: String,
+        roster: &Roster,
+        placement: &Placement<'_>,
+        survey: &Survey,
+    ) -> Self {
+        let (spec, feed) = (&job.spec, &job.feed);
+        let end = feed.end.clone().unwrap_or_default();
+        let mut view = Self {
+            id: job.id,
+            pin: spec.is_pin,
+            export: spec.is_exported,
+            names: spec.names.clone(),
+            place: spec.hosts.to_string(),
+            by,
+            created_unix_ms: spec.created,
+            ended_unix_ms: feed.end.as_ref().map(|end| end.unix_ms),
+            state: JobState::Ready,
+            error: feed.error.as_deref().map(printable),
+            files: if job.is_listed {
+                job.files.len()
+            } else {
+                feed.files
+            },
+            bytes: job.bytes,
+            done_bytes: job.bytes.saturating_mul(end.ready as u64),
+            wanted: end.wanted,
+            ready: end.ready,
+            hosts: end.hosts.into_iter().map(HostProgress::printable).collect(),
+            forecast: None,
+            too_old: roster.too_old(),
+        };
+        if spec.is_cancelled {
+            view.state = JobState::Cancelled;
+        } else if feed.error.is_some() {
+            view.state = JobState::Failed;
+        } else if job.is_active() {
+            view.add_survey(job, roster, placement, survey);
+        }
+        view
+    }
+
+    fn add_survey(
+        &mut self,
+        job: &Job,
+        roster: &Roster,
+        placement: &Placement<'_>,
+        survey: &Survey,
+    ) {
+        let reply = |host: &Host| {
+            survey
+                .replies
+                .get(&host.member.peer)
+                .cloned()
+                .unwrap_or_default()
+        };
+        let progress = |host: &&Host| {
+            let here = reply(host);
+            let problem = here
+                .problem
+                .filter(|_| !here.is_ready)
+                .map(|it| it.to_string());
+            HostProgress {
+                name: host.name(),
+                address: host.address(),
+                ready: here.is_ready,
+                bytes: here.bytes,
+                problem,
+            }
+        };
+        self.hosts = placement.chosen.iter().map(progress).collect();
+        (self.wanted, self.ready) = (
+            placement.wanted,
+            self.hosts.iter().filter(|host| host.ready).count(),
+        );
+        self.done_bytes = self
+            .hosts
+            .iter()
+            .fold(0, |sum, host| sum.saturating_add(host.bytes));
+        let is_short = placement.chosen.len() < placement.wanted || placement.chosen.is_empty();
+        if is_short {
+            self.hosts.extend(
+                placement
+                    .declining
+                    .iter()
+                    .map(progress)
+                    .map(|host| HostProgress {
+                        ready: false,
+                        ..host
+                    }),
+            );
+        }
+        self.hosts
+            .sort_by_key(|host| (host.ready, host.problem.is_none(), host.bytes));
+        self.hosts.truncate(MAX_HOSTS);
+        let finds_none = |host: &&Host| reply(host).problem == Some(Problem::NoCopy);
+        (self.state, self.error) = if is_abandoned(job, roster) {
+            (
+                JobState::Failed,
+                Some(
+                    "the asking host went away before it had read everything; start the job again"
+                        .to_owned(),
+                ),
+            )
+        } else if job.is_listed && self.ready == 0 && placement.chosen.iter().any(finds_none) {
+            let state = if self.pin {
+                JobState::Lost
+            } else {
+                JobState::Failed
+            };
+            (
+                state,
+                Some("no live host has all of it any more; start the job again".to_owned()),
+            )
+        } else if self.ready < placement.chosen.len()
+            || !job.is_listed && placement.declining.is_empty()
+        {
+            (JobState::Running, None)
+        } else if is_short {
+            (
+                if self.pin {
+                    JobState::Short
+                } else {
+                    JobState::Failed
+                },
+                Some(self.shortfall()),
+            )
+        } else {
+            (JobState::Ready, None)
+        };
+        if self.state == JobState::Running {
+            self.forecast = forecast(job, placement, survey);
+        }
+    }
+
+    /// Says why not all hosts are ready.
+    pub(super) fn shortfall(&self) -> String {
+        let why = match self.hosts.iter().find(|host| !host.ready) {
+            Some(host) => format!(
+                "{} {}",
+                host.name,
+                host.problem.as_deref().unwrap_or("makes no progress")
+            ),
+            None if self.wanted == 0 => return "no live host matches".to_owned(),
+            None => "no further live host matches".to_owned(),
+        };
+        printable(&format!(
+            "only {} of {} hosts have it; {why}",
+            self.ready, self.wanted
+        ))
+    }
+}
+
+impl HostProgress {
+    fn printable(self) -> Self {
+        let (name, address) = (printable(&self.name), printable(&self.address));
+        Self {
+            name,
+            address,
+            problem: self.problem.as_deref().map(printable),
+            ..self
+        }
+    }
+}
+
+fn forecast(job: &Job, placement: &Placement<'_>, survey: &Survey) -> Option<Forecast> {
+    let is_moving = |host: &&&Host| {
+        survey
+            .replies
+            .get(&host.member.peer)
+            .is_some_and(|it| !it.is_ready && it.problem.is_none())
+    };
+    let left = |peer| survey.history.seconds_left(peer, job.bytes);
+    let times = placement
+        .chosen
+        .iter()
+        .filter(is_moving)
+        .filter_map(|host| Some((left(&host.member.peer)?, *host)));
+    let (seconds, slowest) = times.max_by(|one, other| one.0.total_cmp(&other.0))?;
+    let source = left(&job.feeder).filter(|source| {
+        !job.is_listed && seconds <= source * SOURCE_FACTOR + SOURCE_MARGIN_SECONDS
+    });
+    Some(Forecast {
+        seconds: seconds.max(source.unwrap_or(0.0)),
+        limit: source.map_or_else(
+            || format!("the way to {}", slowest.name()),
+            |_| "the source".to_owned(),
+        ),
+    })
+}

@@ -1,0 +1,36 @@
+//! Lets operators steer the whole cluster from any daemon: preheats, pins, blocks, settings and roles.
+//!
+//! A [command](commands) writes signed entries into the replicated [record](dfnode_record). Every daemon checks each
+//! entry and obeys it by itself, so no host is told what to do by another.
+//!
+//! - [`Steering`] starts and stops it all. `shared` holds what its tasks have in common.
+//! - `actor` decides who may run a command. [`commands`] has the table for the control socket and the HTTP `api`.
+//! - `sync` exchanges the record with members, `saved` keeps it on disk, and `audit` logs its changes.
+//! - `roster` knows each member's name and labels.
+//! - [`jobs`] runs preheats and pins. [`logins`] finds the docker logins of the user who starts one.
+//!
+//! This crate is internal to dfnode and has no stable interface.
+
+mod actor;
+mod api;
+mod audit;
+pub mod commands;
+mod error;
+#[cfg(any(fuzzing, test))]
+pub mod fuzzing;
+pub mod jobs;
+pub mod logins;
+mod roster;
+mod saved;
+mod shared;
+mod steering;
+mod sync;
+
+pub use api::tls::{StatusTls, status_tls};
+pub use audit::AuditLine;
+pub use dfnode_record::{PublicKey, Role, SecretKey, Signer};
+pub use error::Error;
+pub use roster::{Label, check_card};
+pub use saved::Saved;
+pub use shared::Config;
+pub use steering::Steering;

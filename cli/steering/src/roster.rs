@@ -1,0 +1,384 @@
+//! The members with their names and labels, which each publishes on its gossip card.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::path::Path;
+use std::str::FromStr;
+use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
+
+use bytes::Bytes;
+use dfnode_gossip::{MAX_BODY_BYTES, Member, PeerId};
+use dfnode_node::identity::KEY_FILE;
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep};
+
+use crate::shared::Shared;
+
+/// The limit on the jobs that a card declines.
+const MAX_DECLINED: usize = 8;
+const MAX_NAME_BYTES: usize = 128;
+/// How long a member that is down is remembered, and how many are.
+const DOWN_MEMORY: Duration = Duration::from_hours(1);
+const MAX_DOWN: usize = 4096;
+/// The pause between two readings of the members, and its growth with each member.
+const PAUSE: Duration = Duration::from_millis(50);
+const PAUSE_PER_MEMBER: Duration = Duration::from_micros(200);
+
+/// What a daemon says about itself.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Card {
+    #[serde(rename = "n")]
+    pub(crate) name: String,
+    #[serde(rename = "l", skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) labels: BTreeMap<String, String>,
+    /// When its identity was made, in milliseconds since 1970.
+    #[serde(rename = "s")]
+    pub(crate) since: u64,
+    /// The jobs that do not fit its cache.
+    #[serde(rename = "d", skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) declined: BTreeSet<u32>,
+}
+
+/// A member.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Host {
+    pub(crate) member: Member,
+    /// `None` for an older release, and for the node of a single download.
+    pub(crate) card: Option<Arc<Card>>,
+    pub(crate) down_since: Option<Instant>,
+}
+
+/// The live members, this node among them, and those that went down lately.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Roster {
+    me: Option<PeerId>,
+    hosts: BTreeMap<PeerId, Host>,
+}
+
+/// A label as users write it: `KEY=VALUE`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct Label(pub String, pub String);
+
+impl FromStr for Label {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let parts = text
+            .split_once('=')
+            .map(|(key, value)| (key.trim(), value.trim()));
+        let parts = parts.filter(|(key, value)| is_word(key) && is_word(value));
+        parts
+            .map(|(key, value)| Self(key.to_owned(), value.to_owned()))
+            .ok_or_else(|| {
+                "a label is KEY=VALUE, such as gpu=h100, made of letters, digits and `.-_/`"
+                    .to_owned()
+            })
+    }
+}
+
+impl TryFrom<String> for Label {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        text.parse()
+    }
+}
+
+impl From<Label> for String {
+    fn from(label: Label) -> Self {
+        label.to_string()
+    }
+}
+
+impl fmt::Display for Label {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}={}", self.0, self.1)
+    }
+}
+
+pub(crate) fn is_word(text: &str) -> bool {
+    let is_allowed = |it: char| it.is_ascii_alphanumeric() || ".-_/".contains(it);
+    !text.is_empty() && text.len() <= MAX_NAME_BYTES && text.chars().all(is_allowed)
+}
+
+/// Checks that a host's name and labels fit its card.
+///
+/// # Errors
+/// With a message for the user.
+pub fn check_card(name: &str, labels: &BTreeMap<String, String>) -> Result<(), String> {
+    if !is_word(name) {
+        return Err(format!(
+            "a host's name has 1 to {MAX_NAME_BYTES} letters, digits and `.-_/`"
+        ));
+    }
+    let declined = (u32::MAX / 2..).take(MAX_DECLINED).collect();
+    let card = Card {
+        name: name.to_owned(),
+        labels: labels.clone(),
+        since: 1 << 42,
+        declined,
+    };
+    match card.encode().len().checked_sub(MAX_BODY_BYTES) {
+        Some(over @ 1..) => Err(format!(
+            "the host's name and labels are {over} bytes too long; shorten them"
+        )),
+        _ => Ok(()),
+    }
+}
+
+impl Card {
+    fn encode(&self) -> Bytes {
+        serde_json::to_vec(self).unwrap_or_default().into()
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
+        let card: Self = serde_json::from_slice(bytes).ok()?;
+        let is_plain = card
+            .labels
+            .iter()
+            .all(|(key, value)| is_word(key) && is_word(value));
+        (is_plain && is_word(&card.name)).then_some(card)
+    }
+}
+
+impl Host {
+    /// Its name, or else its address.
+    pub(crate) fn name(&self) -> String {
+        self.card
+            .as_ref()
+            .map_or_else(|| self.address(), |card| card.name.clone())
+    }
+
+    pub(crate) fn address(&self) -> String {
+        self.member
+            .addrs
+            .first()
+            .map(|addr| addr.ip().to_string())
+            .unwrap_or_default()
+    }
+
+    /// Whether `name` is its name, with or without a domain, one of its addresses, or its id.
+    pub(crate) fn is_named(&self, name: &str) -> bool {
+        let own = self.card.as_ref().map_or("", |card| &card.name);
+        let has_address = |ip| self.member.addrs.iter().any(|addr| addr.ip() == ip);
+        own.eq_ignore_ascii_case(name)
+            || own
+                .split_once('.')
+                .is_some_and(|(first, _)| first.eq_ignore_ascii_case(name))
+            || name.parse::<std::net::IpAddr>().is_ok_and(has_address)
+            || name.len() >= 10 && self.member.peer.to_string().starts_with(name)
+    }
+}
+
+impl Roster {
+    pub(crate) fn get(&self, peer: &PeerId) -> Option<&Host> {
+        self.hosts.get(peer)
+    }
+
+    pub(crate) fn all(&self) -> impl Iterator<Item = &Host> {
+        self.hosts.values()
+    }
+
+    pub(crate) fn live(&self) -> impl Iterator<Item = &Host> {
+        self.all().filter(|host| host.down_since.is_none())
+    }
+
+    /// The other live daemons that keep the record, in order.
+    pub(crate) fn others(&self) -> Vec<PeerId> {
+        let keepers = self
+            .live()
+            .filter(|host| host.card.is_some())
+            .map(|host| host.member.peer);
+        keepers.filter(|peer| Some(*peer) != self.me).collect()
+    }
+
+    /// The addresses of the members that cannot obey.
+    pub(crate) fn too_old(&self) -> Vec<String> {
+        self.live()
+            .filter(|host| host.card.is_none())
+            .map(Host::name)
+            .collect()
+    }
+
+    pub(crate) fn own_zone(&self) -> &str {
+        let own = self.me.and_then(|me| self.hosts.get(&me));
+        own.map_or("", |host| host.member.labels.zone.as_str())
+    }
+
+    /// The roster in which `members` are alive, this node first.
+    pub(crate) fn next(&self, now: Instant, members: Vec<(Member, Option<Bytes>)>) -> Self {
+        let (me, mut hosts) = (
+            members.first().map(|(member, _)| member.peer),
+            BTreeMap::new(),
+        );
+        for (member, card) in members {
+            // After a long absence, the card returns later than its member.
+            let known = || {
+                self.get(&member.peer)
+                    .filter(|it| it.member.generation == member.generation)?
+                    .card
+                    .clone()
+            };
+            let card = card
+                .and_then(|bytes| Card::decode(&bytes))
+                .map(Arc::new)
+                .or_else(known);
+            hosts.insert(
+                member.peer,
+                Host {
+                    member,
+                    card,
+                    down_since: None,
+                },
+            );
+        }
+        let gone = self
+            .all()
+            .filter(|host| host.card.is_some() && !hosts.contains_key(&host.member.peer));
+        let mut gone: Vec<_> = gone
+            .map(|host| (now - host.down_since.unwrap_or(now), host))
+            .collect();
+        gone.sort_by_key(|(down_for, _)| *down_for);
+        for (_, host) in gone
+            .into_iter()
+            .take_while(|(down_for, _)| *down_for < DOWN_MEMORY)
+            .take(MAX_DOWN)
+        {
+            let down_since = host.down_since.or(Some(now));
+            hosts.insert(
+                host.member.peer,
+                Host {
+                    down_since,
+                    ..host.clone()
+                },
+            );
+        }
+        Self { me, hosts }
+    }
+}
+
+/// Publishes this host's card, and keeps the roster current from now on.
+pub(crate) async fn start(shared: &Arc<Shared>, data: &Path) {
+    let made = data
+        .join(KEY_FILE)
+        .metadata()
+        .and_then(|it| it.modified())
+        .ok();
+    let since =
+        made.and_then(|made| u64::try_from(made.duration_since(UNIX_EPOCH).ok()?.as_millis()).ok());
+    let since = since.unwrap_or(0).min(dfnode_base::ambient::unix_millis());
+    let (mut config, mut declined) = (shared.config.subscribe(), shared.jobs.declined.subscribe());
+    refresh(shared, since).await;
+    let own = Arc::clone(shared);
+    shared.spawn(async move {
+        loop {
+            tokio::select! {
+                () = own.node.hooks().members_changed() => {}
+                _ = config.changed() => {}
+                _ = declined.changed() => {}
+            }
+            let count = refresh(&own, since).await;
+            sleep(PAUSE + PAUSE_PER_MEMBER * u32::try_from(count).unwrap_or(0)).await;
+        }
+    });
+}
+
+/// Returns the number of members.
+async fn refresh(shared: &Shared, since: u64) -> usize {
+    let card = {
+        let config = shared.config.borrow();
+        let declined = shared
+            .jobs
+            .declined
+            .borrow()
+            .iter()
+            .copied()
+            .take(MAX_DECLINED)
+            .collect();
+        Card {
+            name: config.name.clone(),
+            labels: config.labels.clone(),
+            since,
+            declined,
+        }
+    };
+    let (hooks, before) = (shared.node.hooks(), shared.roster());
+    if before
+        .get(&shared.node.peer())
+        .and_then(|own| own.card.as_deref())
+        != Some(&card)
+    {
+        hooks.set_card(card.encode()).await;
+    }
+    let members = hooks.members().await;
+    let count = members.len();
+    let next = before.next(Instant::now(), members);
+    if count > 0 && next != *before {
+        shared.roster.send_replace(Arc::new(next));
+    }
+    count
+}
+
+/// Host number N is `hN.lan` at 10.0.0.N, in zone `z0` or `z1`. Every third has a GPU.
+#[cfg(any(fuzzing, test))]
+pub(crate) fn example(number: u8, change: impl FnOnce(&mut Card)) -> (Member, Option<Bytes>) {
+    use dfnode_gossip::{Labels, Zone};
+
+    let zone = Zone::try_new(&format!("z{}", number % 2)).unwrap_or_default();
+    let member = Member {
+        peer: PeerId::from_bytes(*blake3::hash(&[number]).as_bytes()),
+        addrs: vec![([10, 0, 0, number], 1).into()],
+        generation: 1,
+        labels: Labels {
+            zone,
+            ..Labels::default()
+        },
+    };
+    let mut card = Card {
+        name: format!("h{number}.lan"),
+        ..Card::default()
+    };
+    card.labels.extend(
+        number
+            .is_multiple_of(3)
+            .then(|| ("gpu".to_owned(), "yes".to_owned())),
+    );
+    change(&mut card);
+    (member, Some(card.encode()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_card_keeps_its_bytes() {
+        let (_, card) = example(3, |card| (card.since, card.declined) = (5, [7].into()));
+        assert_eq!(
+            card.unwrap(),
+            r#"{"n":"h3.lan","l":{"gpu":"yes"},"s":5,"d":[7]}"#
+        );
+        assert_eq!(Card::decode(br#"{"n":"\u001b[2J"}"#), None);
+    }
+
+    #[test]
+    fn labels_are_bounded_plain_words() {
+        for text in ["gpu", "=a", "a=", "a=b c", "a=b,c=d"] {
+            assert!(text.parse::<Label>().is_err(), "{text}");
+        }
+        let labels = |count| {
+            (0..count)
+                .map(|index| (format!("label-{index}"), "value".to_owned()))
+                .collect()
+        };
+        assert_eq!(check_card("host-a.example.org", &labels(10)), Ok(()));
+        assert!(
+            check_card("host-a", &labels(14))
+                .unwrap_err()
+                .contains("too long")
+        );
+    }
+}

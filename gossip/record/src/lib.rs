@@ -1,0 +1,21 @@
+//! The replicated record of what a cluster should be, as pure state machines.
+//!
+//! - [`Record`] holds the newest valid [`Entry`] of each key, and decides who may write which.
+//! - [`Spreader`] decides when to tell members the record's hash, and when to pull what differs.
+//!
+//! Nodes with the same admin keys and the same entries have equal records, in whatever order the entries came.
+//! `docs/internals/record.md` has the format and the reasons.
+//!
+//! This crate is internal to dfnode and has no stable interface.
+
+mod entry;
+mod keys;
+mod record;
+mod roles;
+mod spreader;
+
+pub use entry::{Draft, Entry, MAX_VALUE_BYTES, child_key};
+pub use keys::{ParseKeyError, PublicKey, SecretKey, Signer};
+pub use record::{Applied, Hash, Page, Pull, Record, Refusal};
+pub use roles::{GRANT_PREFIX, Grant, Role};
+pub use spreader::{Hint, Output, Spreader};

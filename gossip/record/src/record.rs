@@ -1,0 +1,371 @@
+//! The entries of one node, and the rule for which are valid.
+
+#[cfg(test)]
+mod tests;
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::entry::{Entry, first_word};
+use crate::keys::PublicKey;
+use crate::roles::{GRANT_PREFIX, Grant, Role};
+
+/// The limit on all entries but grants, by [`Entry::size`].
+const MAX_BYTES: usize = 32 * 1024 * 1024;
+/// The limit on grants. It is their own, so that a key that fills the record can be revoked.
+const MAX_GRANT_BYTES: usize = 4 * 1024 * 1024;
+/// The limit on the entries of a page. Escaped as JSON, they fit a member's reply.
+const MAX_PAGE_BYTES: usize = 120 * 1024;
+/// The number of parts that are compared between two records.
+const BUCKETS: usize = 256;
+
+/// A hash of all valid entries.
+pub type Hash = [u8; 16];
+
+/// The newest valid entry of each key.
+#[derive(Debug, Clone)]
+pub struct Record {
+    admins: BTreeSet<PublicKey>,
+    entries: BTreeMap<String, Held>,
+    /// Entries that were valid under other admin keys or grants. They have no effect, and are not replicated.
+    dormant: BTreeMap<String, Arc<Entry>>,
+    /// For each bucket, the XOR of its entries' hashes.
+    digest: Vec<u64>,
+    /// The sizes of the other entries, and of the grants.
+    bytes: [usize; 2],
+    next_expiry: u64,
+}
+
+#[derive(Debug, Clone)]
+struct Held {
+    entry: Arc<Entry>,
+    hash: u64,
+    bucket: usize,
+}
+
+/// Why an entry is not taken.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum Refusal {
+    /// It exceeds a limit.
+    #[error("the entry is too long or malformed")]
+    Malformed,
+    /// Its author did not sign it.
+    #[error("the signature is wrong")]
+    Forged,
+    /// Its author has no sufficient role, or had none at its time.
+    #[error("the key lacks the role")]
+    NoRole,
+    /// Its author's key is revoked.
+    #[error("the key is revoked")]
+    Revoked,
+    /// No valid entry delegates it to its author.
+    #[error("the entry belongs to nothing that its author may write")]
+    Orphan,
+    /// It has expired, or the record has it or a newer one.
+    #[error("the entry is outdated")]
+    Outdated,
+    /// The record is at its limit.
+    #[error("the cluster's record is full; cancel large jobs")]
+    Full,
+}
+
+/// The outcome of [`Record::apply`].
+#[derive(Debug, Default)]
+pub struct Applied {
+    /// The entries that are new.
+    pub accepted: Vec<Arc<Entry>>,
+    /// The others.
+    pub refused: Vec<(Arc<Entry>, Refusal)>,
+}
+
+/// Asks for the entries of the buckets that differ.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Pull {
+    digest: Vec<u64>,
+    /// The last key of the previous page.
+    after: Option<String>,
+}
+
+/// The reply to a [`Pull`], in the order of keys.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Page {
+    /// The entries.
+    pub entries: Vec<Arc<Entry>>,
+    pub(crate) has_more: bool,
+    /// The sender's hash.
+    pub(crate) hash: Hash,
+}
+
+impl Record {
+    /// Creates an empty record. Without `admins`, every key that is not revoked may write.
+    pub fn new(admins: BTreeSet<PublicKey>) -> Self {
+        Self {
+            admins,
+            entries: BTreeMap::new(),
+            dormant: BTreeMap::new(),
+            digest: vec![0; BUCKETS],
+            bytes: [0; 2],
+            next_expiry: u64::MAX,
+        }
+    }
+
+    /// Adds entries that this node has verified before, as [`Self::stored`] listed them.
+    pub fn restore(&mut self, unix_ms: u64, entries: Vec<Arc<Entry>>) {
+        self.review(unix_ms, entries);
+    }
+
+    /// All entries that a node must keep on disk.
+    pub fn stored(&self) -> impl Iterator<Item = &Arc<Entry>> {
+        self.starting_with("").chain(self.dormant())
+    }
+
+    /// The keys of the admins.
+    pub const fn admins(&self) -> &BTreeSet<PublicKey> {
+        &self.admins
+    }
+
+    /// Replaces the admins, which may make entries dormant or valid again.
+    pub fn set_admins(&mut self, unix_ms: u64, admins: BTreeSet<PublicKey>) {
+        if std::mem::replace(&mut self.admins, admins) != self.admins {
+            self.review(unix_ms, Vec::new());
+        }
+    }
+
+    /// Forgets the entries whose time is over. Returns whether there may have been any.
+    pub fn expire(&mut self, unix_ms: u64) -> bool {
+        let is_due = self.next_expiry <= unix_ms;
+        if is_due {
+            self.review(unix_ms, Vec::new());
+        }
+        is_due
+    }
+
+    /// Takes those of `entries` that are genuine, allowed and newer.
+    pub fn apply(&mut self, unix_ms: u64, mut entries: Vec<Arc<Entry>>) -> Applied {
+        entries.sort_by(|one, other| one.body.key.cmp(&other.body.key));
+        let (mut applied, mut needs_review) = (Applied::default(), false);
+        for entry in entries {
+            if let Err(refusal) = self.check(unix_ms, &entry) {
+                applied.refused.push((entry, refusal));
+                continue;
+            }
+            let key = &entry.body.key;
+            let delegate = self.get(key).and_then(|old| delegate_of(old));
+            needs_review |= is_grant(key)
+                || delegate.is_some() && delegate != delegate_of(&entry)
+                || self.dormant.contains_key(key);
+            self.insert(Arc::clone(&entry));
+            applied.accepted.push(entry);
+        }
+        if needs_review {
+            self.review(unix_ms, Vec::new());
+        }
+        applied
+    }
+
+    /// The entry of a key, which may be a deletion.
+    pub fn get(&self, key: &str) -> Option<&Arc<Entry>> {
+        self.entries.get(key).map(|held| &held.entry)
+    }
+
+    /// The entries whose keys begin with `prefix`, in order.
+    pub fn starting_with<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a Arc<Entry>> {
+        let later = self
+            .entries
+            .range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
+        later
+            .take_while(move |(key, _)| key.starts_with(prefix))
+            .map(|(_, held)| &held.entry)
+    }
+
+    /// The entries that an admin can sign again, to make them valid.
+    pub fn dormant(&self) -> impl Iterator<Item = &Arc<Entry>> {
+        self.dormant.values()
+    }
+
+    /// The number for the next entry of a key.
+    pub fn next_number(&self, unix_ms: u64, key: &str) -> u64 {
+        let earlier = self.get(key).into_iter().chain(self.dormant.get(key));
+        earlier
+            .map(|entry| entry.body.number + 1)
+            .fold(unix_ms, u64::max)
+    }
+
+    /// The grant of a key, even if it has ended.
+    pub fn grant_of(&self, holder: &PublicKey) -> Option<Grant> {
+        self.get(&Grant::key(holder))?.value()
+    }
+
+    /// The role of a key at a time.
+    pub fn role_of(&self, unix_ms: u64, holder: &PublicKey) -> Option<Role> {
+        if self.admins.contains(holder) {
+            return Some(Role::Admin);
+        }
+        self.grant_of(holder)?.role_at(unix_ms)
+    }
+
+    /// Equal records have equal hashes.
+    pub fn hash(&self) -> Hash {
+        let bytes: Vec<u8> = self
+            .digest
+            .iter()
+            .flat_map(|word| word.to_le_bytes())
+            .collect();
+        let hash = blake3::hash(&bytes);
+        std::array::from_fn(|index| hash.as_bytes()[index])
+    }
+
+    /// The request for what another record has after this key.
+    pub fn pull(&self, after: Option<String>) -> Pull {
+        let digest = self.digest.clone();
+        Pull { digest, after }
+    }
+
+    /// Answers a member's request.
+    pub fn page(&self, pull: &Pull) -> Page {
+        let start = pull
+            .after
+            .as_deref()
+            .map_or(Bound::Unbounded, Bound::Excluded);
+        let differs =
+            |held: &&Held| pull.digest.get(held.bucket) != Some(&self.digest[held.bucket]);
+        let later = self.entries.range::<str, _>((start, Bound::Unbounded));
+        let mut later = later.map(|(_, held)| held).filter(differs).peekable();
+        let (mut entries, mut bytes) = (Vec::new(), 0);
+        while let Some(held) = later.next_if(|held| bytes + held.entry.size() <= MAX_PAGE_BYTES) {
+            bytes += held.entry.size();
+            entries.push(Arc::clone(&held.entry));
+        }
+        Page {
+            entries,
+            has_more: later.peek().is_some(),
+            hash: self.hash(),
+        }
+    }
+
+    fn check(&self, unix_ms: u64, entry: &Entry) -> Result<(), Refusal> {
+        if !entry.is_well_formed() {
+            return Err(Refusal::Malformed);
+        }
+        let key = &entry.body.key;
+        let old = self.entries.get(key);
+        if old.is_some_and(|old| {
+            (old.entry.body.number, old.hash) >= (entry.body.number, entry.hash())
+        }) {
+            return Err(Refusal::Outdated);
+        }
+        // This comes first, so that no refusal blames a key for what it did not sign.
+        if !entry.is_genuine() {
+            return Err(Refusal::Forged);
+        }
+        self.judge(unix_ms, entry)?;
+        let growth = entry
+            .size()
+            .saturating_sub(old.map_or(0, |old| old.entry.size()));
+        let limit = if is_grant(key) {
+            MAX_GRANT_BYTES
+        } else {
+            MAX_BYTES
+        };
+        let is_deletion =
+            entry.body.value.is_none() && old.is_some_and(|old| old.entry.body.value.is_some());
+        if growth > 0 && !is_deletion && self.bytes[usize::from(is_grant(key))] + growth > limit {
+            return Err(Refusal::Full);
+        }
+        Ok(())
+    }
+
+    /// The rule. It depends only on the admins and on entries whose keys sort earlier.
+    fn judge(&self, unix_ms: u64, entry: &Entry) -> Result<(), Refusal> {
+        let Entry { body, author, .. } = entry;
+        if body.until.is_some_and(|until| until <= unix_ms) {
+            return Err(Refusal::Outdated);
+        }
+        if let Some(parent) = body.parent() {
+            let delegate = self.get(parent).and_then(|parent| delegate_of(parent));
+            let is_delegated = delegate == Some(*author) && !is_grant(parent);
+            return is_delegated.then_some(()).ok_or(Refusal::Orphan);
+        }
+        let is_open = self.admins.is_empty();
+        if self.admins.contains(author) || is_grant(&body.key) && is_open {
+            return Ok(());
+        }
+        if is_grant(&body.key) {
+            return Err(Refusal::NoRole);
+        }
+        match self.grant_of(author) {
+            Some(grant) if grant.is_revoked => Err(Refusal::Revoked),
+            Some(grant) if grant.role_at(body.number) == Some(Role::Operator) => Ok(()),
+            None if is_open => Ok(()),
+            Some(_) | None => Err(Refusal::NoRole),
+        }
+    }
+
+    fn insert(&mut self, entry: Arc<Entry>) {
+        let key = entry.body.key.clone();
+        let bucket = usize::from(first_word(&blake3::hash(key.as_bytes())).to_le_bytes()[0]);
+        let (hash, bytes) = (entry.hash(), &mut self.bytes[usize::from(is_grant(&key))]);
+        self.next_expiry = self.next_expiry.min(entry.body.until.unwrap_or(u64::MAX));
+        self.digest[bucket] ^= hash;
+        *bytes += entry.size();
+        if let Some(old) = self.entries.insert(
+            key,
+            Held {
+                entry,
+                hash,
+                bucket,
+            },
+        ) {
+            self.digest[bucket] ^= old.hash;
+            *bytes -= old.entry.size();
+        }
+    }
+
+    /// Judges all entries again, and `candidates` with them.
+    fn review(&mut self, unix_ms: u64, mut candidates: Vec<Arc<Entry>>) {
+        candidates.extend(self.stored().cloned());
+        let rank = |entry: &Entry| Reverse((entry.body.number, entry.hash()));
+        candidates.sort_by(|a, b| {
+            a.body
+                .key
+                .cmp(&b.body.key)
+                .then_with(|| rank(a).cmp(&rank(b)))
+        });
+        *self = Self::new(std::mem::take(&mut self.admins));
+        let mut dormant_bytes = 0;
+        for entry in candidates {
+            let key = &entry.body.key;
+            if self.entries.contains_key(key) {
+                continue;
+            }
+            let may_return = match self.judge(unix_ms, &entry) {
+                Ok(()) => {
+                    self.insert(entry);
+                    continue;
+                }
+                Err(Refusal::Orphan) => entry
+                    .body
+                    .parent()
+                    .is_some_and(|it| self.dormant.contains_key(it)),
+                Err(refusal) => refusal == Refusal::NoRole,
+            };
+            if may_return && !self.dormant.contains_key(key) && dormant_bytes < MAX_BYTES {
+                dormant_bytes += entry.size();
+                self.next_expiry = self.next_expiry.min(entry.body.until.unwrap_or(u64::MAX));
+                self.dormant.insert(key.clone(), entry);
+            }
+        }
+    }
+}
+
+fn is_grant(key: &str) -> bool {
+    key.starts_with(GRANT_PREFIX)
+}
+
+fn delegate_of(entry: &Entry) -> Option<PublicKey> {
+    entry.body.delegate.filter(|_| entry.body.value.is_some())
+}

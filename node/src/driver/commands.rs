@@ -1,0 +1,176 @@
+//! The requests that the rest of the process sends to the loop.
+
+use bytes::Bytes;
+use dfnode_api::access::task_of_url;
+use dfnode_api::claims::ClaimRequest;
+use dfnode_api::get::{
+    GetError, PeerView, RemoveError, RemoveOutcome, RemoveRequest, Status, TaskName, TaskView,
+};
+use dfnode_api::principal::Principal;
+use dfnode_gossip::{EventKind, Member, Now, PeerId, Subject};
+use dfnode_store::outside::{HashedFile, OfferError};
+use dfnode_tracker::TaskId;
+use dfnode_transport::Transport;
+use tokio::sync::oneshot;
+
+use super::views::Views;
+use super::{DownloadJob, Driver, compat};
+use crate::Warning;
+use crate::checkup::ClusterView;
+use crate::hooks::Replica;
+
+/// A request from a local caller to the loop.
+pub(crate) enum Command {
+    /// Begin a download.
+    Get(DownloadJob),
+    /// Ask for the first read of a file.
+    Claim(Box<ClaimRequest>),
+    /// Report the node's status.
+    Status(oneshot::Sender<Status>),
+    /// List the node's current problems.
+    Warnings(oneshot::Sender<Vec<Warning>>),
+    /// List all peers.
+    Peers(oneshot::Sender<Vec<PeerView>>),
+    /// List a page of the tasks after this one, in id order.
+    Tasks(Option<TaskId>, oneshot::Sender<Vec<TaskView>>),
+    /// List up to this many recently used tasks that the principal may see.
+    NewestTasks(Principal, usize, oneshot::Sender<Vec<TaskView>>),
+    /// Describe the cluster for a checkup.
+    ClusterView(oneshot::Sender<ClusterView>),
+    /// Return the transport, for a request to one member.
+    Transport(oneshot::Sender<Transport>),
+    /// List the live members with their cards.
+    Members(oneshot::Sender<Vec<(Member, Option<Bytes>)>>),
+    /// Replace this node's card.
+    SetCard(Bytes),
+    /// Send a member a hint.
+    SendHint(PeerId, Bytes),
+    /// Copy a task from peers.
+    Replicate(Box<Replica>, oneshot::Sender<Result<(), GetError>>),
+    /// Fail the downloads that the policy blocks.
+    EndBlocked,
+    /// Find the task of a name.
+    Name(TaskName, oneshot::Sender<TaskId>),
+    /// Say whether the principal may know of all these tasks.
+    MaySee(Principal, Vec<TaskId>, oneshot::Sender<bool>),
+    /// Make a file of this host a task.
+    Offer(Box<HashedFile>, oneshot::Sender<Result<(), OfferError>>),
+    /// Apply the live settings.
+    SettingsChanged,
+    /// Forget a task.
+    Remove(
+        Principal,
+        RemoveRequest,
+        oneshot::Sender<Result<RemoveOutcome, RemoveError>>,
+    ),
+}
+
+impl Driver {
+    pub(super) fn handle_command(&mut self, now: Now, command: Command) {
+        let views = Views {
+            context: &self.context,
+            machines: &self.machines,
+            mesh: &self.mesh,
+            exchange: &self.exchange,
+            tasks: &self.tasks,
+            callers: &self.callers,
+        };
+        // The caller may have stopped waiting for the reply.
+        match command {
+            Command::Get(job) => {
+                self.callers
+                    .handle_get(now, &mut self.machines, &mut self.tasks, job);
+            }
+            Command::Claim(claim) => self.callers.handle_claim(now, &mut self.machines, *claim),
+            Command::Status(reply) => drop(reply.send(views.status(now))),
+            Command::Warnings(reply) => {
+                drop(reply.send(self.mesh.warnings(&self.inputs.discovery)));
+            }
+            Command::Peers(reply) => drop(reply.send(views.peer_views(now))),
+            Command::Tasks(last, reply) => {
+                drop(reply.send(views.task_views(self.tasks.after(last))));
+            }
+            Command::NewestTasks(who, count, reply) => {
+                let newest = self.tasks.newest(&self.machines, who, count);
+                drop(reply.send(views.task_views(newest)));
+            }
+            Command::ClusterView(reply) => drop(reply.send(self.mesh.cluster_view(now))),
+            Command::Transport(reply) => drop(reply.send(self.context.transport.clone())),
+            Command::Members(reply) => drop(reply.send(self.mesh.members())),
+            Command::SetCard(card) => self.mesh.set_card(now, card),
+            Command::SendHint(peer, hint) => self.mesh.send_hint(&peer, &hint),
+            Command::Replicate(replica, reply) => {
+                let parts = (&mut self.machines, &mut self.tasks);
+                self.callers.handle_replica(now, parts, *replica, reply);
+            }
+            Command::Offer(file, reply) => {
+                drop(reply.send(self.tasks.offer(now, &mut self.machines, *file)));
+            }
+            Command::EndBlocked => self.callers.end_blocked(&mut self.machines),
+            Command::Name(name, reply) => drop(reply.send(self.named(&name))),
+            Command::MaySee(who, tasks, reply) => {
+                let _ = reply.send(tasks.into_iter().all(|task| self.may_see(who, task)));
+            }
+            Command::SettingsChanged => {
+                let settings = self.context.apply_settings();
+                self.mesh.set_targets(&settings, &mut self.inputs.discovery);
+                self.tasks.adjust_limits();
+            }
+            Command::Remove(who, request, reply) => {
+                drop(reply.send(self.remove(now, who, &request)));
+            }
+        }
+    }
+
+    /// The task that a caller names.
+    fn named(&self, name: &TaskName) -> TaskId {
+        let (url, filter, tag) = match name {
+            TaskName::Id(task) => return *task,
+            TaskName::Url { url, filter, tag } => (url, filter, tag),
+        };
+        let of = |tag: &str| task_of_url(url, filter, tag, &[], None);
+        if self.machines.access.is_redirected_here(of(tag)) {
+            return of(&self.context.here.tag(tag));
+        }
+        compat::task_or_inherited(&self.tasks, url, filter, tag)
+    }
+
+    fn may_see(&self, who: Principal, task: TaskId) -> bool {
+        let access = &self.machines.access;
+        who.may_see(access.private_users(task, self.tasks.meta(task)))
+    }
+
+    fn remove(
+        &mut self,
+        now: Now,
+        who: Principal,
+        request: &RemoveRequest,
+    ) -> Result<RemoveOutcome, RemoveError> {
+        let (task, cluster) = (self.named(&request.what), request.cluster);
+        let was_here = self.tasks.has_any_version(task);
+        if !self.may_see(who, task) || !was_here && !cluster {
+            return Err(RemoveError::NotFound);
+        }
+        if self.tasks.has_callers(task) || self.context.policy.is_pinned(&task) {
+            return Err(RemoveError::InUse);
+        }
+        if cluster {
+            let subject = Subject::from_bytes(*task.as_bytes());
+            // Gossip ignores an unchanged event, but hosts may have the task again since an earlier removal.
+            self.mesh.withdraw(now, subject, EventKind::FileRemove);
+            let published = self
+                .mesh
+                .publish(now, subject, EventKind::FileRemove, Bytes::new());
+            published.map_err(|error| RemoveError::Internal {
+                what: error.to_string(),
+            })?;
+        }
+        let freed_bytes = self.tasks.remove(now, &mut self.machines, task);
+        Ok(RemoveOutcome {
+            task,
+            was_here,
+            freed_bytes,
+            announced: cluster,
+        })
+    }
+}

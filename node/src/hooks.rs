@@ -1,0 +1,249 @@
+//! What the program's steering needs of a node: its members, copies from peers, and a place in its HTTP server.
+//!
+//! This module is internal to dfnode and has no stable interface.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dfnode_api::get::{GetError, RemoveError, TaskName};
+pub use dfnode_api::policy::{Blocked, Policy, block_rule, plain};
+use dfnode_gossip::{Member, PeerId};
+use dfnode_http::Body;
+use dfnode_store::Store;
+use dfnode_tracker::{Digest, TaskId, VersionId};
+use futures::future::BoxFuture;
+use hyper::body::Incoming;
+use hyper::{Request, Response};
+use tokio::sync::{Mutex, Notify, mpsc};
+use tokio::time::Instant;
+use url::Url;
+
+use crate::Handle;
+use crate::driver::Command;
+pub use crate::ops::RemoveCopies;
+use crate::ops::{self, Call, ClusterRemoval, HostReply, OpError, Operation, Principal, Removed};
+
+/// The limit on hints that wait for the program. Further ones are dropped, like any packet.
+const MAX_WAITING_HINTS: usize = 256;
+
+/// A file to copy from peers.
+#[derive(Debug, Clone)]
+pub struct Replica {
+    /// What names its task.
+    pub name: ReplicaName,
+    /// The version that another host has.
+    pub version: VersionId,
+    /// The URL to show. It is never requested.
+    pub url: Url,
+    /// Whether this node has a version that may be outdated.
+    pub wants_newest: bool,
+}
+
+/// The name of a task.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ReplicaName {
+    /// The id of a URL's task.
+    Task(TaskId),
+    /// The digest of content, which the copy must have.
+    Content(Digest),
+}
+
+impl ReplicaName {
+    /// The task.
+    pub fn task(&self) -> TaskId {
+        match self {
+            Self::Task(task) => *task,
+            Self::Content(digest) => TaskId::of_digest(digest),
+        }
+    }
+}
+
+impl Replica {
+    pub(crate) fn task(&self) -> TaskId {
+        self.name.task()
+    }
+
+    pub(crate) fn digest(&self) -> Option<Digest> {
+        match &self.name {
+            ReplicaName::Task(_) => None,
+            ReplicaName::Content(digest) => Some(digest.clone()),
+        }
+    }
+}
+
+/// Further routes of the node's HTTP server.
+pub trait Api: Send + Sync {
+    /// Whether a path is one of them.
+    fn takes(&self, path: &str) -> bool;
+
+    /// Answers a request. A connection that has had a successful response may take long for later ones.
+    fn answer(
+        self: Arc<Self>,
+        request: Request<Incoming>,
+        client: ApiClient,
+    ) -> BoxFuture<'static, Response<Body>>;
+}
+
+/// The other end of a connection to the HTTP server.
+#[derive(Debug, Clone, Copy)]
+pub struct ApiClient {
+    /// Its address.
+    pub addr: SocketAddr,
+    /// Whether the connection is encrypted.
+    pub has_tls: bool,
+}
+
+/// Carries news from the driver's loop to the program.
+#[derive(Debug)]
+pub(crate) struct News {
+    pub(crate) members: Notify,
+    pub(crate) hints: mpsc::Sender<(PeerId, Bytes)>,
+    waiting_hints: Mutex<mpsc::Receiver<(PeerId, Bytes)>>,
+}
+
+impl Default for News {
+    fn default() -> Self {
+        let (hints, waiting) = mpsc::channel(MAX_WAITING_HINTS);
+        Self {
+            members: Notify::new(),
+            hints,
+            waiting_hints: Mutex::new(waiting),
+        }
+    }
+}
+
+/// The internal side of a [`Handle`].
+#[derive(Debug, Clone, Copy)]
+pub struct Hooks<'a>(pub(crate) &'a Handle);
+
+impl<'a> Hooks<'a> {
+    /// The operators' decisions.
+    pub fn policy(self) -> &'a Policy {
+        &self.0.ops.policy
+    }
+
+    /// The cache, until the node has stopped.
+    pub fn store(self) -> Option<Store> {
+        self.0.store.upgrade().map(|store| Store::clone(&store))
+    }
+
+    /// Adds routes to the HTTP server while `api` lives. Only the first call has an effect.
+    pub fn serve_api(self, api: &Arc<dyn Api>) {
+        let _ = self.0.ops.api.set(Arc::downgrade(api));
+    }
+
+    /// Replaces what this node says about itself.
+    pub async fn set_card(self, card: Bytes) {
+        self.send(Command::SetCard(card)).await;
+    }
+
+    /// The live members with their cards, this node first.
+    pub async fn members(self) -> Vec<(Member, Option<Bytes>)> {
+        let members = self.0.ops.ask_driver(Command::Members);
+        members.await.unwrap_or_default()
+    }
+
+    /// Waits until [`Self::members`] may have changed since the last wait. Only one task may wait.
+    pub async fn members_changed(self) {
+        self.0.ops.news.members.notified().await;
+    }
+
+    /// Sends a few bytes to a member, in a packet that may be lost.
+    pub async fn send_hint(self, to: PeerId, hint: Bytes) {
+        self.send(Command::SendHint(to, hint)).await;
+    }
+
+    /// Receives a hint. Any member can forge its sender.
+    pub async fn next_hint(self) -> Option<(PeerId, Bytes)> {
+        self.0.ops.news.waiting_hints.lock().await.recv().await
+    }
+
+    /// Runs an operation on one member, which may be this node.
+    ///
+    /// # Errors
+    /// If it is too old, fails, or does not answer within `limit`.
+    pub async fn ask<O: Operation>(
+        self,
+        member: &Member,
+        request: O,
+        limit: Duration,
+    ) -> Result<O::Reply, OpError> {
+        if member.peer == self.0.me {
+            return self.0.call(Principal::Peer(member.peer), request).await;
+        }
+        let transport = self.0.ops.ask_driver(Command::Transport).await?;
+        let (call, deadline) = (Call::of(&request)?, Instant::now() + limit);
+        let asking = ops::ask::<O>(&transport, member.clone(), &call, deadline);
+        asking.await.reply
+    }
+
+    /// Runs an operation on every live member. This node's reply is the first.
+    ///
+    /// # Errors
+    /// If the node is stopping.
+    pub async fn ask_all<O: Operation>(
+        self,
+        request: O,
+    ) -> Result<Vec<HostReply<O::Reply>>, OpError> {
+        ops::ask_all(&self.0.ops, request).await
+    }
+
+    /// Copies a file from peers. Dropping the future stops that.
+    ///
+    /// # Errors
+    /// If no peer has it, it does not fit, or it is blocked.
+    pub async fn replicate(self, replica: Replica) -> Result<(), GetError> {
+        let command = |reply| Command::Replicate(Box::new(replica), reply);
+        let outcome = self.0.ops.ask_driver(command).await;
+        outcome.unwrap_or(Err(GetError::Cancelled))
+    }
+
+    /// The task of a URL, as a download would name it.
+    pub async fn task_of(self, mut name: TaskName) -> Option<TaskId> {
+        self.0.ops.normalize(&mut name).await;
+        self.0.ops.host_local.localise_name(&mut name).await;
+        let command = |reply| Command::Name(name, reply);
+        self.0.ops.ask_driver(command).await.ok()
+    }
+
+    /// Whether `who` may know of each of these tasks.
+    pub async fn may_see(self, who: Principal, tasks: Vec<TaskId>) -> bool {
+        let command = |reply| Command::MaySee(who, tasks, reply);
+        self.0.ops.ask_driver(command).await.unwrap_or(false)
+    }
+
+    /// Fails the downloads that the policy blocks.
+    pub async fn end_blocked_downloads(self) {
+        self.send(Command::EndBlocked).await;
+    }
+
+    /// Like [`ops::RemoveEverywhere`], whatever the policy says. `ask` has each member do its part.
+    ///
+    /// # Errors
+    /// If `ask` fails, or the node is stopping.
+    pub async fn remove_everywhere<F>(
+        self,
+        what: TaskName,
+        ask: impl FnOnce(RemoveCopies) -> F,
+    ) -> Result<Result<ClusterRemoval, RemoveError>, OpError>
+    where
+        F: Future<Output = Result<Vec<HostReply<Removed>>, OpError>>,
+    {
+        ops::remove_by(&self.0.ops, what, ask).await
+    }
+
+    /// Does this node's part of a removal, whatever the policy says about roles.
+    ///
+    /// # Errors
+    /// If the node is stopping.
+    pub async fn remove_copies(self, copies: RemoveCopies) -> Result<Removed, OpError> {
+        ops::remove_here(&self.0.ops, copies).await
+    }
+
+    async fn send(self, command: Command) {
+        // This fails only while the node stops.
+        let _ = self.0.ops.commands.send(command).await;
+    }
+}

@@ -1,0 +1,118 @@
+//! Logs in at a registry as container engines do.
+
+use std::fmt;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use dfnode_node::get::GetError;
+use hyper::header::{
+    AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderValue, WWW_AUTHENTICATE,
+};
+use hyper::{Request, StatusCode};
+use serde::{Deserialize, Serialize};
+use url::{Position, Url, form_urlencoded};
+
+use super::{failed, refusal};
+use crate::body::{self, Body};
+use crate::origin::{Origin, Scheme};
+use crate::registry::token_state::{parameter_of, realm_of};
+use crate::serve::anonymous::token_of;
+use crate::serve::relay;
+use crate::shared::ProxyContext;
+
+/// What a user has for a registry.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum RegistryLogin {
+    /// Nothing. The registry may give a token anyway.
+    #[default]
+    Anonymous,
+    /// A user's name and password.
+    Password(String, String),
+    /// A token that the registry's token server exchanges for others.
+    IdentityToken(String),
+    /// The value of `Authorization`, which is sent as it is.
+    Header(String),
+}
+
+impl fmt::Debug for RegistryLogin {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("RegistryLogin(…)")
+    }
+}
+
+impl RegistryLogin {
+    /// The `Authorization` of the first request.
+    pub(super) fn first(&self) -> Option<HeaderValue> {
+        match self {
+            Self::Header(value) => value.parse().ok(),
+            Self::Anonymous | Self::Password(..) | Self::IdentityToken(_) => None,
+        }
+    }
+
+    fn basic(&self) -> Option<HeaderValue> {
+        match self {
+            Self::Password(user, password) => {
+                let both = STANDARD.encode(format!("{user}:{password}"));
+                format!("Basic {both}").parse().ok()
+            }
+            Self::Header(value) if value.starts_with("Basic ") => self.first(),
+            Self::Anonymous | Self::IdentityToken(_) | Self::Header(_) => None,
+        }
+    }
+
+    /// Answers the challenge in the `headers` of a registry's 401 with a value for `Authorization`.
+    pub(super) async fn answer(
+        &self,
+        shared: &ProxyContext,
+        registry: &Origin,
+        headers: &HeaderMap,
+    ) -> Result<HeaderValue, GetError> {
+        let refused = || refusal(StatusCode::UNAUTHORIZED);
+        let challenges = headers.get_all(WWW_AUTHENTICATE).iter();
+        let mut challenges = challenges.filter_map(|value| value.to_str().ok());
+        let Some((realm, challenge)) = challenges.find_map(|text| Some((realm_of(text)?, text)))
+        else {
+            return self.basic().ok_or_else(refused);
+        };
+        if matches!(self, Self::Header(_)) && self.basic().is_none() {
+            // An anonymous token would hide that the given one is wrong.
+            return Err(refused());
+        }
+        let origin = Origin::of_url(&realm).ok_or_else(refused)?;
+        if registry.scheme == Scheme::Https && origin.scheme == Scheme::Http {
+            return Err(failed("the registry names a token server without TLS"));
+        }
+        let request = self.token_request(realm, challenge).map_err(failed)?;
+        let answer = relay::send_in_time(shared, &origin, request)
+            .await
+            .map_err(failed)?;
+        if !answer.status().is_success() {
+            return Err(refusal(answer.status()));
+        }
+        let token = token_of(shared, &origin, answer).await.map_err(failed)?;
+        token.ok_or_else(|| failed("the registry's token server sent no token"))
+    }
+
+    fn token_request(&self, mut realm: Url, challenge: &str) -> hyper::http::Result<Request<Body>> {
+        let named = ["service", "scope"].into_iter();
+        let named = named.filter_map(|name| Some((name, parameter_of(challenge, name)?)));
+        if let Self::IdentityToken(token) = self {
+            let form = form_urlencoded::Serializer::new(String::new())
+                .extend_pairs([("grant_type", "refresh_token"), ("client_id", "dfnode")])
+                .append_pair("refresh_token", token)
+                .extend_pairs(named)
+                .finish();
+            return Request::post(&realm[Position::BeforePath..Position::AfterQuery])
+                .header(CONTENT_TYPE, "application/x-www-form-urlencoded")
+                .header(CONTENT_LENGTH, form.len())
+                .body(body::full(form));
+        }
+        realm.query_pairs_mut().extend_pairs(named);
+        let mut request = Request::get(&realm[Position::BeforePath..Position::AfterQuery]);
+        if let Some(basic) = self.basic() {
+            request = request.header(AUTHORIZATION, basic);
+        }
+        request.body(body::empty())
+    }
+}

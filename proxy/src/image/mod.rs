@@ -1,0 +1,251 @@
+//! Reads an image as a container engine would through the proxy, for preheats. It is internal to dfnode.
+//!
+//! The proxy's own handlers ask the registry, so the tasks, authorities and notes are those of a later pull.
+
+mod login;
+mod manifest;
+mod name;
+
+use std::collections::VecDeque;
+use std::fmt::Display;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use dfnode_node::Handle;
+use dfnode_node::get::{Fetch, GetError, SourcePolicy};
+use dfnode_node::outbound::Allowlist;
+use dfnode_tracker::Digest;
+use hyper::header::{ACCEPT, AUTHORIZATION, HeaderValue, USER_AGENT};
+use hyper::{Request, Response, StatusCode};
+use ring::digest::{SHA256, digest};
+use tokio::sync::Mutex;
+use tokio::time::timeout;
+
+pub use self::login::RegistryLogin;
+pub use self::manifest::{Part, listed as listed_parts};
+pub use self::name::{DOCKER_HUB, ImageName, ParseImageError};
+use crate::body::Body;
+use crate::registry::credential::{Credential, for_source};
+use crate::registry::path::ContentPath;
+use crate::serve::authorize::{self, Verdict};
+use crate::serve::download::url_of;
+use crate::serve::question::MAX_MANIFEST_BYTES;
+use crate::serve::token::{Gathered, gather};
+use crate::serve::{manifest as serve_manifest, question, redirect};
+use crate::shared::ProxyContext;
+use crate::upstream::copy;
+use crate::{Config, Tools};
+
+const MANIFEST_TYPES: &str = "application/vnd.oci.image.index.v1+json, application/vnd.oci.image.manifest.v1+json, \
+    application/vnd.docker.distribution.manifest.list.v2+json, application/vnd.docker.distribution.manifest.v2+json";
+/// The limit on the manifests of one image, over all platforms.
+const MAX_MANIFESTS: usize = 128;
+
+/// One user's way to one image.
+#[derive(Debug)]
+pub struct ImageReader {
+    shared: Arc<ProxyContext>,
+    name: ImageName,
+    login: RegistryLogin,
+    authorization: Mutex<Option<HeaderValue>>,
+}
+
+impl ImageReader {
+    /// Creates a reader with the proxy's settings, which reaches only what `allowlist` allows.
+    ///
+    /// # Errors
+    /// If the certificates of `config` are unusable.
+    pub fn new(
+        config: Config,
+        node: Handle,
+        allowlist: Option<Arc<Allowlist>>,
+        name: ImageName,
+        login: RegistryLogin,
+    ) -> Result<Self, GetError> {
+        let listen = config.listen;
+        let shared = crate::proxy::context(config, &Tools::default(), node, listen, allowlist);
+        let shared = shared.map_err(|error| GetError::Internal {
+            what: error.to_string(),
+        })?;
+        Ok(Self {
+            shared: Arc::new(shared),
+            name,
+            authorization: Mutex::new(login.first()),
+            login,
+        })
+    }
+
+    /// Lists the image's parts for `platforms`, or for this host's if there are none. The named manifest is the first.
+    ///
+    /// # Errors
+    /// If the registry fails or refuses, or the image is unusable.
+    pub async fn parts(&self, platforms: &[String]) -> Result<Vec<Part>, GetError> {
+        let own = [manifest::own_platform()];
+        let platforms = if platforms.is_empty() {
+            &own
+        } else {
+            platforms
+        };
+        let mut references = VecDeque::from([self.name.reference.clone()]);
+        let mut parts = Vec::<Part>::new();
+        for _ in 0..MAX_MANIFESTS {
+            let Some(reference) = references.pop_front() else {
+                return Ok(parts);
+            };
+            let bytes = Box::pin(self.manifest(&reference)).await?;
+            let sum = digest(&SHA256, &bytes)
+                .as_ref()
+                .try_into()
+                .map_err(failed)?;
+            let (digest, length) = (Digest::Sha256(sum), bytes.len() as u64);
+            if reference.contains(':') && reference != digest.to_string() {
+                let (expected, got) = (reference, digest.to_string());
+                return Err(GetError::DigestMismatch { expected, got });
+            }
+            parts.push(Part {
+                digest,
+                length,
+                is_manifest: true,
+            });
+            let listed = manifest::listed(&bytes, platforms);
+            for part in listed.map_err(|what| GetError::Usage { what })? {
+                if part.is_manifest {
+                    references.push_back(part.digest.to_string());
+                } else if !parts.contains(&part) {
+                    parts.push(part);
+                }
+            }
+        }
+        Err(failed(format!(
+            "the image has over {MAX_MANIFESTS} manifests"
+        )))
+    }
+
+    /// Has the registry authorize this user for a part, and returns the request that downloads it.
+    ///
+    /// # Errors
+    /// If the registry fails or refuses.
+    pub async fn request(&self, part: &Part) -> Result<Fetch, GetError> {
+        let (shared, origin) = (&self.shared, &self.name.origin);
+        let kind = if part.is_manifest {
+            "manifests"
+        } else {
+            "blobs"
+        };
+        let target = format!("{}/{kind}/{}", self.name.folder, part.digest);
+        let path = ContentPath::of(&target).ok_or_else(|| failed("the digest is not sha256"))?;
+        let mut has_logged_in = false;
+        loop {
+            let request = self.get(&target).await?;
+            let credential = Credential::of(request.headers(), shared.authorizations.hash_key());
+            // A remembered authorization would not show that the token has expired.
+            let key = shared.authorizations.key(credential, origin, &target);
+            shared.authorizations.remove(key);
+            let verdict = Box::pin(authorize::check(shared, origin, &request, path, key));
+            let source = match verdict.await {
+                Verdict::Allowed { .. } => SourcePolicy::Auto,
+                Verdict::Noted { .. } => SourcePolicy::Never,
+                Verdict::Denied(_) | Verdict::Unclear => {
+                    let answer = self.send(&question::about(&request, path)).await?;
+                    if !answer.status().is_success() {
+                        self.log_in(&request, answer, &mut has_logged_in).await?;
+                        continue;
+                    }
+                    SourcePolicy::Auto
+                }
+            };
+            let url = url_of(origin, &request).ok_or_else(|| failed("the path is invalid"))?;
+            let mut fetch = Fetch::new(url).with_allowlist(shared.allowlist.clone());
+            (fetch.headers, fetch.source) = (for_source(request.headers()), source);
+            fetch.content = Some(path.content(part.digest.clone(), &fetch.url, request.headers()));
+            return Ok(fetch);
+        }
+    }
+
+    async fn manifest(&self, reference: &str) -> Result<Bytes, GetError> {
+        let target = format!("{}/manifests/{reference}", self.name.folder);
+        let path = ContentPath::of(&target).ok_or_else(|| failed("the name is invalid"))?;
+        let mut has_logged_in = false;
+        loop {
+            let request = self.get(&target).await?;
+            let served = serve_manifest::serve(&self.shared, &self.name.origin, &request, path);
+            let answer = match Box::pin(served).await {
+                Ok(answer) if answer.status().is_success() => answer,
+                // The registry's own response tells the reason.
+                Ok(_) | Err(_) => self.send(&request).await?,
+            };
+            if answer.status() != StatusCode::OK {
+                self.log_in(&request, answer, &mut has_logged_in).await?;
+                continue;
+            }
+            let limit = usize::try_from(MAX_MANIFEST_BYTES).unwrap_or(usize::MAX);
+            return match timeout(
+                self.shared.timeouts.response,
+                gather(answer.into_body(), limit),
+            )
+            .await
+            {
+                Ok(Gathered::All(bytes)) => Ok(bytes),
+                Ok(Gathered::More(_)) | Err(_) => {
+                    Err(failed("the manifest is too long, or broke off"))
+                }
+            };
+        }
+    }
+
+    async fn get(&self, target: &str) -> Result<Request<()>, GetError> {
+        let mut request =
+            Request::get(target).header(USER_AGENT, concat!("dfnode/", env!("CARGO_PKG_VERSION")));
+        if target.contains("/manifests/") {
+            request = request.header(ACCEPT, MANIFEST_TYPES);
+        }
+        if let Some(value) = self.authorization.lock().await.clone() {
+            request = request.header(AUTHORIZATION, value);
+        }
+        request.body(()).map_err(failed)
+    }
+
+    async fn send(&self, request: &Request<()>) -> Result<Response<Body>, GetError> {
+        let sending = Box::pin(redirect::send(
+            &self.shared,
+            &self.name.origin,
+            copy(request),
+        ));
+        Ok(sending.await.map_err(failed)?.answer)
+    }
+
+    /// Gets the authorization that `answer` asks for, once. Any other response is the error.
+    async fn log_in(
+        &self,
+        request: &Request<()>,
+        answer: Response<Body>,
+        has_logged_in: &mut bool,
+    ) -> Result<(), GetError> {
+        let (head, _) = answer.into_parts();
+        if head.status != StatusCode::UNAUTHORIZED || std::mem::replace(has_logged_in, true) {
+            return Err(refusal(head.status));
+        }
+        let mut current = self.authorization.lock().await;
+        // Another part may have logged in meanwhile.
+        if current.as_ref() == request.headers().get(AUTHORIZATION) {
+            let answering = self
+                .login
+                .answer(&self.shared, &self.name.origin, &head.headers);
+            *current = Some(Box::pin(answering).await?);
+        }
+        Ok(())
+    }
+}
+
+fn failed(what: impl Display) -> GetError {
+    let what = what.to_string();
+    GetError::SourceFailed { what }
+}
+
+fn refusal(status: StatusCode) -> GetError {
+    match status.as_u16() {
+        404 => GetError::NotFound,
+        status @ (401..=403 | 407 | 410 | 451) => GetError::SourceRefused { status },
+        status => failed(format!("the registry responded with status {status}")),
+    }
+}
