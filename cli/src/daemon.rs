@@ -51,6 +51,8 @@ impl ServicesConfig {
                 .map(|label| (label.0.clone(), label.1.clone()))
                 .collect(),
             upstreams: values.api_upstream.clone(),
+            has_parent: !values.parent.is_empty(),
+            child_limit: values.child_limit.as_ref().map(|rate| rate.bytes),
             proxy: proxy_of(&listening)?.ok_or_else(|| anyhow!("the proxy has no settings"))?,
             check_setting: cluster::check,
         };

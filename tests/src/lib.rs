@@ -44,6 +44,7 @@ pub mod sizes;
 pub mod stores;
 pub mod terminal;
 pub mod tools;
+pub mod two_clusters;
 pub mod wait;
 
 /// Runs the [helper process](helper_process) that the environment asks for, or returns at once.

@@ -205,6 +205,14 @@ pub(crate) struct NodeArgs {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) parent_token_file: Option<PathBuf>,
 
+    /// Limit all that this node sends to clusters that name it with --parent to RATE bytes per second
+    #[arg(long, value_name = "RATE", env = "DFNODE_CHILD_LIMIT")]
+    #[serde(
+        skip_serializing_if = "Option::is_none",
+        deserialize_with = "text_or_number"
+    )]
+    pub(crate) child_limit: Option<Rate>,
+
     /// The proxy's listen address, or `off` [default: 127.0.0.1:65001]
     #[arg(
         long,

@@ -19,6 +19,7 @@ impl NodeArgs {
         "no-compression",
         "total-limit",
         "local-limit",
+        "child-limit",
         "cache-size",
         "keep-free",
         "cache-ttl",

@@ -145,6 +145,7 @@ fn flags_and_keys_match() {
         cacert = '/c'
         parent = ['https://hub.example:65002']
         parent-token-file = '/t'
+        child-limit = '9M'
         host-name = 'a'
         label = ['gpu=h100']
         admin-key = ['dfnode_public_0000000000000000000000000000000000000000000000000000000000000000']

@@ -6,7 +6,7 @@
 //! - [`Steering`] starts and stops it all. `shared` holds what its tasks have in common.
 //! - `actor` decides who may run a command. [`commands`] has the table for the control socket and the HTTP `api`.
 //! - `sync` exchanges the record with members, `saved` keeps it on disk, and `audit` logs its changes.
-//! - `roster` knows each member's name and labels.
+//! - `roster` knows each member's name and labels. `parent` serves the nodes of child clusters.
 //! - [`jobs`] runs preheats and pins. [`logins`] finds the docker logins of the user who starts one.
 //!
 //! This crate is internal to dfnode and has no stable interface.
@@ -20,6 +20,7 @@ mod error;
 pub mod fuzzing;
 pub mod jobs;
 pub mod logins;
+mod parent;
 mod roster;
 mod saved;
 mod shared;

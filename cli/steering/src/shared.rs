@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use dfnode_base::ambient::unix_millis;
+use dfnode_base::limits::ByteRate;
 use dfnode_node::Handle;
 use dfnode_node::identity::Identity;
 use dfnode_node::outbound::HostPattern;
@@ -31,6 +32,10 @@ pub struct Config {
     pub labels: BTreeMap<String, String>,
     /// The sources that a request through the HTTP API may name.
     pub upstreams: Vec<HostPattern>,
+    /// Whether the node has a parent, and so gives its children only exports.
+    pub has_parent: bool,
+    /// The limit on all that it sends to children.
+    pub child_limit: Option<ByteRate>,
     /// The proxy's settings, with which images are read even if the proxy is off.
     pub proxy: dfnode_proxy::Config,
     /// Checks the key and value of a setting for the cluster, and fails with a message for the user.

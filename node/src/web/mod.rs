@@ -36,7 +36,7 @@ use crate::ops::Principal::Viewer;
 use crate::ops::{ListPeers, ListTasks, ListWarnings, ShowStatus};
 
 /// Maximum number of concurrent connections.
-const MAX_CONNECTIONS: usize = 64;
+const MAX_CONNECTIONS: usize = 1024;
 /// Backoff after a failed `accept`.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 

@@ -126,6 +126,15 @@ impl ImageReader {
     /// # Errors
     /// If the registry fails or refuses.
     pub async fn request(&self, part: &Part) -> Result<Fetch, GetError> {
+        Ok(self.request_with_length(part).await?.0)
+    }
+
+    /// Like [`Self::request`], with the length that the registry has just granted, if any. Whoever is given the bytes
+    /// needs such a grant, of the length that the node finds.
+    ///
+    /// # Errors
+    /// If the registry fails or refuses.
+    pub async fn request_with_length(&self, part: &Part) -> Result<(Fetch, Option<u64>), GetError> {
         let (shared, origin) = (&self.shared, &self.name.origin);
         let kind = if part.is_manifest {
             "manifests"
@@ -142,23 +151,23 @@ impl ImageReader {
             let key = shared.authorizations.key(credential, origin, &target);
             shared.authorizations.remove(key);
             let verdict = Box::pin(authorize::check(shared, origin, &request, path, key));
-            let source = match verdict.await {
-                Verdict::Allowed { .. } => SourcePolicy::Auto,
-                Verdict::Noted { .. } => SourcePolicy::Never,
+            let (source, length) = match verdict.await {
+                Verdict::Allowed { length } => (SourcePolicy::Auto, Some(length)),
+                Verdict::Noted { .. } => (SourcePolicy::Never, None),
                 Verdict::Denied(_) | Verdict::Unclear => {
                     let answer = self.send(&question::about(&request, path)).await?;
                     if !answer.status().is_success() {
                         self.log_in(&request, answer, &mut has_logged_in).await?;
                         continue;
                     }
-                    SourcePolicy::Auto
+                    (SourcePolicy::Auto, None)
                 }
             };
             let url = url_of(origin, &request).ok_or_else(|| failed("the path is invalid"))?;
             let mut fetch = Fetch::new(url).with_allowlist(shared.allowlist.clone());
             (fetch.headers, fetch.source) = (for_source(request.headers()), source);
             fetch.content = Some(path.content(part.digest.clone(), &fetch.url, request.headers()));
-            return Ok(fetch);
+            return Ok((fetch, length));
         }
     }
 

@@ -14,6 +14,7 @@ use base64::engine::general_purpose::STANDARD;
 use dfnode_http::Body;
 use dfnode_node::hooks::{Api, ApiClient};
 use dfnode_record::{Role, SecretKey};
+use dfnode_source::parent::protocol::ROUTE as CONTENT_PATH;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use http_body_util::{BodyExt as _, Full, Limited};
@@ -34,6 +35,7 @@ use url::form_urlencoded;
 use crate::actor::Actor;
 use crate::commands::{self, Command};
 use crate::error::Error;
+use crate::parent::Children;
 use crate::shared::Shared;
 
 const OPENAPI_PATH: &str = "/api/v1/openapi.json";
@@ -135,14 +137,16 @@ fn all_routes() -> Vec<Route> {
 /// The routes of one daemon.
 pub(crate) struct Routes {
     shared: Arc<Shared>,
-    routes: Vec<Route>,
+    table: Vec<Route>,
+    children: Children,
 }
 
 impl Routes {
     pub(crate) fn new(shared: Arc<Shared>) -> Self {
         Self {
+            children: Children::new(Arc::clone(&shared)),
             shared,
-            routes: all_routes(),
+            table: all_routes(),
         }
     }
 
@@ -155,11 +159,15 @@ impl Routes {
         if head.uri.path() == OPENAPI_PATH {
             return Ok(json_response(
                 StatusCode::OK,
-                &openapi::describe(&self.routes),
+                &openapi::describe(&self.table),
             ));
         }
+        if head.uri.path() == CONTENT_PATH && head.method == Method::GET {
+            let actor = authenticate(&head.headers, client)?;
+            return self.children.respond(&actor, &head).await;
+        }
         let mut routes = self
-            .routes
+            .table
             .iter()
             .filter(|route| route.method == head.method);
         let Some((route, fields)) =
@@ -198,9 +206,9 @@ impl Routes {
 
 impl Api for Routes {
     fn takes(&self, path: &str) -> bool {
-        path == OPENAPI_PATH
+        [OPENAPI_PATH, CONTENT_PATH].contains(&path)
             || self
-                .routes
+                .table
                 .iter()
                 .any(|route| route.fields_of(path).is_some())
     }

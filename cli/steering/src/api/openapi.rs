@@ -27,6 +27,8 @@ pub(super) fn describe(routes: &[Route]) -> Value {
     for (path, summary) in OPEN_ROUTES {
         paths[*path]["get"] = json!({"summary": summary, "security": [], "responses": {"200": {"description": "Success."}}});
     }
+    let (path, content) = crate::parent::describe();
+    paths[path]["get"] = content;
     for route in routes {
         let [request, reply] = (route.schemas)(&mut generator).map(Value::from);
         paths[route.path][route.method.as_str().to_ascii_lowercase()] =

@@ -122,11 +122,16 @@ impl Parents {
     pub(crate) fn may_have(&self, url: &Url) -> bool {
         let refusal = lock(&self.refusals).get(&key_of(url)).copied();
         let refusal = refusal.filter(|(_, since)| since.elapsed() < REFUSAL_TTL);
-        let reason = refusal.map(|(reason, _)| reason).or_else(|| {
-            let failures: Option<Vec<_>> = self.nodes.iter().map(Parent::failure).collect();
-            Some(failures?.first()?.reason)
-        });
+        let reason = refusal
+            .map(|(reason, _)| reason)
+            .or_else(|| self.why_all_fail());
         reason.inspect(|reason| self.count(*reason)).is_none()
+    }
+
+    /// The reason of the first parent, if none works.
+    fn why_all_fail(&self) -> Option<Reason> {
+        let failures: Option<Vec<_>> = self.nodes.iter().map(Parent::failure).collect();
+        Some(failures?.first()?.reason)
     }
 
     /// Counts a read that goes to the source.

@@ -59,7 +59,7 @@ impl Parents {
         range: &mut Range<u64>,
         sink: &Sink,
     ) -> Result<(), ReadError> {
-        let (mut reason, mut waits_since) = (Reason::Away, Instant::now());
+        let mut waits_since = Instant::now();
         for parent in self.nodes.iter().filter(|it| it.failure().is_none()) {
             let transfer = self.transfer(parent, wanted, range, sink, &mut waits_since);
             let failure = match transfer.await {
@@ -67,9 +67,8 @@ impl Parents {
                 Err(Stop::Read(error)) => return Err(error),
                 Err(Stop::Parent(failure)) => failure,
             };
-            reason = failure.reason;
-            if !reason.is_about_the_parent() {
-                self.avoid(wanted.url, reason);
+            if !failure.reason.is_about_the_parent() {
+                self.avoid(wanted.url, failure.reason);
                 return Ok(());
             }
             parent.set_failure(Some(failure));
@@ -78,7 +77,7 @@ impl Parents {
                 break;
             }
         }
-        self.count(reason);
+        self.count(self.why_all_fail().unwrap_or(Reason::Away));
         Ok(())
     }
 
@@ -92,6 +91,7 @@ impl Parents {
         waits_since: &mut Instant,
     ) -> Result<(), Stop> {
         let mut response = self.open(parent, wanted, range).await?;
+        let mut opened_at = range.start;
         while !range.is_empty() {
             match timeout(SILENCE_TIMEOUT, next_chunk(&mut response)).await {
                 Ok(Ok(Some(bytes))) if bytes.len() as u64 <= range.end - range.start => {
@@ -101,14 +101,18 @@ impl Parents {
                     // Until the receiver has room, the next chunk stays in the socket.
                     drop(sink.events.reserve().await);
                     *waits_since = Instant::now();
+                    continue;
                 }
-                Ok(_) => return Err(away("broke off a response").into()),
+                Ok(_) if range.start == opened_at => {
+                    return Err(away("broke off a response").into());
+                }
                 Err(_) if waits_since.elapsed() >= MAX_SILENCE => {
                     return Err(refusal(Reason::Unavailable).into());
                 }
-                // The old response stays open meanwhile, so that the parent does not stop reading.
-                Err(_) => response = self.open(parent, wanted, range).await?,
+                Ok(_) | Err(_) => {}
             }
+            // A silent response stays open meanwhile, so that the parent does not stop reading.
+            (response, opened_at) = (self.open(parent, wanted, range).await?, range.start);
         }
         Ok(())
     }
@@ -177,9 +181,7 @@ impl Parents {
             return Err(refusal(Reason::of_refusal(name.as_bytes())));
         }
         match response.status() {
-            StatusCode::NO_CONTENT
-            | StatusCode::PARTIAL_CONTENT
-            | StatusCode::RANGE_NOT_SATISFIABLE => Ok(response),
+            StatusCode::NO_CONTENT | StatusCode::PARTIAL_CONTENT => Ok(response),
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Err(refusal(Reason::Token)),
             StatusCode::NOT_FOUND => Err(away("is no dfnode, or too old to be a parent")),
             status => Err(away(format!("responds with status {}", status.as_u16()))),

@@ -227,17 +227,19 @@ async fn a_silent_parent_is_waited_for_once() {
 }
 
 #[tokio::test]
-async fn a_pause_makes_the_child_ask_again() {
-    let parent = Server::start(|request| {
-        if request.contains("range: bytes=1-") {
-            return short(request, Step::Wait(Duration::from_hours(1)));
-        }
-        supply(request, &content(LENGTH), V1)
-    })
-    .await;
-    let child = Child::of(&[&parent]).await;
-    child.read(all_blocks()).await;
-    assert_eq!(child.ranges(), ["0-0"]);
+async fn an_interrupted_response_is_requested_again() {
+    for then in [Step::Close, Step::Wait(Duration::from_hours(1))] {
+        let parent = Server::start(move |request| {
+            if request.contains("range: bytes=1-") {
+                return short(request, then.clone());
+            }
+            supply(request, &content(LENGTH), V1)
+        })
+        .await;
+        let child = Child::of(&[&parent]).await;
+        child.read(all_blocks()).await;
+        assert_eq!(child.ranges(), ["0-0"]);
+    }
 }
 
 #[tokio::test]

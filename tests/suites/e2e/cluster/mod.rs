@@ -8,6 +8,7 @@ mod deaths;
 mod joining;
 mod liars;
 mod membership;
+mod parents;
 mod pauses;
 mod removal;
 mod strangers;

@@ -1,0 +1,126 @@
+//! Gives a child the files of exported pins, from this cluster's caches. No source is asked.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dfnode_node::get::GetError;
+use dfnode_node::hooks::Replica;
+use dfnode_node::store::{Pin, ReadError, Store};
+use dfnode_source::authority;
+use dfnode_source::parent::protocol::Reason;
+use dfnode_tracker::{Meta, TaskId};
+use futures::future::{BoxFuture, Fuse, FusedFuture as _};
+use futures::{FutureExt as _, StreamExt as _, stream};
+use tokio::time::sleep;
+use url::Url;
+
+use super::{Supply, Wanted};
+use crate::jobs::model::File;
+use crate::shared::Shared;
+
+/// How often the store is asked for a block that is on its way from peers.
+const POLL_PERIOD: Duration = Duration::from_millis(20);
+
+/// The exported file that a child asks for, if any.
+pub(super) fn find(shared: &Shared, wanted: &Wanted) -> Option<File> {
+    // An exported URL has one version, and the child has found that to be outdated.
+    if wanted.wants_newest && wanted.content.is_none() {
+        return None;
+    }
+    // Any registry can authorize a child's client for any digest, so only the pinned one counts.
+    let is_from_there = |file: &File| {
+        let is_there =
+            |url: Url| authority(&url) == authority(&wanted.url) && url.path().starts_with("/v2/");
+        wanted.content.is_none() || file.url.parse().is_ok_and(is_there)
+    };
+    let (task, jobs) = (wanted.task(), shared.jobs.all());
+    let exported = jobs.values().filter(|job| job.spec.is_exported);
+    let mut files = exported.flat_map(|job| &job.files);
+    let newest = files.rfind(|file| file.task == task && is_from_there(file));
+    newest.cloned()
+}
+
+pub(super) async fn open(
+    shared: &Arc<Shared>,
+    file: File,
+    wanted: &Wanted,
+) -> Result<Supply, Reason> {
+    let (node, task) = (shared.node.clone(), file.task);
+    let store = node.hooks().store().ok_or(Reason::Unavailable)?;
+    let replica = Replica {
+        name: file.name,
+        version: file.version,
+        url: wanted.url.clone(),
+        wants_newest: false,
+    };
+    let copy = async move { node.hooks().replicate(replica).await };
+    let mut reader = Reader {
+        _pin: store.pin(task),
+        store,
+        task,
+        copy: copy.boxed().fuse(),
+    };
+    let meta = loop {
+        let stored = reader.store.summary(task).filter(|stored| {
+            stored.meta.version == file.version || wanted.content.is_some() && stored.complete
+        });
+        if let Some(stored) = stored {
+            break stored.meta;
+        }
+        reader.wait().await?;
+    };
+    let (version, length) = (wanted.version_of(meta.version), file.length);
+    let state = (reader, meta, wanted.within(length)?);
+    let chunks = stream::try_unfold(state, |(mut reader, meta, mut rest)| async move {
+        if rest.is_empty() {
+            return Ok(None);
+        }
+        let bytes = reader.read(&meta, &rest).await?;
+        rest.start += bytes.len() as u64;
+        Ok(Some((bytes, (reader, meta, rest))))
+    });
+    Ok(Supply {
+        version,
+        length,
+        chunks: chunks.boxed(),
+    })
+}
+
+/// Reads a file from the cache, and copies it from peers while a block is missing.
+struct Reader {
+    store: Store,
+    task: TaskId,
+    /// It starts when it is first polled.
+    copy: Fuse<BoxFuture<'static, Result<(), GetError>>>,
+    _pin: Pin,
+}
+
+impl Reader {
+    /// The bytes of `range` in its first block.
+    async fn read(&mut self, meta: &Meta, range: &Range<u64>) -> Result<Bytes, Reason> {
+        let block = meta.layout.block_at(range.start);
+        let block = block.ok_or(Reason::Unavailable)?;
+        let Range { start, end } = meta.layout.range_of(block);
+        let index = |offset: u64| usize::try_from(offset - start).unwrap_or(usize::MAX);
+        loop {
+            match self.store.read(self.task, meta.version, block).await {
+                Ok(bytes) => return Ok(bytes.slice(index(range.start)..index(range.end.min(end)))),
+                Err(ReadError::Absent) => self.wait().await?,
+                Err(_) => return Err(Reason::Unavailable),
+            }
+        }
+    }
+
+    /// Lets the copy go on for a moment. Fails if it has ended.
+    async fn wait(&mut self) -> Result<(), Reason> {
+        if self.copy.is_terminated() {
+            return Err(Reason::Unavailable);
+        }
+        tokio::select! {
+            copied = &mut self.copy => copied.map_err(|_| Reason::Unavailable),
+            () = sleep(POLL_PERIOD) => Ok(()),
+        }
+    }
+}
