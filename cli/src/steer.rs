@@ -155,7 +155,11 @@ pub(crate) async fn command(command: SteerCommand) -> Result<Exit, Failure> {
         SteerCommand::Preheat(job) => Box::pin(jobs::start(&job, None)).await,
         SteerCommand::Pin { job, export } => Box::pin(jobs::start(&job, Some(export))).await,
         SteerCommand::Unpin { job, common } => {
-            Steer::of(&common).await?.write(CancelJob { job }).await
+            let only_pins = true;
+            Steer::of(&common)
+                .await?
+                .write(CancelJob { job, only_pins })
+                .await
         }
         SteerCommand::Jobs(args) => jobs::command(args).await,
         SteerCommand::Has { name, common } => jobs::has(name, &common).await,

@@ -146,8 +146,13 @@ impl<'a> Running<'a> {
     }
 
     async fn apply(&mut self, node: &Handle, services: &Services) -> Result<Changes, Failure> {
-        let (next, changes) = self.read()?;
+        let (next, mut changes) = self.read()?;
         self.enact(&next, node, services).await?;
+        if next.values.admins() != self.settings.values.admins() {
+            let problems = services.steering.warnings()().into_iter();
+            let told = problems.map(|it| format!("{}; {}", it.problem, it.remedy));
+            changes.warnings.extend(told);
+        }
         self.settings = next;
         Ok(changes)
     }

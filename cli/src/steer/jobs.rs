@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use dfnode_base::locality::is_name_of_host;
+use dfnode_folders::is_folder;
 use dfnode_proxy::image::{ImageName, RegistryLogin};
 use dfnode_steering::jobs::{CancelJob, Has, ListJobs, Prepared, ShowJob, StartJob, shown_name};
 use dfnode_steering::logins;
@@ -77,6 +78,11 @@ async fn prepare(args: &JobArgs) -> Result<BTreeMap<String, Prepared>, Failure> 
                 "on other hosts that URL means another server, so their downloads will not use this copy",
             ]);
         }
+        if !args.recursive && url.path().ends_with('/') && !is_folder(&url) {
+            print::warnings([
+                "a web server's URL that ends in `/` is one page; for the files below it, add -r",
+            ]);
+        }
         names.push(name.clone());
         urls.push(url);
     }
@@ -92,7 +98,10 @@ async fn prepare(args: &JobArgs) -> Result<BTreeMap<String, Prepared>, Failure> 
 pub(super) async fn command(args: JobsArgs) -> Result<Exit, Failure> {
     let steer = Steer::of(&args.common).await?;
     match args.job {
-        Some(job) if args.cancel => steer.write(CancelJob { job }).await,
+        Some(job) if args.cancel => {
+            let only_pins = false;
+            steer.write(CancelJob { job, only_pins }).await
+        }
         Some(job) if args.wait => progress::wait(&steer, steer.call(ShowJob { job }).await?).await,
         Some(job) => steer.show(ShowJob { job }, progress::details).await,
         None => list(&steer).await,

@@ -98,9 +98,9 @@ impl Audit {
         }
     }
 
-    pub(crate) fn add(&self, who: String, via: &str, what: &str, refused: Option<String>) {
+    pub(crate) fn add(&self, who: String, via: &str, what: &str, mut refused: Option<String>) {
         let (unix_ms, via, what) = (unix_millis(), printable(via), printable(what));
-        if let Some(why) = &refused {
+        if let Some(why) = &mut refused {
             let (mut refusals, minute) = (lock(&self.refusals), unix_ms / 60_000);
             let count = if refusals.0 == minute {
                 refusals.1.saturating_add(1)
@@ -110,6 +110,9 @@ impl Audit {
             *refusals = (minute, count);
             if count > MAX_REFUSALS_PER_MINUTE {
                 return;
+            }
+            if count == MAX_REFUSALS_PER_MINUTE {
+                why.push_str("; further refusals in this minute are not logged");
             }
             warn!(who, via, "refused: {what}: {why}");
         } else {
@@ -198,6 +201,8 @@ mod tests {
         let lines = audit.read().await;
         // The minute may have changed in between.
         assert!((11..=21).contains(&lines.len()), "{}", lines.len());
+        let says_so = |line: &AuditLine| line.refused.iter().any(|it| it.ends_with("not logged"));
+        assert!(lines.iter().any(says_so));
         assert_eq!(lines.last().unwrap().what, "did  [2J");
     }
 }

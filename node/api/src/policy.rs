@@ -4,12 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use dfnode_tracker::{Digest, TaskId};
+use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, percent_encode};
 use url::{Position, Url};
 
 use crate::get::{GetError, GetRequest};
 
 /// The limit on the length of a block's rule.
 const MAX_RULE_BYTES: usize = 2048;
+/// What stays escaped in a rule.
+const ESCAPED: &AsciiSet = &CONTROLS.add(b' ').add(b'%').add(b'?').add(b'#').add(b'*');
 
 /// The decisions in effect. The program sets them, and the node and its proxy obey.
 #[derive(Debug, Default)]
@@ -78,7 +81,7 @@ impl Policy {
         if !self.has_blocks() {
             return Ok(());
         }
-        let (plain, host) = (plain(url), url.host_str().unwrap_or_default());
+        let (plain, host) = (one_spelling(url), url.host_str().unwrap_or_default());
         let folders = plain.match_indices('/').map(|(at, _)| &plain[..=at]);
         let port = url.port_or_known_default().unwrap_or_default();
         self.check(folders.chain([&plain, host, &format!("{host}:{port}")]))
@@ -130,6 +133,12 @@ pub fn plain(url: &Url) -> String {
     format!("{}://{rest}", url.scheme())
 }
 
+/// [`plain`], and the same however the path is escaped.
+fn one_spelling(url: &Url) -> String {
+    let bytes: Vec<u8> = percent_decode_str(&plain(url)).collect();
+    percent_encode(&bytes, ESCAPED).to_string()
+}
+
 /// The one spelling of what a user wants to block: a digest, a URL, all URLs below one that ends in `/`, or a host.
 ///
 /// # Errors
@@ -141,12 +150,17 @@ pub fn block_rule(text: &str) -> Result<String, String> {
     if text.len() > MAX_RULE_BYTES {
         return Err(format!("a block has at most {MAX_RULE_BYTES} bytes"));
     }
+    if text.contains('*') {
+        return Err(format!(
+            "a block is no pattern, and a `*` in a name is written %2A; {FORMS}"
+        ));
+    }
     if text.contains("://") {
         let mut url: Url = text.parse().map_err(|error| format!("{error}; {FORMS}"))?;
         if url.path().is_empty() {
             url.set_path("/");
         }
-        return Ok(plain(&url));
+        return Ok(one_spelling(&url));
     }
     // An image with its digest stands for that digest.
     let digest = text.rsplit('@').next().unwrap_or(text);
@@ -182,6 +196,10 @@ mod tests {
             ("https://H:443/a?x=1", "https://me:pw@h/a?y#z", true),
             ("https://h/a", "https://h/a/b", false),
             ("https://h/a", "https://h/ab", false),
+            ("https://h/a", "https://h/%61", true),
+            ("https://h/%61/", "https://h/a%2fb", true),
+            ("https://h/ä%2A", "https://h/%c3%a4*", true),
+            ("https://h/a", "https://h/%2561", false),
             ("https://h/a/", "https://h/a/b/c", true),
             ("https://h/a/", "https://h/ab", false),
             ("https://h", "https://h/a", true),
@@ -213,7 +231,16 @@ mod tests {
 
     #[test]
     fn unclear_rules_are_refused() {
-        for text in ["", "team/app:1", "sha256:abc", "a b", "http://", "me@h"] {
+        for text in [
+            "",
+            "team/app:1",
+            "sha256:abc",
+            "a b",
+            "http://",
+            "me@h",
+            "http://h/*.bin",
+            "*.example",
+        ] {
             assert!(block_rule(text).is_err(), "{text}");
         }
     }

@@ -127,6 +127,12 @@ pub(crate) async fn grant(
                 "that key is revoked for good; make another with `dfnode access new-key`",
             );
         }
+        if let Some(known) = record.grant_of(&holder).filter(|it| it.name != name) {
+            let known = printable(&known.name);
+            return invalid(&format!(
+                "that key belongs to {known}; give that name to change its role"
+            ));
+        }
         if grants(&record).any(|(other, it)| other != holder && it.name == name && !it.is_revoked) {
             return invalid("another key has that name; revoke it first, or choose another name");
         }
@@ -174,7 +180,7 @@ pub(crate) async fn revoke(
     if revocations.is_empty() {
         let name = printable(&request.name);
         return Err(Error::NotFound(format!(
-            "no key has the name {name}; `dfnode access list` shows them"
+            "no key has the name {name}, or it is revoked already; `dfnode access list` shows them"
         )));
     }
     drafts.extend(revocations);

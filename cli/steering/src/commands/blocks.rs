@@ -7,7 +7,7 @@ use std::time::Duration;
 use dfnode_node::get::{Caller, RemoveRequest, TaskName};
 use dfnode_node::hooks::block_rule;
 use dfnode_record::{Entry, Record};
-use dfnode_tracker::TaskId;
+use dfnode_tracker::{Digest, TaskId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::task::spawn_blocking;
@@ -142,14 +142,15 @@ pub(crate) async fn list(
 
 pub(super) fn describe(entry: &Entry) -> Option<String> {
     let Block { rule, reason } = entry.value()?;
-    Some(format!(
-        "{} {rule}",
-        if reason.is_some() {
-            "blocked"
-        } else {
-            "unblocked"
-        }
-    ))
+    let verb = if reason.is_some() {
+        "blocked"
+    } else {
+        "unblocked"
+    };
+    // A file's or an image's short name has the form of a host's.
+    let is_host = !rule.contains('/') && rule.parse::<Digest>().is_err();
+    let kind = if is_host { "the host " } else { "" };
+    Some(format!("{verb} {kind}{rule}"))
 }
 
 fn update_policy(shared: &Shared) -> BTreeMap<String, String> {

@@ -37,8 +37,12 @@ pub struct ShowJob {
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CancelJob {
-    /// Its id, or one of its names, which ends all jobs with that name.
+    /// Its id, or a name, which means the newest job with that name.
     pub job: String,
+    /// Whether it means all pins with that name instead, and no preheat.
+    #[serde(default)]
+    #[schemars(skip)]
+    pub only_pins: bool,
 }
 
 /// The jobs with this id or name, the newest first.
@@ -117,7 +121,12 @@ pub(crate) async fn cancel(
     actor: Actor,
     request: CancelJob,
 ) -> Result<Written, Error> {
-    let (jobs, mut drafts) = (find(&shared, &request.job).await, Vec::new());
+    let (mut jobs, mut drafts) = (find(&shared, &request.job).await, Vec::new());
+    if request.only_pins {
+        jobs.retain(|job| job.spec.is_pin);
+    } else {
+        jobs.truncate(1);
+    }
     for job in &jobs {
         if job.spec.is_pin {
             drafts.push(draft(key_of(job.id), None::<&()>)?);
@@ -138,7 +147,9 @@ pub(crate) async fn cancel(
         }
     }
     if drafts.is_empty() {
-        return Err(if jobs.is_empty() {
+        return Err(if request.only_pins {
+            Error::NotFound("there is no such pin; `dfnode jobs` lists them".to_owned())
+        } else if jobs.is_empty() {
             no_such_job()
         } else {
             Error::Invalid("the preheat has ended already".to_owned())

@@ -187,10 +187,7 @@ fn check_hosts(shared: &Shared, spec: &Spec, roster: &Roster) -> Result<(), Stri
     }
     // A pin may wait for its hosts.
     if !spec.is_pin && place(0, spec, me, roster, Instant::now()).chosen.is_empty() {
-        return Err(format!(
-            "the cluster has none of {}; `dfnode hosts` lists labels and zones",
-            spec.hosts
-        ));
+        return Err("no live host matches; `dfnode hosts` lists labels and zones".to_owned());
     }
     Ok(())
 }

@@ -204,7 +204,7 @@ fn check_roles(first: &Node<'_>, harbor: &Program<'_>, viewer: &Program<'_>) {
     let audit = viewer.send(first, "GET /api/v1/audit", None).1;
     let via = format!("{} through {}", harbor.from.v4(), first.host().name());
     let is_block = |line: &Value| {
-        line["who"] == "harbor" && line["via"] == via && line["what"] == "blocked a.test"
+        line["who"] == "harbor" && line["via"] == via && line["what"] == "blocked the host a.test"
     };
     assert!(audit.as_array().unwrap().iter().any(is_block), "{audit:#}");
     assert!(

@@ -118,6 +118,13 @@ fn a_pin_outlasts_eviction_and_names_its_troubles() {
         1,
         "the second pin replaces the first"
     );
+    ok(asking, &["preheat", &kept, "--wait"]);
+    run(asking, &["jobs", &kept, "--cancel"]);
+    assert_eq!(
+        json(asking, &["jobs"])[0]["pin"],
+        true,
+        "only the newest job is meant"
+    );
     let short = run(asking, &["pin", &large, "--label", "a=b", "--wait"]);
     assert!(
         short.code == Some(1) && short.stderr.contains("pins may take half of its cache"),

@@ -147,6 +147,10 @@ fn old_and_revoked_signatures_do_nothing() {
         .code,
         REFUSED
     );
+    let renamed =
+        format!("access grant bob --role viewer --public-key {public} --access-key {admin}");
+    let renamed = run(first, &renamed.split(' ').collect::<Vec<_>>());
+    assert!(renamed.stderr.contains("belongs to alice"), "{renamed:#?}");
     with_key(first, &alice, &["block", "kept.test"]);
     with_key(first, &alice, &["block", "ended.test"]);
     wait_until("the blocks", || blocked(second).len() == 2);
@@ -180,7 +184,8 @@ fn old_and_revoked_signatures_do_nothing() {
     fs::remove_file(&admin).unwrap();
     for node in cluster.nodes() {
         configure(node, &format!("admin-key = ['{next}']"));
-        ok(node, &["reload"]);
+        let reloaded = run(node, &["reload"]);
+        assert!(reloaded.stderr.contains("access adopt"), "{reloaded:#?}");
     }
     assert!(blocked(second).is_empty() && ok(second, &["status"]).contains("dfnode access adopt"));
     with_key(first, &next_admin, &["access", "adopt"]);
