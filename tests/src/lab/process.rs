@@ -24,6 +24,8 @@ pub struct Usage {
     pub peak_rss_bytes: u64,
     /// The memory it has resident now.
     pub rss_bytes: u64,
+    /// The part of that which no file backs. An unoptimized program's code is several times as large.
+    pub anonymous_bytes: u64,
 }
 
 impl Usage {
@@ -36,6 +38,7 @@ impl Usage {
             cpu: cpu_time(&stat),
             peak_rss_bytes: memory(&status, "VmHWM:"),
             rss_bytes: memory(&status, "VmRSS:"),
+            anonymous_bytes: memory(&status, "RssAnon:"),
         }
     }
 }

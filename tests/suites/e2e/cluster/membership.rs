@@ -12,7 +12,8 @@ use dfnode_tests::sizes::full;
 const ALL_KNOW_ALL: Duration = Duration::from_secs(5);
 const DEATH_IS_KNOWN: Duration = Duration::from_secs(15);
 const IDLE_BYTES_PER_SEC: f64 = 700.0;
-const IDLE_RSS_BYTES: u64 = 50 * 1024 * 1024;
+/// Without the program's code, whose size depends on the build. The benchmark `idle` measures both.
+const IDLE_MEMORY_BYTES: u64 = 16 * 1024 * 1024;
 /// Extends the timeouts of small runs, because the machine may be loaded.
 const TIMEOUT_FACTOR: u32 = 4;
 
@@ -41,10 +42,10 @@ fn membership_converges_quickly_and_idles_cheaply() {
         );
     }
     for node in cluster.nodes() {
-        let rss = node.usage().rss_bytes;
+        let memory = node.usage().anonymous_bytes;
         assert!(
-            rss <= IDLE_RSS_BYTES,
-            "{} holds {rss} bytes at rest",
+            memory <= IDLE_MEMORY_BYTES,
+            "{} holds {memory} bytes at rest",
             node.host().name()
         );
     }
