@@ -52,7 +52,8 @@ pub(super) fn update(entry: &Entry) {
         if entry.custody().is_some_and(Custody::is_reference) {
             path = [REFERENCE_MARK, &path].concat();
         }
-        if fs::read(&record).is_ok_and(|known| known == path) {
+        // When the mount namespace of the file's opener ends, the path loses the part above its mount.
+        if fs::read(&record).is_ok_and(|known| known.ends_with(&path)) {
             return Ok(());
         }
         let mut options = OpenOptions::new();
