@@ -7,7 +7,7 @@ use dfnode_tests::wait::wait_until;
 use serde_json::{Value, json};
 
 use super::roles::new_key;
-use super::{has, ok, prepare, start};
+use super::{has, is_at, ok, prepare, start};
 
 /// A program on `from` with a token.
 struct Program<'a> {
@@ -144,7 +144,7 @@ fn harbor_and_other_programs_steer_with_tokens() {
         registries
             .requests()
             .iter()
-            .all(|it| it.host != "registry.test" || it.from != first.host().v4().to_string())
+            .all(|it| it.host != "registry.test" || !is_at(first, &it.from))
     );
     let right = harbor.preheat([first, second], MANIFEST, &bearer(lab.source(), ALICE));
     let hosts = right["result"]["job_states"][0]["results"][0]["success_tasks"]

@@ -40,6 +40,12 @@ fn has(node: &Node<'_>, name: &str) -> bool {
     done.code == Some(0)
 }
 
+/// Whether a server's log means the node's host by this address.
+fn is_at(node: &Node<'_>, address: &str) -> bool {
+    let host = node.host();
+    address == host.v4().to_string() || address == host.v6().to_string()
+}
+
 fn config_file(node: &Node<'_>) -> PathBuf {
     node.host().dir().join("dfnode.toml")
 }

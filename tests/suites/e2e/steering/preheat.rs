@@ -18,7 +18,7 @@ use dfnode_tests::sizes::full;
 use dfnode_tests::wait::wait_until;
 use serde_json::{Value, json};
 
-use super::{has, hosts_of, json, ok, prepare, run, start};
+use super::{has, hosts_of, is_at, json, ok, prepare, run, start};
 
 const IMAGE: &str = "registry.test/test/big";
 
@@ -182,7 +182,7 @@ fn a_private_image_stays_private() {
     );
     assert!(has(other, SECRET));
 
-    let from_other = |request: &registries::Request| request.from == other.host().v4().to_string();
+    let from_other = |request: &registries::Request| is_at(other, &request.from);
     assert!(
         !registries.requests().iter().any(from_other),
         "only the asking host reads"
@@ -277,7 +277,7 @@ fn files_and_folders_are_preheated_in_their_new_version() {
         origin
             .requests()
             .iter()
-            .all(|request| request.from == asking.host().v4().to_string())
+            .all(|request| is_at(asking, &request.from))
     );
     let names = ["model", "set/", "set/0", "set/38", "set/39"].map(|name| origin.url(name));
     assert_eq!(
