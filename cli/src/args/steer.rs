@@ -45,7 +45,7 @@ pub(crate) enum SteerCommand {
     },
     /// Make every host remove and refuse something, or list what is blocked
     Block {
-        /// A URL, a folder's URL that ends in `/`, a digest, or a source's HOST[:PORT]
+        /// A URL, a folder's URL that ends in `/`, a digest, or a source's `HOST[:PORT]`
         #[arg(value_name = "URL|DIGEST|SOURCE")]
         rule: Option<String>,
 

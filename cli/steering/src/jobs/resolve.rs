@@ -1,6 +1,7 @@
 //! Finds the files behind the names of a new job: an image's parts, and a folder's listing.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use dfnode_folders::{Selection, Walk, is_folder};
 use dfnode_http::origin::Origin;
@@ -159,6 +160,8 @@ fn fetch(shared: &Shared, actor: &Actor, request: &StartJob, name: &str) -> Resu
     }
     check_source(shared, actor, &fetch.url)?;
     (fetch.range, fetch.pipe, fetch.source) = (None, false, SourcePolicy::Auto);
+    // A job is often started just after its file was replaced.
+    fetch.max_age = Some(Duration::ZERO);
     Ok(fetch.with_allowlist(actor.allowlist(shared)))
 }
 
