@@ -107,6 +107,9 @@ pub fn texts(bytes: &[u8]) {
     if let Ok(rule) = block_rule(text) {
         assert!(is_plain(&rule));
     }
+    if let Some((url, range)) = crate::parent::read_request(text) {
+        assert!(dfnode_source::is_web(&url) && url.password().is_none() && !range.is_empty());
+    }
     if let Ok(label) = text.parse::<Label>() {
         assert_eq!(label.to_string().parse(), Ok(label));
     }

@@ -293,6 +293,15 @@ pub(crate) fn describe() -> (&'static str, Value) {
     (ROUTE, operation)
 }
 
+/// Reads the lines of a URL, a range and a digest as a child's request. Returns the URL and range if it is taken.
+#[cfg(any(fuzzing, test))]
+pub(crate) fn read_request(text: &str) -> Option<(Url, Range<u64>)> {
+    let mut lines = text.lines();
+    let (url, range) = (lines.next()?, lines.next()?.parse().ok()?);
+    let wanted = Wanted::parse(url, lines.next(), &HeaderMap::from_iter([(RANGE, range)])).ok()?;
+    Some((wanted.url, wanted.range))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
