@@ -28,6 +28,7 @@ use crate::Warning;
 use crate::checkup::{Checkup, ProxyState};
 use crate::control::Service;
 use crate::driver::{Activity, Command, DownloadJob};
+use crate::finished::Begun;
 use crate::hooks::Hooks;
 use crate::ops::{
     AnnounceRemoval, Call, ListPeers, ListTasks, ListWarnings, OpError, Operation, Operations,
@@ -68,7 +69,8 @@ impl Handle {
     /// Only if the node is stopping. The [`Download`] reports all other failures.
     pub async fn fetch(&self, caller: Caller, mut request: Fetch) -> Result<Download, GetError> {
         let (sender, download) = Download::channel();
-        download.measure(&self.metrics);
+        let begun = Begun::new(self, caller, &request);
+        download.on_end(|ending| begun.finish(&ending));
         if let Err(error) = check_header_count(&request.headers) {
             sender.fail(error);
             return Ok(download);

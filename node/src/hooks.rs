@@ -22,6 +22,7 @@ use url::Url;
 
 use crate::Handle;
 use crate::driver::Command;
+use crate::names::Names;
 pub use crate::ops::RemoveCopies;
 use crate::ops::{self, Call, ClusterRemoval, HostReply, OpError, Operation, Principal, Removed};
 
@@ -95,10 +96,11 @@ pub struct ApiClient {
     pub has_tls: bool,
 }
 
-/// Carries news from the driver's loop to the program.
+/// Carries news between the driver's loop and the program.
 #[derive(Debug)]
 pub(crate) struct News {
     pub(crate) members: Notify,
+    pub(crate) names: Names,
     pub(crate) hints: mpsc::Sender<(PeerId, Bytes)>,
     waiting_hints: Mutex<mpsc::Receiver<(PeerId, Bytes)>>,
 }
@@ -108,6 +110,7 @@ impl Default for News {
         let (hints, waiting) = mpsc::channel(MAX_WAITING_HINTS);
         Self {
             members: Notify::new(),
+            names: Names::default(),
             hints,
             waiting_hints: Mutex::new(waiting),
         }
@@ -132,6 +135,11 @@ impl<'a> Hooks<'a> {
     /// Adds routes to the HTTP server while `api` lives. Only the first call has an effect.
     pub fn serve_api(self, api: &Arc<dyn Api>) {
         let _ = self.0.ops.api.set(Arc::downgrade(api));
+    }
+
+    /// Gives the log the members' names. `name_of` must not block. Only the first call has an effect.
+    pub fn name_hosts(self, name_of: impl Fn(&PeerId) -> Option<String> + Send + Sync + 'static) {
+        let _ = self.0.ops.news.names.hosts.set(Box::new(name_of));
     }
 
     /// Replaces what this node says about itself.

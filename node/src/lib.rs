@@ -7,6 +7,7 @@ mod counters;
 mod driver;
 mod exports;
 mod faults;
+mod finished;
 mod full_disk;
 #[cfg(any(fuzzing, test))]
 pub mod fuzzing;
@@ -15,10 +16,13 @@ mod here;
 #[doc(hidden)]
 pub mod hooks;
 pub mod json;
+mod names;
 mod node;
 pub mod ops;
 mod settings;
 mod start_error;
+#[doc(hidden)]
+pub mod traces;
 mod web;
 
 pub use config::Config;

@@ -198,6 +198,7 @@ impl Node {
             url_keys,
             policy: Arc::clone(&context.policy),
             news: Arc::clone(&context.news),
+            traces: Arc::clone(&context.traces),
             api: OnceLock::new(),
             has_twin: context.transport.twins().found.clone(),
             leave: context.leave.clone(),
@@ -378,9 +379,7 @@ impl Resources {
         about: NodeInfo,
         settings: watch::Receiver<Settings>,
     ) -> DriverContext {
-        let (stats, metrics) = (Arc::<Stats>::default(), Metrics::new());
-        let counted = Arc::clone(&stats);
-        metrics.add_rows(move || counted.rows());
+        let metrics = Metrics::new();
         let read = settings.clone();
         let (me, parents) = (self.identity.peer(), options.parents.as_ref());
         DriverContext {
@@ -397,11 +396,12 @@ impl Resources {
             limits: Limits::new(&config.limits),
             policy: options.policy.clone().unwrap_or_default(),
             news: Arc::default(),
+            traces: Arc::default(),
             credential_key: config.keys.current().derive(CREDENTIAL_PURPOSE),
             settings,
             activity: Arc::new(Activity::new(about.began)),
             about,
-            stats,
+            stats: Stats::shown_in(&metrics),
             metrics,
             faults: Faults::new(config.fault),
             tasks: TaskTracker::new(),

@@ -11,7 +11,7 @@
 //! - `hub` and `s3` serve the clients of model hubs and stores. `tools` says which servers those are, and what a package is.
 //! - `registry` holds what is known about registries, and `shared` the context that all handlers use.
 //! - `bypass` counts what is relayed or tunnelled, by its reason, and `pulls` records which engines use the proxy; `survey` tells both.
-//! - `usage` counts the bytes of each local user, for `dfnode exec`.
+//! - `usage` counts the bytes of each local user, for `dfnode exec`. `trace_parent` carries a client's trace to the node.
 //! - `image` reads a whole image for a preheat, through the same handlers.
 //! - `drain` lets the pulls under way finish before the proxy stops.
 //! - `upstream` sends requests through [`dfnode_node::outbound`].
@@ -40,6 +40,7 @@ mod shared;
 mod stats;
 mod survey;
 mod tools;
+mod trace_parent;
 mod upstream;
 mod usage;
 

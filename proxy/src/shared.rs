@@ -36,6 +36,7 @@ use crate::registry::token_state::Tokens;
 use crate::s3::Stores;
 use crate::stats::Stats;
 use crate::tools::{Servers, StoreUrl, Tools};
+use crate::trace_parent;
 use crate::upstream::Upstream;
 use crate::usage::Accounts;
 
@@ -180,7 +181,9 @@ impl ProxyContext {
             let what = error.to_string();
             return Err(GetError::Usage { what });
         }
-        let fetch = get.with_allowlist(self.allowlist.clone());
+        let fetch = get
+            .with_allowlist(self.allowlist.clone())
+            .for_proxy(trace_parent::current());
         let download = self.node.fetch(self.caller, fetch).await?;
         let mut stream = ByteStream::new(download, range, self.timeouts.node);
         stream.set_lingers(self.prefetch);

@@ -14,6 +14,7 @@
 mod actor;
 mod api;
 mod audit;
+mod comings;
 pub mod commands;
 mod error;
 #[cfg(any(fuzzing, test))]

@@ -65,6 +65,7 @@ impl Steering {
             stop: CancellationToken::new(),
         });
         roster::start(&shared, &data).await;
+        crate::comings::start(&shared);
         jobs::start(&shared);
         sync::start(&shared);
         commands::offer_all(&shared);

@@ -6,10 +6,12 @@ mod background;
 mod claim;
 mod delivered;
 mod download;
+mod ending;
 mod error;
 mod fetch;
 mod output;
 mod stream;
+mod trace_parent;
 mod view;
 mod wait;
 
@@ -27,10 +29,12 @@ use url::Url;
 pub use claim::Claim;
 pub use dfnode_tracker::WaitReason;
 pub use download::{Download, DownloadSender, Gone};
+pub use ending::{Ending, Outcome};
 pub use error::{GetError, RemoveError};
 pub use fetch::Fetch;
 pub use output::OutputSlot;
 pub use stream::{ByteStream, StreamError};
+pub use trace_parent::TraceParent;
 pub use view::{BytesView, PeerView, Role, Status, TaskView};
 pub use wait::{Retry, SourceWait, WaitReasonCell};
 
@@ -178,7 +182,7 @@ pub enum GetEvent {
 /// The beginning of a download, or of another attempt at it.
 #[derive(Debug, Clone)]
 pub struct Started {
-    /// A short id that every line of the log about this download carries.
+    /// The task's short id, which every line of the log about this download carries.
     pub id: String,
     /// The task that this download is part of.
     pub task: TaskId,

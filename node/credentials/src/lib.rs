@@ -14,3 +14,4 @@ mod tests;
 pub use self::environment::Environment;
 pub use self::login::{Login, Options};
 pub use self::node_keys::{NodeKey, NodeKeys, User};
+pub use self::providers::user_name;

@@ -185,7 +185,7 @@ fn query(name: &str, value: &str) -> Auth {
 }
 
 /// The name of the user with this id, from `/etc/passwd`.
-pub(crate) fn user_name(uid: u32) -> Option<String> {
+pub fn user_name(uid: u32) -> Option<String> {
     let users = fs::read("/etc/passwd").ok()?;
     let (users, uid) = (String::from_utf8_lossy(&users), uid.to_string());
     let line = users

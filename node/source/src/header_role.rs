@@ -88,6 +88,9 @@ const NEUTRAL: &[&str] = &[
 /// Neutral headers that the node sets itself or drops, so that the caller's value never reaches the source.
 const REPLACED: &[&str] = &["accept-encoding", "connection", "host", "range", "te"];
 
+/// Neutral headers that differ in every request of a traced client, and choose no content whatever `Vary` says.
+const TRACE_CONTEXT: &[&str] = &["traceparent", "tracestate"];
+
 /// Prefixes of further neutral headers.
 const NEUTRAL_PREFIXES: &[&str] = &[
     "ot-baggage-",
@@ -136,7 +139,8 @@ impl HeaderRole {
     #[doc(hidden)]
     pub fn may_choose(name: &str) -> bool {
         let name = name.trim().to_ascii_lowercase();
-        Self::of(&name) == Self::Neutral && !REPLACED.contains(&name.as_str())
+        let mut others = REPLACED.iter().chain(TRACE_CONTEXT);
+        Self::of(&name) == Self::Neutral && others.all(|other| *other != name)
     }
 }
 
@@ -158,6 +162,7 @@ mod tests {
             assert_eq!(HeaderRole::of(name), HeaderRole::Neutral, "{name}");
         }
         assert_eq!(HeaderRole::of("Accept"), HeaderRole::Selects);
+        assert!(HeaderRole::may_choose("User-Agent") && !HeaderRole::may_choose("Traceparent"));
     }
 
     #[test]

@@ -26,12 +26,13 @@ use tokio_util::task::TaskTracker;
 use tracing::{Instrument as _, Span};
 
 use super::activity::Activity;
-use super::stats::Stats;
+use super::stats::{Bypass, Stats};
 use crate::config::LimitsConfig;
 use crate::faults::Faults;
 use crate::here::HostLocal;
 use crate::hooks::{News, Policy};
 use crate::settings::Settings;
+use crate::traces::Traces;
 
 /// Handles to the sockets, the disk and the counters.
 pub(crate) struct DriverContext {
@@ -47,6 +48,7 @@ pub(crate) struct DriverContext {
     pub(crate) limits: Limits,
     pub(crate) policy: Arc<Policy>,
     pub(crate) news: Arc<News>,
+    pub(crate) traces: Arc<Traces>,
     /// Keys the hashes of callers' credentials; equal in the whole cluster.
     pub(crate) credential_key: [u8; 32],
     /// The live settings. Never hold a borrow across an `await`.
@@ -107,6 +109,16 @@ impl DriverContext {
         self.limits.task.set(settings.task_limit());
         self.store.set_limits(settings.store());
         settings
+    }
+
+    /// The name of a member, for the log.
+    pub(crate) fn host(&self, peer: &PeerId) -> String {
+        self.news.names.host(peer)
+    }
+
+    /// Counts a download that goes past the cluster.
+    pub(super) fn count_bypass(&self, why: Bypass) {
+        why.count(&self.metrics, 1);
     }
 
     /// Runs `work` in the background until it ends or the node stops.

@@ -9,6 +9,7 @@ use tracing::{info, warn};
 
 use super::Driver;
 use super::exchange::{Received, SendKey};
+use super::stats::Bypass;
 use super::tasks::News;
 
 impl Driver {
@@ -160,10 +161,11 @@ impl Driver {
                     .handle_failed(now, &mut self.machines, task, &failure);
             }
             TaskEvent::Alone => {
-                info!(task = %task.short(), "no coordinator answers; reading the source without a lease");
+                self.context.count_bypass(Bypass::NoCoordinator);
+                warn!(url = %tasks.url(task), task = %task.short(), "no coordinator answers; reading the source without a lease");
             }
             TaskEvent::NotAlone => {
-                info!(task = %task.short(), "no longer reading the source without a lease");
+                info!(url = %tasks.url(task), task = %task.short(), "no longer reading the source without a lease");
             }
         }
     }
@@ -181,7 +183,7 @@ impl Driver {
                 callers.register_again(now, machines, tasks, task);
             }
             StoreEvent::Failed { task, failure } => {
-                warn!(task = %task.short(), %failure, "a task cannot be written");
+                warn!(url = %tasks.url(task), error = %failure, task = %task.short(), "cannot write a file to the cache");
                 tasks.fail_writing(now, machines, task, failure.into());
             }
         }

@@ -1,5 +1,14 @@
 //! The node's counters. A line added here appears in `/metrics`; for labels and histograms see [`dfnode_base::metrics`].
 
+use std::sync::Arc;
+
+use dfnode_base::metrics::{Metric, Metrics};
+
+const BYPASSES: Metric = Metric::new(
+    "download_bypasses",
+    "Times that a download read the source past the cluster",
+);
+
 crate::counters! {
     /// Totals since the node started.
     pub(crate) struct Stats {
@@ -20,5 +29,58 @@ crate::counters! {
         downloads: "downloads" => "Downloads that local callers asked for",
         unconfirmed: "unconfirmed_downloads" => "Downloads that got a version without the source's confirmation",
         unshared: "unshared_downloads" => "Downloads that could not share the response of other hosts",
+    }
+}
+
+impl Stats {
+    /// Creates the counters. `metrics` shows them from the start, and so those with labels.
+    pub(crate) fn shown_in(metrics: &Metrics) -> Arc<Self> {
+        let stats = Arc::<Self>::default();
+        let counted = Arc::clone(&stats);
+        metrics.add_rows(move || counted.rows());
+        for why in Bypass::ALL {
+            why.count(metrics, 0);
+        }
+        crate::finished::show_failures(metrics);
+        stats
+    }
+}
+
+/// Why a download reads the source past the cluster.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Bypass {
+    /// The caller wants the source alone, or brings a file that only this host has.
+    SourceOnly,
+    /// The cache cannot store the file.
+    NoSpace,
+    /// The caller cannot use the response that others get.
+    Unshareable,
+    /// The source's responses contradict each other.
+    Inconsistent,
+    /// No coordinator answers.
+    NoCoordinator,
+}
+
+impl Bypass {
+    const ALL: [Self; 5] = [
+        Self::SourceOnly,
+        Self::NoSpace,
+        Self::Unshareable,
+        Self::Inconsistent,
+        Self::NoCoordinator,
+    ];
+
+    pub(super) const fn label(self) -> &'static str {
+        match self {
+            Self::SourceOnly => "source-only",
+            Self::NoSpace => "no-space",
+            Self::Unshareable => "unshareable",
+            Self::Inconsistent => "inconsistent",
+            Self::NoCoordinator => "no-coordinator",
+        }
+    }
+
+    pub(super) fn count(self, metrics: &Metrics, amount: u64) {
+        metrics.add(BYPASSES, &[("reason", self.label())], amount);
     }
 }

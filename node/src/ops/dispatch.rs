@@ -21,6 +21,7 @@ use crate::driver::Command;
 use crate::here::HostLocal;
 use crate::hooks::{Api, News, Policy};
 use crate::settings::Settings;
+use crate::traces::Traces;
 
 /// A handler of requests `O` with replies `R`.
 type Handler<O, R> = Arc<
@@ -42,6 +43,7 @@ pub(crate) struct Operations {
     pub(crate) layers: watch::Receiver<super::Layers>,
     pub(crate) policy: Arc<Policy>,
     pub(crate) news: Arc<News>,
+    pub(crate) traces: Arc<Traces>,
     pub(crate) api: OnceLock<Weak<dyn Api>>,
     pub(crate) has_twin: CancellationToken,
     pub(crate) leave: CancellationToken,

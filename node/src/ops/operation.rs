@@ -92,7 +92,7 @@ impl OpError {
         Self::new(OpErrorKind::TooOld, message)
     }
 
-    pub(super) fn stopping() -> Self {
+    pub(crate) fn stopping() -> Self {
         Self::failed("the node is stopping")
     }
 }

@@ -331,7 +331,7 @@ fn load(database: &Database) -> Result<Loaded, IndexError> {
             }
             Err(Unreadable::Newer) => loaded.newer.push(task),
             Err(error @ Unreadable::Damaged) => {
-                warn!(%task, %error, "a task of the cache is dropped");
+                warn!(task = %task.short(), %error, "a task of the cache is dropped");
                 loaded.remains.push(task);
             }
         }

@@ -35,10 +35,10 @@ pub(super) fn is_lent(path: &Path) -> bool {
 /// The caller removes the link afterwards, so an interrupted copy continues at the next start. Blocking.
 pub(super) fn copy_back(inner: &Inner, path: &Path, found: &mut Indexed) {
     let (task, url) = (found.task, found.record.about.url.clone());
-    info!(%task, url, "copying a cached file that is hard-linked to an output; the output stays as it is");
+    info!(task = %task.short(), url, "copying a cached file that is hard-linked to an output; the output stays as it is");
     let mut kept = BlockSet::new();
     if let Err(error) = copy_blocks(inner, path, found, &mut kept) {
-        warn!(%task, url, %error, "cannot copy a cached file that is hard-linked to an output; it will be downloaded again when it is needed");
+        warn!(task = %task.short(), url, %error, "cannot copy a cached file that is hard-linked to an output; it will be downloaded again when it is needed");
     }
     found.record.complete &= kept.len() == found.have.len();
     found.have = kept;

@@ -81,7 +81,7 @@ pub(super) fn reopen(
                 tasks.push(&found);
             }
         } else {
-            warn!(task = %found.task, "a task of the cache is dropped: its file is missing or too short");
+            warn!(task = %found.task.short(), "a task of the cache is dropped: its file is missing or too short");
             inner.committer.schedule_removal(found.task);
         }
     }

@@ -39,7 +39,7 @@ impl Store {
         let renamed = fs::rename(&old.path, &new.path);
         inner.delete(&old, ReserveError::Gone);
         if let Err(error) = renamed {
-            warn!(%task, %error, "cannot keep the previous version of a file");
+            warn!(task = %task.short(), %error, "cannot keep the previous version of a file");
             inner.remove(to);
             return None;
         }

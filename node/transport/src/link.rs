@@ -295,7 +295,7 @@ impl Link {
             // The link must not outlive a task that panicked.
             let ended = ended.unwrap_or(Err(Close::Unwanted));
             if ended == Err(Close::Violation) {
-                tracing::warn!(peer = %self.0.peer.short(), "the peer broke the protocol");
+                tracing::warn!(addr = %self.remote(), "a host broke the protocol");
             }
             self.close(ended.err().unwrap_or(Close::Unwanted));
         }

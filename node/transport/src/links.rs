@@ -179,7 +179,7 @@ impl Links {
                 .is_some_and(|watched| watched.watch.is_silent(now, received, sent));
             drop(links);
             if is_silent {
-                tracing::info!(peer = %link.peer().short(), "the peer does not answer");
+                tracing::info!(addr = %link.remote(), "a host does not answer; closing its link");
                 link.close(Close::Silent);
             }
         }

@@ -18,7 +18,7 @@ use crate::shared::ProxyContext;
 use crate::tools::packages;
 use crate::upstream::head;
 use crate::usage::Account;
-use crate::{error_response, hub, pulls, s3};
+use crate::{error_response, hub, pulls, s3, trace_parent};
 
 /// The beginning of the headers that hosts and snapshotters address to Dragonfly's proxy.
 const DRAGONFLY: &str = "x-dragonfly-";
@@ -59,7 +59,8 @@ pub(crate) async fn serve(
     let marks = request.extensions();
     let is_last = marks.get::<HasAlternative>().is_none() && marks.get::<ToMirror>().is_none();
     let account = marks.get::<Account>().cloned().unwrap_or_default();
-    let answer = route(shared, origin, request).await;
+    let parent = trace_parent::of(request.headers());
+    let answer = trace_parent::within(parent, route(shared, origin, request)).await;
     if is_last || !answer.status().is_server_error() {
         shared.pulls.record(client, &origin.authority, &answer);
     }

@@ -85,7 +85,10 @@ pub(super) fn follow(
         return;
     };
     let (own, version) = (Arc::clone(shared), grant.version);
-    let mut fetch = fetch.clone().with_allowlist(shared.allowlist.clone());
+    let mut fetch = fetch
+        .clone()
+        .with_allowlist(shared.allowlist.clone())
+        .for_proxy(crate::trace_parent::current());
     fetch.range = Some((ahead.start, Some(ahead.end - 1)));
     shared.spawn(async move {
         let Ok(mut download) = own.node.fetch(own.caller, fetch).await else {

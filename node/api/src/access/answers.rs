@@ -100,7 +100,7 @@ impl Access {
         let task = caller.task;
         match answer {
             Answer::Same => {
-                info!(task = %task.short(), authority, "another authority has the same content");
+                info!(authority, task = %task.short(), "another source has proved that it has the same content");
                 self.tasks
                     .entry(task)
                     .or_default()

@@ -84,7 +84,8 @@ impl Access {
         } else if own == caller.task {
             Dismissal::Failed(GetError::Changed)
         } else {
-            info!(task = %caller.task.short(), own = %own.short(), "the source answers callers differently");
+            let url = dfnode_source::Redacted(&applicant.request.url);
+            info!(%url, task = %own.short(), "the source answers callers differently; keeping their copies apart");
             if self.private_tasks.len() >= MAX_PRIVATE_TASKS {
                 self.private_tasks.pop_first();
             }

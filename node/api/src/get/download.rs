@@ -4,21 +4,14 @@
 
 use std::collections::VecDeque;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use dfnode_base::ambient::Clock;
-use dfnode_base::metrics::{Metric, Metrics};
-use dfnode_gossip::Now;
+use dfnode_tracker::TaskId;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
+use super::ending::{Ending, Tally};
 use super::{GetError, GetEvent, GetProgress, OutputSlot, WaitReasonCell};
-
-const DURATION: Metric = Metric::new(
-    "download_duration_seconds",
-    "Time from a local caller's request to its end",
-);
-const DURATION_BUCKETS: &[f64] = &[0.01, 0.05, 0.25, 1.0, 2.5, 10.0, 30.0, 120.0, 600.0, 3600.0];
 
 /// A download under way: dropping it leaves the download, and what was verified stays in the cache.
 #[derive(Debug)]
@@ -46,8 +39,7 @@ struct Shared {
     ready: Notify,
     fetched: Notify,
     left: CancellationToken,
-    /// Where to record the duration, and when it began.
-    measured: OnceLock<(Metrics, Now)>,
+    tally: Mutex<Option<Tally>>,
 }
 
 /// At most a restart, a start, one merged progress and an end.
@@ -94,10 +86,10 @@ impl Download {
         }
     }
 
-    /// Records the time from this call to the download's end in `metrics`.
+    /// Has `record` called once when the download ends, before the caller learns of that. It must not block.
     #[doc(hidden)]
-    pub fn measure(&self, metrics: &Metrics) {
-        let _ = self.shared.measured.set((metrics.clone(), Clock::now()));
+    pub fn on_end(&self, record: impl FnOnce(Ending) + Send + 'static) {
+        *self.shared.tally() = Some(Tally::new(record));
     }
 
     /// What the download waits for.
@@ -168,6 +160,14 @@ impl DownloadSender {
         &self.shared.output
     }
 
+    /// Names the task that the download has joined.
+    #[doc(hidden)]
+    pub fn set_task(&self, task: TaskId) {
+        if let Some(tally) = &mut *self.shared.tally() {
+            tally.set_task(task);
+        }
+    }
+
     /// Ends the download with an error.
     pub fn fail(&self, error: GetError) {
         self.shared.end(Err(error));
@@ -208,6 +208,10 @@ impl Shared {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn tally(&self) -> MutexGuard<'_, Option<Tally>> {
+        self.tally.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn push(&self, event: GetEvent) {
         if matches!(event, GetEvent::Started(_) | GetEvent::Restarted) {
             self.output.start();
@@ -216,6 +220,9 @@ impl Shared {
             GetEvent::Done(summary) => return self.end(Ok(GetEvent::Done(summary))),
             GetEvent::Progress(progress) => {
                 self.wait_reason.reset_source();
+                if let Some(tally) = &mut *self.tally() {
+                    tally.progress(&progress);
+                }
                 self.lock().push_progress(progress);
             }
             GetEvent::Restarted => {
@@ -231,14 +238,8 @@ impl Shared {
     fn end(&self, event: Result<GetEvent, GetError>) {
         self.output.seal();
         let mut queue = self.lock();
-        if let Some((metrics, began)) = self.measured.get().filter(|_| !queue.ended) {
-            let outcome = match &event {
-                Ok(_) => "done",
-                Err(_) if self.left.is_cancelled() => "abandoned",
-                Err(_) => "failed",
-            };
-            let seconds = (Clock::now() - *began).as_secs_f64();
-            metrics.observe(DURATION, DURATION_BUCKETS, &[("outcome", outcome)], seconds);
+        if let Some(tally) = self.tally().take() {
+            tally.end(&event, self.left.is_cancelled());
         }
         queue.push(event);
         queue.ended = true;
@@ -350,29 +351,6 @@ mod tests {
             Some(Err(GetError::Cancelled))
         ));
         assert!(download.next().await.is_none());
-    }
-
-    #[test]
-    fn each_download_is_measured_once_by_outcome() {
-        let metrics = Metrics::new();
-        let [done, failed, left] = [(); 3].map(|()| {
-            let (sender, download) = Download::channel();
-            download.measure(&metrics);
-            (sender, download)
-        });
-        done.0
-            .send(GetEvent::Done(super::super::GetSummary::default()))
-            .unwrap();
-        failed.0.fail(GetError::NotFound);
-        drop((done, failed, left.1, left.0));
-        let page = metrics.render();
-        let counts: Vec<_> = page
-            .lines()
-            .filter(|line| line.contains("_count"))
-            .collect();
-        let once =
-            |outcome| format!("dfnode_download_duration_seconds_count{{outcome=\"{outcome}\"}} 1");
-        assert_eq!(counts, ["abandoned", "done", "failed"].map(once));
     }
 
     #[tokio::test]

@@ -77,6 +77,41 @@ pub enum GetError {
     },
 }
 
+/// Declares [`GetError::reason`] and the list of its values.
+macro_rules! reasons {
+    ($($variant:ident => $reason:literal,)+) => {
+        impl GetError {
+            /// Every value of [`Self::reason`].
+            #[doc(hidden)]
+            pub const REASONS: &[&str] = &[$($reason),+];
+
+            /// The kind of failure, as a word for metrics.
+            #[doc(hidden)]
+            pub const fn reason(&self) -> &'static str {
+                match self {
+                    $(Self::$variant { .. } => $reason,)+
+                }
+            }
+        }
+    };
+}
+
+reasons! {
+    SourceRefused => "refused",
+    NotFound => "not-found",
+    DigestMismatch => "digest-mismatch",
+    NoSpace => "no-space",
+    Timeout => "timeout",
+    SourceFailed => "source-failed",
+    NoSource => "no-source",
+    Changed => "changed",
+    Unproved => "unproved",
+    Cluster => "cluster",
+    Usage => "usage",
+    Cancelled => "stopping",
+    Internal => "internal",
+}
+
 /// Why nothing was removed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum RemoveError {

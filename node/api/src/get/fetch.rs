@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use url::{Position, Url};
 
-use super::{Claim, GetRequest};
+use super::{Claim, GetRequest, TraceParent};
 
 /// What to download, with which credential and which options. It prints no secret.
 ///
@@ -34,8 +34,16 @@ pub struct Fetch {
     claim: Option<Box<Claim>>,
     #[serde(skip)]
     is_background: bool,
+    #[serde(skip)]
+    proxied: Option<Box<Proxied>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     supplied: Option<Box<Supplied>>,
+}
+
+/// What the proxy knows about its client.
+#[derive(Clone, PartialEq, Eq)]
+struct Proxied {
+    trace_parent: Option<TraceParent>,
 }
 
 /// The file or helper that a caller brings. Over the control socket, the node asks for the descriptor.
@@ -110,6 +118,31 @@ impl Fetch {
     #[doc(hidden)]
     pub const fn is_background(&self) -> bool {
         self.is_background
+    }
+
+    /// Marks the request as one for a client of the proxy, whose own request may be part of a trace.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn for_proxy(mut self, trace_parent: Option<TraceParent>) -> Self {
+        self.proxied = Some(Box::new(Proxied { trace_parent }));
+        self
+    }
+
+    /// Whether the request is for a client of the proxy.
+    #[doc(hidden)]
+    pub const fn is_for_proxy(&self) -> bool {
+        self.proxied.is_some()
+    }
+
+    /// The caller's span, if it names one.
+    #[doc(hidden)]
+    pub fn trace_parent(&self) -> Option<TraceParent> {
+        if let Some(proxied) = &self.proxied {
+            return proxied.trace_parent;
+        }
+        let is_it = |name: &str| name.trim().eq_ignore_ascii_case(TraceParent::HEADER);
+        let (_, value) = self.headers.iter().find(|(name, _)| is_it(name))?;
+        TraceParent::parse(value)
     }
 
     /// Passes the file of a `file://` URL, or else a socket on which the caller serves the program `helper`.
@@ -213,6 +246,7 @@ impl Fetch {
             allowlist: None,
             claim: _,
             is_background: _,
+            proxied: _,
             supplied: None,
         } = self
         else {
@@ -239,6 +273,7 @@ impl From<GetRequest> for Fetch {
             allowlist: None,
             claim: None,
             is_background: false,
+            proxied: None,
             supplied: None,
         }
     }

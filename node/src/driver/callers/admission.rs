@@ -43,7 +43,7 @@ impl Callers {
                 (Ruling::Confirmed | Ruling::Unconfirmed, Some(_))
                     if !is_confirmed && goes_back() =>
                 {
-                    info!(task = %task.short(), "the cached version is older than one that a direct download delivered");
+                    info!(url = %tasks.url(task), task = %task.short(), "the cached version is older than one that a direct download delivered");
                     let why = match waiting.request.source {
                         SourcePolicy::Never => Dismissal::Failed(GetError::NoSource),
                         SourcePolicy::Auto | SourcePolicy::Only => Dismissal::Direct,
@@ -66,8 +66,7 @@ impl Callers {
                 (Ruling::Unshared, _) if !is_dismissed => {
                     access.dismiss(caller, Dismissal::Direct);
                     self.context.stats.unshared.add(1);
-                    let host = waiting.request.url.host_str().unwrap_or_default();
-                    info!(task = %task.short(), host, "the response that other callers are receiving has no strong validator and is too old for this caller; reading the source for it alone");
+                    info!(url = %tasks.url(task), task = %task.short(), "the response that other callers are receiving has no strong validator and is too old for this caller; reading the source for it alone");
                 }
                 _ => {}
             }
@@ -144,7 +143,7 @@ impl Callers {
         let age = machines.tracker.confirmation_age(now, &task);
         for (caller, waiting) in self.callers_of(task) {
             if age.is_none_or(|age| age > now - waiting.came) {
-                warn!(task = %task.short(), "the newest version cannot be had; serving the previous one");
+                warn!(url = %tasks.url(task), task = %task.short(), "cannot get the newest version; serving the previous one");
                 machines
                     .access
                     .dismiss(caller, Dismissal::Moved(Destination::Previous));

@@ -48,7 +48,6 @@ const MAX_GIVEN_PART: u64 = 4;
 pub(super) async fn run(
     context: &Context,
     task: TaskId,
-    id: String,
     job: &DownloadJob,
     mut space: Option<SpaceWatch>,
 ) -> Option<Returns> {
@@ -59,7 +58,7 @@ pub(super) async fn run(
         () = sender.gone() => return None,
         () = context.stop.cancelled() => return None,
         () = sleep(timeout) => Err(GetError::Timeout.into()),
-        ended = serve(context, task, id, job, space.as_mut()) => ended,
+        ended = serve(context, task, job, space.as_mut()) => ended,
     };
     match ended {
         // The caller may have left.
@@ -91,7 +90,6 @@ struct Direct<'a> {
     context: &'a DriverContext,
     job: &'a DownloadJob,
     task: TaskId,
-    id: String,
     limiter: Limiter,
     sink: Sink,
     meta: Option<Meta>,
@@ -107,13 +105,13 @@ struct Direct<'a> {
 async fn serve(
     context: &Context,
     task: TaskId,
-    id: String,
     job: &DownloadJob,
     space: Option<&mut SpaceWatch>,
 ) -> Result<GetSummary, Stop> {
     let began = Clock::now();
     if let Some(why) = job.request.unshared() {
-        tracing::info!(id, why, "the file is not shared with other hosts");
+        let url = dfnode_source::Redacted(&job.request.url);
+        tracing::info!(%url, why, task = %task.short(), "the file is not shared with other hosts");
         context.stats.unshared.add(1);
     }
     let rate = job.request.local_limit.and_then(std::num::NonZeroU64::new);
@@ -121,7 +119,6 @@ async fn serve(
         context,
         job,
         task,
-        id,
         limiter: rate
             .map(ByteRate::per_sec)
             .map_or_else(|| context.limits.task.sibling(), Limiter::new),
@@ -265,7 +262,7 @@ impl Direct<'_> {
             return Ok(());
         };
         self.tell(GetEvent::Started(Started {
-            id: self.id.clone(),
+            id: self.task.short(),
             task: self.task,
             version: meta.version,
             length: meta.layout.length(),

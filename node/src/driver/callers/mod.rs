@@ -24,10 +24,11 @@ use dfnode_api::get::{
 };
 use dfnode_base::ambient::Clock;
 use dfnode_gossip::Now;
+use dfnode_source::Redacted;
 use dfnode_tracker::{BlockIndex, DownloadRequest, LocalTracker, Part, TaskId, VersionId};
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
-use tracing::info;
+use tracing::debug;
 
 use self::audit::Audit;
 use self::bypassed::Bypassed;
@@ -39,6 +40,7 @@ use self::wait_reason::Stall;
 use super::compat;
 use super::context::Machines;
 use super::reads::Reads;
+use super::stats::Bypass;
 use super::tasks::{Tasks, part_of, wanted};
 use crate::hooks::Replica;
 
@@ -279,9 +281,11 @@ impl Callers {
             task,
             number: self.last_number,
         };
+        job.sender.set_task(task);
         if job.request.source == SourcePolicy::Only {
             return Stage::Direct {
                 caller,
+                why: Bypass::SourceOnly,
                 may_return: false,
             };
         }
@@ -306,8 +310,7 @@ impl Callers {
         job: DownloadJob,
     ) -> Session {
         let (task, request) = (caller.task, &job.request);
-        let id = short_id(caller);
-        info!(id, task = %task.short(), host = request.url.host_str().unwrap_or_default(), "download begins");
+        debug!(url = %Redacted(&request.url), task = %task.short(), "download begins");
         let reader = self.context.store.reader(task);
         let held = self.context.store.held(task).map(|held| held.byte_runs());
         let progress = self.context.store.progress(task);
@@ -347,7 +350,6 @@ impl Callers {
         self.joined.push_back(task);
         Session {
             context: self.context.clone(),
-            id,
             caller,
             request: job.request,
             sender: job.sender,
@@ -472,9 +474,4 @@ fn just_seen(request: &GetRequest) -> Option<(VersionId, Instant)> {
 fn has_host(request: &GetRequest) -> bool {
     let mut names = request.headers.iter().map(|(name, _)| name.trim());
     names.any(|name| name.eq_ignore_ascii_case("host"))
-}
-
-/// A download id that is short enough for every log line.
-fn short_id(CallerId { task, number }: CallerId) -> String {
-    format!("{number:04x}{:02x}", task.as_bytes()[0])
 }

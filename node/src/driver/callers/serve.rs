@@ -8,11 +8,12 @@ use dfnode_api::get::GetError;
 use dfnode_store::Returns;
 use dfnode_tracker::{TaskId, WaitReason};
 use tokio::time::sleep;
-use tracing::{Instrument as _, info, info_span};
+use tracing::{Instrument as _, debug, debug_span};
 
 use super::session::{Exit, Session};
-use super::{Context, DownloadJob, Report, direct, short_id};
+use super::{Context, DownloadJob, Report, direct};
 use crate::driver::compat::Inherited;
+use crate::driver::stats::Bypass;
 use crate::driver::tasks::{part_of, wanted};
 
 /// A caller waits for free space as long as its download would take at this rate, up to [`MAX_SPACE_WAIT`]. Waiting
@@ -33,6 +34,7 @@ pub(in crate::driver) enum Stage {
     /// Reads the source alone. If it `may_return`, only until the cache has free space.
     Direct {
         caller: CallerId,
+        why: Bypass,
         may_return: bool,
     },
     Failed(GetError),
@@ -83,9 +85,14 @@ impl Serving {
             }
             Stage::Cached(session) => self.read_cache(session).await,
             Stage::WaitForSpace(length) => self.wait_for_space(length).await,
-            Stage::Direct { caller, may_return } => {
-                let (id, task) = (short_id(caller), caller.task);
-                info!(id, task = %task.short(), "download from the source alone begins");
+            Stage::Direct {
+                caller,
+                why,
+                may_return,
+            } => {
+                let task = caller.task;
+                context.count_bypass(why);
+                debug!(task = %task.short(), reason = why.label(), "download from the source alone begins");
                 job.sender.wait_reason().set(Some(WaitReason::Source));
                 let space = may_return.then(|| {
                     context
@@ -93,7 +100,7 @@ impl Serving {
                         .space_watches()
                         .watch(Some(task), self.returns)
                 });
-                self.returns = Box::pin(direct::run(context, task, id, job, space)).await?;
+                self.returns = Box::pin(direct::run(context, task, job, space)).await?;
                 self.has_waited = true;
                 Some(Stage::Route(None))
             }
@@ -105,7 +112,8 @@ impl Serving {
     }
 
     async fn read_cache(&mut self, mut session: Box<Session>) -> Option<Stage> {
-        let (caller, span) = (session.caller, info_span!("download", id = session.id));
+        let caller = session.caller;
+        let span = debug_span!("download", task = %caller.task.short());
         // The route may have marked the request as host-local.
         self.job.request = Arc::clone(&session.request);
         session.has_waited = self.has_waited;
@@ -115,7 +123,7 @@ impl Serving {
             Exit::Ended => None,
             Exit::Moved(to) => Some(Stage::Route(Some((caller.task, to)))),
             Exit::NoSpace(length) => Some(Stage::WaitForSpace(length)),
-            Exit::Direct { reached } => {
+            Exit::Direct(why, reached) => {
                 // Without peers, returning to the cache would only read the delivered bytes from the source again.
                 let is_alone = self.context.request(Report::IsAlone).await?;
                 let reached = reached.filter(|_| !is_alone);
@@ -124,6 +132,7 @@ impl Serving {
                 }
                 Some(Stage::Direct {
                     caller,
+                    why,
                     may_return: reached.is_some(),
                 })
             }

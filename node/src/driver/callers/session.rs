@@ -16,12 +16,12 @@ use dfnode_store::outside::Reader;
 use dfnode_tracker::{Digest, Extent, Meta, VersionId};
 use tokio::sync::watch;
 use tokio::time::Instant;
-use tracing::info;
 
 use super::Context;
 use super::audit::{Audit, Audited};
 use super::runs::{beyond, bytes_in, clip};
 use super::waits::{at, changed};
+use crate::driver::stats::Bypass;
 use crate::driver::tasks::{Ready, TaskState, same_kind, wanted};
 
 /// Minimum interval between progress events.
@@ -38,7 +38,6 @@ pub(super) struct Admission {
 /// One caller's stay in a task.
 pub(in crate::driver) struct Session {
     pub(super) context: Context,
-    pub(super) id: String,
     pub(super) caller: CallerId,
     pub(super) request: Arc<Fetch>,
     pub(super) sender: Arc<DownloadSender>,
@@ -59,11 +58,8 @@ pub(super) enum Exit {
     Ended,
     /// It belongs to another task.
     Moved(Destination),
-    /// It continues with a direct download.
-    Direct {
-        /// The number of bytes it had received, if it may return to the cache once there is free space.
-        reached: Option<u64>,
-    },
+    /// It continues with a direct download. If it may return to the cache later, it had received so many bytes.
+    Direct(Bypass, Option<u64>),
     /// It waits for free space for a file of this length (0 if unknown), and tries again.
     NoSpace(u64),
 }
@@ -224,7 +220,7 @@ impl Session {
             }
             Dismissal::Direct => {
                 self.announce_restart()?;
-                Exit::Direct { reached: None }
+                Exit::Direct(Bypass::Unshareable, None)
             }
             Dismissal::Moved(to) => {
                 self.restart(state)?;
@@ -236,9 +232,11 @@ impl Session {
     /// Reports a failure to the caller, unless a fallback applies.
     fn fail(&mut self, error: GetError, state: &TaskState) -> Step {
         if state.is_contradicted && self.can_ask_plainly(&error) {
-            info!(id = self.id, task = %self.caller.task.short(), %error, "the source contradicts itself; asking it once more, for this caller alone");
-            self.announce_restart()?;
-            return Ok(Some(Exit::Direct { reached: None }));
+            self.fall_back(
+                &error,
+                "the source contradicts itself; asking it once more, for this caller alone",
+            )?;
+            return Ok(Some(Exit::Direct(Bypass::Inconsistent, None)));
         }
         self.fail_for_lack_of_space(error, state.space_needed)
     }
@@ -260,18 +258,22 @@ impl Session {
         // A caller that has started and accepts no pipe gets the error at once, and resumes by itself.
         let can_wait = !self.has_waited && (takes_pipe || self.reported.started.is_none());
         if let Some(bytes) = space_needed.filter(|_| can_wait) {
-            info!(id = self.id, task = %self.caller.task.short(), %error, "cannot store the task; waiting for free space");
-            self.announce_restart()?;
+            self.fall_back(&error, "cannot store the file; waiting for free space")?;
             return Ok(Some(Exit::NoSpace(bytes)));
         }
         if space_needed.is_none() || !takes_pipe {
             self.sender.fail(error);
             return Ok(Some(Exit::Ended));
         }
-        info!(id = self.id, task = %self.caller.task.short(), %error, "cannot store the task; bypassing the cache");
-        self.announce_restart()?;
+        self.fall_back(&error, "cannot store the file; bypassing the cache")?;
         let reached = Some(self.reported.done_bytes);
-        Ok(Some(Exit::Direct { reached }))
+        Ok(Some(Exit::Direct(Bypass::NoSpace, reached)))
+    }
+
+    fn fall_back(&mut self, error: &GetError, what: &str) -> Result<(), Gone> {
+        let url = dfnode_source::Redacted(&self.request.url);
+        tracing::warn!(%url, error = error.to_string(), task = %self.caller.task.short(), "{what}");
+        self.announce_restart()
     }
 
     /// Tells a caller that has started to discard what it has received.
@@ -336,7 +338,7 @@ impl Session {
         }
         let file = CacheFile(Arc::clone(&ready.file));
         let started = Started {
-            id: self.id.clone(),
+            id: self.caller.task.short(),
             task: self.caller.task,
             version: ready.meta.version,
             length,
@@ -472,7 +474,6 @@ impl Session {
             digest: found.cloned(),
             note: (!is_confirmed).then(|| UNCONFIRMED_NOTE.to_owned()),
         };
-        info!(id = self.id, task = %self.caller.task.short(), bytes, from_peers, from_source, from_cache = cached, is_confirmed, "download done");
         self.sender.send(GetEvent::Done(summary))
     }
 

@@ -116,9 +116,7 @@ impl Callers {
                 .get_mut(&task)
                 .and_then(|stall| stall.update(now, bytes));
             if let (Some(reason), Some(stalled)) = (reason, stalled) {
-                let first = self.callers_of(task).next();
-                let host = first.and_then(|(_, caller)| caller.request.url.host_str());
-                info!(task = %task.short(), host, seconds = stalled.as_secs(), "a download is waiting for {reason}");
+                info!(url = %tasks.url(task), seconds = stalled.as_secs(), task = %task.short(), "a download is waiting for {reason}");
             }
         }
     }

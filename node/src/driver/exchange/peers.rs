@@ -125,7 +125,7 @@ impl Exchange {
             })
             .collect();
         for peer in over {
-            info!(peer = %peer.short(), "isolation over, on probation");
+            info!(host = %self.context.host(&peer), "a host's isolation is over");
             tracker.set_isolated(now, peer, None);
         }
     }
@@ -139,7 +139,7 @@ impl Exchange {
         reason: BlameReason,
     ) {
         let (span, forgotten) = self.peers.isolate(now, peer, reason);
-        warn!(peer = %peer.short(), reason = reason.as_str(), minutes = span.as_secs() / 60, "peer isolated");
+        warn!(host = %self.context.host(&peer), reason = reason.as_str(), minutes = span.as_secs() / 60, "a host is isolated; exchanging nothing with it for a while");
         if let Some(forgotten) = forgotten {
             tracker.set_isolated(now, forgotten, None);
         }

@@ -12,6 +12,7 @@ use tracing::{debug, trace};
 
 use super::{Context, Exchange, Report};
 use crate::driver::tasks::Tasks;
+use crate::traces::Flow;
 
 /// One block on its way to one peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -66,6 +67,7 @@ impl Exchange {
             tracker.handle_send_broken_off(now, key.to, &key.task, key.block);
             return;
         };
+        self.context.traces.note(now, key.task, Flow::To(key.to), 0);
         let context = self.context.clone();
         // Protect the task from eviction during the upload.
         let in_use = self.context.store.hold(key.task);
@@ -106,6 +108,9 @@ impl Exchange {
             tasks.count_saved(&key.task, saved);
             self.context.stats.to_peers.add(bytes);
             self.peers.sent(key.to, bytes);
+            self.context
+                .traces
+                .note(now, key.task, Flow::To(key.to), bytes);
         }
         let SendKey { to, task, block } = key;
         match sent {

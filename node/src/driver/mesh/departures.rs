@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use dfnode_base::metrics::{Metric, Metrics};
 use dfnode_gossip::{Member, Now, PeerId};
-use tracing::info;
 
 use crate::checkup::DownMember;
 
@@ -32,13 +31,8 @@ pub(in crate::driver) struct Departures {
 impl Departures {
     /// A host has come back even if its node has a new identity.
     pub(super) fn handle_up(&mut self, member: &Member) {
-        self.down.retain(|(peer, addr, _)| {
-            let is_back = *peer == member.peer || member.addrs.contains(addr);
-            if is_back {
-                info!(peer = %member.peer.short(), %addr, "a member is back");
-            }
-            !is_back
-        });
+        self.down
+            .retain(|(peer, addr, _)| *peer != member.peer && !member.addrs.contains(addr));
         let first = member.addrs.first();
         self.alive.extend(first.map(|addr| (member.peer, *addr)));
     }
@@ -48,7 +42,6 @@ impl Departures {
             return;
         };
         if self.alive.values().all(|other| *other != addr) {
-            info!(peer = %peer.short(), %addr, "a member has left or stopped answering");
             self.down.push_front((peer, addr, now));
             self.down.truncate(MAX_DOWN);
         }

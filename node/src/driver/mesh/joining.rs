@@ -148,7 +148,7 @@ impl Mesh {
         self.joining.answered.remove(&candidate.addr);
         match link {
             Ok(link) => {
-                info!(peer = %link.peer().short(), addr = %link.remote(), "found the cluster");
+                info!(addr = %link.remote(), "found the cluster");
                 self.joining.syncing.insert(link.peer(), candidate);
                 self.sync_over(link);
                 discovery.tried(candidate, Tried::Member);

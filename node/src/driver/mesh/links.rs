@@ -8,7 +8,7 @@ use bytes::Bytes;
 use dfnode_gossip::{Member, Now, PeerId};
 use dfnode_tracker::{FileMessage, LinkState, LocalTracker, Message, PeerRef, wire};
 use dfnode_transport::{Close, Link, PacketKind, is_lost};
-use tracing::{debug, info};
+use tracing::{debug, info, warn};
 
 use super::{Mesh, Report};
 
@@ -228,7 +228,7 @@ impl Mesh {
         }
         let all: Vec<Link> = self.links.up.values().map(|up| up.link.clone()).collect();
         for link in all.iter().filter(|link| self.is_unroutable(link)) {
-            info!(peer = %link.peer().short(), addr = %link.remote(), "no route to the peer; closing its link");
+            warn!(host = %self.context.host(&link.peer()), addr = %link.remote(), "no route to a host; closing its link");
             link.close(Close::Silent);
             self.announce_address(&link.peer());
         }
@@ -384,7 +384,7 @@ impl Mesh {
         let transport = &self.context.transport;
         transport.set_told_addrs(&member.peer, &member.addrs);
         if let Some(link) = self.links.outlived(now, member) {
-            info!(peer = %member.peer.short(), addrs = ?member.addrs, "the peer restarted at another address; closing its link");
+            info!(host = %self.context.host(&member.peer), addrs = ?member.addrs, "a host restarted at another address; closing its link");
             link.close(Close::Silent);
         }
     }
@@ -407,7 +407,7 @@ impl Mesh {
     /// Closes links that have been unused for [`LINK_IDLE`].
     pub(super) fn close_idle_links(&self, now: Now) {
         for peer in self.links.idle(now) {
-            info!(peer = %peer.short(), "closing an idle link");
+            debug!(peer = %peer.short(), "closing an idle link");
             self.context.transport.close(&peer, Close::Unwanted);
         }
     }

@@ -20,7 +20,7 @@ use dfnode_gossip::Now;
 use dfnode_tracker::{Extent, Lease, LocalTracker, ReadPlan, SourceFailure, SourceHead, TaskId};
 use tokio::sync::oneshot;
 use tokio_util::sync::{CancellationToken, DropGuard};
-use tracing::{debug, info};
+use tracing::{debug, info, warn};
 
 use self::intake::Intake;
 use self::questions::SharedCheck;
@@ -31,6 +31,7 @@ use self::requests::{Context, CutBlock, ReadEnd, ReadKey};
 use super::context::Machines;
 use super::tasks::{Tasks, part_of};
 use crate::here;
+use crate::traces::Flow;
 
 /// From this number of reads on, the tracker saves signatures.
 const MANY_READS: usize = 64;
@@ -108,7 +109,10 @@ impl Reads {
             return tracker.handle_source_end(now, &task, lease.id, Ok(None));
         }
         let request = &applicant.request;
-        info!(task = %task.short(), lease = lease.id, extent = ?ExtentName(&lease.extent), "reading the source");
+        debug!(task = %task.short(), lease = lease.id, extent = ?ExtentName(&lease.extent), "reading the source");
+        self.context
+            .traces
+            .note(now, task, Flow::Source(lease.id), 0);
         self.context.stats.source_reads.add(1);
         let paced = self
             .paced
@@ -231,9 +235,8 @@ impl Reads {
             }
             Report::IsLocal { key } => {
                 let caller = self.running.get(&key)?.caller;
-                if let Some(applicant) = machines.access.applicant(caller) {
-                    let host = applicant.request.url.host_str().unwrap_or_default();
-                    info!(task = %key.task.short(), host, "the source redirects to a host-local URL; the file is not shared with other hosts");
+                if machines.access.applicant(caller).is_some() {
+                    info!(url = %tasks.url(key.task), task = %key.task.short(), "the source redirects to a host-local URL; the file is not shared with other hosts");
                     self.context.stats.unshared.add(1);
                 }
                 machines.access.move_to_this_host(caller);
@@ -330,7 +333,9 @@ impl Reads {
             // A retry on behalf of another caller resumes after this block.
             run.start = run.start.max(cut.block.0.saturating_add(1)).min(run.end);
         }
-        self.context.stats.from_source.add(cut.bytes.len() as u64);
+        let (flow, length) = (Flow::Source(key.lease), cut.bytes.len() as u64);
+        self.context.stats.from_source.add(length);
+        self.context.traces.note(now, key.task, flow, length);
         let CutBlock {
             block,
             digest,
@@ -365,6 +370,9 @@ impl Reads {
         end: ReadEnd,
     ) -> Option<Notice> {
         let Machines { tracker, access } = machines;
+        self.context
+            .traces
+            .note_end(now, task, lease, end.as_ref().err());
         let Err(failure) = end.clone() else {
             debug!(task = %task.short(), lease, "a read of the source ended");
             if let Extent::Validate { meta } = &extent {
@@ -373,7 +381,15 @@ impl Reads {
             tracker.handle_source_end(now, &task, lease, end);
             return None;
         };
-        info!(task = %task.short(), lease, %failure, "a read of the source failed");
+        // A failure that is not retried has the line of its download.
+        if matches!(
+            failure,
+            SourceFailure::Transient { .. } | SourceFailure::Busy { .. }
+        ) {
+            warn!(url = %tasks.url(task), error = failure.to_string(), task = %task.short(), "a read of the source failed");
+        } else {
+            debug!(task = %task.short(), lease, %failure, "a read of the source failed");
+        }
         access.handle_read_failure(caller, &failure);
         if matches!(&extent, Extent::Validate { meta } if meta.single)
             && failure == SourceFailure::Changed

@@ -4,7 +4,7 @@ use dfnode_api::get::GetError;
 use dfnode_gossip::Now;
 use dfnode_store::{ReadError, whole_digest};
 use dfnode_tracker::{BlockIndex, Digest, LocalTracker, Meta, TaskId, VersionId};
-use tracing::{info, warn};
+use tracing::{debug, warn};
 
 use super::entry::{Completion, FileState};
 use super::{Context, Report, Tasks, same_kind};
@@ -98,9 +98,9 @@ impl Tasks {
                 };
                 let is_wrong = found.iter().any(differs);
                 if is_wrong {
-                    warn!(task = %task.short(), "the file does not match an expected digest");
                     entry.disputed = Some(found);
                     entry.completion = Completion::Partial;
+                    warn!(url = %self.url(task), task = %task.short(), "the file does not match an expected digest");
                     machines.tracker.handle_wrong_digest(now, &task);
                     return;
                 }
@@ -115,7 +115,7 @@ impl Tasks {
         let Some(entry) = self.entries.get_mut(&task) else {
             return;
         };
-        info!(task = %task.short(), "task complete");
+        debug!(task = %task.short(), "task complete");
         entry.state.send_modify(|state| {
             state.completions += 1;
             state.completed = Some(state.attempt);
@@ -132,7 +132,7 @@ impl Tasks {
         task: TaskId,
         block: BlockIndex,
     ) {
-        warn!(task = %task.short(), %block, "a block was damaged on disk");
+        warn!(url = %self.url(task), %block, task = %task.short(), "a block was damaged on disk; dropping it");
         if let Some(entry) = self.entries.get_mut(&task) {
             entry.completion = Completion::Partial;
             // Completeness and the whole-file digests must be established again.

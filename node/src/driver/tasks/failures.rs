@@ -3,7 +3,7 @@
 use dfnode_api::get::GetError;
 use dfnode_gossip::Now;
 use dfnode_tracker::{BlockSet, SourceFailure, TaskFailure, TaskId, Tracker as _};
-use tracing::info;
+use tracing::debug;
 
 use super::entry::{Completion, Entry, FileState};
 use super::{Tasks, same_kind};
@@ -18,7 +18,7 @@ impl Tasks {
         task: TaskId,
         failure: &TaskFailure,
     ) {
-        info!(task = %task.short(), %failure, "task failed");
+        debug!(task = %task.short(), %failure, "task failed");
         let Some(entry) = self.entries.get_mut(&task) else {
             return;
         };

@@ -13,13 +13,14 @@ use dfnode_tracker::{
     BlockDigest, BlockIndex, BlockSet, LocalTracker, Meta, SignedBatch, TaskId, Verdict,
 };
 use tokio::sync::watch;
-use tracing::{debug, error, warn};
+use tracing::{debug, warn};
 use url::{Position, Url};
 
 use super::entry::{Completion, FileState};
 use super::previous::confirmed_unix_ms;
 use super::{Context, Ready, Report, Tasks, part_of, wanted};
 use crate::driver::context::Machines;
+use crate::traces::Flow;
 
 /// An encoded ellipsis that replaces a query, which may hold secrets.
 const HIDDEN_QUERY: &str = "?%E2%80%A6";
@@ -181,7 +182,7 @@ impl Tasks {
                 }
             }
             Err(failure) => {
-                error!(task = %task.short(), %failure, "cannot reserve space for the task");
+                warn!(url = %self.url(task), error = %failure, task = %task.short(), "cannot reserve space for a file");
                 if self.context.store.progress(task).is_some() {
                     // Keep the parts that are already stored.
                     return self.fail_writing(now, machines, task, failure.into());
@@ -213,6 +214,9 @@ impl Tasks {
         let length = bytes.len() as u64;
         if let Some(peer) = sender {
             self.context.stats.from_peers.add(length);
+            self.context
+                .traces
+                .note(now, task, Flow::From(peer), length);
             entry.suppliers.insert(peer);
         }
         let peers = u32::try_from(entry.suppliers.len()).unwrap_or(u32::MAX);
@@ -234,7 +238,7 @@ impl Tasks {
             .store
             .put_hashed(task, version, block, bytes, Some(digest))
         {
-            warn!(task = %task.short(), %block, %error, "a block was not stored");
+            warn!(url = %self.url(task), %block, %error, task = %task.short(), "cannot store a block");
             if is_current {
                 // Otherwise the block would count as present and never be fetched again.
                 tracker.handle_block_damaged(now, &task, block);
@@ -245,7 +249,7 @@ impl Tasks {
     /// Stores signed block digests with the task.
     pub(in crate::driver) fn keep_batch(&self, task: TaskId, batch: SignedBatch) {
         if let Err(error) = self.context.store.put_batch(task, batch) {
-            warn!(task = %task.short(), %error, "digests were not stored");
+            warn!(url = %self.url(task), %error, task = %task.short(), "cannot store a file's digests");
         }
     }
 }

@@ -6,7 +6,7 @@ use dfnode_api::access::is_denial;
 use dfnode_base::ambient::unix_millis;
 use dfnode_gossip::Now;
 use dfnode_tracker::{LocalTracker, TaskFailure, TaskId, VersionId};
-use tracing::info;
+use tracing::{info, warn};
 
 use super::Tasks;
 use crate::driver::context::Machines;
@@ -63,7 +63,7 @@ impl Tasks {
             self.forget(now, machines, previous);
             self.restore(now, machines, stored);
         }
-        info!(task = %task.short(), "the cached version is out of date; starting over");
+        info!(url = %self.url(task), task = %task.short(), "the cached version is out of date; starting over");
         if let Some(entry) = self.entries.get_mut(&task) {
             entry.restart();
             machines.access.restart(task);
@@ -116,7 +116,7 @@ impl Tasks {
             return;
         }
         if entry.is_complete() && entry.is_public() {
-            info!(task = %task.short(), "the source refuses a cached file; removing it");
+            warn!(url = %self.url(task), task = %task.short(), "the source refuses a cached file; removing it");
             self.context.store.remove(task);
             self.forget(now, machines, task);
         }

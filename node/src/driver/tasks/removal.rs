@@ -36,7 +36,7 @@ impl Tasks {
             // Even without an entry, the store may have a file that only a newer release can read.
             freed += self.context.store.remove(task);
             if self.contains(task) {
-                info!(task = %task.short(), "a task was removed");
+                info!(url = %self.url(task), task = %task.short(), "removed a file from the cache");
                 self.forget(now, machines, task);
             }
         }
@@ -50,7 +50,7 @@ impl Tasks {
         machines: &mut Machines,
         task: TaskId,
     ) {
-        info!(task = %task.short(), "a task was evicted");
+        info!(url = %self.url(task), task = %task.short(), "evicted a file from the cache");
         self.forget(now, machines, task);
         if let Some(entry) = self.entries.get_mut(&task) {
             entry

@@ -10,11 +10,21 @@ use dfnode_tracker::{TaskId, WaitReason};
 use super::Tasks;
 use super::files::storable;
 use crate::driver::context::Machines;
+use crate::finished::shorten;
 
 /// Tasks are listed in pages, because a list of all would stall the loop and take much memory.
 const TASKS_PER_PAGE: usize = 256;
 
 impl Tasks {
+    /// A task's URL for the log, if this node knows it.
+    pub(in crate::driver) fn url(&self, task: TaskId) -> String {
+        let url = self
+            .entries
+            .peek(&task, |entry| entry.url.as_ref().map(storable));
+        url.flatten()
+            .map_or_else(|| "unknown".to_owned(), |url| shorten(&url))
+    }
+
     /// The next page of tasks after `last`, in id order.
     pub(in crate::driver) fn after(&self, last: Option<TaskId>) -> Vec<TaskId> {
         let rest = self.entries.after(last);

@@ -276,7 +276,7 @@ impl Entry {
         let is_sound = match self.read_range(&range, exact) {
             Ok(bytes) => bytes.is_some_and(|bytes| digests.allow(block, &bytes)),
             Err(error) => {
-                warn!(task = %self.task, %block, %error, "a block cannot be read");
+                warn!(task = %self.task.short(), %block, %error, "a block cannot be read");
                 false
             }
         };

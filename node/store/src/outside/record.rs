@@ -94,7 +94,7 @@ pub(crate) fn restore(inner: &Inner, found: &mut Indexed) -> bool {
         }
         Err(error) => {
             let url = &found.record.about.url;
-            info!(task = %found.task, url, %error, "cannot open the outside file that holds a cached file; it will be downloaded again when it is needed");
+            info!(task = %found.task.short(), url, %error, "cannot open the outside file that holds a cached file; it will be downloaded again when it is needed");
             unlink(&record);
             !custody.is_reference() || !found.have.is_empty()
         }

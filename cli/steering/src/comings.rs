@@ -1,0 +1,150 @@
+//! Logs the hosts that come and go, and gives the node their names.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dfnode_gossip::PeerId;
+use tokio::time::{Instant, sleep};
+use tracing::{info, warn};
+
+use crate::roster::{Host, Roster};
+use crate::shared::Shared;
+
+/// The pause before a change is logged, in which a new member's card arrives with its name.
+const SETTLE: Duration = Duration::from_secs(1);
+/// At most so many hosts get a line of their own in one period.
+const MAX_LINES: usize = 20;
+const PERIOD: Duration = Duration::from_mins(1);
+/// The pause after a line that sums up further hosts, and the number of names in it.
+const PAUSE_AFTER_SUM: Duration = Duration::from_secs(10);
+const MAX_NAMES: usize = 5;
+
+/// The live hosts as the log knows them.
+struct Logged {
+    me: PeerId,
+    hosts: BTreeMap<PeerId, Host>,
+    /// When the period began, and how many lines it has left.
+    period: (Instant, usize),
+}
+
+/// The changes since the last lines.
+struct Changes {
+    came: Vec<Host>,
+    went: Vec<Host>,
+    /// Whether they are too many for a line each.
+    is_summed: bool,
+}
+
+pub(crate) fn start(shared: &Arc<Shared>) {
+    let names = shared.roster.subscribe();
+    let name_of = move |peer: &PeerId| names.borrow().get(peer).map(Host::name);
+    shared.node.hooks().name_hosts(name_of);
+    let (mut roster, mut logged) = (shared.roster.subscribe(), Logged::new(shared.node.peer()));
+    roster.mark_changed();
+    shared.spawn(async move {
+        while roster.changed().await.is_ok() {
+            sleep(SETTLE).await;
+            let current = Arc::clone(&roster.borrow_and_update());
+            let changes = logged.follow(Instant::now(), &current);
+            changes.log();
+            if changes.is_summed {
+                sleep(PAUSE_AFTER_SUM).await;
+            }
+        }
+    });
+}
+
+impl Logged {
+    fn new(me: PeerId) -> Self {
+        Self {
+            me,
+            hosts: BTreeMap::new(),
+            period: (Instant::now(), MAX_LINES),
+        }
+    }
+
+    fn follow(&mut self, now: Instant, roster: &Roster) -> Changes {
+        let (mut before, mut came) = (std::mem::take(&mut self.hosts), Vec::new());
+        for host in roster.live().filter(|host| host.member.peer != self.me) {
+            if before.remove(&host.member.peer).is_none() {
+                came.push(host.clone());
+            }
+            self.hosts.insert(host.member.peer, host.clone());
+        }
+        let went: Vec<_> = before.into_values().collect();
+        if now - self.period.0 >= PERIOD {
+            self.period = (now, MAX_LINES);
+        }
+        let left = self.period.1.checked_sub(came.len() + went.len());
+        self.period.1 = left.unwrap_or(self.period.1);
+        Changes {
+            came,
+            went,
+            is_summed: left.is_none(),
+        }
+    }
+}
+
+impl Changes {
+    fn log(&self) {
+        if self.is_summed {
+            return self.log_sums();
+        }
+        let addr = |host: &Host| {
+            host.member
+                .addrs
+                .first()
+                .copied()
+                .map(tracing::field::display)
+        };
+        for host in &self.went {
+            // A member without a card may be the node of a download, which is meant to leave.
+            if host.card.is_some() {
+                warn!(host = %host.name(), addr = addr(host), "a host has left or stopped answering");
+            } else {
+                info!(addr = addr(host), "a member has left or stopped answering");
+            }
+        }
+        for host in &self.came {
+            info!(host = %host.name(), addr = addr(host), "a host is up");
+        }
+    }
+
+    fn log_sums(&self) {
+        let some = |hosts: &[Host]| {
+            let names = hosts.iter().take(MAX_NAMES).map(Host::name);
+            names.collect::<Vec<_>>().join(",")
+        };
+        if !self.went.is_empty() {
+            warn!(count = self.went.len(), among = %some(&self.went), "hosts have left or stopped answering");
+        }
+        if !self.came.is_empty() {
+            info!(count = self.came.len(), among = %some(&self.came), "hosts are up");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::roster::example;
+
+    #[test]
+    fn a_crowd_of_hosts_is_summed_up() {
+        let mut logged = Logged::new(example(0, |_| {}).0.peer);
+        let (began, mut roster) = (Instant::now(), Roster::default());
+        let mut step = |seconds, count| {
+            let now = began + Duration::from_secs(seconds);
+            roster = roster.next(now, (0..count).map(|it| example(it, |_| {})).collect());
+            let changes = logged.follow(now, &roster);
+            (changes.came.len(), changes.went.len(), changes.is_summed)
+        };
+        assert_eq!(step(0, 16), (15, 0, false));
+        assert_eq!(step(1, 200), (184, 0, true));
+        assert_eq!(step(11, 196), (0, 4, false));
+        assert_eq!(step(12, 198), (2, 0, true));
+        assert_eq!(step(61, 190), (0, 8, false));
+        assert_eq!(step(62, 190), (0, 0, false));
+    }
+}

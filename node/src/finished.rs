@@ -1,0 +1,180 @@
+//! The one place where a finished download is recorded: in the metrics, in the log, and as a span.
+
+use std::sync::{Arc, Weak};
+
+use dfnode_api::get::{Caller, Ending, Fetch, GetError, Outcome, TraceParent};
+use dfnode_base::metrics::{Metric, Metrics};
+use dfnode_source::Redacted;
+use serde_json::json;
+use tracing::{info, warn};
+
+use crate::handle::Handle;
+use crate::ops::Operations;
+
+const DURATION: Metric = Metric::new(
+    "download_duration_seconds",
+    "Time from a local caller's request to its end",
+);
+const DURATION_BY_SIZE: Metric = Metric::new(
+    "download_duration_by_size_seconds",
+    "Time that successful downloads took, by their size",
+);
+const FIRST_BYTE: Metric = Metric::new(
+    "download_first_byte_seconds",
+    "Time from a local caller's request to its first verified bytes",
+);
+const FAILURES: Metric = Metric::new("download_failures", "Downloads that ended with an error");
+
+const DURATION_BUCKETS: &[f64] = &[0.01, 0.05, 0.25, 1.0, 2.5, 10.0, 30.0, 120.0, 600.0, 3600.0];
+const FIRST_BYTE_BUCKETS: &[f64] = &[
+    0.005, 0.025, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 120.0,
+];
+/// The classes of size, each with its largest member.
+const SIZES: [(u64, &str); 5] = [
+    (1 << 20, "0-1MiB"),
+    (100 << 20, "1-100MiB"),
+    (1 << 30, "100MiB-1GiB"),
+    (10 << 30, "1-10GiB"),
+    (u64::MAX, "over-10GiB"),
+];
+/// The limit on the characters of a URL or an error in a log line or a span.
+const MAX_TEXT_CHARS: usize = 1024;
+
+/// What is known about a download from its start.
+pub(crate) struct Begun {
+    caller: Caller,
+    /// The URL as the caller named it, without login and query.
+    url: String,
+    /// What asked, unless that was a user: `proxy` or `job`.
+    via: Option<&'static str>,
+    is_background: bool,
+    parent: Option<TraceParent>,
+    metrics: Metrics,
+    ops: Weak<Operations>,
+}
+
+impl Begun {
+    pub(crate) fn new(node: &Handle, caller: Caller, request: &Fetch) -> Self {
+        let is_background = request.is_background();
+        let via = request.is_for_proxy().then_some("proxy");
+        Self {
+            caller,
+            url: shorten(&Redacted(&request.url)),
+            via: via.or_else(|| is_background.then_some("job")),
+            is_background,
+            parent: request.trace_parent(),
+            metrics: node.metrics.clone(),
+            ops: Arc::downgrade(&node.ops),
+        }
+    }
+
+    /// Records the download. This may run in the event loop.
+    pub(crate) fn finish(self, ending: &Ending) {
+        self.measure(ending);
+        let Some(node) = self.ops.upgrade() else {
+            return;
+        };
+        let user = || node.news.names.user(self.caller.uid);
+        let user = self.via.is_none().then(user);
+        self.log(ending, user.as_deref());
+        self.trace(&node, ending, user.as_deref());
+    }
+
+    fn measure(&self, ending: &Ending) {
+        let (metrics, seconds) = (&self.metrics, ending.duration.as_secs_f64());
+        let outcome = [("outcome", ending.outcome.label())];
+        metrics.observe(DURATION, DURATION_BUCKETS, &outcome, seconds);
+        if let Outcome::Failed(error) = &ending.outcome {
+            metrics.add(FAILURES, &[("reason", error.reason())], 1);
+        }
+        // A job is slow on purpose.
+        if self.is_background {
+            return;
+        }
+        if let Some((waited, origin)) = ending.first_byte {
+            let origin = [("origin", origin)];
+            metrics.observe(
+                FIRST_BYTE,
+                FIRST_BYTE_BUCKETS,
+                &origin,
+                waited.as_secs_f64(),
+            );
+        }
+        let class = SIZES.iter().find(|(most, _)| ending.summary.bytes <= *most);
+        if let (Outcome::Done, Some(&(_, size))) = (&ending.outcome, class) {
+            metrics.observe(
+                DURATION_BY_SIZE,
+                DURATION_BUCKETS,
+                &[("size", size)],
+                seconds,
+            );
+        }
+    }
+
+    fn log(&self, ending: &Ending, user: Option<&str>) {
+        let summary = &ending.summary;
+        macro_rules! log {
+            ($level:ident, $error:expr, $message:literal) => {
+                $level!(
+                    url = %self.url,
+                    error = $error,
+                    user = user.map(tracing::field::display),
+                    via = self.via.map(tracing::field::display),
+                    seconds = (ending.duration.as_secs_f64() * 1000.0).round() / 1000.0,
+                    bytes = summary.bytes,
+                    from_peers = summary.from_peers,
+                    from_source = summary.from_source,
+                    from_cache = summary.from_cache,
+                    task = ending.task.map(|task| tracing::field::display(task.short())),
+                    $message
+                )
+            };
+        }
+        let no_error = None::<&str>;
+        match &ending.outcome {
+            Outcome::Done if summary.is_unconfirmed() => {
+                log!(
+                    warn,
+                    no_error,
+                    "download done, but the source did not confirm the version"
+                );
+            }
+            Outcome::Done => log!(info, no_error, "download done"),
+            Outcome::Abandoned => log!(info, no_error, "download left by its caller"),
+            Outcome::Failed(error) => log!(warn, shorten(error), "download failed"),
+        }
+    }
+
+    fn trace(&self, node: &Operations, ending: &Ending, user: Option<&str>) {
+        let Some(mut span) = node.traces.begin_download(self.parent, ending) else {
+            return;
+        };
+        let summary = &ending.summary;
+        span.attributes.extend([
+            ("url.full", json!(self.url)),
+            ("user.name", json!(user)),
+            ("dfnode.via", json!(self.via)),
+            ("dfnode.outcome", json!(ending.outcome.label())),
+            ("dfnode.bytes", json!(summary.bytes)),
+            ("dfnode.from_peers", json!(summary.from_peers)),
+            ("dfnode.from_source", json!(summary.from_source)),
+            ("dfnode.from_cache", json!(summary.from_cache)),
+        ]);
+        if let Outcome::Failed(error) = &ending.outcome {
+            span.attributes.push(("error.type", json!(error.reason())));
+            span.error = Some(shorten(error));
+        }
+        node.traces.end_download(span, ending);
+    }
+}
+
+/// Shows every reason with the count zero, because Prometheus sees no increase in a series that is new.
+pub(crate) fn show_failures(metrics: &Metrics) {
+    for reason in GetError::REASONS {
+        metrics.add(FAILURES, &[("reason", reason)], 0);
+    }
+}
+
+pub(crate) fn shorten(text: &impl ToString) -> String {
+    text.to_string().chars().take(MAX_TEXT_CHARS).collect()
+}

@@ -1,0 +1,45 @@
+//! The names by which people know members and local users, for the log and for spans.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::{Mutex, OnceLock, PoisonError};
+
+use dfnode_credentials::user_name;
+use dfnode_gossip::PeerId;
+
+/// The limit on users whose names are remembered.
+const MAX_USERS: usize = 1024;
+
+type HostNames = Box<dyn Fn(&PeerId) -> Option<String> + Send + Sync>;
+
+/// Looks up names.
+#[derive(Default)]
+pub(crate) struct Names {
+    /// Only the program can read the members' cards.
+    pub(crate) hosts: OnceLock<HostNames>,
+    users: Mutex<BTreeMap<u32, String>>,
+}
+
+impl Names {
+    /// A member's name or address, or else the id that `dfnode peers` shows.
+    pub(crate) fn host(&self, peer: &PeerId) -> String {
+        let name = self.hosts.get().and_then(|name_of| name_of(peer));
+        name.unwrap_or_else(|| peer.short())
+    }
+
+    /// A user's name, or else the number.
+    pub(crate) fn user(&self, uid: u32) -> String {
+        let mut users = self.users.lock().unwrap_or_else(PoisonError::into_inner);
+        if users.len() >= MAX_USERS {
+            users.clear();
+        }
+        let look_up = || user_name(uid).unwrap_or_else(|| uid.to_string());
+        users.entry(uid).or_insert_with(look_up).clone()
+    }
+}
+
+impl fmt::Debug for Names {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Names")
+    }
+}
