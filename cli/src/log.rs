@@ -1,5 +1,7 @@
 //! Log lines, on stderr.
 
+mod lines;
+
 use std::env;
 use std::io::{self, IsTerminal};
 use std::sync::OnceLock;
@@ -8,6 +10,7 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, Registry, reload};
 
+use self::lines::Output;
 use crate::args::LogFormat;
 use crate::exit::Failure;
 
@@ -42,12 +45,19 @@ pub(crate) fn start(
     let (filter, handle) = reload::Layer::new(filter_or(level, default)?);
     let _ = FILTER.set(handle);
     let log = Registry::default().with(filter);
+    let output = Output::new();
     let lines = tracing_subscriber::fmt::layer()
         // Internal errors also go to stderr, and would panic if that is a file on a full disk.
         .log_internal_errors(false)
-        .with_writer(io::stderr);
+        .with_writer(output);
     match format.unwrap_or_default() {
-        LogFormat::Text => log.with(lines.with_ansi(io::stderr().is_terminal())).init(),
+        LogFormat::Text => log
+            .with(
+                lines
+                    .with_ansi(io::stderr().is_terminal())
+                    .event_format(output),
+            )
+            .init(),
         LogFormat::Json => log.with(lines.json()).init(),
     }
     Ok(())
