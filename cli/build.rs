@@ -1,4 +1,4 @@
-//! Sets `DFNODE_VERSION` to the version and the commit, for `dfnode --version`.
+//! Sets `DFNODE_VERSION` to the version and the commit, for `dfnode --version`, and `DFNODE_BUILT_COMMIT` for the metrics.
 
 use std::path::Path;
 use std::process::Command;
@@ -22,6 +22,13 @@ fn main() {
         .or_else(|| abbreviate(&fs::read_to_string(ARCHIVED).ok()?))
         .or_else(from_git)
         .or_else(from_cargo_checkout);
+    // A label of a metric is printed as it is.
+    let is_plain = |text: &&str| {
+        text.chars()
+            .all(|it| it.is_ascii_alphanumeric() || ".-_+".contains(it))
+    };
+    let label = commit.as_deref().filter(is_plain).unwrap_or("unknown");
+    println!("cargo::rustc-env=DFNODE_BUILT_COMMIT={label}");
     let commit = commit.as_deref().unwrap_or("unknown commit");
     let version = env!("CARGO_PKG_VERSION");
     println!("cargo::rustc-env=DFNODE_VERSION={version} ({commit})");

@@ -2,6 +2,7 @@
 
 use anyhow::{Context as _, anyhow};
 use dfnode_node::Handle;
+use dfnode_node::metrics::{Metric, Metrics};
 use dfnode_proxy::Proxy;
 use dfnode_steering::{Saved, Steering, check_card};
 use tokio::net::TcpListener;
@@ -88,6 +89,8 @@ impl Services {
         settings: &Settings,
         node: Handle,
     ) -> Result<Self, Failure> {
+        show_build(node.metrics());
+        crate::traces::start(&node, &config.steering.name);
         let steering = Steering::start(saved, config.steering, node.clone()).await?;
         let proxy = match config.proxy {
             Some(config) => Some(
@@ -108,6 +111,18 @@ impl Services {
         }
         self.steering.update(config.steering);
     }
+}
+
+fn show_build(metrics: &Metrics) {
+    let labels = [
+        ("version", env!("CARGO_PKG_VERSION")),
+        ("commit", env!("DFNODE_BUILT_COMMIT")),
+    ];
+    metrics.set(
+        Metric::new("build_info", "The program's version and commit"),
+        &labels,
+        1,
+    );
 }
 
 /// Starts the proxy, and its listener for pods if there is one.

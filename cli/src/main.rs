@@ -28,6 +28,7 @@ mod steer;
 mod systemd;
 mod text_file;
 mod threads;
+mod traces;
 mod value_parsers;
 mod zone;
 

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use dfnode_node::get::{Auth, Fetch, GetRequest, SourcePolicy, check_header_count};
+use dfnode_node::traces::TraceParent;
 use dfnode_source::is_web;
 use url::Url;
 
@@ -61,6 +62,7 @@ pub(super) fn template(args: &GetArgs, options: &GetOptions) -> Result<Fetch, Fa
     let mut request = Fetch::new("about:blank".parse()?);
     request.headers = headers(&args.header)?;
     check_header_count(&request.headers)?;
+    continue_trace(&mut request);
     if args.cert.is_some() {
         let texts = args
             .cert
@@ -96,6 +98,19 @@ pub(super) fn template(args: &GetArgs, options: &GetOptions) -> Result<Fetch, Fa
     let cacert = options.cacert.as_deref().map(certificates).transpose();
     request.cacert = cacert.map_err(|error| Failure::new(Exit::Usage, error))?;
     Ok(request)
+}
+
+/// Passes on the span that a build or a job names in `TRACEPARENT`, unless a header names one.
+fn continue_trace(request: &mut Fetch) {
+    let named = std::env::var("TRACEPARENT")
+        .ok()
+        .filter(|_| request.trace_parent().is_none());
+    let is_valid =
+        |text: &String| TraceParent::parse(text).is_some() && !text.contains(char::is_control);
+    let header = named
+        .filter(is_valid)
+        .map(|text| (TraceParent::HEADER.to_owned(), text));
+    request.headers.extend(header);
 }
 
 /// Makes the node check `checksum`, or else prepares `request` for a check by this process.
