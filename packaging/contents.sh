@@ -24,7 +24,7 @@ install_program() {
 # Installs the manual under the prefix $1.
 install_manual() {
     install -Dm644 -t "$1/share/doc/dfnode" "$repository"/{README,ARCHITECTURE}.md
-    cp -r --no-preserve=mode "$repository/docs" "$1/share/doc/dfnode/"
+    cp -r --no-preserve=mode "$repository"/{docs,charts/dfnode/monitoring} "$1/share/doc/dfnode/"
 }
 
 # Writes the file `notices`, which the licences of the included libraries require.

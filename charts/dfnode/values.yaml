@@ -83,6 +83,16 @@ serviceMonitor:
   labels: {}
   relabelings: []
   metricRelabelings: []
+# The alerts of monitoring/alerts.yaml, for the Prometheus Operator. `disabled` names alerts to leave out.
+prometheusRule:
+  enabled: false
+  labels: {}
+  disabled: []
+# monitoring/dashboard.json as a ConfigMap for Grafana's sidecar. Without `labels` it has grafana_dashboard: "1".
+grafanaDashboard:
+  enabled: false
+  labels: {}
+  annotations: {}
 
 # There is no memory limit, because it would also limit the page cache from which the node uploads.
 resources:

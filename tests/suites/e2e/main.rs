@@ -18,6 +18,7 @@ mod faults;
 mod get;
 mod host;
 mod install;
+mod monitoring;
 mod steering;
 mod stores;
 mod support;

@@ -25,8 +25,8 @@ def validate(chart: str, text: str) -> None:
     run(sys.executable, "-m", "check_jsonschema", "--check-metaschema", f"{chart}/values.schema.json")
     run(sys.executable, "-m", "yamllint", "--strict", "-d", YAML_RULES, "-", stdin=text)
     for item in yaml.safe_load_all(text):
-        # Kubernetes has no schema for this custom resource.
-        if item["kind"] != "ServiceMonitor":
+        # Kubernetes has no schema for these custom resources.
+        if item["kind"] not in ("ServiceMonitor", "PrometheusRule"):
             kubernetes_validate.validate(item, "1.34", strict=True)
 
 

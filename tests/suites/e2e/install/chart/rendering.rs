@@ -8,6 +8,7 @@ use dfnode_tests::lab::Job;
 use serde_json::{Value, json};
 
 use super::helm::{Helm, items, selects, text};
+use crate::monitoring::{DASHBOARD, alert_names};
 
 #[test]
 fn the_defaults_are_valid_and_unprivileged() {
@@ -15,7 +16,9 @@ fn the_defaults_are_valid_and_unprivileged() {
     let values = json!({"existingSecret": "key"});
     let release = helm.check(&values);
     assert_eq!(release, helm.render(&values).unwrap(), "a sync changes it");
-    assert!(release.object("Secret").is_null());
+    for kind in ["Secret", "ConfigMap", "PrometheusRule"] {
+        assert!(release.object(kind).is_null(), "{kind}");
+    }
     let containers = &release.pod()["spec"]["containers"];
     assert_eq!(
         containers[0]["image"],
@@ -104,6 +107,8 @@ fn the_values_of_the_release_still_work() {
         "zoneLabel",
         "podProxy",
         "hostCertificates",
+        "prometheusRule",
+        "grafanaDashboard",
     ] {
         values[later] = Value::Null;
     }
@@ -198,6 +203,25 @@ fn values_reach_the_objects_and_the_node() {
     ] {
         assert!(printed.contains(setting), "{setting}: {printed}");
     }
+}
+
+#[test]
+fn the_dashboard_and_the_alerts_are_installed() {
+    let Some(helm) = Helm::find() else { return };
+    let release = helm.check(&json!({
+        "existingSecret": "key",
+        "grafanaDashboard": {"enabled": true, "annotations": {"grafana_folder": "p2p"}},
+        "prometheusRule": {"enabled": true, "labels": {"release": "prometheus"}, "disabled": ["DfnodeCannotJoin"]},
+    }));
+    let (dashboard, alerts) = (
+        release.object("ConfigMap"),
+        release.object("PrometheusRule"),
+    );
+    assert!(selects(&json!({"grafana_dashboard": "1"}), dashboard));
+    assert_eq!(text(&dashboard["data"]["dfnode.json"]), DASHBOARD);
+    assert!(selects(&json!({"release": "prometheus"}), alerts));
+    let names = items(&alerts["spec"]["groups"][0]["rules"]).map(|rule| text(&rule["alert"]));
+    assert!(names.eq(alert_names().filter(|name| *name != "DfnodeCannotJoin")));
 }
 
 #[test]

@@ -207,6 +207,8 @@ fn reload_applies_or_fails(host: &Systemd) {
            dfnode status --json | grep '"cache_limit": 7000000000'"#
     ));
     assert_eq!(host.property("InvocationID"), run);
+    host.wait_until("journalctl -t dfnode -p err | grep 'not reloaded'");
+    host.sh("journalctl -t dfnode -p info..info -o cat | grep '^serving listen='");
 }
 
 fn everybody_downloads_with_and_without_the_service(host: &Systemd) {
