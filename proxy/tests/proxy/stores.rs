@@ -137,10 +137,15 @@ impl Site {
 
     /// The bytes that the store has sent, or begun to send, to this key.
     fn sent_to(&self, key: &str) -> usize {
+        self.responses_to(key).into_iter().sum()
+    }
+
+    /// The length of each response to this key, in order.
+    fn responses_to(&self, key: &str) -> Vec<usize> {
         let seen = self.store.seen().into_iter();
         let word = format!("Credential={key}");
         let own = seen.filter(|it| header(&it.request, "authorization").contains(&word));
-        own.map(|it| it.bytes).sum()
+        own.map(|it| it.bytes).collect()
     }
 }
 
@@ -151,7 +156,13 @@ async fn signed_ranges_cost_one_cut_response_per_host() {
         futures::future::join_all((0..12).map(|number| site.read_part(host, number))).await;
     }
     assert_eq!(site.sent_to("owner"), 2 * MIB);
-    assert!((LENGTH..LENGTH + MIB).contains(&site.sent_to("node")));
+    // The first read starts at the beginning, and is cut if a client of a later range has come first.
+    let reads = site.responses_to("node");
+    let rest: usize = reads[1..].iter().sum();
+    assert!(
+        rest < LENGTH + MIB && reads[0] + rest >= LENGTH,
+        "{reads:?}"
+    );
     let node = site.world.host(1).node();
     let usage = node.call(Principal::Program, ShowUsage::default()).await;
     let usage = usage.unwrap();
