@@ -30,6 +30,7 @@ use crate::control::Service;
 use crate::driver::{Activity, Command, DownloadJob};
 use crate::finished::Begun;
 use crate::hooks::Hooks;
+use crate::ops::shares::make_if_empty;
 use crate::ops::{
     AnnounceRemoval, Call, ListPeers, ListTasks, ListWarnings, OpError, Operation, Operations,
     Principal, Remove, RunCheckup, ShowStatus, Survey, Topic, survey,
@@ -80,6 +81,9 @@ impl Handle {
             if let Err(blocked) = self.ops.policy.check_url(&request.url) {
                 sender.fail(blocked.into());
                 return Ok(download);
+            }
+            if let Some(store) = self.hooks().store() {
+                Box::pin(make_if_empty(&self.ops, &store, &request.url)).await;
             }
             let (settings, limit) = (self.ops.settings.borrow().of_sources(), request.timeout);
             let prepared = Box::pin(self.ops.sources.prepare(settings, caller.uid, request));

@@ -82,6 +82,7 @@ impl HostLocal {
         let url = &served_at(url);
         match url.host() {
             None => false,
+            Some(_) if dfnode_source::share::is_share(url) => false,
             Some(Host::Ipv4(ip)) => is_host_local(&[ip.into()]),
             Some(Host::Ipv6(ip)) => is_host_local(&[ip.into()]),
             Some(Host::Domain(name)) => {

@@ -9,8 +9,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use dfnode_api::get::{GetError, RemoveError, TaskName};
 pub use dfnode_api::policy::{Blocked, Policy, block_rule, plain};
+use dfnode_base::descriptor::Descriptor;
 use dfnode_gossip::{Member, PeerId};
 use dfnode_http::Body;
+use dfnode_source::share::Key;
 use dfnode_store::Store;
 use dfnode_tracker::{Digest, TaskId, VersionId};
 use futures::future::BoxFuture;
@@ -24,6 +26,7 @@ use crate::Handle;
 use crate::driver::Command;
 use crate::names::Names;
 pub use crate::ops::RemoveCopies;
+pub use crate::ops::shares::Offered;
 use crate::ops::{self, Call, ClusterRemoval, HostReply, OpError, Operation, Principal, Removed};
 
 /// The limit on hints that wait for the program. Further ones are dropped, like any packet.
@@ -206,6 +209,21 @@ impl<'a> Hooks<'a> {
         let command = |reply| Command::Replicate(Box::new(replica), reply);
         let outcome = self.0.ops.ask_driver(command).await;
         outcome.unwrap_or(Err(GetError::Cancelled))
+    }
+
+    /// Makes a user's open file the content of an address, which has this `key`. The cache gets a copy only if it
+    /// `must_copy`, or has too many references.
+    ///
+    /// # Errors
+    /// If it is no readable regular file, changes meanwhile, or does not fit.
+    pub async fn offer_share(
+        self,
+        file: Arc<Descriptor>,
+        key: Option<Key>,
+        must_copy: bool,
+    ) -> Result<Offered, OpError> {
+        let store = self.store().ok_or_else(OpError::stopping)?;
+        ops::shares::offer(&self.0.ops, &store, file, key, must_copy).await
     }
 
     /// The task of a URL, as a download would name it.

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use dfnode_credentials::{Environment, NodeKey, NodeKeys, User};
 use dfnode_source::hubs::{File, Place, Question};
+use dfnode_source::share::{Target, is_share};
 use dfnode_source::supply::{FILE_SCHEME, Sharing, Supply};
 use dfnode_source::{Auth, Page, Source, check_scheme, is_web, normalize};
 use dfnode_tracker::{Extent, SourceFailure};
@@ -30,6 +31,8 @@ const RETRY_PAUSES: [Duration; 4] = [
 ];
 /// The longest pause that a busy source may ask for.
 const MAX_BUSY_PAUSE: Duration = Duration::from_mins(5);
+
+const ALONE: &str = "a share's name or folder needs a `dfnode get` of its own";
 
 /// What the operator has set.
 #[derive(Debug, Clone)]
@@ -80,6 +83,9 @@ impl Sources {
         if request.url.scheme() == FILE_SCHEME {
             // The descriptor is the only proof of the caller's rights.
             return Err(lacks_descriptor());
+        }
+        if is_share(&request.url) {
+            return share(request);
         }
         if request.content.is_some() || request.seen.is_some() {
             // The proxy has had its client authorized. No request over the control socket has these.
@@ -142,6 +148,9 @@ impl Sources {
         mut request: Fetch,
         cursor: Option<&str>,
     ) -> Result<Page, GetError> {
+        if is_share(&request.url) {
+            return Err(usage(ALONE.to_owned()));
+        }
         if !request.url.path().ends_with('/') {
             let path = format!("{}/", request.url.path());
             request.url.set_path(&path);
@@ -186,6 +195,20 @@ impl Sources {
         }
         Ok(())
     }
+}
+
+/// Prepares the request for a shared file, or for the list of a shared folder.
+fn share(mut request: Fetch) -> Result<Fetch, GetError> {
+    let Target::Address(address) = request.url.as_str().parse().map_err(usage)? else {
+        return Err(usage(ALONE.to_owned()));
+    };
+    if request.source == SourcePolicy::Only {
+        let what = "a share has no source, so --source-only cannot be used";
+        return Err(usage(what.to_owned()));
+    }
+    request.url = address.url();
+    (request.content, request.source) = (Some(address.content()), SourcePolicy::Never);
+    Ok(request)
 }
 
 fn lacks_descriptor() -> GetError {

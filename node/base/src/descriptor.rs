@@ -74,6 +74,15 @@ impl Drop for Descriptor {
     }
 }
 
+/// Whether a user's program serves the file's file system. This may block.
+///
+/// # Errors
+/// If the file system does not say.
+pub fn is_on_fuse(file: &File) -> std::io::Result<bool> {
+    const FUSE_SUPER_MAGIC: rustix::fs::FsWord = 0x6573_5546;
+    Ok(rustix::fs::fstatfs(file)?.f_type == FUSE_SUPER_MAGIC)
+}
+
 /// Runs `work`, which may never end, on a thread of its own.
 pub fn run_aside(work: impl FnOnce() + Send + 'static) {
     WAITING_THREADS.fetch_add(1, Ordering::Relaxed);

@@ -40,6 +40,7 @@ mod response;
 mod resumable;
 mod sample;
 mod send;
+pub mod share;
 mod sign;
 pub mod supply;
 #[cfg(test)]

@@ -53,6 +53,8 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 /// The delay after a failed accept, for example when the process is out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
+const TAKES_NO_FILES: &str = "the node takes no files now, because too many file systems hang";
+
 /// Serves callers until `stop` is cancelled, then waits briefly for open connections.
 ///
 /// `owner` is the user that the node runs as. Only this user and root may stop the node.
@@ -227,6 +229,13 @@ impl Connection {
             }
             Request::Shutdown => self.shutdown(service).await,
             Request::Call(call) => self.call(service, call).await,
+            Request::CallWithFile(mut call) => {
+                let Some(descriptor) = self.receive_descriptor().await? else {
+                    return self.refuse(TAKES_NO_FILES.to_owned()).await;
+                };
+                call.file = Some(Arc::new(descriptor));
+                self.call(service, call).await
+            }
             // A late message about a download that has ended.
             Request::Handled(_) | Request::Output => Ok(()),
         }
@@ -292,8 +301,7 @@ impl Connection {
         let _turn = self.wait_for_turn().await?;
         if request.lacks_descriptor() {
             let Some(descriptor) = self.receive_descriptor().await? else {
-                let why = "the node takes no files now, because too many file systems hang";
-                return self.refuse(why.to_owned()).await;
+                return self.refuse(TAKES_NO_FILES.to_owned()).await;
             };
             let helper = request.helper().map(Into::into);
             request = request.with_descriptor(descriptor, helper);

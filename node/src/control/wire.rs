@@ -68,6 +68,8 @@ pub(super) enum Request {
     Output,
     /// Any operation. An older node refuses this request and hangs up.
     Call(Call),
+    /// Like `Call`. The node asks for the file that belongs to it.
+    CallWithFile(Call),
 }
 
 /// A message from the node to a caller.
@@ -83,7 +85,7 @@ pub(super) enum Reply {
     Removed(Result<RemoveOutcome, RemoveError>),
     Checkup(Option<Box<Checkup>>),
     Stopping,
-    /// Asks for the descriptor that belongs to a [`Request::Fetch`], as a [`Request::Output`].
+    /// Asks for the descriptor that belongs to a [`Request::Fetch`] or a call, as a [`Request::Output`].
     WantsDescriptor,
     /// The response to a finished output.
     Kept,

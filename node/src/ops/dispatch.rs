@@ -55,7 +55,7 @@ pub(crate) struct Operations {
 pub(crate) struct Row {
     /// The [`Handler`] of the operation's own types.
     typed: Arc<dyn Any + Send + Sync>,
-    json: Handler<Value, Value>,
+    json: Handler<Call, Value>,
 }
 
 impl Operations {
@@ -68,12 +68,13 @@ impl Operations {
     {
         let typed: Handler<O, O::Reply> =
             Arc::new(move |node, who, request| Box::pin(handler(node, who, request)));
-        let json: Handler<Value, Value> = Arc::new(|node, who, request| {
+        let json: Handler<Call, Value> = Arc::new(|node, who, call| {
             Box::pin(async move {
-                let reply = node
-                    .call::<O>(who, serde_json::from_value(request)?)
-                    .await?;
-                Ok(serde_json::to_value(reply)?)
+                let mut request: O = serde_json::from_value(call.request)?;
+                if let Some(place) = request.file() {
+                    *place = call.file;
+                }
+                Ok(serde_json::to_value(node.call(who, request).await?)?)
             })
         });
         let typed = Arc::new(typed);
@@ -100,7 +101,7 @@ impl Operations {
         call: Call,
     ) -> Result<Value, OpError> {
         let handler = self.row(&call.name)?.json;
-        handler(Arc::clone(self), who, call.request).await
+        handler(Arc::clone(self), who, call).await
     }
 
     /// Sends a command to the driver and waits for its reply.

@@ -32,11 +32,7 @@ pub(super) async fn show(
 }
 
 /// Makes `file` the content of the task that its digest names, without a copy. A copy in the cache gives way to it.
-pub(crate) async fn offer_file(
-    node: &Operations,
-    store: &Store,
-    file: HashedFile,
-) -> Result<(), OfferError> {
+async fn offer_file(node: &Operations, store: &Store, file: HashedFile) -> Result<(), OfferError> {
     let store = store.clone();
     let left = spawn_blocking(move || store.replace_copy(file)).await;
     let Some(file) = left.map_err(io::Error::other)? else {
@@ -63,6 +59,9 @@ pub(crate) fn watch_containerd(
 async fn offer_layers(node: Arc<Operations>, store: Store, mut scanner: Scanner) {
     while let Some(file) = scanner.next().await {
         let digest = file.digest().clone();
+        if node.policy.check_digest(&digest).is_err() {
+            continue;
+        }
         match offer_file(&node, &store, file).await {
             Ok(()) => debug!(%digest, "offering a layer of containerd"),
             Err(error) => {

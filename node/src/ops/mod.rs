@@ -12,6 +12,7 @@ mod local;
 mod notes;
 mod operation;
 mod removal;
+pub(crate) mod shares;
 
 pub use self::cluster::{HostReply, Survey};
 pub(crate) use self::cluster::{ask, ask_all, serve_peers, survey};

@@ -1,6 +1,9 @@
 //! What an operation is, who may ask for it, and how it travels.
 
+use std::sync::Arc;
+
 use dfnode_api::principal::{Principal, Right};
+use dfnode_base::descriptor::Descriptor;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -13,6 +16,12 @@ pub trait Operation: Serialize + DeserializeOwned + Send + Sync + 'static {
     const RIGHT: Right;
     /// The reply.
     type Reply: Serialize + DeserializeOwned + Send + 'static;
+
+    /// The place of an open file that travels with the request, over the control socket alone.
+    #[doc(hidden)]
+    fn file(&mut self) -> Option<&mut Option<Arc<Descriptor>>> {
+        None
+    }
 }
 
 /// Decides whether `who` may ask for the operation `O`.
@@ -33,6 +42,8 @@ pub fn may<O: Operation>(who: Principal) -> Result<(), OpError> {
 pub struct Call {
     pub(crate) name: String,
     pub(crate) request: Value,
+    #[serde(skip)]
+    pub(crate) file: Option<Arc<Descriptor>>,
 }
 
 impl Call {
@@ -40,6 +51,7 @@ impl Call {
         Ok(Self {
             name: O::NAME.to_owned(),
             request: serde_json::to_value(request)?,
+            file: None,
         })
     }
 }

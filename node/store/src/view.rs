@@ -73,6 +73,14 @@ pub struct TaskSummary {
     pub used_at_ms: u64,
 }
 
+impl TaskSummary {
+    /// Whether the task was verified, and still has all of its blocks.
+    #[doc(hidden)]
+    pub fn is_whole(&self) -> bool {
+        self.complete && self.meta.layout.blocks() == Some(self.blocks)
+    }
+}
+
 /// Usage statistics of the store.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct StoreStats {

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use dfnode_source::share::Address;
 use dfnode_source::{ContentName, is_web, secrets};
 use dfnode_tracker::{Selector, Signature, TaskId};
 use url::Url;
@@ -47,6 +48,8 @@ impl Credential {
             .collect();
         let mut proofs = secrets(&request.url, &request.headers, request.auth());
         proofs.extend(unselecting_query(&request.url, &request.filter));
+        let of_share = Address::of(&request.url).filter(|address| address.key.is_some());
+        proofs.extend(of_share.map(|address| (String::new(), address.to_string())));
         let proof = hash(&mut proofs, key);
         let choice = if choices.is_empty() {
             proof
@@ -163,6 +166,9 @@ fn unselecting_query(url: &Url, filter: &[String]) -> Vec<(String, String)> {
 
 /// The task that a request belongs to. With `owner`, the private task of that credential.
 pub fn task_of(request: &GetRequest, owner: Option<Credential>) -> TaskId {
+    if let Some(address) = Address::of(&request.url) {
+        return address.task();
+    }
     if let Some(content) = &request.content {
         return TaskId::of_digest(&content.digest);
     }

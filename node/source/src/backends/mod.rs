@@ -17,6 +17,7 @@ use self::s3::{Dialect, S3};
 use super::backend::Backend;
 use super::failure::final_;
 use super::hubs::Hub;
+use super::share;
 use super::supply::FILE_SCHEME;
 
 const BACKENDS: &[&dyn Backend] = &[
@@ -48,7 +49,7 @@ pub struct UnknownScheme {
 /// # Errors
 /// If it is not. The message lists the supported schemes.
 pub fn check_scheme(url: &Url) -> Result<(), UnknownScheme> {
-    if url.scheme() == FILE_SCHEME {
+    if url.scheme() == FILE_SCHEME || share::is_share(url) {
         return Ok(());
     }
     find(url).map(drop)
@@ -75,6 +76,7 @@ pub fn served_at(url: &Url) -> Url {
 
 pub(crate) fn of(url: &Url) -> Result<&'static dyn Backend, SourceFailure> {
     find(url).map_err(|_| match check_scheme(url) {
+        Ok(()) if share::is_share(url) => final_("a share has no source"),
         Ok(()) => final_("the caller must open a file:// URL, as `dfnode get` does"),
         Err(unknown) => final_(unknown.to_string()),
     })
@@ -92,7 +94,8 @@ fn find(url: &Url) -> Result<&'static dyn Backend, UnknownScheme> {
 pub fn known_schemes() -> String {
     let schemes = BACKENDS.iter().map(|backend| backend.scheme());
     let names: Vec<String> = schemes.map(|scheme| format!("{scheme}://")).collect();
-    format!("{} and {FILE_SCHEME}://", names.join(", "))
+    let (names, shares) = (names.join(", "), share::SCHEME);
+    format!("{names}, {shares}:// and {FILE_SCHEME}://")
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use std::time::Duration;
 use dfnode_api::access::CallerId;
 use dfnode_api::get::{ContentName, Fetch, GetError, SourcePolicy};
 use dfnode_gossip::Now;
+use dfnode_source::share::is_share;
 use dfnode_store::Store;
 use dfnode_tracker::{LocalTracker, TaskId};
 use tokio::sync::{oneshot, watch};
@@ -65,7 +66,8 @@ impl Callers {
 }
 
 fn register(now: Now, tracker: &mut LocalTracker, replica: &Replica) {
-    let named = replica.digest().map(|_| replica.version);
+    let has_one_version = replica.digest().is_some() || is_share(&replica.url);
+    let named = has_one_version.then_some(replica.version);
     tracker.register_replica(now, replica.task(), named, replica.wants_newest);
 }
 

@@ -83,7 +83,9 @@ impl Tasks {
         let (task, context) = (file.task(), self.context.clone());
         // The event of an eviction may be on its way, and would make the tracker forget the new task.
         let is_evicted = self.contains(task) && context.store.about(task).is_none();
-        if self.has_callers(task) || is_evicted || context.store.has_outside(task) {
+        // A share is offered only if its earlier file has failed.
+        let is_outside = context.store.has_outside(task) && !file.is_share();
+        if self.has_callers(task) || is_evicted || is_outside {
             return Err(OfferError::InUse);
         }
         self.remove(now, machines, task);

@@ -163,6 +163,19 @@ impl Entry {
         true
     }
 
+    /// Replaces an intact referenced file by one with the same `digests`. Returns the old one.
+    pub(crate) fn replace_reference(
+        &self,
+        file: File,
+        digests: &BTreeMap<BlockIndex, BlockDigest>,
+    ) -> Option<Arc<File>> {
+        let mut state = self.lock();
+        let outside = state.outside.as_mut();
+        let outside =
+            outside.filter(|it| it.custody == Custody::Referenced && it.digests == *digests)?;
+        Some(std::mem::replace(&mut outside.file, Arc::new(file)))
+    }
+
     /// Stops relying on a referenced file.
     pub(crate) fn release_reference(&self) {
         if let Some(outside) = &mut self.lock().outside {

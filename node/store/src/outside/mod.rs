@@ -23,7 +23,7 @@ use tokio::sync::Notify;
 pub use self::holes::fill_holes;
 pub use self::placement::{Invitation, Placement};
 pub use self::reader::Reader;
-pub use self::reference::{HashedFile, OfferError};
+pub use self::reference::{HashedFile, OfferError, ShareName};
 use crate::entry::{Custody, Entry};
 use crate::{Progress, Store};
 pub use dfnode_base::descriptor::Descriptor;

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -10,7 +11,8 @@ use dfnode_base::ambient;
 use dfnode_base::limits::Limiter;
 use dfnode_gossip::PeerId;
 use dfnode_tracker::{
-    BlockDigest, BlockIndex, BlockSet, Digest, Layout, MAX_BATCH_DIGESTS, Meta, SignedBatch, TaskId,
+    BlockDigest, BlockIndex, BlockSet, Digest, Layout, MAX_BATCH_DIGESTS, Meta, SignedBatch,
+    TaskId, VersionId,
 };
 use rustix::process::{Resource, getrlimit};
 use tokio::task::spawn_blocking;
@@ -37,6 +39,20 @@ pub struct HashedFile {
     digest: Digest,
     layout: Layout,
     blocks: Vec<BlockDigest>,
+    share: Option<Box<ShareName>>,
+}
+
+/// The task that a shared file becomes, instead of the one that its digest names.
+#[derive(Debug)]
+pub struct ShareName {
+    /// Its id.
+    pub task: TaskId,
+    /// Its only version.
+    pub version: VersionId,
+    /// The URL to show.
+    pub url: String,
+    /// Whether every user may know of it.
+    pub is_public: bool,
 }
 
 /// Why a file has not become a task.
@@ -59,6 +75,14 @@ impl HashedFile {
     /// # Errors
     /// If the file cannot be read, or becomes shorter.
     pub async fn of(file: File, limit: &Limiter) -> io::Result<Self> {
+        Self::by(Algorithm::Sha256, file, limit).await
+    }
+
+    /// Like [`Self::of`], for another kind of digest.
+    ///
+    /// # Errors
+    /// The same.
+    pub async fn by(algorithm: Algorithm, file: File, limit: &Limiter) -> io::Result<Self> {
         let measure = move || Ok::<_, io::Error>((file.metadata()?.len(), file));
         let (length, mut file) = spawn_blocking(measure).await??;
         let layout = Layout::of_length(length).ok_or(io::ErrorKind::FileTooLarge)?;
@@ -66,7 +90,7 @@ impl HashedFile {
             layout.blocks().unwrap_or(0),
             SLICE_BYTES / layout.block_bytes(),
         );
-        let (mut whole, mut blocks) = (Hasher::new(&[Algorithm::Sha256]), Vec::new());
+        let (mut whole, mut blocks) = (Hasher::new(&[algorithm]), Vec::new());
         for first in (0..count).step_by(step as usize) {
             let run = first..count.min(first + step);
             let bytes = layout.range_of_run(&run);
@@ -88,17 +112,46 @@ impl HashedFile {
             digest: whole.finish().remove(0),
             layout,
             blocks,
+            share: None,
         })
     }
 
-    /// The SHA-256 of the content.
+    /// Makes it the content of a share.
+    #[must_use]
+    pub fn shared_as(mut self, name: ShareName) -> Self {
+        self.share = Some(Box::new(name));
+        self
+    }
+
+    /// Whether it is the content of a share.
+    pub const fn is_share(&self) -> bool {
+        self.share.is_some()
+    }
+
+    /// The digest of the content.
     pub const fn digest(&self) -> &Digest {
         &self.digest
     }
 
-    /// The task that the digest names.
+    /// The task that it becomes.
     pub fn task(&self) -> TaskId {
-        TaskId::of_digest(&self.digest)
+        let shared = self.share.as_ref().map(|share| share.task);
+        shared.unwrap_or_else(|| TaskId::of_digest(&self.digest))
+    }
+
+    fn describe(&self) -> (Meta, About) {
+        let mut meta = Meta::without_source(self.digest.clone(), self.layout);
+        let mut url = self.digest.to_string();
+        if let Some(share) = &self.share {
+            (meta.version, meta.public, url) = (share.version, share.is_public, share.url.clone());
+        }
+        let about = About {
+            url: Some(url),
+            digest: Some(self.digest.clone()),
+            credentialed: !meta.public,
+            ..About::default()
+        };
+        (meta, about)
     }
 
     fn digests(&self) -> BTreeMap<BlockIndex, BlockDigest> {
@@ -147,8 +200,8 @@ impl Store {
         None
     }
 
-    /// Stores `file` as a private task [without a source](Meta::without_source), whose digests `signer` signs. The store
-    /// must not have that task. Blocks briefly.
+    /// Stores `file` as a share, or else as a private task [without a source](Meta::without_source), whose digests
+    /// `signer` signs. The store must not have that task. Blocks briefly.
     ///
     /// # Errors
     /// See [`OfferError`].
@@ -166,13 +219,7 @@ impl Store {
         if !self.has_room_for_reference() {
             return Err(OfferError::TooMany);
         }
-        let meta = Meta::without_source(file.digest.clone(), file.layout);
-        let about = About {
-            url: Some(file.digest.to_string()),
-            digest: Some(file.digest.clone()),
-            credentialed: true,
-            ..About::default()
-        };
+        let (meta, about) = file.describe();
         let (entry, _) = inner.enter(task, &meta, about.clone());
         let (batches, digests) = (file.batches(&meta, signer, sign), file.digests());
         let create = || {
@@ -199,6 +246,40 @@ impl Store {
         })
     }
 
+    /// Lets `file` replace the referenced file of its task, if both have one owner. Another user could spoil the
+    /// content later. Returns the file if it does not. Blocking.
+    #[doc(hidden)]
+    pub fn renew_reference(&self, file: HashedFile) -> Option<HashedFile> {
+        let owner = |file: &File| file.metadata().ok().map(|found| found.uid());
+        let is_owners = |entry: &Arc<Entry>| {
+            entry.outside_file().and_then(|old| owner(&old)) == owner(&file.file)
+        };
+        let entry = self.inner().outside.entry(file.task()).filter(is_owners);
+        let new = entry.as_ref().and_then(|_| file.file.try_clone().ok());
+        let Some((entry, new)) = entry.zip(new) else {
+            return Some(file);
+        };
+        if entry.replace_reference(new, &file.digests()).is_none() {
+            return Some(file);
+        }
+        record::update(&entry);
+        None
+    }
+
+    /// The tasks that lie in referenced files.
+    #[doc(hidden)]
+    pub fn references(&self) -> Vec<TaskId> {
+        let lists = self.inner().outside.lock();
+        lists.references().map(|entry| entry.task).collect()
+    }
+
+    /// Whether so many references are left that a lasting one still leaves room for others.
+    #[doc(hidden)]
+    pub fn has_spare_references(&self) -> bool {
+        let limit = reference_limit();
+        self.inner().outside.lock().references().count() < limit - limit / 4
+    }
+
     /// Whether some of a task's blocks may lie in an outside file.
     #[doc(hidden)]
     pub fn has_outside(&self, task: TaskId) -> bool {
@@ -207,9 +288,7 @@ impl Store {
     }
 
     pub(crate) fn has_room_for_reference(&self) -> bool {
-        let count = self.inner().outside.lock().references().count();
-        let descriptors = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-        count < MAX_REFERENCES && (count as u64) < descriptors / DESCRIPTOR_SHARE
+        self.inner().outside.lock().references().count() < reference_limit()
     }
 
     /// Treats the referenced files at some paths as deleted. Blocking.
@@ -222,6 +301,11 @@ impl Store {
             }
         }
     }
+}
+
+fn reference_limit() -> usize {
+    let descriptors = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+    MAX_REFERENCES.min(usize::try_from(descriptors / DESCRIPTOR_SHARE).unwrap_or(usize::MAX))
 }
 
 impl Inner {

@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dfnode_tracker::BlockIndex;
+use dfnode_tracker::{BlockIndex, TaskId};
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
@@ -38,18 +38,36 @@ impl Store {
         let inner = Arc::clone(self.inner());
         let orphans = spawn_blocking(move || inner.check_outside()).await;
         for entry in orphans.unwrap_or_default() {
-            let pin = self.hold(entry.task);
-            let (inner, taken) = (Arc::clone(self.inner()), Arc::clone(&entry));
-            let reserved = spawn_blocking(move || inner.reserve_rest(&taken)).await;
-            if reserved.unwrap_or(false) {
+            if self.take_in(&entry).await {
                 info!(task = %entry.task.short(), "an outside file is gone; the cache takes its content");
-                self.recall(&entry, 0..u64::MAX, &AtomicU64::new(0)).await;
             } else {
-                drop(pin);
                 let inner = Arc::clone(self.inner());
                 let _ = spawn_blocking(move || inner.evict_outside(&entry)).await;
             }
         }
+    }
+
+    /// Copies what a pinned task has in an outside file into the cache. Returns `false` if that has no room for it.
+    #[doc(hidden)]
+    pub async fn copy_outside(&self, task: TaskId) -> bool {
+        let Some(entry) = self.inner().outside.entry(task) else {
+            return true;
+        };
+        entry.release_reference();
+        let has_room = self.take_in(&entry).await;
+        self.flush().await;
+        has_room
+    }
+
+    async fn take_in(&self, entry: &Arc<Entry>) -> bool {
+        let _pin = self.hold(entry.task);
+        let (inner, taken) = (Arc::clone(self.inner()), Arc::clone(entry));
+        let reserved = spawn_blocking(move || inner.reserve_rest(&taken)).await;
+        let has_room = reserved.unwrap_or(false);
+        if has_room {
+            self.recall(entry, 0..u64::MAX, &AtomicU64::new(0)).await;
+        }
+        has_room
     }
 
     /// Queues the blocks of unfinished outputs for the cache, because the next process cannot open a nameless file.

@@ -1,0 +1,153 @@
+//! Makes a user's open file the task of a share's address.
+
+use std::fs::{self, File, Metadata};
+use std::io;
+use std::os::fd::AsRawFd as _;
+use std::os::unix::fs::MetadataExt as _;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dfnode_api::policy::plain;
+use dfnode_base::descriptor::{Descriptor, is_on_fuse, run_aside};
+use dfnode_base::limits::Limiter;
+use dfnode_source::share::{Address, Key};
+use dfnode_store::outside::{HashedFile, ShareName};
+use dfnode_store::whole_digest::Algorithm;
+use dfnode_store::{Pin, Store};
+use dfnode_tracker::{Digest, TaskId};
+use rustix::fs::{Access, MemfdFlags, access, memfd_create};
+use tokio::sync::oneshot;
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+use url::Url;
+
+use super::dispatch::Operations;
+use super::operation::OpError;
+use crate::driver::Command;
+
+/// How long a file system has to describe itself and the file.
+const STAT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A file that the cluster can have.
+#[derive(Debug)]
+pub struct Offered {
+    /// Its address.
+    pub address: Address,
+    /// Its length.
+    pub length: u64,
+    /// Whether the node would still have it after a restart.
+    pub is_lasting: bool,
+    /// Keeps it from eviction.
+    pub pin: Pin,
+}
+
+pub(crate) async fn offer(
+    node: &Operations,
+    store: &Store,
+    file: Arc<Descriptor>,
+    key: Option<Key>,
+    must_copy: bool,
+) -> Result<Offered, OpError> {
+    let unreadable = |error| OpError::failed(format!("the node cannot read it: {error}"));
+    let (own, before, _) = examine(Arc::clone(&file)).await.map_err(unreadable)?;
+    let hashed = HashedFile::by(Algorithm::Blake3, own, &Limiter::unlimited()).await;
+    let (hashed, (_, after, can_open)) = (
+        hashed.map_err(unreadable)?,
+        examine(file).await.map_err(unreadable)?,
+    );
+    let state = |it: &Metadata| (it.len(), it.mtime(), it.mtime_nsec());
+    let (&Digest::Blake3(digest), true) = (hashed.digest(), state(&before) == state(&after)) else {
+        return Err(OpError::failed(
+            "it has changed while it was read; share it when it is complete",
+        ));
+    };
+    let address = Address {
+        digest,
+        is_folder: false,
+        key,
+    };
+    let (url, task) = (address.url(), address.task());
+    let allowed = node.policy.check_url(&url);
+    let allowed = allowed.and_then(|()| node.policy.check_digest(hashed.digest()));
+    allowed.map_err(|blocked| OpError::forbidden(blocked.to_string()))?;
+    let hashed = hashed.shared_as(ShareName {
+        task,
+        version: address.content().version(),
+        url: plain(&url),
+        is_public: key.is_none(),
+    });
+    let pin = store.pin(task);
+    let must_copy = must_copy || !store.has_spare_references();
+    Box::pin(keep(node, store, hashed, must_copy)).await?;
+    Ok(Offered {
+        address,
+        length: after.len(),
+        is_lasting: can_open || !store.references().contains(&task),
+        pin,
+    })
+}
+
+/// Makes the task of an empty file, if `url` is the address of one. No member counts as its holder, having no block.
+pub(crate) async fn make_if_empty(node: &Operations, store: &Store, url: &Url) {
+    let is_missing = |it: &Address| blake3::hash(&[]) == it.digest && !is_whole(store, it.task());
+    if let Some(address) = Address::of(url).filter(is_missing)
+        && let Ok(empty) = memfd_create("empty", MemfdFlags::CLOEXEC)
+    {
+        // After a failure the download finds no holder, and says so.
+        drop(offer(node, store, Arc::new(empty.into()), address.key, true).await);
+    }
+}
+
+/// Has the store hold all of `file`.
+async fn keep(
+    node: &Operations,
+    store: &Store,
+    file: HashedFile,
+    must_copy: bool,
+) -> Result<(), OpError> {
+    let (task, own) = (file.task(), store.clone());
+    let left = spawn_blocking(move || own.renew_reference(file)).await;
+    if let Some(file) = left.map_err(|_| OpError::stopping())? {
+        // The content may lie in a file that somebody else can change.
+        if store.copy_outside(task).await && is_whole(store, task) {
+            return Ok(());
+        }
+        let offered = node.ask_driver(|reply| Command::Offer(Box::new(file), reply));
+        let failed = |error| OpError::failed(format!("{error}; try again"));
+        offered.await?.map_err(failed)?;
+    }
+    if must_copy && !(store.copy_outside(task).await && is_whole(store, task)) {
+        return Err(OpError::failed(
+            "the cache cannot take a copy of it; make room, or raise cache-size",
+        ));
+    }
+    Ok(())
+}
+
+fn is_whole(store: &Store, task: TaskId) -> bool {
+    store.summary(task).is_some_and(|found| found.is_whole())
+}
+
+/// Returns another descriptor of a regular file, and whether the node could open it by its path. One on FUSE is
+/// refused, because its user could stall the node's reads.
+async fn examine(file: Arc<Descriptor>) -> io::Result<(File, Metadata, bool)> {
+    let look = move || {
+        let (file, unfit) = (file.file(), io::Error::other);
+        if is_on_fuse(file)? {
+            return Err(unfit("it is on FUSE"));
+        }
+        let found = file.metadata()?;
+        if !found.is_file() {
+            return Err(unfit("it is no regular file"));
+        }
+        let path = fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd()))?;
+        let is_it = |it: Metadata| (it.dev(), it.ino()) == (found.dev(), found.ino());
+        let can_open =
+            fs::metadata(&path).is_ok_and(is_it) && access(&path, Access::READ_OK).is_ok();
+        Ok((file.try_clone()?, found, can_open))
+    };
+    let (reply, answer) = oneshot::channel();
+    run_aside(move || drop(reply.send(look())));
+    let answer = timeout(STAT_TIMEOUT, answer).await?;
+    answer.map_err(io::Error::other)?
+}
