@@ -12,12 +12,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::entry::{Entry, first_word};
 use crate::keys::PublicKey;
-use crate::roles::{GRANT_PREFIX, Grant, Role};
+use crate::roles::{GRANT_PREFIX, Grant, Role, SHARE_PREFIX, shares_of};
 
-/// The limit on all entries but grants, by [`Entry::size`].
+/// The limit on the entries of operators and their jobs, by [`Entry::size`].
 const MAX_BYTES: usize = 32 * 1024 * 1024;
 /// The limit on grants. It is their own, so that a key that fills the record can be revoked.
 const MAX_GRANT_BYTES: usize = 4 * 1024 * 1024;
+/// The limit on shares. It is their own, because they need no role.
+const MAX_SHARE_BYTES: usize = 16 * 1024 * 1024;
 /// The limit on the entries of a page. Escaped as JSON, they fit a member's reply.
 const MAX_PAGE_BYTES: usize = 120 * 1024;
 /// The number of parts that are compared between two records.
@@ -35,8 +37,8 @@ pub struct Record {
     dormant: BTreeMap<String, Arc<Entry>>,
     /// For each bucket, the XOR of its entries' hashes.
     digest: Vec<u64>,
-    /// The sizes of the other entries, and of the grants.
-    bytes: [usize; 2],
+    /// The size of the entries under each [`budget`].
+    bytes: [usize; 3],
     next_expiry: u64,
 }
 
@@ -69,7 +71,7 @@ pub enum Refusal {
     #[error("the entry is outdated")]
     Outdated,
     /// The record is at its limit.
-    #[error("the cluster's record is full; cancel large jobs")]
+    #[error("the cluster's record is full; end large jobs or shares")]
     Full,
 }
 
@@ -108,7 +110,7 @@ impl Record {
             entries: BTreeMap::new(),
             dormant: BTreeMap::new(),
             digest: vec![0; BUCKETS],
-            bytes: [0; 2],
+            bytes: [0; 3],
             next_expiry: u64::MAX,
         }
     }
@@ -266,14 +268,10 @@ impl Record {
         let growth = entry
             .size()
             .saturating_sub(old.map_or(0, |old| old.entry.size()));
-        let limit = if is_grant(key) {
-            MAX_GRANT_BYTES
-        } else {
-            MAX_BYTES
-        };
+        let (index, limit) = budget(key);
         let is_deletion =
             entry.body.value.is_none() && old.is_some_and(|old| old.entry.body.value.is_some());
-        if growth > 0 && !is_deletion && self.bytes[usize::from(is_grant(key))] + growth > limit {
+        if growth > 0 && !is_deletion && self.bytes[index] + growth > limit {
             return Err(Refusal::Full);
         }
         Ok(())
@@ -301,6 +299,7 @@ impl Record {
             Some(grant) if grant.is_revoked => Err(Refusal::Revoked),
             Some(grant) if grant.role_at(body.number) == Some(Role::Operator) => Ok(()),
             None if is_open => Ok(()),
+            _ if body.until.is_some() && body.key.starts_with(&shares_of(author)) => Ok(()),
             Some(_) | None => Err(Refusal::NoRole),
         }
     }
@@ -308,7 +307,7 @@ impl Record {
     fn insert(&mut self, entry: Arc<Entry>) {
         let key = entry.body.key.clone();
         let bucket = usize::from(first_word(&blake3::hash(key.as_bytes())).to_le_bytes()[0]);
-        let (hash, bytes) = (entry.hash(), &mut self.bytes[usize::from(is_grant(&key))]);
+        let (hash, bytes) = (entry.hash(), &mut self.bytes[budget(&key).0]);
         self.next_expiry = self.next_expiry.min(entry.body.until.unwrap_or(u64::MAX));
         self.digest[bucket] ^= hash;
         *bytes += entry.size();
@@ -364,6 +363,17 @@ impl Record {
 
 fn is_grant(key: &str) -> bool {
     key.starts_with(GRANT_PREFIX)
+}
+
+/// The number of the budget that an entry counts against, and its limit.
+fn budget(key: &str) -> (usize, usize) {
+    if is_grant(key) {
+        (1, MAX_GRANT_BYTES)
+    } else if key.starts_with(SHARE_PREFIX) {
+        (2, MAX_SHARE_BYTES)
+    } else {
+        (0, MAX_BYTES)
+    }
 }
 
 fn delegate_of(entry: &Entry) -> Option<PublicKey> {

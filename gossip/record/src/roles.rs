@@ -9,6 +9,14 @@ use crate::keys::PublicKey;
 /// The beginning of the keys of grants.
 pub const GRANT_PREFIX: &str = "access/";
 
+/// The beginning of the keys of shares.
+pub const SHARE_PREFIX: &str = "share/";
+
+/// The beginning of the keys that `host` may write without a role, if the entries expire.
+pub fn shares_of(host: &PublicKey) -> String {
+    format!("{SHARE_PREFIX}{}/", host.digits())
+}
+
 /// What a key may do. Each role includes the ones before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]

@@ -329,3 +329,45 @@ proptest! {
         }
     }
 }
+
+fn share_of(host: &SecretKey, slot: usize, value: &str) -> Draft {
+    let key = format!("{}{slot}", shares_of(&host.public()));
+    Draft {
+        until: Some(9),
+        ..draft(&key, 1, Some(value))
+    }
+}
+
+#[test]
+fn a_host_writes_only_its_own_expiring_shares() {
+    let mut record = guarded();
+    let lasting = Draft {
+        until: None,
+        ..share_of(&NODE, 0, "1")
+    };
+    for refused in [share_of(&ALICE, 0, "1"), lasting] {
+        assert_eq!(
+            offer(&mut record, refused.sign(&NODE)),
+            Err(Refusal::NoRole)
+        );
+    }
+    assert_eq!(
+        offer(&mut record, share_of(&NODE, 0, "1").sign(&NODE)),
+        Ok(())
+    );
+    offer(&mut record, grant(1, Role::Viewer, None, true).sign(&ADMIN)).unwrap();
+    let revoked = share_of(&ALICE, 0, "1").sign(&ALICE);
+    assert_eq!(offer(&mut record, revoked), Err(Refusal::Revoked));
+}
+
+#[test]
+fn shares_leave_the_operators_their_room() {
+    let (mut record, value) = (guarded(), "1".repeat(MAX_VALUE_BYTES));
+    let mut outcomes =
+        (0..).map(|slot| offer(&mut record, share_of(&NODE, slot, &value).sign(&NODE)));
+    assert_eq!(outcomes.find(Result::is_err), Some(Err(Refusal::Full)));
+    assert_eq!(
+        offer(&mut record, draft("block/a", 1, Some(&value)).sign(&ADMIN)),
+        Ok(())
+    );
+}
