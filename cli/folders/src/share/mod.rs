@@ -1,0 +1,36 @@
+//! Shared folders, on both sides.
+//!
+//! A folder is a [`List`] and its *parts*. A large file is a part of its own. Small files lie together in *packs*,
+//! because a task and a descriptor for each would cost more than their bytes.
+//!
+//! The sharer turns a [`Tree`] into parts. A receiver fills the draft of a [`Target`], and [`Unpacker`]s write the
+//! small files while their packs arrive.
+
+mod list;
+mod target;
+#[cfg(test)]
+mod tests;
+mod tree;
+mod unpack;
+
+use std::io;
+use std::path::Path;
+
+pub use self::list::{File, Folder, Link, List, MAX_LIST_BYTES, MAX_PARTS, Part};
+pub use self::target::Target;
+pub use self::tree::{Group, Source, Tree, open_file};
+pub use self::unpack::Unpacker;
+
+/// Adds the path to an error's message.
+fn at(path: &Path) -> impl Fn(io::Error) -> io::Error + use<'_> {
+    move |error| io::Error::new(error.kind(), format!("{}: {error}", shown(path)))
+}
+
+fn invalid(path: &Path, what: &str) -> io::Error {
+    let what = format!("{} {what}", shown(path));
+    io::Error::new(io::ErrorKind::InvalidInput, what)
+}
+
+fn shown(path: &Path) -> String {
+    path.to_string_lossy().replace(char::is_control, "?")
+}

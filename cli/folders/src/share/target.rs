@@ -1,0 +1,292 @@
+//! The receiver's folder. A version is built beside it, and then takes its place in one step.
+//!
+//! `.NAME.dfnode/` beside the folder holds the draft, and the list of the present version. That list and the files'
+//! [stamps](crate::stamp) show that replacing the folder loses nothing of the user's.
+
+use std::collections::BTreeSet;
+use std::ffi::OsString;
+use std::fs::{self, DirBuilder, Permissions, TryLockError};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _, symlink};
+use std::path::{Path, PathBuf};
+
+use dfnode_tracker::{TaskId, VersionId};
+use rustix::fs::{CWD, Mode, OFlags, RenameFlags, open, renameat_with, syncfs};
+use rustix::io::Errno;
+
+use super::list::MODE_BITS;
+use super::{File, List, Unpacker, at, invalid};
+use crate::stamp;
+
+const LIST: &str = "list";
+const DRAFT: &str = "draft";
+const OLD: &str = "old";
+/// The receiver can always enter and empty a folder.
+const OWNER_BITS: u32 = 0o700;
+
+/// A folder that this process alone writes. Dropping it removes the draft.
+#[derive(Debug)]
+pub struct Target {
+    path: PathBuf,
+    side: PathBuf,
+    lock: fs::File,
+    present: Option<List>,
+    /// The permission bits that the user's umask leaves.
+    allowed: u32,
+}
+
+/// Where a file goes, and what marks it as complete.
+#[derive(Debug, Clone)]
+pub(super) struct Place {
+    pub(super) path: PathBuf,
+    pub(super) mode: u32,
+    stamp: (TaskId, VersionId),
+}
+
+impl Place {
+    fn of(folder: &Path, list: &List, file: &File) -> Self {
+        let bounds = [file.offset, file.length].map(u64::to_le_bytes);
+        let content = [&list.parts[file.part].digest[..], bounds.as_flattened()].concat();
+        let name = TaskId::from_bytes(blake3::hash(file.path.as_bytes()).into());
+        Self {
+            path: folder.join(&file.path),
+            mode: file.mode,
+            stamp: (name, VersionId::derive("share", &content)),
+        }
+    }
+
+    fn is_stamped(&self) -> bool {
+        stamp::has(&self.path, self.stamp.0, self.stamp.1)
+    }
+
+    pub(super) fn stamp(&self) -> io::Result<()> {
+        stamp::set(&self.path, self.stamp.0, self.stamp.1)
+    }
+}
+
+impl Target {
+    /// Takes the folder at `path`, which need not exist. Returns `None` while another process has it.
+    ///
+    /// # Errors
+    /// If it cannot be replaced, or holds anything that no earlier download wrote.
+    pub fn open(path: &Path) -> io::Result<Option<Self>> {
+        let (path, side) = locate(path)?;
+        if let Err(error) = DirBuilder::new().mode(OWNER_BITS).create(&side)
+            && error.kind() != ErrorKind::AlreadyExists
+        {
+            return Err(at(&side)(error));
+        }
+        let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        let lock = match open(&side, flags, Mode::empty()) {
+            Err(Errno::NOENT) => return Ok(None),
+            opened => fs::File::from(opened.map_err(|error| at(&side)(error.into()))?),
+        };
+        if lock.metadata()?.uid() != rustix::process::geteuid().as_raw() {
+            return Err(invalid(
+                &side,
+                "belongs to another user; name another folder with -o",
+            ));
+        }
+        // Some network file systems lock no folders.
+        if matches!(lock.try_lock(), Err(TryLockError::WouldBlock)) || lock.metadata()?.nlink() == 0
+        {
+            return Ok(None);
+        }
+        let list = fs::read(side.join(LIST)).ok();
+        let mut target = Self {
+            present: list.and_then(|bytes| List::parse(&bytes).ok()),
+            path,
+            side,
+            lock,
+            allowed: 0,
+        };
+        target.clear();
+        target.count_own_entries()?;
+        fs::create_dir(target.draft()).map_err(at(&target.draft()))?;
+        target.allowed = fs::metadata(target.draft())?.mode() & MODE_BITS;
+        Ok(Some(target))
+    }
+
+    /// The list of the version that the folder was given last.
+    pub const fn present(&self) -> Option<&List> {
+        self.present.as_ref()
+    }
+
+    /// Whether the folder is exactly `list`.
+    pub fn holds(&self, list: &List) -> bool {
+        let entries = list.folders.len() + list.files.len() + list.links.len();
+        self.present() == Some(list) && self.count_own_entries().ok().flatten() == Some(entries)
+    }
+
+    /// Makes the draft's folders, and links the files that the present version has too. Returns the others.
+    ///
+    /// # Errors
+    /// If a folder cannot be made.
+    pub fn begin<'a>(&self, list: &'a List) -> io::Result<Vec<&'a File>> {
+        let draft = self.draft();
+        for folder in &list.folders {
+            let path = draft.join(&folder.path);
+            let made = DirBuilder::new()
+                .mode(folder.mode | OWNER_BITS)
+                .create(&path);
+            made.map_err(at(&path))?;
+        }
+        let present = self.present.as_ref().map(List::by_path).unwrap_or_default();
+        let is_linked = |file: &File| {
+            let has_mode = |it: fs::Metadata| it.mode() & MODE_BITS == file.mode & self.allowed;
+            present.contains_key(file.path.as_str()) && {
+                let old = Place::of(&self.path, list, file);
+                old.is_stamped()
+                    && fs::symlink_metadata(&old.path).is_ok_and(has_mode)
+                    && fs::hard_link(&old.path, draft.join(&file.path)).is_ok()
+            }
+        };
+        Ok(list.files.iter().filter(|file| !is_linked(file)).collect())
+    }
+
+    /// Where to write a file that is a part of its own.
+    pub fn path_of(&self, file: &File) -> PathBuf {
+        self.draft().join(&file.path)
+    }
+
+    /// Completes a file that was written to [its path](Self::path_of).
+    ///
+    /// # Errors
+    /// If its mode or time cannot be set.
+    pub fn complete(&self, list: &List, file: &File) -> io::Result<()> {
+        let place = Place::of(&self.draft(), list, file);
+        let mode = Permissions::from_mode(file.mode & self.allowed);
+        let done = fs::set_permissions(&place.path, mode).and_then(|()| place.stamp());
+        done.map_err(at(&place.path))
+    }
+
+    /// The writer of `files`, which lie in one pack.
+    pub fn unpacker(&self, list: &List, files: &[&File]) -> Unpacker {
+        let draft = self.draft();
+        let place = |it: &&File| {
+            (
+                it.offset..it.offset + it.length,
+                Place::of(&draft, list, it),
+            )
+        };
+        Unpacker::new(files.iter().map(place).collect())
+    }
+
+    /// Puts the complete draft in the folder's place.
+    ///
+    /// # Errors
+    /// If the user has written to the folder meanwhile, or the disk fails. The folder is then unchanged.
+    pub fn switch(self, list: &List) -> io::Result<()> {
+        let (draft, next) = (self.draft(), self.side.join("next"));
+        // Links come last, so that nothing is written through one.
+        for link in &list.links {
+            let path = draft.join(&link.path);
+            symlink(&link.target, &path).map_err(at(&path))?;
+        }
+        fs::write(&next, list.encode()).map_err(at(&next))?;
+        let replaces = self.count_own_entries()?.is_some_and(|count| count > 0);
+        if replaces {
+            // Otherwise a power failure could replace a complete version with truncated files.
+            syncfs(&self.lock)?;
+            self.exchange(&draft).map_err(at(&self.path))?;
+        } else {
+            fs::rename(&draft, &self.path).map_err(at(&self.path))?;
+        }
+        fs::rename(next, self.side.join(LIST))
+    }
+
+    fn exchange(&self, draft: &Path) -> io::Result<()> {
+        match renameat_with(CWD, draft, CWD, &self.path, RenameFlags::EXCHANGE) {
+            // NFS cannot exchange, so the folder is missing for a moment.
+            Err(Errno::INVAL | Errno::NOSYS) => {
+                let old = self.side.join(OLD);
+                fs::rename(&self.path, &old)?;
+                fs::rename(draft, &self.path).inspect_err(|_| drop(fs::rename(old, &self.path)))
+            }
+            outcome => Ok(outcome?),
+        }
+    }
+
+    fn draft(&self) -> PathBuf {
+        self.side.join(DRAFT)
+    }
+
+    fn clear(&self) {
+        for name in [DRAFT, OLD] {
+            // What is left makes the next draft fail, with its path.
+            let _ = fs::remove_dir_all(self.side.join(name));
+        }
+    }
+
+    /// Counts the folder's entries, if it exists. Fails at one that is not of the present version.
+    fn count_own_entries(&self) -> io::Result<Option<usize>> {
+        if !self.path.try_exists()? {
+            return Ok(None);
+        }
+        let lists = || self.present.iter();
+        let places =
+            lists().flat_map(|list| list.files.iter().map(|it| Place::of(&self.path, list, it)));
+        let files = places.filter(Place::is_stamped).map(|it| (it.path, None));
+        let links = lists().flat_map(|list| &list.links);
+        let links = links.map(|it| (self.path.join(&it.path), Some(PathBuf::from(&it.target))));
+        let folders = lists().flat_map(|list| &list.folders);
+        let folders = folders.map(|it| (self.path.join(&it.path), None));
+        let (others, folders): (BTreeSet<_>, BTreeSet<_>) =
+            (files.chain(links).collect(), folders.collect());
+        let (mut left, mut count) = (vec![self.path.clone()], 0);
+        while let Some(folder) = left.pop() {
+            for entry in fs::read_dir(&folder).map_err(at(&folder))? {
+                let entry = entry?;
+                let (path, kind) = (entry.path(), entry.file_type()?);
+                let target = kind
+                    .is_symlink()
+                    .then(|| fs::read_link(&path))
+                    .transpose()?;
+                let known = if kind.is_dir() { &folders } else { &others };
+                if !known.contains(&(path.clone(), target)) {
+                    let what = "is not from an earlier download of a share, and would be lost; move it, or name another folder with -o";
+                    return Err(invalid(&path, what));
+                }
+                left.extend(kind.is_dir().then_some(path));
+                count += 1;
+            }
+        }
+        Ok(Some(count))
+    }
+}
+
+impl Drop for Target {
+    fn drop(&mut self) {
+        self.clear();
+        // This succeeds only if no version has arrived.
+        let _ = fs::remove_dir(&self.side);
+    }
+}
+
+/// The real path of the folder, and that of the hidden one beside it.
+fn locate(given: &Path) -> io::Result<(PathBuf, PathBuf)> {
+    let path = match fs::canonicalize(given) {
+        Ok(path) => path,
+        Err(_) => std::path::absolute(given)?.components().collect(),
+    };
+    let fixed = || {
+        invalid(
+            given,
+            "cannot be replaced as a whole; name a folder in it with -o",
+        )
+    };
+    let (parent, name) = path.parent().zip(path.file_name()).ok_or_else(fixed)?;
+    fs::create_dir_all(parent).map_err(at(parent))?;
+    if let Ok(found) = fs::symlink_metadata(&path) {
+        if !found.is_dir() {
+            return Err(invalid(given, "is no folder; name another with -o"));
+        }
+        let is_current = std::env::current_dir().is_ok_and(|it| it.starts_with(&path));
+        if is_current || found.dev() != fs::metadata(parent)?.dev() {
+            return Err(fixed());
+        }
+    }
+    let side = OsString::from_iter([".".as_ref(), name, ".dfnode".as_ref()]);
+    let side = parent.join(side);
+    Ok((path, side))
+}

@@ -1,0 +1,194 @@
+use std::collections::BTreeMap;
+use std::fs;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use serde_json::json;
+
+use super::*;
+
+/// A folder to share, the parts that it has given, and a place to receive it.
+struct Scene {
+    folder: tempfile::TempDir,
+    parts: BTreeMap<[u8; 32], Arc<fs::File>>,
+}
+
+impl Scene {
+    fn new() -> Self {
+        let scene = Self {
+            folder: tempfile::tempdir().unwrap(),
+            parts: BTreeMap::new(),
+        };
+        fs::create_dir_all(scene.path("in/sub/empty")).unwrap();
+        for (path, text) in [("a", "first file"), ("sub/b", "second"), ("z", "")] {
+            fs::write(scene.path("in").join(path), text).unwrap();
+        }
+        scene
+    }
+
+    fn path(&self, path: &str) -> PathBuf {
+        self.folder.path().join(path)
+    }
+
+    fn share(&mut self, previous: Option<&List>) -> io::Result<List> {
+        let mut tree = Tree::scan(&self.path("in"), false)?;
+        for group in tree.divide(previous)? {
+            let part = if let Source::Kept(part) = group.source {
+                part
+            } else {
+                let path = self.path(&self.parts.len().to_string());
+                tree.pack(&group, &fs::File::create(&path)?)?;
+                let bytes = fs::read(&path)?;
+                let (digest, length) = (blake3::hash(&bytes).into(), bytes.len() as u64);
+                self.parts.insert(digest, Arc::new(fs::File::open(path)?));
+                Part { digest, length }
+            };
+            tree.assign(&group, part);
+        }
+        List::parse(&tree.finish()?.1).map_err(io::Error::other)
+    }
+
+    /// Returns the paths that had to be written. Each pack arrives backwards, after a false start.
+    fn receive(&self, list: &List) -> io::Result<Vec<String>> {
+        let target = Target::open(&self.path("out"))?.ok_or(io::ErrorKind::WouldBlock)?;
+        assert!(Target::open(&self.path("out"))?.is_none());
+        let missing = target.begin(list)?;
+        for (index, part) in list.parts.iter().enumerate() {
+            let files: Vec<_> = missing
+                .iter()
+                .copied()
+                .filter(|it| it.part == index)
+                .collect();
+            let mut unpacker = target.unpacker(list, &files);
+            for _ in 0..2 {
+                unpacker.start(Arc::clone(&self.parts[&part.digest]));
+                let runs: Vec<_> = (1..part.length).rev().map(|at| at..at + 1).collect();
+                unpacker.advance(&runs)?;
+            }
+            unpacker.finish(part.length)?;
+        }
+        target.switch(list)?;
+        Ok(missing.iter().map(|it| it.path.clone()).collect())
+    }
+
+    fn read(&self, path: &str) -> String {
+        fs::read_to_string(self.path(path)).unwrap()
+    }
+}
+
+#[test]
+fn a_folder_arrives_with_modes_and_links() {
+    let mut scene = Scene::new();
+    fs::set_permissions(scene.path("in/a"), fs::Permissions::from_mode(0o4700)).unwrap();
+    symlink("../a", scene.path("in/sub/up")).unwrap();
+    let list = scene.share(None).unwrap();
+    assert_eq!(scene.receive(&list).unwrap(), ["a", "z", "sub/b"]);
+    let texts = ["out/sub/up", "out/sub/b", "out/z"].map(|path| scene.read(path));
+    assert_eq!(texts, ["first file", "second", ""]);
+    assert_eq!(fs::metadata(scene.path("out/a")).unwrap().mode(), 0o100_700);
+    assert!(scene.path("out/sub/empty").is_dir());
+    assert!(
+        Target::open(&scene.path("out"))
+            .unwrap()
+            .unwrap()
+            .holds(&list)
+    );
+}
+
+#[test]
+fn a_version_costs_only_its_changed_files() {
+    let mut scene = Scene::new();
+    let first = scene.share(None).unwrap();
+    scene.receive(&first).unwrap();
+    assert_eq!(scene.share(Some(&first)).unwrap(), first);
+    fs::write(scene.path("in/sub/b"), "change").unwrap();
+    fs::remove_file(scene.path("in/z")).unwrap();
+    let second = scene.share(Some(&first)).unwrap();
+    assert_eq!(
+        (second.parts[0], second.parts[1].length),
+        (first.parts[0], 6)
+    );
+    assert_eq!(scene.receive(&second).unwrap(), ["sub/b"]);
+    assert_eq!(
+        [scene.read("out/a"), scene.read("out/sub/b")],
+        ["first file", "change"]
+    );
+    assert!(!scene.path("out/z").exists());
+
+    fs::write(scene.path("in/a"), "other text").unwrap();
+    let third = scene.share(Some(&second)).unwrap();
+    assert_eq!(third.bases(&second), [Some(first.parts[0].digest), None]);
+}
+
+#[test]
+fn a_users_files_are_never_replaced() {
+    for own in ["out/mine", "out/sub/b"] {
+        let mut scene = Scene::new();
+        let list = scene.share(None).unwrap();
+        scene.receive(&list).unwrap();
+        fs::write(scene.path(own), "my own").unwrap();
+        let error = scene.receive(&list).unwrap_err().to_string();
+        assert!(error.contains(&format!("{own} is not from")), "{error}");
+        assert_eq!(scene.read(own), "my own");
+    }
+}
+
+#[test]
+fn a_link_out_is_followed_only_on_request() {
+    let mut scene = Scene::new();
+    fs::write(scene.path("secret"), "x").unwrap();
+    symlink("../secret", scene.path("in/out")).unwrap();
+    assert!(
+        scene
+            .share(None)
+            .unwrap_err()
+            .to_string()
+            .contains("--follow-links")
+    );
+    let mut tree = Tree::scan(&scene.path("in"), true).unwrap();
+    let (groups, pack) = (tree.divide(None).unwrap(), scene.path("pack"));
+    tree.pack(&groups[0], &fs::File::create(&pack).unwrap())
+        .unwrap();
+    assert_eq!(scene.read("pack"), "first filexsecond");
+}
+
+#[test]
+fn a_list_that_could_leave_is_refused() {
+    let parse = |files: &[(&str, u32, u64)], links: &[(&str, &str)]| {
+        let file = |(path, mode, offset): &_| json!({"path": path, "mode": mode, "part": 0, "offset": offset, "length": 1, "hash": ""});
+        let list = json!({
+            "format": 1,
+            "parts": [{"digest": "0".repeat(64), "length": 1}],
+            "folders": [{"path": "d", "mode": 0o755}],
+            "files": files.iter().map(file).collect::<Vec<_>>(),
+            "links": links.iter().map(|(path, to)| json!({"path": path, "target": to})).collect::<Vec<_>>(),
+        });
+        List::parse(list.to_string().as_bytes())
+    };
+    parse(&[("d/a", 0o644, 0)], &[("d/l", "./../d/a"), ("here", ".")]).unwrap();
+    for path in [
+        "/a",
+        "../a",
+        "d/../../a",
+        "d/..",
+        "",
+        "d",
+        "d//a",
+        "x/a",
+        "l/a",
+        "l",
+        "a\0",
+    ] {
+        assert!(parse(&[(path, 0, 0)], &[("l", "d")]).is_err(), "{path}");
+    }
+    for target in ["/etc", "../..", "../here/..", "a/../../..", ""] {
+        assert!(
+            parse(&[], &[("here", "."), ("d/l", target)]).is_err(),
+            "{target}"
+        );
+    }
+    for (mode, offset) in [(0o4755, 0), (0, 1), (0, u64::MAX)] {
+        assert!(parse(&[("a", mode, offset)], &[]).is_err());
+    }
+}
