@@ -11,6 +11,7 @@ mod get;
 pub(crate) mod habits;
 mod node;
 mod node_settings;
+mod share;
 mod steer;
 
 use std::path::PathBuf;
@@ -26,6 +27,7 @@ pub(crate) use examples::with_examples;
 pub(crate) use exec::{EnvArgs, EnvFormat, ExecArgs};
 pub(crate) use get::{EmbeddedArgs, GetArgs, GetOptions, NetrcArgs, StoreArgs};
 pub(crate) use node::NodeArgs;
+pub(crate) use share::ShareArgs;
 pub(crate) use steer::{
     AccessCommand, GrantedRole, JobArgs, JobsArgs, KeyArg, SettingArgs, SteerArgs, SteerCommand,
 };
@@ -109,6 +111,8 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("get URL -o - | tar -xz", "unpack during the download"),
     ("get s3://BUCKET/data/ -o data", "a folder of a bucket"),
     ("get hf://OWNER/MODEL --hub-cache", "a model, for transformers"),
+    ("get dfnode://team/model", "a share's newest version"),
+    ("get dfnode://team/model --watch", "and each later one"),
     ("exec -- hf download OWNER/MODEL", "a model, by the hub's own tool"),
     ("exec -- pip install torch", "if the node has --packages"),
     ("env > dfnode.env", "a script for a shell to source"),
@@ -122,6 +126,13 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("rm https://example.org/a.iso", "remove it from this host's cache"),
     ("rm URL --cluster", "remove it from every host's cache"),
     ("rm --all", "empty this host's cache"),
+    ("share out.tar", "print an address for any host"),
+    ("share ckpt --name team/model", "a name's next version"),
+    ("share db --replicas 2 --wait", "so that it outlasts this host"),
+    ("unshare team/model", "end all its versions"),
+    ("unshare ADDRESS", "end one"),
+    ("shares", "list what is shared, and by whom"),
+    ("shares team/model", "list a name's versions"),
     ("preheat r.example/app:1 --wait", "on all hosts, and wait"),
     ("preheat hf://OWNER/MODEL --label gpu=h100", "on the hosts with a label"),
     ("pin r.example/base:1", "on three hosts, whichever die"),

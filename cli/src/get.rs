@@ -1,4 +1,5 @@
-//! `dfnode get`: downloads through a running or embedded node. `batch` does that for folders and lists.
+//! `dfnode get`: downloads through a running or embedded node. `batch` does that for folders and lists, and
+//! `share` for what users have shared.
 
 pub(crate) mod batch;
 mod checksum;
@@ -15,12 +16,14 @@ mod progress;
 mod report;
 mod request;
 mod session;
+pub(crate) mod share;
 mod sums;
 mod sums_place;
 
 use std::path::PathBuf;
 use std::time::Duration;
 
+use dfnode_source::share::Address;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -55,14 +58,22 @@ struct Shared {
 
 /// Downloads what `args` name.
 pub(crate) async fn command(args: GetArgs) -> Result<Exit, Failure> {
+    if share::is_asked(&args) {
+        return Box::pin(share::command(&args)).await;
+    }
     if batch::is_batch(&args) {
         return Box::pin(batch::command(&args, batch::Manner::default())).await;
     }
-    let (options, url) = (options(&args)?, &args.urls[0]);
-    let request = request::build(&args, &options)?;
+    one_file(&args, None).await
+}
+
+/// Downloads the one file of `args`, which may be the successor of the share `base`.
+async fn one_file(args: &GetArgs, base: Option<Address>) -> Result<Exit, Failure> {
+    let (options, url) = (options(args)?, &args.urls[0]);
+    let request = request::after(request::build(args, &options)?, base);
     let sums = args.digest_from.as_deref();
     let sums = sums.map(|text| SumsPlace::of(text, url)).transpose()?;
-    let (shared, path) = (Shared::new(&args, &options)?, output_path(&args));
+    let (shared, path) = (Shared::new(args, &options)?, output_path(args));
     if !dfnode_source::is_web(url) && !is_stdout(&path) && path.is_dir() {
         let path = path.display();
         return Err(Failure::usage(format!(

@@ -4,18 +4,20 @@ mod access;
 mod jobs;
 mod progress;
 pub(crate) mod settings;
+mod share;
 
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::anyhow;
 use dfnode_node::control::Client;
-use dfnode_node::ops::OpErrorKind;
+use dfnode_node::ops::{OpError, OpErrorKind};
 use dfnode_node::trusted_path;
 use dfnode_steering::commands::blocks::{AddBlock, ListBlocks, RemoveBlock};
 use dfnode_steering::commands::host::{ListHosts, ReadAudit};
 use dfnode_steering::commands::{Command, WithKey, Written};
 use dfnode_steering::jobs::CancelJob;
+use dfnode_steering::shares::Unshare;
 use dfnode_steering::{Error, SecretKey};
 
 use crate::args::{DataDirArgs, KeyArg, SteerArgs, SteerCommand};
@@ -57,11 +59,28 @@ impl Steer {
         Ok(steer)
     }
 
+    /// The way to the daemon without a key, which `config` may name.
+    pub(crate) async fn of_anybody(
+        data_dir: &DataDirArgs,
+        config: Option<&Path>,
+    ) -> Result<Self, Failure> {
+        Ok(Self {
+            data_dir: list::node_of(data_dir, config).await?.0,
+            key: None,
+            is_json: false,
+        })
+    }
+
     /// Refuses to give a secret to a node that another user may have planted.
     fn check_trust(&self) -> Result<(), Failure> {
         let socket = self.data_dir.socket();
-        let refusal =
-            |error| anyhow!("no key or login goes to {}: {error}", socket.display()).into();
+        let refusal = |error| {
+            anyhow!(
+                "no key, login or file goes to {}: {error}",
+                socket.display()
+            )
+            .into()
+        };
         trusted_path::check(&socket).map_err(refusal)
     }
 
@@ -70,14 +89,12 @@ impl Steer {
             key: self.key.clone(),
             command,
         };
-        match Client::connect(&self.data_dir.socket()).await?.call(&request).await? {
-            Ok(reply) => reply.map_err(failure),
-            Err(error) if error.kind == OpErrorKind::TooOld => Err(anyhow!(
-                "this host's node cannot steer: it is too old, is still starting, or belongs to a download; start `dfnode run`"
-            )
-            .into()),
-            Err(error) => Err(error.into()),
-        }
+        let mut client = Client::connect(&self.data_dir.socket()).await?;
+        client
+            .call(&request)
+            .await?
+            .map_err(refusal)?
+            .map_err(failure)
     }
 
     /// Runs a command, and prints its reply as JSON or as `text` gives it.
@@ -101,6 +118,13 @@ impl Steer {
         };
         self.show(command, text).await
     }
+}
+
+fn refusal(error: OpError) -> Failure {
+    if error.kind != OpErrorKind::TooOld {
+        return error.into();
+    }
+    anyhow!("this host's node cannot do that: it is too old, is still starting, or belongs to a download; start `dfnode run`").into()
 }
 
 fn failure(error: Error) -> Failure {
@@ -152,6 +176,11 @@ fn time(unix_ms: u64) -> String {
 /// Runs one of the commands.
 pub(crate) async fn command(command: SteerCommand) -> Result<Exit, Failure> {
     match command {
+        SteerCommand::Share(args) => Box::pin(share::share(&args)).await,
+        SteerCommand::Unshare { share, common } => {
+            Steer::of(&common).await?.write(Unshare { share }).await
+        }
+        SteerCommand::Shares { share, common } => share::list(share, &common).await,
         SteerCommand::Preheat(job) => Box::pin(jobs::start(&job, None)).await,
         SteerCommand::Pin { job, export } => Box::pin(jobs::start(&job, Some(export))).await,
         SteerCommand::Unpin { job, common } => {

@@ -1,8 +1,10 @@
 //! Contents to download, and their digests.
 
-use std::fs::File;
+use std::collections::BTreeMap;
+use std::fs::{self, File};
 use std::io::Read as _;
-use std::path::Path;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
 
 use dfnode_tracker::Rng;
 use ring::digest::{Context, SHA256, digest};
@@ -41,4 +43,23 @@ pub fn sha256_of(path: &Path) -> Option<String> {
             count => hasher.update(&buffer[..count]),
         }
     }
+}
+
+/// All that is at `root` and below: each path with its type and mode, and its digest or a link's target.
+pub fn tree(root: &Path) -> BTreeMap<PathBuf, String> {
+    let (mut left, mut all) = (vec![root.to_owned()], BTreeMap::new());
+    while let Some(path) = left.pop() {
+        let found = fs::symlink_metadata(&path).unwrap();
+        if found.is_dir() {
+            left.extend(fs::read_dir(&path).unwrap().map(|it| it.unwrap().path()));
+        }
+        let digest = found.is_file().then(|| sha256_of(&path));
+        let what = format!(
+            "{:o} {digest:?} {:?}",
+            found.mode(),
+            fs::read_link(&path).ok()
+        );
+        all.insert(path.strip_prefix(root).unwrap().to_owned(), what);
+    }
+    all
 }

@@ -82,6 +82,9 @@ pub(crate) struct GetArgs {
     pub(crate) folder: FolderArgs,
 
     #[command(flatten)]
+    pub(crate) share: WatchArgs,
+
+    #[command(flatten)]
     pub(crate) store: StoreArgs,
 
     #[command(flatten)]
@@ -119,6 +122,19 @@ pub(crate) struct FolderArgs {
     /// How many files to download at once [default: 32]
     #[arg(long = "files-at-once", value_name = "COUNT")]
     pub(crate) parallel: Option<NonZeroU8>,
+}
+
+/// The options for the name of a share.
+#[derive(Debug, Clone, Default, Args)]
+#[command(next_help_heading = "Shares")]
+pub(crate) struct WatchArgs {
+    /// Keep running, and replace the output in one step with each new version of the name
+    #[arg(long)]
+    pub(crate) watch: bool,
+
+    /// Run this shell command after each version, with `DFNODE_OUTPUT` and `DFNODE_ADDRESS` set
+    #[arg(long, value_name = "COMMAND", requires = "watch")]
+    pub(crate) exec: Option<String>,
 }
 
 /// The options that override a vendor's usual variables and files.

@@ -6,12 +6,32 @@ use clap::{Args, Subcommand, ValueEnum};
 use dfnode_steering::Label;
 use glob::Pattern;
 
-use super::{DataDirArgs, NetrcArgs, StoreArgs};
+use super::{DataDirArgs, NetrcArgs, ShareArgs, StoreArgs};
 use crate::value_parsers::{self, Span};
 
 /// The commands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum SteerCommand {
+    /// Make a file or folder available on every host, without a server
+    Share(Box<ShareArgs>),
+    /// End a share; the hosts remove their copies
+    Unshare {
+        /// A name with all its versions, or one address
+        #[arg(value_name = "NAME|ADDRESS")]
+        share: String,
+
+        #[command(flatten)]
+        common: SteerArgs,
+    },
+    /// List the cluster's shares
+    Shares {
+        /// Only this one; the exit code is 4 if it is not shared
+        #[arg(value_name = "NAME|ADDRESS")]
+        share: Option<String>,
+
+        #[command(flatten)]
+        common: SteerArgs,
+    },
     /// Bring images, files or folders to hosts before they are needed
     Preheat(Box<JobArgs>),
     /// Keep images, files or folders on hosts, also on those that join later

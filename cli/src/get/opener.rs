@@ -13,6 +13,7 @@ use dfnode_folders::helper::Helper;
 use dfnode_folders::local;
 use dfnode_node::get::{Auth, Fetch, GetError, Role};
 use dfnode_source::hubs::{Place, is_hash};
+use dfnode_source::share::is_share;
 use dfnode_source::supply::FILE_SCHEME;
 use dfnode_source::{check_scheme, is_web, named_region, normalize};
 use tokio::sync::{Mutex, OnceCell};
@@ -77,7 +78,8 @@ impl Opener {
     }
 
     async fn login(&self, url: &Url) -> Result<Option<Arc<Login>>, Failure> {
-        if is_web(url) || url.scheme() == FILE_SCHEME || check_scheme(url).is_err() {
+        let is_own = url.scheme() == FILE_SCHEME || is_share(url);
+        if is_web(url) || is_own || check_scheme(url).is_err() {
             return Ok(None);
         }
         let mut logins = self.logins.lock().await;
@@ -195,6 +197,9 @@ impl Opened {
             (Some(GetError::SourceRefused { .. }), None) if url.scheme() == FILE_SCHEME => {
                 return Failure::from(GetError::Changed);
             }
+            (Some(GetError::NoSource), _) if is_share(url) => anyhow!(
+                "no live host has all of this share: it has ended, its hosts are down, or its file was changed; see `dfnode shares`"
+            ),
             (Some(GetError::NotFound), _) if !is_web(url) && url.scheme() != FILE_SCHEME => {
                 anyhow!("{error:#}; {}", not_found_advice(url))
             }

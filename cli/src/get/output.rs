@@ -15,7 +15,9 @@ use std::fs::{self, File};
 use std::io;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
+use dfnode_folders::share::Unpacker;
 use dfnode_node::get::{GetProgress, GetSummary, Started};
 
 use tokio_util::sync::CancellationToken;
@@ -62,6 +64,8 @@ pub(super) struct Output {
 enum Sink {
     File(Option<Draft>),
     Stream(Box<Stream>),
+    /// The small files of a shared folder.
+    Pack(Box<Unpacker>),
 }
 
 impl Output {
@@ -120,6 +124,16 @@ impl Output {
         Ok(output)
     }
 
+    /// The output that writes the files of a pack.
+    pub(super) fn of_pack(unpacker: Unpacker) -> Self {
+        Self {
+            path: "the folder".into(),
+            stop: CancellationToken::new(),
+            part: (0, u64::MAX),
+            sink: Sink::Pack(Box::new(unpacker)),
+        }
+    }
+
     /// Handles the start or restart of the download.
     pub(super) fn start(&mut self, started: &Started) -> Result<(), OutputError> {
         let outcome = match &mut self.sink {
@@ -132,6 +146,10 @@ impl Output {
                 }
                 Ok(())
             }
+            Sink::Pack(unpacker) => {
+                unpacker.start(Arc::clone(&started.file.0));
+                Ok(())
+            }
         };
         outcome.map_err(|source| self.failed(source))
     }
@@ -140,7 +158,7 @@ impl Output {
     pub(super) const fn draft(&mut self) -> Option<&mut Draft> {
         match &mut self.sink {
             Sink::File(draft) => draft.as_mut(),
-            Sink::Stream(_) => None,
+            Sink::Stream(_) | Sink::Pack(_) => None,
         }
     }
 
@@ -150,7 +168,7 @@ impl Output {
             Sink::File(draft) => draft
                 .as_ref()
                 .is_some_and(|draft| draft.lacks(end) > QUICK_BYTES),
-            Sink::Stream(_) => true,
+            Sink::Stream(_) | Sink::Pack(_) => true,
         }
     }
 
@@ -164,6 +182,7 @@ impl Output {
                 })
                 .map_err(StreamError::Io),
             Sink::Stream(stream) => stream.write_to(progress.contiguous, &self.stop),
+            Sink::Pack(unpacker) => unpacker.advance(&progress.runs).map_err(StreamError::Io),
         };
         outcome.map_err(|error| self.ended(error))
     }
@@ -172,8 +191,8 @@ impl Output {
     pub(super) fn restart(&mut self) {
         match &mut self.sink {
             Sink::File(draft) => *draft = None,
-            // A stream continues if the new data matches what it has already written.
-            Sink::Stream(_) => {}
+            // A stream continues if the new data matches what it has already written. A pack starts anew.
+            Sink::Stream(_) | Sink::Pack(_) => {}
         }
     }
 
@@ -187,6 +206,10 @@ impl Output {
             Sink::Stream(stream) => stream
                 .finish(self.part.0.saturating_add(summary.bytes), &self.stop)
                 .map(|()| None),
+            Sink::Pack(unpacker) => {
+                let finished = unpacker.finish(summary.bytes);
+                finished.map(|()| None).map_err(StreamError::Io)
+            }
         };
         outcome.map_err(|error| self.ended(error))
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use dfnode_node::get::{Auth, Fetch, GetRequest, SourcePolicy, check_header_count};
 use dfnode_node::traces::TraceParent;
 use dfnode_source::is_web;
+use dfnode_source::share::Address;
 use url::Url;
 
 use super::checksum::Checksum;
@@ -45,6 +46,12 @@ pub(super) fn for_url(template: &Fetch, args: &GetArgs, url: &Url) -> Result<Fet
         }
     }
     Ok(request)
+}
+
+/// Returns `request` as that for the successor of the share `base`.
+pub(super) fn after(request: Fetch, base: Option<Address>) -> Fetch {
+    let _ = base;
+    request
 }
 
 /// Returns `base` for a `url` from its listing. A web server may have redirected to another, which gets no credential.

@@ -1,8 +1,9 @@
 //! Runs one download to completion, switching nodes if one is lost.
 
+mod small_files;
+
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::time::Duration;
 
@@ -25,9 +26,8 @@ use super::opener::Opened;
 use super::output::{Output, OutputError};
 use super::progress::Progress;
 use super::report::Report;
-use super::sums::{MAX_SUMS_BYTES, find};
-use super::sums_place::{self, SumsPlace};
-use super::{Shared, request, unescape};
+use super::sums_place::SumsPlace;
+use super::{Shared, request};
 use crate::exit::{Exit, Failure};
 
 /// How many nodes may be lost in a row without progress.
@@ -107,7 +107,12 @@ impl<'a> Session<'a> {
     /// Downloads to `path`, resuming on another node if one is lost.
     pub(super) async fn run(&mut self, path: &Path) -> Result<Exit, Failure> {
         let output = Output::open(path, self.request.range, self.stop.clone());
-        self.output = Some(output.map_err(unwritable)?);
+        self.run_into(output.map_err(unwritable)?).await
+    }
+
+    /// Like [`Self::run`], for any output.
+    pub(super) async fn run_into(&mut self, output: Output) -> Result<Exit, Failure> {
+        self.output = Some(output);
         let Some(limit) = self.request.timeout else {
             return self.attempts().await;
         };
@@ -163,83 +168,6 @@ impl<'a> Session<'a> {
                 }
             }
         }
-    }
-
-    /// Looks up the expected digest in the checksum file.
-    async fn find_digest(&mut self, sums: SumsPlace) -> Result<Checksum, Failure> {
-        let (url, path) = match sums {
-            SumsPlace::Local(path) => return self.local_digest(&path).await,
-            SumsPlace::Remote(url) => return self.remote_digest(&url).await,
-            SumsPlace::Either(url, path) => (url, path),
-        };
-        let name = path.display();
-        match self.remote_digest(&url).await {
-            Err(failure) if !matches!(failure.exit, Exit::Interrupted | Exit::Timeout) => {
-                self.progress
-                    .note(&format!("{:#}; using the local file {name}", failure.error));
-                self.local_digest(&path).await
-            }
-            found => found.inspect(|_| {
-                self.progress.note(&format!(
-                    "using the source's {name}; for the local file, write --digest-from ./{name}"
-                ));
-            }),
-        }
-    }
-
-    async fn local_digest(&self, path: &Path) -> Result<Checksum, Failure> {
-        let owned = path.to_owned();
-        // The file may be a pipe that blocks.
-        let reading = spawn_blocking(move || sums_place::read(&owned));
-        let read = self
-            .stop
-            .run_until_cancelled(reading)
-            .await
-            .ok_or_else(interrupted)??;
-        let text = read.map_err(|error| Failure::new(Exit::Usage, error))?;
-        look_up(&text, &path.to_string_lossy(), &self.request.url)
-    }
-
-    async fn remote_digest(&mut self, sums: &Url) -> Result<Checksum, Failure> {
-        let mut request = self.remaining_request()?.with_url(sums.clone());
-        request.pipe = false;
-        // One byte more shows that the file is too long. It may never end.
-        request.range = Some((0, Some(MAX_SUMS_BYTES)));
-        let opened = self.open(request).await?;
-        let request = &opened.request;
-        let mut download = self.unless_stopped_begin(request).await?;
-        let (mut file, mut lost) = (None, 0);
-        let stop = self.stop.clone();
-        let bytes = loop {
-            let event = tokio::select! {
-                biased;
-                () = stop.cancelled() => return Err(interrupted()),
-                event = next_event(&mut download, sums, &self.progress) => event,
-            };
-            match event {
-                Ok(GetEvent::Started(started)) => file = Some(started.file),
-                Ok(GetEvent::Restarted) => file = None,
-                Ok(GetEvent::Progress(_)) => {}
-                Ok(GetEvent::Done(summary)) => break summary.bytes,
-                Err(DownloadError::Failed(error)) => {
-                    let failure = Failure::from(error);
-                    let what = format!("cannot download the checksum file {}", sums.path());
-                    let error = failure.error.context(what);
-                    return Err(Failure::new(failure.exit, error));
-                }
-                Err(DownloadError::Lost(error)) if lost < MAX_LOST && !is_permanent(&error) => {
-                    lost += 1;
-                    sleep(RETRY_DELAY).await;
-                    download = self.unless_stopped_begin(request).await?;
-                }
-                Err(DownloadError::Lost(error)) => return Err(Failure::new(Exit::Other, error)),
-            }
-        };
-        let mut text = vec![0; usize::try_from(bytes.min(MAX_SUMS_BYTES + 1))?];
-        if let Some(file) = file {
-            file.0.read_exact_at(&mut text, 0)?;
-        }
-        look_up(&text, &unescape(sums.path()), &self.request.url)
     }
 
     /// Shows problems with the cluster early. Without a progress display, they are printed at the end.
@@ -458,14 +386,6 @@ impl<'a> Session<'a> {
     }
 }
 
-/// Finds the digest of the file at `url` in `text`, the checksum file named `sums`.
-fn look_up(text: &[u8], sums: &str, url: &Url) -> Result<Checksum, Failure> {
-    find(text, sums, &unescape(url.path())).map_err(|error| {
-        let error = anyhow!(error).context("cannot use the checksum file");
-        Failure::new(Exit::Other, error)
-    })
-}
-
 /// Whether retrying on another node is pointless.
 const fn is_permanent(error: &ClientError) -> bool {
     matches!(
@@ -501,7 +421,7 @@ pub(super) fn unwritable(error: OutputError) -> Failure {
     Failure::new(exit, error)
 }
 
-fn exit_of(kind: io::ErrorKind) -> Exit {
+pub(super) fn exit_of(kind: io::ErrorKind) -> Exit {
     if is_full(kind) {
         Exit::NoSpace
     } else if kind == io::ErrorKind::Interrupted {

@@ -41,7 +41,7 @@ pub(super) fn heading(job: &JobView) -> String {
 }
 
 /// Says in one line how many hosts are ready, when all will be, and which lags.
-fn summary(job: &JobView) -> String {
+pub(super) fn summary(job: &JobView) -> String {
     let (ready, wanted) = (job.ready, job.wanted);
     match (job.state, &job.error) {
         (JobState::Ready, _) => {
@@ -108,19 +108,47 @@ pub(super) fn details(job: &JobView) -> String {
     format!("{}\n", text.trim_end())
 }
 
+/// How progress is shown.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Lines {
+    /// Each replaces the last.
+    Terminal,
+    Plain,
+    Json,
+}
+
+impl Lines {
+    pub(super) fn of_people() -> Self {
+        if std::io::stderr().is_terminal() {
+            Self::Terminal
+        } else {
+            Self::Plain
+        }
+    }
+}
+
 /// Shows the progress until the job has come to rest. With `--json` that is one object on each line.
 pub(super) async fn wait(steer: &Steer, job: JobView) -> Result<Exit, Failure> {
-    let (id, is_terminal) = (job.id, std::io::stderr().is_terminal() && !steer.is_json);
-    let outcome = tokio::select! {
-        outcome = follow(steer, job, is_terminal) => outcome,
+    let id = job.id;
+    let lines = if steer.is_json {
+        Lines::Json
+    } else {
+        Lines::of_people()
+    };
+    let show = async || {
+        steer
+            .call(ShowJob {
+                job: id.to_string(),
+            })
+            .await
+    };
+    let job = tokio::select! {
+        outcome = follow(job, show, lines) => outcome?,
         () = signals::shutdown_requested() => {
-            Err(Failure::new(Exit::Interrupted, anyhow!("the job goes on; `dfnode jobs {id} --cancel` ends it")))
+            clear(lines);
+            return Err(Failure::new(Exit::Interrupted, anyhow!("the job goes on; `dfnode jobs {id} --cancel` ends it")));
         }
     };
-    if is_terminal {
-        print::to_stderr("\r\x1b[K");
-    }
-    let job = outcome?;
     if steer.is_json {
         print::line(serde_json::to_string(&job)?)?;
     } else if job.state == JobState::Ready {
@@ -133,33 +161,41 @@ pub(super) async fn wait(steer: &Steer, job: JobView) -> Result<Exit, Failure> {
     }
 }
 
-async fn follow(steer: &Steer, mut job: JobView, is_terminal: bool) -> Result<JobView, Failure> {
+/// Shows what `ask` returns, until the job no longer runs.
+pub(super) async fn follow(
+    mut job: JobView,
+    ask: impl AsyncFn() -> Result<JobView, Failure>,
+    lines: Lines,
+) -> Result<JobView, Failure> {
     let mut due = Instant::now();
     while job.state == JobState::Running {
         if due <= Instant::now() {
-            due = Instant::now()
-                + if is_terminal || steer.is_json {
-                    REDRAW_PERIOD
-                } else {
-                    LINE_PERIOD
-                };
-            if steer.is_json {
-                print::line(serde_json::to_string(&job)?)?;
-            } else if is_terminal {
-                // Without wrapping, the next line replaces all of this one.
-                print::to_stderr(&format!("\r\x1b[?7l{}\x1b[K\x1b[?7h", summary(&job)));
+            let period = if lines == Lines::Plain {
+                LINE_PERIOD
             } else {
-                print::note(summary(&job));
+                REDRAW_PERIOD
+            };
+            due = Instant::now() + period;
+            match lines {
+                Lines::Json => _ = print::line(serde_json::to_string(&job)?)?,
+                // Without wrapping, the next line replaces all of this one.
+                Lines::Terminal => {
+                    print::to_stderr(&format!("\r\x1b[?7l{}\x1b[K\x1b[?7h", summary(&job)));
+                }
+                Lines::Plain => print::note(summary(&job)),
             }
         }
         sleep(POLL_PERIOD).await;
-        job = steer
-            .call(ShowJob {
-                job: job.id.to_string(),
-            })
-            .await?;
+        job = ask().await.inspect_err(|_| clear(lines))?;
     }
+    clear(lines);
     Ok(job)
+}
+
+fn clear(lines: Lines) {
+    if lines == Lines::Terminal {
+        print::to_stderr("\r\x1b[K");
+    }
 }
 
 #[cfg(test)]

@@ -48,6 +48,11 @@ impl Actor {
         matches!(self.front, Front::Api(_))
     }
 
+    /// Whether it is this host's root, or the node's own user.
+    pub(crate) const fn is_root(&self) -> bool {
+        matches!(self.front, Front::Socket(who) if who.has(Right::Manage))
+    }
+
     /// The user as whom sources are read.
     pub(crate) const fn caller(&self) -> Caller {
         match self.front {
@@ -85,10 +90,9 @@ impl Actor {
 
     fn check(&self, record: &Record, role: Role) -> Result<(), Error> {
         let Some(key) = self.key.as_ref().map(Signer::public) else {
-            let is_root = matches!(self.front, Front::Socket(who) if who.has(Right::Manage));
             let is_open = record.admins().is_empty();
             // Root can read the record's file anyway.
-            if is_root && (is_open || role == Role::Viewer) {
+            if self.is_root() && (is_open || role == Role::Viewer) {
                 return Ok(());
             }
             let root = if is_open || role == Role::Viewer {
@@ -148,7 +152,8 @@ impl Actor {
         }
     }
 
-    fn via(&self, shared: &Shared) -> String {
+    /// Where the request came from, for audit logs.
+    pub(crate) fn via(&self, shared: &Shared) -> String {
         let host = shared.config.borrow().name.clone();
         match self.front {
             Front::Socket(_) => format!("user {} on {host}", self.caller().uid),

@@ -1,7 +1,9 @@
 //! The fuzz targets listed in `docs/internals/fuzzing.md`. Compiled only for fuzzing and tests.
 
 use std::collections::BTreeSet;
+use std::path::{Component, Path, PathBuf};
 
+use dfnode_folders::share::List;
 use dfnode_node::hooks::block_rule;
 use dfnode_proxy::image::{ImageName, listed_parts};
 use dfnode_record::{Draft, Hint, Page, PublicKey, Pull, Record, SecretKey, Signer as _};
@@ -110,6 +112,9 @@ pub fn texts(bytes: &[u8]) {
     if let Some((url, range)) = crate::parent::read_request(text) {
         assert!(dfnode_source::is_web(&url) && url.password().is_none() && !range.is_empty());
     }
+    if let Ok(target) = text.parse::<dfnode_source::share::Target>() {
+        assert_eq!(target.url().as_str().parse(), Ok(target));
+    }
     if let Ok(label) = text.parse::<Label>() {
         assert_eq!(label.to_string().parse(), Ok(label));
     }
@@ -132,6 +137,56 @@ pub fn texts(bytes: &[u8]) {
     }
 }
 
+/// Checks that a folder's list which is accepted leads nowhere outside its folder.
+pub fn lists(bytes: &[u8]) {
+    let Ok(list) = List::parse(bytes) else {
+        return;
+    };
+    assert_eq!(List::parse(&list.encode()).as_ref(), Ok(&list));
+    assert!(list.bases(&list).iter().all(Option::is_none));
+    let (files, links) = (list.files.iter(), list.links.iter());
+    let others = files.map(|it| &it.path).chain(links.map(|it| &it.path));
+    for path in list
+        .folders
+        .iter()
+        .map(|it| &it.path)
+        .chain(others)
+        .map(Path::new)
+    {
+        assert!(
+            path.components()
+                .all(|it| matches!(it, Component::Normal(_)))
+        );
+        let mut above = path.ancestors().skip(1);
+        assert!(above.all(|it| link_at(&list, it).is_none()));
+        follow(&list, &mut PathBuf::new(), path, &mut 40);
+    }
+}
+
+fn link_at<'a>(list: &'a List, path: &Path) -> Option<&'a Path> {
+    let link = list.links.iter().find(|it| Path::new(&it.path) == path)?;
+    Some(Path::new(&link.target))
+}
+
+/// Resolves `path` from `here` as the kernel would, and panics if that leaves the folder. `None` is a loop.
+fn follow(list: &List, here: &mut PathBuf, path: &Path, links_left: &mut u32) -> Option<()> {
+    for step in path.components() {
+        match step {
+            Component::CurDir => {}
+            Component::ParentDir => assert!(here.pop()),
+            Component::RootDir | Component::Prefix(_) => panic!("an absolute path"),
+            Component::Normal(name) => match link_at(list, &here.join(name)) {
+                Some(target) => {
+                    *links_left = links_left.checked_sub(1)?;
+                    follow(list, here, target, links_left)?;
+                }
+                None => here.push(name),
+            },
+        }
+    }
+    Some(())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -142,6 +197,7 @@ mod tests {
             ("steering_messages", messages),
             ("steering_entries", entries),
             ("steering_texts", texts),
+            ("steering_lists", lists),
         ]);
     }
 }

@@ -8,6 +8,7 @@
 //! - `sync` exchanges the record with members, `saved` keeps it on disk, and `audit` logs its changes.
 //! - `roster` knows each member's name and labels. `parent` serves the nodes of child clusters.
 //! - [`jobs`] runs preheats and pins. [`logins`] finds the docker logins of the user who starts one.
+//! - [`shares`] are the pins that any user can make of own files.
 //!
 //! This crate is internal to dfnode and has no stable interface.
 
@@ -25,6 +26,7 @@ mod parent;
 mod roster;
 mod saved;
 mod shared;
+pub mod shares;
 mod steering;
 mod sync;
 

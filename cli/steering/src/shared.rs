@@ -20,6 +20,7 @@ use crate::error::Error;
 use crate::jobs::Jobs;
 use crate::roster::Roster;
 use crate::saved::RecordFile;
+use crate::shares::Offers;
 
 /// The host's own settings for steering. All may change while it runs.
 #[derive(Debug, Clone)]
@@ -51,6 +52,9 @@ pub(crate) struct Shared {
     pub(crate) changes: watch::Sender<()>,
     pub(crate) roster: watch::Sender<Arc<Roster>>,
     pub(crate) jobs: Jobs,
+    pub(crate) offers: Offers,
+    /// Held while a share is written.
+    pub(crate) publishing: tokio::sync::Mutex<()>,
     pub(crate) removals: Removals,
     pub(crate) audit: Audit,
     pub(crate) file: RecordFile,

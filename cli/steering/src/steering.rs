@@ -58,6 +58,8 @@ impl Steering {
             changes: watch::Sender::new(()),
             roster: watch::Sender::default(),
             jobs: Jobs::default(),
+            offers: crate::shares::Offers::default(),
+            publishing: tokio::sync::Mutex::default(),
             removals: Mutex::default(),
             audit: Audit::new(&data),
             file,
@@ -67,6 +69,7 @@ impl Steering {
         roster::start(&shared, &data).await;
         crate::comings::start(&shared);
         jobs::start(&shared);
+        crate::shares::start(&shared);
         sync::start(&shared);
         commands::offer_all(&shared);
         shared.spawn(blocks::enforce(Arc::clone(&shared)));

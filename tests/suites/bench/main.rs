@@ -25,6 +25,7 @@ mod network;
 mod pair;
 mod proxy;
 mod pull;
+mod share;
 mod small;
 mod store;
 mod torrent;
@@ -58,6 +59,8 @@ enum Benchmark {
     Files(files::Plan),
     /// A file of one block that a neighbour holds, compared with curl from nginx.
     Small(small::Plan),
+    /// A shared file or folder goes from one host to all others, against the bound.
+    Share(share::Plan),
     /// One big file between two nodes over an unshaped link, compared with nginx and curl.
     Pair(pair::Plan),
     /// All hosts pull an image with docker at once: through the nodes, and directly.
@@ -110,6 +113,7 @@ fn main() {
         Benchmark::Model(_) => vec!["python3", "nginx"],
         Benchmark::Files(_)
         | Benchmark::Small(_)
+        | Benchmark::Share(_)
         | Benchmark::Pair(_)
         | Benchmark::Idle(_)
         | Benchmark::Bystanders(_)
@@ -125,6 +129,7 @@ fn main() {
         Benchmark::FlashCrowd(plan) => flash_crowd::measure(&plan),
         Benchmark::Files(plan) => files::measure(&plan),
         Benchmark::Small(plan) => small::measure(&plan),
+        Benchmark::Share(plan) => share::measure(&plan),
         Benchmark::Pair(plan) => pair::measure(&plan),
         Benchmark::Pull(plan) => pull::measure(&plan),
         Benchmark::Proxy(plan) => proxy::measure(&plan),

@@ -9,7 +9,7 @@ pub mod settings;
 use std::sync::Arc;
 
 use dfnode_node::ops::{OpError, Operation, Principal, Right};
-use dfnode_record::{Entry, GRANT_PREFIX, Role, SecretKey};
+use dfnode_record::{Entry, GRANT_PREFIX, Role, SHARE_PREFIX, SecretKey};
 use hyper::Method;
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
@@ -26,6 +26,7 @@ use crate::audit::AuditLine;
 use crate::error::Error;
 use crate::jobs::{self, CancelJob, Has, HasReply, JobView, ListJobs, ShowJob, StartJob};
 use crate::shared::Shared;
+use crate::shares::{self, ListShares, ShareView, Unshare};
 
 /// A request of an operator or a program.
 pub trait Command: Serialize + DeserializeOwned + JsonSchema + Send + Sync + 'static {
@@ -103,6 +104,8 @@ commands! {
     "show-job",      GET    "/api/v1/jobs/{job}":          ShowJob      => JobView,           VIEWER,   jobs::show;
     "cancel-job",    DELETE "/api/v1/jobs/{job}":          CancelJob    => Written,           OPERATOR, jobs::cancel;
     "has",           POST   "/api/v1/has":                 Has          => HasReply,          None,     jobs::has;
+    "list-shares",   GET    "/api/v1/shares":              ListShares   => Vec<ShareView>,    None,     shares::list;
+    "unshare",       DELETE "/api/v1/shares":              Unshare      => Written,           None,     shares::unshare;
     "add-block",     POST   "/api/v1/blocks":              AddBlock     => Written,           OPERATOR, blocks::add;
     "list-blocks",   GET    "/api/v1/blocks":              ListBlocks   => Vec<BlockView>,    VIEWER,   blocks::list;
     "remove-block",  DELETE "/api/v1/blocks":              RemoveBlock  => Written,           OPERATOR, blocks::remove;
@@ -140,8 +143,10 @@ pub(crate) fn offer<O: Operation, F>(
     });
 }
 
-fn offer_command<C: Command, F>(shared: &Arc<Shared>, handler: fn(Arc<Shared>, Actor, C) -> F)
-where
+pub(crate) fn offer_command<C: Command, F>(
+    shared: &Arc<Shared>,
+    handler: fn(Arc<Shared>, Actor, C) -> F,
+) where
     F: Future<Output = Result<C::Reply, Error>> + Send + 'static,
 {
     offer(
@@ -168,6 +173,7 @@ pub(crate) fn describe(entry: &Entry) -> String {
         settings::PREFIX => settings::describe(entry),
         removal::PREFIX => removal::describe(entry),
         jobs::PREFIX => jobs::describe(entry),
+        SHARE_PREFIX => Some(shares::model::describe(entry)),
         _ => None,
     };
     crate::error::printable(&text.unwrap_or_else(|| format!("wrote {key}")))

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,11 +10,13 @@ use dfnode_base::backoff::Backoff;
 use dfnode_node::get::GetError;
 use dfnode_node::hooks::{Replica, ReplicaName};
 use dfnode_node::store::Store;
+use dfnode_source::share::Address;
 use dfnode_tracker::TaskId;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use serde::{Deserialize, Serialize};
-use tokio::time::sleep;
+use tokio::task::spawn_blocking;
+use tokio::time::{sleep, timeout};
 use tracing::warn;
 
 use super::feeder::FILES_AT_ONCE;
@@ -29,12 +32,16 @@ const MAX_FAILURES: usize = 16;
 /// How often a host looks whether it still has all of a job. Files can be damaged, or lie in outputs that are deleted.
 const CHECK_PERIOD: Duration = Duration::from_secs(30);
 
+const JUDGEMENT_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// What this host knows of its own part in a job.
 #[derive(Debug, Default)]
 pub(super) struct Local {
     pub(super) problem: Option<Problem>,
     /// The files of which the cluster has another version than the listed one.
     pub(super) changed: BTreeSet<TaskId>,
+    /// Whether files of a share may not have reached the disk.
+    pub(super) is_unsynced: bool,
 }
 
 /// Why a host does not get a job's files. It reads as a sentence about that host.
@@ -72,6 +79,22 @@ pub(super) fn report(shared: &Shared, job: &Job, problem: Option<Problem>) {
     local.problem = problem;
 }
 
+/// Waits until this host has judged a job for which it is chosen, and returns its problem with it.
+pub(crate) async fn own_problem(shared: &Shared, id: u32) -> Option<String> {
+    let judged = async {
+        loop {
+            let problem = lock(&shared.jobs.local)
+                .get(&id)
+                .map(|it| it.problem.clone());
+            match problem {
+                Some(problem) => return problem.map(|it| it.to_string()),
+                None => sleep(Duration::from_millis(5)).await,
+            }
+        }
+    };
+    timeout(JUDGEMENT_TIMEOUT, judged).await.ok()?
+}
+
 /// How much of a file this host has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Held {
@@ -82,6 +105,10 @@ pub(super) enum Held {
 }
 
 pub(super) fn held(store: &Store, job: &Job, file: &File, changed: &BTreeSet<TaskId>) -> Held {
+    // Every node can make an empty share by itself.
+    if file.length == 0 && file.url.parse::<Address>().is_ok() {
+        return Held::All;
+    }
     let Some(stored) = store.summary(file.task) else {
         return Held::Bytes(0);
     };
@@ -91,7 +118,7 @@ pub(super) fn held(store: &Store, job: &Job, file: &File, changed: &BTreeSet<Tas
         || changed.contains(&file.task);
     if !is_right {
         Held::Older
-    } else if stored.complete && stored.meta.layout.blocks() == Some(stored.blocks) {
+    } else if stored.is_whole() {
         Held::All
     } else {
         Held::Bytes(stored.bytes.min(file.length))
@@ -101,7 +128,20 @@ pub(super) fn held(store: &Store, job: &Job, file: &File, changed: &BTreeSet<Tas
 /// Copies the files as they are listed. It ends when this host has all of a preheat.
 pub(super) async fn run(shared: Arc<Shared>, id: u32) {
     let mut failed_passes = 0;
-    while let Some((job, problem)) = Box::pin(pass(&shared, id)).await {
+    // A share has no source to go back to.
+    let is_replica = |job: Arc<Job>| job.spec.share.is_some() && job.feeder != shared.node.peer();
+    let mut is_unsynced = shared.jobs.get(id).is_some_and(is_replica);
+    let tell = |it| lock(&shared.jobs.local).entry(id).or_default().is_unsynced = it;
+    tell(is_unsynced);
+    while let Some((job, mut problem)) = Box::pin(pass(&shared, id)).await {
+        if is_unsynced && problem.is_none() {
+            let synced = sync(&shared, &job).await;
+            problem = synced
+                .err()
+                .map(|it| Problem::Other(format!("has failed: {it}")));
+            is_unsynced = problem.is_some();
+            tell(is_unsynced);
+        }
         let has_failed = problem.is_some();
         report(&shared, &job, problem);
         if !has_failed && !job.spec.is_pin {
@@ -115,6 +155,27 @@ pub(super) async fn run(shared: Arc<Shared>, id: u32) {
         })
         .await;
     }
+}
+
+/// Brings a job's files to the disk.
+async fn sync(shared: &Shared, job: &Job) -> io::Result<()> {
+    let store = shared
+        .node
+        .hooks()
+        .store()
+        .ok_or(io::ErrorKind::Interrupted)?;
+    for task in job
+        .files
+        .iter()
+        .filter(|it| it.length > 0)
+        .map(|it| it.task)
+    {
+        let store = store.clone();
+        spawn_blocking(move || store.open_file(task).map_err(io::Error::other)?.sync_data())
+            .await??;
+    }
+    store.flush().await;
+    Ok(())
 }
 
 /// Tries each file. Returns `None` if the job is gone.

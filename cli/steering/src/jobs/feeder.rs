@@ -8,14 +8,14 @@ use dfnode_base::ambient::unix_millis;
 use dfnode_node::get::{Caller, Download, GetError, GetEvent, Started};
 use dfnode_node::hooks::{ReplicaName, plain};
 use dfnode_node::store::Pin;
-use dfnode_record::MAX_VALUE_BYTES;
+use dfnode_source::share::Address;
 use dfnode_tracker::TaskId;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
-use super::model::{End, Feed, File, feed_key, list_key};
+use super::model::{End, Feed, File, feed_key, in_lists, key_of, list_key};
 use super::resolve::{Source, Wanted};
 use super::survey;
 use super::view::JobState;
@@ -141,19 +141,20 @@ impl Feeder {
             Some(begun) => begun,
             None => begin(shared, self.caller, wanted).await?,
         };
-        self.note(shared, &started, started.length, &url)?;
+        let listed = (url.as_str(), wanted.base);
+        self.note(shared, &started, started.length, listed)?;
         loop {
             match download.next().await.unwrap_or(Err(GetError::Cancelled))? {
                 GetEvent::Started(again) => {
                     started = again;
-                    self.note(shared, &started, started.length, &url)?;
+                    self.note(shared, &started, started.length, listed)?;
                 }
                 GetEvent::Done(summary) => {
                     return self.note(
                         shared,
                         &started,
                         Some(summary.bytes).filter(|_| started.length.is_none()),
-                        &url,
+                        listed,
                     );
                 }
                 GetEvent::Progress(_) | GetEvent::Restarted => {}
@@ -167,7 +168,7 @@ impl Feeder {
         shared: &Shared,
         started: &Started,
         length: Option<u64>,
-        url: &str,
+        (url, base): (&str, Option<Address>),
     ) -> Result<(), GetError> {
         let (store, task) = (
             shared.node.hooks().store().ok_or(GetError::Cancelled)?,
@@ -193,6 +194,7 @@ impl Feeder {
             version: started.version,
             length,
             url: url.to_owned(),
+            base,
         });
         known.unlisted.extend(file);
         Ok(())
@@ -211,16 +213,8 @@ impl Feeder {
     /// Writes the files that have begun since the last call.
     fn list(&self, shared: &Arc<Shared>, id: u32) -> Result<(), Error> {
         let (mut known, mut drafts) = (lock(&self.known), Vec::new());
-        let mut files = std::mem::take(&mut known.unlisted).into_iter().peekable();
-        while files.peek().is_some() {
-            let mut room = MAX_VALUE_BYTES;
-            let mut fits = |file: &File| {
-                room =
-                    room.saturating_sub(serde_json::to_string(file).map_or(0, |it| it.len()) + 2);
-                room > 0
-            };
-            let list: Vec<_> = std::iter::from_fn(|| files.next_if(&mut fits)).collect();
-            drafts.push(draft(list_key(id, known.lists), Some(&list))?);
+        for list in in_lists(std::mem::take(&mut known.unlisted)) {
+            drafts.push(draft(list_key(&key_of(id), known.lists), Some(&list))?);
             known.lists += 1;
         }
         drop(known);
@@ -250,7 +244,11 @@ async fn begin(shared: &Shared, caller: Caller, wanted: &Wanted) -> Result<Begun
 }
 
 pub(super) fn write_feed(shared: &Arc<Shared>, id: u32, feed: &Feed) -> Result<(), Error> {
-    let written = shared.write(&shared.identity, "", vec![draft(feed_key(id), Some(feed))?]);
+    let written = shared.write(
+        &shared.identity,
+        "",
+        vec![draft(feed_key(&key_of(id)), Some(feed))?],
+    );
     super::refresh(shared);
     written.map(drop)
 }
@@ -318,6 +316,7 @@ pub(super) fn resume(shared: &Arc<Shared>) {
         .all()
         .values()
         .filter(|job| job.feeder == shared.node.peer() && job.is_active())
+        .filter(|job| job.spec.share.is_none())
     {
         let (own, id) = (Arc::clone(shared), job.id);
         if job.feed.lists.is_some() {

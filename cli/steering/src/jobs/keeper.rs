@@ -18,6 +18,7 @@ use super::placement::{GRACE, place};
 use super::survey;
 use crate::roster::Roster;
 use crate::shared::{Shared, lock};
+use crate::shares::model::Share;
 
 const PINNED_BYTES: Metric = Metric::new(
     "pinned_bytes",
@@ -95,10 +96,19 @@ impl Keeper {
         };
         let (all, roster) = (shared.jobs.all(), shared.roster());
         let mut jobs: Vec<_> = all.values().filter(|job| job.is_active()).collect();
-        // A new job takes no room from the pins that are here.
+        let mut newest = BTreeMap::new();
+        for share in jobs.iter().filter_map(|job| job.spec.share.as_ref()) {
+            let created = newest.entry(share.name.as_ref()).or_default();
+            *created = share.created.max(*created);
+        }
+        let is_superseded = |share: &Share| {
+            share.name.is_some() && newest.get(&share.name.as_ref()) != Some(&share.created)
+        };
+        // A new job takes room only from earlier versions of names.
         jobs.sort_by_key(|job| {
             (
                 !job.spec.is_pin,
+                job.spec.share.as_deref().is_some_and(is_superseded),
                 !self.holdings.contains_key(&job.id),
                 job.spec.created,
             )
@@ -107,6 +117,7 @@ impl Keeper {
             cache_bytes: store.stats().cache_bytes,
             pinned_bytes: 0,
             pinned: BTreeSet::new(),
+            references: store.references().into_iter().collect(),
         };
         let (mut holdings, mut declined, mut concerned) =
             (BTreeMap::new(), BTreeSet::new(), BTreeSet::new());
@@ -232,15 +243,16 @@ struct Room {
     cache_bytes: u64,
     pinned_bytes: u64,
     pinned: BTreeSet<TaskId>,
+    /// The tasks that lie in files outside the cache.
+    references: BTreeSet<TaskId>,
 }
 
 impl Room {
     /// Takes room for a job, or says why it does not fit. Pins share half of the cache, and a preheat has the rest.
     fn take(&mut self, job: &Job) -> Option<String> {
-        let shared = job
-            .files
-            .iter()
-            .filter(|file| self.pinned.contains(&file.task));
+        let shared = job.files.iter().filter(|file| {
+            self.pinned.contains(&file.task) || self.references.contains(&file.task)
+        });
         let needed = shared.fold(job.bytes, |bytes, file| bytes.saturating_sub(file.length));
         let (limit, what) = if job.spec.is_pin {
             (self.cache_bytes / 2, "pins may take half of its cache")

@@ -99,6 +99,7 @@ pub(crate) async fn list(
     _: ListJobs,
 ) -> Result<Vec<JobView>, Error> {
     let mut jobs: Vec<_> = shared.jobs.all().values().cloned().collect();
+    jobs.retain(|job| job.spec.share.is_none());
     jobs.sort_by_key(|job| job.spec.created);
     Ok(survey::views(&shared, jobs).await)
 }
@@ -122,6 +123,11 @@ pub(crate) async fn cancel(
     request: CancelJob,
 ) -> Result<Written, Error> {
     let (mut jobs, mut drafts) = (find(&shared, &request.job).await, Vec::new());
+    if jobs.iter().all(|job| job.spec.share.is_some()) && !jobs.is_empty() {
+        let what = "that is a share, which `dfnode unshare` ends";
+        return Err(Error::Invalid(what.to_owned()));
+    }
+    jobs.retain(|job| job.spec.share.is_none());
     if request.only_pins {
         jobs.retain(|job| job.spec.is_pin);
     } else {

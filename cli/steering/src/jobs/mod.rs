@@ -24,10 +24,12 @@ mod view;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
+use dfnode_base::ambient::unix_millis;
 use dfnode_node::{Warning, WarningKind};
 use tokio::sync::{Notify, Semaphore, watch};
 
 use self::copy::Local;
+pub(crate) use self::copy::own_problem;
 pub use self::manage::{CancelJob, ListJobs, ShowJob};
 pub(crate) use self::manage::{cancel, list, show};
 use self::model::Job;
@@ -37,6 +39,7 @@ pub use self::presence::{Has, HasReply};
 pub use self::request::{Prepared, StartJob, shown_name};
 pub(crate) use self::request::{record_failure, start_job};
 use self::survey::Surveys;
+pub(crate) use self::survey::views;
 pub use self::view::{Forecast, HostProgress, JobState, JobView};
 use crate::shared::{Shared, lock};
 
@@ -51,7 +54,7 @@ pub(crate) type AllJobs = BTreeMap<u32, Arc<Job>>;
 /// This host's state of all jobs.
 #[derive(Debug)]
 pub(crate) struct Jobs {
-    all: watch::Sender<Arc<AllJobs>>,
+    pub(crate) all: watch::Sender<Arc<AllJobs>>,
     /// The jobs for which this host would be chosen if they fitted.
     pub(crate) declined: watch::Sender<BTreeSet<u32>>,
     /// Signals that the node's policy has other blocks.
@@ -81,7 +84,7 @@ impl Jobs {
         Arc::clone(&self.all.borrow())
     }
 
-    fn get(&self, id: u32) -> Option<Arc<Job>> {
+    pub(crate) fn get(&self, id: u32) -> Option<Arc<Job>> {
         self.all.borrow().get(&id).cloned()
     }
 
@@ -91,13 +94,18 @@ impl Jobs {
         let pins = all.values().filter(|job| job.spec.is_pin);
         let warnings = pins.filter_map(|job| {
             let problem = local.get(&job.id)?.problem.as_ref()?;
+            let (what, command) = match &job.spec.share {
+                None => (
+                    format!("the pin of {}", job.name()),
+                    format!("jobs {}", job.id),
+                ),
+                Some(it) if it.is_secret => ("a secret share".to_owned(), "shares".to_owned()),
+                Some(_) => (format!("the share {}", job.name()), "shares".to_owned()),
+            };
             Some(Warning {
                 kind: WarningKind::Other,
-                problem: format!(
-                    "the pin of {} is not on this host, which {problem}",
-                    job.name()
-                ),
-                remedy: format!("see `dfnode jobs {}`", job.id),
+                problem: format!("{what} is not on this host, which {problem}"),
+                remedy: format!("see `dfnode {command}`"),
             })
         });
         warnings.collect()
@@ -105,11 +113,11 @@ impl Jobs {
 }
 
 /// Reads the jobs from the record again.
-fn refresh(shared: &Shared) {
+pub(crate) fn refresh(shared: &Shared) {
     // The lock keeps an older state from overtaking a newer one.
     let record = shared.record();
     let before = shared.jobs.all();
-    let all = model::read(&record, &before);
+    let all = model::read(&record, &before, unix_millis());
     if all.len() != before.len()
         || all
             .values()
@@ -142,7 +150,7 @@ pub(crate) fn unsurveyed(
             &survey::Survey::default(),
         )
     };
-    model::read(record, &AllJobs::new())
+    model::read(record, &AllJobs::new(), 0)
         .values()
         .map(view)
         .collect()

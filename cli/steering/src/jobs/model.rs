@@ -4,15 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
+use dfnode_base::ambient::seed;
 use dfnode_gossip::PeerId;
 use dfnode_node::hooks::ReplicaName;
-use dfnode_record::{Entry, Record, child_key};
+use dfnode_record::{Entry, MAX_VALUE_BYTES, Record, child_key};
+use dfnode_source::share::Address;
 use dfnode_tracker::{TaskId, VersionId};
 use serde::{Deserialize, Serialize};
 
 use super::AllJobs;
 use super::view::HostProgress;
 use crate::error::printable;
+use crate::shares::model::{Share, in_effect};
 
 pub(crate) const PREFIX: &str = "job/";
 const FEED: &str = "feed";
@@ -32,6 +35,9 @@ pub(crate) struct Spec {
     pub(crate) created: u64,
     /// Only a preheat is marked so. A pin is deleted.
     pub(crate) is_cancelled: bool,
+    /// The user's share that this pin keeps. Then no operator has written it.
+    #[serde(skip)]
+    pub(crate) share: Option<Box<Share>>,
 }
 
 /// Which hosts hold the files.
@@ -73,7 +79,7 @@ pub(crate) struct End {
     pub(crate) hosts: Vec<HostProgress>,
 }
 
-/// A file, which is listed as `[digest or task, version, length, URL]`.
+/// A file, which is listed as `[digest or task, version, length, URL]`, with the base after that if it has one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "Listed", into = "Listed")]
 pub(crate) struct File {
@@ -83,9 +89,18 @@ pub(crate) struct File {
     pub(crate) length: u64,
     /// Without login and query. It is for lists and blocks, and is never requested.
     pub(crate) url: String,
+    /// The shared file of which it is the next version.
+    pub(crate) base: Option<Address>,
 }
 
-type Listed = (String, String, u64, String);
+#[derive(Serialize, Deserialize)]
+struct Listed(
+    String,
+    String,
+    u64,
+    String,
+    #[serde(default, skip_serializing_if = "Option::is_none")] Option<Address>,
+);
 
 impl From<File> for Listed {
     fn from(file: File) -> Self {
@@ -93,11 +108,12 @@ impl From<File> for Listed {
             ReplicaName::Task(task) => task.to_string(),
             ReplicaName::Content(digest) => digest.to_string(),
         };
-        (
+        Self(
             name,
             hex::encode(file.version.as_bytes()),
             file.length,
             file.url,
+            file.base,
         )
     }
 }
@@ -105,7 +121,7 @@ impl From<File> for Listed {
 impl TryFrom<Listed> for File {
     type Error = &'static str;
 
-    fn try_from((name, version, length, url): Listed) -> Result<Self, Self::Error> {
+    fn try_from(Listed(name, version, length, url, base): Listed) -> Result<Self, Self::Error> {
         let name = match bytes_of(&name) {
             Some(task) => ReplicaName::Task(TaskId::from_bytes(task)),
             None => ReplicaName::Content(name.parse().map_err(|_| "no digest")?),
@@ -117,6 +133,7 @@ impl TryFrom<Listed> for File {
             version,
             length,
             url,
+            base,
         })
     }
 }
@@ -147,20 +164,41 @@ pub(crate) fn key_of(id: u32) -> String {
     format!("{PREFIX}{id}")
 }
 
-pub(crate) fn feed_key(id: u32) -> String {
-    child_key(&key_of(id), FEED)
+pub(crate) fn feed_key(job: &str) -> String {
+    child_key(job, FEED)
 }
 
-pub(crate) fn list_key(id: u32, number: usize) -> String {
-    child_key(&key_of(id), &format!("{FILES}{number:06}"))
+pub(crate) fn list_key(job: &str, number: usize) -> String {
+    child_key(job, &format!("{FILES}{number:06}"))
+}
+
+/// A random id of nine digits.
+pub(crate) fn new_id(is_free: impl Fn(u32) -> bool) -> u32 {
+    let random = || u32::try_from(100_000_000 + seed() % 900_000_000).unwrap_or(0);
+    let mut ids = std::iter::repeat_with(random);
+    ids.find(|id| is_free(*id)).unwrap_or(0)
+}
+
+/// Divides files into lists that each fit an entry.
+pub(crate) fn in_lists(files: Vec<File>) -> Vec<Vec<File>> {
+    let (mut files, mut lists) = (files.into_iter().peekable(), Vec::new());
+    while files.peek().is_some() {
+        let mut room = MAX_VALUE_BYTES;
+        let mut fits = |file: &File| {
+            room = room.saturating_sub(serde_json::to_string(file).map_or(0, |it| it.len()) + 2);
+            room > 0
+        };
+        lists.push(std::iter::from_fn(|| files.next_if(&mut fits)).collect());
+    }
+    lists
 }
 
 impl Job {
-    pub(crate) fn of(id: u32, entries: Vec<Arc<Entry>>) -> Option<Self> {
+    fn of(id: u32, share: Option<Share>, entries: Vec<Arc<Entry>>) -> Option<Self> {
         let (own, children) = entries.split_first()?;
-        let mut spec: Spec = own.value()?;
+        let mut spec = share.map(Share::spec).or_else(|| own.value())?;
         spec.names = spec.names.iter().map(|name| printable(name)).collect();
-        let (feed_key, list_prefix) = (feed_key(id), child_key(&key_of(id), FILES));
+        let (feed_key, list_prefix) = (feed_key(&own.body.key), child_key(&own.body.key, FILES));
         let feed = children.iter().find(|entry| entry.body.key == feed_key);
         let feed: Feed = feed.and_then(|entry| entry.value()).unwrap_or_default();
         let lists = children
@@ -169,7 +207,12 @@ impl Job {
         let lists: Vec<Vec<File>> = lists.filter_map(|entry| entry.value()).collect();
         let (is_listed, mut places, mut files) =
             (feed.lists == Some(lists.len()), BTreeMap::new(), Vec::new());
-        for file in lists.into_iter().flatten() {
+        // Without a role, nobody may have other content copied.
+        let is_allowed = |file: &File| {
+            let is_task = matches!(file.name, ReplicaName::Task(_));
+            spec.share.is_none() || is_task && file.url.parse::<Address>().is_ok()
+        };
+        for file in lists.into_iter().flatten().filter(is_allowed) {
             let place = *places.entry(file.task).or_insert(files.len());
             match files.get_mut(place) {
                 Some(earlier) => *earlier = file,
@@ -212,13 +255,14 @@ impl Spec {
         match &self.names[..] {
             [] => String::new(),
             [only] => only.clone(),
+            [name, _address] if self.share.is_some() => name.clone(),
             [first, rest @ ..] => format!("{first} and {} more", rest.len()),
         }
     }
 }
 
-/// The record's jobs. Those that have not changed are taken from `known`.
-pub(super) fn read(record: &Record, known: &AllJobs) -> AllJobs {
+/// The record's jobs and shares. Those that have not changed are taken from `known`.
+pub(super) fn read(record: &Record, known: &AllJobs, unix_ms: u64) -> AllJobs {
     let own = record
         .starting_with(PREFIX)
         .filter(|entry| entry.body.parent().is_none() && entry.body.value.is_some());
@@ -230,16 +274,26 @@ pub(super) fn read(record: &Record, known: &AllJobs) -> AllJobs {
             .parse()
             .ok()
             .filter(|id| key_of(*id) == own.body.key)?;
-        let children = child_key(&own.body.key, "");
-        let entries: Vec<_> = [own]
-            .into_iter()
-            .chain(record.starting_with(&children))
-            .cloned()
-            .collect();
-        let job = known.get(&id).filter(|job| job.entries == entries).cloned();
-        Some((id, job.or_else(|| Job::of(id, entries).map(Arc::new))?))
+        Some((id, own, None))
     });
-    jobs.collect()
+    let shares = in_effect(record, unix_ms).into_iter();
+    let shares = shares.map(|(own, share)| (share.id, own, Some(share)));
+    // The later of two with one id wins, so a share cannot hide an operator's job.
+    let all = shares.chain(jobs).filter_map(|(id, own, share)| {
+        let prefix = child_key(&own.body.key, "");
+        // A share's key may have children of an earlier share.
+        let is_current = |it: &&Arc<Entry>| share.is_none() || it.body.number == own.body.number;
+        let children = record.starting_with(&prefix).filter(is_current);
+        let entries: Vec<_> = [own].into_iter().chain(children).cloned().collect();
+        let is_same =
+            |job: &&Arc<Job>| job.entries == entries && job.spec.share.as_deref() == share.as_ref();
+        let job = known.get(&id).filter(is_same).cloned();
+        Some((
+            id,
+            job.or_else(|| Job::of(id, share, entries).map(Arc::new))?,
+        ))
+    });
+    all.collect()
 }
 
 pub(crate) fn describe(entry: &Entry) -> Option<String> {
@@ -318,7 +372,7 @@ mod tests {
             describe(&entries[0]).unwrap(),
             "started pin 7 of r/a:1 on 3 hosts with k=v in every zone"
         );
-        let job = Job::of(7, entries.clone()).unwrap();
+        let job = Job::of(7, None, entries.clone()).unwrap();
         assert_eq!((job.is_listed, job.bytes, job.files.len()), (true, 6, 2));
         assert_eq!(
             serde_json::to_string(&job.files[..1]).ok(),
@@ -326,7 +380,7 @@ mod tests {
         );
         assert!(matches!(job.files[1].name, ReplicaName::Content(_)));
         entries.remove(2);
-        let partial = Job::of(7, entries).unwrap();
+        let partial = Job::of(7, None, entries).unwrap();
         assert_eq!((partial.is_listed, partial.bytes), (false, 99));
     }
 }

@@ -7,7 +7,7 @@ use dfnode_gossip::PeerId;
 use tokio::time::Instant;
 
 use super::model::Spec;
-use crate::roster::{Host, Roster};
+use crate::roster::{Card, Host, Roster};
 
 /// A host that is down keeps its pins for this long, so that a restart copies nothing.
 pub(super) const GRACE: Duration = Duration::from_secs(35);
@@ -30,6 +30,20 @@ pub(super) fn place<'a>(
     roster: &'a Roster,
     now: Instant,
 ) -> Placement<'a> {
+    let is_first = |host: &&Host| {
+        let declines = |card: &Card| card.declined.contains(&id);
+        is_eligible(spec, host, now) && !host.card.as_deref().is_some_and(declines)
+    };
+    // Most shares have no replica, and there may be many.
+    if let Some(host) = roster.get(&feeder).filter(is_first)
+        && spec.share.as_ref().is_some_and(|it| it.replicas == 0)
+    {
+        return Placement {
+            chosen: vec![host],
+            declining: Vec::new(),
+            wanted: 1,
+        };
+    }
     // A pin that replaces another stays on its hosts, which have the unchanged files.
     let seed = word(blake3::hash(spec.names.first().map_or(&[], String::as_bytes)).as_bytes());
     let mut hosts: Vec<_> = roster
@@ -38,9 +52,9 @@ pub(super) fn place<'a>(
         .collect();
     hosts.sort_by_cached_key(|host| {
         let peer = host.member.peer;
-        // The feeder of a preheat has the files anyway.
+        // The feeder of a preheat or a share has the files anyway.
         (
-            spec.is_pin || peer != feeder,
+            spec.is_pin && spec.share.is_none() || peer != feeder,
             mix(seed ^ word(peer.as_bytes())),
         )
     });
@@ -118,7 +132,7 @@ const fn mix(mut word: u64) -> u64 {
 mod tests {
     use super::*;
     use crate::jobs::model::Selector;
-    use crate::roster::{Card, example};
+    use crate::roster::example;
 
     fn roster(
         before: &Roster,

@@ -86,11 +86,7 @@ pub(crate) async fn has(
     let store = hooks
         .store()
         .ok_or_else(|| Error::Failed("the node is stopping".to_owned()))?;
-    let is_whole = |task: &TaskId| {
-        store
-            .summary(*task)
-            .is_some_and(|it| it.complete && it.meta.layout.blocks() == Some(it.blocks))
-    };
+    let is_whole = |task: &TaskId| store.summary(*task).is_some_and(|it| it.is_whole());
     Ok(HasReply {
         has: !tasks.is_empty() && tasks.iter().all(is_whole),
     })

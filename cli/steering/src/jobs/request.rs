@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dfnode_base::ambient::{seed, unix_millis};
+use dfnode_base::ambient::unix_millis;
 use dfnode_node::get::Fetch;
 use dfnode_node::hooks::plain;
 use dfnode_proxy::image::{ImageName, RegistryLogin};
@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::feeder::{self, Feeder};
-use super::model::{Feed, Selector, Spec, key_of};
+use super::model::{Feed, Selector, Spec, key_of, new_id};
 use super::placement::place;
 use super::resolve::resolve;
 use super::view::JobView;
@@ -115,6 +115,7 @@ impl StartJob {
             hosts: self.selector()?,
             created: unix_millis(),
             is_cancelled: false,
+            share: None,
         };
         // The margin is for its cancellation.
         if serde_json::to_string(&spec).is_ok_and(|text| text.len() + 16 > MAX_VALUE_BYTES) {
@@ -232,11 +233,7 @@ pub(crate) async fn record_failure(
 }
 
 fn write(shared: &Arc<Shared>, actor: &Actor, spec: &Spec, feed: &Feed) -> Result<u32, Error> {
-    let mut ids =
-        std::iter::repeat_with(|| u32::try_from(100_000_000 + seed() % 900_000_000).unwrap_or(0));
-    let id = ids
-        .find(|id| shared.record().get(&key_of(*id)).is_none())
-        .unwrap_or(0);
+    let id = new_id(|id| shared.record().get(&key_of(id)).is_none());
     let lifetime = u64::try_from(PREHEAT_LIFETIME.as_millis())
         .ok()
         .filter(|_| !spec.is_pin);
@@ -249,7 +246,7 @@ fn write(shared: &Arc<Shared>, actor: &Actor, spec: &Spec, feed: &Feed) -> Resul
     actor.sign(shared, vec![own])?;
     let place_of = |spec: &Spec| {
         (
-            spec.is_pin,
+            spec.is_pin && spec.share.is_none(),
             spec.names.clone(),
             spec.hosts.labels.clone(),
             spec.hosts.zone.clone(),

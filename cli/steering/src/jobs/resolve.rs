@@ -9,6 +9,7 @@ use dfnode_node::get::{Auth, Fetch, GetError, SourcePolicy};
 use dfnode_node::hooks::plain;
 use dfnode_node::ops::{ListFolder, Principal};
 use dfnode_proxy::image::{ImageName, ImageReader, Part, RegistryLogin};
+use dfnode_source::share::{Address, is_share};
 use dfnode_source::supply::FILE_SCHEME;
 use dfnode_source::{check_scheme, is_web};
 use url::Url;
@@ -28,6 +29,8 @@ pub(super) struct Wanted {
     pub(super) name: String,
     pub(super) length: Option<u64>,
     pub(super) source: Source,
+    /// The shared file of which it is the next version.
+    pub(super) base: Option<Address>,
 }
 
 #[derive(Debug)]
@@ -37,7 +40,7 @@ pub(super) enum Source {
 }
 
 pub(super) async fn resolve(
-    shared: &Shared,
+    shared: &Arc<Shared>,
     actor: &Actor,
     request: &StartJob,
 ) -> Result<Vec<Wanted>, Error> {
@@ -58,8 +61,20 @@ pub(super) async fn resolve(
                         name: shown.clone(),
                         length: Some(part.length),
                         source: Source::Image(Arc::clone(&reader), part),
+                        base: None,
                     }),
             );
+        } else if name.parse().is_ok_and(|url| is_share(&url)) {
+            if !request.include.is_empty() || !request.exclude.is_empty() {
+                return Err(Error::Invalid("a job takes a share whole".to_owned()));
+            }
+            let parts = Box::pin(crate::shares::parts_of(shared, name)).await?;
+            files.extend(parts.into_iter().map(|(file, fetch)| Wanted {
+                name: file.url,
+                length: Some(file.length),
+                source: Source::Url(Box::new(fetch)),
+                base: file.base,
+            }));
         } else {
             let fetch = fetch(shared, actor, request, name)?;
             if request.recursive || is_folder(&fetch.url) {
@@ -69,6 +84,7 @@ pub(super) async fn resolve(
                     name: plain(&fetch.url),
                     length: None,
                     source: Source::Url(Box::new(fetch)),
+                    base: None,
                 });
             }
         }
@@ -219,6 +235,7 @@ async fn list(
             name: plain(&entry.url),
             length: entry.length,
             source: Source::Url(Box::new(moved(entry.url))),
+            base: None,
         })
     });
     wanted.collect()

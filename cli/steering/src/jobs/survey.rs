@@ -76,11 +76,11 @@ pub(super) fn here(shared: &Shared, job: &Job) -> Here {
     };
     let local = lock(&shared.jobs.local)
         .get(&job.id)
-        .map(|it| (it.problem.clone(), it.changed.clone()));
-    let (problem, changed): (_, BTreeSet<_>) = local.unwrap_or_default();
+        .map(|it| (it.problem.clone(), it.changed.clone(), it.is_unsynced));
+    let (problem, changed, is_unsynced): (_, BTreeSet<_>, bool) = local.unwrap_or_default();
     let mut here = Here {
         bytes: 0,
-        is_ready: job.is_listed,
+        is_ready: job.is_listed && !is_unsynced,
         problem,
     };
     for file in &job.files {
@@ -144,7 +144,7 @@ async fn ask(shared: &Shared, host: &Host, ids: Vec<u32>, limit: Duration) -> Ve
 }
 
 /// Describes jobs, with one question to each host that has a part in any.
-pub(super) async fn views(shared: &Shared, jobs: Vec<Arc<Job>>) -> Vec<JobView> {
+pub(crate) async fn views(shared: &Shared, jobs: Vec<Arc<Job>>) -> Vec<JobView> {
     let (roster, began) = (shared.roster(), Instant::now());
     let placed = |job: &Job| {
         job.is_active()

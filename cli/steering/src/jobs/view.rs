@@ -227,9 +227,16 @@ impl JobView {
             } else {
                 JobState::Failed
             };
+            let again = job
+                .spec
+                .share
+                .as_ref()
+                .map_or("start the job", |_| "share it");
             (
                 state,
-                Some("no live host has all of it any more; start the job again".to_owned()),
+                Some(format!(
+                    "no live host has all of it any more; {again} again"
+                )),
             )
         } else if self.ready < placement.chosen.len()
             || !job.is_listed && placement.declining.is_empty()

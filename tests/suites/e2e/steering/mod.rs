@@ -1,4 +1,4 @@
-//! Steering the cluster from any node: preheats, pins, blocks, settings and roles.
+//! Steering the cluster from any node: preheats, pins, shares, blocks, settings and roles.
 
 mod api;
 mod blocks;
@@ -6,6 +6,7 @@ mod pins;
 mod preheat;
 mod roles;
 mod settings;
+mod shares;
 
 use std::fs;
 use std::path::PathBuf;

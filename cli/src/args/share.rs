@@ -1,0 +1,53 @@
+//! Arguments of `dfnode share`.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use dfnode_source::share::Name;
+use dfnode_steering::shares::MAX_REPLICAS;
+
+use super::SteerArgs;
+use crate::value_parsers::Span;
+
+/// What to share, and for how long.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Prints an address that `get`, `preheat` and `pin` take. Every user on every
+host of the cluster can list and read a share, unless it is --secret.")]
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
+pub(crate) struct ShareArgs {
+    /// The file or folder. It is not copied, so replace or delete its files, but do not write into them
+    #[arg(value_name = "PATH")]
+    pub(crate) path: PathBuf,
+
+    /// Make `dfnode://NAME` mean this version, such as `team/model`; only you on this host, or an operator, can move it
+    #[arg(long, value_name = "NAME")]
+    pub(crate) name: Option<Name>,
+
+    /// Keep this many copies on other hosts, so that it outlasts this one
+    #[arg(long, value_name = "COUNT", default_value_t = 0, value_parser = clap::builder::RangedU64ValueParser::<usize>::new().range(..=MAX_REPLICAS as u64))]
+    pub(crate) replicas: usize,
+
+    /// How long it lasts
+    #[arg(long, value_name = "DURATION", default_value = "7d")]
+    pub(crate) ttl: Span,
+
+    /// End when the replicas are on their disks
+    #[arg(long)]
+    pub(crate) wait: bool,
+
+    /// Give it an address that is listed nowhere, and must be known to read it
+    #[arg(long, conflicts_with = "name")]
+    pub(crate) secret: bool,
+
+    /// Copy it into the cache, so that you can write into its files again
+    #[arg(long)]
+    pub(crate) copy: bool,
+
+    /// For a link that leads out of the folder, share the file that it points to
+    #[arg(short = 'L', long)]
+    pub(crate) follow_links: bool,
+
+    #[command(flatten)]
+    pub(crate) common: SteerArgs,
+}

@@ -1,0 +1,116 @@
+//! Reads the small files that describe a download: a checksum file, or a shared folder's list.
+
+use std::os::unix::fs::FileExt as _;
+use std::path::Path;
+
+use anyhow::anyhow;
+use dfnode_node::get::{Fetch, GetEvent};
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+use url::Url;
+
+use super::{MAX_LOST, RETRY_DELAY, Session, interrupted, is_permanent, next_event};
+use crate::exit::{Exit, Failure};
+use crate::get::checksum::Checksum;
+use crate::get::node::DownloadError;
+use crate::get::sums::{MAX_SUMS_BYTES, find};
+use crate::get::sums_place::{self, SumsPlace};
+use crate::get::unescape;
+
+impl Session<'_> {
+    /// Looks up the expected digest in the checksum file.
+    pub(super) async fn find_digest(&mut self, sums: SumsPlace) -> Result<Checksum, Failure> {
+        let (url, path) = match sums {
+            SumsPlace::Local(path) => return self.local_digest(&path).await,
+            SumsPlace::Remote(url) => return self.remote_digest(&url).await,
+            SumsPlace::Either(url, path) => (url, path),
+        };
+        let name = path.display();
+        match self.remote_digest(&url).await {
+            Err(failure) if !matches!(failure.exit, Exit::Interrupted | Exit::Timeout) => {
+                self.progress
+                    .note(&format!("{:#}; using the local file {name}", failure.error));
+                self.local_digest(&path).await
+            }
+            found => found.inspect(|_| {
+                self.progress.note(&format!(
+                    "using the source's {name}; for the local file, write --digest-from ./{name}"
+                ));
+            }),
+        }
+    }
+
+    async fn local_digest(&self, path: &Path) -> Result<Checksum, Failure> {
+        let owned = path.to_owned();
+        // The file may be a pipe that blocks.
+        let reading = spawn_blocking(move || sums_place::read(&owned));
+        let read = self
+            .stop
+            .run_until_cancelled(reading)
+            .await
+            .ok_or_else(interrupted)??;
+        let text = read.map_err(|error| Failure::new(Exit::Usage, error))?;
+        look_up(&text, &path.to_string_lossy(), &self.request.url)
+    }
+
+    async fn remote_digest(&mut self, sums: &Url) -> Result<Checksum, Failure> {
+        let request = self.remaining_request()?.with_url(sums.clone());
+        let read = self.read_small(request, MAX_SUMS_BYTES).await;
+        let text = read.map_err(|Failure { exit, error }| {
+            let what = format!("cannot download the checksum file {}", sums.path());
+            Failure::new(exit, error.context(what))
+        })?;
+        look_up(&text, &unescape(sums.path()), &self.request.url)
+    }
+
+    /// Returns the first `limit` bytes of a file, and one more if it has more.
+    pub(in crate::get) async fn read_small(
+        &mut self,
+        mut request: Fetch,
+        limit: u64,
+    ) -> Result<Vec<u8>, Failure> {
+        request.pipe = false;
+        // The file may never end.
+        request.range = Some((0, Some(limit)));
+        let opened = self.open(request).await?;
+        let request = &opened.request;
+        let mut download = self.unless_stopped_begin(request).await?;
+        let (mut file, mut lost) = (None, 0);
+        let stop = self.stop.clone();
+        let bytes = loop {
+            let event = tokio::select! {
+                biased;
+                () = stop.cancelled() => return Err(interrupted()),
+                event = next_event(&mut download, &request.url, &self.progress) => event,
+            };
+            match event {
+                Ok(GetEvent::Started(started)) => file = Some(started.file),
+                Ok(GetEvent::Restarted) => file = None,
+                Ok(GetEvent::Progress(_)) => {}
+                Ok(GetEvent::Done(summary)) => break summary.bytes,
+                Err(DownloadError::Failed(error)) => {
+                    return Err(opened.explain(error.into()).await);
+                }
+                Err(DownloadError::Lost(error)) if lost < MAX_LOST && !is_permanent(&error) => {
+                    lost += 1;
+                    sleep(RETRY_DELAY).await;
+                    download = self.unless_stopped_begin(request).await?;
+                }
+                Err(DownloadError::Lost(error)) => return Err(Failure::new(Exit::Other, error)),
+            }
+        };
+        let mut text = vec![0; usize::try_from(bytes.min(limit + 1))?];
+        if let Some(file) = file {
+            file.0.read_exact_at(&mut text, 0)?;
+        }
+        Ok(text)
+    }
+}
+
+/// Finds the digest of the file at `url` in `text`, the checksum file named `sums`.
+fn look_up(text: &[u8], sums: &str, url: &Url) -> Result<Checksum, Failure> {
+    find(text, sums, &unescape(url.path())).map_err(|error| {
+        let error = anyhow!(error).context("cannot use the checksum file");
+        Failure::new(Exit::Other, error)
+    })
+}

@@ -1,0 +1,188 @@
+//! `dfnode get` of a share: finds the version that a name means, and follows the name with `--watch`.
+
+mod folder;
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::anyhow;
+use dfnode_base::backoff::Backoff;
+use dfnode_folders::share::List;
+use dfnode_node::get::Fetch;
+use dfnode_source::share::{Address, Name, Target, is_share};
+use dfnode_steering::shares::{FindShare, ShareVersion};
+use tokio::time::sleep;
+
+use super::{Shared, is_stdout, name, one_file};
+use crate::args::{DataDirArgs, GetArgs, GetOptions};
+use crate::exit::{Exit, Failure};
+use crate::steer::Steer;
+use crate::{print, signals};
+
+/// The pauses after failures while a name is watched.
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
+
+/// Whether `args` ask for one share, or for what only a share can do.
+pub(super) fn is_asked(args: &GetArgs) -> bool {
+    args.share.watch
+        || args.folder.input.is_none() && matches!(&args.urls[..], [url] if is_share(url))
+}
+
+pub(super) async fn command(args: &GetArgs) -> Result<Exit, Failure> {
+    let needs_name = || {
+        Failure::usage(
+            "--watch follows one name, such as dfnode://team/model, into a file or folder",
+        )
+    };
+    let url = match &args.urls[..] {
+        [url] if is_share(url) && args.folder.input.is_none() => url,
+        _ => return Err(needs_name()),
+    };
+    let output = args.output.clone().unwrap_or_else(|| name::of_folder(url));
+    match url.as_str().parse().map_err(Failure::usage)? {
+        Target::Name(name) if args.share.watch && !is_stdout(&output) && !args.folder.dry_run => {
+            Box::pin(watch(args, &name, &output)).await
+        }
+        _ if args.share.watch => Err(needs_name()),
+        name @ Target::Name(_) => {
+            let versions = find(args, FindShare::Get(name)).await?;
+            let newest = versions
+                .first()
+                .ok_or_else(|| anyhow!("the name has no version"))?;
+            Box::pin(download(args, newest.address, &versions, output)).await
+        }
+        Target::Address(address) => {
+            let mut versions = Vec::new();
+            if address.key.is_none() {
+                // The earlier versions only save bytes.
+                let found = find(args, FindShare::Get(Target::Address(address))).await;
+                versions = found.unwrap_or_default();
+            }
+            Box::pin(download(args, address, &versions, output)).await
+        }
+    }
+}
+
+async fn find(args: &GetArgs, request: FindShare) -> Result<Vec<ShareVersion>, Failure> {
+    let data = DataDirArgs {
+        data: args.node.data.clone(),
+    };
+    let steer = Steer::of_anybody(&data, args.node.config.as_deref()).await;
+    let no_daemon = |Failure { exit, error }| {
+        Failure::new(
+            exit,
+            error.context("only a daemon knows the names of shares"),
+        )
+    };
+    steer.map_err(no_daemon)?.call(request).await
+}
+
+/// Downloads `address`, as the successor of the newest other one of `versions` that this host has.
+async fn download(
+    args: &GetArgs,
+    address: Address,
+    versions: &[ShareVersion],
+    output: PathBuf,
+) -> Result<Exit, Failure> {
+    let is_base = |it: &&ShareVersion| {
+        it.is_here && it.address != address && it.address.is_folder == address.is_folder
+    };
+    let previous = versions.iter().find(is_base).map(|it| it.address);
+    let args = GetArgs {
+        urls: vec![address.url()],
+        output: Some(output),
+        ..args.clone()
+    };
+    let folder = &args.folder;
+    if folder.hub_cache {
+        return Err(Failure::usage("--hub-cache needs an hf:// URL"));
+    }
+    if address.is_folder {
+        return Box::pin(folder::download(&args, address, previous)).await;
+    }
+    let path = super::output_path(&args);
+    if folder.dry_run {
+        return print::line(path.display());
+    }
+    if folder.recursive || !folder.include.is_empty() || !folder.exclude.is_empty() || path.is_dir()
+    {
+        return Err(Failure::usage(
+            "this share is one file; name a file with -o, without the flags for folders",
+        ));
+    }
+    Box::pin(one_file(&args, previous)).await
+}
+
+/// Brings each new version of `name` to `output`, until a signal comes.
+async fn watch(args: &GetArgs, name: &Name, output: &Path) -> Result<Exit, Failure> {
+    let (mut known, mut failures, mut has_asked) = (None, 0, false);
+    let mut stop = Box::pin(signals::shutdown_requested());
+    loop {
+        let asking = async {
+            let request = if std::mem::replace(&mut has_asked, true) {
+                FindShare::Watch(name.clone(), known)
+            } else {
+                FindShare::Get(Target::Name(name.clone()))
+            };
+            find(args, request).await
+        };
+        let found = tokio::select! {
+            () = &mut stop => return Ok(Exit::Ok),
+            found = asking => found,
+        };
+        let outcome = async {
+            let versions = found?;
+            if let Some(address) = versions
+                .first()
+                .map(|it| it.address)
+                .filter(|it| known != Some(*it))
+            {
+                Box::pin(download(args, address, &versions, output.to_owned())).await?;
+                known = Some(address);
+                run_command(args, address, output).await;
+            }
+            Ok::<_, Failure>(())
+        };
+        match outcome.await {
+            Ok(()) => failures = 0,
+            Err(failure) if failure.exit == Exit::Interrupted => return Ok(Exit::Ok),
+            Err(failure) if failure.exit == Exit::Usage && known.is_none() => return Err(failure),
+            Err(failure) => {
+                print::warnings([format!("{:#}; still watching", failure.error)]);
+                tokio::select! {
+                    () = &mut stop => return Ok(Exit::Ok),
+                    () = sleep(BACKOFF.delay(failures)) => failures += 1,
+                }
+            }
+        }
+    }
+}
+
+/// Runs the user's command to its end. The version and its path reach it only as variables.
+async fn run_command(args: &GetArgs, address: Address, output: &Path) {
+    let Some(script) = &args.share.exec else {
+        return;
+    };
+    let mut shell = tokio::process::Command::new("/bin/sh");
+    shell.arg("-c").arg(script).kill_on_drop(true);
+    shell.env("DFNODE_ADDRESS", address.to_string());
+    shell.env("DFNODE_OUTPUT", output);
+    let status = tokio::select! {
+        status = shell.status() => status,
+        () = signals::shutdown_requested() => return,
+    };
+    match status {
+        Ok(status) if status.success() => {}
+        Ok(status) => print::warnings([format!("the command has failed, with {status}")]),
+        Err(error) => print::warnings([format!("cannot run the command: {error}")]),
+    }
+}
+
+/// The list of a folder that the node in `data` has, if it can be read.
+pub(crate) async fn cached_list(data: &Path, address: Address) -> Option<List> {
+    let mut args = GetArgs::default();
+    args.node.data = Some(data.to_owned());
+    let shared = Shared::new(&args, &GetOptions::default()).ok()?;
+    let reading = folder::read_list(&shared, Fetch::new(address.url()), address);
+    Box::pin(reading).await.ok()
+}

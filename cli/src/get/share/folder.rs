@@ -1,0 +1,252 @@
+//! Downloads a shared folder, which appears whole or not at all.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::anyhow;
+use dfnode_folders::Selection;
+use dfnode_folders::share::{File, List, MAX_LIST_BYTES, Target};
+use dfnode_node::ambient::Clock;
+use dfnode_node::get::{Fetch, GetError};
+use dfnode_source::share::Address;
+use futures::{FutureExt as _, StreamExt as _, stream};
+use tokio::time::{sleep, timeout};
+
+use crate::args::{GetArgs, GetOptions};
+use crate::exit::{Exit, Failure};
+use crate::get::output::{Output, symlinks};
+use crate::get::progress::Progress;
+use crate::get::report::Report;
+use crate::get::session::{Session, exit_of, interrupted};
+use crate::get::{Shared, interruptible, is_stdout, output_path, request};
+use crate::print;
+
+/// The default number of parts at once.
+const PARTS_AT_ONCE: usize = 4;
+/// How often a folder is tried that another download is writing.
+const LOCK_PERIOD: Duration = Duration::from_millis(50);
+
+/// The download of one version.
+struct Version<'a> {
+    shared: &'a Shared,
+    args: &'a GetArgs,
+    template: Fetch,
+    address: Address,
+    progress: &'a Progress,
+    report: &'a mut Report,
+}
+
+/// Downloads the folder at `address`. This host has the list of `previous`.
+pub(super) async fn download(
+    args: &GetArgs,
+    address: Address,
+    previous: Option<Address>,
+) -> Result<Exit, Failure> {
+    let (options, path, url) = (crate::get::options(args)?, output_path(args), address.url());
+    if args.range.is_some()
+        || args.checksum().is_some()
+        || args.digest_from.is_some()
+        || is_stdout(&path)
+    {
+        return Err(Failure::usage(
+            "this share is a folder, so it takes no range or digest, and its output must be a folder",
+        ));
+    }
+    let (shared, began) = (Shared::new(args, &options)?, Clock::now());
+    let is_json = options.json == Some(true);
+    let mut progress = Progress::new(
+        options.quiet == Some(true) || is_json || args.folder.dry_run,
+        &url,
+        &path,
+    );
+    let (mut report, mut counts) = (Report::new(&url, &path), None);
+    let mut template = request::template(args, &options)?;
+    template.pipe = false;
+    let version = Version {
+        shared: &shared,
+        args,
+        template,
+        address,
+        progress: &progress,
+        report: &mut report,
+    };
+    let work = async {
+        counts = limited(&options, version.run(&path, previous).boxed()).await?;
+        Ok(Exit::Ok)
+    };
+    let outcome = interruptible(&shared.stop, work).await;
+    report.end((Clock::now() - began).as_secs_f64(), &outcome);
+    let line = counts.map(|(files, unchanged)| report.line_of_many(files, unchanged));
+    progress.end(line.as_deref());
+    let printed = (is_json && !args.folder.dry_run).then(|| crate::get::print(&report, false));
+    shared
+        .end(&options, &progress, (&url, outcome.as_ref().err()))
+        .await;
+    outcome.and_then(|exit| printed.unwrap_or(Ok(exit)))
+}
+
+async fn limited<T>(
+    options: &GetOptions,
+    work: impl Future<Output = Result<T, Failure>>,
+) -> Result<T, Failure> {
+    let limit = options.timeout.map_or(Duration::MAX, |span| span.0);
+    timeout(limit, work).await.map_err(|_| GetError::Timeout)?
+}
+
+/// Downloads and checks the list of the folder at `address`.
+pub(super) async fn read_list(
+    shared: &Shared,
+    request: Fetch,
+    address: Address,
+) -> Result<List, Failure> {
+    let mut session = Session::new(shared, request.clone(), Path::new(""), Progress::default());
+    let bytes = session.read_small(request, MAX_LIST_BYTES).await?;
+    let list = if bytes.len() as u64 > MAX_LIST_BYTES {
+        Err("it is too long for a folder's list; for a file, leave out the last `/`".to_owned())
+    } else if blake3::hash(&bytes) == address.digest {
+        List::parse(&bytes)
+    } else {
+        let what = anyhow!("the folder's list does not match its address");
+        return Err(Failure::new(Exit::DigestMismatch, what));
+    };
+    Ok(list.map_err(|why| anyhow!("cannot use the shared folder: {why}"))?)
+}
+
+impl Version<'_> {
+    /// Returns the number of files, and how many of them were there already. A dry run has none.
+    async fn run(
+        mut self,
+        path: &Path,
+        previous: Option<Address>,
+    ) -> Result<Option<(usize, usize)>, Failure> {
+        let request = self.request(self.address, previous);
+        let list = self.select(read_list(self.shared, request, self.address).await?);
+        if self.args.folder.dry_run {
+            for file in &list.files {
+                print::line(
+                    path.join(file.path.replace(char::is_control, "?"))
+                        .display(),
+                )?;
+            }
+            return Ok(None);
+        }
+        symlinks::check(path).map_err(unwritable)?;
+        let target = loop {
+            if let Some(target) = Target::open(path).map_err(unwritable)? {
+                break target;
+            }
+            let pause = self.shared.stop.run_until_cancelled(sleep(LOCK_PERIOD));
+            pause.await.ok_or_else(interrupted)?;
+        };
+        let count = list.files.len();
+        if target.holds(&list) {
+            self.report.set_unchanged(Some(list.length()));
+            return Ok(Some((count, count)));
+        }
+        let mut earlier = None;
+        if let Some(previous) = previous {
+            let reading = read_list(self.shared, self.request(previous, None), previous);
+            earlier = reading.await.ok();
+        }
+        let bases = earlier.as_ref().or_else(|| target.present());
+        let bases = bases.map(|it| list.bases(it)).unwrap_or_default();
+        let missing = target.begin(&list).map_err(unwritable)?;
+        self.fill(&target, &list, &missing, &bases).await?;
+        target.switch(&list).map_err(unwritable)?;
+        self.report
+            .verified(self.address.content().digest.to_string());
+        Ok(Some((count, count - missing.len())))
+    }
+
+    /// Leaves out what the user's patterns do not take.
+    fn select(&self, mut list: List) -> List {
+        let selection = Selection {
+            include: self.args.folder.include.clone(),
+            exclude: self.args.folder.exclude.clone(),
+            ..Selection::default()
+        };
+        let url = self.address.url();
+        list.files.retain(|it| selection.takes(&it.path, &url));
+        list.links.retain(|it| selection.takes(&it.path, &url));
+        list
+    }
+
+    fn request(&self, address: Address, base: Option<Address>) -> Fetch {
+        let mut request = self.template.clone();
+        request.url = address.url();
+        request::after(request, base)
+    }
+
+    /// Writes the `missing` files into the draft.
+    async fn fill(
+        &mut self,
+        target: &Target,
+        list: &List,
+        missing: &[&File],
+        bases: &[Option<[u8; 32]>],
+    ) -> Result<(), Failure> {
+        // A download gives a pack's files, or one other file.
+        let mut downloads = BTreeMap::<_, Vec<_>>::new();
+        for file in missing {
+            let own = (!file.is_packed()).then_some(&file.path);
+            downloads.entry((file.part, own)).or_default().push(*file);
+        }
+        let lengths = downloads.keys().map(|(part, _)| list.parts[*part].length);
+        self.progress
+            .show_total(Some(lengths.fold(0, u64::saturating_add)));
+        let mut parts = Vec::new();
+        for ((part, _), files) in &downloads {
+            let base = bases.get(*part).copied().flatten();
+            let base = base.map(|digest| self.address.part(digest));
+            let request = self.request(self.address.part(list.parts[*part].digest), base);
+            let session = Session::new(self.shared, request, Path::new(""), self.progress.part());
+            parts.push(write(session, target, list, files).boxed());
+        }
+        let at_once = self
+            .args
+            .folder
+            .parallel
+            .map_or(PARTS_AT_ONCE, |it| it.get().into());
+        let mut running = stream::iter(parts).buffer_unordered(at_once).boxed();
+        let mut done = list.files.len() - missing.len();
+        while let Some(outcome) = running.next().await {
+            let (report, files) = outcome?;
+            self.report.add(&report);
+            done += files;
+            self.progress.show_count(done, list.files.len());
+        }
+        Ok(())
+    }
+}
+
+/// Downloads the part that has `files`, and returns how many they are.
+async fn write(
+    mut session: Session<'_>,
+    target: &Target,
+    list: &List,
+    files: &[&File],
+) -> Result<(Report, usize), Failure> {
+    match files {
+        [file] if !file.is_packed() => {
+            session.run(&target.path_of(file)).await?;
+            target.complete(list, file).map_err(unwritable)?;
+        }
+        _ => {
+            let output = Output::of_pack(target.unpacker(list, files));
+            session.run_into(output).await?;
+        }
+    }
+    Ok((session.end(&Ok(Exit::Ok)).0, files.len()))
+}
+
+fn unwritable(error: io::Error) -> Failure {
+    let is_usage = error.kind() == io::ErrorKind::InvalidInput;
+    let exit = if is_usage {
+        Exit::Usage
+    } else {
+        exit_of(error.kind())
+    };
+    Failure::new(exit, error)
+}

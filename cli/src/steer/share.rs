@@ -1,0 +1,283 @@
+//! `dfnode share` and `shares`.
+
+use std::cell::Cell;
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::{self, Write as _};
+use std::path::Path;
+
+use anyhow::{Context as _, anyhow};
+use dfnode_base::ambient::random_bytes;
+use dfnode_base::descriptor::is_on_fuse;
+use dfnode_folders::share::{List, Part, Source, Tree, open_file};
+use dfnode_node::control::Client;
+use dfnode_source::share::{Address, Key};
+use dfnode_steering::jobs::JobState;
+use dfnode_steering::shares::{
+    FindShare, ListShares, OfferFile, OfferedFile, Publish, ShareView, SharedPart,
+};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+
+use super::{Steer, progress, table_or, time};
+use crate::args::{ShareArgs, SteerArgs};
+use crate::exit::{Exit, Failure};
+use crate::list::view::size;
+use crate::{get, print};
+
+/// How many large files the node hashes at once.
+const FILES_AT_ONCE: usize = 4;
+
+/// Hands one share's files to the node.
+struct Sharer<'a> {
+    steer: &'a Steer,
+    args: &'a ShareArgs,
+    key: Option<Key>,
+    /// Whether a restart of the node would lose a file.
+    is_fragile: Cell<bool>,
+}
+
+pub(super) async fn share(args: &ShareArgs) -> Result<Exit, Failure> {
+    let found = std::fs::metadata(&args.path).with_context(|| args.path.display().to_string());
+    let is_folder = found
+        .map_err(|error| Failure::new(Exit::Usage, error))?
+        .is_dir();
+    let steer = Steer::of(&args.common).await?;
+    steer.check_trust()?;
+    let mut previous = None;
+    if let Some(name) = args.name.clone() {
+        previous = steer.call(FindShare::Move(name)).await?.into_iter().next();
+    }
+    let previous = previous.filter(|it| it.address.is_folder == is_folder);
+    let sharer = Sharer {
+        steer: &steer,
+        args,
+        key: args.secret.then(|| Key(random_bytes())),
+        is_fragile: Cell::new(false),
+    };
+    let (address, mut parts, files) = if is_folder {
+        let mut earlier = None;
+        if let Some(previous) = previous.as_ref().filter(|it| it.is_yours) {
+            let data = steer.data_dir.folder();
+            earlier = get::share::cached_list(data, previous.address).await;
+        }
+        sharer.offer_folder(earlier.as_ref()).await?
+    } else {
+        (
+            sharer.offer_file(&args.path, true).await?.address,
+            Vec::new(),
+            1,
+        )
+    };
+    let base = previous.map(|it| it.address).filter(|it| *it != address);
+    parts.insert(0, SharedPart { address, base });
+    let publish = Publish {
+        parts,
+        name: args.name.clone(),
+        files,
+        replicas: args.replicas,
+        ttl: args.ttl.0,
+    };
+    let published = steer.call(publish).await?;
+    if sharer.is_fragile.get() && args.replicas == 0 {
+        print::warnings([
+            "the node's user cannot open the files, so a restart of the node loses the share; --copy or --replicas keeps it",
+        ]);
+    }
+    let problem = published.problem.iter();
+    print::warnings(
+        problem.map(|it| format!("the share may be evicted here, because this host {it}")),
+    );
+    Box::pin(report(&steer, args, address, published.id)).await
+}
+
+/// Prints the address and who can read it, and waits for the replicas.
+async fn report(
+    steer: &Steer,
+    args: &ShareArgs,
+    address: Address,
+    id: u32,
+) -> Result<Exit, Failure> {
+    let view = async || {
+        let id = Some(id);
+        let found = steer.call(ListShares { share: None, id }).await?.pop();
+        found.ok_or_else(|| Failure::new(Exit::NotFound, anyhow!("the share has ended")))
+    };
+    let mut share = view().await?;
+    if !steer.is_json {
+        print::line(address)?;
+        print::note(describe(&share, args));
+    }
+    if args.wait {
+        let pin = async || Ok(view().await?.pin);
+        share.pin = progress::follow(share.pin, pin, progress::Lines::of_people()).await?;
+    }
+    if steer.is_json {
+        share.address = address.to_string();
+        print::json(&share)?;
+    }
+    let summary = progress::summary(&share.pin);
+    match share.pin.state {
+        JobState::Ready if args.wait && !steer.is_json => print::note(summary),
+        JobState::Ready | JobState::Running => {}
+        _ if args.wait => return Err(anyhow!("it is shared, but its copies are {summary}").into()),
+        JobState::Short | JobState::Lost | JobState::Failed | JobState::Cancelled => {
+            print::warnings([format!("its copies are {summary}")]);
+        }
+    }
+    Ok(Exit::Ok)
+}
+
+fn describe(share: &ShareView, args: &ShareArgs) -> String {
+    let name = args.name.as_ref().map(|it| format!(" as {}", it.url()));
+    let readers = if share.secret {
+        "whoever knows the address, and root on any host of the cluster,"
+    } else {
+        "every user on every host of the cluster"
+    };
+    format!(
+        "shared {}{} until {}; {readers} can read it",
+        size(share.pin.bytes),
+        name.unwrap_or_default(),
+        time(share.expires_unix_ms)
+    )
+}
+
+impl Sharer<'_> {
+    /// Returns the folder's address, its parts and the number of its files.
+    async fn offer_folder(
+        &self,
+        earlier: Option<&List>,
+    ) -> Result<(Address, Vec<SharedPart>, usize), Failure> {
+        let (root, follows) = (&self.args.path, self.args.follow_links);
+        let mut tree = Tree::scan(root, follows).map_err(unreadable)?;
+        let groups = tree.divide(earlier).map_err(unreadable)?;
+        let paths = groups.iter().filter_map(|group| match &group.source {
+            Source::File(path) => Some(path),
+            Source::Pack | Source::Kept(_) => None,
+        });
+        let offers = stream::iter(paths).map(|path| self.offer_file(path, follows));
+        let large: Vec<_> = offers.buffered(FILES_AT_ONCE).try_collect().await?;
+        let mut large = large.into_iter();
+        for group in &groups {
+            let part = match group.source {
+                Source::Kept(part) => part,
+                Source::File(_) => part_of(large.next().context("a file was not offered")?),
+                Source::Pack => {
+                    let pack = temporary(|pack| tree.pack(group, pack))?;
+                    part_of(self.offer(&pack, true, root).await?)
+                }
+            };
+            tree.assign(group, part);
+        }
+        let (list, bytes) = tree.finish().map_err(unreadable)?;
+        let file = temporary(|mut file| file.write_all(&bytes))?;
+        let address = Address {
+            is_folder: true,
+            ..self.offer(&file, true, root).await?.address
+        };
+        let mut bases = earlier
+            .map(|it| list.bases(it))
+            .unwrap_or_default()
+            .into_iter();
+        let part = |part: &Part| SharedPart {
+            address: address.part(part.digest),
+            base: bases.next().flatten().map(|digest| address.part(digest)),
+        };
+        Ok((
+            address,
+            list.parts.iter().map(part).collect(),
+            list.files.len(),
+        ))
+    }
+
+    async fn offer_file(&self, path: &Path, follows_link: bool) -> Result<OfferedFile, Failure> {
+        let mut file = open_file(path, follows_link).map_err(unreadable)?;
+        // The node reads no file whose server a user may stall.
+        if is_on_fuse(&file)? {
+            let copy = temporary(|mut copy| io::copy(&mut file, &mut copy).map(drop))?;
+            return self.offer(&copy, true, path).await;
+        }
+        self.offer(&file, self.args.copy, path).await
+    }
+
+    async fn offer(&self, file: &File, copy: bool, path: &Path) -> Result<OfferedFile, Failure> {
+        let request = OfferFile {
+            key: self.key,
+            copy,
+            file: None,
+        };
+        let mut client = Client::connect(&self.steer.data_dir.socket()).await?;
+        let offered = client.call_with(&request, Some(file)).await?;
+        self.is_fragile
+            .update(|it| it || offered.as_ref().is_ok_and(|it| !it.is_lasting));
+        offered.map_err(|error| {
+            let Failure { exit, error } = super::refusal(error);
+            Failure::new(
+                exit,
+                error.context(format!("cannot share {}", path.display())),
+            )
+        })
+    }
+}
+
+const fn part_of(offered: OfferedFile) -> Part {
+    Part {
+        digest: offered.address.digest,
+        length: offered.length,
+    }
+}
+
+/// A nameless file with what `write` has written.
+fn temporary(write: impl FnOnce(&File) -> io::Result<()>) -> Result<File, Failure> {
+    let advice = "cannot write a temporary file; name a folder with room in TMPDIR";
+    let file = tempfile::tempfile().context(advice)?;
+    match write(&file) {
+        Ok(()) => Ok(file),
+        Err(error) if dfnode_node::disk::is_full(error.kind()) => {
+            Err(Failure::new(Exit::NoSpace, anyhow!(error).context(advice)))
+        }
+        Err(error) => Err(unreadable(error)),
+    }
+}
+
+fn unreadable(error: io::Error) -> Failure {
+    Failure::new(Exit::Usage, error)
+}
+
+pub(super) async fn list(share: Option<String>, common: &SteerArgs) -> Result<Exit, Failure> {
+    let steer = Steer::of(common).await?;
+    let shown = steer.show(ListShares { share, id: None }, |shares| {
+        let mut names = BTreeSet::new();
+        let rows = shares.iter().map(|share| {
+            let name = match &share.name {
+                Some(name) if names.insert(name) => name.clone(),
+                Some(name) => format!("{name} (earlier)"),
+                None if share.secret => "(secret)".to_owned(),
+                None => "-".to_owned(),
+            };
+            let pin = &share.pin;
+            [
+                name,
+                share.files.to_string(),
+                size(pin.bytes),
+                format!("{}/{} {}", pin.ready, pin.wanted, pin.state),
+                share.owner.clone(),
+                time(share.expires_unix_ms),
+                share.address.clone(),
+            ]
+        });
+        let heading = [
+            "NAME", "FILES", "SIZE", "HOSTS", "OWNER", "UNTIL", "ADDRESS",
+        ];
+        let error = |it: &ShareView| {
+            Some(format!(
+                "{}: {}\n",
+                it.pin.names.first()?,
+                it.pin.error.as_ref()?
+            ))
+        };
+        table_or("nothing is shared", heading, rows)
+            + &shares.iter().filter_map(error).collect::<String>()
+    });
+    shown.await
+}

@@ -1,0 +1,336 @@
+//! The commands that find, list and end shares.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dfnode_base::ambient::unix_millis;
+use dfnode_node::get::Fetch;
+use dfnode_node::hooks::plain;
+use dfnode_node::ops::Principal;
+use dfnode_record::{Draft, Role, Signer as _, shares_of};
+use dfnode_source::share::{Address, Name, Target};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+
+use super::model::{Share, unexpired};
+use crate::actor::Actor;
+use crate::commands::{Command, Written};
+use crate::error::Error;
+use crate::jobs::model::{File, Job};
+use crate::jobs::{self, JobView};
+use crate::shared::{Shared, draft};
+use crate::sync::pull_from;
+
+/// How long a node waits for a name that another has just written, and for the next version of one that is watched.
+const SPREAD_TIMEOUT: Duration = Duration::from_secs(3);
+const WATCH_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long the host of a name has to say whether there is a newer version.
+const ASK_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Returns the version that a name or address means, and then the earlier ones of its name.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum FindShare {
+    /// For a download. An unknown name is an error, and an unknown address has no versions.
+    Get(#[schemars(with = "String")] Target),
+    /// Waits for a while until the name has another version than this.
+    Watch(
+        #[schemars(with = "String")] Name,
+        #[schemars(with = "Option<String>")] Option<Address>,
+    ),
+    /// Fails unless the user may move the name.
+    Move(#[schemars(with = "String")] Name),
+}
+
+/// One version.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct ShareVersion {
+    /// Its address.
+    #[schemars(with = "String")]
+    pub address: Address,
+    /// Whether this host has the file, or the folder's list.
+    pub is_here: bool,
+    /// Whether the asking user has shared it on this host, which has all of its parts.
+    pub is_yours: bool,
+}
+
+impl Command for FindShare {
+    const NAME: &'static str = "find-share";
+    const ROLE: Option<Role> = None;
+    type Reply = Vec<ShareVersion>;
+}
+
+/// Lists the shares, the newest first. Only its owner and viewers see a secret one, and nobody its key.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct ListShares {
+    /// Only those with this name or address.
+    pub share: Option<String>,
+    /// Only the one with this id.
+    #[schemars(skip)]
+    pub id: Option<u32>,
+}
+
+/// A share.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct ShareView {
+    /// Its address, without the key of a secret one.
+    pub address: String,
+    /// The name of which it is a version.
+    pub name: Option<String>,
+    /// Whether a reader must know a key besides.
+    pub secret: bool,
+    /// The user who may move or end it.
+    pub owner: String,
+    /// The number of its files.
+    pub files: usize,
+    /// When it ends, in milliseconds since 1970.
+    pub expires_unix_ms: u64,
+    /// The pin that keeps it on its own host and its replicas.
+    pub pin: JobView,
+}
+
+/// Ends all versions of a name, or the one with an address. That needs its owner or an operator.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Unshare {
+    /// The name or address.
+    pub share: String,
+}
+
+/// The shares in effect, the newest first.
+fn all(shared: &Shared) -> Vec<(Arc<Job>, Share)> {
+    let jobs = shared.jobs.all();
+    let with_share = |job: &Arc<Job>| Some((Arc::clone(job), *job.spec.share.clone()?));
+    let mut all: Vec<_> = jobs.values().filter_map(with_share).collect();
+    all.sort_by_key(|(_, share)| std::cmp::Reverse(share.created));
+    all
+}
+
+pub(super) fn versions_of(shared: &Shared, name: &Name) -> Vec<(Arc<Job>, Share)> {
+    let mut all = all(shared);
+    all.retain(|(_, share)| share.name.as_ref() == Some(name));
+    all
+}
+
+/// Whether a user means this share, if the key is left aside.
+fn is_meant(share: &Share, target: &Target) -> bool {
+    match target {
+        Target::Name(name) => share.name.as_ref() == Some(name),
+        Target::Address(address) => {
+            share.address.digest == address.digest && (share.is_secret || address.key.is_none())
+        }
+    }
+}
+
+fn is_owner(shared: &Shared, actor: &Actor, share: &Share) -> bool {
+    share.owner.host == shared.identity.public()
+        && (share.owner.uid == actor.caller().uid || actor.is_root())
+}
+
+pub(super) fn check_owner(
+    shared: &Shared,
+    actor: &Actor,
+    share: &Share,
+    verb: &str,
+) -> Result<(), Error> {
+    if is_owner(shared, actor, share) {
+        return Ok(());
+    }
+    let (name, owner) = (share.clone().spec().name(), share.owner.describe());
+    let name = share.name.as_ref().map_or(name, Name::to_string);
+    let allowed = actor.require(shared, Role::Operator, &format!("{verb} {name}"));
+    allowed
+        .map_err(|why| Error::Forbidden(format!("{name} belongs to {owner}; to {verb} it, {why}")))
+}
+
+fn not_found(target: &Target) -> Error {
+    let url = plain(&target.url());
+    Error::NotFound(format!(
+        "{url} is not shared; `dfnode shares` lists what is"
+    ))
+}
+
+/// Waits for a while until the newest version of `name` is another than `known`.
+async fn wait_for_other(shared: &Shared, name: &Name, known: Option<Address>, limit: Duration) {
+    let mut jobs = shared.jobs.all.subscribe();
+    let is_there = || {
+        let newest = versions_of(shared, name).first().map(|it| it.1.address);
+        newest.is_some() && newest != known
+    };
+    let waiting = async { while !is_there() && jobs.changed().await.is_ok() {} };
+    let _ = timeout(limit, waiting).await;
+}
+
+/// Gets a version that the name's host has written just before, and that has not spread yet.
+async fn catch_up(shared: &Arc<Shared>, name: &Name) {
+    let host = versions_of(shared, name).first().map(|(job, _)| job.feeder);
+    let is_up = |host: &_| shared.roster().live().any(|it| it.member.peer == *host);
+    if let Some(host) = host.filter(|host| *host != shared.node.peer() && is_up(host)) {
+        let pull = shared
+            .record()
+            .pull(Some(dfnode_record::SHARE_PREFIX.to_owned()));
+        let _ = timeout(ASK_TIMEOUT, pull_from(shared, host, pull)).await;
+        jobs::refresh(shared);
+    }
+}
+
+/// The version that `target` means, and then the earlier ones.
+async fn lookup(shared: &Arc<Shared>, target: &Target) -> Result<Vec<(Arc<Job>, Share)>, Error> {
+    let (url, policy) = (target.url(), shared.node.hooks().policy());
+    let blocked = |blocked: dfnode_node::hooks::Blocked| Error::Source(plain(&url), blocked.into());
+    policy.check_url(&url).map_err(blocked)?;
+    match target {
+        Target::Name(name) => {
+            catch_up(shared, name).await;
+            wait_for_other(shared, name, None, SPREAD_TIMEOUT).await;
+            let found = Some(versions_of(shared, name)).filter(|it| !it.is_empty());
+            found.ok_or_else(|| not_found(target))
+        }
+        Target::Address(address) => {
+            let task = address.task();
+            let is_it = |job: &Job| job.files.first().is_some_and(|it| it.task == task);
+            let Some((job, share)) = all(shared).into_iter().find(|(job, _)| is_it(job)) else {
+                return Ok(Vec::new());
+            };
+            let earlier = share.name.iter().flat_map(|it| versions_of(shared, it));
+            let earlier: Vec<_> = earlier.filter(|it| it.1.created < share.created).collect();
+            Ok([vec![(job, share)], earlier].concat())
+        }
+    }
+}
+
+pub(super) async fn find(
+    shared: Arc<Shared>,
+    actor: Actor,
+    request: FindShare,
+) -> Result<Vec<ShareVersion>, Error> {
+    let found = match request {
+        FindShare::Get(target) => lookup(&shared, &target).await?,
+        FindShare::Watch(name, known) => {
+            wait_for_other(&shared, &name, known, WATCH_TIMEOUT).await;
+            versions_of(&shared, &name)
+        }
+        FindShare::Move(name) => {
+            catch_up(&shared, &name).await;
+            let versions = versions_of(&shared, &name);
+            if let Some((_, newest)) = versions.first() {
+                check_owner(&shared, &actor, newest, "move")?;
+            }
+            versions
+        }
+    };
+    let store = shared.node.hooks().store();
+    let has = |task| {
+        let stored = store.as_ref().and_then(|store| store.summary(task));
+        stored.is_some_and(|it| it.is_whole())
+    };
+    let version = |(job, share): (Arc<Job>, Share)| ShareVersion {
+        address: share.address,
+        is_here: has(share.address.task()),
+        is_yours: (job.feeder, share.uid) == (shared.node.peer(), actor.caller().uid)
+            && job.files.iter().all(|file| has(file.task)),
+    };
+    Ok(found.into_iter().map(version).collect())
+}
+
+/// The tasks of a share for a preheat or pin, each with its request.
+pub(crate) async fn parts_of(
+    shared: &Arc<Shared>,
+    text: &str,
+) -> Result<Vec<(File, Fetch)>, Error> {
+    let target: Target = text.parse().map_err(Error::Invalid)?;
+    let mut jobs = shared.jobs.all.subscribe();
+    let listed = async {
+        loop {
+            let found = lookup(shared, &target).await?.into_iter().next();
+            if let Some((job, _)) = found.filter(|(job, _)| job.is_listed) {
+                return Ok(job);
+            }
+            jobs.changed().await.map_err(|_| not_found(&target))?;
+        }
+    };
+    let job = timeout(SPREAD_TIMEOUT + ASK_TIMEOUT, listed).await;
+    let job: Arc<Job> = job.unwrap_or_else(|_| Err(not_found(&target)))?;
+    let key = Address::of(&target.url()).and_then(|address| address.key);
+    let part = |file: &File| {
+        let address = Address {
+            key,
+            ..file.url.parse().ok()?
+        };
+        Some((file.clone(), Fetch::new(address.url())))
+    };
+    Ok(job.files.iter().filter_map(part).collect())
+}
+
+pub(crate) async fn list(
+    shared: Arc<Shared>,
+    actor: Actor,
+    request: ListShares,
+) -> Result<Vec<ShareView>, Error> {
+    let target = request.share.map(|text| text.parse::<Target>());
+    let target = target.transpose().map_err(Error::Invalid)?;
+    let (mut found, sees_all) = (all(&shared), actor.sight(&shared) == Principal::Program);
+    found.retain(|(_, share)| {
+        target.as_ref().is_none_or(|it| is_meant(share, it))
+            && request.id.is_none_or(|id| id == share.id)
+            && (!share.is_secret || sees_all || is_owner(&shared, &actor, share))
+    });
+    if let Some(target) = target.filter(|_| found.is_empty()) {
+        return Err(not_found(&target));
+    }
+    let (jobs, found): (Vec<_>, Vec<_>) = found.into_iter().unzip();
+    let view = |(share, pin): (Share, JobView)| ShareView {
+        address: share.address.to_string(),
+        name: share.name.map(String::from),
+        secret: share.is_secret,
+        owner: share.owner.describe(),
+        files: share.files,
+        expires_unix_ms: share.expires,
+        pin,
+    };
+    let pins = jobs::views(&shared, jobs).await;
+    Ok(found.into_iter().zip(pins).map(view).collect())
+}
+
+pub(crate) async fn unshare(
+    shared: Arc<Shared>,
+    actor: Actor,
+    request: Unshare,
+) -> Result<Written, Error> {
+    let target: Target = request.share.parse().map_err(Error::Invalid)?;
+    let ends = |record: &dfnode_record::Record| {
+        let all = unexpired(record, unix_millis()).into_iter();
+        let meant = all.filter(|(_, share)| is_meant(share, &target));
+        meant.map(|(entry, it)| (Arc::clone(entry), it)).collect()
+    };
+    let mut found: Vec<_> = ends(&shared.record());
+    // Several users may have shared the same content.
+    let is_own = |(_, it): &(_, Share)| is_owner(&shared, &actor, it);
+    if found.iter().any(is_own) {
+        found.retain(is_own);
+    }
+    let sees_all = actor.sight(&shared) == Principal::Program;
+    found.retain(|it| !it.1.is_secret || sees_all || is_own(it));
+    let (_, first) = found.first().ok_or_else(|| not_found(&target))?;
+    check_owner(&shared, &actor, first, "end")?;
+    let here = shares_of(&shared.identity.public());
+    for (entry, _) in &found {
+        let end = vec![Draft {
+            until: entry.body.until,
+            ..draft(entry.body.key.clone(), None::<&()>)?
+        }];
+        if entry.body.key.starts_with(&here) {
+            shared.write(&shared.identity, &actor.via(&shared), end)?;
+        } else {
+            actor.sign(&shared, end)?;
+        }
+    }
+    jobs::refresh(&shared);
+    shared.save().await;
+    Ok(Written {
+        what: format!("{} is no longer shared", plain(&target.url())),
+        too_old: Vec::new(),
+    })
+}

@@ -1,0 +1,133 @@
+//! Takes a user's open files, and keeps them until a share names them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use dfnode_base::descriptor::Descriptor;
+use dfnode_node::hooks::Offered;
+use dfnode_node::ops::{OpError, Operation, Principal, Right};
+use dfnode_node::store::Pin;
+use dfnode_source::share::{Address, Key};
+use dfnode_tracker::TaskId;
+use serde::{Deserialize, Serialize};
+use tokio::sync::{Notify, Semaphore};
+use tokio::time::Instant;
+
+use crate::actor::Actor;
+use crate::shared::{Shared, lock};
+
+/// A user's files are given up this long after the last of them, unless a share names them.
+const PATIENCE: Duration = Duration::from_mins(5);
+/// The limit on one user's files that wait for their share, and on those that are read at once.
+const MAX_WAITING: usize = 4096;
+const MAX_READS: usize = 4;
+
+/// Makes the open file that comes with it available to the cluster. The descriptor proves the user's right to it.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct OfferFile {
+    /// The secret of its address.
+    pub key: Option<Key>,
+    /// Whether the cache takes a copy.
+    pub copy: bool,
+    /// Set by the node.
+    #[serde(skip)]
+    pub file: Option<Arc<Descriptor>>,
+}
+
+/// The reply to [`OfferFile`].
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub struct OfferedFile {
+    /// Its address.
+    pub address: Address,
+    /// Its length.
+    pub length: u64,
+    /// Whether the node would still have it after a restart.
+    pub is_lasting: bool,
+}
+
+impl Operation for OfferFile {
+    const NAME: &'static str = "offer-file";
+    const RIGHT: Right = Right::Use;
+    type Reply = OfferedFile;
+
+    fn file(&mut self) -> Option<&mut Option<Arc<Descriptor>>> {
+        Some(&mut self.file)
+    }
+}
+
+/// The files that wait for their shares, by user.
+#[derive(Debug, Default)]
+pub(crate) struct Offers {
+    users: Mutex<BTreeMap<u32, Waiting>>,
+    pub(super) added: Notify,
+}
+
+#[derive(Debug)]
+struct Waiting {
+    last: Instant,
+    pins: BTreeMap<TaskId, Pin>,
+    /// Each running offer has a reference.
+    reads: Arc<Semaphore>,
+}
+
+impl Offers {
+    fn of_user<T>(&self, uid: u32, work: impl FnOnce(&mut Waiting) -> T) -> T {
+        let mut users = lock(&self.users);
+        let waiting = users.entry(uid).or_insert_with(|| Waiting {
+            last: Instant::now(),
+            pins: BTreeMap::new(),
+            reads: Arc::new(Semaphore::new(MAX_READS)),
+        });
+        waiting.last = Instant::now();
+        work(waiting)
+    }
+
+    /// Hands over the pins of these tasks.
+    pub(super) fn take(&self, uid: u32, tasks: impl Iterator<Item = TaskId>) -> Vec<Pin> {
+        self.of_user(uid, |waiting| {
+            tasks.filter_map(|it| waiting.pins.remove(&it)).collect()
+        })
+    }
+
+    /// The tasks that still wait.
+    pub(super) fn tasks(&self) -> BTreeSet<TaskId> {
+        let mut users = lock(&self.users);
+        users.retain(|_, it| it.last.elapsed() < PATIENCE || Arc::strong_count(&it.reads) > 1);
+        let all = users.values().flat_map(|waiting| waiting.pins.keys());
+        all.copied().collect()
+    }
+}
+
+pub(super) async fn offer_file(
+    shared: Arc<Shared>,
+    who: Principal,
+    request: OfferFile,
+) -> Result<OfferedFile, OpError> {
+    let (uid, offers) = (Actor::local(who, None).caller().uid, &shared.offers);
+    let file = request.file;
+    let file = file.ok_or_else(|| OpError::failed("the request must come with the open file"))?;
+    let reads = offers.of_user(uid, |waiting| {
+        (waiting.pins.len() < MAX_WAITING).then(|| Arc::clone(&waiting.reads))
+    });
+    let reads = reads.ok_or_else(|| {
+        OpError::failed("too many of your files belong to unfinished shares; try in five minutes")
+    })?;
+    let _turn = reads.acquire().await;
+    let hooks = shared.node.hooks();
+    let offered = hooks.offer_share(file, request.key, request.copy).await?;
+    let Offered {
+        address,
+        length,
+        is_lasting,
+        pin,
+    } = offered;
+    offers.of_user(uid, |it| it.pins.insert(address.task(), pin));
+    offers.added.notify_one();
+    Ok(OfferedFile {
+        address,
+        length,
+        is_lasting,
+    })
+}

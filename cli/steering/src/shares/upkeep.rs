@@ -1,0 +1,65 @@
+//! Ends shares at their time, and removes the files of those that have ended.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use dfnode_node::get::{Caller, RemoveError, RemoveRequest, TaskName};
+use dfnode_node::store::Store;
+use dfnode_source::share::Address;
+use dfnode_tracker::TaskId;
+use tokio::time::{Instant, sleep};
+
+use crate::jobs;
+use crate::shared::Shared;
+
+const PERIOD: Duration = Duration::from_secs(2);
+/// A file stays for this long after its last share, because the entries of one that replaces it may arrive apart.
+const GRACE: Duration = Duration::from_secs(3);
+
+pub(super) async fn run(shared: Arc<Shared>) {
+    let (mut jobs, hooks) = (shared.jobs.all.subscribe(), shared.node.hooks());
+    let references = hooks.store().map(|store| store.references());
+    // The tasks of shares, and when each was last wanted.
+    let mut known: BTreeMap<_, _> = (references.into_iter().flatten())
+        .map(|task| (task, Instant::now()))
+        .collect();
+    while let Some(store) = hooks.store() {
+        let (all, now) = (jobs.borrow_and_update().clone(), Instant::now());
+        known.extend(shared.offers.tasks().into_iter().map(|task| (task, now)));
+        for job in all.values().filter(|job| job.is_active()) {
+            for file in &job.files {
+                if job.spec.share.is_some() || known.contains_key(&file.task) {
+                    known.insert(file.task, now);
+                }
+            }
+        }
+        let ended = known.iter().filter(|(_, wanted)| now - **wanted > GRACE);
+        for task in ended.map(|(task, _)| *task).collect::<BTreeSet<_>>() {
+            if remove(&shared, &store, task).await {
+                known.remove(&task);
+            }
+        }
+        drop(store);
+        let has_shares = all.values().any(|job| job.spec.share.is_some());
+        tokio::select! {
+            _ = jobs.changed() => {}
+            () = shared.offers.added.notified() => {}
+            () = sleep(PERIOD), if has_shares || !known.is_empty() => jobs::refresh(&shared),
+        }
+    }
+}
+
+/// Removes a task if it is a share's, whatever an entry has said of it. Returns `false` if it is in use.
+async fn remove(shared: &Shared, store: &Store, task: TaskId) -> bool {
+    let url = store.about(task).and_then(|about| about.url);
+    if url.is_none_or(|url| url.parse::<Address>().is_err()) {
+        return true;
+    }
+    let request = RemoveRequest {
+        what: TaskName::Id(task),
+        cluster: false,
+    };
+    let outcome = shared.node.remove(Caller { uid: 0 }, request).await;
+    outcome != Err(RemoveError::InUse)
+}
