@@ -233,6 +233,8 @@ async fn serve(listener: TcpListener, shared: Arc<Shared>, stop: CancellationTok
             let connection = hyper::server::conn::http1::Builder::new()
                 .serve_connection(TokioIo::new(stream), service);
             tokio::select! {
+                // A source that has died must not answer one more request.
+                biased;
                 () = stop.cancelled() => {}
                 _ = connection => {}
             }

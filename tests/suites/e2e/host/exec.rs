@@ -78,6 +78,13 @@ fn signals_and_exit_codes_are_the_programs() {
     let script = "trap 'exit 5' TERM; echo ready; while :; do /bin/sleep 0.1; done";
     let mut process = Process::start(&mut exec(folder, script), &folder.path().join("exec.log"));
     wait_until("the program's start", || process.log().contains("ready"));
+    // dfnode installs its handlers just after it has started the program.
+    wait_until("the handler", || {
+        let status = fs::read_to_string(format!("/proc/{}/status", process.pid())).unwrap();
+        let caught = status.lines().find_map(|line| line.strip_prefix("SigCgt:"));
+        let caught = u64::from_str_radix(caught.unwrap().trim(), 16).unwrap();
+        caught & (1 << (Signal::TERM.as_raw() - 1)) != 0
+    });
     process.signal(Signal::TERM);
     assert_eq!(process.wait().code(), Some(5));
     assert!(process.log().contains("dfnode: nothing was shared"));
