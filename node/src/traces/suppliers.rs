@@ -32,7 +32,7 @@ const MAX_NODES: usize = 12;
 const MAX_READS: usize = 32;
 /// The pause before a request, in which the acknowledgement of the last block reaches its sender.
 const DELAY: Duration = Duration::from_millis(250);
-/// How long a request may take. A member looks back as much further.
+/// How long a request may take.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Asks a member for the spans of what it sent to the asker. Other releases read this JSON.
@@ -140,10 +140,14 @@ impl Tracer {
 
     fn answer(&self, asker: PeerId, name: String, request: TraceUploads) {
         let now = Clock::now();
-        let age = Duration::from_millis(request.age_ms).saturating_add(ASK_TIMEOUT);
-        let age = u64::try_from(age.as_micros()).unwrap_or(u64::MAX);
-        let began = Now::from_micros(now.as_micros().saturating_sub(age));
-        let mut flows = self.activity().between(request.task, began, now);
+        let before = |at: Now, age: Duration| {
+            let age = u64::try_from(age.as_micros()).unwrap_or(u64::MAX);
+            Now::from_micros(at.as_micros().saturating_sub(age))
+        };
+        // This is late by the time that the request took.
+        let began = before(now, Duration::from_millis(request.age_ms));
+        let earliest = before(began, ASK_TIMEOUT);
+        let mut flows = self.activity().between(request.task, earliest, now);
         let Some(sent) = flows.remove(&Flow::To(asker)) else {
             return;
         };
@@ -156,7 +160,8 @@ impl Tracer {
         ]);
         // A full list ends the search here.
         let known = request.known.unwrap_or_else(|| vec![asker; MAX_NODES]);
-        self.inquire(request.task, &span, (began, sent.last), Some(known));
+        let times = (began.min(sent.first), sent.last);
+        self.inquire(request.task, &span, times, Some(known));
         self.emit(span);
     }
 }
