@@ -11,8 +11,10 @@ use tracing::{info, warn};
 use crate::roster::{Host, Roster};
 use crate::shared::Shared;
 
-/// The pause before a change is logged, in which a new member's card arrives with its name.
+/// The pause in which changes are gathered.
 const SETTLE: Duration = Duration::from_secs(1);
+/// How long the line of a new member waits for the card with its name. Older releases have none.
+const CARD_TIMEOUT: Duration = Duration::from_secs(20);
 /// At most so many hosts get a line of their own in one period.
 const MAX_LINES: usize = 20;
 const PERIOD: Duration = Duration::from_mins(1);
@@ -24,6 +26,8 @@ const MAX_NAMES: usize = 5;
 struct Logged {
     me: PeerId,
     hosts: BTreeMap<PeerId, Host>,
+    /// The new members whose line waits for their card, and since when.
+    unnamed: BTreeMap<PeerId, Instant>,
     /// When the period began, and how many lines it has left.
     period: (Instant, usize),
 }
@@ -48,6 +52,9 @@ pub(crate) fn start(shared: &Arc<Shared>) {
             let current = Arc::clone(&roster.borrow_and_update());
             let changes = logged.follow(Instant::now(), &current);
             changes.log();
+            if !logged.unnamed.is_empty() {
+                roster.mark_changed();
+            }
             if changes.is_summed {
                 sleep(PAUSE_AFTER_SUM).await;
             }
@@ -60,17 +67,28 @@ impl Logged {
         Self {
             me,
             hosts: BTreeMap::new(),
+            unnamed: BTreeMap::new(),
             period: (Instant::now(), MAX_LINES),
         }
     }
 
     fn follow(&mut self, now: Instant, roster: &Roster) -> Changes {
         let (mut before, mut came) = (std::mem::take(&mut self.hosts), Vec::new());
+        let unnamed = std::mem::take(&mut self.unnamed);
         for host in roster.live().filter(|host| host.member.peer != self.me) {
-            if before.remove(&host.member.peer).is_none() {
-                came.push(host.clone());
+            let peer = host.member.peer;
+            let is_new = before.remove(&peer).is_none();
+            match is_new
+                .then_some(now)
+                .or_else(|| unnamed.get(&peer).copied())
+            {
+                Some(since) if host.card.is_none() && now - since < CARD_TIMEOUT => {
+                    self.unnamed.insert(peer, since);
+                }
+                Some(_) => came.push(host.clone()),
+                None => {}
             }
-            self.hosts.insert(host.member.peer, host.clone());
+            self.hosts.insert(peer, host.clone());
         }
         let went: Vec<_> = before.into_values().collect();
         if now - self.period.0 >= PERIOD {
@@ -129,6 +147,22 @@ impl Changes {
 mod tests {
     use super::*;
     use crate::roster::example;
+
+    #[test]
+    fn a_new_member_waits_for_its_name() {
+        let [me, late, old] = [0, 1, 2].map(|number| example(number, |_| {}));
+        let (mut logged, began) = (Logged::new(me.0.peer), Instant::now());
+        let mut came = |seconds, card| {
+            let now = began + Duration::from_secs(seconds);
+            let members = vec![me.clone(), (late.0.clone(), card), (old.0.clone(), None)];
+            let changes = logged.follow(now, &Roster::default().next(now, members));
+            changes.came.iter().map(Host::name).collect::<Vec<_>>()
+        };
+        assert!(came(0, None).is_empty());
+        assert_eq!(came(5, late.1.clone()), ["h1.lan"]);
+        assert_eq!(came(20, late.1.clone()), ["10.0.0.2"]);
+        assert!(came(40, late.1.clone()).is_empty());
+    }
 
     #[test]
     fn a_crowd_of_hosts_is_summed_up() {
