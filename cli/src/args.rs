@@ -13,6 +13,7 @@ mod node;
 mod node_settings;
 mod share;
 mod steer;
+mod view;
 
 use std::path::PathBuf;
 
@@ -31,6 +32,7 @@ pub(crate) use share::ShareArgs;
 pub(crate) use steer::{
     AccessCommand, GrantedRole, JobArgs, JobsArgs, KeyArg, SettingArgs, SteerArgs, SteerCommand,
 };
+pub(crate) use view::{LsArgs, StatusArgs, ViewCommand};
 
 /// Peer-to-peer file distribution: a file is read from its source once, and the hosts share it with each other.
 #[derive(Debug, Parser)]
@@ -59,8 +61,10 @@ pub(crate) enum Command {
     Exec(ExecArgs),
     /// Print the variables that `exec` sets, for a shell, a Dockerfile or a pod
     Env(EnvArgs),
-    /// Show the status of this host's node
-    Status(ListArgs),
+    /// Show the status of this host's node, or with --all the cluster's health, savings and hosts
+    Status(StatusArgs),
+    #[command(flatten)]
+    View(ViewCommand),
     /// List the node's peers
     Peers(ListArgs),
     /// List cached files and running downloads
@@ -118,7 +122,14 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("env > dfnode.env", "a script for a shell to source"),
     ("env --format pod", "the lines for a pod's container"),
     ("status", "show the node, its cluster and its cache"),
+    ("status --all", "is the cluster working, and what has it saved?"),
     ("status --json", "the same for scripts"),
+    ("ls", "list this host's images, models and files"),
+    ("ls --all llama", "which hosts hold something?"),
+    ("why a.iso", "why is this download slow?"),
+    ("why r.example/app:1 --host gpu-7", "the same for another host's pull"),
+    ("top", "watch the cluster"),
+    ("top --json", "one look, for scripts"),
     ("peers", "list the other hosts"),
     ("peers --json", "the same for scripts"),
     ("tasks", "list files, and what downloads wait for"),
@@ -286,7 +297,7 @@ pub(crate) enum ConfigCommand {
     List(SteerArgs),
 }
 
-/// Arguments of `dfnode status`, `peers`, `tasks` and `reload`.
+/// Arguments of `dfnode peers`, `tasks` and `reload`.
 #[derive(Debug, Args)]
 pub(crate) struct ListArgs {
     /// Print JSON

@@ -14,7 +14,7 @@ use dfnode_node::ops::ListTasksAfter;
 use dfnode_source::hubs::Place;
 use dfnode_tracker::TaskId;
 
-use crate::args::{DataDirArgs, ListArgs, RmArgs};
+use crate::args::{DataDirArgs, ListArgs, RmArgs, SteerArgs};
 use crate::data_dir::{DataDir, find};
 use crate::exit::{Exit, Failure};
 use crate::get::opener::{Opener, helper_of};
@@ -23,7 +23,7 @@ use crate::steer::Steer;
 use crate::value_parsers::RemoveTarget;
 
 /// `dfnode status`.
-pub(crate) async fn status(args: &ListArgs) -> Result<Exit, Failure> {
+pub(crate) async fn status(args: &SteerArgs) -> Result<Exit, Failure> {
     let (data_dir, mut client) = node(&args.data_dir).await?;
     let status = client.status().await?;
     let warnings = client.warnings().await?;
@@ -40,7 +40,8 @@ pub(crate) async fn peers(args: &ListArgs) -> Result<Exit, Failure> {
     if args.json {
         return print::json(&peers.iter().map(json::peer).collect::<Vec<_>>());
     }
-    print::text(&view::peers_text(&peers))
+    let hosts = crate::view::all_hosts(&Steer::of_anybody(&args.data_dir, None).await?).await;
+    print::text(&view::peers_text(&peers, &hosts))
 }
 
 /// `dfnode tasks`.

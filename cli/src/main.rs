@@ -30,6 +30,7 @@ mod text_file;
 mod threads;
 mod traces;
 mod value_parsers;
+mod view;
 mod zone;
 
 use std::ffi::OsString;
@@ -124,7 +125,11 @@ fn dispatch(cli: Cli, matches: &ArgMatches) -> Result<Exit, Failure> {
         }
         Command::Exec(args) => run_on(one_thread(&cli.log)?, exec::command(&args)),
         Command::Env(args) => run_on(one_thread(&cli.log)?, exec::env::command(&args)),
-        Command::Status(args) => run_on(one_thread(&cli.log)?, list::status(&args)),
+        Command::Status(args) if args.all => {
+            run_on(one_thread(&cli.log)?, view::status(&args.common))
+        }
+        Command::Status(args) => run_on(one_thread(&cli.log)?, list::status(&args.common)),
+        Command::View(command) => run_on(one_thread(&cli.log)?, view::command(command)),
         Command::Peers(args) => run_on(one_thread(&cli.log)?, list::peers(&args)),
         Command::Tasks(args) => run_on(one_thread(&cli.log)?, list::tasks(&args)),
         Command::Rm(args) => run_on(one_thread(&cli.log)?, list::remove(args)),

@@ -38,7 +38,7 @@ pub(crate) struct Steer {
 }
 
 impl Steer {
-    async fn of(args: &SteerArgs) -> Result<Self, Failure> {
+    pub(crate) async fn of(args: &SteerArgs) -> Result<Self, Failure> {
         Self::new(&args.data_dir, &args.key, args.json).await
     }
 
@@ -98,7 +98,7 @@ impl Steer {
     }
 
     /// Runs a command, and prints its reply as JSON or as `text` gives it.
-    async fn show<C: Command>(
+    pub(crate) async fn show<C: Command>(
         &self,
         command: C,
         text: impl FnOnce(&C::Reply) -> String,

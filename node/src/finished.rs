@@ -1,4 +1,4 @@
-//! The one place where a finished download is recorded: in the metrics, in the log, and as a span.
+//! The one place where a finished download is recorded: in the metrics, the journal and the log, and as a span.
 
 use std::sync::{Arc, Weak};
 
@@ -9,6 +9,7 @@ use serde_json::json;
 use tracing::{info, warn};
 
 use crate::handle::Handle;
+use crate::journal::Ticket;
 use crate::ops::Operations;
 
 const DURATION: Metric = Metric::new(
@@ -49,12 +50,13 @@ pub(crate) struct Begun {
     via: Option<&'static str>,
     is_background: bool,
     parent: Option<TraceParent>,
+    ticket: Ticket,
     metrics: Metrics,
     ops: Weak<Operations>,
 }
 
 impl Begun {
-    pub(crate) fn new(node: &Handle, caller: Caller, request: &Fetch) -> Self {
+    pub(crate) fn new(node: &Handle, caller: Caller, request: &Fetch, ticket: Ticket) -> Self {
         let is_background = request.is_background();
         let via = request.is_for_proxy().then_some("proxy");
         Self {
@@ -63,6 +65,7 @@ impl Begun {
             via: via.or_else(|| is_background.then_some("job")),
             is_background,
             parent: request.trace_parent(),
+            ticket,
             metrics: node.metrics.clone(),
             ops: Arc::downgrade(&node.ops),
         }
@@ -74,6 +77,7 @@ impl Begun {
         let Some(node) = self.ops.upgrade() else {
             return;
         };
+        node.news.journal.end(self.ticket, ending);
         let user = || node.news.names.user(self.caller.uid);
         let user = self.via.is_none().then(user);
         self.log(ending, user.as_deref());

@@ -70,7 +70,8 @@ impl Handle {
     /// Only if the node is stopping. The [`Download`] reports all other failures.
     pub async fn fetch(&self, caller: Caller, mut request: Fetch) -> Result<Download, GetError> {
         let (sender, download) = Download::channel();
-        let begun = Begun::new(self, caller, &request);
+        let ticket = self.ops.news.journal.begin(caller, &request, &download);
+        let begun = Begun::new(self, caller, &request, ticket);
         download.on_end(|ending| begun.finish(&ending));
         if let Err(error) = check_header_count(&request.headers) {
             sender.fail(error);
@@ -88,7 +89,10 @@ impl Handle {
             let (settings, limit) = (self.ops.settings.borrow().of_sources(), request.timeout);
             let prepared = Box::pin(self.ops.sources.prepare(settings, caller.uid, request));
             match timeout(limit.unwrap_or(Duration::MAX), prepared).await {
-                Ok(Ok(prepared)) => request = prepared,
+                Ok(Ok(prepared)) => {
+                    self.ops.news.journal.prepared(ticket, &prepared);
+                    request = prepared;
+                }
                 failed => {
                     sender.fail(
                         failed

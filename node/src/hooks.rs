@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dfnode_api::get::{GetError, RemoveError, TaskName};
+pub use dfnode_api::get::{Outcome, Waits};
 pub use dfnode_api::policy::{Blocked, Policy, block_rule, plain};
 use dfnode_base::descriptor::Descriptor;
 use dfnode_gossip::{Member, PeerId};
@@ -15,6 +16,7 @@ use dfnode_http::Body;
 use dfnode_source::share::Key;
 use dfnode_store::Store;
 use dfnode_tracker::{Digest, TaskId, VersionId};
+use dfnode_transport::requests;
 use futures::future::BoxFuture;
 use hyper::body::Incoming;
 use hyper::{Request, Response};
@@ -24,6 +26,7 @@ use url::Url;
 
 use crate::Handle;
 use crate::driver::Command;
+pub use crate::journal::{Journal, Record, Request as RecordedRequest};
 use crate::names::Names;
 pub use crate::ops::RemoveCopies;
 pub use crate::ops::shares::Offered;
@@ -104,6 +107,7 @@ pub struct ApiClient {
 pub(crate) struct News {
     pub(crate) members: Notify,
     pub(crate) names: Names,
+    pub(crate) journal: Journal,
     pub(crate) hints: mpsc::Sender<(PeerId, Bytes)>,
     waiting_hints: Mutex<mpsc::Receiver<(PeerId, Bytes)>>,
 }
@@ -114,9 +118,22 @@ impl Default for News {
         Self {
             members: Notify::new(),
             names: Names::default(),
+            journal: Journal::default(),
             hints,
             waiting_hints: Mutex::new(waiting),
         }
+    }
+}
+
+/// A connection to a member that runs, for one operation.
+#[derive(Debug)]
+pub struct Connected(requests::Opened);
+
+impl Connected {
+    /// Runs the operation. Returns `None` if that fails. The caller limits the time.
+    pub async fn ask<O: Operation>(self, request: O) -> Option<O::Reply> {
+        let reply: Result<_, OpError> = self.0.ask(&Call::of(&request).ok()?).await.ok()?;
+        reply.ok()
     }
 }
 
@@ -128,6 +145,11 @@ impl<'a> Hooks<'a> {
     /// The operators' decisions.
     pub fn policy(self) -> &'a Policy {
         &self.0.ops.policy
+    }
+
+    /// The running and the last downloads.
+    pub fn journal(self) -> &'a Journal {
+        &self.0.ops.news.journal
     }
 
     /// The cache, until the node has stopped.
@@ -188,6 +210,13 @@ impl<'a> Hooks<'a> {
         let (call, deadline) = (Call::of(&request)?, Instant::now() + limit);
         let asking = ops::ask::<O>(&transport, member.clone(), &call, deadline);
         asking.await.reply
+    }
+
+    /// Connects to another member. Returns `None` if that fails. The caller limits the time.
+    pub async fn connect(self, member: &Member) -> Option<Connected> {
+        let transport = self.0.ops.ask_driver(Command::Transport).await.ok()?;
+        let opening = Box::pin(requests::open(&transport, member.peer, &member.addrs));
+        opening.await.ok().map(Connected)
     }
 
     /// Runs an operation on every live member. This node's reply is the first.

@@ -15,6 +15,7 @@ mod handle;
 mod here;
 #[doc(hidden)]
 pub mod hooks;
+mod journal;
 pub mod json;
 mod names;
 mod node;

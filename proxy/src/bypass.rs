@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use dfnode_node::metrics::{Metric, Metrics};
 use dfnode_node::ops::{Operation, Right};
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 use tracing::info;
 
 use crate::origin::Authority;
@@ -155,13 +157,19 @@ pub struct Unshared {
     pub why: String,
     /// How many there were.
     pub count: u64,
+    /// How long ago the last one was.
+    #[serde(default)]
+    pub age: Duration,
 }
+
+/// The number of losses of each kind, and the time of the last.
+type Losses = BTreeMap<(Authority, Bypass), (u64, Instant)>;
 
 /// The counts of one proxy.
 #[derive(Debug)]
 pub(crate) struct Bypasses {
     metrics: Metrics,
-    losses: Mutex<BTreeMap<(Authority, Bypass), u64>>,
+    losses: Mutex<Losses>,
 }
 
 impl Bypasses {
@@ -176,29 +184,30 @@ impl Bypasses {
         self.metrics.add(BYPASSES, &[("reason", reason)], 1);
         let Some(why) = why else { return };
         let (mut losses, key) = (self.lock(), (host.clone(), bypass));
-        if let Some(count) = losses.get_mut(&key) {
-            *count += 1;
+        if let Some(loss) = losses.get_mut(&key) {
+            *loss = (loss.0 + 1, Instant::now());
         } else if losses.len() < MAX_LOSSES {
             info!(%host, reason, "not shared: {why}");
-            losses.insert(key, 1);
+            losses.insert(key, (1, Instant::now()));
         }
     }
 
     pub(crate) fn unshared(&self) -> Vec<Unshared> {
         let losses = self.lock();
-        let rows = losses.iter().map(|((host, bypass), count)| {
+        let rows = losses.iter().map(|((host, bypass), (count, last))| {
             let (reason, why) = bypass.words();
             Unshared {
                 host: host.to_string(),
                 reason: reason.to_owned(),
                 why: why.unwrap_or_default().to_owned(),
                 count: *count,
+                age: last.elapsed(),
             }
         });
         rows.collect()
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<(Authority, Bypass), u64>> {
+    fn lock(&self) -> MutexGuard<'_, Losses> {
         self.losses.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

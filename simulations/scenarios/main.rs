@@ -8,4 +8,5 @@ mod record;
 mod replays;
 mod sources;
 mod trial;
+mod view;
 mod zones;

@@ -15,6 +15,7 @@ mod record;
 mod report;
 mod scenario;
 mod signatures;
+mod view;
 mod world;
 
 pub use case::{Case, check_invariants};
@@ -25,4 +26,5 @@ pub use preheat::{Preheat, PreheatReport, run_preheat};
 pub use record::{RecordReport, run_record};
 pub use report::{Outcome, Report, Sample, Traffic};
 pub use scenario::{Fault, Membership, Scenario, SourceKind, When, Zones};
+pub use view::{ViewReport, run_view};
 pub use world::{Progress, run, run_with_progress};

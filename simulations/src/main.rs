@@ -18,6 +18,7 @@ use crate::command::growth::Growth;
 use crate::command::preheat::PreheatArgs;
 use crate::command::record::RecordArgs;
 use crate::command::sweep::{Run, Sweep};
+use crate::command::view::ViewArgs;
 
 /// Counts allocations for the leak check of `day`.
 #[global_allocator]
@@ -44,6 +45,8 @@ enum Command {
     Preheat(PreheatArgs),
     /// Measure how fast a change of the cluster's record reaches all hosts, and what the record costs at rest.
     Record(RecordArgs),
+    /// Measure what the overview of the whole cluster costs the node that asks for it.
+    View(ViewArgs),
     /// Run and check one scenario of the catalogue, or list them all if no name is given.
     Run(Run),
     /// Run the catalogue over many seeds.
@@ -59,6 +62,10 @@ fn main() -> anyhow::Result<()> {
         Command::Day(command) => command.run(|| HEAP.allocated()),
         Command::Preheat(command) => command.run(),
         Command::Record(command) => {
+            command.run();
+            Ok(())
+        }
+        Command::View(command) => {
             command.run();
             Ok(())
         }

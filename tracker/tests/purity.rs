@@ -9,7 +9,12 @@ const IMPURE: &[&str] = &[
 
 #[test]
 fn gossip_and_tracker_have_no_io_dependencies() {
-    for package in ["dfnode-gossip", "dfnode-record", "dfnode-tracker"] {
+    for package in [
+        "dfnode-gossip",
+        "dfnode-record",
+        "dfnode-tracker",
+        "dfnode-view",
+    ] {
         let listed = Command::new(env!("CARGO"))
             .args([
                 "tree",

@@ -60,6 +60,13 @@ impl Check {
         self
     }
 
+    /// Adds facts about the topic to the message.
+    pub(super) fn with_details(mut self, details: Option<String>) -> Self {
+        self.message
+            .extend(details.map(|details| format!(" [{}]", one_line(details))));
+        self
+    }
+
     pub(super) fn is_failure(&self) -> bool {
         self.status == Level::Fail
     }

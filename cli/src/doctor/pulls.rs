@@ -3,14 +3,18 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use dfnode_gossip::PeerId;
 use dfnode_node::checkup::DownMember;
 use dfnode_node::ops::{HostReply, OpErrorKind};
 use dfnode_proxy::{HostPulls, PullRecord, SurveyPulls};
+use dfnode_view::hosts::Host;
 use indicatif::HumanDuration;
 
 use super::page::{Check, list};
 use crate::args::DoctorArgs;
 use crate::exit::Failure;
+use crate::steer::Steer;
+use crate::view;
 
 /// This many blobs in a row that go past the cluster are a failure, even if earlier ones were shared.
 const MAX_UNSHARED: u64 = 8;
@@ -23,11 +27,47 @@ const LOOK_THERE: &str = "run `sudo dfnode doctor` on that host, which also make
 /// `dfnode doctor --all`: one line for each host.
 pub(super) async fn of_all_hosts(args: &DoctorArgs) -> Result<Vec<Check>, Failure> {
     let (_, mut client) = crate::list::node_of(&args.data_dir, args.config.as_deref()).await?;
-    let survey = client.call(&SurveyPulls::default()).await??;
+    let steer = Steer::of_anybody(&args.data_dir, args.config.as_deref()).await?;
+    let request = SurveyPulls::default();
+    let (survey, hosts) = tokio::join!(client.call(&request), Box::pin(view::all_hosts(&steer)));
+    let survey = survey??;
+    let hosts: BTreeMap<&str, _> = hosts.iter().map(|host| (&*host.peer, host)).collect();
+    let host = |peer: PeerId| hosts.get(&*peer.to_string()).copied();
     let own = survey.hosts.first().and_then(|own| own.addr);
     let port = own.map(|addr| addr.port());
-    let down = survey.down.iter().map(|member| of_down(member, port));
-    Ok(survey.hosts.iter().map(of_member).chain(down).collect())
+    let live = survey
+        .hosts
+        .iter()
+        .map(|member| (member.peer, of_member(member, host(member.peer))));
+    let down = survey
+        .down
+        .iter()
+        .map(|member| (member.peer, of_down(member, host(member.peer), port)));
+    Ok(live
+        .chain(down)
+        .map(|(peer, check)| check.with_details(host(peer).and_then(details)))
+        .collect())
+}
+
+/// The address, and the name if the host has one.
+fn topic(addr: String, host: Option<&Host>) -> String {
+    match host.filter(|host| host.name != host.address) {
+        Some(host) => format!("{addr} {:.MAX_NAME_CHARS$}", host.name),
+        None => addr,
+    }
+}
+
+/// The host's version, zone, labels and cache.
+fn details(host: &Host) -> Option<String> {
+    let mut details = vec![format!("dfnode {}", host.version.as_ref()?)];
+    details.extend((!host.zone.is_empty()).then(|| format!("zone {}", host.zone)));
+    details.extend((!host.labels.is_empty()).then(|| host.label_list()));
+    details.extend(
+        host.load
+            .as_ref()
+            .map(|_| format!("cache {}", view::cache_text(host))),
+    );
+    Some(details.join(", "))
 }
 
 /// A line for this host's page, if pulls were shared. The lines of the engines and of `sharing` name the problems.
@@ -35,10 +75,12 @@ pub(super) fn of_this_host(host: &HostPulls) -> Option<Check> {
     Some(Check::ok("pulls", proof(&host.pulls)?))
 }
 
-fn of_member(member: &HostReply<HostPulls>) -> Check {
+fn of_member(member: &HostReply<HostPulls>, known: Option<&Host>) -> Check {
     let addr = member.addr;
     let addr = addr.map_or_else(|| member.peer.short(), |addr| addr.to_string());
+    let addr = topic(addr, known);
     match &member.reply {
+        Ok(host) if known.is_some_and(|known| known.name != known.address) => judge(&addr, host),
         Ok(host) => {
             let name: String = host.name.chars().take(MAX_NAME_CHARS).collect();
             judge(&format!("{addr} {name}"), host)
@@ -56,9 +98,9 @@ fn of_member(member: &HostReply<HostPulls>) -> Check {
 }
 
 /// The temporary node of a download has a random port, and daemons mostly have the same `port`.
-fn of_down(member: &DownMember, port: Option<u16>) -> Check {
+fn of_down(member: &DownMember, host: Option<&Host>, port: Option<u16>) -> Check {
     let check = Check::fail(
-        &member.addr.to_string(),
+        &topic(member.addr.to_string(), host),
         format!(
             "its node has been down for {}",
             HumanDuration(member.down_for)

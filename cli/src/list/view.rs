@@ -1,23 +1,22 @@
 //! Text and JSON output for a node, its peers and its tasks.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use dfnode_node::Warning;
 use dfnode_node::get::{PeerView, Role, Status, TaskView};
-use indicatif::{BinaryBytes, HumanDuration};
+use dfnode_view::hosts::{Host, HostState};
+pub(crate) use dfnode_view::size;
+use indicatif::HumanDuration;
 
 use super::table::table;
 use crate::data_dir::DataDir;
+use crate::view::{cache_text, state_text};
 
 /// How many characters of a peer id are shown.
 const SHORT_NAME: usize = 16;
-
-/// Formats a byte count with a binary unit.
-pub(crate) fn size(bytes: u64) -> String {
-    BinaryBytes(bytes).to_string()
-}
 
 /// Formats the node's status as text.
 pub(super) fn status_text(status: &Status, warnings: &[Warning], data_dir: &DataDir) -> String {
@@ -100,43 +99,53 @@ pub(super) fn status_text(status: &Status, warnings: &[Warning], data_dir: &Data
     text
 }
 
-/// Formats the peers as a table.
-pub(super) fn peers_text(peers: &[PeerView]) -> String {
-    let rows: Vec<_> = peers
+/// Formats the peers as a table, with the `hosts` that are down below them.
+pub(super) fn peers_text(peers: &[PeerView], hosts: &[Host]) -> String {
+    let mut hosts: BTreeMap<&str, _> = hosts.iter().map(|host| (&*host.peer, host)).collect();
+    let mut rows: Vec<_> = peers
         .iter()
-        .map(|peer| {
-            let name: String = peer.peer.chars().take(SHORT_NAME).collect();
-            let state = if peer.isolated {
-                "isolated"
-            } else {
-                &peer.state
-            };
-            let rtt = peer.rtt.map_or_else(|| "-".to_owned(), millis);
-            let reason = peer.reason.clone().unwrap_or_default();
-            let address = peer
-                .addrs
-                .first()
-                .map(ToString::to_string)
-                .unwrap_or_default();
-            let (up, down) = (size(peer.bytes_up), size(peer.bytes_down));
-            [
-                name,
-                address,
-                peer.zone.clone(),
-                state.to_owned(),
-                rtt,
-                down,
-                up,
-                reason,
-            ]
-        })
+        .map(|peer| peer_row(peer, hosts.remove(&*peer.peer)))
         .collect();
-    table(
-        [
-            "PEER", "ADDRESS", "ZONE", "STATE", "RTT", "RECEIVED", "SENT", "REASON",
-        ],
-        &rows,
-    )
+    rows.sort_unstable();
+    let down = hosts
+        .into_values()
+        .filter(|host| host.state == HostState::Down);
+    rows.extend(down.map(|host| {
+        let peer = PeerView {
+            peer: host.peer.to_string(),
+            ..PeerView::default()
+        };
+        peer_row(&peer, Some(host))
+    }));
+    let heading = [
+        "HOST", "PEER", "ADDRESS", "ZONE", "STATE", "VERSION", "CACHE", "RTT", "RECEIVED", "SENT",
+        "LABELS", "REASON",
+    ];
+    table(heading, &rows)
+}
+
+fn peer_row(peer: &PeerView, host: Option<&Host>) -> [String; 12] {
+    let of_host = |text: fn(&Host) -> String| host.map_or_else(|| "-".to_owned(), text);
+    let state = match host {
+        _ if peer.isolated => "isolated".to_owned(),
+        Some(host) if host.state != HostState::TooOld => state_text(host),
+        Some(_) | None => peer.state.clone(),
+    };
+    let address = peer.addrs.first().map(ToString::to_string);
+    [
+        of_host(|host| host.name.to_string()),
+        peer.peer.chars().take(SHORT_NAME).collect(),
+        address.unwrap_or_else(|| of_host(|host| host.address.to_string())),
+        host.map_or_else(|| peer.zone.clone(), |host| host.zone.to_string()),
+        state,
+        of_host(|host| host.version.as_deref().unwrap_or("-").to_owned()),
+        of_host(cache_text),
+        peer.rtt.map_or_else(|| "-".to_owned(), millis),
+        size(peer.bytes_down),
+        size(peer.bytes_up),
+        host.map(Host::label_list).unwrap_or_default(),
+        peer.reason.clone().unwrap_or_default(),
+    ]
 }
 
 /// Formats the tasks as a table.

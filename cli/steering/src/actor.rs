@@ -44,6 +44,18 @@ impl Actor {
         }
     }
 
+    /// A client of the API without a token.
+    pub(crate) const fn anonymous(addr: SocketAddr) -> Self {
+        Self {
+            front: Front::Api(addr),
+            key: None,
+        }
+    }
+
+    pub(crate) const fn key(&self) -> Option<&SecretKey> {
+        self.key.as_ref()
+    }
+
     pub(crate) const fn is_remote(&self) -> bool {
         matches!(self.front, Front::Api(_))
     }
@@ -141,6 +153,7 @@ impl Actor {
     pub(crate) fn sight(&self, shared: &Shared) -> Principal {
         match self.front {
             Front::Socket(who) if self.check(&shared.record(), Role::Viewer).is_err() => who,
+            Front::Api(_) if self.key.is_none() => Principal::Viewer,
             Front::Socket(_) | Front::Api(_) => Principal::Program,
         }
     }

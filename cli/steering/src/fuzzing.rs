@@ -7,6 +7,9 @@ use dfnode_folders::share::List;
 use dfnode_node::hooks::block_rule;
 use dfnode_proxy::image::{ImageName, listed_parts};
 use dfnode_record::{Draft, Hint, Page, PublicKey, Pull, Record, SecretKey, Signer as _};
+use dfnode_view::downloads::CELLS;
+use dfnode_view::problems::Problem;
+use dfnode_view::{Question, Summary};
 use tokio::time::Instant;
 
 use crate::commands::{blocks, describe, settings};
@@ -32,8 +35,34 @@ pub fn messages(bytes: &[u8]) {
         let refused = record.apply(0, page.entries).refused;
         assert!(refused.iter().all(|(entry, _)| is_plain(&describe(entry))));
     }
+    if let Ok(reply) = serde_json::from_slice::<Summary>(bytes) {
+        summaries(&reply);
+    }
     crate::saved::read_into(&mut record, &String::from_utf8_lossy(bytes));
     assert_eq!(record.starting_with("").count(), 0);
+}
+
+/// Checks that a member's summary merges, and is shown as plain text.
+fn summaries(reply: &Summary) {
+    let (mut summary, question) = (reply.clone(), Question::Loads);
+    summary.merge(reply.clone(), &question);
+    let summary = summary.fitted(&question);
+    assert_eq!(summary.spread.copies().len(), CELLS);
+    let problems = summary
+        .findings
+        .into_iter()
+        .map(|it| Problem::from(it).problem);
+    let downloads = summary
+        .downloads
+        .into_iter()
+        .map(|it| it.explained().explanation);
+    let content = summary.content.finish().0.into_iter().map(|it| it.name);
+    assert!(
+        problems
+            .chain(downloads)
+            .chain(content)
+            .all(|text| is_plain(&text))
+    );
 }
 
 /// Signs lines of `KEY VALUE`. Checks that their order does not matter, and that all that is shown of them is plain text.

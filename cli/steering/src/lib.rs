@@ -7,6 +7,7 @@
 //! - `actor` decides who may run a command. [`commands`] has the table for the control socket and the HTTP `api`.
 //! - `sync` exchanges the record with members, `saved` keeps it on disk, and `audit` logs its changes.
 //! - `roster` knows each member's name and labels. `parent` serves the nodes of child clusters.
+//! - `view` answers questions about the whole cluster, with [`dfnode_view`].
 //! - [`jobs`] runs preheats and pins. [`logins`] finds the docker logins of the user who starts one.
 //! - [`shares`] are the pins that any user can make of own files.
 //!
@@ -29,6 +30,7 @@ mod shared;
 pub mod shares;
 mod steering;
 mod sync;
+mod view;
 
 pub use api::tls::{StatusTls, status_tls};
 pub use audit::AuditLine;

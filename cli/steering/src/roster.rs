@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::ops::RangeInclusive;
 use std::path::Path;
 use std::str::FromStr;
 use std::sync::Arc;
@@ -18,8 +19,9 @@ use crate::shared::Shared;
 /// The limit on the jobs that a card declines.
 const MAX_DECLINED: usize = 8;
 const MAX_NAME_BYTES: usize = 128;
+const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// How long a member that is down is remembered, and how many are.
-const DOWN_MEMORY: Duration = Duration::from_hours(1);
+const DOWN_MEMORY: Duration = Duration::from_hours(24);
 const MAX_DOWN: usize = 4096;
 /// The pause between two readings of the members, and its growth with each member.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -39,6 +41,9 @@ pub(crate) struct Card {
     /// The jobs that do not fit its cache.
     #[serde(rename = "d", skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) declined: BTreeSet<u32>,
+    /// The version of its node. A node without one cannot answer for the cluster's view.
+    #[serde(rename = "v", skip_serializing_if = "Option::is_none")]
+    pub(crate) version: Option<String>,
 }
 
 /// A member.
@@ -120,6 +125,7 @@ pub fn check_card(name: &str, labels: &BTreeMap<String, String>) -> Result<(), S
         labels: labels.clone(),
         since: 1 << 42,
         declined,
+        version: Some(VERSION.to_owned()),
     };
     match card.encode().len().checked_sub(MAX_BODY_BYTES) {
         Some(over @ 1..) => Err(format!(
@@ -180,6 +186,11 @@ impl Roster {
 
     pub(crate) fn all(&self) -> impl Iterator<Item = &Host> {
         self.hosts.values()
+    }
+
+    /// The hosts with these ids, in order.
+    pub(crate) fn range(&self, ids: RangeInclusive<PeerId>) -> impl Iterator<Item = &Host> {
+        self.hosts.range(ids).map(|(_, host)| host)
     }
 
     pub(crate) fn live(&self) -> impl Iterator<Item = &Host> {
@@ -303,6 +314,7 @@ async fn refresh(shared: &Shared, since: u64) -> usize {
             labels: config.labels.clone(),
             since,
             declined,
+            version: Some(VERSION.to_owned()),
         }
     };
     let (hooks, before) = (shared.node.hooks(), shared.roster());

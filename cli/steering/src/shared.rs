@@ -21,6 +21,7 @@ use crate::jobs::Jobs;
 use crate::roster::Roster;
 use crate::saved::RecordFile;
 use crate::shares::Offers;
+use crate::view::View;
 
 /// The host's own settings for steering. All may change while it runs.
 #[derive(Debug, Clone)]
@@ -57,6 +58,7 @@ pub(crate) struct Shared {
     pub(crate) publishing: tokio::sync::Mutex<()>,
     pub(crate) removals: Removals,
     pub(crate) audit: Audit,
+    pub(crate) view: View,
     pub(crate) file: RecordFile,
     pub(crate) tasks: TaskTracker,
     pub(crate) stop: CancellationToken,

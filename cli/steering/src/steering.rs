@@ -20,6 +20,7 @@ use crate::commands::{self, blocks};
 use crate::jobs::{self, Jobs};
 use crate::saved::Saved;
 use crate::shared::{Config, NodeSigner, Shared};
+use crate::view::{self, View};
 use crate::{roster, sync};
 
 /// The pause between two writes of the record's file.
@@ -62,6 +63,7 @@ impl Steering {
             publishing: tokio::sync::Mutex::default(),
             removals: Mutex::default(),
             audit: Audit::new(&data),
+            view: View::load(&data),
             file,
             tasks: TaskTracker::new(),
             stop: CancellationToken::new(),
@@ -71,6 +73,7 @@ impl Steering {
         jobs::start(&shared);
         crate::shares::start(&shared);
         sync::start(&shared);
+        view::start(&shared);
         commands::offer_all(&shared);
         shared.spawn(blocks::enforce(Arc::clone(&shared)));
         shared.spawn(save_changes(
@@ -129,13 +132,14 @@ impl Steering {
         }
     }
 
-    /// Ends all jobs' work on this host, and saves the record.
+    /// Ends all jobs' work on this host, and saves the record and the history of traffic.
     pub async fn stop(self) {
         self.shared.stop.cancel();
         self.shared.tasks.close();
         let stopping = async {
             self.shared.tasks.wait().await;
             self.shared.save().await;
+            view::save(&self.shared).await;
         };
         let _ = timeout(STOP_TIMEOUT, stopping).await;
     }

@@ -59,7 +59,8 @@ impl PublicKey {
         PeerId::from_bytes(self.0)
     }
 
-    pub(crate) fn has_signed(&self, bytes: &[u8], signature: &[u8; 64]) -> bool {
+    /// Whether its owner has signed `bytes`.
+    pub fn has_signed(&self, bytes: &[u8], signature: &[u8; 64]) -> bool {
         VerifyingKey::from_bytes(&self.0).is_ok_and(|key| {
             key.verify_strict(bytes, &Signature::from_bytes(signature))
                 .is_ok()

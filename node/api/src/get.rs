@@ -28,7 +28,7 @@ use url::Url;
 
 pub use claim::Claim;
 pub use dfnode_tracker::WaitReason;
-pub use download::{Download, DownloadSender, Gone};
+pub use download::{Download, DownloadSender, Gone, Watch};
 pub use ending::{Ending, Outcome};
 pub use error::{GetError, RemoveError};
 pub use fetch::Fetch;
@@ -36,7 +36,7 @@ pub use output::OutputSlot;
 pub use stream::{ByteStream, StreamError};
 pub use trace_parent::TraceParent;
 pub use view::{BytesView, PeerView, Role, Status, TaskView};
-pub use wait::{Retry, SourceWait, WaitReasonCell};
+pub use wait::{Retry, SourceWait, WaitReasonCell, Waits};
 
 pub use dfnode_source::{Auth, ContentName, HeaderRole};
 

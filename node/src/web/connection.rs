@@ -11,7 +11,7 @@ use std::time::Duration;
 use dfnode_http::Body;
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
-use hyper::header::HOST;
+use hyper::header::{AUTHORIZATION, HOST};
 use hyper::server::conn::http1::Builder;
 use hyper::service::service_fn;
 use hyper::{Request, Response};
@@ -90,7 +90,8 @@ impl Server {
         let answer = if !is_meant {
             elsewhere()
         } else if let Some(api) = api.filter(|api| api.takes(request.uri().path())) {
-            let is_public = request.uri().path().ends_with("/openapi.json");
+            let is_public = request.uri().path().ends_with("/openapi.json")
+                || !request.headers().contains_key(AUTHORIZATION);
             let answer = api.answer(request, client).await;
             has_token.fetch_or(answer.status().is_success() && !is_public, Relaxed);
             return answer;

@@ -98,10 +98,27 @@ pub async fn ask<R: DeserializeOwned>(
     addrs: &[SocketAddr],
     request: &(impl Serialize + Sync),
 ) -> Result<R, RequestError> {
+    let request = encode(request)?;
+    let asking = async { open(transport, peer, addrs).await?.send(&request).await };
+    let reply = timeout(REQUEST_TIMEOUT, asking).await;
+    reply.unwrap_or(Err(RequestError::Silent))
+}
+
+/// A connection for one request. Its handshake has shown that the peer runs.
+#[derive(Debug)]
+pub struct Opened(Admitted);
+
+/// Like [`ask`] up to the request. The caller limits the time.
+///
+/// # Errors
+///
+/// See [`RequestError`].
+pub async fn open(
+    transport: &Transport,
+    peer: PeerId,
+    addrs: &[SocketAddr],
+) -> Result<Opened, RequestError> {
     let shared = &*transport.0;
-    let request = serde_json::to_vec(request).ok();
-    let request = request.filter(|bytes| bytes.len() <= MAX_REQUEST_BYTES);
-    let request = request.ok_or(RequestError::Malformed)?;
     if shared.refused.has(&peer) {
         return Err(RequestError::Refused);
     }
@@ -109,23 +126,43 @@ pub async fn ask<R: DeserializeOwned>(
     let mut addrs = addrs.to_vec();
     addrs.retain(|addr| Some(*addr) != used && !shared.demux.is_blocked(*addr));
     addrs.splice(..0, used);
-    let asking = async {
-        let connection = race(&addrs, |addr| connect(shared, peer, addr))
-            .await
-            .map_err(|errors| errors.into_iter().max().unwrap_or(RequestError::Silent))?;
-        let admitted = admission::dial(shared.admission(), connection.clone(), peer).await;
-        let admitted = admitted.map_err(|error| match error {
-            AdmissionError::WrongClusterKey => RequestError::Refused,
-            AdmissionError::Malformed => RequestError::Malformed,
-            AdmissionError::TimedOut => RequestError::Silent,
-            AdmissionError::Ended(end) => why(&end),
-        })?;
-        let reply = exchange::ask(admitted, &request, MAX_REPLY_BYTES).await;
+    let connection = race(&addrs, |addr| connect(shared, peer, addr))
+        .await
+        .map_err(|errors| errors.into_iter().max().unwrap_or(RequestError::Silent))?;
+    let admitted = admission::dial(shared.admission(), connection, peer).await;
+    admitted.map(Opened).map_err(|error| match error {
+        AdmissionError::WrongClusterKey => RequestError::Refused,
+        AdmissionError::Malformed => RequestError::Malformed,
+        AdmissionError::TimedOut => RequestError::Silent,
+        AdmissionError::Ended(end) => why(&end),
+    })
+}
+
+impl Opened {
+    /// Sends `request`, and returns the reply.
+    ///
+    /// # Errors
+    ///
+    /// See [`RequestError`].
+    pub async fn ask<R: DeserializeOwned>(
+        self,
+        request: &(impl Serialize + Sync),
+    ) -> Result<R, RequestError> {
+        self.send(&encode(request)?).await
+    }
+
+    async fn send<R: DeserializeOwned>(self, request: &[u8]) -> Result<R, RequestError> {
+        let connection = self.0.connection.clone();
+        let reply = exchange::ask(self.0, request, MAX_REPLY_BYTES).await;
         let end = connection.close_reason();
         reply.map_err(|error| end.map_or(error, |end| why(&end).max(error)))
-    };
-    let reply = timeout(REQUEST_TIMEOUT, asking).await;
-    reply.unwrap_or(Err(RequestError::Silent))
+    }
+}
+
+fn encode(request: &impl Serialize) -> Result<Vec<u8>, RequestError> {
+    let request = serde_json::to_vec(request).ok();
+    let request = request.filter(|bytes| bytes.len() <= MAX_REQUEST_BYTES);
+    request.ok_or(RequestError::Malformed)
 }
 
 pub(crate) async fn connect(

@@ -10,6 +10,7 @@ use hyper::Request;
 use hyper::header::ACCEPT;
 use serde::{Deserialize, Serialize};
 
+use crate::image::DOCKER_HUB;
 use crate::origin::Origin;
 use crate::recent::Recent;
 use crate::registry::credential::route_of;
@@ -72,8 +73,7 @@ impl Place {
         if !query.is_empty() && (!query.starts_with("ns=") || query.contains(['&', ';'])) {
             return None;
         }
-        let repository = format!("{} {query} {}", path.prefix, path.repository);
-        let repository = hex::encode(&blake3::hash(repository.as_bytes()).as_bytes()[..16]);
+        let repository = repository_hash(path.prefix, query, path.repository);
         // A registry gives other clients the manifest of one platform.
         let takes_index = headers.get_all(ACCEPT).iter().any(|value| {
             let types = value.to_str().unwrap_or_default();
@@ -88,6 +88,25 @@ impl Place {
         let name = format!("{kind} {prefix} {route} {query} {reference}");
         Some(Self { name, repository })
     }
+}
+
+fn repository_hash(prefix: &str, query: &str, repository: &str) -> String {
+    let name = format!("{prefix} {query} {repository}");
+    hex::encode(&blake3::hash(name.as_bytes()).as_bytes()[..16])
+}
+
+/// Whether the [name](Images::name_of) `image` is in the repository with this hash.
+fn is_in(image: &str, hash: &str) -> bool {
+    let (host, rest) = image.split_once('/').unwrap_or_default();
+    let repository = rest.split(':').next().unwrap_or_default();
+    let queries = [
+        String::new(),
+        format!("ns={host}"),
+        format!("ns={DOCKER_HUB}"),
+    ];
+    queries
+        .iter()
+        .any(|query| repository_hash("", query, repository) == hash)
 }
 
 /// The name of the note that says that a [repository](Place::repository) wants a login.
@@ -262,6 +281,9 @@ pub struct ImagePart {
     pub length: u64,
     /// Whether the registry gave it without a login.
     pub is_public: bool,
+    /// Whether it did so from this image's repository. Otherwise the image's name may be a secret.
+    #[serde(default)]
+    pub is_image_public: bool,
 }
 
 impl ImagePart {
@@ -271,6 +293,9 @@ impl ImagePart {
             let Record { content, public_in } = Record::of(&note)?;
             let Content { digest, length, .. } = content.filter(|_| !note.label.is_empty())?;
             Some(Self {
+                is_image_public: public_in
+                    .as_ref()
+                    .is_some_and(|hash| is_in(&note.label, hash)),
                 image: note.label,
                 digest,
                 length,
@@ -301,6 +326,13 @@ mod tests {
         let text = r#"{"content":{"digest":"d","length":1,"media_type":"m"},"public_in":"r"}"#;
         assert_eq!(record.to_note().text, text);
         assert_eq!(Record::of(&Note::new(text.to_owned())), Some(record));
+    }
+
+    #[test]
+    fn a_public_layer_does_not_publish_another_image() {
+        let hash = repository_hash("", "", "base");
+        assert!(is_in("r.lan:5000/base:1", &hash));
+        assert!(!is_in("r.lan:5000/secret:1", &hash));
     }
 
     #[test]

@@ -11,3 +11,4 @@ mod setting;
 mod size;
 pub(crate) mod sweep;
 mod table;
+pub(crate) mod view;

@@ -29,6 +29,7 @@ mod share;
 mod small;
 mod store;
 mod torrent;
+mod view;
 
 use std::path::PathBuf;
 
@@ -79,6 +80,8 @@ enum Benchmark {
     Store(store::Plan),
     /// All hosts download a model with `hf` or boto3: directly, and through the nodes. Needs .ci/store-tools.
     Model(model::Plan),
+    /// The view of a large cluster: its time, also with stopped nodes, and what an open page costs.
+    View(view::Plan),
 }
 
 fn main() {
@@ -118,6 +121,7 @@ fn main() {
         | Benchmark::Idle(_)
         | Benchmark::Bystanders(_)
         | Benchmark::Cache(_)
+        | Benchmark::View(_)
         | Benchmark::Many(_) => {
             vec!["nginx", "curl"]
         }
@@ -139,6 +143,7 @@ fn main() {
         Benchmark::Many(plan) => many::measure(&plan),
         Benchmark::Store(plan) => store::measure(&plan),
         Benchmark::Model(plan) => model::measure(&plan),
+        Benchmark::View(plan) => view::measure(&plan),
     };
     if arguments.json {
         println!("{}", report.to_json());

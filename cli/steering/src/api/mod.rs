@@ -1,4 +1,4 @@
-//! The routes of the HTTP API that take a token.
+//! The routes of the HTTP API that take a token. Those of the cluster's view also do without one.
 //!
 //! A route's request is one JSON object, made of its body, its query and the names in its path.
 
@@ -39,6 +39,8 @@ use crate::parent::Children;
 use crate::shared::Shared;
 
 const OPENAPI_PATH: &str = "/api/v1/openapi.json";
+/// The routes from here down show private names only with a token, and the rest to anybody.
+const OPEN_PREFIX: &str = "/api/v1/cluster";
 const MAX_BODY_BYTES: usize = 256 * 1024;
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -107,6 +109,10 @@ impl Route {
             handler,
             schemas,
         }
+    }
+
+    fn is_open(&self) -> bool {
+        self.path.starts_with(OPEN_PREFIX)
     }
 
     /// The fields that `path` gives, if it is this route's.
@@ -182,8 +188,13 @@ impl Routes {
                 &json!({"error": error}),
             ));
         };
-        let actor = authenticate(&head.headers, client)?;
-        actor.require(&self.shared, route.role, route.name)?;
+        let actor = if route.is_open() && !head.headers.contains_key(AUTHORIZATION) {
+            Actor::anonymous(client.addr)
+        } else {
+            let actor = authenticate(&head.headers, client)?;
+            actor.require(&self.shared, route.role, route.name)?;
+            actor
+        };
         let body = timeout(BODY_TIMEOUT, Limited::new(body, MAX_BODY_BYTES).collect()).await;
         let broken = || {
             Error::Invalid(format!(

@@ -75,6 +75,10 @@ fn operation(route: &Route, mut request: Value, reply: &Value) -> Value {
             "default": {"description": "Nothing was changed.", "content": content(&error)},
         },
     });
+    if route.is_open() {
+        operation["description"] = json!(format!("Private names need the role {}.", route.role));
+        operation["security"] = json!([{}, {"token": []}]);
+    }
     if !in_body.is_empty() {
         (request["properties"], request["required"]) = (in_body.into(), required.into());
         operation["requestBody"] = json!({"required": true, "content": content(&request)});

@@ -14,7 +14,7 @@ use crate::audit::AuditLine;
 use crate::error::Error;
 use crate::shared::Shared;
 
-/// Lists the members, and those that went down within an hour.
+/// Lists the members, and those that went down within a day.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ListHosts {}

@@ -5,11 +5,13 @@ pub mod blocks;
 pub mod host;
 pub mod removal;
 pub mod settings;
+pub mod view;
 
 use std::sync::Arc;
 
 use dfnode_node::ops::{OpError, Operation, Principal, Right};
 use dfnode_record::{Entry, GRANT_PREFIX, Role, SHARE_PREFIX, SecretKey};
+use dfnode_view::replies::{ContentList, DownloadList, Explained, HostList, Overview};
 use hyper::Method;
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
@@ -20,6 +22,7 @@ use self::blocks::{AddBlock, BlockView, ListBlocks, RemoveBlock};
 use self::host::{HostView, ListHosts, ReadAudit, Reload, RunCheckup, Stop};
 use self::removal::RemoveFile;
 use self::settings::{ListSettings, SetSetting, SettingView, UnsetSetting};
+use self::view::{ExplainDownload, FindContent, FindDownloads, FindHosts, ShowCluster};
 use crate::actor::Actor;
 use crate::api::Route;
 use crate::audit::AuditLine;
@@ -119,6 +122,11 @@ commands! {
     "adopt",         POST   "/api/v1/adopt":               Adopt        => Resigned,          ADMIN,    access::adopt;
     "read-audit",    GET    "/api/v1/audit":               ReadAudit    => Vec<AuditLine>,    VIEWER,   host::audit;
     "list-hosts",    GET    "/api/v1/hosts":               ListHosts    => Vec<HostView>,     None,     host::list;
+    "view-cluster",  GET    "/api/v1/cluster":             ShowCluster  => Overview,          None,     view::overview;
+    "view-hosts",    GET    "/api/v1/cluster/hosts":       FindHosts    => HostList,          None,     view::hosts;
+    "view-content",  GET    "/api/v1/cluster/content":     FindContent  => ContentList,       None,     view::content;
+    "view-downloads", GET   "/api/v1/cluster/downloads":   FindDownloads => DownloadList,     None,     view::downloads;
+    "view-download", GET    "/api/v1/cluster/downloads/{name}": ExplainDownload => Explained, None,     view::explain;
     "run-checkup",   POST   "/api/v1/checkup":             RunCheckup   => serde_json::Value, VIEWER,   host::checkup;
     "reload-host",   POST   "/api/v1/reload":              Reload       => serde_json::Value, ADMIN,    host::reload;
     "stop-host",     POST   "/api/v1/stop":                Stop         => serde_json::Value, ADMIN,    host::stop;

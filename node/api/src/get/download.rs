@@ -4,7 +4,7 @@
 
 use std::collections::VecDeque;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use dfnode_tracker::TaskId;
 use tokio::sync::Notify;
@@ -24,6 +24,26 @@ pub struct Download {
 #[derive(Debug)]
 pub struct DownloadSender {
     shared: Arc<Shared>,
+}
+
+/// A look at a download, which does not keep it running.
+#[derive(Debug)]
+pub struct Watch {
+    shared: Weak<Shared>,
+    wait_reason: WaitReasonCell,
+}
+
+impl Watch {
+    /// The facts so far, without a duration and an outcome. `None` once it has ended.
+    pub fn so_far(&self) -> Option<Ending> {
+        let shared = self.shared.upgrade()?;
+        shared.tally().as_ref().map(|tally| tally.so_far().clone())
+    }
+
+    /// What it waits for.
+    pub const fn wait_reason(&self) -> &WaitReasonCell {
+        &self.wait_reason
+    }
 }
 
 /// The caller has left.
@@ -90,6 +110,15 @@ impl Download {
     #[doc(hidden)]
     pub fn on_end(&self, record: impl FnOnce(Ending) + Send + 'static) {
         *self.shared.tally() = Some(Tally::new(record));
+    }
+
+    /// Lets others follow a download whose [end](Self::on_end) is recorded.
+    #[doc(hidden)]
+    pub fn watch(&self) -> Watch {
+        Watch {
+            shared: Arc::downgrade(&self.shared),
+            wait_reason: self.wait_reason(),
+        }
     }
 
     /// What the download waits for.

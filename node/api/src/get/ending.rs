@@ -71,6 +71,10 @@ impl Tally {
         Self { ending, record }
     }
 
+    pub(super) const fn so_far(&self) -> &Ending {
+        &self.ending
+    }
+
     pub(super) const fn set_task(&mut self, task: TaskId) {
         self.ending.task = Some(task);
     }

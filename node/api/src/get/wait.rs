@@ -3,12 +3,15 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use dfnode_base::ambient::Clock;
+use dfnode_base::ambient::{Clock, unix_millis};
 use dfnode_gossip::Now;
 use dfnode_tracker::{SourceFailure, WaitReason};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use url::Url;
+
+/// The limit on the failed reads that are remembered.
+const MAX_ERRORS: usize = 3;
 
 /// How the source has behaved since a download last received data.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,6 +48,35 @@ struct State {
     reason: Option<WaitReason>,
     /// The source's behaviour, and when its silence was measured.
     source: Option<(SourceWait, Now)>,
+    /// When the reason was last set.
+    set_at: Option<Now>,
+    past: Waits,
+}
+
+/// What a download has been through.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Waits {
+    /// How long it has waited for each reason.
+    pub times: Vec<(WaitReason, Duration)>,
+    /// Its last failed reads, each with its time in milliseconds since 1970.
+    pub errors: Vec<(u64, String)>,
+}
+
+impl Waits {
+    /// Counts a wait.
+    pub fn add(&mut self, reason: WaitReason, time: Duration) {
+        match self.times.iter_mut().find(|(known, _)| *known == reason) {
+            Some((_, sum)) => *sum = sum.saturating_add(time),
+            None => self.times.push((reason, time)),
+        }
+    }
+
+    /// Remembers an error, in place of the oldest.
+    pub fn add_error(&mut self, unix_ms: u64, text: String) {
+        self.errors.push((unix_ms, text));
+        self.errors
+            .drain(..self.errors.len().saturating_sub(MAX_ERRORS));
+    }
 }
 
 impl WaitReasonCell {
@@ -63,7 +95,23 @@ impl WaitReasonCell {
 
     #[doc(hidden)]
     pub fn set(&self, reason: Option<WaitReason>) {
-        self.lock().reason = reason;
+        let (mut state, now) = (self.lock(), Clock::now());
+        state.reason = reason;
+        // The first reason lasts only a moment, so a reason counts for the time before it.
+        if let Some((reason, since)) = reason.zip(state.set_at.replace(now)) {
+            state.past.add(reason, now - since);
+        }
+    }
+
+    /// What the download has waited for so far.
+    #[doc(hidden)]
+    pub fn waits(&self) -> Waits {
+        let state = self.lock();
+        let mut waits = state.past.clone();
+        if let Some((reason, since)) = state.reason.zip(state.set_at) {
+            waits.add(reason, Clock::now() - since);
+        }
+        waits
     }
 
     #[doc(hidden)]
@@ -99,6 +147,7 @@ impl WaitReasonCell {
             | SourceFailure::Final { .. }
             | SourceFailure::Changed => return,
         };
+        self.lock().past.add_error(unix_millis(), cause.clone());
         if let Some((source, _)) = &mut self.lock().source {
             let failed = source.retry.as_ref().map_or(1, |retry| retry.attempt);
             let attempt = failed.saturating_add(1);

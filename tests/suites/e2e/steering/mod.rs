@@ -7,6 +7,7 @@ mod preheat;
 mod roles;
 mod settings;
 mod shares;
+mod view;
 
 use std::fs;
 use std::path::PathBuf;

@@ -98,6 +98,12 @@ fn preheat_six_of_eight(is_disturbed: bool) {
     );
 
     let mut blobs = image.blobs().count() as u64;
+    let listed = &json(&cluster.nodes()[0], &["ls"])["content"][0];
+    assert_eq!(listed["name"], format!("{IMAGE}:latest"), "{listed:#}");
+    assert!(
+        listed["files"] == blobs && listed["holders"]["count"] == 1,
+        "{listed:#}"
+    );
     for index in (0..8).filter(|index| Some(*index) != dead) {
         let node = &cluster.nodes()[index];
         assert_eq!(has(node, IMAGE), ready.contains(&index), "host {index}");

@@ -135,7 +135,7 @@ fn a_dead_host_is_named_everywhere() {
     let tells = |line: &str| line.contains("left or stopped answering") && line.contains(&dead);
     wait_until("the log line", || a.log().lines().any(tells));
     expect(a, &[("note", "cluster", &format!("down or gone: {dead}"))]);
-    expect_all(a, &[("fail", &dead, "has been down")]);
+    expect_all(a, &[("fail", &topic(&cluster.nodes()[2]), "has been down")]);
     wait_until("the metric", || {
         page(a, "metrics").contains("dfnode_peers_down 1\n")
     });

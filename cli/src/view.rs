@@ -1,0 +1,182 @@
+//! `dfnode status --all`, `ls`, `why` and `top`: the view of the whole cluster, through this host's daemon.
+
+mod download;
+mod overview;
+mod top;
+
+use std::fmt::Write as _;
+use std::time::Duration;
+
+use dfnode_base::ambient::unix_millis;
+use dfnode_steering::commands::view::{ExplainDownload, FindContent, FindHosts, ShowCluster};
+use dfnode_view::content::MAX_ROWS;
+use dfnode_view::hosts::Host;
+use dfnode_view::replies::{Asked, ContentList};
+use dfnode_view::{counted, size};
+use indicatif::HumanDuration;
+use serde_json::json;
+
+pub(crate) use self::overview::{cache_text, state_text};
+use crate::args::{LsArgs, SteerArgs, ViewCommand};
+use crate::exit::{Exit, Failure};
+use crate::list::table::table;
+use crate::steer::Steer;
+use crate::{list, print};
+
+/// How many hosts a row of `ls` names.
+const NAMED_HOLDERS: usize = 3;
+
+/// Runs one of the commands.
+pub(crate) async fn command(command: ViewCommand) -> Result<Exit, Failure> {
+    match command {
+        ViewCommand::Ls(args) => Box::pin(ls(args)).await,
+        ViewCommand::Why { name, host, common } => {
+            let steer = Steer::of(&common).await?;
+            steer
+                .show(ExplainDownload { name, host }, download::explanation)
+                .await
+        }
+        ViewCommand::Top(common) => Box::pin(top::run(&common)).await,
+    }
+}
+
+/// `dfnode status --all`.
+pub(crate) async fn status(args: &SteerArgs) -> Result<Exit, Failure> {
+    let steer = Steer::of(args).await?;
+    let limit = Some(if args.json {
+        MAX_ROWS
+    } else {
+        overview::MAX_HOSTS
+    });
+    let (cluster, hosts) = tokio::try_join!(
+        Box::pin(steer.call(ShowCluster::default())),
+        Box::pin(steer.call(FindHosts {
+            limit,
+            ..FindHosts::default()
+        }))
+    )?;
+    if args.json {
+        let mut object = json!(cluster);
+        object["members"] = json!(hosts.hosts);
+        return print::json(&object);
+    }
+    print::text(&format!(
+        "{}\n{}",
+        overview::summary(&cluster),
+        overview::hosts(&hosts)
+    ))
+}
+
+/// All hosts. The list is empty if this host's node is too old or no daemon.
+pub(crate) async fn all_hosts(steer: &Steer) -> Vec<Host> {
+    let (mut all, mut offset) = (Vec::new(), 0);
+    let page = |offset| FindHosts {
+        offset: Some(offset),
+        limit: Some(MAX_ROWS),
+        ..FindHosts::default()
+    };
+    while let Ok(list) = steer.call(page(offset)).await {
+        all.extend(list.hosts);
+        offset += MAX_ROWS;
+        if offset >= list.total {
+            break;
+        }
+    }
+    all
+}
+
+async fn ls(args: LsArgs) -> Result<Exit, Failure> {
+    let steer = Steer::of(&args.common).await?;
+    let host = match args.host {
+        None if !args.all => Some(
+            list::node(&args.common.data_dir)
+                .await?
+                .1
+                .status()
+                .await?
+                .peer,
+        ),
+        host => host,
+    };
+    let mut request = FindContent {
+        search: args.search.unwrap_or_default(),
+        within: args.within,
+        limit: Some(MAX_ROWS),
+        host,
+        ..FindContent::default()
+    };
+    let mut all = steer.call(request.clone()).await?;
+    // A cursor that does not advance would never end.
+    while let Some(next) = all.next.take().filter(|next| **next > *request.after) {
+        request.after = next.to_string();
+        let page = steer.call(request.clone()).await?;
+        all.content.extend(page.content);
+        all.next = page.next;
+        all.asked.missing = all.asked.missing.max(page.asked.missing);
+    }
+    if args.common.json {
+        return print::json(&all);
+    }
+    print::text(&content_text(&all))
+}
+
+fn content_text(list: &ContentList) -> String {
+    let rows = list.content.iter().map(|item| {
+        let mut holders = item.holders.list(NAMED_HOLDERS);
+        if item.partial.count > 0 {
+            let gap = if holders.is_empty() { "" } else { "; " };
+            let _ = write!(holders, "{gap}partly {}", item.partial.list(NAMED_HOLDERS));
+        }
+        [
+            item.name.to_string(),
+            item.kind.as_str().to_owned(),
+            size(item.bytes),
+            item.files.to_string(),
+            ago(item.last_used_unix_ms),
+            holders,
+        ]
+    });
+    let mut text = match &rows.collect::<Vec<_>>()[..] {
+        [] => "found nothing\n".to_owned(),
+        rows => table(["NAME", "KIND", "SIZE", "FILES", "USED", "HELD BY"], rows),
+    };
+    if list.private.files > 0 {
+        let (files, bytes) = (
+            counted(list.private.files, "private file"),
+            size(list.private.bytes),
+        );
+        let _ = writeln!(
+            text,
+            "not shown: {files} of {bytes}; a viewer's --access-key shows them"
+        );
+    }
+    text + &missing_text(&list.asked)
+}
+
+/// A line about the hosts that a reply lacks, or nothing.
+fn missing_text(asked: &Asked) -> String {
+    match asked.missing {
+        0 => String::new(),
+        count => format!(
+            "{} did not answer; `dfnode status --all` says why\n",
+            counted(count, "host")
+        ),
+    }
+}
+
+fn since(unix_ms: u64) -> HumanDuration {
+    HumanDuration(Duration::from_millis(unix_millis().saturating_sub(unix_ms)))
+}
+
+fn ago(unix_ms: u64) -> String {
+    format!("{} ago", since(unix_ms))
+}
+
+fn rate(bytes: u64) -> String {
+    format!("{}/s", size(bytes))
+}
+
+/// Writes a line of a page whose first column has the topics.
+fn line(text: &mut String, topic: &str, value: impl std::fmt::Display) {
+    let _ = writeln!(text, "{topic:<10} {value}");
+}

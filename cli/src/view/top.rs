@@ -1,0 +1,134 @@
+//! `dfnode top`: redraws the overview and the first running download until it is interrupted.
+
+use std::fmt::Write as _;
+use std::io::{IsTerminal as _, stdout};
+use std::time::Duration;
+
+use dfnode_steering::commands::view::{ExplainDownload, ShowCluster};
+use dfnode_view::downloads::State;
+use dfnode_view::traffic::Traffic;
+use rustix::termios::tcgetwinsize;
+use tokio::time::sleep;
+use unicode_width::UnicodeWidthChar as _;
+
+use super::{download, line, overview, rate};
+use crate::args::SteerArgs;
+use crate::exit::{Exit, Failure};
+use crate::steer::Steer;
+use crate::{print, signals};
+
+const ENTER_SCREEN: &str = "\x1b[?1049h";
+const LEAVE_SCREEN: &str = "\x1b[?1049l";
+/// The pause after a failure.
+const RETRY: Duration = Duration::from_secs(2);
+/// The size of a terminal that reports none.
+const DEFAULT_SIZE: (u16, u16) = (80, 24);
+/// The steps of traffic that are drawn.
+const STEPS: usize = 48;
+const BARS: [char; 9] = [' ', '▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
+
+pub(super) async fn run(args: &SteerArgs) -> Result<Exit, Failure> {
+    let steer = Steer::of(args).await?;
+    if args.json {
+        return print::json(&steer.call(ShowCluster::default()).await?);
+    }
+    let first = Box::pin(page(&steer)).await?;
+    if !stdout().is_terminal() || std::env::var_os("TERM").is_some_and(|kind| kind == "dumb") {
+        return print::text(&first.0);
+    }
+    let outcome = tokio::select! {
+        // The handlers must be there before the screen is.
+        biased;
+        () = signals::shutdown_requested() => Ok(Exit::Ok),
+        failed = Box::pin(watch(&steer, first)) => failed,
+    };
+    print::text(LEAVE_SCREEN)?;
+    outcome
+}
+
+async fn watch(steer: &Steer, (mut text, mut pause): (String, Duration)) -> Result<Exit, Failure> {
+    print::text(ENTER_SCREEN)?;
+    loop {
+        let size = tcgetwinsize(stdout())
+            .ok()
+            .map(|size| (size.ws_col, size.ws_row));
+        let size = size.filter(|(columns, rows)| *columns > 0 && *rows > 0);
+        print::text(&screen(&text, size.unwrap_or(DEFAULT_SIZE)))?;
+        sleep(pause).await;
+        let gone = |failure: Failure| {
+            (
+                format!("this host's node does not answer: {:#}", failure.error),
+                RETRY,
+            )
+        };
+        (text, pause) = Box::pin(page(steer)).await.unwrap_or_else(gone);
+    }
+}
+
+/// The page, and how long it is good.
+async fn page(steer: &Steer) -> Result<(String, Duration), Failure> {
+    let cluster = steer.call(ShowCluster::default()).await?;
+    let mut text = overview::summary(&cluster);
+    history(&mut text, &cluster.traffic);
+    if !cluster.downloads.is_empty() {
+        let _ = write!(text, "\n{}", download::list(&cluster.downloads));
+    }
+    if let Some(first) = cluster
+        .downloads
+        .first()
+        .filter(|it| it.state == State::Running)
+    {
+        let name = first.subject.id.to_string();
+        if let Ok(explained) = steer.call(ExplainDownload { name, host: None }).await {
+            let (title, why) = (first.subject.title(), &explained.download.explanation);
+            let _ = write!(text, "\n{title}\n{why}\n{}", download::map(&explained));
+        }
+    }
+    Ok((text, Duration::from_millis(cluster.asked.refresh_ms)))
+}
+
+/// Draws the last minutes of each origin, on one scale.
+fn history(text: &mut String, traffic: &Traffic) {
+    let origins = [
+        ("peers", &traffic.from_peers),
+        ("sources", &traffic.from_source),
+    ];
+    let origins = origins.map(|(name, steps)| (name, &steps[steps.len().saturating_sub(STEPS)..]));
+    let peak = |steps: &[u64]| steps.iter().copied().max().unwrap_or(0);
+    let scale = u128::from(peak(origins[0].1).max(peak(origins[1].1)));
+    for (name, steps) in origins.into_iter().filter(|_| scale > 0) {
+        let bar = |bytes: &u64| {
+            BARS[usize::try_from((u128::from(*bytes) * 8).div_ceil(scale)).unwrap_or(0)]
+        };
+        let bars: String = steps.iter().map(bar).collect();
+        let peak = rate(peak(steps) / traffic.step_seconds.max(1));
+        line(text, name, format!("{bars} up to {peak}"));
+    }
+}
+
+/// Overwrites the screen with as much of `text` as fits.
+fn screen(text: &str, (columns, rows): (u16, u16)) -> String {
+    let fit = |line: &str| {
+        let mut width = 0;
+        let fits = |char: &char| {
+            width += char.width().unwrap_or(0);
+            width < usize::from(columns)
+        };
+        line.chars().take_while(fits).collect::<String>()
+    };
+    let lines: Vec<_> = text.lines().take(rows.into()).map(fit).collect();
+    format!("\x1b[H{}\x1b[J", lines.join("\x1b[K\n"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_page_neither_wraps_nor_scrolls() {
+        assert_eq!(
+            screen("abcdef\n日本語\nc\n", (5, 2)),
+            "\x1b[Habcd\x1b[K\n日本\x1b[J"
+        );
+    }
+}

@@ -1,0 +1,407 @@
+//! The commands that look at the whole cluster.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use dfnode_base::ambient::unix_millis;
+use dfnode_gossip::PeerId;
+use dfnode_view::content::{self, Kind, Query};
+use dfnode_view::downloads::{CELLS, Download, State};
+use dfnode_view::hosts::{HostCounts, HostState};
+use dfnode_view::problems::{self, Finding, Problem, ProblemKind, Severity};
+use dfnode_view::replies::{ContentList, DownloadList, Explained, HostList, Other, Overview};
+use dfnode_view::traffic::Span;
+use dfnode_view::tree::TIME_LIMIT;
+use dfnode_view::{Names, Question, Text};
+use schemars::JsonSchema;
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::Value;
+
+use crate::actor::Actor;
+use crate::error::Error;
+use crate::jobs::bytes_of;
+use crate::shared::Shared;
+use crate::view::{Asker, members};
+
+const DEFAULT_ROWS: usize = 50;
+/// The limit on the downloads that match a name.
+const MAX_MATCHES: usize = 16;
+
+/// Shows the cluster's health, savings, traffic and first downloads.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct ShowCluster {
+    /// How far back the traffic reaches.
+    pub span: Span,
+}
+
+/// Lists a page of hosts with their caches and traffic.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct FindHosts {
+    /// A part of their name, address, zone, labels, version or state.
+    pub search: String,
+    /// How many to leave out.
+    #[serde(deserialize_with = "number")]
+    pub offset: Option<usize>,
+    /// How many to list: 50, and at most 200.
+    #[serde(deserialize_with = "number")]
+    pub limit: Option<usize>,
+}
+
+/// Lists a page of images, models, shares, folders and files, with the hosts that hold them.
+#[derive(Debug, Default, Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct FindContent {
+    /// A part of their names.
+    pub search: String,
+    /// Their kind. Files and folders count as one.
+    pub kind: Option<Kind>,
+    /// The name of the row whose files or layers are wanted.
+    pub within: Option<String>,
+    /// The `next` of the page before.
+    pub after: String,
+    /// About how many to list: 50, and at most 200.
+    #[serde(deserialize_with = "number")]
+    pub limit: Option<usize>,
+    /// The only host to ask, by name, address or id.
+    pub host: Option<String>,
+}
+
+/// Lists running and recent downloads.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct FindDownloads {
+    /// A part of their names.
+    pub search: String,
+    /// Counts only the hosts on which they have this state.
+    pub state: Option<State>,
+    /// How many to list: 50, and at most 100.
+    #[serde(deserialize_with = "number")]
+    pub limit: Option<usize>,
+}
+
+/// Explains one download, with a map of its blocks on each host.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ExplainDownload {
+    /// Its id, or a part of its name.
+    pub name: String,
+    /// The host that comes first, if it has a part in it. The default is this one.
+    #[serde(default)]
+    pub host: Option<String>,
+}
+
+/// A query has its numbers as text.
+fn number<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<usize>, D::Error> {
+    let Some(value) = Option::<Value>::deserialize(deserializer)? else {
+        return Ok(None);
+    };
+    let text = value
+        .as_str()
+        .map_or_else(|| value.to_string(), str::to_owned);
+    let wrong = |_| D::Error::custom("`limit` and `offset` are whole numbers, as in `limit=50`");
+    text.parse().map(Some).map_err(wrong)
+}
+
+pub(crate) async fn overview(
+    shared: Arc<Shared>,
+    actor: Actor,
+    request: ShowCluster,
+) -> Result<Overview, Error> {
+    let (asker, span) = (Asker::new(shared, actor)?, request.span);
+    let first_step = span.first_step(unix_millis());
+    let gathered = asker
+        .ask(Question::Overview { span, first_step }, None, TIME_LIMIT)
+        .await;
+    let (mut summary, roster) = (gathered.summary, asker.shared.roster());
+    let down = members::down(&roster, &summary.down);
+    let (mut too_old, mut versions) = (Names::default(), BTreeMap::<&str, u64>::new());
+    for host in roster.live() {
+        match members::version(host) {
+            Some(version) => *versions.entry(version).or_default() += 1,
+            None => too_old.merge(Names::of(host.name().into())),
+        }
+    }
+    let counts = [
+        summary.answered,
+        down.len() as u64,
+        summary.silent.count,
+        too_old.count,
+    ];
+    let hosts = HostCounts {
+        total: counts.into_iter().fold(0, u64::saturating_add),
+        alive: counts[0],
+        down: counts[1],
+        silent: counts[2],
+        too_old: counts[3],
+        versions: versions
+            .into_iter()
+            .map(|(version, count)| (version.into(), count))
+            .collect(),
+    };
+    let finding = |kind, hosts| Finding::new(kind, Text::default(), hosts);
+    let mut own = vec![
+        Finding {
+            since_unix_ms: down.iter().filter_map(|host| host.down_since_unix_ms).min(),
+            ..finding(
+                ProblemKind::HostDown,
+                down.into_iter().map(|host| host.name).collect(),
+            )
+        },
+        finding(ProblemKind::HostSilent, summary.silent),
+        finding(ProblemKind::TooOld, too_old),
+    ];
+    own.retain(|finding| finding.hosts.count > 0);
+    problems::merge(&mut summary.findings, own);
+    let problems: Vec<_> = summary.findings.into_iter().map(Problem::from).collect();
+    Ok(Overview {
+        asked: gathered.asked,
+        health: problems
+            .iter()
+            .map(|it| it.severity)
+            .max()
+            .unwrap_or(Severity::Ok),
+        problems,
+        hosts,
+        cache: summary.cache,
+        savings: summary.savings,
+        rates: summary.rates,
+        traffic: summary.traffic,
+        running: summary.running,
+        private: summary.private,
+        downloads: explained(summary.downloads),
+    })
+}
+
+/// A row without a name is one whose named copy has not made it into the list.
+fn explained(downloads: Vec<Download>) -> Vec<Download> {
+    let named = downloads
+        .into_iter()
+        .filter(|it| !it.subject.name.is_empty());
+    named.map(Download::explained).collect()
+}
+
+pub(crate) async fn hosts(
+    shared: Arc<Shared>,
+    actor: Actor,
+    request: FindHosts,
+) -> Result<HostList, Error> {
+    let (roster, search) = (shared.roster(), &request.search);
+    let (offset, limit) = (
+        request.offset.unwrap_or(0),
+        request.limit.unwrap_or(DEFAULT_ROWS),
+    );
+    let mut all = members::down(&roster, &[]);
+    all.extend(roster.live().map(members::describe));
+    all.retain(|host| host.matches(search));
+    all.sort_by(|a, b| (a.state, &a.name, &a.peer).cmp(&(b.state, &b.name, &b.peer)));
+    let mut total = all.len();
+    let mut hosts: Vec<_> = all
+        .into_iter()
+        .skip(offset)
+        .take(limit.min(content::MAX_ROWS))
+        .collect();
+    let only = hosts
+        .iter()
+        .filter_map(|host| host.peer.parse().ok())
+        .collect();
+    let gathered = Asker::new(shared, actor)?
+        .ask(Question::Loads, Some(only), TIME_LIMIT)
+        .await;
+    let mut loads = BTreeMap::from_iter(gathered.summary.loads);
+    for host in hosts
+        .iter_mut()
+        .filter(|host| host.state == HostState::Alive)
+    {
+        host.load = host
+            .peer
+            .parse()
+            .ok()
+            .and_then(|peer: PeerId| loads.remove(&peer));
+        host.state = if host.load.is_some() {
+            HostState::Alive
+        } else {
+            HostState::Silent
+        };
+    }
+    // The hosts that only others know of come on top of the first page.
+    let mut heard = members::down(&roster, &gathered.summary.down);
+    heard.retain(|host| {
+        host.peer
+            .parse()
+            .is_ok_and(|peer| roster.get(&peer).is_none())
+    });
+    heard.retain(|host| offset == 0 && host.matches(search));
+    total += heard.len();
+    hosts.extend(heard);
+    hosts.sort_by_key(|host| host.state);
+    Ok(HostList {
+        asked: gathered.asked,
+        total,
+        offset,
+        hosts,
+    })
+}
+
+/// The live hosts that `name` means.
+fn peers_named(shared: &Shared, name: &str) -> Result<Vec<PeerId>, Error> {
+    let roster = shared.roster();
+    let named = roster
+        .live()
+        .filter(|host| host.is_named(name))
+        .take(content::MAX_ROWS);
+    let peers: Vec<_> = named.map(|host| host.member.peer).collect();
+    if peers.is_empty() {
+        let name = Text::from(name);
+        return Err(Error::NotFound(format!(
+            "no live host is called {name}; `dfnode hosts` lists them"
+        )));
+    }
+    Ok(peers)
+}
+
+pub(crate) async fn content(
+    shared: Arc<Shared>,
+    actor: Actor,
+    request: FindContent,
+) -> Result<ContentList, Error> {
+    let only = request
+        .host
+        .map(|name| peers_named(&shared, &name))
+        .transpose()?;
+    let query = Query {
+        search: searchable(&request.search),
+        kind: request.kind,
+        within: request.within.map(Text::from),
+        after: request.after.into(),
+        limit: request.limit.unwrap_or(DEFAULT_ROWS),
+    };
+    let gathered = Asker::new(shared, actor)?
+        .ask(Question::Content(query), only, TIME_LIMIT)
+        .await;
+    let (content, next, private) = gathered.summary.content.finish();
+    Ok(ContentList {
+        asked: gathered.asked,
+        next,
+        private,
+        content,
+    })
+}
+
+pub(crate) async fn downloads(
+    shared: Arc<Shared>,
+    actor: Actor,
+    request: FindDownloads,
+) -> Result<DownloadList, Error> {
+    let question = Question::Downloads {
+        search: searchable(&request.search),
+        state: request.state,
+        limit: request.limit.unwrap_or(DEFAULT_ROWS),
+    };
+    let gathered = Asker::new(shared, actor)?
+        .ask(question, None, TIME_LIMIT)
+        .await;
+    Ok(DownloadList {
+        asked: gathered.asked,
+        running: gathered.summary.running,
+        private: gathered.summary.private,
+        more: gathered.summary.has_more,
+        downloads: explained(gathered.summary.downloads),
+    })
+}
+
+pub(crate) async fn explain(
+    shared: Arc<Shared>,
+    actor: Actor,
+    request: ExplainDownload,
+) -> Result<Explained, Error> {
+    let (me, chosen) = (
+        shared.node.peer(),
+        request.host.map(|name| peers_named(&shared, &name)),
+    );
+    let first = chosen.transpose()?.unwrap_or_else(|| vec![me]);
+    let (asker, name) = (Asker::new(shared, actor)?, searchable(&request.name));
+    let unknown = || {
+        Error::NotFound(format!(
+            "no host remembers a download of {name} that you may see; `dfnode top` lists the last ones, and `dfnode ls --all` what is cached"
+        ))
+    };
+    let (mut id, mut matches, mut time) = (name.clone(), Vec::new(), TIME_LIMIT);
+    if bytes_of(&name).is_none() {
+        // A name that this host knows, which may be private, goes to no other.
+        for only in [Some(first.clone()), None] {
+            if matches.is_empty() {
+                time = if only == Some(vec![me]) {
+                    TIME_LIMIT
+                } else {
+                    TIME_LIMIT / 2
+                };
+                let question = Question::Downloads {
+                    search: name.clone(),
+                    state: None,
+                    limit: MAX_MATCHES,
+                };
+                matches = explained(asker.ask(question, only, time).await.summary.downloads);
+            }
+        }
+        // Of an image's layers, the one that took longest is the one that was waited for.
+        let waited = |it: &Download| {
+            it.progress
+                .waited_seconds
+                .values()
+                .fold(0, |sum, it| it.saturating_add(sum))
+        };
+        matches.sort_by_key(|it| {
+            (
+                it.subject.name != name,
+                it.state != State::Running,
+                it.subject
+                    .part
+                    .as_ref()
+                    .map(|_| std::cmp::Reverse((waited(it), it.subject.length))),
+            )
+        });
+        id = matches.first().ok_or_else(unknown)?.subject.id.clone();
+    }
+    let question = Question::Download { id };
+    let (gathered, own) = tokio::join!(
+        Box::pin(asker.ask(question.clone(), None, time)),
+        Box::pin(asker.ask(question, Some(first), time))
+    );
+    let (spread, mut hosts) = (gathered.summary.spread, own.summary.spread.runs);
+    let (copies, firsts) = (
+        spread.copies(),
+        hosts.iter().map(|run| run.name.clone()).collect::<Vec<_>>(),
+    );
+    hosts.extend(
+        spread
+            .runs
+            .into_iter()
+            .filter(|run| !firsts.contains(&run.name)),
+    );
+    let others = matches.into_iter().skip(1).map(|it| Other {
+        id: it.subject.id,
+        name: it.subject.name,
+        part: it.subject.part,
+        state: it.state,
+    });
+    Ok(Explained {
+        asked: gathered.asked,
+        download: explained(gathered.summary.downloads)
+            .pop()
+            .ok_or_else(unknown)?,
+        cells: CELLS,
+        copies,
+        host_count: spread.count,
+        hosts,
+        others: others.collect(),
+    })
+}
+
+/// Drops the login and the query of a URL, which no name has and no member may get.
+fn searchable(name: &str) -> Text {
+    let url = name.parse().ok().filter(|_| name.contains("://"));
+    url.map_or_else(|| name.into(), |url| dfnode_node::hooks::plain(&url).into())
+}

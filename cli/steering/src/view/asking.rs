@@ -1,0 +1,175 @@
+//! Asks the cluster on behalf of a command. Clients of the HTTP API share the replies for a few seconds.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use dfnode_base::ambient::unix_millis;
+use dfnode_gossip::PeerId;
+use dfnode_record::Role;
+use dfnode_view::hosts::HostState;
+use dfnode_view::replies::Asked;
+use dfnode_view::tree::Scope;
+use dfnode_view::{Question, Summary};
+use tokio::sync::{OnceCell, Semaphore};
+use tokio::time::{Instant, sleep_until, timeout};
+
+use super::gather::{Pass, Summarize, ask_members};
+use super::here::{self, Sight};
+use super::members;
+use crate::actor::Actor;
+use crate::error::Error;
+use crate::shared::{Shared, lock};
+
+/// The limit on the replies that are kept.
+const MAX_KEPT: usize = 16;
+/// The limit on the questions that run at once, for clients without a token and for all others.
+const MAX_ASKING: usize = 4;
+/// The limit on the private names that a question stands in for.
+const MAX_KNOWN: usize = 1000;
+
+/// What the cluster has said.
+#[derive(Debug, Clone)]
+pub(crate) struct Gathered {
+    pub(crate) asked: Asked,
+    pub(crate) summary: Summary,
+}
+
+/// A question, the only hosts that it goes to, and whether its asker has a role.
+type Key = (Question, Option<Vec<PeerId>>, bool);
+type Reply = Arc<OnceCell<Gathered>>;
+
+/// The questions of the last seconds.
+pub(super) struct Recent {
+    replies: Mutex<VecDeque<(Key, Instant, Reply)>>,
+    anonymous: Arc<Semaphore>,
+    others: Semaphore,
+}
+
+impl Default for Recent {
+    fn default() -> Self {
+        Self {
+            replies: Mutex::default(),
+            anonymous: Arc::new(Semaphore::new(MAX_ASKING)),
+            others: Semaphore::new(MAX_ASKING),
+        }
+    }
+}
+
+impl Recent {
+    fn reply(&self, key: &Key, max_age: Duration) -> Reply {
+        let mut replies = lock(&self.replies);
+        replies.retain(|(_, asked, _)| asked.elapsed() < max_age);
+        if let Some((.., reply)) = replies.iter().find(|(known, ..)| known == key) {
+            return Arc::clone(reply);
+        }
+        let reply = Reply::default();
+        replies.truncate(MAX_KEPT - 1);
+        replies.push_front((key.clone(), Instant::now(), Arc::clone(&reply)));
+        reply
+    }
+}
+
+/// Somebody who may look.
+pub(crate) struct Asker {
+    pub(crate) shared: Arc<Shared>,
+    actor: Actor,
+}
+
+impl Asker {
+    /// Anybody may look, but a key without a role is an error.
+    pub(crate) fn new(shared: Arc<Shared>, actor: Actor) -> Result<Self, Error> {
+        if actor.key().is_some() {
+            actor.require(&shared, Role::Viewer, "view the cluster")?;
+        }
+        Ok(Self { shared, actor })
+    }
+
+    /// Asks all members, or `only` those, within `time`.
+    pub(crate) async fn ask(
+        &self,
+        question: Question,
+        only: Option<Vec<PeerId>>,
+        time: Duration,
+    ) -> Gathered {
+        let (recent, refresh) = (&self.shared.view.recent, self.refresh());
+        let key = (question, only, self.actor.key().is_some());
+        let is_local = key.1.as_deref() == Some(&[self.shared.node.peer()]);
+        let gather = async {
+            if self.actor.is_remote() && !key.2 && !is_local {
+                let permit = Arc::new(Arc::clone(&recent.anonymous).acquire_owned().await);
+                // The permit outlasts the question, which bounds what strangers can cost the cluster.
+                let (held, until) = (Arc::clone(&permit), Instant::now() + refresh / 4);
+                self.shared.spawn(async move {
+                    sleep_until(until).await;
+                    drop(held);
+                });
+                Box::pin(self.gather(&key, time)).await
+            } else {
+                let _permit = recent.others.acquire().await;
+                Box::pin(self.gather(&key, time)).await
+            }
+        };
+        if !self.actor.is_remote() {
+            return gather.await;
+        }
+        recent
+            .reply(&key, refresh)
+            .get_or_init(|| gather)
+            .await
+            .clone()
+    }
+
+    /// How long a reply is kept. Every question costs every host a connection.
+    fn refresh(&self) -> Duration {
+        Duration::from_secs(match self.shared.roster().all().count() {
+            ..=250 => 2,
+            251..=2500 => 5,
+            2501.. => 10,
+        })
+    }
+
+    async fn gather(&self, (question, only, has_role): &Key, time: Duration) -> Gathered {
+        let (shared, began, unix_ms) = (&self.shared, Instant::now(), unix_millis());
+        let is_wanted = |peer: &PeerId| only.as_ref().is_none_or(|only| only.contains(peer));
+        let mut summary = Summary::default();
+        if is_wanted(&shared.node.peer()) {
+            let sight = Sight {
+                who: self.actor.sight(shared),
+                known: Vec::new(),
+            };
+            let own = timeout(time, Box::pin(here::summary(shared, question, sight))).await;
+            summary = own.unwrap_or_else(|_| here::late(shared, question));
+        }
+        let private = summary.downloads.iter().filter(|it| it.subject.is_private);
+        let known = private
+            .map(|it| it.subject.id.clone())
+            .chain(summary.content.aliases());
+        let request = Summarize {
+            question: question.clone(),
+            scope: Scope::all(time.saturating_sub(began.elapsed())),
+            only: only.clone(),
+            known: known.take(if *has_role { 0 } else { MAX_KNOWN }).collect(),
+            pass: self.actor.key().map(|key| Pass::new(key, unix_ms)),
+        };
+        for reply in Box::pin(ask_members(shared, &request)).await {
+            summary.merge(reply, question);
+        }
+        let roster = shared.roster();
+        let too_old = roster
+            .all()
+            .filter(|host| members::state(host) == HostState::TooOld);
+        let too_old = too_old.filter(|host| is_wanted(&host.member.peer)).count();
+        let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+        let asked = Asked {
+            host: members::own_name(shared),
+            unix_ms,
+            took_ms: millis(began.elapsed()),
+            refresh_ms: millis(self.refresh()),
+            answered: summary.answered,
+            missing: summary.silent.count.saturating_add(too_old as u64),
+            sees_private: *has_role,
+        };
+        Gathered { asked, summary }
+    }
+}

@@ -1,0 +1,155 @@
+//! This host's own answer to a question.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dfnode_base::ambient::unix_millis;
+use dfnode_node::get::Status;
+use dfnode_node::ops::Principal;
+use dfnode_node::store::disk_bytes;
+use dfnode_proxy::ListUnshared;
+use dfnode_view::content::{File, Page, Query};
+use dfnode_view::downloads::State;
+use dfnode_view::hosts::{Cache, Load};
+use dfnode_view::problems::{self, Finding, ProblemKind};
+use dfnode_view::traffic::Ledger;
+use dfnode_view::{Names, Question, Summary, Text};
+use tokio::task::spawn_blocking;
+
+use super::runs::Runs;
+use super::{history, inventory, members};
+use crate::shared::Shared;
+
+/// How long requests that went past the cluster count as a problem.
+const BYPASS_MEMORY: Duration = Duration::from_hours(1);
+/// The reason of bypasses that cost less than sharing would.
+const HARMLESS_BYPASS: &str = "short";
+
+/// What an asker may be told of private things.
+pub(super) struct Sight {
+    /// It gets the names of those that this principal may see.
+    pub(super) who: Principal,
+    /// It gets the numbers of those with these ids and aliases.
+    pub(super) known: Vec<Text>,
+}
+
+pub(super) async fn summary(shared: &Arc<Shared>, question: &Question, sight: Sight) -> Summary {
+    let mut summary = Summary {
+        answered: 1,
+        ..Summary::default()
+    };
+    match question {
+        Question::Overview { span, first_step } => {
+            let (status, runs) = (shared.node.status().await, Runs::of(shared, sight).await);
+            summary.findings = findings(shared, &runs).await;
+            runs.list(&mut summary, |_| true);
+            let (ledger, now) = (history::update(shared, &status), unix_millis());
+            (summary.savings, summary.rates) = (ledger.savings(now), ledger.rates(now));
+            summary.traffic = ledger.traffic(*span, *first_step);
+            drop(ledger);
+            summary.cache = cache(&status);
+            summary.down = members::lately_down(&shared.roster());
+        }
+        Question::Loads => {
+            let (status, runs) = (shared.node.status().await, Runs::of(shared, sight).await);
+            let problems = findings(shared, &runs).await.len() as u64;
+            let load = Load {
+                uptime_seconds: status.uptime.as_secs(),
+                cache: cache(&status),
+                downloads: runs.running(),
+                uploads: status.uploads.into(),
+                rates: history::update(shared, &status).rates(unix_millis()),
+                problems,
+            };
+            summary.loads.push((shared.node.peer(), load));
+            summary.down = members::lately_down(&shared.roster());
+        }
+        Question::Content(query) => summary.content = content(shared, query.clone(), sight).await,
+        Question::Downloads { search, state, .. } => {
+            let has_state = |its: State| state.is_none_or(|state| state == its);
+            let runs = Runs::of(shared, sight).await;
+            runs.list(&mut summary, |it| {
+                // Of a download without its name, the asker has already checked that.
+                has_state(it.state) && (it.subject.name.is_empty() || it.subject.matches(search))
+            });
+        }
+        Question::Download { id } => {
+            Runs::of(shared, sight)
+                .await
+                .explain(shared, id, &mut summary);
+        }
+    }
+    summary.cut_for(question);
+    summary
+}
+
+/// The summary of a host that could not make its own in time.
+pub(super) fn late(shared: &Shared, question: &Question) -> Summary {
+    let mut summary = Summary {
+        silent: Names::of(members::own_name(shared)),
+        ..Summary::default()
+    };
+    if let Question::Overview { span, first_step } = question {
+        summary.traffic = Ledger::default().traffic(*span, *first_step);
+    }
+    summary
+}
+
+fn cache(status: &Status) -> Cache {
+    Cache {
+        bytes: status.cache_bytes,
+        limit: status.cache_limit,
+        files: status.tasks.into(),
+    }
+}
+
+async fn content(shared: &Arc<Shared>, query: Query, sight: Sight) -> Page {
+    let (files, host) = (inventory::files(shared).await, members::own_name(shared));
+    let may_see = move |file: &File| sight.who.may_see(file.owners.as_ref());
+    let page = spawn_blocking(move || Page::of(&host, &files, &query, &sight.known, may_see));
+    page.await.unwrap_or_default()
+}
+
+/// What is wrong on this host.
+async fn findings(shared: &Shared, runs: &Runs) -> Vec<Finding> {
+    let new = |kind, subject: &str| Finding::new(kind, subject.into(), Names::default());
+    let mut found = runs.findings();
+    let (data, floor) = (
+        shared.view.data.clone(),
+        shared.node.settings().store().free_floor_bytes,
+    );
+    if matches!(spawn_blocking(move || disk_bytes(&data)).await, Ok(Ok((_, free))) if free <= floor)
+    {
+        found.push(new(ProblemKind::DiskFull, ""));
+    }
+    let unshared = shared
+        .node
+        .call(Principal::Program, ListUnshared::default())
+        .await;
+    for loss in unshared.unwrap_or_default() {
+        if loss.age < BYPASS_MEMORY && loss.reason != HARMLESS_BYPASS {
+            found.push(Finding {
+                detail: loss.why.into(),
+                amount: loss.count,
+                ..new(ProblemKind::Bypass, &loss.host)
+            });
+        }
+    }
+    for mut warning in shared.node.warnings().await {
+        // Only viewers may see the names of jobs.
+        for job in shared.jobs.all().values() {
+            let named = format!("the pin of {} ", job.name());
+            warning.problem = warning.problem.replace(&named, &format!("pin {} ", job.id));
+        }
+        found.push(Finding {
+            detail: warning.remedy.into(),
+            ..new(ProblemKind::Warning, &warning.problem)
+        });
+    }
+    let mut merged = Vec::new();
+    problems::merge(&mut merged, found);
+    for finding in &mut merged {
+        finding.hosts = Names::of(members::own_name(shared));
+    }
+    merged
+}

@@ -1,0 +1,344 @@
+//! Turns the node's journal of downloads into rows, maps and problems.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use dfnode_base::ambient::unix_millis;
+use dfnode_base::limits::ByteRate;
+use dfnode_node::get::WaitReason;
+use dfnode_node::hooks::{Outcome, Record};
+use dfnode_node::{Settings, store::Progress as Held};
+use dfnode_tracker::TaskId;
+use dfnode_view::content::Kind;
+use dfnode_view::downloads::{
+    self, Download, Progress, Run, Spread, State, Subject, Trouble, Wait,
+};
+use dfnode_view::problems::{Finding, ProblemKind};
+use dfnode_view::traffic::Origins;
+use dfnode_view::{Names, Summary, Text};
+
+use super::here::Sight;
+use super::members;
+use super::names::{Address, Catalog, SHARE_PREFIX};
+use crate::jobs::bytes_of;
+use crate::shared::Shared;
+
+/// How long a failed or slow download counts as a problem.
+const MEMORY_MS: u64 = 15 * 60 * 1000;
+/// A source is slow if a host has waited this long for it, and got less than this each second.
+const SLOW_SECONDS: u64 = 5;
+const SLOW_RATE: u64 = 10 << 20;
+/// How much of a digest names a layer.
+const SHORT_DIGEST: usize = 12;
+
+/// One download of this host.
+struct Entry {
+    record: Record,
+    /// Without its name unless the asker may see that.
+    subject: Subject,
+    /// Whether the asker may see it, or knows it.
+    is_shown: bool,
+}
+
+/// This host's downloads, as one asker may see them.
+pub(super) struct Runs {
+    host: Text,
+    settings: Settings,
+    /// The downloads of each file: the running ones, the oldest first, and then the ended ones, the latest first.
+    files: Vec<Vec<Entry>>,
+}
+
+impl Runs {
+    pub(super) async fn of(shared: &Arc<Shared>, sight: Sight) -> Self {
+        let mut records = shared.node.hooks().journal().records();
+        records.sort_by_key(|it| {
+            (
+                it.end.as_ref().map(|(end, _)| std::cmp::Reverse(*end)),
+                it.began_unix_ms,
+            )
+        });
+        let needs_catalog = |it: &Record| {
+            it.request.url.contains("/v2/") || it.request.url.starts_with(SHARE_PREFIX)
+        };
+        let catalog = if records.iter().any(needs_catalog) {
+            Catalog::of(shared).await
+        } else {
+            Arc::default()
+        };
+        let mut files = BTreeMap::<_, Vec<_>>::new();
+        for record in records {
+            let mut subject = subject(&record, &catalog);
+            let may_see =
+                !subject.is_private || sight.who.may_see(Some([&record.request.caller.uid]));
+            if !may_see {
+                (subject.name, subject.part) = (Text::default(), None);
+            }
+            let is_shown = may_see || sight.known.contains(&subject.id);
+            let entries = files.entry((subject.id.clone(), is_shown)).or_default();
+            entries.push(Entry {
+                record,
+                subject,
+                is_shown,
+            });
+        }
+        Self {
+            host: members::own_name(shared),
+            settings: shared.node.settings(),
+            files: files.into_values().collect(),
+        }
+    }
+
+    /// The files for which callers wait.
+    pub(super) fn running(&self) -> u64 {
+        self.firsts().filter(|it| it.record.end.is_none()).count() as u64
+    }
+
+    fn firsts(&self) -> impl Iterator<Item = &Entry> {
+        self.files.iter().filter_map(|entries| entries.first())
+    }
+
+    /// Each file that is shown, with this host's part in it.
+    fn shown(&self) -> impl Iterator<Item = (&Subject, Run)> {
+        self.files.iter().filter_map(|entries| {
+            let (first, rest) = entries.split_first().filter(|(first, _)| first.is_shown)?;
+            let mut run = self.run(first);
+            let is_parallel = |it: &&Entry| it.record.is_range() && it.record.end.is_none();
+            for other in rest
+                .iter()
+                .filter(|it| first.record.is_range() && is_parallel(it))
+            {
+                run.progress.merge(&progress(&other.record));
+            }
+            Some((&first.subject, run))
+        })
+    }
+
+    /// Adds the downloads that are `wanted` to a summary.
+    pub(super) fn list(&self, summary: &mut Summary, wanted: impl Fn(&Download) -> bool) {
+        let hidden = self
+            .firsts()
+            .filter(|it| it.record.end.is_none() && !it.is_shown);
+        (summary.running, summary.private) = (self.running(), hidden.count() as u64);
+        let all = self
+            .shown()
+            .map(|(subject, run)| Download::of(subject.clone(), &run));
+        downloads::merge(&mut summary.downloads, all.filter(wanted).collect());
+    }
+
+    /// Adds one file and its map to a summary. The map tells no more than any member learns by asking for the blocks.
+    pub(super) fn explain(&self, shared: &Shared, id: &Text, summary: &mut Summary) {
+        let task = bytes_of(id).map(TaskId::from_bytes);
+        let held = shared
+            .node
+            .hooks()
+            .store()
+            .zip(task)
+            .and_then(|(store, task)| store.held(task));
+        let mut run = self
+            .shown()
+            .find(|(subject, _)| subject.id == *id)
+            .map(|(subject, run)| {
+                summary.downloads.push(Download::of(subject.clone(), &run));
+                run
+            });
+        if let Some(held) = held {
+            let run = run.get_or_insert_with(|| self.holder(&held));
+            let map = |length| downloads::map_of(&held.byte_runs(), length);
+            run.map = held.layout.length().map(map).unwrap_or_default();
+        }
+        summary.spread = run.map(Spread::of).unwrap_or_default();
+    }
+
+    fn holder(&self, held: &Held) -> Run {
+        let progress = Progress {
+            done_bytes: held.byte_runs().iter().map(|run| run.end - run.start).sum(),
+            wanted_bytes: held.layout.length().unwrap_or(0),
+            ..Progress::default()
+        };
+        Run::new(
+            self.host.clone(),
+            if held.is_whole() {
+                State::Holds
+            } else {
+                State::Copying
+            },
+            progress,
+        )
+    }
+
+    fn run(
+        &self,
+        Entry {
+            record, subject, ..
+        }: &Entry,
+    ) -> Run {
+        let state = match &record.end {
+            None => State::Running,
+            Some((_, Outcome::Done)) => State::Done,
+            Some((_, Outcome::Abandoned)) => State::Abandoned,
+            Some((_, Outcome::Failed(_))) => State::Failed,
+        };
+        let own = record
+            .request
+            .local_limit
+            .or_else(|| self.settings.task_limit().map(ByteRate::get));
+        let errors = record.waits.errors.iter().map(|(unix_ms, text)| Trouble {
+            unix_ms: *unix_ms,
+            text: error_text(record, subject, text),
+        });
+        Run {
+            peers: record.peers.into(),
+            waiting_for: record.waiting_for.map(wait),
+            rate_limit: own
+                .into_iter()
+                .chain(self.settings.total_limit().map(ByteRate::get))
+                .min(),
+            errors: errors.collect(),
+            ..Run::new(self.host.clone(), state, progress(record))
+        }
+    }
+
+    /// The slow sources, and the downloads that have failed and not succeeded since. They name no host yet.
+    pub(super) fn findings(&self) -> Vec<Finding> {
+        let (mut found, since) = (Vec::new(), unix_millis().saturating_sub(MEMORY_MS));
+        for entries in &self.files {
+            let mut has_succeeded = false;
+            for Entry {
+                record,
+                subject,
+                is_shown,
+            } in entries
+            {
+                let outcome = record.end.as_ref().map(|(_, outcome)| outcome);
+                has_succeeded |= outcome == Some(&Outcome::Done);
+                let (kind, amount) = match (outcome, source_rate(record)) {
+                    _ if record.end.as_ref().is_some_and(|(end, _)| *end < since) => break,
+                    (Some(Outcome::Failed(_)), _) if !has_succeeded => {
+                        (ProblemKind::FailedDownloads, 1)
+                    }
+                    (None | Some(Outcome::Done | Outcome::Abandoned), Some(rate @ ..SLOW_RATE)) => {
+                        (ProblemKind::SlowSource, rate)
+                    }
+                    _ => continue,
+                };
+                let error = record.waits.errors.last();
+                found.push(Finding {
+                    detail: error
+                        .map(|(_, text)| error_text(record, subject, text))
+                        .unwrap_or_default(),
+                    amount,
+                    since_unix_ms: Some(record.began_unix_ms),
+                    download: is_shown.then(|| subject.id.clone()),
+                    ..Finding::new(kind, subject.server.clone(), Names::default())
+                });
+            }
+        }
+        found
+    }
+}
+
+/// The rate at which the source has sent while the download waited for it, if that took long. A job yields on purpose.
+fn source_rate(record: &Record) -> Option<u64> {
+    let is_on_source = |reason| matches!(reason, WaitReason::Source | WaitReason::Validation);
+    let times = record
+        .waits
+        .times
+        .iter()
+        .filter(|(reason, _)| is_on_source(*reason));
+    let seconds: u64 = times.map(|(_, time)| time.as_secs()).sum();
+    let average = (seconds >= SLOW_SECONDS && !record.request.is_background)
+        .then(|| record.bytes[1] / seconds)?;
+    let is_reading = record.waiting_for.is_some_and(is_on_source);
+    Some(if is_reading { record.rates[1] } else { average })
+}
+
+/// An error may quote the name, so an asker who may not see that gets only the kind of failure.
+fn error_text(record: &Record, subject: &Subject, text: &str) -> Text {
+    match &record.end {
+        _ if !subject.name.is_empty() => text.into(),
+        Some((_, Outcome::Failed(error))) => error.reason().into(),
+        Some(_) | None => "a read of the source failed".into(),
+    }
+}
+
+fn subject(record: &Record, catalog: &Catalog) -> Subject {
+    let (request, address) = (&record.request, Address::of(&record.request.url));
+    // A request that the node refused has no task.
+    let unrouted = || blake3::hash(request.url.as_bytes()).to_string();
+    let (_, kind) = address.group();
+    let mut subject = Subject {
+        id: record
+            .task
+            .map_or_else(unrouted, |task| task.to_string())
+            .into(),
+        name: address.name().into(),
+        part: None,
+        kind: if kind == Kind::Folder {
+            Kind::File
+        } else {
+            kind
+        },
+        server: address.server(request.is_private).into(),
+        is_private: request.is_private,
+        length: record.length.filter(|_| !record.is_range()),
+    };
+    let part = address
+        .image_part()
+        .filter(|part| part.task().is_some() && part.task() == record.task);
+    if let Some((part, task)) = part.zip(record.task) {
+        let mut images = catalog.images_of(task, &part.repository).into_iter();
+        let tag = images.rfind(|(repository, _)| *repository == part.repository);
+        let (_, digits) = part.reference.split_once(':').unwrap_or_default();
+        let what = if part.is_manifest {
+            "manifest"
+        } else {
+            "layer"
+        };
+        subject.name = format!("{}{}", part.repository, tag.unwrap_or_default().1).into();
+        subject.part = Some(format!("{what} {digits:.SHORT_DIGEST$}").into());
+        subject.kind = Kind::Image;
+        // Engines send a token even for a public image.
+        subject.is_private &= !catalog.public.contains(&part.repository);
+    }
+    let shares = record.task.and_then(|task| catalog.shares.get(&task));
+    if let Some(share) = shares
+        .and_then(|shares| shares.last())
+        .filter(|it| ***it != *subject.name)
+    {
+        let digits = subject
+            .name
+            .trim_end_matches('/')
+            .rsplit('/')
+            .next()
+            .unwrap_or_default();
+        subject.part = Some(format!("part {digits:.SHORT_DIGEST$}").into());
+        subject.name = share.as_str().into();
+    }
+    subject
+}
+
+fn progress(record: &Record) -> Progress {
+    let (bytes, times) = (Origins::from(record.bytes), record.waits.times.iter());
+    let times = times.map(|(reason, time)| (wait(*reason), time.as_secs()));
+    Progress {
+        done_bytes: bytes.total(),
+        wanted_bytes: record.length.unwrap_or(0),
+        bytes,
+        rates: record.rates.into(),
+        began_unix_ms: Some(record.began_unix_ms),
+        ended_unix_ms: record.end.as_ref().map(|(end, _)| *end),
+        waited_seconds: times.filter(|(_, seconds)| *seconds > 0).collect(),
+    }
+}
+
+const fn wait(reason: WaitReason) -> Wait {
+    match reason {
+        WaitReason::Lease => Wait::Lease,
+        WaitReason::Validation => Wait::Validation,
+        WaitReason::Source => Wait::Source,
+        WaitReason::Peers => Wait::Peers,
+        WaitReason::Room => Wait::Room,
+        WaitReason::Limit => Wait::Limit,
+        WaitReason::Unknown | _ => Wait::Unknown,
+    }
+}

@@ -1,0 +1,440 @@
+//! Images, models, folders and files by name, with the hosts that hold them.
+//!
+//! Each host lists the first rows after a cursor. A merged page ends where the shortest page does, so its counts are exact.
+
+use std::collections::BTreeMap;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::text::{Names, Text, add, merge_rows};
+
+/// The limit on the rows of a page.
+pub const MAX_ROWS: usize = 200;
+/// A folder with up to this many files in the whole cluster is shown as those files.
+const FEW_FILES: usize = 5;
+
+/// What a name stands for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum Kind {
+    /// An image in a registry.
+    Image,
+    /// A repository of a hub.
+    Model,
+    /// A `dfnode://` address.
+    Share,
+    /// The files of one folder.
+    Folder,
+    /// A single file or layer.
+    #[serde(other)]
+    File,
+}
+
+impl Kind {
+    /// The word that JSON has for it.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Image => "image",
+            Self::Model => "model",
+            Self::Share => "share",
+            Self::Folder => "folder",
+            Self::File => "file",
+        }
+    }
+}
+
+/// A row of the list.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Item {
+    /// Its name, without login and query.
+    pub name: Text,
+    /// What it is.
+    pub kind: Kind,
+    /// The size of its fullest copy.
+    pub bytes: u64,
+    /// The files or layers of that copy.
+    pub files: u64,
+    /// When a host last requested or sent a part of it.
+    pub last_used_unix_ms: u64,
+    /// Whether it was read with credentials.
+    pub is_private: bool,
+    /// The hosts that have all of it.
+    pub holders: Names,
+    /// The hosts that have less.
+    pub partial: Names,
+}
+
+impl Item {
+    fn key(&self) -> (&Text, bool) {
+        (&self.name, self.is_private)
+    }
+
+    /// Stands for the name in a question to members that may not be told it.
+    pub fn alias(&self) -> Text {
+        blake3::hash(self.name.as_bytes()).to_hex()[..32].into()
+    }
+
+    fn merge(&mut self, mut other: Self) {
+        if other.bytes > self.bytes {
+            std::mem::swap(self, &mut other);
+        }
+        // A manifest says what all of an image is, and its platforms differ in size.
+        if other.bytes == self.bytes || self.kind == Kind::Image {
+            self.holders.merge(other.holders);
+        } else {
+            self.partial.merge(other.holders);
+        }
+        self.partial.merge(other.partial);
+        self.last_used_unix_ms = self.last_used_unix_ms.max(other.last_used_unix_ms);
+    }
+}
+
+fn merge_items(items: &mut Vec<Item>, more: Vec<Item>) {
+    merge_rows(items, more, |a, b| a.key().cmp(&b.key()), Item::merge);
+}
+
+/// A file in one host's cache, or a layer that an image lacks.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct File {
+    /// The name of its image, model, share or folder.
+    pub group: Text,
+    /// The kind of that.
+    pub kind: Kind,
+    /// Its own name.
+    pub name: Text,
+    /// Its length.
+    pub bytes: u64,
+    /// Whether the host has all of it.
+    pub is_complete: bool,
+    /// When it was last used.
+    pub last_used_unix_ms: u64,
+    /// If it is private, the users who may see it besides root.
+    pub owners: Option<Vec<u32>>,
+}
+
+/// Which rows are wanted.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Query {
+    /// A part of the names.
+    pub search: Text,
+    /// Their kind.
+    pub kind: Option<Kind>,
+    /// The row whose files are wanted.
+    pub within: Option<Text>,
+    /// The end of the page before.
+    pub after: Text,
+    /// The number of rows.
+    pub limit: usize,
+}
+
+impl Query {
+    fn takes(&self, file: &File) -> bool {
+        let is_plain = |kind| matches!(kind, Kind::File | Kind::Folder);
+        let is_kind = |kind| kind == file.kind || is_plain(kind) && is_plain(file.kind);
+        self.kind.is_none_or(is_kind)
+            && self.within.as_ref().is_none_or(|it| *it == file.group)
+            && (file.name.matches(&self.search) || file.group.matches(&self.search))
+    }
+}
+
+/// Private files that the asker may not see.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Hidden {
+    /// The copies on all hosts.
+    pub files: u64,
+    /// Their size.
+    pub bytes: u64,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Row {
+    item: Item,
+    /// The files of a small folder.
+    files: Option<Vec<Item>>,
+}
+
+impl Row {
+    /// Sums up files of one host that belong together.
+    fn of(host: &Text, name: &Text, kind: Kind, files: &[&File]) -> Self {
+        let (holder, is_complete) = (
+            Names::of(host.clone()),
+            files.iter().all(|it| it.is_complete),
+        );
+        let (holders, partial) = if is_complete {
+            (holder, Names::default())
+        } else {
+            (Names::default(), holder)
+        };
+        let item = Item {
+            name: name.clone(),
+            kind,
+            bytes: files.iter().fold(0, |sum, it| sum.saturating_add(it.bytes)),
+            files: files.len() as u64,
+            last_used_unix_ms: files
+                .iter()
+                .map(|it| it.last_used_unix_ms)
+                .max()
+                .unwrap_or(0),
+            is_private: files.iter().any(|it| it.owners.is_some()),
+            holders,
+            partial,
+        };
+        let is_small = kind == Kind::Folder && files.len() <= FEW_FILES;
+        let files = is_small.then(|| files.iter().map(|it| Self::of_file(host, it)).collect());
+        Self { item, files }
+    }
+
+    fn of_file(host: &Text, file: &File) -> Item {
+        Self::of(host, &file.name, Kind::File, &[file]).item
+    }
+
+    fn merge(&mut self, other: Self) {
+        self.item.merge(other.item);
+        self.files = self
+            .files
+            .take()
+            .zip(other.files)
+            .and_then(|(mut files, more)| {
+                merge_items(&mut files, more);
+                (files.len() <= FEW_FILES).then_some(files)
+            });
+    }
+
+    fn items(&self) -> &[Item] {
+        self.files
+            .as_deref()
+            .unwrap_or_else(|| std::slice::from_ref(&self.item))
+    }
+}
+
+/// The first rows of some hosts.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Page {
+    rows: Vec<Row>,
+    /// The last name, if more follow.
+    end: Option<Text>,
+    /// Private content that the asker has named by its [alias](Item::alias).
+    aliased: Vec<Item>,
+    hidden: Hidden,
+}
+
+/// Files by the name of their row, and by whether they are private. Each row has one file of each name.
+type Groups<'a> = BTreeMap<(&'a Text, bool), BTreeMap<&'a Text, &'a File>>;
+
+impl Page {
+    /// The page of one host. Files that `may_see` refuses are counted, unless their aliases are `known`.
+    pub fn of(
+        host: &Text,
+        files: &[File],
+        query: &Query,
+        known: &[Text],
+        may_see: impl Fn(&File) -> bool,
+    ) -> Self {
+        let (mut seen, mut unseen, mut page) = (Groups::new(), Groups::new(), Self::default());
+        for file in files {
+            // A search would tell whether a guess is a part of a hidden name, so the count ignores it.
+            let groups = if may_see(file) {
+                &mut seen
+            } else {
+                &mut unseen
+            };
+            let name = if query.within.is_some() {
+                &file.name
+            } else {
+                &file.group
+            };
+            if !may_see(file) || query.takes(file) && *name > query.after {
+                let row = groups.entry((name, file.owners.is_some())).or_default();
+                let kept = row.entry(&file.name).or_insert(file);
+                if (file.is_complete, file.last_used_unix_ms)
+                    > (kept.is_complete, kept.last_used_unix_ms)
+                {
+                    *kept = file;
+                }
+            }
+        }
+        let row_of = |name, files: &[&File]| {
+            let kind = files.first().filter(|_| query.within.is_none());
+            Row::of(host, name, kind.map_or(Kind::File, |it| it.kind), files)
+        };
+        let limit = query.limit.clamp(1, MAX_ROWS);
+        for ((name, _), files) in seen.into_iter().take(limit + 2) {
+            page.rows
+                .push(row_of(name, &files.into_values().collect::<Vec<_>>()));
+        }
+        for ((name, _), files) in unseen {
+            let files: Vec<_> = files.into_values().collect();
+            page.hide(host, row_of(name, &files).item, &files, known);
+        }
+        page.cut(limit);
+        page
+    }
+
+    fn hide(&mut self, host: &Text, whole: Item, files: &[&File], known: &[Text]) {
+        let mut reveal = |item: Item| {
+            let name = (!known.is_empty()).then(|| item.alias());
+            let name = name.filter(|name| known.contains(name));
+            name.map(|name| self.aliased.push(Item { name, ..item }))
+                .is_some()
+        };
+        let is_folder = whole.kind == Kind::Folder;
+        if reveal(whole) {
+            return;
+        }
+        for file in files {
+            if !(is_folder && reveal(Row::of_file(host, file))) && file.is_complete {
+                add(&mut self.hidden.files, 1);
+                add(&mut self.hidden.bytes, file.bytes);
+            }
+        }
+    }
+
+    /// The aliases of its private rows.
+    pub fn aliases(&self) -> Vec<Text> {
+        let items = self.rows.iter().flat_map(Row::items);
+        items.filter(|it| it.is_private).map(Item::alias).collect()
+    }
+
+    pub(crate) fn merge(&mut self, other: Self) {
+        let order = |a: &Row, b: &Row| a.item.key().cmp(&b.item.key());
+        merge_rows(&mut self.rows, other.rows, order, Row::merge);
+        merge_items(&mut self.aliased, other.aliased);
+        self.end = self.end.take().into_iter().chain(other.end).min();
+        add(&mut self.hidden.files, other.hidden.files);
+        add(&mut self.hidden.bytes, other.hidden.bytes);
+    }
+
+    /// Keeps about `limit` rows, and none that a host's page has not reached.
+    pub(crate) fn cut(&mut self, limit: usize) {
+        if self.rows.len() > limit {
+            let last = self
+                .rows
+                .get(limit.max(1) - 1)
+                .map(|row| row.item.name.clone());
+            self.end = self.end.take().into_iter().chain(last).min();
+        }
+        if let Some(end) = &self.end {
+            self.rows.retain(|row| row.item.name <= *end);
+        }
+        self.aliased.truncate(limit * FEW_FILES);
+    }
+
+    /// The rows to show, the cursor of the next page, and what is hidden.
+    pub fn finish(self) -> (Vec<Item>, Option<Text>, Hidden) {
+        let mut items: Vec<_> = self.rows.iter().flat_map(Row::items).cloned().collect();
+        for item in items.iter_mut().filter(|item| item.is_private) {
+            let alias = item.alias();
+            if let Some(other) = self.aliased.iter().find(|other| other.name == alias) {
+                let name = item.name.clone();
+                item.merge(Item {
+                    name,
+                    ..other.clone()
+                });
+            }
+        }
+        (items, self.end, self.hidden)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn file(folder: &str, name: usize, owners: Option<Vec<u32>>) -> File {
+        File {
+            group: format!("http://h/{folder}/").into(),
+            kind: Kind::Folder,
+            name: format!("http://h/{folder}/{name}").into(),
+            bytes: 10,
+            is_complete: true,
+            last_used_unix_ms: 1,
+            owners,
+        }
+    }
+
+    fn page(host: &str, files: &[File], query: &Query, known: &[Text]) -> Page {
+        Page::of(&host.into(), files, query, known, |it| {
+            host == "me" || it.owners.is_none()
+        })
+    }
+
+    #[test]
+    fn pages_cover_all_names_with_exact_holders() {
+        // Folder N has N files, and the host `b` has the even folders.
+        let all: Vec<_> = (1..10)
+            .flat_map(|n| (0..n).map(move |it| (n, file(&n.to_string(), it, None))))
+            .collect();
+        let of = |has: fn(usize) -> bool| {
+            all.iter()
+                .filter(|it| has(it.0))
+                .map(|it| it.1.clone())
+                .collect::<Vec<_>>()
+        };
+        let hosts = [
+            ("a", of(|_| true)),
+            ("b", of(|n| n % 2 == 0)),
+            ("c", vec![file("8", 0, None)]),
+        ];
+        let (mut query, mut rows) = (
+            Query {
+                limit: 2,
+                ..Query::default()
+            },
+            Vec::new(),
+        );
+        loop {
+            let mut merged = Page::default();
+            for (host, files) in &hosts {
+                merged.merge(page(host, files, &query, &[]));
+                merged.cut(query.limit);
+            }
+            let (items, next, _) = merged.finish();
+            rows.extend(
+                items
+                    .iter()
+                    .map(|it| (it.files, it.holders.count, it.partial.count)),
+            );
+            let Some(next) = next else { break };
+            query.after = next;
+        }
+        let (files, folders) = rows.split_at(1 + 2 + 3 + 4 + 5);
+        assert_eq!(files.iter().map(|it| it.1).sum::<u64>(), 15 + 2 + 4);
+        assert_eq!(folders, [(6, 2, 0), (7, 1, 0), (8, 2, 1), (9, 1, 0)]);
+    }
+
+    #[test]
+    fn private_names_stay_on_their_host() {
+        let files = [
+            file("secret", 1, Some(vec![7])),
+            file("secret", 2, Some(vec![7])),
+        ];
+        let query = Query {
+            limit: 9,
+            ..Query::default()
+        };
+        let mut own = page("me", &files[..1], &query, &[]);
+        let others = page("other", &files, &query, &own.aliases());
+        assert!(!serde_json::to_string(&others).unwrap().contains("secret"));
+        own.merge(others);
+        let (items, _, hidden) = own.finish();
+        assert_eq!(
+            (items.len(), items[0].holders.list(2), hidden.files),
+            (1, "me, other".to_owned(), 1)
+        );
+        let guess = |search: &str| {
+            page(
+                "other",
+                &files,
+                &Query {
+                    search: search.into(),
+                    ..query.clone()
+                },
+                &[],
+            )
+        };
+        assert_eq!(guess("secret"), guess("wrong"));
+    }
+}

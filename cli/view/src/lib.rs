@@ -1,0 +1,23 @@
+//! The view of the whole cluster from any node, without sockets or clocks.
+//!
+//! A [`Question`] travels down a tree of members, which [`tree`] lays out. Each member merges its own [`Summary`] with
+//! those of its children, so every reply is bounded, however many hosts it covers.
+//!
+//! - [`hosts`], [`content`], [`downloads`], [`problems`] and [`traffic`] have the parts of a summary.
+//! - [`replies`] has what the API and the commands show.
+//!
+//! This crate is internal to dfnode and has no stable interface.
+
+pub mod content;
+pub mod downloads;
+mod explanation;
+pub mod hosts;
+pub mod problems;
+pub mod replies;
+mod summary;
+mod text;
+pub mod traffic;
+pub mod tree;
+
+pub use summary::{MAX_OVERVIEW_BYTES, OVERVIEW_DOWNLOADS, Question, Summary};
+pub use text::{Names, Text, counted, size};

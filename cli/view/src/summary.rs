@@ -1,0 +1,218 @@
+//! What members are asked, and the reply that merges.
+
+use dfnode_gossip::PeerId;
+use serde::{Deserialize, Serialize};
+
+use crate::content::{self, Page, Query};
+use crate::downloads::{self, Download, MAX_RUNS, Spread, State};
+use crate::hosts::{Cache, Host, Load};
+use crate::problems::{self, Finding, MAX_PROBLEMS};
+use crate::text::{Names, Text, add, merge_rows};
+use crate::traffic::{Rates, Savings, Span, Traffic};
+
+/// The limit on one reply for the overview. The asking node gets at most [`FAN_OUT`](crate::tree::FAN_OUT) of them.
+pub const MAX_OVERVIEW_BYTES: usize = 56_000;
+/// The limit on any other reply. The transport takes 256 KiB.
+const MAX_REPLY_BYTES: usize = 200_000;
+/// The downloads that the overview shows.
+pub const OVERVIEW_DOWNLOADS: usize = 8;
+/// The limit on the hosts that members report as down.
+const MAX_DOWN: usize = 16;
+
+/// What the members are asked.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Question {
+    /// Health, savings, traffic and the first downloads.
+    Overview {
+        /// The history's span.
+        span: Span,
+        /// The number of its first step.
+        first_step: u64,
+    },
+    /// The load of each host.
+    Loads,
+    /// A page of content.
+    Content(Query),
+    /// Running and recent downloads.
+    Downloads {
+        /// A part of their names.
+        search: Text,
+        /// Their state on a host.
+        state: Option<State>,
+        /// How many.
+        limit: usize,
+    },
+    /// One download with its map.
+    Download {
+        /// Its id.
+        id: Text,
+    },
+}
+
+impl Question {
+    /// How many rows its reply has.
+    fn rows(&self) -> usize {
+        match self {
+            Self::Overview { .. } => MAX_PROBLEMS,
+            Self::Loads => content::MAX_ROWS,
+            Self::Content(query) => query.limit.clamp(1, content::MAX_ROWS),
+            Self::Downloads { limit, .. } => (*limit).clamp(1, downloads::MAX_ROWS),
+            Self::Download { .. } => MAX_RUNS,
+        }
+    }
+}
+
+/// What some hosts say. A question fills only its own parts.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Summary {
+    /// The hosts that it covers.
+    pub answered: u64,
+    /// The members that did not answer.
+    pub silent: Names,
+    /// The hosts that went down last. The asking node may have started after that.
+    pub down: Vec<Host>,
+    /// What is wrong.
+    pub findings: Vec<Finding>,
+    /// The caches.
+    pub cache: Cache,
+    /// The savings.
+    pub savings: Savings,
+    /// The traffic at present.
+    pub rates: Rates,
+    /// The history.
+    pub traffic: Traffic,
+    /// The load of each host.
+    pub loads: Vec<(PeerId, Load)>,
+    /// The content.
+    pub content: Page,
+    /// The running downloads.
+    pub running: u64,
+    /// Those of them that the asker may not see.
+    pub private: u64,
+    /// The first downloads.
+    pub downloads: Vec<Download>,
+    /// Whether further downloads were left out.
+    pub has_more: bool,
+    /// The hosts of one download.
+    pub spread: Spread,
+}
+
+impl Summary {
+    /// Adds a child's reply to this node's own summary.
+    pub fn merge(&mut self, other: Self, question: &Question) {
+        add(&mut self.answered, other.answered);
+        self.silent.merge(other.silent);
+        let first_seen = |one: &mut Host, other: Host| {
+            one.down_since_unix_ms = one.down_since_unix_ms.min(other.down_since_unix_ms);
+        };
+        merge_rows(
+            &mut self.down,
+            other.down,
+            |a, b| a.name.cmp(&b.name),
+            first_seen,
+        );
+        problems::merge(&mut self.findings, other.findings);
+        self.cache.merge(other.cache);
+        self.savings.merge(other.savings);
+        self.rates.merge(other.rates);
+        self.traffic.merge(&other.traffic);
+        self.loads.extend(other.loads);
+        self.content.merge(other.content);
+        add(&mut self.running, other.running);
+        add(&mut self.private, other.private);
+        downloads::merge(&mut self.downloads, other.downloads);
+        self.has_more |= other.has_more;
+        self.spread.merge(other.spread);
+        self.cut_for(question);
+    }
+
+    /// Drops the rows that the question does not ask for.
+    pub fn cut_for(&mut self, question: &Question) {
+        self.cut(question, question.rows());
+    }
+
+    /// Drops rows until the summary is small enough to be sent.
+    #[must_use]
+    pub fn fitted(mut self, question: &Question) -> Self {
+        let is_overview = matches!(question, Question::Overview { .. });
+        let limit = if is_overview {
+            MAX_OVERVIEW_BYTES
+        } else {
+            MAX_REPLY_BYTES
+        };
+        let mut rows = question.rows();
+        loop {
+            self.cut(question, rows);
+            if rows == 0 || serde_json::to_vec(&self).is_ok_and(|bytes| bytes.len() <= limit) {
+                return self;
+            }
+            rows /= 2;
+        }
+    }
+
+    fn cut(&mut self, question: &Question, rows: usize) {
+        let downloads = match question {
+            Question::Downloads { .. } => rows,
+            Question::Overview { .. }
+            | Question::Loads
+            | Question::Content(_)
+            | Question::Download { .. } => rows.min(OVERVIEW_DOWNLOADS),
+        };
+        self.has_more |= self.downloads.len() > downloads;
+        self.downloads.truncate(downloads);
+        self.down
+            .sort_by_key(|host| std::cmp::Reverse(host.down_since_unix_ms));
+        self.down.truncate(rows.min(MAX_DOWN));
+        self.findings.truncate(rows);
+        self.loads.truncate(rows);
+        self.content.cut(rows);
+        self.spread.runs.truncate(rows);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::problems::ProblemKind;
+    use crate::tree::FAN_OUT;
+
+    #[test]
+    fn the_longest_texts_still_fit_an_overview() {
+        let question = Question::Overview {
+            span: Span::Hour,
+            first_step: 1,
+        };
+        let long = |number: usize| Text::from(format!("{number}{}", "\"".repeat(999)));
+        let finding = |number| {
+            let hosts = (0..9).map(long).collect();
+            Finding::new(ProblemKind::Bypass, long(number), hosts)
+        };
+        let summary = Summary {
+            findings: (0..99).map(finding).collect(),
+            ..Summary::default()
+        };
+        let sent = serde_json::to_vec(&summary.fitted(&question)).unwrap();
+        assert!(sent.len() > 20_000 && sent.len() * FAN_OUT < 1_000_000);
+    }
+
+    #[test]
+    fn questions_keep_their_bytes_and_replies_may_grow() {
+        let question = Question::Overview {
+            span: Span::Day,
+            first_step: 7,
+        };
+        assert_eq!(
+            serde_json::to_string(&question).unwrap(),
+            r#"{"overview":{"span":"day","first_step":7}}"#
+        );
+        let newer = r#"{"answered":18446744073709551615,"later":1}"#;
+        let mut summary = Summary {
+            answered: 1,
+            ..Summary::default()
+        };
+        summary.merge(serde_json::from_str(newer).unwrap(), &question);
+        assert_eq!(summary.answered, u64::MAX);
+    }
+}

@@ -1,0 +1,313 @@
+//! Bytes by origin over time, and what the cluster has saved its sources.
+
+use std::collections::BTreeMap;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::text::add;
+
+/// Bytes, or bytes a second, by where they came from.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Origins {
+    /// From other hosts.
+    pub from_peers: u64,
+    /// From the source.
+    pub from_source: u64,
+    /// From the host's own cache.
+    pub from_cache: u64,
+}
+
+impl Origins {
+    /// The sum of all three.
+    pub const fn total(self) -> u64 {
+        let fetched = self.from_peers.saturating_add(self.from_source);
+        fetched.saturating_add(self.from_cache)
+    }
+
+    /// Adds `other`.
+    pub const fn merge(&mut self, other: Self) {
+        add(&mut self.from_peers, other.from_peers);
+        add(&mut self.from_source, other.from_source);
+        add(&mut self.from_cache, other.from_cache);
+    }
+}
+
+impl From<[u64; 3]> for Origins {
+    fn from([from_peers, from_source, from_cache]: [u64; 3]) -> Self {
+        Self {
+            from_peers,
+            from_source,
+            from_cache,
+        }
+    }
+}
+
+/// Bytes a second, over the last 5 to 10 seconds.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Rates {
+    /// What arrives.
+    #[serde(flatten)]
+    pub origins: Origins,
+    /// To other hosts.
+    pub to_peers: u64,
+}
+
+impl Rates {
+    pub(crate) const fn merge(&mut self, other: Self) {
+        self.origins.merge(other.origins);
+        add(&mut self.to_peers, other.to_peers);
+    }
+}
+
+/// The bytes of one period.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Saving {
+    /// What callers got. A preheat is no caller.
+    pub delivered: u64,
+    /// What the nodes read from sources.
+    pub from_source: u64,
+    /// The first less the second, or zero.
+    pub saved: u64,
+}
+
+impl Saving {
+    const fn of(delivered: u64, from_source: u64) -> Self {
+        Self {
+            delivered,
+            from_source,
+            saved: delivered.saturating_sub(from_source),
+        }
+    }
+
+    const fn merge(&mut self, other: Self) {
+        *self = Self::of(
+            self.delivered.saturating_add(other.delivered),
+            self.from_source.saturating_add(other.from_source),
+        );
+    }
+}
+
+/// What the sources did not have to send, according to the hosts that answered.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Savings {
+    /// Since midnight in UTC.
+    pub today: Saving,
+    /// Today and the six days before.
+    pub week: Saving,
+    /// Since each host began to count.
+    pub total: Saving,
+    /// When the first host did.
+    pub since_unix_ms: Option<u64>,
+}
+
+impl Savings {
+    pub(crate) fn merge(&mut self, other: Self) {
+        self.today.merge(other.today);
+        self.week.merge(other.week);
+        self.total.merge(other.total);
+        self.since_unix_ms = earliest(self.since_unix_ms, other.since_unix_ms);
+    }
+}
+
+pub(crate) fn earliest(one: Option<u64>, other: Option<u64>) -> Option<u64> {
+    one.into_iter().chain(other).min()
+}
+
+/// How far back a history reaches.
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
+#[serde(rename_all = "kebab-case")]
+pub enum Span {
+    /// 60 steps of 5 seconds.
+    #[default]
+    Minutes,
+    /// 60 steps of a minute.
+    Hour,
+    /// 24 steps of an hour.
+    Day,
+    /// 30 steps of a day.
+    Month,
+}
+
+impl Span {
+    const ALL: [Self; 4] = [Self::Minutes, Self::Hour, Self::Day, Self::Month];
+
+    /// The length of a step in milliseconds, and the number of steps.
+    pub const fn steps(self) -> (u64, u64) {
+        match self {
+            Self::Minutes => (5000, 60),
+            Self::Hour => (60_000, 60),
+            Self::Day => (3_600_000, 24),
+            Self::Month => (86_400_000, 30),
+        }
+    }
+
+    /// The number since 1970 of the oldest step at this time.
+    pub const fn first_step(self, unix_ms: u64) -> u64 {
+        let (step, count) = self.steps();
+        (unix_ms / step + 1).saturating_sub(count)
+    }
+}
+
+/// The bytes of each step, the oldest first. The last step has not ended.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Traffic {
+    /// When the first step began.
+    pub start_unix_ms: u64,
+    /// The length of a step.
+    pub step_seconds: u64,
+    /// Received from other hosts.
+    pub from_peers: Vec<u64>,
+    /// Read from sources.
+    pub from_source: Vec<u64>,
+    /// Served from caches.
+    pub from_cache: Vec<u64>,
+}
+
+impl Traffic {
+    /// Adds `other`, which answers the same question.
+    pub(crate) fn merge(&mut self, other: &Self) {
+        for (own, others) in [
+            (&mut self.from_peers, &other.from_peers),
+            (&mut self.from_source, &other.from_source),
+            (&mut self.from_cache, &other.from_cache),
+        ] {
+            let pairs = own.iter_mut().zip(others);
+            pairs.for_each(|(own, other)| add(own, *other));
+        }
+    }
+}
+
+/// Bytes from peers, from sources and from the cache, to peers, and to callers.
+pub type Counts = [u64; 5];
+
+/// One host's history. It is stored as JSON.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Ledger {
+    since_unix_ms: Option<u64>,
+    total: Counts,
+    /// The steps that had traffic, by their numbers since 1970.
+    steps: BTreeMap<Span, BTreeMap<u64, Counts>>,
+    /// The time and the process's counters of the last reading.
+    #[serde(skip)]
+    read: Option<(u64, Counts)>,
+}
+
+impl Ledger {
+    /// Takes a reading of the process's counters, and returns whether they have grown.
+    ///
+    /// The growth counts for the time of the reading before, so take one whenever a step of five seconds begins.
+    pub fn record(&mut self, unix_ms: u64, counters: Counts) -> bool {
+        self.since_unix_ms.get_or_insert(unix_ms);
+        let (then, before) = self.read.unwrap_or((unix_ms, [0; 5]));
+        let counters: Counts = std::array::from_fn(|at| counters[at].max(before[at]));
+        self.read = Some((unix_ms, counters));
+        if counters == before {
+            return false;
+        }
+        let growth = std::array::from_fn(|at| counters[at] - before[at]);
+        add_counts(&mut self.total, &growth);
+        for span in Span::ALL {
+            let ((step, count), steps) = (span.steps(), self.steps.entry(span).or_default());
+            add_counts(steps.entry(then / step).or_default(), &growth);
+            // The clock may have been set back.
+            let first = span.first_step(unix_ms);
+            steps.retain(|number, _| (first..=first + count).contains(number));
+        }
+        true
+    }
+
+    /// The savings at this time.
+    pub fn savings(&self, unix_ms: u64) -> Savings {
+        let today = unix_ms / Span::Month.steps().0;
+        let of = |[_, from_source, _, _, delivered]: Counts| Saving::of(delivered, from_source);
+        Savings {
+            today: of(self.sum(Span::Month, today..=today)),
+            week: of(self.sum(Span::Month, today.saturating_sub(6)..=today)),
+            total: of(self.total),
+            since_unix_ms: self.since_unix_ms,
+        }
+    }
+
+    /// The rates at this time.
+    pub fn rates(&self, unix_ms: u64) -> Rates {
+        let (step, _) = Span::Minutes.steps();
+        let (last, millis) = (unix_ms / step, step + unix_ms % step);
+        let sum = self.sum(Span::Minutes, last.saturating_sub(1)..=last);
+        let [peers, source, cache, to_peers, _] = sum.map(|it| it.saturating_mul(1000) / millis);
+        let origins = [peers, source, cache].into();
+        Rates { origins, to_peers }
+    }
+
+    /// The history that begins with the step `first`.
+    pub fn traffic(&self, span: Span, first: u64) -> Traffic {
+        let (step, count) = span.steps();
+        let series = |origin: usize| {
+            let numbers = (0..count).map(|offset| first.saturating_add(offset));
+            numbers.map(|it| self.sum(span, it..=it)[origin]).collect()
+        };
+        Traffic {
+            start_unix_ms: first.saturating_mul(step),
+            step_seconds: step / 1000,
+            from_peers: series(0),
+            from_source: series(1),
+            from_cache: series(2),
+        }
+    }
+
+    fn sum(&self, span: Span, numbers: std::ops::RangeInclusive<u64>) -> Counts {
+        let mut sum = [0; 5];
+        if let Some(steps) = self.steps.get(&span) {
+            let steps = steps.range(numbers);
+            steps.for_each(|(_, counts)| add_counts(&mut sum, counts));
+        }
+        sum
+    }
+}
+
+fn add_counts(sum: &mut Counts, more: &Counts) {
+    let pairs = sum.iter_mut().zip(more);
+    pairs.for_each(|(sum, more)| add(sum, *more));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DAY: u64 = 86_400_000;
+
+    #[test]
+    fn savings_outlast_a_restart_and_age() {
+        let mut ledger = Ledger::default();
+        assert!(ledger.record(100 * DAY, [0, 10, 0, 0, 50]));
+        assert!(!ledger.record(100 * DAY + 5000, [0, 10, 0, 0, 40]));
+        let stored = serde_json::to_string(&ledger).unwrap();
+        assert!(
+            stored
+                .contains(r#""total":[0,10,0,0,50],"steps":{"minutes":{"1728000":[0,10,0,0,50]}"#)
+        );
+        let mut ledger: Ledger = serde_json::from_str(&stored).unwrap();
+        ledger.record(106 * DAY, [7, 0, 0, 0, 7]);
+        let saved = |day: u64| {
+            let savings = ledger.savings(day * DAY);
+            [savings.today, savings.week, savings.total].map(|it| it.saved)
+        };
+        assert_eq!((saved(106), saved(107)), ([7, 47, 47], [0, 7, 47]));
+        let month = ledger.traffic(Span::Month, Span::Month.first_step(106 * DAY));
+        assert_eq!((month.from_source[23], month.from_peers[29]), (10, 7));
+    }
+
+    #[test]
+    fn a_history_is_bounded_and_gives_rates() {
+        let mut ledger = Ledger::default();
+        for step in 0..1000 {
+            ledger.record(DAY + step * 5000, [step * 500, 0, 0, 0, 0]);
+        }
+        assert!(ledger.steps.values().all(|steps| steps.len() <= 60));
+        assert_eq!(ledger.rates(DAY + 999 * 5000).origins.from_peers, 100);
+    }
+}

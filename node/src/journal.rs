@@ -1,0 +1,295 @@
+//! Keeps the running downloads and the last ones that ended, so that an operator can ask about them.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use dfnode_api::get::{Caller, Download, Ending, Fetch, Outcome, WaitReason, Waits, Watch};
+use dfnode_base::ambient::{Clock, unix_millis};
+use dfnode_gossip::Now;
+use dfnode_source::share::is_share;
+use dfnode_source::{Redacted, is_web};
+use dfnode_tracker::TaskId;
+
+use crate::finished::shorten;
+
+/// The limit on ended downloads. Failures have their own, so that successes do not push them out.
+const MAX_ENDED: usize = 256;
+const MAX_FAILED: usize = 64;
+/// A rate is measured over at least this time.
+const RATE_WINDOW: Duration = Duration::from_secs(4);
+/// A range of a file that begins this soon after the last one continues its record.
+const MAX_RANGE_GAP_MS: u64 = 10_000;
+
+/// What was asked for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Request {
+    /// The URL as the caller named it, without login and query.
+    pub url: String,
+    /// Who asked.
+    pub caller: Caller,
+    /// Whether it has credentials, or may yet get some.
+    pub is_private: bool,
+    /// The caller's rate limit.
+    pub local_limit: Option<u64>,
+    is_range: bool,
+    /// Whether a job asked.
+    pub is_background: bool,
+}
+
+/// A download, or a series of ranges of one file.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Record {
+    /// What was asked for.
+    pub request: Request,
+    /// Its task, once the node has found that.
+    pub task: Option<TaskId>,
+    /// When it began, in milliseconds since 1970.
+    pub began_unix_ms: u64,
+    /// When and how it ended.
+    pub end: Option<(u64, Outcome)>,
+    /// The requested bytes, once they are known.
+    pub length: Option<u64>,
+    /// The bytes that the caller has from peers, from the source and from the cache.
+    pub bytes: [u64; 3],
+    /// The same for each second: lately while it runs, and else on average.
+    pub rates: [u64; 3],
+    /// The peers that it exchanges blocks with.
+    pub peers: u32,
+    /// What it waits for.
+    pub waiting_for: Option<WaitReason>,
+    /// What it has waited for, and its errors.
+    pub waits: Waits,
+}
+
+impl Record {
+    /// Whether it is a part of its file.
+    pub const fn is_range(&self) -> bool {
+        self.request.is_range
+    }
+
+    /// Adds an earlier range of the same file.
+    fn absorb(&mut self, earlier: Self) {
+        self.began_unix_ms = self.began_unix_ms.min(earlier.began_unix_ms);
+        self.length = self
+            .length
+            .zip(earlier.length)
+            .map(|(a, b)| a.saturating_add(b));
+        self.bytes = std::array::from_fn(|at| self.bytes[at].saturating_add(earlier.bytes[at]));
+        for (reason, time) in earlier.waits.times {
+            self.waits.add(reason, time);
+        }
+    }
+}
+
+/// The downloads of one node.
+#[derive(Debug, Default)]
+pub struct Journal(Mutex<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    last_number: u64,
+    running: BTreeMap<u64, Arc<Running>>,
+    /// The oldest first.
+    ended: VecDeque<Record>,
+    failed: VecDeque<Record>,
+    /// What the callers of ended downloads got.
+    delivered: u64,
+}
+
+#[derive(Debug)]
+struct Running {
+    watch: Watch,
+    began_unix_ms: u64,
+    request: Mutex<Request>,
+    /// Two readings of its bytes, the older first.
+    readings: Mutex<[(Now, [u64; 3]); 2]>,
+}
+
+/// Names a running download.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Ticket(u64);
+
+impl Journal {
+    pub(crate) fn begin(&self, caller: Caller, request: &Fetch, download: &Download) -> Ticket {
+        let running = Running {
+            watch: download.watch(),
+            began_unix_ms: unix_millis(),
+            request: Mutex::new(Request {
+                url: shorten(&Redacted(&request.url)),
+                caller,
+                is_private: !is_web(&request.url) || request.has_credentials(),
+                local_limit: request.local_limit,
+                is_range: request.range.is_some(),
+                is_background: request.is_background(),
+            }),
+            readings: Mutex::new([(Clock::now(), [0; 3]); 2]),
+        };
+        let mut state = lock(&self.0);
+        state.last_number += 1;
+        let number = state.last_number;
+        state.running.insert(number, Arc::new(running));
+        Ticket(number)
+    }
+
+    /// Notes the request for a store, a hub or a file, once the node has given it its credentials.
+    pub(crate) fn prepared(&self, ticket: Ticket, request: &Fetch) {
+        // The query of a share is its key.
+        let has_key = is_share(&request.url) && request.url.query().is_some();
+        if let Some(running) = lock(&self.0).running.get(&ticket.0) {
+            lock(&running.request).is_private = has_key || request.has_credentials();
+        }
+    }
+
+    pub(crate) fn end(&self, ticket: Ticket, ending: &Ending) {
+        let mut state = lock(&self.0);
+        let Some(running) = state.running.remove(&ticket.0) else {
+            return;
+        };
+        let (mut record, now) = (running.record(ending), unix_millis());
+        state.delivered = state.delivered.saturating_add(delivered(&record));
+        record.end = Some((now, ending.outcome.clone()));
+        let (records, limit) = if let Outcome::Failed(error) = &ending.outcome {
+            record.waits.add_error(now, shorten(error));
+            (&mut state.failed, MAX_FAILED)
+        } else {
+            let is_continued = |earlier: &Record| {
+                let has_just_ended =
+                    |(end, _): &(u64, _)| end + MAX_RANGE_GAP_MS > record.began_unix_ms;
+                earlier.task == record.task
+                    && earlier.request == record.request
+                    && earlier.end.as_ref().is_some_and(has_just_ended)
+            };
+            let at = record
+                .is_range()
+                .then(|| state.ended.iter().rposition(is_continued));
+            if let Some(earlier) = at.flatten().and_then(|at| state.ended.remove(at)) {
+                record.absorb(earlier);
+            }
+            (&mut state.ended, MAX_ENDED)
+        };
+        let time = Duration::from_millis(now.saturating_sub(record.began_unix_ms));
+        record.rates = record.bytes.map(|bytes| rate(bytes, time));
+        records.push_back(record);
+        records.drain(..records.len().saturating_sub(limit));
+    }
+
+    /// The running downloads, and the last ones that ended.
+    pub fn records(&self) -> Vec<Record> {
+        let state = lock(&self.0);
+        let mut all: Vec<_> = state.ended.iter().chain(&state.failed).cloned().collect();
+        all.extend(running_records(state));
+        all
+    }
+
+    /// The bytes that callers have got since the node started, apart from jobs. Call it every few seconds, for the rates.
+    pub fn delivered(&self) -> u64 {
+        let state = lock(&self.0);
+        let ended = state.delivered;
+        running_records(state).fold(ended, |sum, it| sum.saturating_add(delivered(&it)))
+    }
+}
+
+/// Releases the journal first, because a download that ends holds its own lock while it waits for that one.
+fn running_records(state: MutexGuard<'_, State>) -> impl Iterator<Item = Record> + use<> {
+    let running: Vec<_> = state.running.values().cloned().collect();
+    drop(state);
+    running.into_iter().filter_map(|running| running.look())
+}
+
+impl Running {
+    fn record(&self, ending: &Ending) -> Record {
+        let summary = &ending.summary;
+        Record {
+            request: lock(&self.request).clone(),
+            task: ending.task,
+            began_unix_ms: self.began_unix_ms,
+            end: None,
+            length: ending.length,
+            bytes: [summary.from_peers, summary.from_source, summary.from_cache],
+            rates: [0; 3],
+            peers: summary.peers,
+            waiting_for: None,
+            waits: self.watch.wait_reason().waits(),
+        }
+    }
+
+    /// Returns `None` if it has just ended.
+    fn look(&self) -> Option<Record> {
+        let (so_far, now, cell) = (self.watch.so_far()?, Clock::now(), self.watch.wait_reason());
+        let (mut record, mut readings) = (self.record(&so_far), lock(&self.readings));
+        if now - readings[1].0 >= RATE_WINDOW {
+            *readings = [readings[1], (now, record.bytes)];
+        }
+        let is_receiving = cell.source().is_some_and(|it| it.silence < RATE_WINDOW);
+        // A slow source may take longer than the window for one block.
+        let is_between_blocks = is_receiving && readings[0].1 == record.bytes;
+        let (then, before) = if is_between_blocks {
+            (so_far.began, [0; 3])
+        } else {
+            readings[0]
+        };
+        let fetched = |at: usize| rate(record.bytes[at].saturating_sub(before[at]), now - then);
+        record.rates = [fetched(0), fetched(1), 0];
+        record.waiting_for = cell.get();
+        Some(record)
+    }
+}
+
+fn delivered(record: &Record) -> u64 {
+    let counted = record
+        .bytes
+        .iter()
+        .filter(|_| !record.request.is_background);
+    counted.fold(0, |sum, bytes| sum.saturating_add(*bytes))
+}
+
+fn rate(bytes: u64, time: Duration) -> u64 {
+    u64::try_from(u128::from(bytes) * 1000 / time.as_millis().max(1)).unwrap_or(u64::MAX)
+}
+
+/// No critical section leaves its data half changed, so poisoning is ignored.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use dfnode_api::get::{DownloadSender, GetError, GetEvent, GetSummary};
+
+    use super::*;
+
+    fn start(
+        journal: &Arc<Journal>,
+        range: Option<(u64, Option<u64>)>,
+    ) -> (DownloadSender, Download) {
+        let ((sender, download), journal) = (Download::channel(), Arc::clone(journal));
+        let mut request = Fetch::new("http://h/a?secret".parse().unwrap());
+        request.range = range;
+        let ticket = journal.begin(Caller { uid: 1 }, &request, &download);
+        download.on_end(move |ending| journal.end(ticket, &ending));
+        (sender, download)
+    }
+
+    #[test]
+    fn a_failure_outlasts_many_successes() {
+        let journal = Arc::default();
+        let (failing, _caller) = start(&journal, None);
+        assert_eq!(journal.records()[0].request.url, "http://h/a?…");
+        failing.fail(GetError::NotFound);
+        for range in [None, Some((0, Some(1)))] {
+            for _ in 0..2 * MAX_ENDED {
+                let (sender, _caller) = start(&journal, range);
+                let summary = GetSummary {
+                    from_cache: 2,
+                    ..GetSummary::default()
+                };
+                sender.send(GetEvent::Done(summary)).unwrap();
+            }
+        }
+        let mut records = journal.records();
+        assert_eq!((records.len(), journal.delivered()), (MAX_ENDED + 1, 2048));
+        assert!(records.pop().unwrap().waits.errors[0].1.contains("404"));
+        assert_eq!(records.pop().unwrap().bytes, [0, 0, 1024]);
+    }
+}
