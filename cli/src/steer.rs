@@ -177,8 +177,15 @@ fn time(unix_ms: u64) -> String {
 pub(crate) async fn command(command: SteerCommand) -> Result<Exit, Failure> {
     match command {
         SteerCommand::Share(args) => Box::pin(share::share(&args)).await,
-        SteerCommand::Unshare { share, common } => {
-            Steer::of(&common).await?.write(Unshare { share }).await
+        SteerCommand::Unshare {
+            share,
+            name,
+            common,
+        } => {
+            Steer::of(&common)
+                .await?
+                .write(Unshare { share, name })
+                .await
         }
         SteerCommand::Shares { share, common } => share::list(share, &common).await,
         SteerCommand::Preheat(job) => Box::pin(jobs::start(&job, None)).await,

@@ -24,9 +24,9 @@ pub(crate) struct ShareArgs {
     #[arg(long, value_name = "NAME")]
     pub(crate) name: Option<Name>,
 
-    /// Keep this many copies on other hosts, so that it outlasts this one
-    #[arg(long, value_name = "COUNT", default_value_t = 0, value_parser = clap::builder::RangedU64ValueParser::<usize>::new().range(..=MAX_REPLICAS as u64))]
-    pub(crate) replicas: usize,
+    /// Keep this many copies on other hosts, so that it outlasts this one [default: as for the name's last version, or 0]
+    #[arg(long, value_name = "COUNT", value_parser = clap::builder::RangedU64ValueParser::<usize>::new().range(..=MAX_REPLICAS as u64))]
+    pub(crate) replicas: Option<usize>,
 
     /// How long it lasts
     #[arg(long, value_name = "DURATION", default_value = "7d")]

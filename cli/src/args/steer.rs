@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
+use dfnode_source::share::Name;
 use dfnode_steering::Label;
 use glob::Pattern;
 
@@ -19,6 +20,10 @@ pub(crate) enum SteerCommand {
         /// A name with all its versions, or one address
         #[arg(value_name = "NAME|ADDRESS")]
         share: String,
+
+        /// The name whose version to end, if several have the address
+        #[arg(long, value_name = "NAME")]
+        name: Option<Name>,
 
         #[command(flatten)]
         common: SteerArgs,

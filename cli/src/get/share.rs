@@ -3,6 +3,7 @@
 mod folder;
 
 use std::path::{Path, PathBuf};
+use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::anyhow;
@@ -11,6 +12,7 @@ use dfnode_folders::share::List;
 use dfnode_node::get::Fetch;
 use dfnode_source::share::{Address, Name, Target, is_share};
 use dfnode_steering::shares::{FindShare, ShareVersion};
+use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::time::sleep;
 
 use super::{Shared, is_stdout, name, one_file};
@@ -51,12 +53,17 @@ pub(super) async fn command(args: &GetArgs) -> Result<Exit, Failure> {
                 .ok_or_else(|| anyhow!("the name has no version"))?;
             Box::pin(download(args, newest.address, &versions, output)).await
         }
-        Target::Address(address) => {
+        Target::Address(mut address) => {
             let mut versions = Vec::new();
             if address.key.is_none() {
-                // The earlier versions only save bytes.
+                // An address works without a daemon too.
                 let found = find(args, FindShare::Get(Target::Address(address))).await;
-                versions = found.unwrap_or_default();
+                versions = match found {
+                    Err(blocked) if blocked.exit == Exit::Cluster => return Err(blocked),
+                    found => found.unwrap_or_default(),
+                };
+                // People leave out the last `/`.
+                address = versions.first().map_or(address, |it| it.address);
             }
             Box::pin(download(args, address, &versions, output)).await
         }
@@ -158,22 +165,33 @@ async fn watch(args: &GetArgs, name: &Name, output: &Path) -> Result<Exit, Failu
     }
 }
 
-/// Runs the user's command to its end. The version and its path reach it only as variables.
+/// Runs the user's command until it ends or a signal comes. The version and its path reach it only as variables.
 async fn run_command(args: &GetArgs, address: Address, output: &Path) {
     let Some(script) = &args.share.exec else {
         return;
     };
     let mut shell = tokio::process::Command::new("/bin/sh");
-    shell.arg("-c").arg(script).kill_on_drop(true);
+    shell
+        .arg("-c")
+        .arg(script)
+        .stdin(Stdio::null())
+        .process_group(0);
     shell.env("DFNODE_ADDRESS", address.to_string());
     shell.env("DFNODE_OUTPUT", output);
-    let status = tokio::select! {
-        status = shell.status() => status,
-        () = signals::shutdown_requested() => return,
+    let run = async {
+        let mut child = shell.spawn()?;
+        let group = child.id().and_then(|id| Pid::from_raw(id.cast_signed()));
+        tokio::select! {
+            status = child.wait() => status.map(Some),
+            () = signals::shutdown_requested() => {
+                group.map(|group| kill_process_group(group, Signal::TERM)).transpose()?;
+                Ok(None)
+            }
+        }
     };
-    match status {
-        Ok(status) if status.success() => {}
-        Ok(status) => print::warnings([format!("the command has failed, with {status}")]),
+    match run.await.map(|status| status.filter(|it| !it.success())) {
+        Ok(None) => {}
+        Ok(Some(status)) => print::warnings([format!("the command has failed, with {status}")]),
         Err(error) => print::warnings([format!("cannot run the command: {error}")]),
     }
 }

@@ -56,7 +56,7 @@ pub(super) async fn share(args: &ShareArgs) -> Result<Exit, Failure> {
     };
     let (address, mut parts, files) = if is_folder {
         let mut earlier = None;
-        if let Some(previous) = previous.as_ref().filter(|it| it.is_yours) {
+        if let Some(previous) = previous.as_ref().filter(|it| it.is_reusable) {
             let data = steer.data_dir.folder();
             earlier = get::share::cached_list(data, previous.address).await;
         }
@@ -78,25 +78,16 @@ pub(super) async fn share(args: &ShareArgs) -> Result<Exit, Failure> {
         ttl: args.ttl.0,
     };
     let published = steer.call(publish).await?;
-    if sharer.is_fragile.get() && args.replicas == 0 {
-        print::warnings([
-            "the node's user cannot open the files, so a restart of the node loses the share; --copy or --replicas keeps it",
-        ]);
-    }
     let problem = published.problem.iter();
     print::warnings(
         problem.map(|it| format!("the share may be evicted here, because this host {it}")),
     );
-    Box::pin(report(&steer, args, address, published.id)).await
+    Box::pin(report(&sharer, address, published.id)).await
 }
 
 /// Prints the address and who can read it, and waits for the replicas.
-async fn report(
-    steer: &Steer,
-    args: &ShareArgs,
-    address: Address,
-    id: u32,
-) -> Result<Exit, Failure> {
+async fn report(sharer: &Sharer<'_>, address: Address, id: u32) -> Result<Exit, Failure> {
+    let (steer, args) = (sharer.steer, sharer.args);
     let view = async || {
         let id = Some(id);
         let found = steer.call(ListShares { share: None, id }).await?.pop();
@@ -106,6 +97,11 @@ async fn report(
     if !steer.is_json {
         print::line(address)?;
         print::note(describe(&share, args));
+    }
+    if sharer.is_fragile.get() && share.pin.wanted == 1 {
+        print::warnings([
+            "the node's user cannot open the files, so a restart of the node loses the share; --copy or --replicas keeps it",
+        ]);
     }
     if args.wait {
         let pin = async || Ok(view().await?.pin);

@@ -78,11 +78,11 @@ pub(crate) async fn offer(
     });
     let pin = store.pin(task);
     let must_copy = must_copy || !store.has_spare_references();
-    Box::pin(keep(node, store, hashed, must_copy)).await?;
+    let is_copied = Box::pin(keep(node, store, hashed, must_copy)).await?;
     Ok(Offered {
         address,
         length: after.len(),
-        is_lasting: can_open || !store.references().contains(&task),
+        is_lasting: is_copied || can_open,
         pin,
     })
 }
@@ -98,19 +98,19 @@ pub(crate) async fn make_if_empty(node: &Operations, store: &Store, url: &Url) {
     }
 }
 
-/// Has the store hold all of `file`.
+/// Has the store hold all of `file`. Returns whether the cache has a copy.
 async fn keep(
     node: &Operations,
     store: &Store,
     file: HashedFile,
     must_copy: bool,
-) -> Result<(), OpError> {
+) -> Result<bool, OpError> {
     let (task, own) = (file.task(), store.clone());
-    let left = spawn_blocking(move || own.renew_reference(file)).await;
-    if let Some(file) = left.map_err(|_| OpError::stopping())? {
-        // The content may lie in a file that somebody else can change.
+    let not_taken = spawn_blocking(move || own.renew_reference(file)).await;
+    if let Some(file) = not_taken.map_err(|_| OpError::stopping())? {
+        // The store may have the content already, perhaps in a file that somebody else can change.
         if store.copy_outside(task).await && is_whole(store, task) {
-            return Ok(());
+            return Ok(true);
         }
         let offered = node.ask_driver(|reply| Command::Offer(Box::new(file), reply));
         let failed = |error| OpError::failed(format!("{error}; try again"));
@@ -121,7 +121,7 @@ async fn keep(
             "the cache cannot take a copy of it; make room, or raise cache-size",
         ));
     }
-    Ok(())
+    Ok(must_copy)
 }
 
 fn is_whole(store: &Store, task: TaskId) -> bool {

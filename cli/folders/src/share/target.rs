@@ -5,13 +5,13 @@
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
-use std::fs::{self, DirBuilder, Permissions, TryLockError};
+use std::fs::{self, DirBuilder, Permissions};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 
 use dfnode_tracker::{TaskId, VersionId};
-use rustix::fs::{CWD, Mode, OFlags, RenameFlags, open, renameat_with, syncfs};
+use rustix::fs::{CWD, RenameFlags, renameat_with, syncfs};
 use rustix::io::Errno;
 
 use super::list::MODE_BITS;
@@ -19,6 +19,9 @@ use super::{File, List, Unpacker, at, invalid};
 use crate::stamp;
 
 const LIST: &str = "list";
+/// The list of the version that is being put in place.
+const NEXT: &str = "next";
+const LOCK: &str = "lock";
 const DRAFT: &str = "draft";
 const OLD: &str = "old";
 /// The receiver can always enter and empty a folder.
@@ -71,37 +74,21 @@ impl Target {
     /// If it cannot be replaced, or holds anything that no earlier download wrote.
     pub fn open(path: &Path) -> io::Result<Option<Self>> {
         let (path, side) = locate(path)?;
-        if let Err(error) = DirBuilder::new().mode(OWNER_BITS).create(&side)
-            && error.kind() != ErrorKind::AlreadyExists
-        {
-            return Err(at(&side)(error));
-        }
-        let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        let lock = match open(&side, flags, Mode::empty()) {
-            Err(Errno::NOENT) => return Ok(None),
-            opened => fs::File::from(opened.map_err(|error| at(&side)(error.into()))?),
+        let lock = match lock(&side) {
+            // The last holder has just removed the folder.
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(None),
+            lock => lock.map_err(at(&side))?,
         };
-        if lock.metadata()?.uid() != rustix::process::geteuid().as_raw() {
-            return Err(invalid(
-                &side,
-                "belongs to another user; name another folder with -o",
-            ));
-        }
-        // Some network file systems lock no folders.
-        if matches!(lock.try_lock(), Err(TryLockError::WouldBlock)) || lock.metadata()?.nlink() == 0
-        {
-            return Ok(None);
-        }
-        let list = fs::read(side.join(LIST)).ok();
         let mut target = Self {
-            present: list.and_then(|bytes| List::parse(&bytes).ok()),
+            present: None,
             path,
             side,
             lock,
             allowed: 0,
         };
         target.clear();
-        target.count_own_entries()?;
+        target.find_present()?;
         fs::create_dir(target.draft()).map_err(at(&target.draft()))?;
         target.allowed = fs::metadata(target.draft())?.mode() & MODE_BITS;
         Ok(Some(target))
@@ -177,7 +164,7 @@ impl Target {
     /// # Errors
     /// If the user has written to the folder meanwhile, or the disk fails. The folder is then unchanged.
     pub fn switch(self, list: &List) -> io::Result<()> {
-        let (draft, next) = (self.draft(), self.side.join("next"));
+        let (draft, next) = (self.draft(), self.side.join(NEXT));
         // Links come last, so that nothing is written through one.
         for link in &list.links {
             let path = draft.join(&link.path);
@@ -193,6 +180,19 @@ impl Target {
             fs::rename(&draft, &self.path).map_err(at(&self.path))?;
         }
         fs::rename(next, self.side.join(LIST))
+    }
+
+    /// Reads the list of what the folder holds. The last process may have died just after its exchange.
+    fn find_present(&mut self) -> io::Result<()> {
+        let [list, next] = [LIST, NEXT].map(|name| self.side.join(name));
+        let read = |path| List::parse(&fs::read(path).ok()?).ok();
+        self.present = read(&list);
+        let Err(refusal) = self.count_own_entries() else {
+            return Ok(());
+        };
+        self.present = read(&next);
+        self.count_own_entries().map_err(|_| refusal)?;
+        fs::rename(next, list)
     }
 
     fn exchange(&self, draft: &Path) -> io::Result<()> {
@@ -244,7 +244,7 @@ impl Target {
                     .transpose()?;
                 let known = if kind.is_dir() { &folders } else { &others };
                 if !known.contains(&(path.clone(), target)) {
-                    let what = "is not from an earlier download of a share, and would be lost; move it, or name another folder with -o";
+                    let what = "has been changed, or is not from an earlier download of a share, and would be lost; move it, or name another folder with -o";
                     return Err(invalid(&path, what));
                 }
                 left.extend(kind.is_dir().then_some(path));
@@ -258,9 +258,30 @@ impl Target {
 impl Drop for Target {
     fn drop(&mut self) {
         self.clear();
-        // This succeeds only if no version has arrived.
-        let _ = fs::remove_dir(&self.side);
+        if !self.side.join(LIST).exists() {
+            let _ = fs::remove_file(self.side.join(LOCK)).and_then(|()| fs::remove_dir(&self.side));
+        }
     }
+}
+
+/// Makes and locks the hidden folder. NFS locks only a file that is open for writing.
+fn lock(side: &Path) -> io::Result<fs::File> {
+    if let Err(error) = DirBuilder::new().mode(OWNER_BITS).create(side)
+        && error.kind() != ErrorKind::AlreadyExists
+    {
+        return Err(io::Error::other(error));
+    }
+    let found = fs::symlink_metadata(side)?;
+    if !found.is_dir() || found.uid() != rustix::process::geteuid().as_raw() {
+        let what = "it is no folder of yours; name another output with -o";
+        return Err(io::Error::new(ErrorKind::InvalidInput, what));
+    }
+    let lock = fs::File::create(side.join(LOCK))?;
+    lock.try_lock()?;
+    if lock.metadata()?.nlink() == 0 {
+        return Err(ErrorKind::NotFound.into());
+    }
+    Ok(lock)
 }
 
 /// The real path of the folder, and that of the hidden one beside it.

@@ -129,9 +129,25 @@ fn a_users_files_are_never_replaced() {
         scene.receive(&list).unwrap();
         fs::write(scene.path(own), "my own").unwrap();
         let error = scene.receive(&list).unwrap_err().to_string();
-        assert!(error.contains(&format!("{own} is not from")), "{error}");
+        assert!(
+            error.contains(&format!("{own} has been changed, or is not from")),
+            "{error}"
+        );
         assert_eq!(scene.read(own), "my own");
     }
+}
+
+#[test]
+fn a_death_after_the_exchange_is_repaired() {
+    let mut scene = Scene::new();
+    let first = scene.share(None).unwrap();
+    fs::write(scene.path("in/a"), "other").unwrap();
+    let second = scene.share(None).unwrap();
+    scene.receive(&second).unwrap();
+    fs::write(scene.path(".out.dfnode/next"), second.encode()).unwrap();
+    fs::write(scene.path(".out.dfnode/list"), first.encode()).unwrap();
+    let target = Target::open(&scene.path("out")).unwrap().unwrap();
+    assert!(target.holds(&second));
 }
 
 #[test]

@@ -18,6 +18,7 @@ use super::placement::{GRACE, place};
 use super::survey;
 use crate::roster::Roster;
 use crate::shared::{Shared, lock};
+use crate::shares::check_blocks;
 use crate::shares::model::Share;
 
 const PINNED_BYTES: Metric = Metric::new(
@@ -227,6 +228,9 @@ impl Keeper {
 }
 
 fn first_block(policy: &Policy, job: &Job) -> Option<String> {
+    if let Some(Err(blocked)) = job.spec.share.as_ref().map(|it| check_blocks(policy, it)) {
+        return Some(blocked.to_string());
+    }
     let mut files = job.files.iter().filter(|_| policy.has_blocks());
     let blocked = files.find_map(|file| {
         let by_digest = match &file.name {

@@ -1,25 +1,24 @@
-//! The commands that find, list and end shares.
+//! The commands that find and list shares.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use dfnode_base::ambient::unix_millis;
 use dfnode_node::get::Fetch;
-use dfnode_node::hooks::plain;
+use dfnode_node::hooks::{Blocked, Policy, plain};
 use dfnode_node::ops::Principal;
-use dfnode_record::{Draft, Role, Signer as _, shares_of};
+use dfnode_record::{Role, Signer as _};
 use dfnode_source::share::{Address, Name, Target};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-use super::model::{Share, unexpired};
+use super::model::Share;
 use crate::actor::Actor;
-use crate::commands::{Command, Written};
+use crate::commands::Command;
 use crate::error::Error;
 use crate::jobs::model::{File, Job};
 use crate::jobs::{self, JobView};
-use crate::shared::{Shared, draft};
+use crate::shared::Shared;
 use crate::sync::pull_from;
 
 /// How long a node waits for a name that another has just written, and for the next version of one that is watched.
@@ -51,8 +50,8 @@ pub struct ShareVersion {
     pub address: Address,
     /// Whether this host has the file, or the folder's list.
     pub is_here: bool,
-    /// Whether the asking user has shared it on this host, which has all of its parts.
-    pub is_yours: bool,
+    /// Whether the next version may keep its packs: the asking user has shared it here, and all its parts are here.
+    pub is_reusable: bool,
 }
 
 impl Command for FindShare {
@@ -91,14 +90,6 @@ pub struct ShareView {
     pub pin: JobView,
 }
 
-/// Ends all versions of a name, or the one with an address. That needs its owner or an operator.
-#[derive(Debug, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct Unshare {
-    /// The name or address.
-    pub share: String,
-}
-
 /// The shares in effect, the newest first.
 fn all(shared: &Shared) -> Vec<(Arc<Job>, Share)> {
     let jobs = shared.jobs.all();
@@ -114,17 +105,39 @@ pub(super) fn versions_of(shared: &Shared, name: &Name) -> Vec<(Arc<Job>, Share)
     all
 }
 
-/// Whether a user means this share, if the key is left aside.
-fn is_meant(share: &Share, target: &Target) -> bool {
+/// Whether `target` may mean this share. An address without its key means a secret one too.
+pub(super) fn is_meant(shared: &Shared, share: &Share, target: &Target) -> bool {
     match target {
         Target::Name(name) => share.name.as_ref() == Some(name),
-        Target::Address(address) => {
-            share.address.digest == address.digest && (share.is_secret || address.key.is_none())
-        }
+        Target::Address(address) if address.key.is_none() => share.address.digest == address.digest,
+        Target::Address(address) => shared
+            .jobs
+            .get(share.id)
+            .is_some_and(|job| is_at(&job, address)),
     }
 }
 
-fn is_owner(shared: &Shared, actor: &Actor, share: &Share) -> bool {
+fn is_at(job: &Job, address: &Address) -> bool {
+    job.files
+        .first()
+        .is_some_and(|it| it.task == address.task())
+}
+
+/// Fails if an operator has blocked the share's name or address, with or without a last `/`.
+pub(crate) fn check_blocks(policy: &Policy, share: &Share) -> Result<(), Blocked> {
+    if !policy.has_blocks() {
+        return Ok(());
+    }
+    let address = Address {
+        is_folder: false,
+        ..share.address
+    };
+    let urls = share.name.iter().map(Name::url).chain([address.url()]);
+    let mut urls = urls.flat_map(|url| format!("{url}/").parse().into_iter().chain([url]));
+    urls.try_for_each(|url| policy.check_url(&url))
+}
+
+pub(super) fn is_owner(shared: &Shared, actor: &Actor, share: &Share) -> bool {
     share.owner.host == shared.identity.public()
         && (share.owner.uid == actor.caller().uid || actor.is_root())
 }
@@ -145,7 +158,7 @@ pub(super) fn check_owner(
         .map_err(|why| Error::Forbidden(format!("{name} belongs to {owner}; to {verb} it, {why}")))
 }
 
-fn not_found(target: &Target) -> Error {
+pub(super) fn not_found(target: &Target) -> Error {
     let url = plain(&target.url());
     Error::NotFound(format!(
         "{url} is not shared; `dfnode shares` lists what is"
@@ -178,9 +191,18 @@ async fn catch_up(shared: &Arc<Shared>, name: &Name) {
 
 /// The version that `target` means, and then the earlier ones.
 async fn lookup(shared: &Arc<Shared>, target: &Target) -> Result<Vec<(Arc<Job>, Share)>, Error> {
-    let (url, policy) = (target.url(), shared.node.hooks().policy());
-    let blocked = |blocked: dfnode_node::hooks::Blocked| Error::Source(plain(&url), blocked.into());
-    policy.check_url(&url).map_err(blocked)?;
+    let found = versions_from(shared, target).await?;
+    if let Some((_, share)) = found.first() {
+        let blocked = |blocked: Blocked| Error::Source(plain(&target.url()), blocked.into());
+        check_blocks(shared.node.hooks().policy(), share).map_err(blocked)?;
+    }
+    Ok(found)
+}
+
+async fn versions_from(
+    shared: &Arc<Shared>,
+    target: &Target,
+) -> Result<Vec<(Arc<Job>, Share)>, Error> {
     match target {
         Target::Name(name) => {
             catch_up(shared, name).await;
@@ -189,9 +211,8 @@ async fn lookup(shared: &Arc<Shared>, target: &Target) -> Result<Vec<(Arc<Job>, 
             found.ok_or_else(|| not_found(target))
         }
         Target::Address(address) => {
-            let task = address.task();
-            let is_it = |job: &Job| job.files.first().is_some_and(|it| it.task == task);
-            let Some((job, share)) = all(shared).into_iter().find(|(job, _)| is_it(job)) else {
+            let Some((job, share)) = all(shared).into_iter().find(|(job, _)| is_at(job, address))
+            else {
                 return Ok(Vec::new());
             };
             let earlier = share.name.iter().flat_map(|it| versions_of(shared, it));
@@ -210,7 +231,7 @@ pub(super) async fn find(
         FindShare::Get(target) => lookup(&shared, &target).await?,
         FindShare::Watch(name, known) => {
             wait_for_other(&shared, &name, known, WATCH_TIMEOUT).await;
-            versions_of(&shared, &name)
+            lookup(&shared, &Target::Name(name)).await?
         }
         FindShare::Move(name) => {
             catch_up(&shared, &name).await;
@@ -229,7 +250,7 @@ pub(super) async fn find(
     let version = |(job, share): (Arc<Job>, Share)| ShareVersion {
         address: share.address,
         is_here: has(share.address.task()),
-        is_yours: (job.feeder, share.uid) == (shared.node.peer(), actor.caller().uid)
+        is_reusable: (job.feeder, share.uid) == (shared.node.peer(), actor.caller().uid)
             && job.files.iter().all(|file| has(file.task)),
     };
     Ok(found.into_iter().map(version).collect())
@@ -273,7 +294,9 @@ pub(crate) async fn list(
     let target = target.transpose().map_err(Error::Invalid)?;
     let (mut found, sees_all) = (all(&shared), actor.sight(&shared) == Principal::Program);
     found.retain(|(_, share)| {
-        target.as_ref().is_none_or(|it| is_meant(share, it))
+        target
+            .as_ref()
+            .is_none_or(|it| is_meant(&shared, share, it))
             && request.id.is_none_or(|id| id == share.id)
             && (!share.is_secret || sees_all || is_owner(&shared, &actor, share))
     });
@@ -292,45 +315,4 @@ pub(crate) async fn list(
     };
     let pins = jobs::views(&shared, jobs).await;
     Ok(found.into_iter().zip(pins).map(view).collect())
-}
-
-pub(crate) async fn unshare(
-    shared: Arc<Shared>,
-    actor: Actor,
-    request: Unshare,
-) -> Result<Written, Error> {
-    let target: Target = request.share.parse().map_err(Error::Invalid)?;
-    let ends = |record: &dfnode_record::Record| {
-        let all = unexpired(record, unix_millis()).into_iter();
-        let meant = all.filter(|(_, share)| is_meant(share, &target));
-        meant.map(|(entry, it)| (Arc::clone(entry), it)).collect()
-    };
-    let mut found: Vec<_> = ends(&shared.record());
-    // Several users may have shared the same content.
-    let is_own = |(_, it): &(_, Share)| is_owner(&shared, &actor, it);
-    if found.iter().any(is_own) {
-        found.retain(is_own);
-    }
-    let sees_all = actor.sight(&shared) == Principal::Program;
-    found.retain(|it| !it.1.is_secret || sees_all || is_own(it));
-    let (_, first) = found.first().ok_or_else(|| not_found(&target))?;
-    check_owner(&shared, &actor, first, "end")?;
-    let here = shares_of(&shared.identity.public());
-    for (entry, _) in &found {
-        let end = vec![Draft {
-            until: entry.body.until,
-            ..draft(entry.body.key.clone(), None::<&()>)?
-        }];
-        if entry.body.key.starts_with(&here) {
-            shared.write(&shared.identity, &actor.via(&shared), end)?;
-        } else {
-            actor.sign(&shared, end)?;
-        }
-    }
-    jobs::refresh(&shared);
-    shared.save().await;
-    Ok(Written {
-        what: format!("{} is no longer shared", plain(&target.url())),
-        too_old: Vec::new(),
-    })
 }

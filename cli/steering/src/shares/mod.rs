@@ -1,24 +1,28 @@
 //! Files and folders that users share.
 //!
-//! A share is a [pin](crate::jobs) that needs no role. Its host is the feeder, and always among those that hold it.
+//! A share is a [pin](crate::jobs) that needs no role. The sharer's host takes the place of a job's *feeder*, and is
+//! always among those that hold it.
 //!
 //! - `offer` takes a user's open files, and `publish` writes the share that they make up.
-//! - `model` has the entries, and says what a name means. `manage` finds, lists and ends shares.
-//! - `upkeep` removes the files of shares that have ended.
+//! - `model` has the entries, and says what a name means. `manage` finds and lists shares, and `unshare` ends them.
+//! - `upkeep` removes the files of shares that have ended or are blocked.
 
 mod manage;
 pub(crate) mod model;
 mod offer;
 mod publish;
+mod unshare;
 mod upkeep;
 
 use std::sync::Arc;
 
-pub use self::manage::{FindShare, ListShares, ShareVersion, ShareView, Unshare};
-pub(crate) use self::manage::{list, parts_of, unshare};
+pub use self::manage::{FindShare, ListShares, ShareVersion, ShareView};
+pub(crate) use self::manage::{check_blocks, list, parts_of};
 pub(crate) use self::offer::Offers;
 pub use self::offer::{OfferFile, OfferedFile};
 pub use self::publish::{MAX_REPLICAS, Publish, Published, SharedPart};
+pub use self::unshare::Unshare;
+pub(crate) use self::unshare::unshare;
 use crate::commands::{offer as offer_operation, offer_command};
 use crate::shared::Shared;
 

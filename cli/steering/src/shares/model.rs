@@ -51,6 +51,13 @@ impl Owner {
 }
 
 impl Share {
+    /// Whether it is a later version of the same name, or the same user's renewal of a public share without one.
+    pub(super) fn follows(&self, earlier: &Self) -> bool {
+        let what = |it: &Self| (it.owner.host, it.uid, it.address, it.is_secret);
+        self.name == earlier.name
+            && (self.name.is_some() || !self.is_secret && what(self) == what(earlier))
+    }
+
     /// The pin that keeps it. Nothing else of a pin can be asked for without a role.
     pub(crate) fn spec(self) -> Spec {
         let name = self.name.iter().map(|name| name.url().into());
@@ -68,7 +75,7 @@ impl Share {
     }
 }
 
-/// All shares whose time has not come, the newest first.
+/// All shares whose time has not come, the newest first, even those that their name no longer keeps.
 pub(super) fn unexpired(record: &Record, unix_ms: u64) -> Vec<(&Arc<Entry>, Share)> {
     let own = record.starting_with(SHARE_PREFIX);
     let own = own.filter(|entry| entry.body.parent().is_none());

@@ -11,7 +11,7 @@ use dfnode_source::share::{Address, Name};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::manage::{check_owner, versions_of};
+use super::manage::check_owner;
 use super::model::{KEPT_VERSIONS, Owner, Share, in_effect};
 use crate::actor::Actor;
 use crate::commands::Command;
@@ -38,8 +38,8 @@ pub struct Publish {
     pub name: Option<Name>,
     /// The number of files that a receiver gets.
     pub files: usize,
-    /// The copies on other hosts.
-    pub replicas: usize,
+    /// The copies on other hosts. Default: as many as the share had that this one follows, or none.
+    pub replicas: Option<usize>,
     /// How long it lasts.
     pub ttl: Duration,
 }
@@ -76,7 +76,7 @@ impl Publish {
         let (true, Some(first)) = (self.parts.len() <= MAX_PARTS + 1, self.parts.first()) else {
             return Err(format!("a share has 1 to {MAX_PARTS} parts"));
         };
-        if self.replicas > MAX_REPLICAS {
+        if self.replicas > Some(MAX_REPLICAS) {
             return Err(format!("a share has at most {MAX_REPLICAS} replicas"));
         }
         if self.ttl > MAX_TTL || self.ttl < Duration::from_secs(1) {
@@ -151,15 +151,19 @@ fn next_version(
             host_name: shared.config.borrow().name.clone(),
         },
         uid,
-        replicas: request.replicas,
+        replicas: request.replicas.unwrap_or(0),
         files: request.files,
         created: now,
         expires: now + ttl_ms,
     };
-    let versions = request.name.as_ref().map(|it| versions_of(shared, it));
-    if let Some((_, newest)) = versions.unwrap_or_default().first() {
-        check_owner(shared, actor, newest, "move")?;
-        share.owner = newest.owner.clone();
+    let record = shared.record();
+    let mut all = in_effect(&record, now).into_iter().map(|(_, it)| it);
+    let newest = all.find(|it| share.follows(it));
+    drop(record);
+    if let Some(newest) = newest {
+        check_owner(shared, actor, &newest, "move")?;
+        share.replicas = request.replicas.unwrap_or(newest.replicas);
+        share.owner = newest.owner;
         share.created = now.max(newest.created.saturating_add(1));
         share.expires = share.expires.max(newest.expires);
     }
@@ -199,21 +203,16 @@ fn drafts(
     Ok(drafts)
 }
 
-/// The key for `share` below this host's `prefix`. Keys are used again, so that versions leave no deletions behind.
+/// The *slot* for `share`: one of the numbered keys below this host's `prefix`.
+///
+/// It takes that of the same content, or of the version that its name drops, so that versions leave no deletions behind.
 fn slot(live: &[(&Arc<Entry>, Share)], prefix: &str, share: &Share) -> Result<String, Error> {
     let is_here = |(entry, _): &&(&Arc<Entry>, Share)| entry.body.key.starts_with(prefix);
-    let is_like = |(_, it): &&(_, Share)| match &share.name {
-        Some(_) => it.name == share.name,
-        None => it.name.is_none() && it.uid == share.uid && !it.is_secret && !share.is_secret,
-    };
-    let versions = || live.iter().filter(is_like);
+    let versions = || live.iter().filter(|(_, it)| share.follows(it));
     let same = versions()
         .filter(is_here)
         .find(|it| it.1.address == share.address);
-    let oldest = share
-        .name
-        .as_ref()
-        .and_then(|_| versions().nth(KEPT_VERSIONS - 1));
+    let oldest = versions().nth(KEPT_VERSIONS - 1);
     if let Some((entry, _)) = same.or_else(|| oldest.filter(is_here)) {
         return Ok(entry.body.key.clone());
     }

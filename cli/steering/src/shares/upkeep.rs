@@ -1,4 +1,4 @@
-//! Ends shares at their time, and removes the files of those that have ended.
+//! Ends shares at their time, and removes the files of those that have ended or are blocked.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,6 +10,7 @@ use dfnode_source::share::Address;
 use dfnode_tracker::TaskId;
 use tokio::time::{Instant, sleep};
 
+use super::check_blocks;
 use crate::jobs;
 use crate::shared::Shared;
 
@@ -28,8 +29,12 @@ pub(super) async fn run(shared: Arc<Shared>) {
         let (all, now) = (jobs.borrow_and_update().clone(), Instant::now());
         known.extend(shared.offers.tasks().into_iter().map(|task| (task, now)));
         for job in all.values().filter(|job| job.is_active()) {
+            let share = job.spec.share.as_ref();
+            let is_blocked = share.is_some_and(|it| check_blocks(hooks.policy(), it).is_err());
             for file in &job.files {
-                if job.spec.share.is_some() || known.contains_key(&file.task) {
+                if is_blocked {
+                    known.entry(file.task).or_insert(now);
+                } else if share.is_some() || known.contains_key(&file.task) {
                     known.insert(file.task, now);
                 }
             }

@@ -71,6 +71,7 @@ impl Store {
     }
 
     /// Queues the blocks of unfinished outputs for the cache, because the next process cannot open a nameless file.
+    /// Also records where referenced files are, which may have been renamed.
     #[doc(hidden)]
     pub async fn recall_drafts(&self) {
         let entries = self.inner().outside_entries();
@@ -80,6 +81,10 @@ impl Store {
             .filter(|entry| entry.custody().is_some_and(is_draft));
         let drafts: Vec<_> = drafts.collect();
         let recall = async {
+            let mut references = entries.clone();
+            references.retain(|entry| entry.custody() == Some(Custody::Referenced));
+            let _ =
+                spawn_blocking(move || references.iter().for_each(|it| record::update(it))).await;
             for entry in drafts {
                 entry.seal(None);
                 self.recall(entry, 0..u64::MAX, &AtomicU64::new(0)).await;

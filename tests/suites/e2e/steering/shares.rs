@@ -23,7 +23,9 @@ fn path(node: &Node<'_>, name: &str) -> String {
 }
 
 fn share(node: &Node<'_>, args: &[&str]) -> String {
-    let printed = ok(node, &[&["share"], args].concat());
+    let done = run(node, &[&["share"], args].concat());
+    let printed = &done.expect_success("share").stdout;
+    assert!(!done.stderr.contains("warning"), "{done:#?}");
     let [address] = printed.lines().collect::<Vec<_>>()[..] else {
         panic!("{printed}")
     };
@@ -87,7 +89,10 @@ fn replicas_outlast_the_sharer() {
     ok(new, &["get", NAME, "-o", &output]);
     assert_eq!(tree(Path::new(&output)), tree(Path::new(&folder)));
     assert_eq!(
-        json(new, &["get", &addresses[0], "-o", &output])["unchanged"],
+        json(
+            new,
+            &["get", addresses[0].trim_end_matches('/'), "-o", &output]
+        )["unchanged"],
         true
     );
     for (address, original) in addresses[1..].iter().zip([file, empty]) {
@@ -169,6 +174,8 @@ fn a_share_lasts_as_long_as_it_says() {
         let flags = flags[usize::try_from(number).unwrap()];
         share(sharer, &[&[file.as_str()], flags].concat())
     });
+    assert_eq!(share(sharer, &[&path(sharer, "1"), "--ttl", "1"]), kept);
+    fs::rename(path(sharer, "1"), path(sharer, "renamed")).unwrap();
     fs::remove_file(path(sharer, "2")).unwrap();
     for name in ["3", "4"] {
         let file = fs::File::options().write(true).open(path(sharer, name));
@@ -190,6 +197,48 @@ fn a_share_lasts_as_long_as_it_says() {
     let failed = run(other, &["get", &spoilt, "-o", &path(other, "spoilt")]);
     assert_eq!(failed.code, NO_COPY, "{failed:#?}");
     assert!(!Path::new(&path(other, "spoilt")).exists());
+}
+
+#[test]
+fn ending_or_blocking_one_share_spares_the_others() {
+    let Some(_turn) = share_turn(&[]) else {
+        return;
+    };
+    let lab = Lab::new(1, Shape::Unshaped, Shape::Unshaped);
+    let mut cluster = prepare(&lab, |_| String::new());
+    start(&mut cluster, 1);
+    let node = &cluster.nodes()[0];
+    let (folder, output) = (path(node, "in"), path(node, "out"));
+    fs::create_dir(&folder).unwrap();
+    fs::write(format!("{folder}/a"), "content").unwrap();
+    let flags: [&[&str]; 5] = [
+        &["--name", "prod"],
+        &["--name", "staging"],
+        &[],
+        &["--secret"],
+        &["--secret"],
+    ];
+    let [public, _, _, secret, other] =
+        flags.map(|flags| share(node, &[&[folder.as_str()], flags].concat()));
+    ok(node, &["unshare", &secret]);
+    ok(node, &["unshare", &public]);
+    let unclear = run(node, &["unshare", &public]);
+    assert!(unclear.stderr.contains("prod and staging"), "{unclear:#?}");
+    ok(node, &["unshare", &public, "--name", "staging"]);
+    let left = ["prod", "staging", &secret, &other].map(|it| run(node, &["shares", it]).code);
+    assert_eq!(left, [Some(0), NOT_FOUND, NOT_FOUND, Some(0)]);
+
+    ok(node, &["block", "dfnode://prod"]);
+    for url in ["dfnode://prod", &public] {
+        wait_until("the block", || {
+            run(node, &["get", url, "--dry-run"]).code == REFUSED
+        });
+    }
+    let count = || json(node, &["tasks"]).as_array().unwrap().len();
+    wait_until("only the list and pack of one secret share", || {
+        count() == 2
+    });
+    ok(node, &["get", &other, "-o", &output]);
 }
 
 #[test]
