@@ -2,8 +2,18 @@
 
 use std::env;
 
+use dfnode_testkit::skip::skip;
+
 /// Returns whether `DFNODE_FULL=1` selects the README's sizes and times, which need an idle machine. Otherwise tests
 /// use small sizes and check results, not times.
 pub fn full() -> bool {
     env::var("DFNODE_FULL").as_deref() == Ok("1")
+}
+
+/// Returns whether a test that is only a long form must end, and reports it as skipped then.
+pub fn skips_long_form() -> bool {
+    if !full() {
+        skip("needs DFNODE_FULL=1");
+    }
+    !full()
 }

@@ -43,6 +43,8 @@ mkdir run/lock
 cp "$dir"/etc/* etc/
 mkdir -p usr/local/share/ca-certificates
 cp "$dir/authority.pem" usr/local/share/ca-certificates/lab-internet.crt
+# Every curl would parse all public authorities, which takes longer than its request.
+sed -i '/END CERTIFICATE/q' etc/ssl/certs/ca-certificates.crt
 cat "$dir/authority.pem" >> etc/ssl/certs/ca-certificates.crt
 mkdir .old
 pivot_root . .old

@@ -8,6 +8,8 @@ use dfnode_testkit::skip::skip_unless_ci;
 
 use crate::sizes::full;
 
+const LABS: &str = "DFNODE_LABS";
+
 /// Labs share the processors, so concurrent labs would distort each other's measurements.
 static TURN: RwLock<()> = RwLock::new(());
 
@@ -23,7 +25,8 @@ pub enum Turn {
 /// with `CI=true`.
 pub fn take_turn(programs: &[&str]) -> Option<Turn> {
     // A lock poisoned by a failed test does not affect the next test.
-    can_run(programs).then(|| Turn::Alone(TURN.write().unwrap_or_else(PoisonError::into_inner)))
+    (is_selected("alone") && can_run(programs))
+        .then(|| Turn::Alone(TURN.write().unwrap_or_else(PoisonError::into_inner)))
 }
 
 /// Like [`take_turn`], for functional tests. At the small size they run concurrently, because they mostly wait.
@@ -31,7 +34,21 @@ pub fn share_turn(programs: &[&str]) -> Option<Turn> {
     if full() {
         return take_turn(programs);
     }
-    can_run(programs).then(|| Turn::Beside(TURN.read().unwrap_or_else(PoisonError::into_inner)))
+    (is_selected("beside") && can_run(programs))
+        .then(|| Turn::Beside(TURN.read().unwrap_or_else(PoisonError::into_inner)))
+}
+
+/// Whether this run takes the labs of one kind. `.ci/run` makes one for each, because a lab that runs alone first waits
+/// for the longest of the others.
+fn is_selected(kind: &str) -> bool {
+    let Ok(selected) = env::var(LABS) else {
+        return true;
+    };
+    assert!(
+        ["alone", "beside"].contains(&&*selected),
+        "{LABS} is `alone` or `beside`"
+    );
+    selected == kind
 }
 
 fn can_run(programs: &[&str]) -> bool {

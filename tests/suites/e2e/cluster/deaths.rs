@@ -8,7 +8,7 @@ use dfnode_tests::cluster::{Cluster, Options};
 use dfnode_tests::files::{noise, sha256};
 use dfnode_tests::lab::{Host, Lab, Process, Shape, run_all, take_turn};
 use dfnode_tests::servers::origin::Origin;
-use dfnode_tests::sizes::full;
+use dfnode_tests::sizes::{full, skips_long_form};
 use dfnode_tests::wait::wait_until;
 
 /// How many copies may leave the source, by its link's counter, when two of eight hosts die.
@@ -102,6 +102,9 @@ fn two_hosts_die_at(percent: u64) {
 
 #[test]
 fn downloads_survive_two_hosts_dying_early() {
+    if skips_long_form() {
+        return;
+    }
     let Some(_turn) = take_turn(&["nginx", "ss"]) else {
         return;
     };
@@ -118,6 +121,9 @@ fn downloads_survive_two_hosts_dying_halfway() {
 
 #[test]
 fn downloads_survive_two_hosts_dying_late() {
+    if skips_long_form() {
+        return;
+    }
     let Some(_turn) = take_turn(&["nginx", "ss"]) else {
         return;
     };

@@ -9,6 +9,7 @@ use dfnode_tests::engines::{self, Client, Engines, PROXY, Way, command};
 use dfnode_tests::images::{TestImages, expected};
 use dfnode_tests::lab::{Finished, Host, Job, Lab, Shape, share_turn};
 use dfnode_tests::registries::{self, ALICE, BOB, Registries, SITE};
+use dfnode_tests::sizes::skips_long_form;
 use serde_json::Value;
 
 /// A host, the registries, and how it reaches them.
@@ -23,6 +24,9 @@ struct Passing<'a, 'lab> {
 
 #[test]
 fn non_pull_requests_work_without_dfnode() {
+    if skips_long_form() {
+        return;
+    }
     let programs = [&engines::PROGRAMS[..], &registries::PROGRAMS, &["openssl"]].concat();
     let Some(_turn) = share_turn(&programs) else {
         return;

@@ -3,14 +3,13 @@
 use std::fs;
 use std::path::Path;
 
-use dfnode_testkit::skip::skip;
 use dfnode_tests::checks::expect_copies;
 use dfnode_tests::cluster::{Node, Options};
 use dfnode_tests::disks::{Disk, bind_mount_file, run_mount};
 use dfnode_tests::files::{noise, sha256, sha256_of};
 use dfnode_tests::lab::{Lab, Shape, share_turn};
 use dfnode_tests::servers::origin::Origin;
-use dfnode_tests::sizes::full;
+use dfnode_tests::sizes::skips_long_form;
 
 /// The exit code for a full disk.
 const NO_SPACE: i32 = 6;
@@ -93,8 +92,7 @@ fn an_old_output_survives_a_full_disk() {
 /// Runs only at full size, because it needs xfsprogs and a kernel with XFS and loop devices.
 #[test]
 fn reflinked_outputs_share_space_but_stay_independent() {
-    if !full() {
-        skip("needs DFNODE_FULL=1");
+    if skips_long_form() {
         return;
     }
     let Some(_turn) = share_turn(&["nginx", "mount", "umount", "mkfs.xfs", "xfs_spaceman"]) else {

@@ -13,6 +13,7 @@ use dfnode_tests::images::TestImages;
 use dfnode_tests::lab::{Host, Job, Lab, Shape, share_turn};
 use dfnode_tests::registries::gate::EVIL_BYTES;
 use dfnode_tests::registries::{self, ALICE, BOB, Registries, basic_header, curl};
+use dfnode_tests::sizes::skips_long_form;
 
 /// The identity of a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -254,6 +255,9 @@ pub(crate) const GUARDED: [&str; 3] = ["token.test", "registry-1.docker.io", "ba
 
 #[test]
 fn the_registries_refuse_unauthorized_users() {
+    if skips_long_form() {
+        return;
+    }
     let Some(_turn) = share_turn(&registries::PROGRAMS) else {
         return;
     };
