@@ -237,8 +237,13 @@ impl Runs {
     }
 }
 
-/// The rate at which the source has sent while the download waited for it, if that took long. A job yields on purpose.
+/// The rate at which the source has sent while the download waited for it, if that took long. A job yields on purpose,
+/// and a download that has reached a rate limit says nothing about what its source can do.
 fn source_rate(record: &Record) -> Option<u64> {
+    let mut reasons = record.waits.times.iter().map(|(reason, _)| *reason);
+    if reasons.any(|reason| reason == WaitReason::Limit) {
+        return None;
+    }
     let is_on_source = |reason| matches!(reason, WaitReason::Source | WaitReason::Validation);
     let times = record
         .waits
