@@ -1,10 +1,10 @@
-//! Serves the status page, the JSON API and Prometheus metrics. The server listens on loopback by default. Its
+//! Serves the console, the JSON API and Prometheus metrics. The server listens on loopback by default. Its
 //! clients are not authenticated, so it runs [operations](crate::ops) as a viewer. The program may add
 //! [routes](crate::hooks::Api) that take a token.
 
 mod connection;
+mod console;
 mod metrics;
-mod page;
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -122,12 +122,10 @@ async fn answer(request: &Request<Incoming>, handle: &Handle, data: &Path) -> An
             "this page is read-only\n".to_owned(),
         );
     }
+    if let Some(file) = console::file(request.uri().path()) {
+        return file;
+    }
     match request.uri().path() {
-        "/" => text(
-            StatusCode::OK,
-            "text/html; charset=utf-8",
-            page::PAGE.to_owned(),
-        ),
         "/healthz" => text(StatusCode::OK, "text/plain", "ok\n".to_owned()),
         "/readyz" if handle.stopping.is_cancelled() => text(
             StatusCode::SERVICE_UNAVAILABLE,

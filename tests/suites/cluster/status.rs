@@ -75,6 +75,8 @@ async fn the_loopback_page_checks_host_and_hides_queries() {
             .await
             .contains("<title>dfnode</title>")
     );
+    let script = ask(addr, "/console/main.js", "localhost").await;
+    assert!(script.contains("content-type: text/javascript"), "{script}");
     assert!(
         ask(addr, "/metrics", "evil.example")
             .await

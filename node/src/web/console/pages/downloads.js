@@ -1,0 +1,87 @@
+// Running and recent downloads, and why one of them is as fast as it is.
+
+import { linkTo, linkWith, parameter } from "../address.js";
+import { ago, read } from "../api.js";
+import { h } from "../dom.js";
+import { clock, count, rate, sentence, size } from "../format.js";
+import { choices, meter, originBar, prose, total } from "../parts/bits.js";
+import { byName, downloadWithMap, nameOf, progressOf, stateOf, waitOf } from "../parts/download.js";
+import { PAGE_ROWS, table } from "../parts/table.js";
+
+/** @import { Table } from "../parts/table.js" */
+
+const STATES = { "": "All", running: "Running", failed: "Failed", done: "Done" };
+
+/** @type {Table<Progress>["columns"]} */
+const PROGRESS = [
+  ["State", stateOf],
+  ["Progress", (it) => [progressOf(it), meter(it.done_bytes, it.wanted_bytes)]],
+  ["From the source", (it) => [size(it.bytes.from_source), originBar(it.bytes)]],
+  ["Rate", (it) => (it.state === "running" ? rate(total(it.rates)) : "–"), "number"],
+];
+
+/** @type {Table<Download>} */
+const DOWNLOADS = {
+  noun: "download",
+  advice: "Each host remembers its latest downloads while it runs.",
+  key: (download) => download.id,
+  columns: [
+    ["Name", (it) => [h("a", { href: linkTo("downloads", { id: it.id }) }, nameOf(it)), remark(it)], "wide"],
+    ...PROGRESS,
+    ["Hosts", ({ hosts }) => hosts.running + hosts.done + hosts.failed, "number"],
+    ["Began", (it) => ago(it.began_unix_ms), "number"],
+  ],
+};
+
+/** @type {Table<Downloader>} */
+const HOSTS = {
+  noun: "host",
+  advice: "No host has any of it.",
+  key: (host) => host.name,
+  columns: [
+    ["Host", (host) => [h("b", null, host.name), host.errors.map(errorLine)], "wide"],
+    ...PROGRESS,
+    ["Waits for", (host) => waitOf(host) ?? "–"],
+  ],
+};
+
+/** @type {Page} */
+export const downloads = {
+  title: "Downloads",
+  refreshMs: 2000,
+  searchHint: "Image, model or URL",
+  actions: () => [choices(STATES, parameter("id") ? null : parameter("state"), (state) => linkWith({ state, id: "" }))],
+  load: () => (parameter("id") ? loadOne(parameter("id")) : loadAll()),
+};
+
+async function loadAll() {
+  const found = await read("cluster/downloads", {
+    search: parameter("search"),
+    state: parameter("state"),
+    limit: PAGE_ROWS,
+  });
+  const note = count(found.downloads.length, "download") + (found.more ? "; search to find others" : "");
+  return [
+    table(DOWNLOADS, found.downloads, { note }),
+    found.private > 0 && h("small", null, `A token shows ${count(found.private, "private download")}.`),
+  ];
+}
+
+/** @param {string} id */
+async function loadOne(id) {
+  const detail = await read(`cluster/downloads/${encodeURIComponent(id)}`);
+  const { hosts, host_count } = detail;
+  const note = (hosts.length < host_count ? `${hosts.length} of ` : "") + count(host_count, "host");
+  return [h("section.card", null, downloadWithMap(detail, hosts.length)), table(HOSTS, byName(hosts), { note })];
+}
+
+/** @param {Download} download */
+function remark({ error, explanation, state }) {
+  if (error) return h("small.problem", null, prose(error));
+  return state === "running" && h("small", null, prose(sentence(explanation)));
+}
+
+/** @param {Downloader["errors"][number]} error */
+function errorLine({ unix_ms, text }) {
+  return h("small.problem", null, `${clock(unix_ms)} `, prose(text));
+}

@@ -1,0 +1,61 @@
+// The cluster's preheats and pins.
+
+import { endJob, startJob } from "../actions.js";
+import { read } from "../api.js";
+import { h } from "../dom.js";
+import { count, duration, moment, size } from "../format.js";
+import { button, meter, name, prose, state } from "../parts/bits.js";
+import { searchedTable } from "../parts/table.js";
+
+/** @type {Record<string, import("../parts/bits.js").Tone>} */
+const TONES = { running: "busy", ready: "good", short: "warning", lost: "bad", failed: "bad" };
+/** How many hosts with a problem a job names. */
+const MAX_NAMED = 3;
+
+/** @type {import("../parts/table.js").Table<Job>} */
+const JOBS = {
+  noun: "job",
+  advice: "A preheat brings an image, a model or a file to hosts before they need it. A pin keeps it there.",
+  key: (job) => String(job.id),
+  columns: [
+    [
+      "Content",
+      (job) => [job.names.map(name), h("small", null, `${job.pin ? "Pin" : "Preheat"} on ${job.place}`), notes(job)],
+      "wide",
+    ],
+    ["State", (job) => state(TONES[job.state] ?? "plain", job.state)],
+    ["Hosts ready", (job) => [`${job.ready} of ${job.wanted}`, meter(job.done_bytes, job.bytes * job.wanted)]],
+    ["Size", (job) => [size(job.bytes), h("small", null, count(job.files, "file"))], "number"],
+    ["Started", (job) => [moment(job.created_unix_ms), h("small", null, `by ${job.by}`)]],
+    ["", (job) => isActive(job) && button(job.pin ? "Unpin" : "Cancel", () => endJob(job), "quiet"), "buttons"],
+  ],
+};
+
+/** @type {Page} */
+export const jobs = {
+  title: "Jobs",
+  needsToken: true,
+  refreshMs: 3000,
+  searchHint: "Name, state or user",
+  actions: () => [button("Pin", () => startJob("Pin")), button("Preheat", () => startJob("Preheat"), "primary")],
+  async load() {
+    const all = (await read("jobs")).toSorted((a, b) => b.created_unix_ms - a.created_unix_ms);
+    const texts = (/** @type {Job} */ job) => [job.id, ...job.names, job.state, job.by, job.pin ? "pin" : "preheat"];
+    return searchedTable(JOBS, all, texts);
+  },
+};
+
+/** @param {Job} job */
+function isActive(job) {
+  return job.pin ? job.state !== "cancelled" : job.state === "running";
+}
+
+/** @param {Job} job */
+function notes({ error, forecast, hosts }) {
+  const troubled = hosts.filter((host) => host.problem).slice(0, MAX_NAMED);
+  const problems = [error ?? [], troubled.map((host) => `${host.name} ${host.problem}`)].flat();
+  return [
+    forecast && h("small", null, `All ready in about ${duration(forecast.seconds)}; the limit is ${forecast.limit}`),
+    ...problems.map((problem) => h("small.problem", null, prose(problem))),
+  ];
+}

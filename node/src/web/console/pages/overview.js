@@ -1,0 +1,133 @@
+// The first screen: whether it works, what it has saved, where the bytes come from, and what runs.
+
+import { linkTo, linkWith, parameter } from "../address.js";
+import { Refusal, read } from "../api.js";
+import { h } from "../dom.js";
+import { count, date, number, percent, rate, size, sizeParts } from "../format.js";
+import { choices, empty, legend, meter, originBar, total } from "../parts/bits.js";
+import { chart } from "../parts/chart.js";
+import { downloadWithMap, nameOf, progressOf, stateOf } from "../parts/download.js";
+import { health } from "../parts/health.js";
+
+const SPANS = { "": "5 min", hour: "Hour", day: "Day", month: "Month" };
+const MAP_HOSTS = 8;
+/** How many further downloads fit below a map of that many hosts, and below a smaller one. */
+const OTHERS = { belowFullMap: 3, otherwise: 5 };
+
+/** The map stays with a download while that runs. */
+let followed = "";
+
+/** @type {Page} */
+export const overview = {
+  title: "Overview",
+  refreshMs: 2000,
+  async load() {
+    const cluster = await read("cluster", { span: parameter("span") });
+    const { hosts, cache, savings, downloads } = cluster;
+    const running = downloads.find((it) => it.id === followed && it.state === "running");
+    followed = (running ?? downloads[0])?.id ?? "";
+    const detail = followed ? await read(`cluster/downloads/${followed}`).catch(unlessForgotten) : undefined;
+    const since = savings.since_unix_ms ? `Since ${date(savings.since_unix_ms)}` : "In all";
+    return [
+      health(cluster.problems, `${number(hosts.alive)} of ${count(hosts.total, "host")} up`, [
+        ["Downloads", number(cluster.running)],
+        ["Traffic", rate(total(cluster.rates))],
+        ["Cached", `${size(cache.bytes)} of ${size(cache.limit)}`],
+      ]),
+      h(
+        "div.overview",
+        null,
+        h(
+          "section.card.savings",
+          { "aria-label": "Savings" },
+          saving("Saved today", "Since midnight UTC", savings.today),
+          saving("This week", "The last seven days", savings.week),
+          saving("In all", since, savings.total),
+        ),
+        h(
+          "section.card.traffic",
+          null,
+          h(
+            "div.split",
+            null,
+            h("h2", null, "Traffic by origin"),
+            choices(SPANS, parameter("span"), (span) => linkWith({ span })),
+          ),
+          chart(cluster.traffic),
+          legend((origin) => [origin.title, h("b", null, rate(cluster.rates[origin.key]))]),
+        ),
+        activity(cluster, detail),
+      ),
+    ];
+  },
+};
+
+/** @param {unknown} error */
+function unlessForgotten(error) {
+  if (error instanceof Refusal && error.status === 404) return undefined;
+  throw error;
+}
+
+/**
+ * @param {string} title
+ * @param {string} period
+ * @param {Saving} saving
+ */
+function saving(title, period, { delivered, from_source, saved }) {
+  const [amount, unit] = sizeParts(saved);
+  const bar = originBar({ from_source, from_peers: saved, from_cache: 0 }, `the source sent ${size(from_source)}`);
+  return h(
+    "div",
+    { title: period },
+    h("h2", null, title),
+    h("p.figure", null, amount, h("span", null, `\u00a0${unit}`)),
+    h(
+      "div",
+      null,
+      bar,
+      h(
+        "small",
+        null,
+        delivered > 0 ? `${percent(saved, delivered)} of ${size(delivered)} delivered` : "Nothing delivered",
+      ),
+    ),
+  );
+}
+
+/**
+ * @param {Overview} cluster
+ * @param {Detail | undefined} detail
+ */
+function activity({ downloads, running, private: hidden }, detail) {
+  const room = detail && detail.hosts.length >= MAP_HOSTS ? OTHERS.belowFullMap : OTHERS.otherwise;
+  const others = downloads.filter((it) => it.id !== detail?.download.id).slice(0, room);
+  const title = running > 0 ? count(running, "running download") : detail ? "Latest download" : "Downloads";
+  const links = h(
+    "span.pages",
+    null,
+    detail && h("a", { href: linkTo("downloads", { id: detail.download.id }) }, "Details"),
+    h("a", { href: "#downloads" }, "All"),
+  );
+  return h(
+    "section.card.activity",
+    null,
+    h("div.split", null, h("h2", null, title), links),
+    detail
+      ? downloadWithMap(detail, MAP_HOSTS)
+      : empty("blocks", "No download to show", "Run `dfnode get URL` on some hosts, and watch the blocks spread here."),
+    others.length > 0 && h("div.others", null, others.map(other)),
+    hidden > 0 && h("small", null, `A token shows ${count(hidden, "private download")}.`),
+  );
+}
+
+/** @param {Download} download */
+function other(download) {
+  const progress = h("span.number.dim", null, progressOf(download), meter(download.done_bytes, download.wanted_bytes));
+  const href = linkTo("downloads", { id: download.id });
+  return h(
+    "a.split",
+    { href, "data-key": download.id },
+    nameOf(download),
+    download.state === "running" ? progress : stateOf(download),
+  );
+}

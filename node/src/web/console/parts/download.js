@@ -1,0 +1,102 @@
+// One download over all hosts: its progress, what limits it, and the map of who has which blocks.
+
+import { h } from "../dom.js";
+import { count, percent, rate, sentence, size } from "../format.js";
+import { legend, name, ORIGINS, prose, state, total } from "./bits.js";
+
+/** The digit of a cell that a host has all of. */
+const FULL = 9;
+const MAX_CELLS = 48;
+
+/** @type {Record<string, import("./bits.js").Tone>} */
+const TONES = { running: "busy", copying: "busy", done: "good", holds: "good", failed: "bad" };
+/** @type {Record<string, string>} */
+const WAITS = { source: "the source", limit: "a rate limit", lease: "a lease", room: "room in the cache" };
+
+/** @param {Progress} progress */
+export function stateOf(progress) {
+  return state(TONES[progress.state] ?? "plain", progress.state);
+}
+
+/** @param {Download} download */
+export function nameOf({ name: text, part }) {
+  return name(part ? `${text} (${part})` : text);
+}
+
+/** @param {Downloader} host */
+export function waitOf({ waiting_for: reason }) {
+  return reason && (WAITS[reason] ?? reason);
+}
+
+/**
+ * The node's order changes with the hosts' states, which would make rows jump.
+ * @param {Downloader[]} hosts
+ */
+export function byName(hosts) {
+  return hosts.toSorted((a, b) => a.name.localeCompare(b.name, "en", { numeric: true }));
+}
+
+/**
+ * Such as "42 %", or the bytes so far while the length is unknown.
+ * @param {Progress} progress
+ */
+export function progressOf({ done_bytes, wanted_bytes }) {
+  return wanted_bytes > 0 ? percent(done_bytes, wanted_bytes) : size(done_bytes);
+}
+
+/**
+ * @param {Detail} detail
+ * @param {number} maxHosts
+ */
+export function downloadWithMap({ download, copies, host_count, hosts }, maxHosts) {
+  const isRunning = download.state === "running";
+  const facts = [
+    download.length !== null && size(download.length),
+    count(host_count, "host"),
+    isRunning && rate(total(download.rates)),
+    `${size(download.bytes.from_source)} from the source`,
+  ];
+  const rows = byName(hosts.slice(0, maxHosts)).map((host) => {
+    const { tone } = ORIGINS.reduce((most, origin) => (host.bytes[origin.key] >= host.bytes[most.key] ? origin : most));
+    const fills = Array.from(host.map, (digit) => Number(digit) / FULL);
+    return row(
+      host.name,
+      host.state === "failed" ? "bad" : tone,
+      fills,
+      host.state === "failed" ? "failed" : progressOf(host),
+    );
+  });
+  const average = copies.map((number) => number / host_count);
+  return h(
+    "div.download",
+    { "data-key": download.id },
+    h("div.split", null, nameOf(download), stateOf(download)),
+    h("p.dim", null, facts.filter(Boolean).join(" · ")),
+    h(
+      "div.map",
+      { style: `--rows: ${rows.length}` },
+      rows,
+      host_count > rows.length && row(`all ${host_count}`, "plain", average, progressOf(download)),
+    ),
+    legend((origin) => `Mostly from ${origin.words}`),
+    download.explanation !== "" && h("p.explanation", null, prose(sentence(download.explanation))),
+    download.error && h("p.problem", null, prose(download.error)),
+  );
+}
+
+/**
+ * @param {string} title
+ * @param {string} tone
+ * @param {number[]} fills How much of each slice of the file is there, from 0 to 1.
+ * @param {string} progress
+ */
+function row(title, tone, fills, progress) {
+  const width = Math.max(1, Math.ceil(fills.length / MAX_CELLS));
+  const cells = Array.from({ length: Math.ceil(fills.length / width) || MAX_CELLS }, (_, index) => {
+    const slices = fills.slice(index * width, (index + 1) * width);
+    const fill = slices.reduce((sum, it) => sum + it / slices.length, 0);
+    return h("i", { style: `--fill: ${Math.round(100 * fill)}%` });
+  });
+  const blocks = h(`span.cells.${tone}`, { "aria-hidden": "true" }, cells);
+  return h("div", null, h("span", null, title), blocks, h("span.number.dim", null, progress));
+}
