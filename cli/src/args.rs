@@ -8,6 +8,7 @@ mod examples;
 mod exec;
 mod folder;
 mod get;
+mod groups;
 pub(crate) mod habits;
 mod node;
 mod node_settings;
@@ -27,6 +28,7 @@ pub(crate) use doctor::DoctorArgs;
 pub(crate) use examples::with_examples;
 pub(crate) use exec::{EnvArgs, EnvFormat, ExecArgs};
 pub(crate) use get::{EmbeddedArgs, GetArgs, GetOptions, NetrcArgs, StoreArgs};
+pub(crate) use groups::with_groups;
 pub(crate) use node::NodeArgs;
 pub(crate) use share::ShareArgs;
 pub(crate) use steer::{
@@ -53,6 +55,8 @@ pub(crate) struct Cli {
 /// The subcommands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
+    /// Show a small cluster at work on this machine, with its console
+    Demo(crate::demo::DemoArgs),
     /// Run this host's node until it is stopped
     Run(Box<NodeArgs>),
     /// Download a URL
@@ -104,6 +108,7 @@ pub(crate) enum Command {
 /// The examples of all subcommands. Each shows those that begin with its name.
 #[rustfmt::skip]
 const EXAMPLES: &[(&str, &str)] = &[
+    ("demo", "needs no root and no network; Ctrl-C removes it all"),
     ("run", "find peers on this network"),
     ("run --join host-a --cluster-key FILE", "join the cluster of host-a"),
     ("run --cache-size 50G --total-limit 100M", "limit disk and bandwidth"),

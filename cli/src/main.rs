@@ -6,6 +6,7 @@ mod config;
 mod config_command;
 mod daemon;
 mod data_dir;
+mod demo;
 mod dfget;
 mod doctor;
 mod exec;
@@ -75,7 +76,7 @@ fn main() -> ExitCode {
 
 /// Runs the command line `words`, which begins with the program's name.
 fn dfnode(words: &[OsString]) -> Result<Exit, Failure> {
-    let parser = with_examples(ignore_empty_variables(Cli::command()));
+    let parser = args::with_groups(with_examples(ignore_empty_variables(Cli::command())));
     let explain = |error| habits::explain(error, words);
     let matches = parser.try_get_matches_from(words).map_err(explain)?;
     let cli = Cli::from_arg_matches(&matches).map_err(explain)?;
@@ -99,6 +100,8 @@ fn raise_file_limit() {
 
 fn dispatch(cli: Cli, matches: &ArgMatches) -> Result<Exit, Failure> {
     match cli.command {
+        Command::Demo(args) if !args.node.is_empty() => demo::become_node(&args.node),
+        Command::Demo(_) => run_on(one_thread(&cli.log)?, demo::command()),
         Command::Run(args) => {
             let load = |config| {
                 let args = NodeArgs {

@@ -8,6 +8,7 @@ use super::EXAMPLES;
 
 /// The examples of `dfnode --help`: arguments, and what they do.
 const OVERVIEW: &[(&str, &str)] = &[
+    ("demo", "see the idea in ten seconds"),
     ("run", "run this host's node"),
     (
         "get https://example.org/a.iso",
