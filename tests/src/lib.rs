@@ -23,6 +23,7 @@
 )]
 
 pub mod binary;
+pub mod browser;
 pub mod checks;
 pub mod cluster;
 pub mod curl;

@@ -12,6 +12,7 @@
 mod chaos;
 mod cluster;
 mod compat;
+mod console;
 mod containers;
 mod disk;
 mod faults;

@@ -1,0 +1,5 @@
+//! The console in a browser, and `dfnode demo`.
+
+mod demo;
+mod large;
+mod page;
