@@ -10,7 +10,7 @@ pub use dfnode_source::fuzzing::{body, head, listing};
 #[cfg(fuzzing)]
 pub use dfnode_store::fuzzing::record;
 #[cfg(fuzzing)]
-pub use dfnode_transport::fuzzing::{admission, block, demux, lane, replay, seal};
+pub use dfnode_transport::fuzzing::{admission, block, deltas, demux, lane, replay, seal};
 
 /// Fuzzes the parsers of cluster keys, join targets and byte counts. Parsed values must round-trip.
 pub fn texts(bytes: &[u8]) {

@@ -46,6 +46,8 @@ pub struct Replica {
     pub url: Url,
     /// Whether this node has a version that may be outdated.
     pub wants_newest: bool,
+    /// The task of its probable predecessor. If this node has all of that, peers send only the differences.
+    pub base: Option<TaskId>,
 }
 
 /// The name of a task.

@@ -28,6 +28,29 @@ pub fn half_noise(seed: u64, length: usize) -> Vec<u8> {
         .collect()
 }
 
+/// `weights` after a step of training: 2 % of the 16-bit values, at random places, change in their lowest two bits.
+pub fn retrained(weights: &[u8], seed: u64) -> Vec<u8> {
+    let (mut rng, mut bytes, mut at) = (Rng::new(seed), weights.to_vec(), 0);
+    loop {
+        // The gaps between independent events have a geometric distribution.
+        let [first, second, third, fourth, bits, ..] = rng.draw().to_le_bytes();
+        let chance =
+            (f64::from(u32::from_le_bytes([first, second, third, fourth])) + 1.0) / 2f64.powi(32);
+        #[expect(
+            clippy::cast_possible_truncation,
+            clippy::cast_sign_loss,
+            reason = "from 0 to 1,100"
+        )]
+        let unchanged = chance.log(0.98) as usize;
+        at += 2 * unchanged;
+        let Some(low) = bytes.get_mut(at) else {
+            return bytes;
+        };
+        *low ^= 1 + bits % 3;
+        at += 2;
+    }
+}
+
 /// The SHA-256 of `bytes`, in hex.
 pub fn sha256(bytes: &[u8]) -> String {
     hex::encode(digest(&SHA256, bytes))

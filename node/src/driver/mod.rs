@@ -255,6 +255,7 @@ impl Driver {
             self.next_housekeeping = now + HOUSEKEEPING;
             self.mesh.tidy(now);
             self.tasks.pack();
+            self.tasks.expire_superseded(now);
             self.exchange
                 .end_isolations(now, &mut self.machines.tracker);
             self.context.compression.release_idle();

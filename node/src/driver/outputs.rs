@@ -3,8 +3,9 @@
 use dfnode_api::access::Output as AccessOutput;
 use dfnode_gossip::{EventKind, Now};
 use dfnode_store::StoreEvent;
-use dfnode_tracker::{Output, TaskEvent, TaskId, wire};
+use dfnode_tracker::{Message, Output, TaskEvent, TaskId, wire};
 use dfnode_transport::Arrival;
+use dfnode_transport::compression::DeltaRequest;
 use tracing::{info, warn};
 
 use super::Driver;
@@ -91,7 +92,15 @@ impl Driver {
     fn perform(&mut self, now: Now, output: Output) {
         let tracker = &mut self.machines.tracker;
         match output {
-            Output::Send { to, message } => self.mesh.send_message(now, tracker, to, &message),
+            Output::Send { to, message } => {
+                if let Message::Want(want) = &message
+                    && let Some(request) = self.tasks.delta_request(want)
+                {
+                    self.mesh
+                        .send_encoded(now, tracker, to, request.encode(), true);
+                }
+                self.mesh.send_message(now, tracker, to, &message);
+            }
             Output::Connect { peer } => self.mesh.connect(now, tracker, &peer),
             Output::ReadSource { task, lease } => {
                 self.reads
@@ -105,8 +114,9 @@ impl Driver {
                 block,
             } => {
                 let link = self.mesh.use_link(now, &to).cloned();
+                let key = SendKey { to, task, block };
                 self.exchange
-                    .send_block(now, tracker, link, SendKey { to, task, block }, version);
+                    .send_block(now, tracker, &mut self.tasks, link, key, version);
             }
             Output::StopSend { to, task, block } => {
                 self.exchange.stop_send(SendKey { to, task, block });
@@ -202,8 +212,14 @@ impl Driver {
                 kind, from, bytes, ..
             } => mesh.handle_packet(now, tracker, kind, from, &bytes),
             Arrival::LinkUp(link) => mesh.handle_link_up(now, tracker, link),
-            Arrival::LinkDown { peer } => mesh.handle_link_down(now, tracker, peer),
-            Arrival::Message { from, bytes } => mesh.handle_message(now, tracker, from, &bytes),
+            Arrival::LinkDown { peer } => {
+                exchange.handle_link_down(&peer);
+                mesh.handle_link_down(now, tracker, peer);
+            }
+            Arrival::Message { from, bytes } => match DeltaRequest::decode(&bytes) {
+                Some(request) => exchange.handle_delta_request(from, request),
+                None => mesh.handle_message(now, tracker, from, &bytes),
+            },
             Arrival::Sync { from, open, reply } => {
                 mesh.handle_sync_open(now, tracker, from, &open, reply);
             }
@@ -233,7 +249,7 @@ impl Driver {
                 room,
             } => {
                 mesh.use_link(now, &from);
-                exchange.decode_block(from, header, frame, room);
+                exchange.decode_block(tasks, from, header, frame, room);
             }
         }
     }

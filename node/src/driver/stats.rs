@@ -18,6 +18,8 @@ crate::counters! {
         to_peers: "sent_peer_bytes" => "Payload sent to peers",
         saved_sending: "compression_saved_sent_bytes" => "Payload for peers that compression kept off the wire",
         saved_receiving: "compression_saved_received_bytes" => "Payload from peers that compression kept off the wire",
+        delta_saved_sending: "delta_saved_sent_bytes" => "Payload for peers that deltas kept off the wire, which counts as compression too",
+        delta_saved_receiving: "delta_saved_received_bytes" => "Payload from peers that deltas kept off the wire, which counts as compression too",
         gossip_sent: "gossip_sent_bytes" => "Gossip packets sent, before encryption",
         gossip_received: "gossip_received_bytes" => "Gossip packets received, after decryption",
         messages_sent: "messages_sent" => "Messages of the tracker sent",

@@ -38,6 +38,7 @@ mod reserve;
 mod room;
 mod set_aside;
 mod space_watch;
+mod span;
 #[cfg(test)]
 mod tests;
 mod view;

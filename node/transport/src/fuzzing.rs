@@ -5,10 +5,11 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId};
-use dfnode_tracker::{BlockDigest, MAX_BLOCK_BYTES};
+use dfnode_tracker::{BlockDigest, MAX_BLOCK_BYTES, TaskId, VersionId};
 
 use super::admission::{ANSWER_BYTES, HELLO_BYTES, Me, check_answer, check_hello, hello};
 use super::block_header::{BlockHeader, HEADER_BYTES};
+use super::compression::{Base, DeltaRequest, delta};
 use super::demux::{QUIC_FIXED_BIT, sort_segments};
 pub use super::lane::fuzzing::lane;
 use super::receiving::Body;
@@ -158,6 +159,36 @@ pub fn block(bytes: &[u8]) {
     }
 }
 
+/// Checks that a request for a delta has one encoding, that a genuine delta gives its block, and that any other gives
+/// nothing, or bytes of the announced length with their own digest.
+pub fn deltas(bytes: &[u8]) {
+    if let Some(request) = DeltaRequest::decode(bytes) {
+        assert_eq!(request.encode(), bytes);
+    }
+    let mut input = Input(bytes);
+    let [repeats, at, flips] = input.array();
+    let (old, edits) = (input.chunk().repeat(repeats.into()), input.chunk());
+    let block = [edits, old.get(edits.len()..).unwrap_or_default(), edits].concat();
+    let base = Base {
+        task: TaskId::from_bytes([1; 32]),
+        version: VersionId::from_bytes([2; 32]),
+    };
+    let mut others = vec![input.0.to_vec()];
+    if let Some(made) = delta::make(base, &block, &old) {
+        assert!(made.len() < block.len());
+        assert_eq!(Base::of_delta(&made), Some(base));
+        assert!(delta::apply(&made, block.len(), &old).is_some_and(|(got, _)| got == block));
+        let mut altered = made.to_vec();
+        altered[usize::from(at) % made.len()] ^= flips;
+        others.push(altered);
+    }
+    for other in others {
+        if let Some((got, digest)) = delta::apply(&other, block.len(), &old) {
+            assert_eq!((got.len(), digest), (block.len(), BlockDigest::of(&got)));
+        }
+    }
+}
+
 /// Checks that admission fails without the key or with one bit flipped.
 pub fn admission(bytes: &[u8]) {
     const SESSION: [u8; 32] = [5; 32];
@@ -207,6 +238,7 @@ fn the_corpora_pass() {
         ("node_demux", demux),
         ("node_block", block),
         ("node_lane", lane),
+        ("node_deltas", deltas),
         ("node_admission", admission),
     ]);
 }

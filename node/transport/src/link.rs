@@ -164,6 +164,12 @@ impl Link {
         self.0.lanes.carries_compressed()
     }
 
+    /// Like [`Self::carries_compressed`], but waits for the lane, as a block would.
+    #[doc(hidden)]
+    pub async fn opens_compressed(&self) -> bool {
+        self.carries_compressed() || self.with_keepalives(self.0.lanes.opens_compressed()).await
+    }
+
     /// Like [`Self::send_block`], for a block's zstd frame. Returns `None` if the plain block must be sent instead.
     #[doc(hidden)]
     pub async fn send_compressed(

@@ -14,6 +14,7 @@
 
 mod bystanders;
 mod cache;
+mod delta;
 mod figures;
 mod files;
 mod flash_crowd;
@@ -82,6 +83,8 @@ enum Benchmark {
     Model(model::Plan),
     /// The view of a large cluster: its time, also with stopped nodes, and what an open page costs.
     View(view::Plan),
+    /// All hosts download two versions of a model, of which the second travels as deltas.
+    Delta(delta::Plan),
 }
 
 fn main() {
@@ -115,6 +118,7 @@ fn main() {
         Benchmark::Store(_) => vec!["python3"],
         Benchmark::Model(_) => vec!["python3", "nginx"],
         Benchmark::Files(_)
+        | Benchmark::Delta(_)
         | Benchmark::Small(_)
         | Benchmark::Share(_)
         | Benchmark::Pair(_)
@@ -144,6 +148,7 @@ fn main() {
         Benchmark::Store(plan) => store::measure(&plan),
         Benchmark::Model(plan) => model::measure(&plan),
         Benchmark::View(plan) => view::measure(&plan),
+        Benchmark::Delta(plan) => delta::measure(&plan),
     };
     if arguments.json {
         println!("{}", report.to_json());

@@ -237,6 +237,13 @@ fn read(file: &File, progress: &GetProgress, bytes: &mut Vec<u8>) {
     }
 }
 
+/// The value of a series in a node's metrics, without the prefix; 0 if it has none yet.
+pub(crate) fn counter(node: &Handle, series: &str) -> u64 {
+    let (page, start) = (node.metrics().render(), format!("dfnode_{series} "));
+    let value = page.lines().find_map(|line| line.strip_prefix(&start));
+    value.map_or(0, |value| value.parse().unwrap())
+}
+
 /// Polls until `holds` returns true. Panics on timeout.
 pub(crate) async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool) {
     let began = now();

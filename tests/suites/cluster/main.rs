@@ -9,6 +9,7 @@
 mod access;
 mod callers;
 mod crowd;
+mod deltas;
 mod failures;
 mod fixture;
 mod forgers;

@@ -4,15 +4,11 @@ use dfnode_node::Handle;
 use dfnode_node::get::{Fetch, SourcePolicy};
 use dfnode_tests::servers::counting::{Origin, Resource, noise};
 
-use crate::fixture::{Cluster, ME, collect, eventually};
+use crate::fixture::{Cluster, ME, collect, counter, eventually};
 
 /// How often a read of the node was found waiting for the background's share.
 fn waits(node: &Handle) -> u64 {
-    let metrics = node.metrics().render();
-    let line = metrics
-        .lines()
-        .find(|line| line.starts_with("dfnode_background_read_waits"));
-    line.unwrap().rsplit(' ').next().unwrap().parse().unwrap()
+    counter(node, "background_read_waits_total")
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -54,6 +54,7 @@ pub(super) async fn open(
         version: file.version,
         url: wanted.url.clone(),
         wants_newest: false,
+        base: None,
     };
     let copy = async move { node.hooks().replicate(replica).await };
     let mut reader = Reader {

@@ -19,6 +19,7 @@
 
 mod answers;
 mod authorizations;
+mod bases;
 mod credentials;
 mod moves;
 #[cfg(test)]

@@ -11,12 +11,13 @@ use dfnode_http::Allowlist;
 use dfnode_source::hubs::{File, Place};
 use dfnode_source::supply::Supply;
 use dfnode_source::{Auth, ReadRequest, Redacted, SourceRequest, is_web};
-use dfnode_tracker::Extent;
+use dfnode_tracker::{Extent, TaskId};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use url::{Position, Url};
 
 use super::{Claim, GetRequest, TraceParent};
+use crate::access::task_of;
 
 /// What to download, with which credential and which options. It prints no secret.
 ///
@@ -38,6 +39,11 @@ pub struct Fetch {
     proxied: Option<Box<Proxied>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     supplied: Option<Box<Supplied>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    after: Option<Box<Url>>,
+    /// Like `after`. Users can list task ids, so this proves no right and cannot be set over the control socket.
+    #[serde(skip)]
+    after_task: Option<TaskId>,
 }
 
 /// What the proxy knows about its client.
@@ -90,6 +96,41 @@ impl Fetch {
     /// The allowlist, if any.
     pub const fn allowlist(&self) -> Option<&Arc<Allowlist>> {
         self.allowlist.as_ref()
+    }
+
+    /// Says that the content of `url` is probably the predecessor of this one. If the node has all of that, and the
+    /// caller may read it, peers send only the differences. `url` is never requested.
+    #[must_use]
+    pub fn after(mut self, url: Url) -> Self {
+        self.after = Some(Box::new(url));
+        self
+    }
+
+    /// Like [`Self::after`], for a copy that no caller gets.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn after_task(mut self, task: Option<TaskId>) -> Self {
+        self.after_task = task;
+        self
+    }
+
+    /// The task of the predecessor, if the request names one.
+    #[doc(hidden)]
+    pub fn base(&self) -> Option<TaskId> {
+        let of_url = |url: &Url| {
+            let mut request = self.clone().with_url(url.clone()).request;
+            request.content = None;
+            task_of(&request, None)
+        };
+        self.after_task
+            .or_else(|| self.after.as_deref().map(of_url))
+    }
+
+    /// Whether two requests for one task name the same predecessor, or none.
+    #[doc(hidden)]
+    pub fn has_same_base(&self, other: &Self) -> bool {
+        (&self.after, self.after_task) == (&other.after, other.after_task)
+            || self.base() == other.base()
     }
 
     /// Passes on the claim that was granted for this request.
@@ -248,6 +289,8 @@ impl Fetch {
             is_background: _,
             proxied: _,
             supplied: None,
+            after: None,
+            after_task: None,
         } = self
         else {
             return None;
@@ -275,6 +318,8 @@ impl From<GetRequest> for Fetch {
             is_background: false,
             proxied: None,
             supplied: None,
+            after: None,
+            after_task: None,
         }
     }
 }

@@ -29,7 +29,9 @@ impl Callers {
         replica: Replica,
         mut reply: oneshot::Sender<Result<(), GetError>>,
     ) {
-        let mut request = Fetch::new(replica.url.clone()).in_background();
+        let mut request = Fetch::new(replica.url.clone())
+            .in_background()
+            .after_task(replica.base);
         request.source = SourcePolicy::Never;
         let named = |digest| ContentName::new(digest, &replica.url);
         request.content = replica.digest().map(named);

@@ -1,5 +1,6 @@
 //! Sends blocks to peers and receives theirs. Knows no caller.
 
+mod deltas;
 mod peers;
 mod received;
 mod sends;
@@ -36,6 +37,7 @@ pub(super) struct Exchange {
     context: Context,
     sends: Sends,
     peers: Peers,
+    delta_requests: deltas::Requests,
 }
 
 impl Exchange {
@@ -44,6 +46,7 @@ impl Exchange {
             context,
             sends: Sends::default(),
             peers: Peers::default(),
+            delta_requests: deltas::Requests::default(),
         }
     }
 

@@ -5,11 +5,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use dfnode_gossip::{Now, PeerId};
 use dfnode_tracker::{BlockDigest, LocalTracker, PieceReport, Tracker as _, Verdict, WHOLE_FILE};
+use dfnode_transport::compression::{Base, NoDelta};
 use dfnode_transport::{BlockHeader, BlockPermit};
 use futures::FutureExt as _;
 use tokio::time::timeout;
 use tracing::debug;
 
+use super::deltas::{Plan, count_fallback};
 use super::{Exchange, Report};
 use crate::driver::tasks::Tasks;
 
@@ -24,6 +26,7 @@ pub(in crate::driver) struct Received {
     digest: BlockDigest,
     /// The bytes that compression kept off the wire.
     saved: u64,
+    is_delta: bool,
     _permit: BlockPermit,
 }
 
@@ -41,6 +44,7 @@ impl Received {
             body,
             digest,
             saved: 0,
+            is_delta: false,
             _permit: permit,
         }
     }
@@ -51,18 +55,22 @@ impl Exchange {
     /// as any other wrong block does.
     pub(in crate::driver) fn decode_block(
         &self,
+        tasks: &Tasks,
         from: PeerId,
         header: BlockHeader,
         frame: Bytes,
         permit: BlockPermit,
     ) {
         let context = self.context.clone();
+        let delta = Base::of_delta(&frame).map(|base| Plan::new(tasks, &header, base));
         self.context.spawn(async move {
-            let on_wire = frame.len();
-            let decoded = context
-                .compression
-                .decode(header.task, frame, header.length as usize)
-                .await;
+            let (on_wire, is_delta) = (frame.len(), delta.is_some());
+            let length = header.length as usize;
+            let decoded = match delta {
+                None => context.compression.decode(header.task, frame, length).await,
+                Some(Some(plan)) => plan.decode(&context, header, frame).await,
+                Some(None) => None,
+            };
             let (body, digest) = decoded.unwrap_or_else(|| (Bytes::new(), BlockDigest::of(&[])));
             let saved = body.len().saturating_sub(on_wire) as u64;
             let received = Received {
@@ -71,6 +79,7 @@ impl Exchange {
                 body,
                 digest,
                 saved,
+                is_delta,
                 _permit: permit,
             };
             context.report(Report::Decoded(received)).await;
@@ -142,6 +151,7 @@ impl Exchange {
             body,
             digest,
             saved,
+            is_delta,
             ..
         } = received;
         let BlockHeader {
@@ -150,6 +160,13 @@ impl Exchange {
             block,
             ..
         } = header;
+        // The base may be wrong at either end, so nobody is blamed. The block is asked for again, without a delta.
+        if is_delta && tracker.digest(&task, block) != Some(digest) {
+            count_fallback(&self.context, NoDelta::Mismatch);
+            tasks.note_failed_delta(task, block);
+            tracker.handle_block_lost(now, from, &task, block);
+            return;
+        }
         if block == WHOLE_FILE {
             self.context.stats.saved_receiving.add(saved);
             tasks.count_saved(&task, saved);
@@ -180,6 +197,9 @@ impl Exchange {
         if matches!(verdict, Verdict::Good(_)) {
             self.context.stats.saved_receiving.add(saved);
             tasks.count_saved(&task, saved);
+            if is_delta {
+                self.context.stats.delta_saved_receiving.add(saved);
+            }
             self.peers.received(from, body.len() as u64);
         }
         tasks.store_block(

@@ -59,6 +59,7 @@ impl Exchange {
         &mut self,
         now: Now,
         tracker: &mut LocalTracker,
+        tasks: &mut Tasks,
         link: Option<Link>,
         key: SendKey,
         version: VersionId,
@@ -73,11 +74,18 @@ impl Exchange {
         let in_use = self.context.store.hold(key.task);
         let digest = tracker.digest(&key.task, key.block);
         let file = (key.block == WHOLE_FILE).then(|| tracker.file_trailer(&key.task, version));
+        let delta = self.plan_delta(now, tasks, key, version).zip(digest);
         let turn = self.sends.next;
         self.sends.next += 1;
         let abort = self.context.spawn(async move {
             let _in_use = in_use;
-            let sent = upload(&context, &link, key, version, digest, file.flatten()).await;
+            let sent = if let Some((delta, digest)) = delta
+                && let Some(sent) = Box::pin(delta.send(&context, &link, digest)).await
+            {
+                sent
+            } else {
+                upload(&context, &link, key, version, digest, file.flatten()).await
+            };
             context.report(Report::Sent { key, turn, sent }).await;
         });
         let running = Running { turn, abort };

@@ -1,6 +1,7 @@
 //! Completes a task once its whole-file digests are right.
 
 use dfnode_api::get::GetError;
+use dfnode_base::ambient::unix_millis;
 use dfnode_gossip::Now;
 use dfnode_store::{ReadError, whole_digest};
 use dfnode_tracker::{BlockIndex, Digest, LocalTracker, Meta, TaskId, VersionId};
@@ -120,8 +121,10 @@ impl Tasks {
             state.completions += 1;
             state.completed = Some(state.attempt);
         });
+        (entry.base, entry.last_used_unix_ms) = (None, unix_millis());
+        self.hub_files.note(task, entry);
         self.context.store.complete(task);
-        self.drop_previous(now, machines, task);
+        self.retire_previous(now, machines, task);
     }
 
     /// Handles a block that the store dropped as damaged.

@@ -12,6 +12,7 @@ use dfnode_tracker::{Digest, Meta};
 use tokio::sync::watch;
 use url::Url;
 
+use super::bases::ChosenBase;
 use super::same_kind;
 use super::state::TaskState;
 
@@ -36,6 +37,8 @@ pub(super) struct Entry {
     pub(super) disputed: Option<Vec<Digest>>,
     pub(super) limiter: Limiter,
     pub(super) suppliers: BTreeSet<PeerId>,
+    /// The earlier version against which peers send deltas.
+    pub(super) base: Option<Box<ChosenBase>>,
     /// Bytes that compression kept off the wire, in both directions.
     pub(super) compression_saved: u64,
     pub(super) last_used_unix_ms: u64,
@@ -80,6 +83,7 @@ impl Entry {
             disputed: None,
             limiter: Limiter::of(limit),
             suppliers: BTreeSet::new(),
+            base: None,
             compression_saved: 0,
             last_used_unix_ms: unix_millis(),
             use_noted_unix_ms: 0,
@@ -134,6 +138,7 @@ impl Entry {
         self.file = FileState::Absent;
         self.completion = Completion::Partial;
         self.disputed = None;
+        self.base = None;
         self.suppliers.clear();
         self.state.send_modify(|state| {
             state.attempt += 1;

@@ -75,6 +75,7 @@ impl Tasks {
             // The store takes the new length for the same file.
             entry.file = FileState::Absent;
         }
+        self.choose_base(now, machines, task);
         self.ensure_file(now, machines, task);
         News::New
     }
@@ -180,6 +181,7 @@ impl Tasks {
                     entry.completion = Completion::Complete;
                     self.check_whole(now, machines, task);
                 }
+                self.choose_base(now, machines, task);
             }
             Err(failure) => {
                 warn!(url = %self.url(task), error = %failure, task = %task.short(), "cannot reserve space for a file");

@@ -1,5 +1,6 @@
 //! The tasks that this node holds or wants: their versions, files and completion.
 
+mod bases;
 mod completion;
 mod entry;
 mod failures;
@@ -8,6 +9,7 @@ mod packed;
 mod previous;
 mod removal;
 mod state;
+mod superseded;
 mod views;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -25,10 +27,12 @@ use dfnode_tracker::packed::PackedMap;
 use dfnode_tracker::{BlockIndex, Digest, LocalTracker, Meta, TaskId, Tracker as _, VersionId};
 use tokio::sync::watch;
 
+use self::bases::HubFiles;
 use self::entry::{Entry, FileState};
 pub(super) use self::files::News;
 use self::files::ReservedFile;
 pub(super) use self::state::{Ready, TaskState};
+use self::superseded::Superseded;
 use super::context::Machines;
 
 type Context = super::context::Context<Report>;
@@ -59,6 +63,9 @@ pub(super) struct Tasks {
     context: Context,
     entries: PackedMap<Entry>,
     stopped: VecDeque<TaskId>,
+    /// By the task that had the version.
+    superseded: BTreeMap<TaskId, Superseded>,
+    hub_files: HubFiles,
 }
 
 impl Tasks {
@@ -67,6 +74,8 @@ impl Tasks {
             entries: PackedMap::new(context.clone()),
             context,
             stopped: VecDeque::new(),
+            superseded: BTreeMap::new(),
+            hub_files: HubFiles::default(),
         }
     }
 
@@ -114,6 +123,7 @@ impl Tasks {
         let state = entry.state.subscribe();
         self.adjust_limit(task);
         self.report_priority(now, &mut machines.tracker, task);
+        self.choose_base(now, machines, task);
         self.ensure_file(now, machines, task);
         self.recall_previous(now, &mut machines.tracker, task);
         state
@@ -155,6 +165,7 @@ impl Tasks {
             }
             machines.tracker.service_down(now, &task);
         }
+        self.choose_base(now, machines, task);
         self.adjust_limit(task);
         self.report_priority(now, &mut machines.tracker, task);
     }

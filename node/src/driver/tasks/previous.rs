@@ -9,6 +9,7 @@ use dfnode_tracker::{LocalTracker, TaskFailure, TaskId, VersionId};
 use tracing::{info, warn};
 
 use super::Tasks;
+use super::entry::Entry;
 use crate::driver::context::Machines;
 
 impl Tasks {
@@ -24,11 +25,13 @@ impl Tasks {
 
     /// The task under which this node keeps the previous version of `task`. No other node asks for it.
     pub(in crate::driver) fn previous_of(&self, task: TaskId) -> TaskId {
+        self.local_id("dfnode 1 previous version", task)
+    }
+
+    /// Derives an id that no other node has.
+    pub(super) fn local_id(&self, purpose: &str, task: TaskId) -> TaskId {
         let both = [*task.as_bytes(), *self.context.me.as_bytes()];
-        TaskId::from_bytes(blake3::derive_key(
-            "dfnode 1 previous version",
-            both.as_flattened(),
-        ))
+        TaskId::from_bytes(blake3::derive_key(purpose, both.as_flattened()))
     }
 
     /// Prepares the previous version of `task` for callers, and returns its task.
@@ -47,19 +50,22 @@ impl Tasks {
 
     /// The source has a newer version, or a response that cannot be validated has expired.
     ///
-    /// A complete public version is set aside, because its successor may never arrive.
+    /// A complete public version is set aside, because its successor may never arrive. A private one is only the base of
+    /// deltas.
     pub(in crate::driver) fn handle_restarted(
         &mut self,
         now: Now,
         machines: &mut Machines,
         task: TaskId,
     ) {
-        let is_worth = self
-            .entries
-            .get(&task)
-            .is_some_and(|entry| !entry.is_content() && entry.is_public());
-        let previous = self.previous_of(task);
-        if is_worth && let Some(stored) = self.context.store.set_aside(task, previous) {
+        let entry = self.entries.get(&task).filter(|entry| !entry.is_content());
+        let (is_public, previous) = (entry.map(Entry::is_public), self.previous_of(task));
+        if is_public == Some(false) {
+            self.supersede(now, machines, task, task);
+        } else if is_public.is_some()
+            && let Some(stored) = self.context.store.set_aside(task, previous)
+        {
+            self.drop_superseded(now, machines, task);
             self.forget(now, machines, previous);
             self.restore(now, machines, stored);
         }
@@ -75,6 +81,15 @@ impl Tasks {
         let previous = self.previous_of(task);
         if let Some((meta, about)) = self.meta(previous).zip(self.context.store.about(previous)) {
             restore_confirmation(now, tracker, task, meta.version, about.validated_at_ms);
+        }
+    }
+
+    /// Ends the previous version of a task that is complete. Peers may still ask for deltas against it.
+    pub(super) fn retire_previous(&mut self, now: Now, machines: &mut Machines, task: TaskId) {
+        let previous = self.previous_of(task);
+        if !self.has_callers(previous) {
+            self.supersede(now, machines, task, previous);
+            self.drop_previous(now, machines, task);
         }
     }
 
@@ -119,6 +134,7 @@ impl Tasks {
             warn!(url = %self.url(task), task = %task.short(), "the source refuses a cached file; removing it");
             self.context.store.remove(task);
             self.forget(now, machines, task);
+            self.drop_superseded(now, machines, task);
         }
         self.drop_previous(now, machines, task);
     }

@@ -24,7 +24,7 @@ impl Tasks {
             .is_some_and(|entry| !entry.requests.is_empty())
     }
 
-    /// Removes a task and its previous version, except what callers are reading. Returns the bytes freed.
+    /// Removes a task and its earlier versions, except what callers are reading. Returns the bytes freed.
     pub(in crate::driver) fn remove(
         &mut self,
         now: Now,
@@ -32,6 +32,7 @@ impl Tasks {
         task: TaskId,
     ) -> u64 {
         let mut freed = self.drop_previous(now, machines, task).unwrap_or(0);
+        freed += self.drop_superseded(now, machines, task);
         if !self.has_callers(task) {
             // Even without an entry, the store may have a file that only a newer release can read.
             freed += self.context.store.remove(task);
@@ -51,6 +52,7 @@ impl Tasks {
         task: TaskId,
     ) {
         info!(url = %self.url(task), task = %task.short(), "evicted a file from the cache");
+        self.superseded.remove(&task);
         self.forget(now, machines, task);
         if let Some(entry) = self.entries.get_mut(&task) {
             entry
@@ -130,6 +132,7 @@ impl Tasks {
             entry.completion = Completion::Complete;
         }
         entry.last_used_unix_ms = used_at_ms;
+        self.hub_files.note(task, &entry);
         if about.digest.is_none() {
             // Only content that is named by its digest needs them.
             about.authorities.clear();

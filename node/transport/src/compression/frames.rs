@@ -4,50 +4,67 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dfnode_tracker::{BlockDigest, MIN_BLOCK_BYTES, TaskId};
+use dfnode_tracker::{MIN_BLOCK_BYTES, TaskId};
 use tokio::sync::OnceCell;
 
-/// The limit on the plain length of all blocks whose frames are kept. An older block is compressed again when needed.
+use super::DeltaKey;
+
+/// The limit on all frames. A compressed block counts with its plain length. An older frame is made again when needed.
 pub(super) const MAX_KEPT_BYTES: usize = 64 * 1024 * 1024;
 
 /// A block's frame, or `None` if the block does not shrink. Concurrent uploads wait for the first to fill it.
 pub(super) type Slot = Arc<OnceCell<Option<Bytes>>>;
 
-type Key = (TaskId, [u8; 32]);
+/// Which frame of which block.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Key {
+    Compressed(TaskId, [u8; 32]),
+    Delta(DeltaKey, [u8; 32]),
+}
 
 #[derive(Default)]
 pub(super) struct Frames {
-    slots: BTreeMap<Key, Slot>,
-    /// The keys and their share of `bytes`, oldest first.
-    order: VecDeque<(Key, usize)>,
+    /// The slots and their share of `bytes`.
+    slots: BTreeMap<Key, (Slot, usize)>,
+    /// The keys, oldest first.
+    order: VecDeque<Key>,
     bytes: usize,
     was_used: bool,
 }
 
 impl Frames {
-    pub(super) fn get(&mut self, task: TaskId, digest: BlockDigest) -> Option<Slot> {
-        let slot = self.slots.get(&(task, digest.0)).cloned();
+    pub(super) fn get(&mut self, key: Key) -> Option<Slot> {
+        let slot = self.slots.get(&key).map(|(slot, _)| Arc::clone(slot));
         self.was_used |= slot.is_some();
         slot
     }
 
     /// Returns the slot for a block of `length` bytes. A new slot displaces the oldest.
-    pub(super) fn add(&mut self, task: TaskId, digest: BlockDigest, length: usize) -> Slot {
-        if let Some(slot) = self.get(task, digest) {
+    pub(super) fn add(&mut self, key: Key, length: usize) -> Slot {
+        if let Some(slot) = self.get(key) {
             return slot;
         }
         // The minimum bounds the number of slots.
         let share = length.max(MIN_BLOCK_BYTES as usize);
         self.bytes += share;
         while self.bytes > MAX_KEPT_BYTES
-            && let Some((oldest, share)) = self.order.pop_front()
+            && let Some(oldest) = self.order.pop_front()
         {
-            self.slots.remove(&oldest);
-            self.bytes -= share;
+            self.bytes -= self.slots.remove(&oldest).map_or(0, |(_, share)| share);
         }
         self.was_used = true;
-        self.order.push_back(((task, digest.0), share));
-        Arc::clone(self.slots.entry((task, digest.0)).or_default())
+        self.order.push_back(key);
+        let slot = Slot::default();
+        self.slots.insert(key, (Arc::clone(&slot), share));
+        slot
+    }
+
+    /// Counts a slot by the length of its frame, whose buffer may be twice as long.
+    pub(super) fn shrink(&mut self, key: Key, frame_bytes: usize) {
+        if let Some((_, share)) = self.slots.get_mut(&key) {
+            let less = (2 * frame_bytes).max(MIN_BLOCK_BYTES as usize).min(*share);
+            self.bytes -= std::mem::replace(share, less) - less;
+        }
     }
 
     pub(super) fn release_idle(&mut self) {

@@ -1,8 +1,9 @@
 //! Compresses blocks for links that are slower than the compressor.
 //!
 //! The first node that sends a block compresses it into a zstd *frame*. Receivers keep the frame and pass it on as it
-//! is. Digests are always those of the plain bytes.
+//! is. Digests are always those of the plain bytes. A [delta](DeltaRequest) is a frame too, and pays off on any link.
 
+pub(crate) mod delta;
 mod frames;
 mod link_speed;
 mod sampling;
@@ -19,7 +20,8 @@ use dfnode_tracker::{BlockDigest, MIN_BLOCK_BYTES, TaskId};
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 
-use self::frames::{Frames, Slot};
+pub use self::delta::{Base, DeltaRequest};
+use self::frames::{Frames, Key, Slot};
 use self::link_speed::LinkSpeed;
 use self::sampling::Sampling;
 
@@ -27,6 +29,32 @@ use self::sampling::Sampling;
 const LEVEL: i32 = 1;
 /// A frame is used only if it saves at least one byte in this many.
 const MIN_SAVING: usize = 10;
+
+/// What a block's delta depends on, besides its bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct DeltaKey {
+    /// The block's task.
+    pub task: TaskId,
+    /// The earlier version.
+    pub base: Base,
+    /// The block's offset. Equal blocks have different deltas in different places.
+    pub offset: u64,
+}
+
+/// Why a block travels whole although a delta was asked for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NoDelta {
+    /// The sender does not compress.
+    Off,
+    /// No lane to the receiver carries compressed blocks.
+    NoLane,
+    /// The sender cannot read the base.
+    NoBase,
+    /// The delta is not shorter, or the file is only sampled.
+    NoGain,
+    /// The receiver got a delta that did not give the signed digest.
+    Mismatch,
+}
 
 /// A node's state for compression, shared by its uploads.
 pub struct Compression {
@@ -64,7 +92,7 @@ impl Compression {
         let make = || async {
             let block = block.clone();
             let frame = self.in_background(move || compress(&block, digest)).await;
-            self.lock().sampling.note(task, frame.is_some());
+            self.lock().sampling.note((task, None), frame.is_some());
             frame
         };
         slot.get_or_init(make).await.clone()
@@ -74,11 +102,71 @@ impl Compression {
         if !(self.is_enabled)() || length < MIN_BLOCK_BYTES as usize {
             return None;
         }
-        let mut state = self.lock();
-        state.frames.get(task, digest).or_else(|| {
-            let is_promising = state.link.is_slow() && state.sampling.is_due(task);
-            is_promising.then(|| state.frames.add(task, digest, length))
+        let (mut state, key) = (self.lock(), Key::Compressed(task, digest.0));
+        state.frames.get(key).or_else(|| {
+            let is_promising = state.link.is_slow() && state.sampling.is_due((task, None));
+            is_promising.then(|| state.frames.add(key, length))
         })
+    }
+
+    /// Returns the delta to send instead of a block of `length` bytes. Only if there is none yet, it awaits `versions`:
+    /// the block, and the base's bytes in its place.
+    ///
+    /// # Errors
+    /// If the whole block must be sent.
+    pub async fn delta_for(
+        &self,
+        of: DeltaKey,
+        digest: BlockDigest,
+        length: usize,
+        versions: Option<impl Future<Output = Option<(Bytes, Bytes)>>>,
+    ) -> Result<Bytes, NoDelta> {
+        if !(self.is_enabled)() {
+            return Err(NoDelta::Off);
+        }
+        let (key, file) = (Key::Delta(of, digest.0), (of.task, Some(of.base)));
+        let slot = {
+            let mut state = self.lock();
+            match state.frames.get(key) {
+                Some(slot) => slot,
+                None if versions.is_none() => return Err(NoDelta::NoBase),
+                None if state.sampling.is_due(file) => state.frames.add(key, length),
+                None => return Err(NoDelta::NoGain),
+            }
+        };
+        let make = move || async move {
+            let read = versions.ok_or(NoDelta::NoBase)?.await;
+            let (block, old) = read.ok_or(NoDelta::NoBase)?;
+            let make = move || delta::make(of.base, &block, &old);
+            let delta = self.in_background(make).await;
+            let mut state = self.lock();
+            state.sampling.note(file, delta.is_some());
+            state
+                .frames
+                .shrink(key, delta.as_ref().map_or(0, Bytes::len));
+            Ok::<_, NoDelta>(delta)
+        };
+        let delta = slot.get_or_try_init(make).await?;
+        delta.clone().ok_or(NoDelta::NoGain)
+    }
+
+    /// Like [`Self::decode`], for a delta. `old` reads the base's bytes in the block's place, and may block.
+    pub async fn decode_delta(
+        &self,
+        of: DeltaKey,
+        delta: Bytes,
+        length: usize,
+        old: impl FnOnce() -> Option<Bytes> + Send + 'static,
+    ) -> Option<(Bytes, BlockDigest)> {
+        let input = delta.clone();
+        let apply = move || delta::apply(&input, length, &old()?);
+        let (block, digest) = self.in_background(apply).await?;
+        let (mut state, key) = (self.lock(), Key::Delta(of, digest.0));
+        state.sampling.note((of.task, Some(of.base)), true);
+        let delta_bytes = delta.len();
+        let _already_there = state.frames.add(key, length).set(Some(delta));
+        state.frames.shrink(key, delta_bytes);
+        Some((block, digest))
     }
 
     /// Decodes a peer's frame and keeps it for other peers. Returns the block and its digest, or `None` unless the
@@ -95,9 +183,10 @@ impl Compression {
             .await?;
         if (self.is_enabled)() {
             let mut state = self.lock();
-            state.sampling.note(task, true);
+            state.sampling.note((task, None), true);
             // The key is the digest of what the frame really holds, so a wrong block is never passed on.
-            let _already_there = state.frames.add(task, digest, length).set(Some(frame));
+            let key = Key::Compressed(task, digest.0);
+            let _already_there = state.frames.add(key, length).set(Some(frame));
         }
         Some((block, digest))
     }
@@ -166,10 +255,15 @@ pub(crate) fn compress(block: &[u8], digest: BlockDigest) -> Option<Bytes> {
     (BlockDigest::of(block) == digest).then(|| Bytes::copy_from_slice(&frame[..length]))
 }
 
-/// Decodes in one pass, so the output buffer is the only window, whatever size the frame asks for.
 pub(crate) fn decompress(frame: &[u8], length: usize) -> Option<(Bytes, BlockDigest)> {
+    let block = decode_exactly(frame, length)?;
+    let digest = BlockDigest::of(&block);
+    Some((block.freeze(length), digest))
+}
+
+/// Decodes in one pass, so the output buffer is the only window, whatever size the frame asks for.
+fn decode_exactly(frame: &[u8], length: usize) -> Option<Buffer> {
     let mut block = Buffer::new(length);
     let decoded = zstd::bulk::decompress_to_buffer(frame, &mut block[..]).ok()?;
-    let digest = (decoded == length).then(|| BlockDigest::of(&block))?;
-    Some((block.freeze(length), digest))
+    (decoded == length).then_some(block)
 }

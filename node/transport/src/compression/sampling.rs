@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use dfnode_tracker::TaskId;
 
+use super::Base;
+
 /// After this many blocks in a row that did not shrink, a file is only sampled.
 const MAX_MISSES: u32 = 6;
 /// One block in this many is a sample.
@@ -11,9 +13,12 @@ const SAMPLE_EVERY: u32 = 24;
 /// The limit on remembered files. Forgetting one costs a few samples.
 const MAX_FILES: usize = 256;
 
+/// A task, with the base if its deltas are meant.
+type File = (TaskId, Option<Base>);
+
 /// The files whose last block did not shrink.
 #[derive(Default)]
-pub(super) struct Sampling(BTreeMap<TaskId, Streak>);
+pub(super) struct Sampling(BTreeMap<File, Streak>);
 
 #[derive(Default)]
 struct Streak {
@@ -23,8 +28,8 @@ struct Streak {
 
 impl Sampling {
     /// Whether to try the file's next block.
-    pub(super) fn is_due(&mut self, task: TaskId) -> bool {
-        let streak = self.0.get_mut(&task);
+    pub(super) fn is_due(&mut self, file: File) -> bool {
+        let streak = self.0.get_mut(&file);
         streak
             .filter(|streak| streak.misses >= MAX_MISSES)
             .is_none_or(|streak| {
@@ -33,15 +38,15 @@ impl Sampling {
             })
     }
 
-    pub(super) fn note(&mut self, task: TaskId, has_shrunk: bool) {
+    pub(super) fn note(&mut self, file: File, has_shrunk: bool) {
         if has_shrunk {
-            self.0.remove(&task);
+            self.0.remove(&file);
             return;
         }
         if self.0.len() >= MAX_FILES {
             self.0.clear();
         }
-        let streak = self.0.entry(task).or_default();
+        let streak = self.0.entry(file).or_default();
         streak.misses = streak.misses.saturating_add(1);
     }
 }

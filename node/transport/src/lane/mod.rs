@@ -189,6 +189,13 @@ impl Lanes {
         matches!(&*self.outgoing.borrow(), Outgoing::Open(jobs) if jobs.carries_compressed)
     }
 
+    /// Like [`Self::carries_compressed`], but opens the lane and waits for it.
+    pub(super) async fn opens_compressed(&self) -> bool {
+        self.jobs()
+            .await
+            .is_some_and(|jobs| jobs.carries_compressed)
+    }
+
     /// Queues an incoming lane, or drops it if one is already queued.
     pub(super) fn enter(&self, lane: Lane) {
         let _superfluous = self.entered.try_send(lane);

@@ -5,6 +5,7 @@ mod clones;
 mod compression;
 mod crowd;
 mod deaths;
+mod deltas;
 mod joining;
 mod liars;
 mod membership;

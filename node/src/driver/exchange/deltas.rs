@@ -1,0 +1,181 @@
+//! Sends a block as a delta where its receiver has asked for one, and decodes those that arrive.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use bytes::Bytes;
+use dfnode_base::metrics::Metric;
+use dfnode_gossip::{Now, PeerId};
+use dfnode_store::ReadError;
+use dfnode_tracker::{BlockDigest, TaskId, VersionId};
+use dfnode_transport::compression::{Base, DeltaKey, DeltaRequest, NoDelta};
+use dfnode_transport::{BlockHeader, Link};
+
+use super::sends::{SendKey, Sent};
+use super::{Context, Exchange, Report};
+use crate::driver::tasks::Tasks;
+
+const FALLBACKS: Metric = Metric::new(
+    "delta_fallbacks",
+    "Blocks that were asked for as deltas and travel whole, by reason",
+);
+
+/// Each linked peer's last request, until the `Want` that follows it.
+#[derive(Default)]
+pub(super) struct Requests(BTreeMap<PeerId, DeltaRequest>);
+
+/// Where a block lies, and what this node has of the base of its delta.
+pub(super) struct Plan {
+    base: Base,
+    span: Range<u64>,
+    /// The base's id in the store.
+    stored: Option<TaskId>,
+}
+
+impl Plan {
+    /// Returns `None` unless `header` names a block of the task's current version. Its length is ignored.
+    pub(super) fn new(tasks: &Tasks, header: &BlockHeader, base: Base) -> Option<Self> {
+        let meta = tasks.meta(header.task)?;
+        let is_known = meta.version == header.version && header.block.0 < meta.layout.blocks()?;
+        is_known.then(|| Self {
+            base,
+            span: meta.layout.range_of(header.block),
+            stored: tasks.find_base(base),
+        })
+    }
+
+    const fn key(&self, task: TaskId) -> DeltaKey {
+        DeltaKey {
+            task,
+            base: self.base,
+            offset: self.span.start,
+        }
+    }
+
+    /// Returns the block that a delta gives, and its digest.
+    pub(super) async fn decode(
+        self,
+        context: &Context,
+        header: BlockHeader,
+        delta: Bytes,
+    ) -> Option<(Bytes, BlockDigest)> {
+        let (key, store, stored) = (self.key(header.task), context.store.clone(), self.stored?);
+        // The signed digest of the result covers the old bytes too.
+        let old = move || store.read_span_unverified(stored, self.base.version, self.span);
+        let length = header.length as usize;
+        let compression = &context.compression;
+        compression.decode_delta(key, delta, length, old).await
+    }
+}
+
+/// An upload whose receiver takes a delta.
+pub(super) struct DeltaUpload {
+    plan: Plan,
+    header: BlockHeader,
+}
+
+impl DeltaUpload {
+    /// Returns `None` if the whole block must be sent instead.
+    pub(super) async fn send(
+        self,
+        context: &Context,
+        link: &Link,
+        digest: BlockDigest,
+    ) -> Option<Sent> {
+        let sent = self.try_send(context, link, digest).await;
+        sent.map_err(|why| count_fallback(context, why)).ok()
+    }
+
+    async fn try_send(
+        &self,
+        context: &Context,
+        link: &Link,
+        digest: BlockDigest,
+    ) -> Result<Sent, NoDelta> {
+        let Self { plan, header } = self;
+        if !link.opens_compressed().await {
+            return Err(NoDelta::NoLane);
+        }
+        // A delta that is passed on needs no read of either version.
+        let versions = plan.stored.map(|stored| self.read_both(context, stored));
+        let (key, length) = (plan.key(header.task), header.length as usize);
+        let delta = context.compression.delta_for(key, digest, length, versions);
+        let delta = context.faults.on_upload(delta.await?);
+        let bytes = u64::from(header.length);
+        context.limits.upload.take(bytes).await;
+        let outcome = link.send_compressed(*header, &delta).await;
+        if outcome.ok_or(NoDelta::NoLane)?.is_err() {
+            return Ok(Sent::BrokenOff);
+        }
+        let saved = bytes.saturating_sub(delta.len() as u64);
+        context.stats.delta_saved_sending.add(saved);
+        Ok(Sent::All { bytes, saved })
+    }
+
+    /// Reads the block, and the base's bytes in its place.
+    async fn read_both(&self, context: &Context, stored: TaskId) -> Option<(Bytes, Bytes)> {
+        let Self { plan, header } = self;
+        let old = read(context, stored, plan.base.version, plan.span.clone()).await?;
+        let new = read(context, header.task, header.version, plan.span.clone()).await?;
+        Some((new, old))
+    }
+}
+
+async fn read(
+    context: &Context,
+    task: TaskId,
+    version: VersionId,
+    span: Range<u64>,
+) -> Option<Bytes> {
+    let read = context.store.read_span(task, version, span).await;
+    if let Err(ReadError::Damaged(block)) = read {
+        context.report(Report::Damaged { task, block }).await;
+    }
+    read.ok()
+}
+
+pub(super) fn count_fallback(context: &Context, why: NoDelta) {
+    let reason = match why {
+        NoDelta::Off => "off",
+        NoDelta::NoLane => "no_lane",
+        NoDelta::NoBase => "no_base",
+        NoDelta::NoGain => "no_gain",
+        NoDelta::Mismatch => "mismatch",
+    };
+    context.metrics.add(FALLBACKS, &[("reason", reason)], 1);
+}
+
+impl Exchange {
+    /// Keeps a peer's request for the `Want` that follows it.
+    pub(in crate::driver) fn handle_delta_request(&mut self, from: PeerId, request: DeltaRequest) {
+        self.context.stats.messages_received.add(1);
+        self.delta_requests.0.insert(from, request);
+    }
+
+    /// Drops the request of a peer whose link has ended.
+    pub(in crate::driver) fn handle_link_down(&mut self, peer: &PeerId) {
+        self.delta_requests.0.remove(peer);
+    }
+
+    /// Prepares an upload as a delta, if its receiver has just asked for that.
+    pub(super) fn plan_delta(
+        &mut self,
+        now: Now,
+        tasks: &mut Tasks,
+        SendKey { to, task, block }: SendKey,
+        version: VersionId,
+    ) -> Option<DeltaUpload> {
+        let request = self.delta_requests.0.remove(&to);
+        let request = request.filter(|request| (request.task, request.block) == (task, block))?;
+        tasks.note_base_use(now, request.base.task);
+        let mut header = BlockHeader {
+            task,
+            version,
+            block,
+            length: 0,
+        };
+        let plan = Plan::new(tasks, &header, request.base)?;
+        header.length = u32::try_from(plan.span.end - plan.span.start).ok()?;
+        Some(DeltaUpload { plan, header })
+    }
+}
