@@ -50,8 +50,10 @@ pub(super) fn for_url(template: &Fetch, args: &GetArgs, url: &Url) -> Result<Fet
 
 /// Returns `request` as that for the successor of the share `base`.
 pub(super) fn after(request: Fetch, base: Option<Address>) -> Fetch {
-    let _ = base;
-    request
+    match base {
+        Some(base) => request.after(base.url()),
+        None => request,
+    }
 }
 
 /// Returns `base` for a `url` from its listing. A web server may have redirected to another, which gets no credential.

@@ -230,7 +230,7 @@ async fn copy(shared: &Shared, job: Arc<Job>, index: usize) -> Result<(), Proble
             version: file.version,
             url,
             wants_newest: before == Held::Older,
-            base: None,
+            base: file.base.map(|base| base.task()),
         };
         let permit = shared.jobs.copies.acquire().await;
         let outcome = hooks.replicate(replica).await;

@@ -280,7 +280,12 @@ pub(crate) async fn parts_of(
             key,
             ..file.url.parse().ok()?
         };
-        Some((file.clone(), Fetch::new(address.url())))
+        let fetch = Fetch::new(address.url());
+        let fetch = match file.base {
+            Some(base) => fetch.after(base.url()),
+            None => fetch,
+        };
+        Some((file.clone(), fetch))
     };
     Ok(job.files.iter().filter_map(part).collect())
 }

@@ -5,7 +5,7 @@ use std::os::unix::fs::{FileExt as _, PermissionsExt as _, symlink};
 use std::path::Path;
 
 use dfnode_tests::cluster::Node;
-use dfnode_tests::files::{noise, tree};
+use dfnode_tests::files::{noise, retrained, tree};
 use dfnode_tests::lab::{Lab, Process, Shape, share_turn};
 use dfnode_tests::shared_host::{DAEMON, SharedHost};
 use dfnode_tests::wait::wait_until;
@@ -155,6 +155,54 @@ fn a_watcher_gets_each_version_whole() {
         assert_eq!(run(node, &["shares", "team/model"]).code, NOT_FOUND);
     }
     assert_eq!(tree(Path::new(&output)), tree(Path::new(&folder)));
+}
+
+#[test]
+fn a_names_next_version_travels_as_its_difference() {
+    let Some(_turn) = share_turn(&[]) else {
+        return;
+    };
+    let lab = Lab::new(2, Shape::Unshaped, Shape::Unshaped);
+    let mut cluster = prepare(&lab, |_| String::new());
+    start(&mut cluster, 2);
+    let [sharer, other] = cluster.nodes() else {
+        unreachable!("two hosts")
+    };
+    let (folder, output) = (path(sharer, "in"), path(other, "out"));
+    fs::create_dir(&folder).unwrap();
+    let mut weights = noise(1, LARGE + 2_000_000);
+    let (get, preheat) = (["get", NAME, "-o", &output], ["preheat", NAME, "--wait"]);
+    for (step, way) in ["first", "get", "preheat", "replica"]
+        .into_iter()
+        .enumerate()
+    {
+        weights = retrained(&weights, step as u64);
+        let (large, small) = weights.split_at(LARGE);
+        for (name, bytes) in [("large", large), ("small", small)] {
+            fs::write(path(sharer, "next"), bytes).unwrap();
+            fs::rename(path(sharer, "next"), format!("{folder}/{name}")).unwrap();
+        }
+        let before = other.host().counters();
+        let replicas = if way == "replica" { "1" } else { "0" };
+        share(
+            sharer,
+            &[
+                &folder,
+                "--name",
+                "team/model",
+                "--replicas",
+                replicas,
+                "--wait",
+            ],
+        );
+        if way == "preheat" {
+            ok(sharer, &preheat);
+        }
+        ok(other, &get);
+        assert_eq!(tree(Path::new(&output)), tree(Path::new(&folder)));
+        let received = other.host().counters().since(before).received_bytes;
+        assert_eq!(received < 1_500_000, way != "first", "{way}: {received}");
+    }
 }
 
 #[test]
