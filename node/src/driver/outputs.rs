@@ -96,6 +96,7 @@ impl Driver {
                 if let Message::Want(want) = &message
                     && let Some(request) = self.tasks.delta_request(want)
                 {
+                    self.exchange.note_delta_request(to, &request);
                     self.mesh
                         .send_encoded(now, tracker, to, request.encode(), true);
                 }

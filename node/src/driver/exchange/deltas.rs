@@ -1,13 +1,13 @@
 //! Sends a block as a delta where its receiver has asked for one, and decodes those that arrive.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
 use bytes::Bytes;
 use dfnode_base::metrics::Metric;
 use dfnode_gossip::{Now, PeerId};
 use dfnode_store::ReadError;
-use dfnode_tracker::{BlockDigest, TaskId, VersionId};
+use dfnode_tracker::{BlockDigest, BlockIndex, TaskId, VersionId};
 use dfnode_transport::compression::{Base, DeltaKey, DeltaRequest, NoDelta};
 use dfnode_transport::{BlockHeader, Link};
 
@@ -20,9 +20,30 @@ const FALLBACKS: Metric = Metric::new(
     "Blocks that were asked for as deltas and travel whole, by reason",
 );
 
-/// Each linked peer's last request, until the `Want` that follows it.
+/// How many of its own requests a node remembers. Far fewer blocks are ever on their way.
+const MAX_SENT: usize = 4096;
+
+/// The requests for deltas, in both directions.
 #[derive(Default)]
-pub(super) struct Requests(BTreeMap<PeerId, DeltaRequest>);
+pub(super) struct Requests {
+    /// Each linked peer's last one, until the `Want` that follows it.
+    received: BTreeMap<PeerId, DeltaRequest>,
+    /// This node's latest.
+    sent: VecDeque<(PeerId, TaskId, BlockIndex)>,
+}
+
+impl Requests {
+    /// Whether this node has asked `peer` for this block as a delta. Each request excuses one wrong block.
+    pub(super) fn excuses(&mut self, peer: PeerId, task: TaskId, block: BlockIndex) -> bool {
+        let place = self.sent.iter().position(|it| *it == (peer, task, block));
+        place.and_then(|place| self.sent.remove(place)).is_some()
+    }
+
+    fn note_sent(&mut self, peer: PeerId, task: TaskId, block: BlockIndex) {
+        self.sent.truncate(MAX_SENT - 1);
+        self.sent.push_front((peer, task, block));
+    }
+}
 
 /// Where a block lies, and what this node has of the base of its delta.
 pub(super) struct Plan {
@@ -149,12 +170,18 @@ impl Exchange {
     /// Keeps a peer's request for the `Want` that follows it.
     pub(in crate::driver) fn handle_delta_request(&mut self, from: PeerId, request: DeltaRequest) {
         self.context.stats.messages_received.add(1);
-        self.delta_requests.0.insert(from, request);
+        self.delta_requests.received.insert(from, request);
+    }
+
+    /// Remembers that `to` may answer with a delta.
+    pub(in crate::driver) fn note_delta_request(&mut self, to: PeerId, request: &DeltaRequest) {
+        self.delta_requests
+            .note_sent(to, request.task, request.block);
     }
 
     /// Drops the request of a peer whose link has ended.
     pub(in crate::driver) fn handle_link_down(&mut self, peer: &PeerId) {
-        self.delta_requests.0.remove(peer);
+        self.delta_requests.received.remove(peer);
     }
 
     /// Prepares an upload as a delta, if its receiver has just asked for that.
@@ -165,7 +192,7 @@ impl Exchange {
         SendKey { to, task, block }: SendKey,
         version: VersionId,
     ) -> Option<DeltaUpload> {
-        let request = self.delta_requests.0.remove(&to);
+        let request = self.delta_requests.received.remove(&to);
         let request = request.filter(|request| (request.task, request.block) == (task, block))?;
         tasks.note_base_use(now, request.base.task);
         let mut header = BlockHeader {
@@ -177,5 +204,20 @@ impl Exchange {
         let plan = Plan::new(tasks, &header, request.base)?;
         header.length = u32::try_from(plan.span.end - plan.span.start).ok()?;
         Some(DeltaUpload { plan, header })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_request_excuses_a_wrong_delta() {
+        let [asked, other] = [1, 2].map(|byte| PeerId::from_bytes([byte; 32]));
+        let (task, block) = (TaskId::from_bytes([3; 32]), BlockIndex(4));
+        let mut requests = Requests::default();
+        requests.note_sent(asked, task, block);
+        let excused = [other, asked, asked].map(|peer| requests.excuses(peer, task, block));
+        assert_eq!(excused, [false, true, false]);
     }
 }

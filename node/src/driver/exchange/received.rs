@@ -161,7 +161,10 @@ impl Exchange {
             ..
         } = header;
         // The base may be wrong at either end, so nobody is blamed. The block is asked for again, without a delta.
-        if is_delta && tracker.digest(&task, block) != Some(digest) {
+        if is_delta
+            && tracker.digest(&task, block) != Some(digest)
+            && self.delta_requests.excuses(from, task, block)
+        {
             count_fallback(&self.context, NoDelta::Mismatch);
             tasks.note_failed_delta(task, block);
             tracker.handle_block_lost(now, from, &task, block);

@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use dfnode_api::get::Fetch;
 use dfnode_gossip::Now;
 use dfnode_source::hubs::Place;
-use dfnode_store::{Pin, TaskSummary};
+use dfnode_store::TaskSummary;
 use dfnode_tracker::{BlockIndex, BlockSet, MAX_SMALL_FILE_BYTES, Meta, TaskId, Want};
 use dfnode_transport::compression::{Base, DeltaRequest};
 use tracing::debug;
 use url::{Position, Url};
 
 use super::Tasks;
-use super::entry::{Entry, FileState};
+use super::entry::Entry;
 use crate::driver::context::Machines;
 
 /// After this many deltas that did not give their block, a download asks for no more.
@@ -24,8 +24,6 @@ const MAX_HUB_FILES: usize = 4096;
 pub(super) struct ChosenBase {
     name: Base,
     length: u64,
-    /// Protects the base from eviction, but only once the new version has its space.
-    pin: Option<Pin>,
     /// The blocks to ask for without a delta.
     failed: BlockSet,
 }
@@ -75,18 +73,16 @@ impl Tasks {
             return;
         };
         let known = entry.base.take().filter(|known| known.name == name);
-        let mut base = known.unwrap_or_else(|| {
+        let base = known.unwrap_or_else(|| {
             debug!(task = %task.short(), base = %name.task.short(), "asking peers for deltas");
-            // The new version's reservation then evicts other files first.
+            // The new version's reservation then evicts other files first. A pin would take the room of other downloads.
             self.context.store.touch(stored.task);
             Box::new(ChosenBase {
                 name,
                 length: stored.meta.layout.length().unwrap_or(0),
-                pin: None,
                 failed: BlockSet::new(),
             })
         });
-        base.pin = (entry.file == FileState::Ready).then(|| self.context.store.pin(stored.task));
         entry.base = Some(base);
     }
 
