@@ -403,5 +403,6 @@ pub(crate) async fn explain(
 /// Drops the login and the query of a URL, which no name has and no member may get.
 fn searchable(name: &str) -> Text {
     let url = name.parse().ok().filter(|_| name.contains("://"));
-    url.map_or_else(|| name.into(), |url| dfnode_node::hooks::plain(&url).into())
+    let bare = name.split_once('?').map_or(name, |(bare, _)| bare);
+    url.map_or_else(|| bare.into(), |url| dfnode_node::hooks::plain(&url).into())
 }

@@ -26,7 +26,7 @@ const MAX_KEPT: usize = 16;
 /// The limit on the questions that run at once, for clients without a token and for all others.
 const MAX_ASKING: usize = 4;
 /// The limit on the private names that a question stands in for.
-const MAX_KNOWN: usize = 1000;
+pub(super) const MAX_KNOWN: usize = 1000;
 
 /// What the cluster has said.
 #[derive(Debug, Clone)]
@@ -43,6 +43,8 @@ type Reply = Arc<OnceCell<Gathered>>;
 pub(super) struct Recent {
     replies: Mutex<VecDeque<(Key, Instant, Reply)>>,
     anonymous: Arc<Semaphore>,
+    /// For the questions without a token that go to this host alone.
+    anonymous_here: Semaphore,
     others: Semaphore,
 }
 
@@ -51,6 +53,7 @@ impl Default for Recent {
         Self {
             replies: Mutex::default(),
             anonymous: Arc::new(Semaphore::new(MAX_ASKING)),
+            anonymous_here: Semaphore::new(1),
             others: Semaphore::new(MAX_ASKING),
         }
     }
@@ -96,7 +99,11 @@ impl Asker {
         let key = (question, only, self.actor.key().is_some());
         let is_local = key.1.as_deref() == Some(&[self.shared.node.peer()]);
         let gather = async {
-            if self.actor.is_remote() && !key.2 && !is_local {
+            let is_anonymous = self.actor.is_remote() && !key.2;
+            if is_anonymous && is_local {
+                let _permit = recent.anonymous_here.acquire().await;
+                Box::pin(self.gather(&key, time)).await
+            } else if is_anonymous {
                 let permit = Arc::new(Arc::clone(&recent.anonymous).acquire_owned().await);
                 // The permit outlasts the question, which bounds what strangers can cost the cluster.
                 let (held, until) = (Arc::clone(&permit), Instant::now() + refresh / 4);

@@ -87,7 +87,12 @@ async fn answer(shared: Arc<Shared>, _: Principal, request: Summarize) -> Result
         } else {
             Principal::Viewer
         },
-        known: request.known.clone(),
+        known: request
+            .known
+            .iter()
+            .take(super::asking::MAX_KNOWN)
+            .cloned()
+            .collect(),
     };
     let question = &request.question;
     let own = timeout(

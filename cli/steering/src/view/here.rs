@@ -106,7 +106,12 @@ fn cache(status: &Status) -> Cache {
 async fn content(shared: &Arc<Shared>, query: Query, sight: Sight) -> Page {
     let (files, host) = (inventory::files(shared).await, members::own_name(shared));
     let may_see = move |file: &File| sight.who.may_see(file.owners.as_ref());
-    let page = spawn_blocking(move || Page::of(&host, &files, &query, &sight.known, may_see));
+    // The work outlasts a question that times out, and so must its permit.
+    let permit = Arc::clone(&shared.view.pages).acquire_owned().await;
+    let page = spawn_blocking(move || {
+        let _permit = permit;
+        Page::of(&host, &files, &query, &sight.known, may_see)
+    });
     page.await.unwrap_or_default()
 }
 

@@ -80,9 +80,10 @@ fn has_secret_name(store: &Store, task: TaskId, (group, kind): (&str, Kind)) -> 
                 .filter(|it| TaskId::of_digest(it) == task);
             let (hubs, version) = (stored.about.authorities, stored.meta.version);
             let is_supplier = |hub: &String| {
-                let digest = digest
-                    .as_ref()
-                    .filter(|_| hub.contains(&format!("/{name}")));
+                // A hash of roots or the mark of a host may follow the repository's name.
+                let rest = hub.rsplit_once(&format!("/{name}")).map(|(_, rest)| rest);
+                let is_named = rest.is_some_and(|it| it.is_empty() || it.starts_with(['?', '@']));
+                let digest = digest.as_ref().filter(|_| is_named);
                 digest.is_some_and(|digest| VersionId::of_content(digest, hub) == version)
             };
             digest.is_some() && !hubs.is_empty() && !hubs.iter().any(is_supplier)

@@ -41,6 +41,8 @@ pub(crate) struct View {
     recent: Recent,
     catalog: Kept<Catalog>,
     files: Kept<Vec<File>>,
+    /// Bounds the threads that make pages of content.
+    pages: Arc<tokio::sync::Semaphore>,
 }
 
 impl View {
@@ -52,6 +54,7 @@ impl View {
             recent: Recent::default(),
             catalog: Kept(Arc::default()),
             files: Kept(Arc::default()),
+            pages: Arc::new(tokio::sync::Semaphore::new(2)),
         }
     }
 }
