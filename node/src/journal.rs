@@ -148,6 +148,11 @@ impl Journal {
         };
         let (mut record, now) = (running.record(ending), unix_millis());
         state.delivered = state.delivered.saturating_add(delivered(&record));
+        // A job that finds its file here must not hide the download that brought it.
+        let is_cached = ending.outcome == Outcome::Done && record.bytes[..2] == [0, 0];
+        if record.request.is_background && is_cached {
+            return;
+        }
         record.end = Some((now, ending.outcome.clone()));
         let (records, limit) = if let Outcome::Failed(error) = &ending.outcome {
             record.waits.add_error(now, shorten(error));

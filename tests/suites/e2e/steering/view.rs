@@ -106,6 +106,18 @@ fn four_questions_take_one_command_each() {
     );
     expect_line(b, &["ls", "--all"], &["source.test/slow.iso", "partly"]);
     assert!(!ok(a, &["ls"]).contains(name_b));
+    ok(
+        a,
+        &[
+            "preheat",
+            &origin.url("small.bin"),
+            "--hosts",
+            "1",
+            "--wait",
+        ],
+    );
+    let bytes = &json(a, &["why", "small.bin"])["hosts"][0]["bytes"];
+    assert_eq!(bytes["from_source"], 10 * 1024, "{bytes}");
     // What did it save?
     expect_line(b, &status, &["saved", "today", "in all"]);
     drop(slow);
