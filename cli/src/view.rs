@@ -168,7 +168,11 @@ fn since(unix_ms: u64) -> HumanDuration {
     HumanDuration(Duration::from_millis(unix_millis().saturating_sub(unix_ms)))
 }
 
+/// A file that lies outside the cache has no time of use.
 fn ago(unix_ms: u64) -> String {
+    if unix_ms == 0 {
+        return "-".to_owned();
+    }
     format!("{} ago", since(unix_ms))
 }
 
