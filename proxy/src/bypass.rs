@@ -158,7 +158,7 @@ pub struct Unshared {
     /// How many there were.
     pub count: u64,
     /// How long ago the last one was.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "Duration::is_zero")]
     pub age: Duration,
 }
 
