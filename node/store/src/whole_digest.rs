@@ -198,6 +198,11 @@ pub async fn of_task(
     algorithms.sort_unstable();
     algorithms.dedup();
     let entry = store.inner().version(task, meta.version);
+    if let Some(entry) = entry.clone().filter(|_| algorithms == [Algorithm::Blake3])
+        && let Ok(Some(digest)) = spawn_blocking(move || entry.digest_of_subtrees()).await
+    {
+        return Ok(vec![digest]);
+    }
     if let Some(entry) = entry.filter(|entry| entry.has_outside()) {
         return follow_blocks(store.inner(), &entry, Hasher::new(&algorithms)).await;
     }

@@ -185,6 +185,7 @@ pub(super) fn run(inner: &Inner) {
 }
 
 fn write(inner: &Inner, job: &Job) {
+    job.entry.hash_subtrees(job.block);
     if let Some(count) = job.entry.write_outside(job.block) {
         return inner.written(&job.entry, count);
     }

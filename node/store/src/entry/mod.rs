@@ -12,6 +12,7 @@ mod moved;
 mod outside;
 mod packed;
 mod snapshot;
+mod subtrees;
 mod verification;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,6 +39,7 @@ use self::account::Account;
 use self::fresh::Fresh;
 pub use self::fresh::MAX_FRESH_TIME;
 use self::outside::Outside;
+use self::subtrees::Subtrees;
 use self::verification::Verification;
 use crate::about::About;
 use crate::error::{PutError, ReserveError};
@@ -105,6 +107,7 @@ struct State {
     verification: Verification,
     fresh: Option<Box<Fresh>>,
     outside: Option<Box<Outside>>,
+    subtrees: Option<Box<Subtrees>>,
 }
 
 impl State {
@@ -189,6 +192,7 @@ impl Entry {
                 verification: Verification::default(),
                 fresh: Fresh::of(meta),
                 outside: None,
+                subtrees: Subtrees::of(meta),
             }),
             auditing: tokio::sync::Mutex::new(()),
         }
@@ -215,7 +219,7 @@ impl Entry {
         {
             let mut state = entry.lock();
             state.complete = record.complete;
-            state.fresh = None;
+            (state.fresh, state.subtrees) = (None, None);
             state.stage = Stage::Ready;
             state.first_batch = indexed.next_batch;
             state.begun = indexed
@@ -264,7 +268,8 @@ impl Entry {
     }
 
     pub(super) fn set_complete(&self) {
-        self.lock().complete = true;
+        let state = &mut *self.lock();
+        (state.complete, state.subtrees) = (true, None);
     }
 
     /// Whether space is reserved only for parts of the task.
@@ -369,6 +374,7 @@ impl Entry {
         }
         let was_outside = self.take_back_outside(&mut state, block, digest);
         state.begun.remove(&block);
+        state.forget_subtrees(block);
         let replaced = state.pending.insert(block, bytes);
         if was_written || was_outside || replaced.is_some() {
             // The whole-file check covered the replaced bytes.
@@ -396,6 +402,7 @@ impl Entry {
         self.take_back(block);
         self.take_back_outside(&mut state, block, None);
         state.took_back(block);
+        state.forget_subtrees(block);
         state.complete = false;
         state
             .pending

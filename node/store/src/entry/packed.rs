@@ -42,6 +42,8 @@ impl Entry {
             verification,
             fresh: None,
             outside: None,
+            // Without them, the digest is computed from the file.
+            subtrees: _,
         } = &*state
         else {
             return None;
