@@ -12,6 +12,7 @@ use dfnode_tests::lab::{Job, Lab, Shape, run_all};
 use dfnode_tests::servers::origin::Origin;
 
 use crate::figures::{Report, float, length, median};
+use crate::memory::Memory;
 
 const NAME: &str = "team/model";
 const COLUMNS: [&str; 8] = [
@@ -98,6 +99,7 @@ fn weights(length: usize) -> Vec<u8> {
 fn run(plan: &Plan, versions: [&[u8]; 2]) -> [f64; COLUMNS.len()] {
     let link = Shape::Mbit(plan.mbit);
     let lab = Lab::new(plan.hosts + usize::from(!plan.url), link, link);
+    let _memory = Memory::warm(3 * (versions[0].len() * (plan.hosts + 2)) as u64);
     let (origin, cluster) = (
         plan.url.then(|| Origin::start(lab.source())),
         Cluster::start(&lab),

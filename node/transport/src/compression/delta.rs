@@ -2,8 +2,10 @@
 //!
 //! ```text
 //! request → a task message of kind 41: task 32 ‖ block 4 ‖ the base's task 32 ‖ its version 32
-//! delta   → "dfd1" ‖ the base's task 32 ‖ its version 32 ‖ zstd(block XOR base)
+//! delta   → "dfd1" ‖ the base's task 32 ‖ its version 32 ‖ zstd(gaps ‖ values)
 //! ```
+//!
+//! For each pair of a gap and a value, the receiver skips so many bytes of the base, and XORs the next with the value.
 //!
 //! A delta travels as the payload of a compressed block. Only a node that has sent a request gets one.
 
@@ -12,7 +14,7 @@ use dfnode_base::buffers::Buffer;
 use dfnode_tracker::wire::PROTOCOL_VERSION;
 use dfnode_tracker::{BlockDigest, BlockIndex, TaskId, VersionId};
 
-use super::{LEVEL, MIN_SAVING, decode_exactly};
+use super::{LEVEL, MIN_SAVING};
 
 /// What a delta begins with. No zstd frame does.
 const MAGIC: &[u8] = b"dfd1";
@@ -86,11 +88,9 @@ impl DeltaRequest {
 /// Makes the delta of `block`, unless the plain or the compressed block is about as short. `old` may be shorter than
 /// the block, and then counts as padded with zeros.
 pub(crate) fn make(base: Base, block: &[u8], old: &[u8]) -> Option<Bytes> {
-    let mut difference = Buffer::new(block.len());
-    difference.copy_from_slice(block);
-    xor(&mut difference, old);
+    let changes = changes(block, old);
     let mut space = Buffer::new(block.len() - block.len() / MIN_SAVING);
-    let length = zstd::bulk::compress_to_buffer(&difference, &mut space[..], LEVEL).ok()?;
+    let length = zstd::bulk::compress_to_buffer(&changes, &mut space[..], LEVEL).ok()?;
     let delta = [MAGIC, &base.encode(), &space[..length]].concat();
     // The XOR of unrelated texts shrinks too, but less than either text does.
     let has_rival = delta.len() > block.len() / CLEAR_GAIN
@@ -101,8 +101,23 @@ pub(crate) fn make(base: Base, block: &[u8], old: &[u8]) -> Option<Bytes> {
 
 /// Returns the block of `length` bytes that `delta` makes of `old`, and its digest.
 pub(crate) fn apply(delta: &[u8], length: usize, old: &[u8]) -> Option<(Bytes, BlockDigest)> {
-    let mut block = decode_exactly(split(delta)?.1, length)?;
-    xor(&mut block, old);
+    // As for a compressed block, this buffer is the only window.
+    let mut changes = Buffer::new(2 * length);
+    let decoded = zstd::bulk::decompress_to_buffer(split(delta)?.1, &mut changes[..]).ok()?;
+    let (gaps, values) = changes[..decoded].split_at(decoded / 2);
+    if gaps.len() != values.len() {
+        return None;
+    }
+    let mut block = Buffer::new(length);
+    let (shared, beyond) = block.split_at_mut(length.min(old.len()));
+    shared.copy_from_slice(&old[..shared.len()]);
+    beyond.fill(0);
+    let (bytes, mut at) = (&mut block[..], 0);
+    for (gap, value) in gaps.iter().zip(values) {
+        at += usize::from(*gap);
+        *bytes.get_mut(at)? ^= value;
+        at += 1;
+    }
     let digest = BlockDigest::of(&block);
     Some((block.freeze(length), digest))
 }
@@ -111,15 +126,37 @@ fn split(delta: &[u8]) -> Option<(Base, &[u8])> {
     Base::decode(delta.strip_prefix(MAGIC)?)
 }
 
-/// Changes `bytes` as far as `other` reaches. It works on words, because an unoptimized build is slow on single bytes.
-fn xor(bytes: &mut [u8], other: &[u8]) {
-    let length = bytes.len().min(other.len());
-    let (words, rest) = bytes[..length].as_chunks_mut();
-    let (other_words, other_rest) = other[..length].as_chunks();
-    for (word, other) in words.iter_mut().zip(other_words) {
-        *word = (u128::from_ne_bytes(*word) ^ u128::from_ne_bytes(*other)).to_ne_bytes();
+/// Lists the bytes of `block` XOR `old` that are not zero: first the gaps between them, then their values.
+///
+/// zstd could drop the zeros too, but needs several times as long for that at both ends.
+fn changes(block: &[u8], old: &[u8]) -> Vec<u8> {
+    let (mut gaps, mut values, mut next) = (Vec::new(), Vec::new(), 0);
+    let mut note = |at: usize, value: u8| {
+        while next <= at {
+            // A longer gap is bridged by changes of zero.
+            let gap = u8::try_from(at - next).unwrap_or(u8::MAX);
+            next += usize::from(gap) + 1;
+            gaps.push(gap);
+            values.push(if next > at { value } else { 0 });
+        }
+    };
+    let (words, old_words) = (block.as_chunks().0, old.as_chunks().0);
+    let mut start = 0;
+    for (word, old_word) in words.iter().zip(old_words) {
+        let mut difference = u128::from_le_bytes(*word) ^ u128::from_le_bytes(*old_word);
+        while difference != 0 {
+            let byte = difference.trailing_zeros() as usize / 8;
+            note(start + byte, word[byte] ^ old_word[byte]);
+            difference &= !(0xff << (8 * byte));
+        }
+        start += size_of::<u128>();
     }
-    for (byte, other) in rest.iter_mut().zip(other_rest) {
-        *byte ^= other;
+    for (at, byte) in block.iter().enumerate().skip(start) {
+        let value = byte ^ old.get(at).unwrap_or(&0);
+        if value != 0 {
+            note(at, value);
+        }
     }
+    gaps.append(&mut values);
+    gaps
 }

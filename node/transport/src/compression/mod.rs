@@ -255,15 +255,10 @@ pub(crate) fn compress(block: &[u8], digest: BlockDigest) -> Option<Bytes> {
     (BlockDigest::of(block) == digest).then(|| Bytes::copy_from_slice(&frame[..length]))
 }
 
-pub(crate) fn decompress(frame: &[u8], length: usize) -> Option<(Bytes, BlockDigest)> {
-    let block = decode_exactly(frame, length)?;
-    let digest = BlockDigest::of(&block);
-    Some((block.freeze(length), digest))
-}
-
 /// Decodes in one pass, so the output buffer is the only window, whatever size the frame asks for.
-fn decode_exactly(frame: &[u8], length: usize) -> Option<Buffer> {
+pub(crate) fn decompress(frame: &[u8], length: usize) -> Option<(Bytes, BlockDigest)> {
     let mut block = Buffer::new(length);
     let decoded = zstd::bulk::decompress_to_buffer(frame, &mut block[..]).ok()?;
-    (decoded == length).then_some(block)
+    let digest = (decoded == length).then(|| BlockDigest::of(&block))?;
+    Some((block.freeze(length), digest))
 }

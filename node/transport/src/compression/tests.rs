@@ -181,6 +181,21 @@ fn a_delta_must_beat_the_compressed_block() {
     assert_eq!(delta::apply(&made, LENGTH, &old).unwrap().0, longer);
 }
 
+#[test]
+fn a_delta_changes_only_bytes_of_its_block() {
+    let head = delta::make(BASE, &noise(1), &noise(1)).unwrap().slice(..68);
+    let applied = |changes: &[u8]| {
+        let frame = zstd::bulk::compress(changes, LEVEL).unwrap();
+        let block = delta::apply(&[&head[..], &frame].concat(), 4, &[1, 2, 3]);
+        block.map(|(block, _)| block.to_vec())
+    };
+    assert_eq!(applied(&[]), Some(vec![1, 2, 3, 0]));
+    assert_eq!(applied(&[1, 1, 0x10, 7]), Some(vec![1, 0x12, 3, 7]));
+    for wrong in [&[4, 1][..], &[0, 0, 1], &[0; 10]] {
+        assert_eq!(applied(wrong), None, "{wrong:?}");
+    }
+}
+
 #[tokio::test]
 async fn unrelated_versions_are_only_sampled() {
     let node = node_at(100, true);
