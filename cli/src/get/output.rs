@@ -10,6 +10,7 @@ mod pipe_reader;
 mod replaced;
 mod stream;
 pub(super) mod symlinks;
+mod writeback;
 
 use std::fs::{self, File};
 use std::io;

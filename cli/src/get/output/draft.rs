@@ -16,10 +16,14 @@ use tokio_util::sync::CancellationToken;
 use super::copy::copy;
 use super::hidden::{self, HiddenName};
 use super::pipe_reader::{PipeReader, ended_early};
+use super::writeback::Writeback;
 use super::{folder_of, replaced};
 
 /// Preallocation does not pay off below this size.
 const WORTH_RESERVING_BYTES: u64 = 1024 * 1024;
+
+/// A smaller file is synced quickly enough at its end.
+const WORTH_WRITEBACK_BYTES: u64 = 32 * 1024 * 1024;
 
 /// The range that covers the whole content.
 const ALL: (u64, u64) = (0, u64::MAX);
@@ -46,6 +50,8 @@ pub(in crate::get) struct Draft {
     whole: Option<u64>,
     /// The ranges that the node has written, or `None` while it may write more.
     placed: Option<Vec<Range<u64>>>,
+    /// Set for a large draft that will replace a file.
+    writeback: Option<Writeback>,
 }
 
 /// Where a draft is stored.
@@ -88,6 +94,10 @@ impl Draft {
         made.is_deferred = part == ALL && made.reflink(0);
         if !made.is_deferred {
             made.reserve()?;
+            if made.expected_bytes() >= WORTH_WRITEBACK_BYTES && fs::symlink_metadata(path).is_ok()
+            {
+                made.writeback = Writeback::start(&made.file).ok();
+            }
         }
         Ok(made)
     }
@@ -123,6 +133,7 @@ impl Draft {
             is_deferred: false,
             whole: started.length,
             placed: Some(Vec::new()),
+            writeback: None,
         }
     }
 
@@ -187,6 +198,7 @@ impl Draft {
     fn name(mut self, length: u64, is_placed: bool, stop: &CancellationToken) -> io::Result<()> {
         use io::ErrorKind::{PermissionDenied, ResourceBusy};
         self.fill(length, stop)?;
+        self.writeback.take().map_or(Ok(()), Writeback::finish)?;
         let replaces = fs::symlink_metadata(&self.path).is_ok();
         if replaces {
             // Otherwise a power failure could replace a complete old file with a truncated one.
@@ -242,10 +254,15 @@ impl Draft {
         Ok(())
     }
 
+    /// The length that the file will have, or zero if that is unknown.
+    fn expected_bytes(&self) -> u64 {
+        let end = self.whole.unwrap_or_default().min(self.part.1);
+        end.saturating_sub(self.part.0)
+    }
+
     /// Preallocates the file, to detect a full disk before the download.
     fn reserve(&self) -> io::Result<()> {
-        let end = self.whole.unwrap_or_default().min(self.part.1);
-        let bytes = end.saturating_sub(self.part.0);
+        let bytes = self.expected_bytes();
         if bytes < WORTH_RESERVING_BYTES {
             return Ok(());
         }
