@@ -2,14 +2,18 @@
 //!
 //! Parts are requested ahead and delivered in order. Rounds with more and more parts at once show how many pay. If one
 //! connection is as fast, the read goes on with long requests. The trial is repeated at growing intervals.
+//!
+//! Another host may take over the end of the range, and a response that is ended early has wasted all that is on its way.
+//! Beside other hosts, requests therefore end at the tracker's read-ahead limit.
 
 use std::collections::VecDeque;
 use std::sync::PoisonError;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use dfnode_tracker::{BlockIndex, Extent, Meta};
 use tokio::sync::{Semaphore, SemaphorePermit};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::body::{ReadError, Sink};
 use super::failure::transient;
@@ -17,8 +21,13 @@ use super::{ReadRequest, Source, SourceEvent, SourceRead, is_web};
 
 /// The length of a part, which is rounded up to whole blocks.
 const PART_BYTES: u64 = 4 * 1024 * 1024;
-/// A shorter range is read with one request.
-const MIN_RANGE_BYTES: u64 = 16 * PART_BYTES;
+/// The longest request beside other hosts. One that takes over begins at least four parts ahead.
+const MAX_SHARED_BYTES: u64 = 3 * PART_BYTES;
+/// A shorter range is read over one connection.
+const MIN_TRIAL_BYTES: u64 = 16 * PART_BYTES;
+/// How long a read waits at its limit, for the limit to move or for the tracker to stop it.
+const MAX_PAUSE: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// The numbers of parts at once that a trial compares.
 const WIDTHS: [usize; 3] = [1, 4, 24];
 /// More parts at once must raise the rate by this factor.
@@ -57,7 +66,7 @@ impl<'a> Plan<'a> {
         let range = meta.layout.range_of_run(run);
         let from = request.what.from.clamp(range.start, range.end);
         let is_fit = !is_web(&request.what.url) && meta.ranges && !meta.single;
-        let is_long = range.end - from >= MIN_RANGE_BYTES;
+        let is_long = range.end - from > MAX_SHARED_BYTES;
         (is_fit && is_long && source.http.takes_ranges(request)).then_some(Self {
             source,
             request,
@@ -71,6 +80,9 @@ impl<'a> Plan<'a> {
     /// Sends heads and bytes to `sink`. Returns the number of bytes.
     pub(crate) async fn run(mut self, sink: &Sink) -> Result<u64, ReadError> {
         let (from, mut interval) = (self.delivered, FIRST_INTERVAL_BYTES);
+        if self.end - from < MIN_TRIAL_BYTES {
+            self.in_turn(u64::MAX, sink).await?;
+        }
         while self.delivered < self.end {
             let (mut width, mut best) = (1, 0.0);
             for tried in WIDTHS {
@@ -80,10 +92,8 @@ impl<'a> Plan<'a> {
                 }
                 (width, best) = (tried, rate);
             }
-            if width == 1 && self.delivered < self.end {
-                // This request holds back no bytes, so its length does not matter.
-                let part = self.request(interval, None);
-                self.deliver(part, sink).await?;
+            if width == 1 {
+                self.in_turn(interval, sink).await?;
             } else if width == WIDTHS[WIDTHS.len() - 1] {
                 self.round(width, u64::MAX, sink).await?;
             } else {
@@ -94,23 +104,52 @@ impl<'a> Plan<'a> {
         Ok(self.delivered - from)
     }
 
+    /// Reads about `bytes` over one connection. Such requests hold back no bytes, so they may be long.
+    async fn in_turn(&mut self, bytes: u64, sink: &Sink) -> Result<(), ReadError> {
+        let end = self.end.min(self.delivered.saturating_add(bytes));
+        while self.delivered < end {
+            let allowed = self.wait_until_allowed().await;
+            let most = allowed.map_or(u64::MAX, |bytes| bytes.min(MAX_SHARED_BYTES));
+            let part = self.request(most.min(end - self.requested), None);
+            self.deliver(part, sink).await?;
+        }
+        Ok(())
+    }
+
+    /// How many more bytes may be requested, or `None` if there is no limit.
+    fn allowed(&self) -> Option<u64> {
+        let limit = self.request.read_ahead_limit.as_ref()?.load(Relaxed);
+        (limit < u64::MAX).then(|| limit.saturating_sub(self.requested))
+    }
+
+    /// Like [`Self::allowed`], but never zero: the tracker lets a read pass a few blocks that are around already.
+    async fn wait_until_allowed(&self) -> Option<u64> {
+        let deadline = Instant::now() + MAX_PAUSE;
+        while self.allowed() == Some(0) && Instant::now() < deadline {
+            sleep(POLL_INTERVAL).await;
+        }
+        let or_a_part = |bytes| if bytes == 0 { PART_BYTES } else { bytes };
+        self.allowed().map(or_a_part)
+    }
+
     /// Reads about `bytes`, with up to `width` parts at once. Returns the rate.
     #[expect(clippy::cast_precision_loss, reason = "rates are only compared")]
     async fn round(&mut self, width: usize, bytes: u64, sink: &Sink) -> Result<f64, ReadError> {
         let (began, from) = (Instant::now(), self.delivered);
         let end = self.end.min(from.saturating_add(bytes));
+        let part_of = |allowed: Option<u64>| allowed.unwrap_or(PART_BYTES).min(PART_BYTES);
         let mut parts = VecDeque::new();
         while self.delivered < end {
-            let limit = self.request.read_ahead_limit.as_ref();
-            let limit = limit.map_or(end, |limit| limit.load(Relaxed).min(end));
             if parts.is_empty() {
-                parts.push_back(self.request(PART_BYTES, None));
+                let bytes = part_of(self.wait_until_allowed().await);
+                parts.push_back(self.request(bytes, None));
             }
             while parts.len() < width
-                && self.requested < limit
+                && self.requested < end
+                && let bytes @ 1.. = part_of(self.allowed())
                 && let Ok(ahead) = AHEAD.try_acquire()
             {
-                parts.push_back(self.request(PART_BYTES, Some(ahead)));
+                parts.push_back(self.request(bytes, Some(ahead)));
             }
             if let Some(part) = parts.pop_front() {
                 self.deliver(part, sink).await?;

@@ -89,7 +89,7 @@ impl ReadRequest {
         self
     }
 
-    /// Requests no part ahead that begins at the current value of `limit` or later.
+    /// Ends the requests to a store or hub at the current value of `limit`, unless that is `u64::MAX`.
     #[doc(hidden)]
     #[must_use]
     pub fn with_read_ahead_limit(mut self, limit: Arc<AtomicU64>) -> Self {

@@ -16,6 +16,8 @@ use crate::reads::{Purpose, Read, Unsigned};
 /// Beside other hosts, a read requests ahead at most the rest of its lease divided by this. Two hosts can then take over
 /// half of it, one after the other, and meet nothing that is requested already.
 const READ_AHEAD_DIVISOR: u32 = 4;
+/// No read requests more blocks ahead, which bounds the search for blocks that another host has taken over.
+const MAX_READ_AHEAD_BLOCKS: u32 = 512;
 
 impl Task {
     pub(super) fn begin_read(&mut self, cx: &mut Context<'_>, lease: &Lease, purpose: Purpose) {
@@ -197,13 +199,19 @@ impl Task {
     pub(crate) fn read_ahead_limit(&self, lease: u64) -> Option<u64> {
         let read = self.reads.get(&lease)?;
         let layout = read.meta.as_ref()?.layout;
-        let mut rest = read.done_to..read.run.end.min(layout.blocks()?);
-        let taken = rest.find(|index| self.session.is_around(BlockIndex(*index)));
-        let end = match taken {
-            Some(end) => end,
-            None if self.session.is_unused() => return None,
-            None => read.done_to + rest.end.saturating_sub(read.done_to) / READ_AHEAD_DIVISOR,
-        };
+        let rest = read
+            .run
+            .end
+            .min(layout.blocks()?)
+            .saturating_sub(read.done_to);
+        let mut near = (read.done_to..).take(rest.min(MAX_READ_AHEAD_BLOCKS) as usize);
+        let taken = near.find(|index| self.session.is_around(BlockIndex(*index)));
+        if taken.is_none() && self.session.is_unused() {
+            return None;
+        }
+        let own = taken.map_or(rest, |end| end - read.done_to);
+        let ahead = (own / READ_AHEAD_DIVISOR).max(layout.blocks_per_piece());
+        let end = read.done_to + ahead.min(own).min(MAX_READ_AHEAD_BLOCKS);
         Some(layout.range_of_run(&(0..end)).end)
     }
 

@@ -4,6 +4,7 @@ mod credentials;
 mod extents;
 mod failures;
 mod parents;
+mod parts;
 mod servers;
 
 use std::net::SocketAddr;

@@ -130,7 +130,7 @@ impl Reads {
             request.content.is_none() && here::strip_host_marker(&request.tag).is_none();
         let wanted_from = part_of(request).filter(|_| extent == Extent::Probe);
         let first = request.claim().and_then(|it| it.response_for(lease.id));
-        let read_ahead_limit = Arc::new(AtomicU64::new(u64::MAX));
+        let read_ahead_limit = Arc::new(AtomicU64::new(tracker.read_ahead_limit(&task, lease.id)));
         let mut request = request
             .for_source(lease.extent, limits)
             .with_first_response(first)
@@ -210,10 +210,7 @@ impl Reads {
                 self.handle_head(now, machines, tasks, key, head, plan);
             }
             Report::Bytes { key, bytes } => {
-                let limit = machines.tracker.read_ahead_limit(&key.task, key.lease);
-                let running = self.running.get(&key)?;
-                running.read_ahead_limit.store(limit, Ordering::Relaxed);
-                if running.pace.is_exhausted() {
+                if self.running.get(&key)?.pace.is_exhausted() {
                     self.context.stats.background_waits.add(1);
                 }
                 machines
@@ -251,7 +248,12 @@ impl Reads {
                     self.restart(now, machines, tasks, key);
                 }
             }
-            Report::Block { key, cut } => self.handle_block(now, machines, tasks, key, cut),
+            Report::Block { key, cut } => {
+                self.handle_block(now, machines, tasks, key, cut);
+                let limit = machines.tracker.read_ahead_limit(&key.task, key.lease);
+                let running = self.running.get(&key)?;
+                running.read_ahead_limit.store(limit, Ordering::Relaxed);
+            }
             Report::Resumes { task, failure } => return Some(Notice::Failed(task, failure)),
             Report::End { key, end } => {
                 let running = self.running.remove(&key)?;
