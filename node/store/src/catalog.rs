@@ -15,7 +15,9 @@ use super::entry::{Entry, PackedEntry, Unwritten};
 use super::inner::path_in;
 use super::newer::NewerTask;
 
-/// How far a last-use time may be ahead of the clock. Uses within one millisecond get consecutive timestamps.
+/// Uses within one millisecond get consecutive timestamps, until these are so far ahead of the clock.
+const MAX_LEAD_MS: u64 = 1000;
+/// A last-use time that is further ahead shows that the clock was set back.
 const MAX_AHEAD_MS: u64 = 60_000;
 /// Idle files are closed after this many reads, which bounds how many stay open.
 const READS_PER_SWEEP: usize = 256;
@@ -170,7 +172,9 @@ impl Catalog {
     }
 
     fn next_use_ms(&mut self) -> u64 {
-        self.last_use_ms = ambient::unix_millis().max(self.last_use_ms + 1);
+        let now = ambient::unix_millis();
+        let step = u64::from(self.last_use_ms < now + MAX_LEAD_MS);
+        self.last_use_ms = now.max(self.last_use_ms + step);
         self.last_use_ms
     }
 

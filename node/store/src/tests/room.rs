@@ -243,6 +243,18 @@ async fn tasks_still_expire_after_a_clock_correction() {
 }
 
 #[tokio::test]
+async fn many_uses_are_not_taken_for_a_clock_correction() {
+    let folder = tempfile::tempdir().unwrap();
+    let store = open(folder.path()).store;
+    fill(&store, task(1), &meta(Some(SIXTEEN), "\"1\""), 1).await;
+    let mut catalog = store.inner().catalog();
+    for _ in 0..100_000 {
+        catalog.touch(task(1));
+    }
+    assert!(catalog.follow_clock().is_empty());
+}
+
+#[tokio::test]
 async fn large_files_can_be_reserved_in_parts() {
     let folder = tempfile::tempdir().unwrap();
     let store = open(folder.path()).store;
