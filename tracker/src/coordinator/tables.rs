@@ -72,6 +72,9 @@ impl Tables {
         let entry = self.by_task.get_mut(task)?;
         let result = act(&mut entry.table);
         free_unused(&mut entry.table.leases.out);
+        if entry.table.waiting.is_empty() {
+            entry.table.waiting = BTreeSet::new();
+        }
         let (old, new) = (entry.indexed, IndexKeys::of(&entry.table));
         if old != new {
             entry.indexed = new;

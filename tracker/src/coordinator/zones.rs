@@ -37,7 +37,8 @@ struct ZoneMembers {
 /// The zones of a table's registrants.
 #[derive(Debug, Default)]
 pub(super) struct Zones {
-    by_name: BTreeMap<Zone, ZoneMembers>,
+    /// Boxed, because a B-tree allocates eleven slots at once and most tables have one zone.
+    by_name: BTreeMap<Zone, Box<ZoneMembers>>,
     of: BTreeMap<PeerId, Zone>,
 }
 
