@@ -15,9 +15,11 @@ use serde::{Deserialize, Serialize};
 /// The limit on the replies that one node receives.
 pub const FAN_OUT: usize = 16;
 /// How long the asking node waits for the whole tree.
-pub const TIME_LIMIT: Duration = Duration::from_millis(1700);
-/// A member stops waiting this long before its parent does.
-const MARGIN: Duration = Duration::from_millis(150);
+pub const TIME_LIMIT: Duration = Duration::from_millis(1800);
+/// A member stops waiting before its parent does, by this part of the time that is left, and at least by the minimum.
+/// The margin covers the way of question and reply, which is longest near the root, where replies are large.
+const MARGIN_DIVISOR: u32 = 5;
+const MIN_MARGIN: Duration = Duration::from_millis(100);
 /// After this time without a handshake, twice as many members of the range are dialed.
 const PATIENCE: Duration = Duration::from_millis(200);
 /// The limit on the members of one range that are dialed.
@@ -175,12 +177,13 @@ impl Gather {
             .iter()
             .filter(|it| (first..=last).contains(*it));
         let suspects = range.failed.iter().chain(&range.dialing).chain(known);
+        let left = self.deadline - now;
         Some(Scope {
             first,
             last,
             ancestors: self.ancestors.clone(),
             suspects: suspects.copied().take(MAX_LISTED).collect(),
-            millis: millis((self.deadline - now).saturating_sub(MARGIN)),
+            millis: millis(left.saturating_sub(MIN_MARGIN.max(left / MARGIN_DIVISOR))),
         })
     }
 
@@ -254,7 +257,7 @@ mod tests {
         // The substitute turns out to be too old.
         root.handle_failure(now, peer(1));
         let scope = root.handle_connected(now, peer(3)).unwrap();
-        assert_eq!(scope.time(), TIME_LIMIT.saturating_sub(PATIENCE + MARGIN));
+        assert_eq!(scope.time(), Duration::from_millis(1280));
         let mut inner = Gather::new(now, peer(3), &scope, members());
         assert_eq!(dials(&mut inner), [0, 1, 4].map(peer));
         assert_eq!(root.silent().count(), 4);
