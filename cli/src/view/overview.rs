@@ -63,6 +63,14 @@ pub(super) fn summary(cluster: &Overview) -> String {
         "",
         format!("callers got {delivered}, for which sources sent {read}"),
     );
+    if let missing @ 1.. = hosts.down + hosts.silent + hosts.too_old {
+        let missing = counted(missing, "host");
+        line(
+            &mut text,
+            "",
+            format!("without {missing} that did not answer"),
+        );
+    }
     let now = cluster.rates.origins;
     let [peers, source, cache] = [now.from_peers, now.from_source, now.from_cache].map(rate);
     line(

@@ -274,7 +274,7 @@ pub(crate) async fn content(
     let query = Query {
         search: searchable(&request.search),
         kind: request.kind,
-        within: request.within.map(Text::from),
+        within: request.within.as_deref().map(searchable),
         after: request.after.into(),
         limit: request.limit.unwrap_or(DEFAULT_ROWS),
     };

@@ -178,10 +178,6 @@ impl Runs {
             Some((_, Outcome::Abandoned)) => State::Abandoned,
             Some((_, Outcome::Failed(_))) => State::Failed,
         };
-        let own = record
-            .request
-            .local_limit
-            .or_else(|| self.settings.task_limit().map(ByteRate::get));
         let errors = record.waits.errors.iter().map(|(unix_ms, text)| Trouble {
             unix_ms: *unix_ms,
             text: error_text(record, subject, text),
@@ -189,13 +185,19 @@ impl Runs {
         Run {
             peers: record.peers.into(),
             waiting_for: record.waiting_for.map(wait),
-            rate_limit: own
-                .into_iter()
-                .chain(self.settings.total_limit().map(ByteRate::get))
-                .min(),
+            rate_limit: self.rate_limit(record),
             errors: errors.collect(),
             ..Run::new(self.host.clone(), state, progress(record))
         }
+    }
+
+    fn rate_limit(&self, record: &Record) -> Option<u64> {
+        let [task, total] = [self.settings.task_limit(), self.settings.total_limit()];
+        let own = record
+            .request
+            .local_limit
+            .or_else(|| task.map(ByteRate::get));
+        own.into_iter().chain(total.map(ByteRate::get)).min()
     }
 
     /// The slow sources, and the downloads that have failed and not succeeded since. They name no host yet.
@@ -211,7 +213,8 @@ impl Runs {
             {
                 let outcome = record.end.as_ref().map(|(_, outcome)| outcome);
                 has_succeeded |= outcome == Some(&Outcome::Done);
-                let (kind, amount) = match (outcome, source_rate(record)) {
+                let may_be_fast = self.rate_limit(record).is_none_or(|it| it > SLOW_RATE);
+                let (kind, amount) = match (outcome, source_rate(record).filter(|_| may_be_fast)) {
                     _ if record.end.as_ref().is_some_and(|(end, _)| *end < since) => break,
                     (Some(Outcome::Failed(_)), _) if !has_succeeded => {
                         (ProblemKind::FailedDownloads, 1)
