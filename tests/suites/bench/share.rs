@@ -2,9 +2,10 @@
 
 use std::fs;
 use std::path::Path;
+use std::time::Duration;
 
 use dfnode_node::limits::ByteSize;
-use dfnode_tests::cluster::Cluster;
+use dfnode_tests::cluster::{Cluster, Node, Options};
 use dfnode_tests::files::{noise, tree};
 use dfnode_tests::lab::{Job, Lab, Shape, run_all};
 use dfnode_tests::servers::origin::Origin;
@@ -27,6 +28,9 @@ pub(crate) struct Plan {
     /// The number of files; more than one make a folder.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
     files: u32,
+    /// Further hosts that keep a copy. The sharer is then killed, and the hosts that download start only after that.
+    #[arg(long, default_value_t = 0)]
+    replicas: usize,
     /// How many runs, each with a new cluster.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     runs: u32,
@@ -56,9 +60,18 @@ pub(crate) fn measure(plan: &Plan) -> Report {
 /// Returns the seconds of `share`, of the slowest `get`, and of the bound.
 fn once(plan: &Plan) -> [f64; 3] {
     let link = Shape::Mbit(plan.mbit);
-    let lab = Lab::new(plan.hosts + 1, link, link);
-    let (origin, cluster) = (Origin::start(lab.source()), Cluster::start(&lab));
-    let (sharer, others) = cluster.nodes().split_first().unwrap();
+    let holders = plan.replicas + 1;
+    let lab = Lab::new(holders + plan.hosts, link, link);
+    let origin = Origin::start(lab.source());
+    let mut cluster = Cluster::prepare(&lab, &Options::default());
+    let late = if plan.replicas > 0 { plan.hosts } else { 0 };
+    let early = cluster.nodes().len() - late;
+    for index in 0..early {
+        cluster.node_mut(index).start();
+    }
+    cluster.wait_for_members(early, Duration::from_mins(1));
+    // All others join the first host, so that one stays.
+    let sharer = &cluster.nodes()[plan.replicas];
     origin.publish("probe", &noise(0, length(plan.size) / 4));
     let mut curl = sharer.host().command("curl");
     curl.args([
@@ -79,10 +92,22 @@ fn once(plan: &Plan) -> [f64; 3] {
     let input = sharer.host().dir().join("input");
     write(plan, &input);
     rustix::fs::sync();
-    let share = sharer.command(&["share", input.to_str().unwrap(), "--name", "bench"]);
+    let mut share = sharer.command(&["share", input.to_str().unwrap(), "--name", "bench"]);
+    if plan.replicas > 0 {
+        share.args(["--replicas", &plan.replicas.to_string(), "--wait"]);
+    }
     let published = Job::new(share).run();
     published.expect_success("share");
-    let output = |node: &dfnode_tests::cluster::Node<'_>| node.host().dir().join("output");
+    if plan.replicas > 0 {
+        cluster.node_mut(plan.replicas).kill();
+    }
+    for index in early..early + late {
+        let node = cluster.node_mut(index);
+        node.start_and_wait();
+        node.wait_until_printed(&["shares", "--json"], "bench");
+    }
+    let others = &cluster.nodes()[holders..];
+    let output = |node: &Node<'_>| node.host().dir().join("output");
     let gets = others
         .iter()
         .map(|it| it.get("dfnode://bench", &output(it)));
