@@ -87,8 +87,9 @@ pub(crate) async fn all_hosts(steer: &Steer) -> Vec<Host> {
 
 async fn ls(args: LsArgs) -> Result<Exit, Failure> {
     let steer = Steer::of(&args.common).await?;
+    let is_local = args.host.is_none() && !args.all;
     let host = match args.host {
-        None if !args.all => Some(
+        None if is_local => Some(
             list::node(&args.common.data_dir)
                 .await?
                 .1
@@ -117,7 +118,8 @@ async fn ls(args: LsArgs) -> Result<Exit, Failure> {
     if args.common.json {
         return print::json(&all);
     }
-    print::text(&content_text(&all))
+    let hint = is_local.then_some("only this host was asked; --all asks the cluster\n");
+    print::text(&(content_text(&all) + hint.unwrap_or_default()))
 }
 
 fn content_text(list: &ContentList) -> String {
@@ -125,7 +127,7 @@ fn content_text(list: &ContentList) -> String {
         let mut holders = item.holders.list(NAMED_HOLDERS);
         if item.partial.count > 0 {
             let gap = if holders.is_empty() { "" } else { "; " };
-            let _ = write!(holders, "{gap}partly {}", item.partial.list(NAMED_HOLDERS));
+            let _ = write!(holders, "{gap}partly: {}", item.partial.list(NAMED_HOLDERS));
         }
         [
             item.name.to_string(),

@@ -114,7 +114,7 @@ async fn download(
     if folder.recursive || !folder.include.is_empty() || !folder.exclude.is_empty() || path.is_dir()
     {
         return Err(Failure::usage(
-            "this share is one file; name a file with -o, without the flags for folders",
+            "this share is one file; give -o the name of a file, not of a folder, and no flag for folders",
         ));
     }
     Box::pin(one_file(&args, previous)).await

@@ -91,6 +91,10 @@ pub(super) fn status_text(status: &Status, warnings: &[Warning], data_dir: &Data
     for (says, what) in [
         (!status.ready, "still looking for the cluster"),
         (status.leech, "never uploads"),
+        (
+            status.role == Role::Daemon,
+            "this is one node; `dfnode status --all` shows the cluster and its problems",
+        ),
     ] {
         if says {
             line("note", what.to_owned());

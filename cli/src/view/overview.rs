@@ -68,7 +68,7 @@ pub(super) fn summary(cluster: &Overview) -> String {
         line(
             &mut text,
             "",
-            format!("without {missing} that did not answer"),
+            format!("the sums lack {missing}: down, silent or too old"),
         );
     }
     let now = cluster.rates.origins;

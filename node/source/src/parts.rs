@@ -21,7 +21,7 @@ use super::{ReadRequest, Source, SourceEvent, SourceRead, is_web};
 
 /// The length of a part, which is rounded up to whole blocks.
 const PART_BYTES: u64 = 4 * 1024 * 1024;
-/// The longest request beside other hosts. One that takes over begins at least four parts ahead.
+/// The longest request beside other hosts. One that takes over for a range usually begins four parts ahead.
 const MAX_SHARED_BYTES: u64 = 3 * PART_BYTES;
 /// A shorter range is read over one connection.
 const MIN_TRIAL_BYTES: u64 = 16 * PART_BYTES;
@@ -122,7 +122,7 @@ impl<'a> Plan<'a> {
         (limit < u64::MAX).then(|| limit.saturating_sub(self.requested))
     }
 
-    /// Like [`Self::allowed`], but never zero: the tracker lets a read pass a few blocks that are around already.
+    /// Like [`Self::allowed`], but never zero, so that no read hangs on its limit.
     async fn wait_until_allowed(&self) -> Option<u64> {
         let deadline = Instant::now() + MAX_PAUSE;
         while self.allowed() == Some(0) && Instant::now() < deadline {

@@ -89,7 +89,7 @@ impl ReadRequest {
         self
     }
 
-    /// Ends the requests to a store or hub at the current value of `limit`, unless that is `u64::MAX`.
+    /// Has a long read of a store or hub end its requests at the current value of `limit`, and pause there briefly.
     #[doc(hidden)]
     #[must_use]
     pub fn with_read_ahead_limit(mut self, limit: Arc<AtomicU64>) -> Self {

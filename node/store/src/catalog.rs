@@ -16,7 +16,7 @@ use super::inner::path_in;
 use super::newer::NewerTask;
 
 /// Uses within one millisecond get consecutive timestamps, until these are so far ahead of the clock.
-const MAX_LEAD_MS: u64 = 1000;
+const MAX_LEAD_MS: u64 = 50_000;
 /// A last-use time that is further ahead shows that the clock was set back.
 const MAX_AHEAD_MS: u64 = 60_000;
 /// Idle files are closed after this many reads, which bounds how many stay open.

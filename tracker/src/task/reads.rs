@@ -13,8 +13,8 @@ use crate::meta::{Freshness, Meta, SourceFailure, SourceHead};
 use crate::output::{Output, ReadPlan, TaskFailure, Verdict};
 use crate::reads::{Purpose, Read, Unsigned};
 
-/// Beside other hosts, a read requests ahead at most the rest of its lease divided by this. Two hosts can then take over
-/// half of it, one after the other, and meet nothing that is requested already.
+/// Beside other hosts, a read requests ahead the rest of its lease divided by this, or a piece. Two hosts can then take
+/// over half of it, one after the other, and meet nothing that is requested already.
 const READ_AHEAD_DIVISOR: u32 = 4;
 /// No read requests more blocks ahead, which bounds the search for blocks that another host has taken over.
 const MAX_READ_AHEAD_BLOCKS: u32 = 512;
@@ -199,6 +199,7 @@ impl Task {
     pub(crate) fn read_ahead_limit(&self, lease: u64) -> Option<u64> {
         let read = self.reads.get(&lease)?;
         let layout = read.meta.as_ref()?.layout;
+        let piece = layout.blocks_per_piece();
         let rest = read
             .run
             .end
@@ -209,8 +210,10 @@ impl Task {
         if taken.is_none() && self.session.is_unused() {
             return None;
         }
-        let own = taken.map_or(rest, |end| end - read.done_to);
-        let ahead = (own / READ_AHEAD_DIVISOR).max(layout.blocks_per_piece());
+        // A read that has not been stopped at such a block passes it.
+        let own = taken.map(|end| end - read.done_to);
+        let own = own.map_or(rest, |own| if own == 0 { piece } else { own });
+        let ahead = (own / READ_AHEAD_DIVISOR).max(piece);
         let end = read.done_to + ahead.min(own).min(MAX_READ_AHEAD_BLOCKS);
         Some(layout.range_of_run(&(0..end)).end)
     }

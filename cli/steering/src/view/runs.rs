@@ -213,8 +213,7 @@ impl Runs {
             {
                 let outcome = record.end.as_ref().map(|(_, outcome)| outcome);
                 has_succeeded |= outcome == Some(&Outcome::Done);
-                let may_be_fast = self.rate_limit(record).is_none_or(|it| it > SLOW_RATE);
-                let (kind, amount) = match (outcome, source_rate(record).filter(|_| may_be_fast)) {
+                let (kind, amount) = match (outcome, source_rate(record, self.rate_limit(record))) {
                     _ if record.end.as_ref().is_some_and(|(end, _)| *end < since) => break,
                     (Some(Outcome::Failed(_)), _) if !has_succeeded => {
                         (ProblemKind::FailedDownloads, 1)
@@ -242,9 +241,13 @@ impl Runs {
 
 /// The rate at which the source has sent while the download waited for it, if that took long. A job yields on purpose,
 /// and a download that has reached a rate limit says nothing about what its source can do.
-fn source_rate(record: &Record) -> Option<u64> {
+fn source_rate(record: &Record, limit: Option<u64>) -> Option<u64> {
+    let end = record.end.as_ref().map_or_else(unix_millis, |(end, _)| *end);
+    let took = end.saturating_sub(record.began_unix_ms).div_ceil(1000);
+    let overall = Origins::from(record.bytes).total() / took.max(1);
+    let is_near_limit = limit.is_some_and(|limit| overall >= limit / 2);
     let mut reasons = record.waits.times.iter().map(|(reason, _)| *reason);
-    if reasons.any(|reason| reason == WaitReason::Limit) {
+    if is_near_limit || reasons.any(|reason| reason == WaitReason::Limit) {
         return None;
     }
     let is_on_source = |reason| matches!(reason, WaitReason::Source | WaitReason::Validation);
