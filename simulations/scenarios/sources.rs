@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dfnode_simulations::{Fault, Scenario, SourceKind, crowd};
+use dfnode_simulations::{Fault, Scenario, SourceKind, When, crowd};
 
 use crate::trial::{Trial, cases, seed};
 
@@ -88,5 +88,24 @@ fn nobody_mixes_old_and_new_content() {
             &from(SourceKind::default(), vec![Fault::SourceChanges { at }]),
         );
         trial.all_finish(2.1);
+    }
+}
+
+/// Waiting hosts register twice a second, so with delay a registration may cross the coordinator's failure.
+#[test]
+fn a_lost_source_fails_all_hosts_in_one_round() {
+    for usual in 1..=10 {
+        let when = When::At(Duration::from_millis(700));
+        let scenario = Scenario {
+            seed: seed(usual),
+            latency: Duration::from_millis(40),
+            ..crowd(30, FILE, vec![Fault::SourceGone { when }])
+        };
+        let trial = Trial::of("a_lost_source_fails_all_hosts_in_one_round", &scenario);
+        let (failed, seconds) = (trial.report.failed, trial.report.virtual_s);
+        trial.check(
+            failed == 30 && seconds < 20.0,
+            format_args!("all fail after 15 s of retries, not {failed} after {seconds} s"),
+        );
     }
 }

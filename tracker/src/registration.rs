@@ -78,6 +78,8 @@ pub(crate) struct Registration {
     sent_wants: bool,
     /// Whether the coordinator, if any, has answered a registration that said that no local caller is waiting.
     reported_idle: bool,
+    /// Whether a coordinator has welcomed this node as waiting since its newest caller came.
+    is_known_to_wait: bool,
 }
 
 impl Registration {
@@ -99,6 +101,7 @@ impl Registration {
             retried_ranks: false,
             sent_wants: false,
             reported_idle: true,
+            is_known_to_wait: false,
         }
     }
 
@@ -144,6 +147,7 @@ impl Registration {
         self.unanswered_since = None;
         self.was_redirected = false;
         self.reported_idle = false;
+        self.is_known_to_wait = false;
         self.unanswered.clear();
         self.register_now(now);
     }
@@ -344,6 +348,12 @@ impl Registration {
         self.asked.is_some()
     }
 
+    /// Whether a failure that came unasked may be that of an earlier attempt, so that the response to the pending
+    /// request decides. An outage holds for every node that waited through it; to ask again would restart the retries.
+    pub(crate) const fn may_be_outdated(&self, is_outage: bool) -> bool {
+        self.is_asking() && !(is_outage && self.is_known_to_wait)
+    }
+
     /// Records a response from a coordinator. Redirects do not count, because they may keep pointing to a dead or
     /// isolated node.
     pub(crate) const fn heard(&mut self) {
@@ -366,6 +376,7 @@ impl Registration {
         self.answered = now;
         let is_due = self.request == 0 && self.next <= now;
         self.reported_idle = !wants && !self.sent_wants && !is_due;
+        self.is_known_to_wait = wants && (self.is_known_to_wait || self.sent_wants && !is_due);
         self.asked = None;
         self.unanswered_since = None;
         self.redirects = 0;

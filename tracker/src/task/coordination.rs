@@ -5,6 +5,7 @@ use std::time::Duration;
 use dfnode_gossip::PeerId;
 
 use super::Task;
+use super::confirmations::is_outage;
 use crate::context::Context;
 use crate::holds::Holds;
 use crate::message::{
@@ -167,8 +168,9 @@ impl Task {
             Outcome::Report => {
                 self.registration.report_wanted(cx.now);
             }
-            // The failure is from an earlier attempt. Wait for the response to the pending request.
-            Outcome::Failed { .. } if registered.request == 0 && self.registration.is_asking() => {}
+            Outcome::Failed { failure }
+                if registered.request == 0
+                    && self.registration.may_be_outdated(is_outage(&failure)) => {}
             Outcome::Failed {
                 failure: SourceFailure::Transient { .. } | SourceFailure::Busy { .. },
             } if self.registration.retry_ranks(cx.now) => {}

@@ -242,7 +242,10 @@ impl Runs {
 /// The rate at which the source has sent while the download waited for it, if that took long. A job yields on purpose,
 /// and a download that has reached a rate limit says nothing about what its source can do.
 fn source_rate(record: &Record, limit: Option<u64>) -> Option<u64> {
-    let end = record.end.as_ref().map_or_else(unix_millis, |(end, _)| *end);
+    let end = record
+        .end
+        .as_ref()
+        .map_or_else(unix_millis, |(end, _)| *end);
     let took = end.saturating_sub(record.began_unix_ms).div_ceil(1000);
     let overall = Origins::from(record.bytes).total() / took.max(1);
     let is_near_limit = limit.is_some_and(|limit| overall >= limit / 2);
