@@ -61,7 +61,7 @@ pub(crate) struct ProxyContext {
     servers: watch::Sender<Arc<Servers>>,
     pub(crate) hubs: Hubs,
     pub(crate) stores: Stores,
-    /// The tasks that have delivered a signed range's bytes within the stall timeout.
+    /// The tasks that have delivered bytes for one of many ranges within the stall timeout.
     pub(crate) advancing: Recent<TaskId>,
     pub(crate) accounts: Arc<Accounts>,
     pub(crate) prefetch: bool,

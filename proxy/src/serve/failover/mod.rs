@@ -34,6 +34,8 @@ const UPSTREAM_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Bytes read from the upstream before a stalled node is tried again; doubles each time. This keeps a stalled cluster
 /// from fetching one copy per host.
 const INITIAL_FAILOVER_BYTES: u64 = 4 * 1024 * 1024;
+/// A shorter range that is not signed may be a lazy pull's, whose reader must not wait behind others.
+const MIN_PART_BYTES: u64 = 2 * INITIAL_FAILOVER_BYTES;
 /// Maximum consecutive node stalls when the upstream cannot take over.
 const MAX_STALLS: u32 = 6;
 /// Backoff before retrying a node whose source failed. Retrying matters because direct reads cost the upstream an extra
@@ -58,8 +60,8 @@ pub(crate) struct FailoverBody {
     is_last_try: bool,
     /// Whether the upstream is known to have another version.
     has_changed: bool,
-    /// Whether the client has signed its range, as those of stores do with many at once.
-    has_signed_range: bool,
+    /// See [`is_one_of_many`].
+    is_one_of_many: bool,
     /// Node stalls since the last byte that led to no failover.
     stalls: u32,
     retry: Retry,
@@ -101,7 +103,7 @@ impl FailoverBody {
             node.follow_equal_versions();
         }
         Self {
-            has_signed_range: is_signed(&source.request, &RANGE),
+            is_one_of_many: is_one_of_many(&source.request, &range),
             source,
             node: Some(node),
             upstream: None,
@@ -183,7 +185,7 @@ impl FailoverBody {
                 self.source.shared.stats.blob_bytes.add(bytes.len() as u64);
                 if let Some(node) = &self.node {
                     self.source.origins.note(node.progress());
-                    if let Some(task) = node.task().filter(|_| self.has_signed_range) {
+                    if let Some(task) = node.task().filter(|_| self.is_one_of_many) {
                         self.source.shared.advancing.insert(task, ());
                     }
                 }
@@ -196,10 +198,10 @@ impl FailoverBody {
         }
     }
 
-    /// Whether a stalled range only waits behind others of its object. Failover would read all of it once more.
+    /// Whether a stalled range only waits behind others of its object. Failover would read it once more on each host.
     fn waits_its_turn(&mut self) -> bool {
         let task = self.node.as_ref().and_then(|node| node.task());
-        let is_queued = self.has_signed_range
+        let is_queued = self.is_one_of_many
             && self.stalls + 1 < MAX_STALLS
             && task.is_some_and(|task| self.source.shared.advancing.has(&task));
         self.stalls += u32::from(is_queued);
@@ -412,6 +414,12 @@ impl FailoverBody {
     }
 }
 
+/// Whether a request looks like one of many that fetch a file in parts at once, as S3 clients and ollama do.
+fn is_one_of_many(request: &Request<()>, range: &Range<u64>) -> bool {
+    let is_long = range.end.saturating_sub(range.start) >= MIN_PART_BYTES;
+    is_signed(request, &RANGE) || is_long && request.headers().contains_key(RANGE)
+}
+
 /// Waits for the node's next bytes, ignoring stalls.
 async fn next_ignoring_stalls(node: &mut ByteStream) -> Result<Option<Bytes>, StreamError> {
     loop {
@@ -419,5 +427,21 @@ async fn next_ignoring_stalls(node: &mut ByteStream) -> Result<Option<Bytes>, St
             Err(StreamError::Stalled(_)) => {}
             read => return read,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_long_ranges_wait_behind_others() {
+        let ranged = Request::get("/")
+            .header(RANGE, "bytes=0-")
+            .body(())
+            .unwrap();
+        assert!(is_one_of_many(&ranged, &(200_000_000..262_144_000)));
+        assert!(!is_one_of_many(&ranged, &(200_000_000..201_000_000)));
+        assert!(!is_one_of_many(&Request::new(()), &(0..262_144_000)));
     }
 }
