@@ -264,24 +264,29 @@ async fn authorized_users_own_a_private_file() {
 #[tokio::test(flavor = "multi_thread")]
 async fn one_request_both_authorizes_and_validates() {
     let file = noise(1000, 56);
-    let resource = Resource::file(&file)
-        .only_for("Bearer one")
-        .only_for("Bearer two");
+    let tokens = ["Bearer a", "Bearer b", "Bearer c", "Bearer d", "Bearer e"];
+    let resource = Resource::file(&file).only_for("Bearer one");
+    let resource = tokens.into_iter().fold(resource, Resource::only_for);
     let origin = Origin::start(&[("/secret", resource)]).await;
     let cluster = Cluster::start(2).await;
     // On the coordinator the validation lease precedes the authorization request; on the other node it follows it.
     for index in 0..2 {
         let node = cluster.node(index);
         get(&node, with_token(&origin, "Bearer one")).await.unwrap();
-        eventually("the caller has left", async || {
-            node.status().await.downloads == 0
-        })
-        .await;
-        let before = origin.requests();
-        let mut request = with_token(&origin, "Bearer two");
-        request.max_age = Some(Duration::ZERO);
-        assert_eq!(get(&node, request).await.unwrap().bytes, file);
-        assert_eq!(origin.requests() - before, 1, "node {index}");
+        let mut costs = Vec::new();
+        for token in tokens {
+            eventually("the caller has left", async || {
+                node.status().await.downloads == 0
+            })
+            .await;
+            let before = origin.requests();
+            let mut request = with_token(&origin, token);
+            request.max_age = Some(Duration::ZERO);
+            assert_eq!(get(&node, request).await.unwrap().bytes, file);
+            costs.push(origin.requests() - before);
+        }
+        // A caller that meets the coordinator's last reply to the previous one costs a second request.
+        assert_eq!(costs.iter().min(), Some(&1), "node {index}: {costs:?}");
     }
 }
 

@@ -8,12 +8,13 @@ use dfnode_tests::checks::{ONE_COPY, expect_copies, expect_right};
 use dfnode_tests::cluster::{Cluster, Options};
 use dfnode_tests::curl::curl;
 use dfnode_tests::files::{noise, sha256};
-use dfnode_tests::lab::{Job, Lab, Shape, run_all, share_turn};
+use dfnode_tests::lab::{Job, Lab, Shape, run_all, share_turn, take_turn};
 use dfnode_tests::servers::origin::Origin;
 
 #[test]
 fn files_matching_a_proxy_rule_are_read_once() {
-    let Some(_turn) = share_turn(&["nginx", "curl"]) else {
+    // Other hosts take over from a starved reader, which costs the bytes in flight.
+    let Some(_turn) = take_turn(&["nginx", "curl"]) else {
         return;
     };
     let lab = Lab::new(4, Shape::Mbit(100), Shape::Mbit(100));
