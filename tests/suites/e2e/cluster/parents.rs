@@ -6,7 +6,7 @@ use dfnode_tests::checks::{ONE_COPY, as_float, expect_copies, expect_right, outp
 use dfnode_tests::cluster::{NO_WARNINGS, Node};
 use dfnode_tests::engines::{self, Client, Engines, Way};
 use dfnode_tests::files::{noise, sha256};
-use dfnode_tests::lab::{Counters, Job, Lab, Shape, run_all, share_turn};
+use dfnode_tests::lab::{Counters, Job, Lab, Shape, run_all, share_turn, take_turn};
 use dfnode_tests::registries::{
     self, ALICE, BOB, Image, Registries, SMALL_BIG, User, basic_header,
 };
@@ -41,7 +41,7 @@ fn expect_one_crossing(lab: &Lab, before: Counters, length: u64, what: &str) {
     let crossed = lab.trunk().unwrap().since(before).received_bytes;
     let copies = as_float(crossed) / as_float(length);
     eprintln!("{what}: {copies:.3} copies over the link");
-    // Small runs share a loaded machine, on which a part of a range can cross twice.
+    // Small runs are made on a loaded machine, on which a part of a range can cross twice.
     let limit = if full() { 1.1 } else { 1.3 };
     assert!(copies < limit, "{crossed} bytes crossed for {length}");
 }
@@ -61,7 +61,7 @@ fn a_file_crosses_the_link_once() {
     } else {
         (24_000_000, 400)
     };
-    let Some(_turn) = share_turn(&PROGRAMS) else {
+    let Some(_turn) = take_turn(&PROGRAMS) else {
         return;
     };
     let lab = two_clusters::lab(3, Shape::Mbit(rate));
@@ -133,7 +133,7 @@ fn ask_for_blob(parent: &Site<'_>, token: &str, repository: &str, image: &Image)
 
 #[test]
 fn public_and_exported_images_cross_once() {
-    let Some(_turn) = share_turn(&[&engines::PROGRAMS[..], &registries::PROGRAMS].concat()) else {
+    let Some(_turn) = take_turn(&[&engines::PROGRAMS[..], &registries::PROGRAMS].concat()) else {
         return;
     };
     let mut lab = two_clusters::lab(3, Shape::Unshaped);
