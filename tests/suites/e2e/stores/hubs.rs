@@ -90,7 +90,9 @@ fn a_model_costs_one_copy_and_loads_offline() {
         bytes
     };
     let length: usize = files.iter().map(|(_, content)| content.len()).sum();
-    assert!(as_float(everybody_gets(&files)) <= ONE_COPY * as_float(length as u64));
+    let copies = as_float(everybody_gets(&files)) / as_float(length as u64);
+    eprintln!("a model: {copies:.3} copies");
+    assert!(copies <= ONE_COPY, "{copies} copies");
 
     let changed = files
         .iter_mut()
