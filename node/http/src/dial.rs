@@ -11,7 +11,7 @@ use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use hyper::header::{HeaderMap, HeaderValue};
 use tokio::net::TcpStream;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::allowlist::{Allowlist, Forbidden};
 use super::http_proxy::HttpProxy;
@@ -23,7 +23,7 @@ use super::tls::{TlsError, TlsTrust};
 
 /// Maximum number of addresses tried per name.
 const MAX_ADDRESSES: usize = 8;
-/// Delay between the starts of two connection attempts.
+/// The next address is tried after this long, or as soon as an attempt fails.
 const STAGGER: Duration = Duration::from_millis(250);
 /// Timeout for resolving a name that a proxy on another host connects to. Such a host often has no working DNS.
 const PROXIED_LOOKUP_LIMIT: Duration = Duration::from_millis(500);
@@ -339,28 +339,24 @@ impl Dialer {
         authority: &Authority,
         found: &[SocketAddr],
     ) -> Result<TcpStream, DialError> {
-        let mut tries: FuturesUnordered<_> = found
-            .iter()
-            .take(MAX_ADDRESSES)
-            .zip(0..)
-            .map(|(address, number)| async move {
-                let mut address = *address;
-                address.set_port(authority.port());
-                sleep(STAGGER * number).await;
-                TcpStream::connect(address).await
-            })
-            .collect();
+        let mut untried = found.iter().take(MAX_ADDRESSES).copied();
+        let mut tries = FuturesUnordered::new();
         let mut last = io::Error::from(io::ErrorKind::NotFound);
-        while let Some(tried) = tries.next().await {
-            match tried {
-                Ok(stream) => {
+        loop {
+            if let Some(mut address) = untried.next() {
+                address.set_port(authority.port());
+                tries.push(TcpStream::connect(address));
+            }
+            match timeout(STAGGER, tries.next()).await {
+                Ok(Some(Ok(stream))) => {
                     keep_alive(&stream);
                     return Ok(stream);
                 }
-                Err(error) => last = error,
+                Ok(Some(Err(error))) => last = error,
+                Ok(None) => return Err(DialError::Refused(authority.to_string(), last)),
+                Err(_) => {}
             }
         }
-        Err(DialError::Refused(authority.to_string(), last))
     }
 
     /// Whether `stream` is connected to this process's own proxy.
@@ -389,8 +385,12 @@ mod tests {
 
     use super::*;
 
-    #[tokio::test]
-    async fn dialing_skips_a_dead_address() {
+    #[tokio::test(start_paused = true)]
+    async fn dialing_skips_a_dead_address_at_once() {
+        // The clock stands still while a blocking task runs.
+        let (_running, ended) = std::sync::mpsc::channel::<()>();
+        tokio::task::spawn_blocking(move || ended.recv_timeout(Duration::from_mins(1)));
+        let began = tokio::time::Instant::now();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
         let dialer = Dialer::new(DialConfig::default());
@@ -401,6 +401,7 @@ mod tests {
         assert_eq!(stream.peer_addr().unwrap(), listener.local_addr().unwrap());
         let nowhere = dialer.connect(&authority, &found[..1]).await;
         assert!(matches!(nowhere, Err(DialError::Refused(..))));
+        assert_eq!(began.elapsed(), Duration::ZERO);
     }
 
     #[tokio::test]
