@@ -28,6 +28,9 @@ const LARGE_SHARE: u32 = 16;
 const SPLIT_PIECES: u32 = 4;
 /// A lease with more than one piece left is also split if its reader would need this long to finish.
 const SPLIT_TIME: Duration = Duration::from_secs(10);
+/// No lease is split that its reader will finish within this time. The reader would reach the second half before it
+/// learns of the other's blocks, and both would read them.
+const MIN_SPLIT_TIME: Duration = Duration::from_secs(2);
 /// How long a read must run before its rate is used to estimate the remaining time.
 const MIN_RATE_WINDOW: Duration = Duration::from_secs(1);
 /// Maximum number of hosts that request the same blocks from an unresponsive source.
@@ -213,7 +216,9 @@ impl Leases {
     /// Whether the rest of a lease is worth another request.
     fn is_worth_splitting(&self, now: Now, meta: &Meta, id: u64, out: &OpenLease) -> bool {
         let rest = self.own_end(id, out).saturating_sub(out.reached());
-        !out.is_quiet(now) && rest > self.least_distance(now, meta, id, out)
+        let done = out.reached().saturating_sub(out.run.start).max(1);
+        let ends_soon = now.saturating_since(out.granted) * rest < MIN_SPLIT_TIME * done;
+        !ends_soon && !out.is_quiet(now) && rest > self.least_distance(now, meta, id, out)
     }
 
     /// How many blocks ahead of a lease's reader another host must start when it takes over.
@@ -343,6 +348,25 @@ mod tests {
         assert_eq!(later, Some(piece..3 * piece));
         table.leases.end(NOW, 1);
         assert_eq!(next(&table), Some(piece..3 * piece));
+    }
+
+    #[test]
+    fn a_lease_that_ends_soon_is_not_split() {
+        let (mut table, meta, hosts) = of_layer(64 << 20, 2, true);
+        let blocks = meta.layout.blocks().expect("a length");
+        let extent = Extent::Blocks {
+            meta: meta.clone(),
+            run: 0..blocks,
+        };
+        let lease = Lease { id: 1, extent };
+        table.leases.insert_lease(NOW, hosts[0], lease, blocks / 4);
+        let mut next_after = |millis| {
+            let now = NOW + Duration::from_millis(millis);
+            table.leases.touch_all(now);
+            table.next_run(now, LIMITS, &meta, &hosts[1])
+        };
+        assert_eq!(next_after(300), None);
+        assert_eq!(next_after(700), Some(blocks / 8 * 5..blocks));
     }
 
     #[test]

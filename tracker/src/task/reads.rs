@@ -197,7 +197,10 @@ impl Task {
 
     /// `None` if no other host wants the file. Otherwise one may have taken over the end of the lease, or may yet do so.
     pub(crate) fn read_ahead_limit(&self, lease: u64) -> Option<u64> {
-        let read = self.reads.get(&lease)?;
+        let Some(read) = self.reads.get(&lease) else {
+            // The driver has yet to cancel it.
+            return Some(0);
+        };
         let layout = read.meta.as_ref()?.layout;
         let piece = layout.blocks_per_piece();
         let rest = read

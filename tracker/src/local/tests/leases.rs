@@ -142,9 +142,12 @@ fn a_reader_stops_where_another_took_over() {
     end(&mut cluster, 2);
     let lease = cluster.reads()[1].2.id;
     bring(&mut cluster, 1, PIECE..191);
+    let limit = |cluster: &Cluster| cluster.nodes[0].read_ahead_limit(&task(), lease);
     assert!(!cluster.is_stopped(0, lease));
+    assert_eq!(limit(&cluster), 192 * 256 * 1024);
     bring(&mut cluster, 1, 191..192);
     assert!(cluster.is_stopped(0, lease));
+    assert_eq!(limit(&cluster), 0, "a stopped read requests nothing more");
     cluster.pass(Duration::from_secs(1));
     let later = &runs(&cluster)[3..];
     let is_new = |(_, run): &(usize, std::ops::Range<u32>)| run.end <= 192;
