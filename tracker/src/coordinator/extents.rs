@@ -216,9 +216,18 @@ impl Leases {
     /// Whether the rest of a lease is worth another request.
     fn is_worth_splitting(&self, now: Now, meta: &Meta, id: u64, out: &OpenLease) -> bool {
         let rest = self.own_end(id, out).saturating_sub(out.reached());
+        !out.is_quiet(now)
+            && rest > self.least_distance(now, meta, id, out)
+            && !self.may_end_soon(now, meta, out, rest)
+    }
+
+    /// Whether the `rest` of a lease may take less than [`MIN_SPLIT_TIME`]. A new read may yet become the fastest.
+    fn may_end_soon(&self, now: Now, meta: &Meta, out: &OpenLease, rest: u32) -> bool {
+        let age = now.saturating_since(out.granted);
         let done = out.reached().saturating_sub(out.run.start).max(1);
-        let ends_soon = now.saturating_since(out.granted) * rest < MIN_SPLIT_TIME * done;
-        !ends_soon && !out.is_quiet(now) && rest > self.least_distance(now, meta, id, out)
+        let least = self.least_time(u64::from(rest) * u64::from(meta.layout.block_bytes()));
+        age * rest < MIN_SPLIT_TIME * done
+            || age < MIN_RATE_WINDOW && least.is_some_and(|least| least < MIN_SPLIT_TIME)
     }
 
     /// How many blocks ahead of a lease's reader another host must start when it takes over.
@@ -360,13 +369,17 @@ mod tests {
         };
         let lease = Lease { id: 1, extent };
         table.leases.insert_lease(NOW, hosts[0], lease, blocks / 4);
-        let mut next_after = |millis| {
+        let mut next_after = |millis, fastest| {
             let now = NOW + Duration::from_millis(millis);
             table.leases.touch_all(now);
+            table.leases.fastest = fastest;
             table.next_run(now, LIMITS, &meta, &hosts[1])
         };
-        assert_eq!(next_after(300), None);
-        assert_eq!(next_after(700), Some(blocks / 8 * 5..blocks));
+        let (half, fast) = (Some(blocks / 8 * 5..blocks), Some(Duration::from_millis(5)));
+        assert_eq!(next_after(300, None), None);
+        assert_eq!(next_after(700, None), half);
+        assert_eq!(next_after(700, fast), None, "it may catch up");
+        assert_eq!(next_after(1000, fast), half);
     }
 
     #[test]

@@ -44,9 +44,14 @@ impl Leases {
         self.fastest = Some(self.fastest.map_or(took, |fastest| fastest.min(took)));
     }
 
+    /// How long the fastest read would take for `bytes`.
+    pub(super) fn least_time(&self, bytes: u64) -> Option<Duration> {
+        Some(time_for(bytes, RATED_BYTES, self.fastest?))
+    }
+
     /// Whether others would read the rest of a lease in a fraction of the time that its reader needs.
     pub(super) fn is_slow(&self, now: Now, id: u64, out: &OpenLease) -> bool {
-        let (Some(meta), Some(fastest)) = (&self.meta, self.fastest) else {
+        let Some(meta) = &self.meta else {
             return false;
         };
         let took = out.running_time(now);
@@ -54,7 +59,9 @@ impl Leases {
             .layout
             .range_of_run(&(out.reached()..self.own_end(id, out)));
         let rest = rest.end - rest.start;
-        let others_need = time_for(rest, RATED_BYTES, fastest);
+        let Some(others_need) = self.least_time(rest) else {
+            return false;
+        };
         let limit = others_need
             .saturating_mul(TIMES_SLOWER)
             .saturating_add(SLOW_AFTER);
