@@ -127,10 +127,16 @@ impl Table {
             return None;
         }
         let is_full = self.leases.validations().count() >= MAX_VALIDATIONS;
+        // A probe names the version and reads all of a small file with one request.
+        let is_read_anew = meta.layout.is_small()
+            && self.leases.out.is_empty()
+            && Some(self.leases.unread.len()) == meta.layout.blocks();
         if is_full || !known.can_read {
             self.begin_survey(cx);
-        } else if !meta.single {
+        } else if !meta.single && !is_read_anew {
             return Some(Extent::Validate { meta });
+        } else if !meta.single && self.search.is_open() {
+            // A holder may yet be found.
         } else if self.is_downloading() {
             // A new response would restart these downloads.
             self.validations.released = Some(cx.now.into());

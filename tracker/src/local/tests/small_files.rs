@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::cluster::{Cluster, task};
 use crate::small_files::{FileMessage, WHOLE_FILE};
-use crate::{BlockDigest, BlockIndex, LinkState, Message, Output};
+use crate::{BlockDigest, BlockIndex, Extent, LinkState, Message, Output};
 
 const LENGTH: usize = 50_000;
 const BLOCK: usize = 32 * 1024;
@@ -101,6 +101,22 @@ fn a_small_file_needs_no_session() {
     deliver(&mut cluster);
     assert_eq!(files_sent(&cluster), 2);
     assert!(!has_greeted(&cluster));
+}
+
+#[test]
+fn a_removed_file_is_read_again_with_one_request() {
+    let mut cluster = Cluster::new(3);
+    cluster.file_bytes = LENGTH as u64;
+    cluster.want(0);
+    cluster.head(0);
+    finish_read(&mut cluster);
+    cluster.nodes[0].forget(cluster.now, &task());
+    cluster.pass(Duration::from_secs(1));
+    cluster.want(1);
+    cluster.pass(Duration::from_millis(400));
+    let reads = cluster.reads().into_iter();
+    let reads: Vec<_> = reads.map(|(_, node, lease)| (node, lease.extent)).collect();
+    assert_eq!(reads, [(0, Extent::Probe), (1, Extent::Probe)]);
 }
 
 #[test]
