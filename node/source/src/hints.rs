@@ -15,6 +15,8 @@ use super::send::Target;
 
 /// Maximum number of resources with hints.
 const MAX_RESOURCES: usize = 1024;
+/// Finding the oldest resources takes a pass over all, so several make room at once.
+const EVICTED_AT_ONCE: usize = MAX_RESOURCES / 16;
 /// How long a resource's hints are valid.
 const HINT_TTL: Duration = Duration::from_mins(10);
 /// Consecutive transient failures of range requests that are tolerated before falling back to a plain GET.
@@ -143,9 +145,9 @@ impl Hints {
             all.remove(&key);
         }
         if !all.contains_key(&key) && all.len() >= MAX_RESOURCES {
-            let oldest = all.iter().min_by_key(|(_, known)| known.since);
-            if let Some(oldest) = oldest.map(|(key, _)| *key) {
-                all.remove(&oldest);
+            let mut by_age: Vec<_> = all.iter().map(|(key, known)| (known.since, *key)).collect();
+            for (_, oldest) in by_age.select_nth_unstable(EVICTED_AT_ONCE).0 {
+                all.remove(oldest);
             }
         }
         change(all.entry(key).or_insert_with(Known::new))
@@ -194,6 +196,7 @@ mod tests {
             hints.fall_back(Key(key), Strategy::Whole);
         }
         let known = hints.0.lock().unwrap();
-        assert_eq!(known.len(), MAX_RESOURCES);
+        assert_eq!(known.len(), MAX_RESOURCES + 1 - EVICTED_AT_ONCE);
+        assert!(!known.contains_key(&Key([0; 32])));
     }
 }
