@@ -108,6 +108,15 @@ impl Store {
         self.audit_since(task, range, None).await
     }
 
+    /// Whether an [audit](Self::audit) of `range` would have nothing to read. Blocks briefly.
+    #[doc(hidden)]
+    pub fn is_verified(&self, task: TaskId, range: &Range<u64>) -> bool {
+        self.inner().entry(task).is_some_and(|entry| {
+            let is_ready = *entry.opened.borrow() == Opening::Ready;
+            is_ready && entry.check(Clock::now()).is_ok() && entry.unverified(range).0.is_empty()
+        })
+    }
+
     /// The number of external modifications detected in a task's file, for [`Self::audit_since`].
     #[doc(hidden)]
     pub fn touches(&self, task: TaskId) -> u64 {

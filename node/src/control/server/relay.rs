@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use dfnode_api::get::{Download, GetEvent, OutputSlot};
 use dfnode_base::descriptor::Descriptor;
+use dfnode_tracker::MAX_SMALL_FILE_BYTES;
 use tokio::time::{sleep, timeout};
 
 use super::{Connection, Disconnected, KEEPALIVE_INTERVAL, REQUEST_TIMEOUT, WRITE_TIMEOUT};
@@ -29,8 +30,8 @@ impl Connection {
         loop {
             let is_behind = match handled {
                 Some(handled) => sent > handled.saturating_add(EVENTS_AHEAD),
-                // Callers of older releases send no acknowledgements.
-                None => self.channel.is_behind(),
+                // There are no acknowledgements for small files, nor from callers of older releases.
+                None => sent > EVENTS_AHEAD && self.channel.is_behind(),
             };
             download.hold(is_behind);
             let wait = download.wait_reason();
@@ -125,7 +126,7 @@ impl Connection {
                     task: started.task,
                     version: started.version,
                     length: started.length,
-                    wants_handled: true,
+                    wants_handled: started.length.is_none_or(|it| it > MAX_SMALL_FILE_BYTES),
                     wants_output,
                 });
                 let frame = encode(&reply, MAX_REPLY_BYTES).ok_or(Disconnected)?;

@@ -20,7 +20,7 @@ fn started(file: CacheFile) -> GetEvent {
         id: "a1".to_owned(),
         task: TaskId::from_bytes([1; 32]),
         version: VersionId::from_bytes([2; 32]),
-        length: Some(11),
+        length: Some(1 << 30),
         file,
     })
 }

@@ -86,7 +86,10 @@ impl Audit {
     /// necessary. It is cheap unless the file was modified externally.
     pub(super) fn close(&mut self, wanted: &Range<u64>) -> bool {
         if self.running.is_none() && !self.closed {
-            self.begin(wanted.clone(), true);
+            self.closed = self.context.store.is_verified(self.task, wanted);
+            if !self.closed {
+                self.begin(wanted.clone(), true);
+            }
         }
         self.closed
     }

@@ -13,7 +13,7 @@ use dfnode_base::ambient::Clock;
 use dfnode_gossip::Now;
 use dfnode_store::Progress;
 use dfnode_store::outside::Reader;
-use dfnode_tracker::{Digest, Extent, Meta, VersionId};
+use dfnode_tracker::{Digest, Extent, MAX_SMALL_FILE_BYTES, Meta, VersionId};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -26,6 +26,8 @@ use crate::driver::tasks::{Ready, TaskState, same_kind, wanted};
 
 /// Minimum interval between progress events.
 const PROGRESS_PERIOD: Duration = Duration::from_millis(100);
+/// A part of a small file is reported only after this long, because the rest usually follows at once.
+const SMALL_FILE_DELAY: Duration = Duration::from_millis(10);
 
 /// The version that a caller may get.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -328,6 +330,9 @@ impl Session {
         }
         self.reported.written = Some(ready.written.clone());
         if self.request.range.is_none() {
+            if length.is_some_and(|length| length <= MAX_SMALL_FILE_BYTES) {
+                self.reported.next_progress = Some(Instant::now() + SMALL_FILE_DELAY);
+            }
             // An embedded node ends with its download, and its next process could not resume from a nameless draft.
             let is_enabled = self.context.about.role == Role::Daemon
                 && self.context.settings.borrow().writes_outputs();
