@@ -17,7 +17,7 @@ use super::copy::copy;
 use super::hidden::{self, HiddenName};
 use super::pipe_reader::{PipeReader, ended_early};
 use super::writeback::Writeback;
-use super::{folder_of, replaced};
+use super::{QUICK_BYTES, folder_of, replaced};
 
 /// Preallocation does not pay off below this size.
 const WORTH_RESERVING_BYTES: u64 = 1024 * 1024;
@@ -179,6 +179,13 @@ impl Draft {
         Ok(())
     }
 
+    /// Whether the file is small and new, so that [`Self::finish`] does not wait for the disk.
+    pub(in crate::get) fn ends_without_sync(&self) -> bool {
+        self.whole.is_some_and(|bytes| bytes <= QUICK_BYTES)
+            && matches!(self.location, DraftLocation::Nameless)
+            && fs::symlink_metadata(&self.path).is_err()
+    }
+
     /// Completes the file of `length` bytes, and gives it its name. Returns it if the node has written a part of it.
     pub(super) fn finish(
         mut self,
@@ -209,6 +216,11 @@ impl Draft {
         let name = match self.location {
             DraftLocation::Old => return Ok(()),
             DraftLocation::Beside(name) => Ok(name),
+            DraftLocation::Nameless
+                if !replaces && hidden::link(&self.file, &self.path).is_ok() =>
+            {
+                return Ok(());
+            }
             // Hard links may be forbidden.
             DraftLocation::Nameless => hidden::name(&self.file, &self.path)
                 .or_else(|_| named_copy(&self.file, &self.path, length, stop)),

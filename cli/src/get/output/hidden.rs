@@ -4,6 +4,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::fd::AsRawFd as _;
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, linkat, open};
 
@@ -35,7 +36,8 @@ impl Drop for HiddenName {
 
 /// Creates an `O_TMPFILE` file in the folder of `path`. It disappears if the process is killed.
 pub(super) fn create_nameless(path: &Path) -> io::Result<File> {
-    if !Path::new(OWN_FILES).exists() {
+    static HAS_OWN_FILES: LazyLock<bool> = LazyLock::new(|| Path::new(OWN_FILES).exists());
+    if !*HAS_OWN_FILES {
         // Linking the file later requires `/proc`.
         return Err(io::ErrorKind::Unsupported.into());
     }
@@ -43,11 +45,15 @@ pub(super) fn create_nameless(path: &Path) -> io::Result<File> {
     Ok(open(folder_of(path), flags, Mode::from_raw_mode(0o666))?.into())
 }
 
+/// Links an `O_TMPFILE` file as `path`, unless that exists.
+pub(super) fn link(file: &File, path: &Path) -> io::Result<()> {
+    let own = format!("{OWN_FILES}/{}", file.as_raw_fd());
+    Ok(linkat(CWD, &own, CWD, path, AtFlags::SYMLINK_FOLLOW)?)
+}
+
 /// Links an `O_TMPFILE` file under a hidden name.
 pub(super) fn name(file: &File, path: &Path) -> io::Result<HiddenName> {
-    let own = format!("{OWN_FILES}/{}", file.as_raw_fd());
-    let link = |hidden: &Path| Ok(linkat(CWD, &own, CWD, hidden, AtFlags::SYMLINK_FOLLOW)?);
-    beside(path, link).map(|((), hidden)| hidden)
+    beside(path, |hidden| link(file, hidden)).map(|((), hidden)| hidden)
 }
 
 /// Creates a hidden file in the folder of `path`.
