@@ -4,6 +4,7 @@ use std::io::ErrorKind;
 use std::time::Duration;
 
 use anyhow::anyhow;
+use dfnode_gossip::Now;
 use dfnode_node::ambient::Clock;
 use dfnode_node::control::{Client, ClientError, RemoteDownload, RemoteError};
 use dfnode_node::get::{Caller, Download, Fetch, GetError, GetEvent, Role, WaitReasonCell};
@@ -30,6 +31,9 @@ const DAEMON_RESTART_TIMEOUT: Duration = Duration::from_secs(20);
 /// The timeout for a status request.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// How long a connection is kept for the next download. A lost node then costs few of a download's attempts.
+const MAX_IDLE: Duration = Duration::from_millis(200);
+
 /// Finds a running node or starts an embedded one.
 #[derive(Debug)]
 pub(super) struct NodeFinder {
@@ -41,6 +45,8 @@ pub(super) struct NodeFinder {
     running: Option<DataDir>,
     /// Whether [`Self::take_notes`] has returned any.
     has_noted: bool,
+    /// The connections of finished downloads, and since when. `None` once another user may have planted a socket.
+    idle: Option<Vec<(Now, Client)>>,
 }
 
 /// Something to ask of whichever node there is.
@@ -128,6 +134,7 @@ impl NodeFinder {
             had_daemon: false,
             running: None,
             has_noted: false,
+            idle: Some(Vec::new()),
         }
     }
 
@@ -140,6 +147,11 @@ impl NodeFinder {
     ///
     /// If no node is running and none can be started.
     pub(super) async fn run<E: Errand>(&mut self, errand: &E) -> Result<E::Reply, Failure> {
+        if let Some(client) = self.take_idle()
+            && let Ok(reply) = errand.over_socket(client).await
+        {
+            return Ok(reply);
+        }
         let mut last = None;
         let began = Clock::now();
         let had_daemon = std::mem::take(&mut self.had_daemon);
@@ -150,7 +162,7 @@ impl NodeFinder {
                 return Ok(reply);
             }
             match self.connect().await {
-                Ok((data_dir, client)) => match ask(&data_dir, client, errand).await {
+                Ok((data_dir, client)) => match self.ask(&data_dir, client, errand).await {
                     Ok(reply) if self.running.as_ref() == Some(&data_dir) && is_at_once => {
                         self.had_daemon = had_daemon;
                         return Ok(reply);
@@ -215,6 +227,40 @@ impl NodeFinder {
         reply.ok_or_else(|| GetError::Cancelled.into())
     }
 
+    /// Keeps the connection of a finished download for the next errand.
+    pub(super) fn keep(&mut self, download: ActiveDownload) {
+        if let (Some(idle), ActiveDownload::Daemon(download)) = (&mut self.idle, download) {
+            idle.extend(download.into_client().map(|client| (Clock::now(), client)));
+        }
+    }
+
+    fn take_idle(&mut self) -> Option<Client> {
+        let (idle, now) = (self.idle.as_mut()?, Clock::now());
+        idle.retain(|(since, _)| now.saturating_since(*since) < MAX_IDLE);
+        idle.pop().map(|(_, client)| client)
+    }
+
+    /// Sends `errand` to the node at `data_dir`.
+    ///
+    /// If another user may have planted the socket, a request with credentials is refused: naming a folder implies
+    /// trust for a download, but not for credentials.
+    async fn ask<E: Errand>(
+        &mut self,
+        data_dir: &DataDir,
+        client: Client,
+        errand: &E,
+    ) -> Result<E::Reply, ClientError> {
+        if let Err(why) = trusted_path::check(&data_dir.socket()) {
+            self.idle = None;
+            if errand.request().has_credentials() || errand.request().descriptor().is_some() {
+                return Err(ClientError::Connect(why));
+            }
+            let (folder, why) = (data_dir.folder().display(), why.to_string());
+            tracing::warn!(%folder, why, "downloading through another user's node, which could return a forged file");
+        }
+        errand.over_socket(client).await
+    }
+
     /// Connects to the node that served the last errand, or else to any.
     async fn connect(&self) -> Result<(DataDir, Client), Vec<(DataDir, ClientError)>> {
         if let Some(data_dir) = &self.running
@@ -266,25 +312,6 @@ impl NodeFinder {
         }
         Ok(None)
     }
-}
-
-/// Sends `errand` to the node at `data_dir`.
-///
-/// If another user may have planted the socket, a request with credentials is refused: naming a folder implies trust
-/// for a download, but not for credentials.
-async fn ask<E: Errand>(
-    data_dir: &DataDir,
-    client: Client,
-    errand: &E,
-) -> Result<E::Reply, ClientError> {
-    if let Err(why) = trusted_path::check(&data_dir.socket()) {
-        if errand.request().has_credentials() || errand.request().descriptor().is_some() {
-            return Err(ClientError::Connect(why));
-        }
-        let (folder, why) = (data_dir.folder().display(), why.to_string());
-        tracing::warn!(%folder, why, "downloading through another user's node, which could return a forged file");
-    }
-    errand.over_socket(client).await
 }
 
 /// Whether the node at `data_dir` is a daemon rather than another download's embedded node.

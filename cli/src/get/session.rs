@@ -241,6 +241,10 @@ impl<'a> Session<'a> {
                     if let Some(checksum) = self.own_checksum().map(ToString::to_string) {
                         self.report.verified(checksum);
                     }
+                    // Another download may hold the lock for long, while it looks for a node.
+                    if let Ok(mut finder) = self.shared.finder.try_lock() {
+                        finder.keep(download);
+                    }
                     return Ok(());
                 }
                 Ok(GetEvent::Progress(progress)) => {
@@ -348,8 +352,10 @@ impl<'a> Session<'a> {
     }
 
     async fn done(&mut self, summary: GetSummary) -> Result<Option<File>, Attempt> {
-        // `u64::MAX` selects a blocking thread, because finishing may sync the file.
-        self.write(u64::MAX, move |output| {
+        // `u64::MAX` selects a blocking thread.
+        let draft = self.output.as_mut().and_then(Output::draft);
+        let is_quick = draft.is_some_and(|draft| draft.ends_without_sync());
+        self.write(if is_quick { 0 } else { u64::MAX }, move |output| {
             output.finish(&summary).map(|file| (summary, file))
         })
         .await

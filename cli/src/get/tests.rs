@@ -182,6 +182,24 @@ async fn get_uses_the_running_node() {
     assert_eq!(host.left_behind(), ["out"]);
 }
 
+/// The node stops listening during the first file, so the second can arrive only over the same connection.
+#[tokio::test(start_paused = true)]
+async fn the_files_of_a_list_share_a_connection() {
+    // The clock stands still while a blocking task runs.
+    let (_running, ended) = std::sync::mpsc::channel::<()>();
+    tokio::task::spawn_blocking(move || ended.recv_timeout(Duration::from_mins(1)));
+    let mut host = Host::new();
+    let get = host.get(&["http://source/second", "--files-at-once", "1"]);
+    for _ in 0..2 {
+        let download = host.asked().await;
+        host.node.abort();
+        download.send(host.started()).unwrap();
+        download.send(done()).unwrap();
+    }
+    assert_eq!(exit_of(get.await.unwrap()), Exit::Ok);
+    assert_eq!(fs::read(host.output().join("second")).unwrap(), CONTENT);
+}
+
 #[tokio::test]
 async fn a_download_goes_on_when_its_node_dies() {
     let mut host = Host::new();

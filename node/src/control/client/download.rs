@@ -24,6 +24,8 @@ pub struct RemoteDownload {
     acknowledged: Option<u64>,
     wait_reason: WaitReasonCell,
     wants_output: bool,
+    /// Whether no other request may follow on this connection.
+    is_last: bool,
     placed: Option<Vec<Range<u64>>>,
     /// The request's file or socket, which the node asks for.
     descriptor: Option<Arc<Descriptor>>,
@@ -38,6 +40,7 @@ impl RemoteDownload {
             acknowledged: None,
             wait_reason: WaitReasonCell::default(),
             wants_output: false,
+            is_last: false,
             placed: None,
             descriptor: None,
         }
@@ -58,7 +61,14 @@ impl RemoteDownload {
         self.acknowledge().await;
         let event = self.read_event().await;
         self.ended = matches!(event, Ok(GetEvent::Done(_)) | Err(_));
+        self.is_last |= self.wants_output || event.is_err();
         Some(event)
+    }
+
+    /// Returns the connection if the download is done and the node waits for nothing but another request.
+    #[doc(hidden)]
+    pub fn into_client(self) -> Option<Client> {
+        (self.ended && !self.is_last).then_some(self.client)
     }
 
     /// What the download waits for. The node sends it only while there are no events.
