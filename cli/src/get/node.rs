@@ -31,7 +31,8 @@ const DAEMON_RESTART_TIMEOUT: Duration = Duration::from_secs(20);
 /// The timeout for a status request.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long a connection is kept for the next download. A lost node then costs few of a download's attempts.
+/// How long a connection is kept for the next download. This is two of a session's pauses after a lost node, so that the
+/// connections to a stopping node cannot use up its attempts.
 const MAX_IDLE: Duration = Duration::from_millis(200);
 
 /// Finds a running node or starts an embedded one.
@@ -243,7 +244,7 @@ impl NodeFinder {
     /// Sends `errand` to the node at `data_dir`.
     ///
     /// If another user may have planted the socket, a request with credentials is refused: naming a folder implies
-    /// trust for a download, but not for credentials.
+    /// trust for a download, but not for credentials. No connection is kept from then on, as it would skip this check.
     async fn ask<E: Errand>(
         &mut self,
         data_dir: &DataDir,

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::future::Future;
+use std::os::unix::fs::{PermissionsExt as _, chown};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -182,12 +183,17 @@ async fn get_uses_the_running_node() {
     assert_eq!(host.left_behind(), ["out"]);
 }
 
+/// A paused clock stands still while a blocking task runs. This one ends when the result is dropped.
+fn stop_the_clock() -> std::sync::mpsc::Sender<()> {
+    let (running, ended) = std::sync::mpsc::channel();
+    tokio::task::spawn_blocking(move || ended.recv_timeout(Duration::from_mins(1)));
+    running
+}
+
 /// The node stops listening during the first file, so the second can arrive only over the same connection.
 #[tokio::test(start_paused = true)]
 async fn the_files_of_a_list_share_a_connection() {
-    // The clock stands still while a blocking task runs.
-    let (_running, ended) = std::sync::mpsc::channel::<()>();
-    tokio::task::spawn_blocking(move || ended.recv_timeout(Duration::from_mins(1)));
+    let _stopped = stop_the_clock();
     let mut host = Host::new();
     let get = host.get(&["http://source/second", "--files-at-once", "1"]);
     for _ in 0..2 {
@@ -198,6 +204,29 @@ async fn the_files_of_a_list_share_a_connection() {
     }
     assert_eq!(exit_of(get.await.unwrap()), Exit::Ok);
     assert_eq!(fs::read(host.output().join("second")).unwrap(), CONTENT);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_untrusted_node_gets_no_credentials_after_a_plain_file() {
+    if !rustix::process::geteuid().is_root() {
+        return dfnode_testkit::skip::skip_unless_ci("needs root");
+    }
+    let _stopped = stop_the_clock();
+    let mut host = Host::new();
+    fs::set_permissions(host.folder.path(), fs::Permissions::from_mode(0o777)).unwrap();
+    chown(host.folder.path().join(SOCKET_NAME), Some(4321), None).unwrap();
+    let get = host.get(&["http://me:secret@source/second", "--files-at-once", "1"]);
+    let download = host.asked().await;
+    download.send(host.started()).unwrap();
+    download.send(done()).unwrap();
+    tokio::select! {
+        _ = host.asked() => panic!("the node got the credentials"),
+        outcome = get => {
+            let said = format!("{:#}", outcome.unwrap().unwrap_err().error);
+            assert!(said.contains("not trusted"), "{said}");
+        }
+    }
+    assert_eq!(fs::read(host.output().join("file")).unwrap(), CONTENT);
 }
 
 #[tokio::test]
