@@ -352,10 +352,11 @@ impl<'a> Session<'a> {
     }
 
     async fn done(&mut self, summary: GetSummary) -> Result<Option<File>, Attempt> {
-        // `u64::MAX` selects a blocking thread.
         let draft = self.output.as_mut().and_then(Output::draft);
         let is_quick = draft.is_some_and(|draft| draft.ends_without_sync());
-        self.write(if is_quick { 0 } else { u64::MAX }, move |output| {
+        // `u64::MAX` selects a blocking thread, because finishing may sync the file.
+        let end = if is_quick { 0 } else { u64::MAX };
+        self.write(end, move |output| {
             output.finish(&summary).map(|file| (summary, file))
         })
         .await

@@ -187,16 +187,18 @@ mod tests {
         assert_eq!(hints.strategy(KEY), Strategy::Conditional);
     }
 
-    #[test]
-    fn the_oldest_resource_makes_room() {
-        let hints = Hints::default();
-        for at in 0..=MAX_RESOURCES {
+    #[tokio::test(start_paused = true)]
+    async fn the_oldest_resources_make_room() {
+        let (hints, oldest) = (Hints::default(), Key([255; 32]));
+        hints.fall_back(oldest, Strategy::Whole);
+        tokio::time::advance(Duration::from_secs(1)).await;
+        for at in 0..MAX_RESOURCES {
             let mut key = [0; 32];
             key[..8].copy_from_slice(&at.to_le_bytes());
             hints.fall_back(Key(key), Strategy::Whole);
         }
         let known = hints.0.lock().unwrap();
         assert_eq!(known.len(), MAX_RESOURCES + 1 - EVICTED_AT_ONCE);
-        assert!(!known.contains_key(&Key([0; 32])));
+        assert!(!known.contains_key(&oldest));
     }
 }

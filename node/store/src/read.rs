@@ -110,7 +110,7 @@ impl Store {
 
     /// Whether an [audit](Self::audit) of `range` would have nothing to read. Blocks briefly.
     #[doc(hidden)]
-    pub fn is_verified(&self, task: TaskId, range: &Range<u64>) -> bool {
+    pub fn needs_no_audit(&self, task: TaskId, range: &Range<u64>) -> bool {
         self.inner().entry(task).is_some_and(|entry| {
             let is_ready = *entry.opened.borrow() == Opening::Ready;
             is_ready && entry.check(Clock::now()).is_ok() && entry.unverified(range).0.is_empty()

@@ -225,9 +225,10 @@ impl Leases {
     fn may_end_soon(&self, now: Now, meta: &Meta, out: &OpenLease, rest: u32) -> bool {
         let age = now.saturating_since(out.granted);
         let done = out.reached().saturating_sub(out.run.start).max(1);
-        let least = self.least_time(u64::from(rest) * u64::from(meta.layout.block_bytes()));
-        age * rest < MIN_SPLIT_TIME * done
-            || age < MIN_RATE_WINDOW && least.is_some_and(|least| least < MIN_SPLIT_TIME)
+        let at_own_rate = age * rest / done;
+        let at_best_rate = self.least_time(u64::from(rest) * u64::from(meta.layout.block_bytes()));
+        let at_best_rate = at_best_rate.filter(|_| age < MIN_RATE_WINDOW);
+        at_own_rate.min(at_best_rate.unwrap_or(Duration::MAX)) < MIN_SPLIT_TIME
     }
 
     /// How many blocks ahead of a lease's reader another host must start when it takes over.

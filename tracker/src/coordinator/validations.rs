@@ -136,7 +136,7 @@ impl Table {
         } else if !meta.single && !is_read_anew {
             return Some(Extent::Validate { meta });
         } else if !meta.single && self.search.is_open() {
-            // A holder may yet be found.
+            // A holder may yet be found. The end of the search serves those who wait.
         } else if self.is_downloading() {
             // A new response would restart these downloads.
             self.validations.released = Some(cx.now.into());

@@ -53,6 +53,7 @@ impl LocalTracker {
     }
 
     /// The offset up to which a read may request bytes ahead, without much risk that another host reads them too.
+    /// It is zero once the read has ended.
     pub fn read_ahead_limit(&self, id: &TaskId, lease: u64) -> u64 {
         let task = self.tasks.get(id);
         task.map_or(0, |task| task.read_ahead_limit(lease).unwrap_or(u64::MAX))

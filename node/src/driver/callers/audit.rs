@@ -86,7 +86,7 @@ impl Audit {
     /// necessary. It is cheap unless the file was modified externally.
     pub(super) fn close(&mut self, wanted: &Range<u64>) -> bool {
         if self.running.is_none() && !self.closed {
-            self.closed = self.context.store.is_verified(self.task, wanted);
+            self.closed = self.context.store.needs_no_audit(self.task, wanted);
             if !self.closed {
                 self.begin(wanted.clone(), true);
             }
