@@ -84,9 +84,10 @@ impl Audit {
 
     /// Returns whether the fully downloaded range `wanted` has passed the final check, and starts that check if
     /// necessary. It is cheap unless the file was modified externally.
-    pub(super) fn close(&mut self, wanted: &Range<u64>) -> bool {
+    pub(super) fn close(&mut self, wanted: &Range<u64>, is_small_file: bool) -> bool {
         if self.running.is_none() && !self.closed {
-            self.closed = self.context.store.needs_no_audit(self.task, wanted);
+            // For a small file, a blocking thread would cost more than the check.
+            self.closed = is_small_file && self.context.store.needs_no_audit(self.task, wanted);
             if !self.closed {
                 self.begin(wanted.clone(), true);
             }

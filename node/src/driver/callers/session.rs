@@ -329,10 +329,10 @@ impl Session {
             }
         }
         self.reported.written = Some(ready.written.clone());
+        if self.wants_small_file(length) {
+            self.reported.next_progress = Some(Instant::now() + SMALL_FILE_DELAY);
+        }
         if self.request.range.is_none() {
-            if length.is_some_and(|length| length <= MAX_SMALL_FILE_BYTES) {
-                self.reported.next_progress = Some(Instant::now() + SMALL_FILE_DELAY);
-            }
             // An embedded node ends with its download, and its next process could not resume from a nameless draft.
             let is_enabled = self.context.about.role == Role::Daemon
                 && self.context.settings.borrow().writes_outputs();
@@ -351,6 +351,11 @@ impl Session {
         };
         self.reported.started = Some(started.clone());
         self.sender.send(GetEvent::Started(started))
+    }
+
+    /// Whether the caller wants all of a small file.
+    fn wants_small_file(&self, length: Option<u64>) -> bool {
+        self.request.range.is_none() && length.is_some_and(|it| it <= MAX_SMALL_FILE_BYTES)
     }
 
     fn again(&mut self, ready: &Ready) -> Step {
@@ -422,7 +427,10 @@ impl Session {
             return Ok(None);
         }
         let is_checked = |wanted: &Digest| state.digests.iter().any(|got| same_kind(got, wanted));
-        if !self.request.digest.as_ref().is_none_or(is_checked) || !self.audit.close(&wanted) {
+        let is_small_file = self.wants_small_file(length);
+        if !self.request.digest.as_ref().is_none_or(is_checked)
+            || !self.audit.close(&wanted, is_small_file)
+        {
             return Ok(None);
         }
         self.end(state, &ready.meta, done_bytes, cached)?;
