@@ -10,7 +10,6 @@ use dfnode_api::get::{
     SourcePolicy, Started, UNCONFIRMED_NOTE,
 };
 use dfnode_base::ambient::Clock;
-use dfnode_gossip::Now;
 use dfnode_store::Progress;
 use dfnode_store::outside::Reader;
 use dfnode_tracker::{Digest, Extent, MAX_SMALL_FILE_BYTES, Meta, VersionId};
@@ -19,6 +18,7 @@ use tokio::time::Instant;
 
 use super::Context;
 use super::audit::{Audit, Audited};
+use super::reported::LastReported;
 use super::runs::{beyond, bytes_in, clip};
 use super::waits::{at, changed};
 use crate::driver::stats::Bypass;
@@ -69,25 +69,6 @@ pub(super) enum Exit {
 /// The outcome of reporting to the caller: `None` if the session goes on.
 type Step = Result<Option<Exit>, Gone>;
 
-/// The state that was last reported to the caller.
-pub(super) struct LastReported {
-    began: Now,
-    attempt: u64,
-    completions: u64,
-    failures: u64,
-    from_peers: u64,
-    from_source: u64,
-    started: Option<Started>,
-    /// The write progress of the file that the caller was given.
-    written: Option<watch::Receiver<Progress>>,
-    runs: Vec<Range<u64>>,
-    done_bytes: u64,
-    /// The ranges that were cached when the caller arrived.
-    had: Vec<Range<u64>>,
-    epoch: Option<u32>,
-    next_progress: Option<Instant>,
-}
-
 /// The state of the file.
 enum Written {
     /// Some of it can be read.
@@ -100,36 +81,6 @@ enum Written {
     Failed(GetError),
     /// The task was removed or restarted. A state change follows.
     Gone,
-}
-
-impl LastReported {
-    /// Creates the baseline for a new caller, so that earlier events are not reported to it.
-    pub(super) fn at(now: Now, state: &TaskState, had: Vec<Range<u64>>) -> Self {
-        Self {
-            began: now,
-            attempt: state.attempt,
-            completions: state.completions,
-            failures: state.failures,
-            from_peers: state.from_peers,
-            from_source: state.from_source,
-            started: None,
-            written: None,
-            runs: Vec::new(),
-            done_bytes: 0,
-            had,
-            epoch: None,
-            next_progress: None,
-        }
-    }
-
-    /// Forgets the reported progress.
-    fn void(&mut self) {
-        self.started = None;
-        self.runs.clear();
-        self.done_bytes = 0;
-        self.epoch = None;
-        self.next_progress = None;
-    }
 }
 
 impl Session {
