@@ -28,8 +28,8 @@ const LARGE_SHARE: u32 = 16;
 const SPLIT_PIECES: u32 = 4;
 /// A lease with more than one piece left is also split if its reader would need this long to finish.
 const SPLIT_TIME: Duration = Duration::from_secs(10);
-/// No lease is split that its reader will finish within this time. The reader would reach the second half before it
-/// learns of the other's blocks, and both would read them.
+/// No lease is split that its reader will finish within this time. Such a reader has megabytes of the second half in
+/// its socket before it learns of the other's blocks, and both would read them.
 const MIN_SPLIT_TIME: Duration = Duration::from_secs(2);
 /// How long a read must run before its rate is used to estimate the remaining time.
 const MIN_RATE_WINDOW: Duration = Duration::from_secs(1);
@@ -221,13 +221,20 @@ impl Leases {
             && !self.may_end_soon(now, meta, out, rest)
     }
 
-    /// Whether the `rest` of a lease may take less than [`MIN_SPLIT_TIME`]. A new read may yet become the fastest.
+    /// Whether the `rest` of a lease may take less than [`MIN_SPLIT_TIME`].
+    ///
+    /// While all reads are new, their rates show only how long a response takes to begin. Later, a new read may yet
+    /// become the fastest.
     fn may_end_soon(&self, now: Now, meta: &Meta, out: &OpenLease, rest: u32) -> bool {
+        let is_new = |out: &OpenLease| now.saturating_since(out.granted) < MIN_RATE_WINDOW;
+        if self.reads().all(|(_, other)| is_new(other)) {
+            return true;
+        }
         let age = now.saturating_since(out.granted);
         let done = out.reached().saturating_sub(out.run.start).max(1);
         let at_own_rate = age * rest / done;
         let at_best_rate = self.least_time(u64::from(rest) * u64::from(meta.layout.block_bytes()));
-        let at_best_rate = at_best_rate.filter(|_| age < MIN_RATE_WINDOW);
+        let at_best_rate = at_best_rate.filter(|_| is_new(out));
         at_own_rate.min(at_best_rate.unwrap_or(Duration::MAX)) < MIN_SPLIT_TIME
     }
 
@@ -360,27 +367,44 @@ mod tests {
         assert_eq!(next(&table), Some(piece..3 * piece));
     }
 
+    /// The eighth of a 64 MiB file at which another host takes over, if it does.
+    ///
+    /// Each lease is given as its age in milliseconds, its eighths, and how many of them it has read.
+    fn split_of(leases: &[(u64, Range<u32>, u32)], fastest: Option<Duration>) -> Option<u32> {
+        let (mut table, meta, hosts) = of_layer(64 << 20, 3, true);
+        let eighth = 2 * meta.layout.blocks_per_piece();
+        let now = NOW + Duration::from_secs(10);
+        for ((id, host), (age, eighths, done)) in (1..).zip(&hosts).zip(leases) {
+            let run = eighths.start * eighth..eighths.end * eighth;
+            let read_to = run.start + done * eighth;
+            let meta = meta.clone();
+            let extent = Extent::Blocks { meta, run };
+            let granted = NOW + Duration::from_millis(10_000 - age);
+            let lease = Lease { id, extent };
+            table.leases.insert_lease(granted, *host, lease, read_to);
+        }
+        table.leases.touch_all(now);
+        table.leases.fastest = fastest;
+        let run = table.next_run(now, LIMITS, &meta, &hosts[2])?;
+        Some(run.start / eighth)
+    }
+
     #[test]
     fn a_lease_that_ends_soon_is_not_split() {
-        let (mut table, meta, hosts) = of_layer(64 << 20, 2, true);
-        let blocks = meta.layout.blocks().expect("a length");
-        let extent = Extent::Blocks {
-            meta: meta.clone(),
-            run: 0..blocks,
-        };
-        let lease = Lease { id: 1, extent };
-        table.leases.insert_lease(NOW, hosts[0], lease, blocks / 4);
-        let mut next_after = |millis, fastest| {
-            let now = NOW + Duration::from_millis(millis);
-            table.leases.touch_all(now);
-            table.leases.fastest = fastest;
-            table.next_run(now, LIMITS, &meta, &hosts[1])
-        };
-        let (half, fast) = (Some(blocks / 8 * 5..blocks), Some(Duration::from_millis(5)));
-        assert_eq!(next_after(300, None), None);
-        assert_eq!(next_after(700, None), half);
-        assert_eq!(next_after(700, fast), None, "it may catch up");
-        assert_eq!(next_after(1000, fast), half);
+        assert_eq!(split_of(&[(1500, 0..8, 4)], None), None);
+        assert_eq!(split_of(&[(2500, 0..8, 4)], None), Some(6));
+    }
+
+    #[test]
+    fn a_new_lease_is_split_only_beside_an_older_slow_one() {
+        let [fast, slow] = [5, 500].map(|millis| Some(Duration::from_millis(millis)));
+        for fastest in [None, fast, slow] {
+            assert_eq!(split_of(&[(900, 0..8, 0)], fastest), None);
+            assert_eq!(split_of(&[(1000, 0..8, 0)], fastest), Some(4));
+        }
+        let both = [(1000, 0..2, 1), (100, 2..8, 0)];
+        assert_eq!(split_of(&both, slow), Some(5));
+        assert_eq!(split_of(&both, fast), None, "it may catch up");
     }
 
     #[test]

@@ -95,6 +95,8 @@ fn with_a_latecomer() -> Cluster {
     end(&mut cluster, 0);
     cluster.head(0);
     cluster.want(1);
+    assert_eq!(cluster.reads().len(), 2, "the lease may yet end soon");
+    cluster.pass(Duration::from_secs(1));
     cluster
 }
 
