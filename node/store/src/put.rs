@@ -147,7 +147,7 @@ impl Store {
         }
     }
 
-    /// Waits until everything put so far is in the index and, except for large files that have just arrived, synced.
+    /// Waits until everything put so far is in the index and, except for small files and large new ones, synced.
     pub async fn flush(&self) {
         let inner = self.inner();
         for mut opened in inner.openings() {

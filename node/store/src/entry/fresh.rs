@@ -1,4 +1,5 @@
 //! A large file that arrives quickly is *fresh*: the store does not sync it yet, which leaves the disk to the output.
+//! A small file is fresh too, and once it is whole the kernel writes it back: a sync would cost more than its download.
 //!
 //! The index lists its signed blocks anyway, so a killed node keeps them. That is safe after a power cut too, because
 //! every block is compared with its digest after a restart.
@@ -7,18 +8,24 @@ use std::time::Duration;
 
 use dfnode_base::ambient::Clock;
 use dfnode_gossip::Now;
-use dfnode_tracker::{BlockSet, Meta, SignedBatch};
+use dfnode_tracker::{BlockSet, MAX_SMALL_FILE_BYTES, Meta, SignedBatch};
 
 use super::{Entry, count};
 
-/// Smaller files cost little to sync.
-const MIN_BYTES: u64 = 64 * 1024 * 1024;
+/// Syncing a shorter file does not hold up its output.
+const MIN_LARGE_BYTES: u64 = 64 * 1024 * 1024;
 /// How long a file stays fresh without any progress.
 const START_TIME: Duration = Duration::from_secs(3);
 /// The further time that it earns in proportion to its progress. The kernel itself writes pages back after 30 s.
 const EARNED_TIME: Duration = Duration::from_secs(17);
-/// No file stays unsynced for longer.
+/// No large file stays unsynced for longer.
 pub const MAX_FRESH_TIME: Duration = START_TIME.saturating_add(EARNED_TIME);
+
+/// Whether the store syncs no whole file of this version. One without a source could not be read again.
+pub(super) fn is_left_to_kernel(meta: &Meta) -> bool {
+    let length = meta.layout.length();
+    length.is_some_and(|length| length <= MAX_SMALL_FILE_BYTES) && !meta.has_no_source()
+}
 
 pub(super) struct Fresh {
     since: Now,
@@ -29,8 +36,8 @@ pub(super) struct Fresh {
 impl Fresh {
     /// Returns `None` if a new file of this version is never fresh.
     pub(super) fn of(meta: &Meta) -> Option<Box<Self>> {
-        let blocks = meta.layout.blocks()?;
-        (meta.layout.length()? >= MIN_BYTES).then(|| {
+        let blocks = meta.layout.blocks().filter(|blocks| *blocks > 0)?;
+        (meta.layout.length()? >= MIN_LARGE_BYTES || is_left_to_kernel(meta)).then(|| {
             Box::new(Self {
                 since: Clock::now(),
                 blocks,

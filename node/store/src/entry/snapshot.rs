@@ -3,6 +3,9 @@
 use std::fs::File;
 use std::sync::Arc;
 
+use dfnode_tracker::BlockSet;
+
+use super::fresh::is_left_to_kernel;
 use super::{Entry, Stage};
 use crate::index::TaskChange;
 use crate::record::{BegunRecord, TaskRecord};
@@ -24,8 +27,12 @@ impl Entry {
         let written = self.progress.borrow().written.clone();
         let fresh = state.fresh.as_ref();
         let listed = fresh.and_then(|fresh| fresh.listable(&written, needs_all));
-        state.fresh.take_if(|_| listed.is_none());
-        let needs_sync = listed.is_none() && std::mem::take(&mut state.unsynced);
+        let is_whole = |listed: &BlockSet| Some(listed.len()) == state.meta.layout.blocks();
+        let is_left = listed.as_ref().is_some_and(is_whole) && is_left_to_kernel(&state.meta);
+        let needs_sync = listed.is_none() && state.unsynced;
+        if listed.is_none() || is_left {
+            (state.fresh, state.unsynced) = (None, false);
+        }
         let is_all = listed
             .as_ref()
             .is_none_or(|some| some.len() == written.len());

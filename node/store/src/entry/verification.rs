@@ -20,6 +20,7 @@ use dfnode_tracker::{BlockDigest, BlockIndex, BlockSet, Holds, SignedBatch};
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
+use super::fresh::{MAX_FRESH_TIME, is_left_to_kernel};
 use super::{BlockLocation, Entry};
 
 /// How long the verification of an unmodified file stays valid.
@@ -179,12 +180,12 @@ impl Verification {
         self.writes
     }
 
-    /// Starts a new round if the stamp changed or the round expired. No write may be in progress.
-    pub(crate) fn check(&mut self, stamp: Stamp, now: Now) {
+    /// Starts a new round if the stamp changed or the round is older than `max_age`. No write may be in progress.
+    fn check(&mut self, stamp: Stamp, now: Now, max_age: Duration) {
         let is_touched = self.stamp.is_some_and(|known| known != stamp);
         self.touches += u64::from(is_touched);
         let since = *self.since.get_or_insert(now);
-        if is_touched || now.saturating_since(since) > MAX_VERIFICATION_AGE {
+        if is_touched || now.saturating_since(since) > max_age {
             self.verified = BlockSet::new();
             self.round += 1;
             self.since = Some(now);
@@ -229,7 +230,13 @@ impl Entry {
     fn note_stamp(&self, stamp: Stamp, writes: u64, now: Now) {
         let mut state = self.lock();
         if state.writing.is_empty() && state.verification.writes() == writes {
-            state.verification.check(stamp, now);
+            // No sync reports that such a file could not be written.
+            let max_age = if is_left_to_kernel(&state.meta) {
+                MAX_FRESH_TIME
+            } else {
+                MAX_VERIFICATION_AGE
+            };
+            state.verification.check(stamp, now, max_age);
         }
     }
 

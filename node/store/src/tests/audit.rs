@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use super::*;
 
 /// Signed digests of every block.
-fn true_batch(meta: &Meta, seed: u64) -> SignedBatch {
+pub(super) fn true_batch(meta: &Meta, seed: u64) -> SignedBatch {
     let blocks = 0..meta.layout.blocks().unwrap();
     let digests = blocks
         .map(|block| BlockDigest::of(&content(seed, &meta.layout, block)))

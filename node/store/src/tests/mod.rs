@@ -15,6 +15,7 @@ mod references;
 mod released;
 mod room;
 mod set_aside;
+mod small_files;
 mod span;
 
 use std::path::Path;

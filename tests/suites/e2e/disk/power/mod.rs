@@ -16,6 +16,7 @@ use dfnode_tests::lab::{Lab, Process, Shape, share_turn};
 use dfnode_tests::servers::origin::Origin;
 use dfnode_tests::sizes::full;
 use dfnode_tracker::Rng;
+use rustix::process::Signal;
 
 use self::mount::Disk;
 
@@ -70,6 +71,43 @@ fn blocks_lost_in_power_cuts_are_not_trusted() {
         assert!(!log.contains("damaged"), "{log}");
     }
     assert!(most >= SOMETHING, "{}", node.log());
+}
+
+#[test]
+fn small_files_lost_in_a_power_cut_are_read_again() {
+    const FILES: u64 = 16;
+    let Some(_turn) = share_turn(&["nginx"]) else {
+        return;
+    };
+    mount::make_device();
+    let lab = Lab::new(1, Shape::Unshaped, Shape::Unshaped);
+    let origin = Origin::start(lab.source());
+    let publish = |seed| {
+        // The last file is synced with its folder, so that all names survive.
+        let content = noise(seed, if seed < FILES { 50_000 } else { 500_000 });
+        let digest = sha256(&content);
+        origin.publish(&digest, &content);
+        digest
+    };
+    let digests: Vec<_> = (0..=FILES).map(publish).collect();
+    let download = |node: &Node<'_>| {
+        for digest in &digests {
+            let finished = node.get(&origin.url(digest), &output(node)).run();
+            expect_right(node, &finished, digest);
+        }
+    };
+    let host = &lab.hosts()[0];
+    let disk = Disk::mount(&host.dir().join("data"), SEED);
+    let mut node = Node::new(host, Options::default());
+    node.start_and_wait();
+    download(&node);
+    // A node that stops has all files in its index.
+    node.process().signal(Signal::TERM);
+    assert!(node.process().wait().success(), "{}", node.log());
+    disk.lose_power();
+    node.start_and_wait();
+    download(&node);
+    assert!(node.log().contains("damaged"), "{}", node.log());
 }
 
 /// The allowed states of an output after a power cut.
