@@ -20,14 +20,16 @@ pub(crate) fn store_writers() -> usize {
 
 /// Builds a node's runtime. It uses half of the processors and leaves the rest to the host's workload.
 ///
-/// More threads are not always faster, because waking a thread takes time.
+/// More threads are not always faster, because waking a thread takes time. But a single one often waits for its
+/// processor while the other is idle, so two processors get two.
 ///
 /// # Errors
 ///
 /// If threads cannot be spawned.
 pub(crate) fn of_node() -> io::Result<Runtime> {
+    let processors = processors();
     Builder::new_multi_thread()
-        .worker_threads((processors() / 2).clamp(1, MAX_WORKERS))
+        .worker_threads((processors / 2).clamp(processors.min(2), MAX_WORKERS))
         .enable_all()
         .build()
 }
