@@ -119,7 +119,7 @@ pub(crate) struct FolderArgs {
     #[arg(long)]
     pub(crate) hub_cache: bool,
 
-    /// How many files to download at once [default: 32]
+    /// How many files to download at once [default: 64]
     #[arg(long = "files-at-once", value_name = "COUNT")]
     pub(crate) parallel: Option<NonZeroU8>,
 }

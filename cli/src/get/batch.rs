@@ -30,7 +30,7 @@ use crate::exit::{Exit, Failure};
 use crate::{print, text_file, value_parsers};
 
 /// The default number of files at once.
-const FILES_AT_ONCE: usize = 32;
+const FILES_AT_ONCE: usize = 64;
 /// After this many slow failures in a row, the source is taken to be down, and further files are not tried.
 const MAX_FAILURES_IN_A_ROW: usize = 64;
 /// A failure that takes longer has been retried. A quick one concerns only its file.
