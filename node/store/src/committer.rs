@@ -1,7 +1,7 @@
 //! The background thread that makes written blocks durable.
 //!
-//! Files are synced before the index is updated, so every indexed block is on disk, unless its file is fresh
-//! (`entry/fresh.rs`). Transfers never wait for a commit.
+//! Files are synced before the index is updated, so every indexed block is on disk, unless its file is fresh or
+//! small (`entry/fresh.rs`). Transfers never wait for a commit.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -174,7 +174,8 @@ pub(super) fn run(inner: &Inner) {
 fn commit(inner: &Inner, work: &Work) -> Result<(), ()> {
     let mut taken = Vec::new();
     for entry in work.dirty.values() {
-        let Some(snapshot) = entry.snapshot(work.is_requested()) else {
+        let is_pinned = inner.catalog().is_pinned(entry.task);
+        let Some(snapshot) = entry.snapshot(work.is_requested(), is_pinned) else {
             continue;
         };
         match sync(&snapshot) {

@@ -447,7 +447,7 @@ impl Inner {
         }
     }
 
-    /// Closes the files of unpinned entries. Runs after a commit, because a file stays open until it is synced.
+    /// Closes the files of unpinned entries. Runs after a commit, because a file stays open until it is in the index.
     pub(super) fn close_unpinned(&self, entries: &[&Arc<Entry>]) {
         let catalog = self.catalog();
         let is_pinned = |entry: &&&Arc<Entry>| catalog.is_pinned(entry.task);

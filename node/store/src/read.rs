@@ -93,7 +93,8 @@ impl Store {
     }
 
     /// Verifies the blocks that overlap `range` and may have changed on disk, then drops and returns the damaged ones.
-    /// A block needs verification after a restart, after an external modification of its file, and every hour.
+    /// A block needs verification after a restart, after an external modification of its file, and when its last
+    /// one has expired.
     ///
     /// Call this before handing bytes to a reader by descriptor. It costs two system calls, plus one read and hash of
     /// each unverified block.

@@ -21,10 +21,11 @@ const EARNED_TIME: Duration = Duration::from_secs(17);
 /// No large file stays unsynced for longer.
 pub const MAX_FRESH_TIME: Duration = START_TIME.saturating_add(EARNED_TIME);
 
-/// Whether the store syncs no whole file of this version. One without a source could not be read again.
-pub(super) fn is_left_to_kernel(meta: &Meta) -> bool {
+/// Whether a whole file of this version need not be synced. One without a validator, such as a share, could not be read
+/// from a source again.
+pub(super) fn may_stay_unsynced(meta: &Meta) -> bool {
     let length = meta.layout.length();
-    length.is_some_and(|length| length <= MAX_SMALL_FILE_BYTES) && !meta.has_no_source()
+    length.is_some_and(|length| length <= MAX_SMALL_FILE_BYTES) && meta.validators.are_strong()
 }
 
 pub(super) struct Fresh {
@@ -37,7 +38,7 @@ impl Fresh {
     /// Returns `None` if a new file of this version is never fresh.
     pub(super) fn of(meta: &Meta) -> Option<Box<Self>> {
         let blocks = meta.layout.blocks().filter(|blocks| *blocks > 0)?;
-        (meta.layout.length()? >= MIN_LARGE_BYTES || is_left_to_kernel(meta)).then(|| {
+        (meta.layout.length()? >= MIN_LARGE_BYTES || may_stay_unsynced(meta)).then(|| {
             Box::new(Self {
                 since: Clock::now(),
                 blocks,

@@ -1,8 +1,8 @@
 //! One version of a task: its file, its pending writes and its verification state.
 //!
 //! A block is first *pending* (in memory, readable at once), then *written* (in the file, readable by descriptor), then
-//! *durable* (synced and listed in the index). The state lock is not held while the file is opened, written, read or
-//! synced.
+//! *durable* (listed in the index, and synced except as in `fresh`). The state lock is not held while the file is opened,
+//! written, read or synced.
 
 mod account;
 mod begun;
@@ -102,7 +102,7 @@ struct State {
     batches: Vec<SignedBatch>,
     first_batch: u64,
     digests: u32,
-    /// Bytes were written since the last sync.
+    /// Bytes were written that a commit has yet to sync.
     unsynced: bool,
     verification: Verification,
     fresh: Option<Box<Fresh>>,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use dfnode_tracker::BlockSet;
 
-use super::fresh::is_left_to_kernel;
+use super::fresh::may_stay_unsynced;
 use super::{Entry, Stage};
 use crate::index::TaskChange;
 use crate::record::{BegunRecord, TaskRecord};
@@ -19,7 +19,9 @@ pub(crate) struct Snapshot {
 
 impl Entry {
     /// Takes the state to commit, with every written block if `needs_all`. Returns `None` if the task has no file.
-    pub(crate) fn snapshot(&self, needs_all: bool) -> Option<Snapshot> {
+    ///
+    /// A small file that `is_pinned` is synced, because its holder counts on it while the source is down.
+    pub(crate) fn snapshot(&self, needs_all: bool, is_pinned: bool) -> Option<Snapshot> {
         let mut state = self.lock();
         if state.stage != Stage::Ready {
             return None;
@@ -28,9 +30,10 @@ impl Entry {
         let fresh = state.fresh.as_ref();
         let listed = fresh.and_then(|fresh| fresh.listable(&written, needs_all));
         let is_whole = |listed: &BlockSet| Some(listed.len()) == state.meta.layout.blocks();
-        let is_left = listed.as_ref().is_some_and(is_whole) && is_left_to_kernel(&state.meta);
+        let is_last = listed.as_ref().is_some_and(is_whole) && may_stay_unsynced(&state.meta);
+        let listed = listed.filter(|_| !(is_last && is_pinned));
         let needs_sync = listed.is_none() && state.unsynced;
-        if listed.is_none() || is_left {
+        if listed.is_none() || is_last {
             (state.fresh, state.unsynced) = (None, false);
         }
         let is_all = listed

@@ -20,7 +20,7 @@ use dfnode_tracker::{BlockDigest, BlockIndex, BlockSet, Holds, SignedBatch};
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
-use super::fresh::{MAX_FRESH_TIME, is_left_to_kernel};
+use super::fresh::{MAX_FRESH_TIME, may_stay_unsynced};
 use super::{BlockLocation, Entry};
 
 /// How long the verification of an unmodified file stays valid.
@@ -231,7 +231,7 @@ impl Entry {
         let mut state = self.lock();
         if state.writing.is_empty() && state.verification.writes() == writes {
             // No sync reports that such a file could not be written.
-            let max_age = if is_left_to_kernel(&state.meta) {
+            let max_age = if may_stay_unsynced(&state.meta) {
                 MAX_FRESH_TIME
             } else {
                 MAX_VERIFICATION_AGE

@@ -10,7 +10,7 @@ use super::*;
 use crate::entry::Entry;
 
 /// Whether the first commit of a whole file syncs it.
-fn is_synced(meta: &Meta, is_signed: bool) -> bool {
+fn is_synced(meta: &Meta, is_signed: bool, is_pinned: bool) -> bool {
     let folder = tempfile::tempdir().unwrap();
     let place = (1, folder.path().join("file"));
     let entry = Entry::new(task(1), meta, About::default(), place, Arc::default());
@@ -24,7 +24,7 @@ fn is_synced(meta: &Meta, is_signed: bool) -> bool {
     if is_signed {
         entry.put_batch(true_batch(meta, 1)).unwrap();
     }
-    let snapshot = entry.snapshot(true).unwrap();
+    let snapshot = entry.snapshot(true, is_pinned).unwrap();
     assert_eq!(snapshot.change.have.len(), blocks);
     assert!(!entry.is_unsynced(), "no later commit syncs it");
     snapshot.file.is_some()
@@ -33,12 +33,16 @@ fn is_synced(meta: &Meta, is_signed: bool) -> bool {
 #[test]
 fn only_what_can_be_verified_and_read_again_stays_unsynced() {
     let small = meta(Some(MAX_SMALL_FILE_BYTES), "\"a\"");
-    assert!(!is_synced(&small, true));
-    assert!(is_synced(&small, false));
+    assert!(!is_synced(&small, true, false));
+    assert!(is_synced(&small, true, true));
+    assert!(is_synced(&small, false, false));
     let longer = meta(Some(MAX_SMALL_FILE_BYTES + 1), "\"a\"");
-    assert!(is_synced(&longer, true));
-    let digest: Digest = format!("sha256:{}", "a".repeat(64)).parse().unwrap();
-    assert!(is_synced(&Meta::without_source(digest, small.layout), true));
+    assert!(is_synced(&longer, true, false));
+    let share = Meta {
+        version: small.version,
+        ..Meta::without_source(Digest::Blake3([1; 32]), small.layout)
+    };
+    assert!(is_synced(&share, true, false));
 }
 
 #[tokio::test(start_paused = true)]
