@@ -16,10 +16,13 @@ use super::{Shared, admission, demux, endpoint, exchange, probe, tls};
 
 /// How often links are checked for unresponsive peers.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a transport that stops tries to tell its peers.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Shared {
     /// Accepts connections and checks links until the transport stops.
     pub(super) async fn serve(self: Arc<Self>) {
+        let _ends = self.ended.clone().drop_guard();
         let mut sweep = interval(SWEEP_INTERVAL);
         sweep.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -33,6 +36,8 @@ impl Shared {
             }
         }
         self.endpoint.close(Close::Shutdown.code(), b"");
+        // Peers that miss the close will time out.
+        let _ = timeout(SHUTDOWN_TIMEOUT, self.endpoint.wait_idle()).await;
     }
 
     fn try_accept(self: &Arc<Self>, incoming: quinn::Incoming) {

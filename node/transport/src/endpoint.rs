@@ -13,8 +13,10 @@ use quinn::{
 
 use quinn_proto::RandomConnectionIdGenerator;
 use ring::hmac;
+use tokio_util::sync::CancellationToken;
 
 use super::demux::Demux;
+use super::drivers::Drivers;
 use super::handshakes::MAX_PENDING;
 use super::tls::TlsConfigs;
 use crate::identity::Identity;
@@ -61,11 +63,12 @@ const RESET_INTERVAL: Duration = Duration::from_millis(1);
 const MAX_EARLY_BYTES: u64 = 64 * 1024;
 const MAX_EARLY_BYTES_TOTAL: u64 = 4 * 1024 * 1024;
 
-/// Starts the endpoint on `socket`.
+/// Starts the endpoint on `socket`. Its tasks run until `ended`.
 pub(crate) fn start(
     socket: Arc<Demux>,
     tls: TlsConfigs,
     identity: &Identity,
+    ended: CancellationToken,
 ) -> io::Result<Endpoint> {
     let client = client_config(&tls.client);
     let mut server = ServerConfig::with_crypto(tls.server);
@@ -78,7 +81,7 @@ pub(crate) fn start(
 
     let mut config = endpoint_config(identity);
     config.grease_quic_bit(false);
-    let runtime = Arc::new(TokioRuntime);
+    let runtime = Arc::new(Drivers(ended));
     let mut endpoint = Endpoint::new_with_abstract_socket(config, Some(server), socket, runtime)?;
     endpoint.set_default_client_config(client);
     Ok(endpoint)

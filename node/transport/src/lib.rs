@@ -19,6 +19,7 @@ mod control;
 mod demux;
 mod dial;
 pub mod discovery;
+mod drivers;
 mod endpoint;
 mod exchange;
 mod frame;
@@ -48,7 +49,6 @@ use std::collections::BTreeSet;
 use std::io;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::sync::{Arc, Weak};
-use std::time::Duration;
 
 use bytes::Bytes;
 use dfnode_base::ambient;
@@ -88,8 +88,6 @@ pub const DEFAULT_PORT: u16 = 65_000;
 
 /// Messages and push/pulls go before blocks, whose streams have priority 0 and below.
 const CONTROL_PRIORITY: i32 = 1;
-/// How long shutdown waits for the close to reach the peers.
-const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The configuration of a [`Transport`].
 #[derive(Clone, Debug)]
@@ -152,6 +150,8 @@ struct Shared {
     twins: Twins,
     arrivals: Arrivals,
     stop: CancellationToken,
+    /// Fires after `stop`, once the peers know of it or have had their time.
+    ended: CancellationToken,
 }
 
 /// Opens and queues incoming sealed packets.
@@ -252,7 +252,9 @@ impl Transport {
         let lanes = lane::Opener::new(tls.lanes.clone());
         let twins = Twins::new(tls.certificate.clone());
         let requests = requests::Requests::new(endpoint::client_config(&tls.requests));
-        let endpoint = endpoint::start(Arc::clone(&demux), tls, &identity).map_err(listen_error)?;
+        let ended = CancellationToken::new();
+        let endpoint = endpoint::start(Arc::clone(&demux), tls, &identity, ended.clone());
+        let endpoint = endpoint.map_err(listen_error)?;
         let shared = Arc::new(Shared {
             me: identity.peer(),
             start: ambient::random_bytes(),
@@ -271,6 +273,7 @@ impl Transport {
             twins,
             arrivals,
             stop,
+            ended,
         });
         if is_open {
             tracing::warn!(
@@ -411,9 +414,7 @@ impl Transport {
     /// Closes all links and the socket; resolves when the other ends know, or after half a second.
     pub async fn shutdown(&self) {
         self.0.stop.cancel();
-        self.0.endpoint.close(Close::Shutdown.code(), b"");
-        // Peers that miss the close will time out.
-        let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, self.0.endpoint.wait_idle()).await;
+        self.0.ended.cancelled().await;
     }
 }
 

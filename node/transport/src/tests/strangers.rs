@@ -141,3 +141,23 @@ async fn connections_without_a_proof_time_out() {
     assert_eq!(Close::of(&closed.unwrap()), Some(Close::NotAdmitted));
     bob.quiet(Duration::from_millis(10)).await;
 }
+
+#[tokio::test]
+async fn an_abandoned_dial_does_not_keep_the_port() {
+    let keys = keys();
+    let (bob, stranger) = (Node::start(&keys).await, Node::start(&keys).await);
+    let (addr, pause) = (bob.addr(), Duration::from_millis(10));
+    // On this runtime nothing is sent before the next wait, so the first packet closes the connection.
+    drop(stranger.transport.0.endpoint.connect(addr, "dfnode"));
+    let stop_and_bind = async {
+        while bob.transport.0.endpoint.open_connections() == 0 {
+            tokio::time::sleep(pause).await;
+        }
+        bob.transport.shutdown().await;
+        drop(bob);
+        while std::net::UdpSocket::bind(addr).is_err() {
+            tokio::time::sleep(pause).await;
+        }
+    };
+    assert!(tokio::time::timeout(TIMEOUT, stop_and_bind).await.is_ok());
+}

@@ -1,0 +1,43 @@
+//! Runs quinn's background tasks, and ends them with the transport.
+//!
+//! Each of them keeps the socket open. quinn keeps a connection whose first packet already closes it for the whole idle
+//! timeout, even on a closed endpoint, and a node that restarts within its process could not bind its port meanwhile.
+
+use std::io;
+use std::net::UdpSocket;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Instant;
+
+use quinn::{AsyncTimer, AsyncUdpSocket, Runtime, TokioRuntime};
+use tokio_util::sync::CancellationToken;
+
+/// quinn's runtime for tokio, whose tasks end when the token fires.
+#[derive(Debug)]
+pub(crate) struct Drivers(pub(crate) CancellationToken);
+
+impl Runtime for Drivers {
+    fn spawn(&self, driver: Pin<Box<dyn Future<Output = ()> + Send>>) {
+        let ended = self.0.clone();
+        tokio::spawn(async move {
+            tokio::select! {
+                // A last poll tells a connection's users that it is closed.
+                biased;
+                () = driver => {}
+                () = ended.cancelled() => {}
+            }
+        });
+    }
+
+    fn new_timer(&self, at: Instant) -> Pin<Box<dyn AsyncTimer>> {
+        TokioRuntime.new_timer(at)
+    }
+
+    fn wrap_udp_socket(&self, socket: UdpSocket) -> io::Result<Arc<dyn AsyncUdpSocket>> {
+        TokioRuntime.wrap_udp_socket(socket)
+    }
+
+    fn now(&self) -> Instant {
+        TokioRuntime.now()
+    }
+}
