@@ -101,6 +101,7 @@ async fn start_serving(
     let named_key = key::NamedKey::of(membership, settings);
     let mut options = start_options(settings, Role::Daemon)?;
     options.policy = Some(saved.policy());
+    options.answers_later = true;
     let node = start(config, options, settings, is_restart).await?;
     dfnode_proxy::answer_without_proxy(&node.handle());
     if let Some(key) = named_key {
@@ -198,7 +199,8 @@ async fn serve_reloads(
     hangups: &mut Signal,
 ) -> Infallible {
     let mut requests = reload::requests(node);
-    // systemd may ask for a reload as soon as the service is ready.
+    // Only now is every command there. systemd, for one, may ask for a reload as soon as the service is ready.
+    node.hooks().start_answering();
     crate::systemd::report_ready(node.clone());
     loop {
         let reply = tokio::select! {

@@ -124,7 +124,7 @@ fn refusal(error: OpError) -> Failure {
     if error.kind != OpErrorKind::TooOld {
         return error.into();
     }
-    anyhow!("this host's node cannot do that: it is too old, is still starting, or belongs to a download; start `dfnode run`").into()
+    anyhow!("this host's node cannot do that: it is too old, or belongs to a download; start `dfnode run`").into()
 }
 
 fn failure(error: Error) -> Failure {

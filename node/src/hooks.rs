@@ -164,6 +164,11 @@ impl<'a> Hooks<'a> {
         let _ = self.0.ops.api.set(Arc::downgrade(api));
     }
 
+    /// Ends the wait of a node that [answers later](crate::StartOptions::answers_later).
+    pub fn start_answering(self) {
+        self.0.ops.is_answering.cancel();
+    }
+
     /// Gives the log the members' names. `name_of` must not block. Only the first call has an effect.
     pub fn name_hosts(self, name_of: impl Fn(&PeerId) -> Option<String> + Send + Sync + 'static) {
         let _ = self.0.ops.news.names.hosts.set(Box::new(name_of));

@@ -17,6 +17,7 @@ mod here;
 pub mod hooks;
 mod journal;
 pub mod json;
+mod listeners;
 mod names;
 mod node;
 pub mod ops;

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock, RwLock};
 use std::time::Duration;
 
-use dfnode_api::get::{Caller, Role};
+use dfnode_api::get::Role;
 use dfnode_api::sources::Sources;
 use dfnode_base::ambient::{self, Clock};
 use dfnode_base::folder;
@@ -31,7 +31,6 @@ use tracing::{info, warn};
 
 use crate::checkup::Checker;
 use crate::config::Config;
-use crate::control::{self, ControlListener, Guests, ListenError, SOCKET_NAME};
 use crate::driver::{
     Activity, COMMANDS_AHEAD, Driver, DriverContext, GENERATION_FILE, Inputs, Joining, Limits,
     NodeInfo, Stats, next_generation,
@@ -41,13 +40,13 @@ use crate::full_disk;
 use crate::handle::Handle;
 use crate::here::HostLocal;
 use crate::hooks::Policy;
+use crate::listeners::Listeners;
 use crate::ops::{self, Operations};
 use crate::settings::Settings;
 use crate::start_error::StartError;
-use crate::web::StatusPage;
 
 /// Other users can reach the socket in the node's folder but cannot list the folder or read keys and cache.
-const FOLDER_MODE: u32 = 0o711;
+pub(crate) const FOLDER_MODE: u32 = 0o711;
 /// The folder of the cache within the node's.
 pub(crate) const CACHE_FOLDER: &str = "cache";
 /// Key derivation context for hashing credentials.
@@ -77,6 +76,9 @@ pub struct StartOptions {
     /// The decisions of the cluster's operators.
     #[doc(hidden)]
     pub policy: Option<Arc<Policy>>,
+    /// Whether commands, HTTP requests and members' requests wait for [`crate::hooks::Hooks::start_answering`].
+    #[doc(hidden)]
+    pub answers_later: bool,
 }
 
 impl StartOptions {
@@ -90,6 +92,7 @@ impl StartOptions {
             containerd_root: None,
             status_tls: None,
             policy: None,
+            answers_later: false,
         }
     }
 }
@@ -160,10 +163,9 @@ impl Node {
     async fn begin(config: Config, options: &StartOptions) -> Result<Self, StartError> {
         let now = Clock::now();
         let resources = Resources::open(&config, options)?;
-        let page = status_page(&config, options).await?;
-        let control = bind_control_sockets(&config, options)?;
+        let listeners = Listeners::bind(&config, options).await?;
         let listen = resources.transport.local_addr();
-        let status = page.as_ref().map(StatusPage::addr);
+        let status = listeners.status_addr();
         let about = NodeInfo {
             role: config.role,
             began: now,
@@ -200,6 +202,7 @@ impl Node {
             news: Arc::clone(&context.news),
             traces: Arc::clone(&context.traces),
             api: OnceLock::new(),
+            is_answering: CancellationToken::new(),
             has_twin: context.transport.twins().found.clone(),
             leave: context.leave.clone(),
             further_warnings: OnceLock::new(),
@@ -222,18 +225,13 @@ impl Node {
         let discovery = start_discovery(&config, &joining, &resources.transport);
         let transport = resources.transport;
         let (tasks, stop) = (context.tasks.clone(), context.stop.clone());
-        tasks.spawn(ops::serve_peers(Arc::clone(&handle.ops), transport.clone()));
         tasks.spawn(Arc::clone(&handle.ops.notes).save_changes(stop.clone()));
         let root = options.containerd_root.clone();
         ops::watch_containerd(&handle.ops, &context, root, found);
-        for listener in control {
-            let uid = rustix::process::geteuid().as_raw();
-            let (handle, stop) = (handle.clone(), stop.clone());
-            tasks.spawn(control::serve(listener, Caller { uid }, handle, stop));
+        if !options.answers_later {
+            handle.hooks().start_answering();
         }
-        if let Some(page) = page {
-            tasks.spawn(page.serve(handle.clone(), config.data.as_path().into(), stop.clone()));
-        }
+        listeners.serve(&context, &handle);
         let inputs = Inputs {
             commands: commanded,
             incoming: resources.incoming,
@@ -410,40 +408,6 @@ impl Resources {
             stop: CancellationToken::new(),
         }
     }
-}
-
-async fn status_page(
-    config: &Config,
-    options: &StartOptions,
-) -> Result<Option<StatusPage>, StartError> {
-    let Some(addr) = config.status.filter(|_| config.role == Role::Daemon) else {
-        return Ok(None);
-    };
-    let page = StatusPage::bind(addr, options.status_tls.clone()).await;
-    page.map(Some)
-        .map_err(|source| StartError::Status { addr, source })
-}
-
-fn bind_control_sockets(
-    config: &Config,
-    options: &StartOptions,
-) -> Result<Vec<ControlListener>, ListenError> {
-    let guests = match config.role {
-        Role::Daemon => Guests::Everybody,
-        Role::Embedded => Guests::Owner,
-    };
-    let bind = |folder: &PathBuf| {
-        let path = folder.join(SOCKET_NAME);
-        match folder::make_trusted(folder, FOLDER_MODE) {
-            Ok(()) => ControlListener::bind(&path, guests),
-            Err(source) => Err(ListenError::Io { path, source }),
-        }
-    };
-    let own = config.control.then_some(&config.data);
-    own.into_iter()
-        .chain(&options.extra_socket)
-        .map(bind)
-        .collect()
 }
 
 /// Opens the port for peers; an embedded node takes any if the usual one is busy.

@@ -1,8 +1,13 @@
 //! Operations, through each of their fronts.
 
+use std::pin::pin;
+use std::time::Duration;
+
 use dfnode_node::control::{Client, SOCKET_NAME};
 use dfnode_node::ops::{OpErrorKind, Operation, Principal, Right};
+use dfnode_node::{Node, StartOptions};
 use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
 
 use crate::fixture::{Cluster, ME};
 
@@ -37,4 +42,25 @@ async fn a_programs_operation_is_carried_and_guarded() {
             "only root and the user that the node runs as may do this"
         );
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_early_call_waits_for_the_programs_operations() {
+    let cluster = Cluster::start_with(0, |_, _| {}).await;
+    let mut config = cluster.config(0);
+    config.control = true;
+    let socket = config.data.join(SOCKET_NAME);
+    let mut options = StartOptions::new(config.source.routes().unwrap());
+    options.answers_later = true;
+    let node = Node::start_with(config, options).await.unwrap();
+    let mut call = pin!(async {
+        let mut client = Client::connect(&socket).await.unwrap();
+        client.call(&Double(2)).await.unwrap()
+    });
+    let early = timeout(Duration::from_millis(200), call.as_mut()).await;
+    assert!(early.is_err(), "{early:?}");
+    let handle = node.handle();
+    handle.offer(|_, Double(number)| async move { Ok(2 * number) });
+    handle.hooks().start_answering();
+    assert_eq!(call.await, Ok(4));
 }

@@ -22,7 +22,7 @@ export class Refusal extends Error {
 /** The node has not responded. */
 export class Silence extends Error {}
 
-/** The node has no such route, because it is no daemon or is still starting. */
+/** The node has no such route, because it is no daemon. */
 export class NoCluster extends Error {}
 
 /** What the node last said about itself. */
@@ -122,6 +122,6 @@ async function exchange(path, options, bearer) {
   if (response.ok) return JSON.parse(text);
   // A reverse proxy responds in the place of a node that is gone.
   if (!isJson && response.status >= 502) return silence();
-  if (!isJson && response.status === 404) throw new NoCluster("this node is no daemon, or is still starting");
+  if (!isJson && response.status === 404) throw new NoCluster("this node is no daemon");
   throw new Refusal(response.status, isJson ? JSON.parse(text).error : text.trim());
 }
