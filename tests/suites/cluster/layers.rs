@@ -46,19 +46,22 @@ impl Scene {
                 .join("io.containerd.content.v1.content/blobs")
                 .join(name);
             fs::create_dir_all(path.parent().unwrap()).unwrap();
-            fs::write(&path, &scene.layer).unwrap();
-            File::open(&path)
-                .unwrap()
-                .set_modified(SystemTime::UNIX_EPOCH)
-                .unwrap();
-            let holder = scene.cluster.add_beside(root.path()).await;
+            scene.cluster.add_beside(root.path()).await;
+            scene.holders.push((root, path));
+        }
+        // Only a holder that has joined tells the coordinator at once, and so before any pull.
+        scene.cluster.meet().await;
+        for (_, path) in &scene.holders {
+            fs::write(path, &scene.layer).unwrap();
+            let file = File::open(path).unwrap();
+            file.set_modified(SystemTime::UNIX_EPOCH).unwrap();
+        }
+        for holder in PULLERS..PULLERS + holders {
             eventually("the layer is offered", async || {
                 scene.task(holder).await.is_some()
             })
             .await;
-            scene.holders.push((root, path));
         }
-        scene.cluster.meet().await;
         scene
     }
 

@@ -204,7 +204,7 @@ impl LocalTracker {
     pub fn set_ready(&mut self, now: Now) {
         if !std::mem::replace(&mut self.ready, true) {
             self.rounds.begin(now);
-            self.for_active(now, Task::view_changed);
+            self.for_active(now, Task::handle_ready);
             self.settle(now);
         }
     }

@@ -270,6 +270,15 @@ impl Task {
         self.registration.acts_alone()
     }
 
+    /// Handles the node becoming ready. Until then it has answered its own registration of an offered file with
+    /// `NotYet`, and would read the source for another node before the retry.
+    pub(crate) fn handle_ready(&mut self, cx: &mut Context<'_>) {
+        if self.wish.is_none() && self.registration.coordinator() == Some(cx.view.me()) {
+            self.registration.register_now(cx.now);
+        }
+        self.view_changed(cx);
+    }
+
     pub(crate) fn view_changed(&mut self, cx: &mut Context<'_>) {
         if self.wish.is_some() || !self.session.have.is_empty() {
             self.registration.view_changed(cx);

@@ -124,3 +124,18 @@ fn a_new_coordinator_hears_of_holders_at_once() {
         (*from, *to) == (ranks[5], ranks[0]) && matches!(message, Message::Register(_))
     }));
 }
+
+#[test]
+fn a_new_coordinator_knows_what_it_offered_before_it_was_ready() {
+    let mut cluster = Cluster::unready(4);
+    let (ranks, now) = (cluster.by_rank(), cluster.now);
+    let meta = Meta::of(&SourceHead::of_file(4096), [1; 32]).expect("a small file");
+    cluster.nodes[ranks[0]].restore(now, task(), meta, BlockSet::all(1), Vec::new());
+    cluster.nodes[ranks[0]].register_held(now, &task());
+    cluster.pass(Duration::from_millis(10));
+    for node in 0..4 {
+        cluster.nodes[node].set_ready(cluster.now);
+    }
+    cluster.pass(Duration::from_millis(10));
+    assert!(is_found(&mut cluster, ranks[3], ranks[0]));
+}
