@@ -101,6 +101,7 @@ async fn start_serving(
     let named_key = key::NamedKey::of(membership, settings);
     let mut options = start_options(settings, Role::Daemon)?;
     options.policy = Some(saved.policy());
+    // `serve_reloads` adds the last operation, and lets the node answer.
     options.answers_later = true;
     let node = start(config, options, settings, is_restart).await?;
     dfnode_proxy::answer_without_proxy(&node.handle());
@@ -191,7 +192,7 @@ async fn run_until_stopped(
     }
 }
 
-/// Reloads the configuration on `SIGHUP` and for `dfnode reload`, and follows the cluster's settings.
+/// Ends the start. Then reloads the configuration on `SIGHUP` and for `dfnode reload`, and follows the cluster's settings.
 async fn serve_reloads(
     node: &Handle,
     services: &mut Services,
@@ -199,7 +200,7 @@ async fn serve_reloads(
     hangups: &mut Signal,
 ) -> Infallible {
     let mut requests = reload::requests(node);
-    // Only now is every command there. systemd, for one, may ask for a reload as soon as the service is ready.
+    // A client may reload or stop the daemon as soon as it answers, so the handlers for both come first.
     node.hooks().start_answering();
     crate::systemd::report_ready(node.clone());
     loop {

@@ -166,7 +166,7 @@ impl<'a> Hooks<'a> {
 
     /// Ends the wait of a node that [answers later](crate::StartOptions::answers_later).
     pub fn start_answering(self) {
-        self.0.ops.is_answering.cancel();
+        self.0.ops.started.cancel();
     }
 
     /// Gives the log the members' names. `name_of` must not block. Only the first call has an effect.

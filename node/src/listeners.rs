@@ -51,9 +51,10 @@ impl Listeners {
             .page
             .map(|page| page.serve(handle.clone(), data, stop.clone()).boxed());
         for server in control.chain(page).chain([members]) {
-            let (is_answering, stop) = (ops.is_answering.clone(), stop.clone());
+            let (started, stop) = (ops.started.clone(), stop.clone());
             context.tasks.spawn(async move {
-                stop.run_until_cancelled(is_answering.cancelled()).await;
+                // After `stop`, a server only cleans up.
+                stop.run_until_cancelled(started.cancelled()).await;
                 server.await;
             });
         }

@@ -202,7 +202,7 @@ impl Node {
             news: Arc::clone(&context.news),
             traces: Arc::clone(&context.traces),
             api: OnceLock::new(),
-            is_answering: CancellationToken::new(),
+            started: CancellationToken::new(),
             has_twin: context.transport.twins().found.clone(),
             leave: context.leave.clone(),
             further_warnings: OnceLock::new(),

@@ -46,7 +46,7 @@ pub(crate) struct Operations {
     pub(crate) traces: Arc<Traces>,
     pub(crate) api: OnceLock<Weak<dyn Api>>,
     /// Fires once the program has added its operations and routes.
-    pub(crate) is_answering: CancellationToken,
+    pub(crate) started: CancellationToken,
     pub(crate) has_twin: CancellationToken,
     pub(crate) leave: CancellationToken,
     pub(crate) further_warnings: OnceLock<Box<dyn Fn() -> Vec<Warning> + Send + Sync>>,
