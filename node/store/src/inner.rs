@@ -326,7 +326,7 @@ impl Inner {
         let had_outside = entry.has_outside();
         self.queue.count_waiting(0, entry.remove(why));
         if had_outside {
-            unlink(&record::path_of(&entry.path));
+            record::remove(entry);
         }
         unlink(&entry.path);
         self.committer.schedule_removal(entry.task);

@@ -69,7 +69,7 @@ pub(super) fn reopen(
         if is_lent && found.have.is_empty() {
             inner.committer.schedule_removal(found.task);
         } else if is_long_enough(&path, &found) {
-            let has_outside = record::path_of(&path).exists();
+            let has_outside = record::files_of(&path)[0].exists();
             let restored = |unwritten| Entry::restored(&found, path, unwritten);
             inner.catalog().restore(restored);
             if is_lent && let Some(entry) = inner.entry(found.task) {
@@ -86,7 +86,9 @@ pub(super) fn reopen(
         }
     }
     let is_other = |task, path: &Path| {
-        let owns = |entry: &Entry| entry.path == path || record::path_of(&entry.path) == path;
+        let owns = |entry: &Entry| {
+            entry.path == path || record::files_of(&entry.path).iter().any(|it| it == path)
+        };
         inner.catalog().peek(task, owns) != Some(true)
     };
     let mut files = task_files(folder, is_other).map_err(failed)?;

@@ -8,6 +8,7 @@
 //! Or it is a *reference*: a file that had all of the content before the store came to it ([`HashedFile`]).
 
 mod holes;
+mod identity;
 mod placement;
 mod reader;
 pub(crate) mod record;

@@ -1,11 +1,11 @@
 //! Remembers the path of an outside file, so that the next process can try to open it.
 //!
-//! The path is in a file beside the task's own. Older releases remove that file, and keep the blocks that the index
-//! lists. It is not synced, and only a hint: every block is verified.
+//! The path and the file's [`Identity`] are in two files beside the task's own. Older releases remove those that they do
+//! not know, and keep the blocks that the index lists. They are not synced, and every block is verified.
 
 use std::ffi::OsString;
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write as _};
+use std::io;
 use std::os::fd::AsRawFd as _;
 use std::os::unix::ffi::OsStringExt as _;
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -16,10 +16,12 @@ use std::time::Duration;
 use rustix::fs::{Mode, OFlags, open};
 use tracing::{debug, info};
 
+use super::identity::{Identity, may_be_planted};
 use crate::entry::{Custody, Digests, Entry};
 use crate::index::Indexed;
 use crate::inner::{Inner, unlink};
-use dfnode_base::descriptor::{Descriptor, run_aside};
+use dfnode_base::descriptor::{Descriptor, is_on_fuse, run_aside};
+use dfnode_base::private_file::write_in_place;
 
 /// How long a start waits for a path, which may lead through a file system that hangs.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
@@ -27,10 +29,25 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
 /// What precedes the path of a reference. That of an output stands alone.
 const REFERENCE_MARK: &[u8] = b"reference:";
 
-/// The record that belongs to the cache file at `path`.
-pub(crate) fn path_of(path: &Path) -> PathBuf {
+/// The files of the record that belongs to the cache file at `path`: that of the path, and that of the identity.
+pub(crate) fn files_of(path: &Path) -> [PathBuf; 2] {
     let generation = path.extension().unwrap_or_default();
-    path.with_extension(format!("outside.{}", generation.display()))
+    ["outside", "identity"]
+        .map(|kind| path.with_extension(format!("{kind}.{}", generation.display())))
+}
+
+/// Deletes the task's record. Blocking.
+pub(crate) fn remove(entry: &Entry) {
+    for file in files_of(&entry.path) {
+        unlink(&file);
+    }
+}
+
+/// Writes `bytes` over the file's content, so that a full disk does not leave it empty.
+fn save(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let mut options = OpenOptions::new();
+    options.write(true).create(true).truncate(false).mode(0o600);
+    write_in_place(&options.open(path)?, bytes)
 }
 
 fn own_path(file: &File) -> String {
@@ -44,10 +61,15 @@ pub(super) fn current_path(file: &File) -> io::Result<PathBuf> {
 
 /// Records the current path of the task's outside file. Blocking.
 pub(super) fn update(entry: &Entry) {
-    let (Some(file), record) = (entry.outside_file(), path_of(&entry.path)) else {
+    let (Some(file), [record, of_identity]) = (entry.outside_file(), files_of(&entry.path)) else {
         return;
     };
     let write = || {
+        // The identity comes first, because a path without one is checked less strictly.
+        let identity = Identity::of(&file)?.encode();
+        if !fs::read(&of_identity).is_ok_and(|known| known == identity) {
+            save(&of_identity, &identity)?;
+        }
         let mut path = current_path(&file)?.into_os_string().into_vec();
         if entry.custody().is_some_and(Custody::is_reference) {
             path = [REFERENCE_MARK, &path].concat();
@@ -56,16 +78,14 @@ pub(super) fn update(entry: &Entry) {
         if fs::read(&record).is_ok_and(|known| known.ends_with(&path)) {
             return Ok(());
         }
-        let mut options = OpenOptions::new();
-        options.write(true).create(true).truncate(true).mode(0o600);
-        options.open(&record)?.write_all(&path)
+        save(&record, &path)
     };
     if let Err(error) = write() {
         debug!(task = %entry.task, %error, "cannot record the path of an outside file");
     }
     if !entry.has_outside() {
         // The task was removed meanwhile.
-        unlink(&record);
+        remove(entry);
     }
 }
 
@@ -75,16 +95,17 @@ pub(crate) fn restore(inner: &Inner, found: &mut Indexed) -> bool {
     let Some(entry) = inner.entry(found.task) else {
         return true;
     };
-    let record = path_of(&entry.path);
-    let text = fs::read(&record).unwrap_or_default();
+    let record = files_of(&entry.path);
+    let text = fs::read(&record[0]).unwrap_or_default();
     let (path, custody, beside) = match text.strip_prefix(REFERENCE_MARK) {
         Some(path) => (path, Custody::Referenced, None),
         None => (&text[..], Custody::Kept, Some(inner.folder.clone())),
     };
-    let path = OsString::from_vec(path.to_vec()).into();
-    match open_recorded(path, beside, entry.whole_bytes()) {
+    let (path, length) = (OsString::from_vec(path.to_vec()), entry.whole_bytes());
+    match in_time(move || open_regular(path.as_ref(), beside.as_deref(), length, &record)) {
         Ok(file) => {
             entry.adopt_outside(file, Digests::of(&found.batches).undisputed(), custody);
+            update(&entry);
             inner.outside.add(&entry);
             if custody.is_reference() && found.have.is_empty() {
                 inner.catalog().exempt(found.task);
@@ -95,24 +116,43 @@ pub(crate) fn restore(inner: &Inner, found: &mut Indexed) -> bool {
         Err(error) => {
             let url = &found.record.about.url;
             info!(task = %found.task.short(), url, %error, "cannot open the outside file that holds a cached file; it will be downloaded again when it is needed");
-            unlink(&record);
+            remove(&entry);
             !custody.is_reference() || !found.have.is_empty()
         }
     }
 }
 
-fn open_recorded(path: PathBuf, beside: Option<PathBuf>, length: u64) -> io::Result<File> {
+fn in_time(open: impl FnOnce() -> io::Result<File> + Send + 'static) -> io::Result<File> {
     let (send, opened) = mpsc::sync_channel(1);
     if !Descriptor::is_welcome() {
         return Err(io::ErrorKind::TimedOut.into());
     }
-    run_aside(move || drop(send.send(open_regular(&path, beside.as_deref(), length))));
+    run_aside(move || drop(send.send(open())));
     let opened = opened.recv_timeout(OPEN_TIMEOUT);
     opened.map_err(|_| io::ErrorKind::TimedOut)?
 }
 
-/// Opens `path` only if it is a regular file of `length` bytes, and on the file system of any folder `beside`.
-fn open_regular(path: &Path, beside: Option<&Path>, length: u64) -> io::Result<File> {
+/// Whether `file`, which was found at `path`, is the one that the record means.
+fn is_recorded(file: &File, path: &Path, [record, of_identity]: &[PathBuf; 2]) -> io::Result<bool> {
+    // A user's own file system can claim any identity.
+    if is_on_fuse(file)? {
+        return Ok(false);
+    }
+    if let Some(identity) = Identity::decode(&fs::read(of_identity).unwrap_or_default()) {
+        return Ok(identity.matches(Identity::of(file)?, path));
+    }
+    // The path had no link when it was recorded.
+    Ok(current_path(file)? == path
+        && !may_be_planted(&file.metadata()?, path, &fs::metadata(record)?))
+}
+
+/// Opens `path` only if it is the file of `record`, has `length` bytes, and is on the file system of any folder `beside`.
+fn open_regular(
+    path: &Path,
+    beside: Option<&Path>,
+    length: u64,
+    record: &[PathBuf; 2],
+) -> io::Result<File> {
     let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let found = open(path, flags, Mode::empty())?;
     let found = match beside {
@@ -122,6 +162,7 @@ fn open_regular(path: &Path, beside: Option<&Path>, length: u64) -> io::Result<F
     let is_it = |file: &File| {
         file.metadata()
             .is_ok_and(|it| it.is_file() && it.len() == length)
+            && is_recorded(file, path, record).unwrap_or(false)
     };
     let found = found.filter(is_it);
     let found = found.ok_or_else(|| io::Error::other("it was changed or replaced"))?;

@@ -13,7 +13,7 @@ use tracing::{info, warn};
 use super::record;
 use crate::Store;
 use crate::entry::{Custody, Entry};
-use crate::inner::{Inner, unlink};
+use crate::inner::Inner;
 
 /// How often the outside files are looked at, if there are any.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -125,7 +125,7 @@ impl Inner {
                 self.evict_outside(&entry);
             }
             if entry.release_empty_outside() {
-                unlink(&record::path_of(&entry.path));
+                record::remove(&entry);
                 self.committer.touch(&entry, 0);
             }
             let is_deleted = entry.custody() == Some(Custody::Kept) && entry.is_outside_deleted();

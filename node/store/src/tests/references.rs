@@ -171,6 +171,65 @@ async fn a_layer_is_hashed_once_and_never_copied() {
 }
 
 #[tokio::test]
+async fn a_restart_opens_no_file_of_another_user() {
+    if !rustix::process::geteuid().is_root() {
+        return dfnode_testkit::skip::skip_unless_ci("needs root");
+    }
+    // `root/f` has the same content as the user's `home/d/f`.
+    let changes = [
+        ("true", true),
+        ("cp -a home backup; rm -r home; mv backup home", true),
+        (
+            "rm -r home/d; ln -s ../root home/d; chown -h 4321 home/d",
+            false,
+        ),
+        ("ln -f root/f home/d/f", false),
+        ("rm -r home/d; mv root home/d", false),
+    ];
+    for (has_identity, (change, is_opened)) in [true, false]
+        .into_iter()
+        .flat_map(|has| changes.map(|it| (has, it)))
+    {
+        let Scene { store, folder } = Scene::new();
+        let run = |script: &str| {
+            let mut shell = std::process::Command::new("sh");
+            assert!(
+                shell
+                    .args(["-ec", script])
+                    .current_dir(&folder)
+                    .status()
+                    .unwrap()
+                    .success()
+            );
+        };
+        run(
+            "umask 77; mkdir -p home/d root; echo guess >root/f; cp -p root/f home/d; chown -R 4321 home",
+        );
+        let file = File::open(folder.path().join("home/d/f")).unwrap();
+        add(
+            &store,
+            HashedFile::of(file, &Limiter::unlimited()).await.unwrap(),
+        )
+        .unwrap();
+        store.close().await;
+        if !has_identity {
+            run("rm cache/*.identity.*");
+        }
+        run(change);
+        let store = open(&folder.path().join("cache")).store;
+        assert_eq!(
+            store.references().len(),
+            usize::from(is_opened),
+            "{change}, {has_identity}"
+        );
+        run(&format!(
+            "[ $(ls cache | grep -c identity) = {} ]",
+            u8::from(is_opened)
+        ));
+    }
+}
+
+#[tokio::test]
 async fn only_settled_layers_that_match_are_offered() {
     let scene = Scene::new();
     let [good, wrong, young, linked] = [1, 2, 3, 4].map(|seed| scene.layer(seed, 16));
