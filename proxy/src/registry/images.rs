@@ -114,12 +114,20 @@ pub(crate) fn closed_note(repository: &str) -> String {
     format!("closed {repository}")
 }
 
+/// The name of the note that says that a client with a login pulled the public content of the note `name` under
+/// `--outage-pulls all`. That content stays available if its repository closes.
+pub(crate) fn for_all_note(name: &str) -> String {
+    format!("for all {name}")
+}
+
 /// A registry's response to a client.
 pub(crate) struct Sighting {
     pub(crate) place: Place,
     /// The client's request, without its login.
     pub(crate) request: Request<()>,
     pub(crate) had_login: bool,
+    /// Whether `--outage-pulls all` was set when the client asked.
+    pub(crate) is_for_all: bool,
     /// `None` if the client was refused.
     pub(crate) given: Option<Content>,
 }

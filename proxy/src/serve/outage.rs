@@ -16,7 +16,7 @@ use url::Url;
 
 use crate::body::{self, Body};
 use crate::origin::Origin;
-use crate::registry::images::{Content, Place, REGISTRY_NOTE, Record, closed_note};
+use crate::registry::images::{Content, Place, REGISTRY_NOTE, Record, closed_note, for_all_note};
 use crate::registry::path::ContentPath;
 use crate::serve::anonymous;
 use crate::serve::download::set;
@@ -176,7 +176,7 @@ async fn recall(
         return allowed(&find(REGISTRY_NOTE.to_owned(), reach).await?, mode, false);
     };
     let place = Place::of(request, path)?;
-    let found = find(place.name, reach).await?;
+    let found = find(place.name.clone(), reach).await?;
     let (content, youngest) = (allowed(&found, mode, path.is_tag())?, found.youngest?);
     let public_in = Record::of(&youngest)?.public_in;
     // A member wrote these.
@@ -194,12 +194,16 @@ async fn recall(
     if !is_sound || (may_be_push && !is_here) {
         return None;
     }
-    if let Some(repository) = public_in.filter(|_| mode != OutagePulls::All) {
+    if let Some(repository) = public_in {
         let closed = find(closed_note(&repository), Reach::Keepers)
             .await?
             .youngest;
         if closed.is_some_and(|closed| closed.age <= youngest.age) {
-            return None;
+            if mode != OutagePulls::All {
+                return None;
+            }
+            let pulled = find(for_all_note(&place.name), Reach::Keepers).await?;
+            return allowed(&pulled, mode, false).filter(|pulled| *pulled == content);
         }
     }
     Some(content)
@@ -207,9 +211,13 @@ async fn recall(
 
 /// The content that the setting lets a client have.
 fn allowed(found: &Found, mode: OutagePulls, is_tag: bool) -> Option<Content> {
-    let youngest = Record::of(found.youngest.as_ref()?)?;
+    let note = found.youngest.as_ref()?;
+    let youngest = Record::of(note)?;
     if mode == OutagePulls::All {
-        return youngest.content;
+        // The note of private content travels only if its host had this setting during the pull.
+        return youngest
+            .content
+            .filter(|_| youngest.public_in.is_some() || note.travels);
     }
     youngest.public_in.as_ref()?;
     let record = if is_tag {

@@ -16,7 +16,7 @@ use tokio::time::sleep;
 use crate::origin::Origin;
 use crate::registry::credential::remove_login;
 use crate::registry::images::{
-    Content, Place, RECHECK_AGE, REGISTRY_NOTE, Record, Sighting, closed_note,
+    Content, Place, RECHECK_AGE, REGISTRY_NOTE, Record, Sighting, closed_note, for_all_note,
 };
 use crate::registry::path::ContentPath;
 use crate::serve::{anonymous, question, redirect};
@@ -49,6 +49,7 @@ pub(crate) fn saw(
         place,
         request,
         had_login,
+        is_for_all: shared.node.settings().outage_pulls() == OutagePulls::All,
         given,
     };
     if shared.images.add(origin, sighting) {
@@ -169,19 +170,25 @@ async fn judge(
     if withdraws && !is_given && path.is_tag() {
         by_digest(request, &content.digest).inspect(|request| saw(shared, origin, request, None));
     }
-    let mut note = old
-        .filter(|_| access != Access::Given && !withdraws)
-        .unwrap_or_else(|| {
-            let is_public = access == Access::Given;
-            let is_told = is_public || (mode == OutagePulls::All && is_given);
-            let record = Record {
-                content: Some(content).filter(|_| is_told || !withdraws),
-                public_in: is_public.then(|| place.repository.clone()),
-            };
-            let mut note = record.to_note();
-            note.travels = mode != OutagePulls::Off && (is_told || withdraws);
-            note
-        });
+    let is_for_all = is_given && sighting.is_for_all && mode == OutagePulls::All;
+    let old = old.filter(|_| access != Access::Given && !withdraws);
+    if is_for_all && sighting.had_login && old.is_some() {
+        let (content, public_in) = (Some(content.clone()), None);
+        let mut note = Record { content, public_in }.to_note();
+        note.travels = true;
+        notes.push((for_all_note(&place.name), note));
+    }
+    let mut note = old.unwrap_or_else(|| {
+        let is_public = access == Access::Given;
+        let is_told = is_public || is_for_all;
+        let record = Record {
+            content: Some(content).filter(|_| is_told || !withdraws),
+            public_in: is_public.then(|| place.repository.clone()),
+        };
+        let mut note = record.to_note();
+        note.travels = mode != OutagePulls::Off && (is_told || withdraws);
+        note
+    });
     if is_given || withdraws {
         note.label = shared.images.name_of(origin, path);
         notes.push((place.name.clone(), note));

@@ -168,6 +168,23 @@ async fn an_outage_gives_only_what_anybody_could_get() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn no_setting_exposes_a_gated_model() {
+    let site = Site::start().await;
+    site.state.lock().unwrap().is_gated = true;
+    for host in 0..2 {
+        assert!(site.get(0, WEIGHTS, Some(TOKEN)).await.body == weights());
+        let node = site.world.host(host).node();
+        node.update(|it| it.set_outage_pulls(OutagePulls::All))
+            .await;
+    }
+    site.wait_for_note("closed").await;
+    site.state.lock().unwrap().is_down = true;
+    for host in 0..2 {
+        assert_eq!(site.get(host, WEIGHTS, None).await.status, 503);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_refusal_closes_the_model_on_all_hosts() {
     closes_the_model("Bearer bad", 401).await;
     closes_the_model(STRANGER, 404).await;

@@ -234,6 +234,71 @@ async fn private_images_need_the_setting() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_setting_exposes_no_earlier_pull() {
+    use OutagePulls::{All, Off, Public};
+    let world = World::start(2).await;
+    let (registry, mut pulled) = (with_tokens(&world).await, Vec::new());
+    let [first, second] = [0, 1].map(|number| world.host(number));
+    set(second, All).await;
+    let pulls = [
+        ("private/a", Public),
+        ("private/b", All),
+        ("private/c", Public),
+        ("private/d", Off),
+    ];
+    for (seed, (repository, mode)) in (660..).zip(pulls) {
+        set(first, mode).await;
+        let image = Image::push(&registry, repository, seed);
+        let digest = image.pull_and_note(first, &registry, ALICE).await;
+        pulled.push((image, digest, mode == All));
+    }
+    set(first, All).await;
+    registry.configure(|kind| kind.fails = Some(StatusCode::BAD_GATEWAY));
+    for (image, digest, is_given) in pulled {
+        for path in [
+            image.manifest_path("latest"),
+            image.manifest_path(&digest),
+            image.layer_path(),
+        ] {
+            for host in [first, second] {
+                let got = ask(host, Method::GET, registry.url(&path), None).await;
+                assert_eq!(got.is_ok(), is_given, "{path}");
+            }
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_closed_repository_needs_a_new_pull() {
+    let world = World::start(1).await;
+    let (host, registry) = (world.host(0), with_tokens(&world).await);
+    let image = Image::push(&registry, "closed", 670);
+    let digest = image.pull_and_note(host, &registry, ANONYMOUS).await;
+    registry.configure(|kind| kind.closed = "closed");
+    assert!(
+        image
+            .pull(host, &registry, "latest", ANONYMOUS)
+            .await
+            .is_err()
+    );
+    eventually("the manifest is withdrawn", async || {
+        parts(host).await.iter().all(|part| part.digest != digest)
+    })
+    .await;
+    set(host, OutagePulls::All).await;
+    let gets_layer = async || {
+        registry.configure(|kind| kind.fails = Some(StatusCode::BAD_GATEWAY));
+        ask(host, Method::GET, registry.url(&image.layer_path()), None)
+            .await
+            .is_ok()
+    };
+    assert!(!gets_layer().await);
+    registry.configure(|kind| kind.fails = None);
+    image.pull_and_note(host, &registry, ALICE).await;
+    eventually("the layer is given", gets_layer).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_refusal_withdraws_only_its_own_repository() {
     let world = World::start(2).await;
     let registry = with_tokens(&world).await;

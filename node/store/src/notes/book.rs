@@ -291,7 +291,9 @@ mod tests {
         stop.cancel();
         book.save_changes(stop).await;
         let own = Book::new(data.path(), vec![[2; 32]]).find(&NAME).own;
-        assert!(own.is_some_and(|own| own.text == "own" && own.age.as_secs() >= 100));
+        assert!(
+            own.is_some_and(|own| own.text == "own" && !own.travels && own.age.as_secs() >= 100)
+        );
     }
 
     #[test]
