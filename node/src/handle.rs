@@ -104,6 +104,12 @@ impl Handle {
                 }
             }
         }
+        if request.allowlist().is_some()
+            && let Err(error) = Box::pin(self.confine(&mut request)).await
+        {
+            sender.fail(error);
+            return Ok(download);
+        }
         self.ops.host_local.localise(&mut request).await;
         let job = DownloadJob {
             caller,
@@ -116,6 +122,12 @@ impl Handle {
             .await
             .map_err(|_| GetError::Cancelled)?;
         Ok(download)
+    }
+
+    async fn confine(&self, request: &mut Fetch) -> Result<(), GetError> {
+        // The source of blocked content is not asked.
+        self.ops.policy.check_request(request)?;
+        self.ops.sources.confine(request).await
     }
 
     /// Asks for the first read of a file that no node has. Make the request only after this has returned.

@@ -8,7 +8,7 @@ use dfnode_node::Handle;
 use dfnode_node::get::{ByteStream, Caller, Fetch, GetError};
 use dfnode_node::hooks::Blocked;
 use dfnode_node::outbound::Allowlist;
-use dfnode_tracker::TaskId;
+use dfnode_tracker::{TaskId, VersionId};
 use rustls::crypto::CryptoProvider;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
@@ -49,6 +49,8 @@ pub(crate) struct ProxyContext {
     pub(crate) upstream: Upstream,
     /// Set for the listener for pods, whose `upstream` has it too.
     pub(crate) allowlist: Option<Arc<Allowlist>>,
+    /// The version of each file that its source last gave to a pod.
+    pub(crate) given_to_pods: Recent<TaskId, VersionId>,
     pub(crate) hosts: Hosts,
     pub(crate) distrust: Distrust,
     pub(crate) probing: KeyedLocks<Authority>,
@@ -109,6 +111,7 @@ impl ProxyContext {
             listen,
             upstream,
             allowlist: None,
+            given_to_pods: Recent::new(std::time::Duration::MAX),
             hosts: Hosts::new(&config.registries),
             distrust: Distrust::default(),
             probing: KeyedLocks::default(),

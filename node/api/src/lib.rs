@@ -4,6 +4,7 @@
 
 pub mod access;
 pub mod claims;
+mod confinement;
 pub mod get;
 pub mod policy;
 pub mod principal;

@@ -18,6 +18,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 use url::Url;
 
+use crate::confinement::Confinement;
 use crate::get::{Fetch, GetError, SourcePolicy};
 
 /// The limit on listings that are being read. Each may hold a whole page.
@@ -51,6 +52,7 @@ pub struct Sources {
     source: Source,
     keys: NodeKeys,
     listings: Semaphore,
+    confinement: Confinement,
 }
 
 const fn usage(what: String) -> GetError {
@@ -64,6 +66,7 @@ impl Sources {
             source,
             keys: NodeKeys::new(environment),
             listings: Semaphore::new(MAX_LISTINGS),
+            confinement: Confinement::default(),
         }
     }
 
@@ -119,6 +122,16 @@ impl Sources {
     ) -> Result<File, SourceFailure> {
         let read = request.for_source(Extent::Probe, Vec::new());
         self.source.describe(&read, place, question).await
+    }
+
+    /// Checks that a prepared request reaches its content within its allowlist, even if that content is cached.
+    ///
+    /// # Errors
+    /// If the allowlist forbids a hop, or the source fails or refuses.
+    pub async fn confine(&self, request: &mut Fetch) -> Result<(), GetError> {
+        let limit = request.timeout.unwrap_or(Duration::MAX);
+        let checked = tokio::time::timeout(limit, self.confinement.check(&self.source, request));
+        checked.await.unwrap_or(Err(GetError::Timeout))
     }
 
     /// The request that reads `url` with the node's key, whatever users that names. `None` if no key covers the URL.
@@ -258,7 +271,7 @@ async fn supply(mounts: Vec<PathBuf>, uid: u32, mut request: Fetch) -> Result<Fe
         .with_supply(supply, unshared))
 }
 
-async fn with_retries<T, F>(ask: impl Fn() -> F) -> Result<T, GetError>
+pub(crate) async fn with_retries<T, F>(ask: impl Fn() -> F) -> Result<T, GetError>
 where
     F: Future<Output = Result<T, SourceFailure>>,
 {

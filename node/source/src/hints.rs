@@ -50,6 +50,8 @@ impl Key {
         };
         add(request.what.url.as_str().as_bytes());
         add(request.what.cacert.as_deref().unwrap_or_default());
+        // What an allowlist forbids says nothing about other callers' reads.
+        add(&[request.allowlist.is_some().into()]);
         for (name, value) in request.what.headers.iter().chain(&request.secrets()) {
             add(name.as_bytes());
             add(value.as_bytes());

@@ -5,6 +5,7 @@
 
 mod first;
 mod part;
+mod reach;
 mod through_parent;
 mod validate;
 

@@ -84,7 +84,7 @@ pub use self::resumable::{ReadStep, ResumableRead};
 pub use self::sign::RingCrypto;
 pub use self::timeouts::Patience;
 pub use self::url_parts::below;
-pub use self::validators::settles_in;
+pub use self::validators::{is_from_own_url, settles_in};
 
 use self::body::{ReadError, Sink};
 use self::http::{Endpoint, HttpReader};

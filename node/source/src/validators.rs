@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use dfnode_tracker::{MAX_VALIDATOR_BYTES, Signature, Validators};
+use dfnode_tracker::{MAX_VALIDATOR_BYTES, Meta, Signature, SourceHead, Validators};
 use hyper::header::{self, HeaderMap, HeaderName};
 use url::Url;
 
@@ -115,14 +115,25 @@ fn digits(number: u64, base: u32) -> String {
 /// A date or a tag made from date and length is the same for many files. A unique tag belongs to no URL, so that stores
 /// and mirrors which give it can stand in for each other.
 pub(super) fn owner(validators: &Validators, start: &Url, end: &Url) -> Option<String> {
-    let is_unique = |etag: &String| {
+    Some(resource(end)).filter(|end| !are_unique(validators) && *end != resource(start))
+}
+
+fn are_unique(validators: &Validators) -> bool {
+    validators.etag.as_ref().is_some_and(|etag| {
         let mut runs = etag.split(|letter: char| !letter.is_ascii_hexdigit());
         runs.any(|run| run.len() >= UNIQUE_DIGITS && run.contains(char::is_alphabetic))
+    })
+}
+
+/// Whether a version's id shows that the requested URL gave it, and not the target of a redirect.
+pub fn is_from_own_url(meta: &Meta) -> bool {
+    let head = SourceHead {
+        length: meta.layout.length(),
+        validators: meta.validators.clone(),
+        ..SourceHead::default()
     };
-    if validators.etag.as_ref().is_some_and(is_unique) {
-        return None;
-    }
-    Some(resource(end)).filter(|end| *end != resource(start))
+    let own = Meta::of(&head, [0; 32]).filter(|own| !own.single);
+    !are_unique(&meta.validators) && own.is_some_and(|own| own.version == meta.version)
 }
 
 /// A URL without its scheme and the parameters that differ between requests for one resource.

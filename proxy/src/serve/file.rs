@@ -3,8 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dfnode_node::get::{Fetch, GetRequest, NO_VALIDATOR, RemoveRequest, SourcePolicy, TaskName};
+use dfnode_node::get::{
+    ByteStream, Fetch, GetRequest, NO_VALIDATOR, RemoveRequest, SourcePolicy, TaskName,
+};
 use dfnode_node::source::{is_credentialed, named_version, validated_version, varies};
+use dfnode_source::is_from_own_url;
 use dfnode_tracker::{Signature, VersionId};
 use hyper::header::{
     ACCEPT_ENCODING, CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_ENCODING, CONTENT_LANGUAGE,
@@ -145,6 +148,7 @@ pub(crate) async fn serve(
         shared.stats.fallbacks.add(1);
         return Err(Bypass::NodeFailed);
     };
+    note_for_pods(shared, &started.stream);
     let whole = Whole {
         length,
         validator: validator(&about, length, version),
@@ -191,7 +195,7 @@ async fn without_source(
             return None;
         }
         Ok(429 | 500..) => {}
-        Err(error) if !error.is_tls() => {}
+        Err(error) if !error.is_tls() && !error.is_forbidden() => {}
         Ok(_) | Err(_) => return None,
     }
     // A client that resumes may have the beginning of another version.
@@ -201,6 +205,10 @@ async fn without_source(
     let mut get = get.clone();
     (get.source, get.max_age) = (SourcePolicy::Never, Some(Duration::ZERO));
     let started = open(shared, get.clone(), wanted).await.ok()?;
+    if shared.allowlist.is_some() && !is_from_listed_host(shared, &started.stream)? {
+        warn!(host = %origin.authority, "the source is down, and a pod does not get the cached file: a redirect may have led beyond --pod-upstream");
+        return None;
+    }
     warn!(host = %origin.authority, "the source is down; serving an unconfirmed version of a file from the cluster");
     let stale = HeaderValue::from_static("111 dfnode \"unconfirmed: the source is down\"");
     let whole = Whole {
@@ -210,6 +218,25 @@ async fn without_source(
         about: HeaderMap::from_iter([(WARNING, stale)]),
     };
     part(shared, origin, request, get, started, wanted, whole).await
+}
+
+/// Remembers that the source has given the version of a pod's download without a redirect.
+fn note_for_pods(shared: &ProxyContext, stream: &ByteStream) {
+    if let (Some(_), Some(task), Some(version)) =
+        (&shared.allowlist, stream.task(), stream.version())
+    {
+        shared.given_to_pods.insert(task, version);
+    }
+}
+
+/// Whether the version of a pod's download is known to come from its URL's own host. `None` if it has no version.
+fn is_from_listed_host(shared: &ProxyContext, stream: &ByteStream) -> Option<bool> {
+    let (task, version) = stream.task().zip(stream.version())?;
+    let meta = shared.node.hooks().store()?.summary(task)?.meta;
+    Some(
+        shared.given_to_pods.get(&task) == Some(version)
+            || meta.version == version && is_from_own_url(&meta),
+    )
 }
 
 /// Whether the response depends on a header of the client that the node does not send.

@@ -85,8 +85,9 @@ impl Fetch {
         self
     }
 
-    /// Confines every request to the source, redirects included, to the hosts that `allowlist` allows. Cached content is
-    /// not affected, so check the URL first. It cannot be set over the control socket.
+    /// Confines every request to the source, redirects included, to the hosts that `allowlist` allows. The source is
+    /// asked even for cached content, unless the request names a digest or forbids the source: check such a URL first.
+    /// It cannot be set over the control socket.
     #[must_use]
     pub fn with_allowlist(mut self, allowlist: Option<Arc<Allowlist>>) -> Self {
         self.allowlist = allowlist;

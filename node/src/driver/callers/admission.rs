@@ -50,6 +50,14 @@ impl Callers {
                     };
                     access.dismiss(caller, why);
                 }
+                (Ruling::Confirmed | Ruling::Unconfirmed, Some(meta))
+                    if !is_confirmed && waiting.request.needs_confirmed(meta.version) =>
+                {
+                    let what =
+                        "it does not confirm that the cached version comes from an allowed host";
+                    let what = what.to_owned();
+                    access.dismiss(caller, Dismissal::Failed(GetError::SourceFailed { what }));
+                }
                 (Ruling::Unconfirmed, Some(meta)) if !meta.public && !may_be_stale(waiting) => {
                     let what = "it cannot be reached, and allows no use of its earlier response";
                     let what = what.to_owned();

@@ -1,5 +1,6 @@
 //! A node on its host: settings, users, restrictions, pods and `doctor`.
 
+mod allowlists;
 mod configuration;
 mod daemon;
 mod doctor;
