@@ -8,22 +8,21 @@ pub(crate) mod variables;
 
 use std::time::Duration;
 
-use dfnode_node::control::Client;
 use dfnode_proxy::{ShowTools, ShowUsage, ToolsView, Usage};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use self::variables::Plan;
 use crate::args::{DataDirArgs, ExecArgs};
-use crate::data_dir::find;
 use crate::exit::{Exit, Failure};
-use crate::print;
+use crate::{list, print};
 
 /// How long a node may take to answer before the program runs without it.
 const NODE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Runs the program, and ends this process as that one ended.
 pub(crate) async fn command(args: &ExecArgs) -> Result<Exit, Failure> {
+    bundle::hide_copied_secrets();
     let plan = ask_node(&args.data_dir).await;
     let plan = match plan.and_then(|view| Plan::for_this_process(&view)) {
         Ok(plan) => plan,
@@ -49,15 +48,11 @@ pub(crate) async fn command(args: &ExecArgs) -> Result<Exit, Failure> {
     ending.repeat()
 }
 
-async fn connect(data_dir: &DataDirArgs) -> Option<Client> {
-    Some(find(data_dir.data.as_deref(), None).await.ok()?.1)
-}
-
 /// Returns what the node's proxy offers, or why it cannot be used.
 async fn ask_node(data_dir: &DataDirArgs) -> Result<ToolsView, String> {
     let asking = async {
-        let client = connect(data_dir).await;
-        let mut client = client.ok_or("no node runs here; start one with `dfnode run`")?;
+        let node = list::node(data_dir).await;
+        let (_, mut client) = node.map_err(|failure| format!("{:#}", failure.error))?;
         let mut request = ShowTools::default();
         request.wants_authority = true;
         let view = client.call(&request).await.ok().and_then(Result::ok);
@@ -77,7 +72,7 @@ async fn ask_node(data_dir: &DataDirArgs) -> Result<ToolsView, String> {
 
 async fn usage(data_dir: &DataDirArgs) -> Option<Usage> {
     let asking = async {
-        let mut client = connect(data_dir).await?;
+        let (_, mut client) = list::node(data_dir).await.ok()?;
         client.call(&ShowUsage::default()).await.ok()?.ok()
     };
     timeout(NODE_TIMEOUT, asking).await.ok()?

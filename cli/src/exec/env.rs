@@ -13,6 +13,7 @@ use crate::print;
 const POD_ADDRESS: &str = "dfnode-proxy.kube-system:65003";
 
 pub(crate) async fn command(args: &EnvArgs) -> Result<Exit, Failure> {
+    bundle::hide_copied_secrets();
     let is_container = matches!(args.format, EnvFormat::Dockerfile | EnvFormat::Pod);
     if !is_container && (args.address.is_some() || args.bundle.is_some()) {
         return Err(Failure::usage(

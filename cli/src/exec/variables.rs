@@ -1,6 +1,7 @@
 //! The variables that make programs use a node.
 
 use std::fs;
+use std::path::PathBuf;
 
 use dfnode_proxy::{HUB_PATH, MODELSCOPE_PATH, ToolsView};
 use url::Url;
@@ -169,7 +170,7 @@ fn trust(authority: &str) -> Result<Vec<Variable>, String> {
         match own(name).filter(|_| name != BUNDLES[0]).map(fs::read) {
             None => variables.push((name, usual.clone())),
             Some(Ok(own)) => {
-                let text = bundle::joined(&String::from_utf8_lossy(&own), authority);
+                let text = bundle::joined(&bundle::public_part(&own), authority);
                 variables.push((name, save(&text, "pem")?));
             }
             // The value is a folder, or a word such as `false`.
@@ -177,9 +178,9 @@ fn trust(authority: &str) -> Result<Vec<Variable>, String> {
         }
     }
     // apt has no variable for certificates, but one for a further file of settings.
-    let theirs = own("APT_CONFIG").and_then(|path| fs::read_to_string(path).ok());
-    let apt = format!("Acquire::https::CaInfo \"{usual}\";\n");
-    let apt = bundle::joined(&theirs.unwrap_or_default(), &apt);
-    variables.push(("APT_CONFIG", save(&apt, "conf")?));
+    let theirs = std::env::var_os("APT_CONFIG").map(PathBuf::from);
+    if let Some(apt) = bundle::apt_settings(theirs.as_deref(), &usual) {
+        variables.push(("APT_CONFIG", save(&apt, "conf")?));
+    }
     Ok(variables)
 }

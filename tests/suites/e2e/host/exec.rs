@@ -38,7 +38,8 @@ fn the_users_own_settings_stay_in_force() {
     let daemon = Daemon::start("packages = true");
     let (folder, proxy) = (&daemon.folder, daemon.addr("proxy"));
     let authority = fs::read_to_string(folder.path().join("data/proxy-ca.crt")).unwrap();
-    fs::write(folder.path().join("own.pem"), "my own\n").unwrap();
+    let certificate = "-----BEGIN CERTIFICATE-----\nmine\n-----END CERTIFICATE-----\n";
+    fs::write(folder.path().join("own.pem"), certificate).unwrap();
     let own = [
         ("HF_ENDPOINT", "https://other.invalid"),
         ("AWS_CA_BUNDLE", "own.pem"),
@@ -49,7 +50,7 @@ fn the_users_own_settings_stay_in_force() {
         /bin/cat $AWS_CA_BUNDLE";
     let expected = format!(
         "https://other.invalid http://{proxy}/modelscope http://{proxy} false mine.invalid,localhost\n\
-         my own\n{authority}"
+         {certificate}{authority}"
     );
     let ran = run(exec(folder, script), &own);
     assert_eq!(ran.stdout, expected);
