@@ -28,7 +28,9 @@ use crate::exit::{Exit, Failure};
 pub(crate) use certificates::certificates;
 pub(crate) use file::DEFAULT_PATH;
 use folders::data_folder;
-pub(crate) use folders::{FOLDER_MODE, SYSTEM_DATA, fallback_folders, user_folders};
+pub(crate) use folders::{
+    FOLDER_MODE, SYSTEM_DATA, fallback_folders, temporary_folders, user_folders,
+};
 pub(crate) use upstream::{Choice, ProxyVariables, Upstream, routes, without_login};
 
 /// Where a value comes from.
@@ -162,6 +164,16 @@ pub(crate) fn read_file(named: Option<&Path>) -> Result<Option<NodeArgs>, Failur
     let read = file::read(named, &mut faults);
     Failure::if_any(faults)?;
     Ok(read.map(|(_, values)| values))
+}
+
+/// The data folder that the configuration file names. The file's mistakes count only if it names none.
+pub(crate) fn data_in_file(named: Option<&Path>) -> Result<Option<PathBuf>, Failure> {
+    let mut faults = Vec::new();
+    let data = file::read(named, &mut faults).and_then(|(_, values)| values.data);
+    if data.is_none() {
+        Failure::if_any(faults)?;
+    }
+    Ok(data)
 }
 
 /// Reads the configuration file for a command without `--config`: `DFNODE_CONFIG`, else the default path.

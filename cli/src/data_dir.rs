@@ -2,11 +2,14 @@
 
 use std::env;
 use std::path::{Path, PathBuf};
+use std::sync::Once;
 
 use dfnode_node::control::{Client, ClientError, SOCKET_NAME};
 use dfnode_node::trusted_path;
 
-use crate::config::{SYSTEM_DATA, read_default_file, read_file, user_folders};
+use crate::config::{DEFAULT_PATH, SYSTEM_DATA, data_in_file, user_folders};
+use crate::exit::Failure;
+use crate::print;
 
 /// A possible data folder of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,22 +32,6 @@ impl DataDir {
     }
 }
 
-/// Returns the explicitly configured folders: only `--data` if given, else those from `DFNODE_DATA` and the
-/// configuration file (`config`, or the default file).
-fn configured_dirs(typed: Option<&Path>, config: Option<&Path>) -> Vec<DataDir> {
-    if let Some(folder) = typed {
-        return vec![DataDir::new(folder.to_owned())];
-    }
-    // Commands that need the file report its errors.
-    let file = config.map_or_else(read_default_file, |config| read_file(Some(config)));
-    let in_file = file.ok().flatten().and_then(|configured| configured.data);
-    let variable = env::var_os("DFNODE_DATA")
-        .filter(|folder| !folder.is_empty())
-        .map(PathBuf::from);
-    let configured = [variable, in_file].into_iter().flatten();
-    configured.map(DataDir::new).collect()
-}
-
 /// Returns the default folders: the user's, then the system's.
 fn default_dirs() -> Vec<DataDir> {
     let system = PathBuf::from(SYSTEM_DATA);
@@ -52,36 +39,71 @@ fn default_dirs() -> Vec<DataDir> {
     folders.map(DataDir::new).collect()
 }
 
-/// Connects to the first node that responds, or returns each folder tried with its error.
-///
-/// A default folder is used only if it passes [`trusted_path::check`]. An explicitly configured one need not.
-pub(crate) async fn find(
-    typed: Option<&Path>,
-    config: Option<&Path>,
-) -> Result<(DataDir, Client), Vec<(DataDir, ClientError)>> {
-    let mut missed = Vec::new();
-    let named = configured_dirs(typed, config);
-    let usual = if typed.is_some() {
-        Vec::new()
-    } else {
-        default_dirs()
-    };
-    for data_dir in &named {
-        match Client::connect(&data_dir.socket()).await {
-            Ok(client) => return Ok((data_dir.clone(), client)),
-            Err(error) => missed.push((data_dir.clone(), error)),
+/// Where a command looks for its node.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Search {
+    /// Only in the folder that the user has named, so that a typo reaches no other node.
+    Named(DataDir),
+    /// In the folder that the host's configuration file names, if any, and then in the default ones. The daemon may have
+    /// started before that file was changed.
+    Usual(Option<DataDir>),
+}
+
+impl Search {
+    /// Takes the first of `--data`, `DFNODE_DATA`, and the file of `--config` or `DFNODE_CONFIG`.
+    ///
+    /// # Errors
+    /// If that file has a mistake and names no folder, because the mistake may hide one.
+    pub(crate) fn of(typed: Option<&Path>, config: Option<&Path>) -> Result<Self, Failure> {
+        let given = |flag: Option<&Path>, variable| {
+            let value = env::var_os(variable).filter(|value| !value.is_empty());
+            flag.map(Path::to_owned)
+                .or_else(|| value.map(PathBuf::from))
+        };
+        if let Some(folder) = given(typed, "DFNODE_DATA") {
+            return Ok(Self::Named(DataDir::new(folder)));
         }
+        let Some(config) = given(config, "DFNODE_CONFIG") else {
+            // Commands that need the host's file report its mistakes.
+            return Ok(Self::Usual(
+                data_in_file(None).ok().flatten().map(DataDir::new),
+            ));
+        };
+        let named = data_in_file(Some(&config))?.map(DataDir::new);
+        Ok(named.map_or(Self::Usual(None), Self::Named))
     }
-    for data_dir in usual
-        .into_iter()
-        .filter(|data_dir| !named.contains(data_dir))
-    {
-        match connect_if_trusted(&data_dir).await {
-            Ok(client) => return Ok((data_dir, client)),
-            Err(error) => missed.push((data_dir, error)),
+
+    /// Connects to the first node that responds, or returns each folder tried with its error.
+    ///
+    /// A default folder is used only if it passes [`trusted_path::check`]. A configured one need not.
+    pub(crate) async fn find(&self) -> Result<(DataDir, Client), Vec<(DataDir, ClientError)>> {
+        static WARNED: Once = Once::new();
+        let (configured, usual) = match self {
+            Self::Named(named) => (Some(named), Vec::new()),
+            Self::Usual(configured) => (configured.as_ref(), default_dirs()),
+        };
+        let mut missed = Vec::new();
+        if let Some(data_dir) = configured {
+            match Client::connect(&data_dir.socket()).await {
+                Ok(client) => return Ok((data_dir.clone(), client)),
+                Err(error) => missed.push((data_dir.clone(), error)),
+            }
         }
+        for data_dir in usual.into_iter().filter(|it| Some(it) != configured) {
+            match connect_if_trusted(&data_dir).await {
+                Ok(client) => {
+                    let warning = configured.map(|configured| {
+                        let [configured, used] = [configured, &data_dir].map(|it| it.folder().display());
+                        format!("no node answers in {configured}, which {DEFAULT_PATH} names; using the one in {used}")
+                    });
+                    WARNED.call_once(|| print::warnings(warning));
+                    return Ok((data_dir, client));
+                }
+                Err(error) => missed.push((data_dir, error)),
+            }
+        }
+        Err(missed)
     }
-    Err(missed)
 }
 
 /// Connects to the node in `data_dir`, unless another user may have planted its socket.
@@ -100,15 +122,15 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("named.toml");
         std::fs::write(&file, "data = '/named'\n").unwrap();
-        let places = configured_dirs(None, Some(&file));
-        assert!(places.contains(&DataDir::new(PathBuf::from("/named"))));
+        let search = Search::of(None, Some(&file)).unwrap();
+        assert_eq!(search, Search::Named(DataDir::new("/named".into())));
     }
 
     #[test]
     fn the_data_flag_excludes_other_folders() {
         assert_eq!(
-            configured_dirs(Some(Path::new("/a")), None),
-            [DataDir::new(PathBuf::from("/a"))]
+            Search::of(Some(Path::new("/a")), None).unwrap(),
+            Search::Named(DataDir::new("/a".into()))
         );
     }
 

@@ -15,7 +15,7 @@ use dfnode_source::hubs::Place;
 use dfnode_tracker::TaskId;
 
 use crate::args::{DataDirArgs, ListArgs, RmArgs, SteerArgs};
-use crate::data_dir::{DataDir, find};
+use crate::data_dir::{DataDir, Search};
 use crate::exit::{Exit, Failure};
 use crate::get::opener::{Opener, helper_of};
 use crate::print;
@@ -138,7 +138,7 @@ pub(crate) async fn node_of(
     args: &DataDirArgs,
     config: Option<&Path>,
 ) -> Result<(DataDir, Client), Failure> {
-    let missed = match find(args.data.as_deref(), config).await {
+    let missed = match Search::of(args.data.as_deref(), config)?.find().await {
         Ok(found) => return Ok(found),
         Err(missed) => missed,
     };

@@ -37,9 +37,17 @@ pub(crate) fn data_folder() -> anyhow::Result<PathBuf> {
 
 /// The folders in which this user may have a node.
 pub(crate) fn user_folders() -> Vec<PathBuf> {
-    let parents = temp_dirs();
-    let private = parents.iter().filter_map(|parent| find_private(parent));
-    home_folder().into_iter().chain(private).collect()
+    home_folder()
+        .into_iter()
+        .chain(temporary_folders())
+        .collect()
+}
+
+/// This user's private temporary folders that exist.
+pub(crate) fn temporary_folders() -> impl Iterator<Item = PathBuf> {
+    temp_dirs()
+        .into_iter()
+        .filter_map(|parent| find_private(&parent))
 }
 
 /// Returns private temporary folders, created lazily, for a node that cannot use its data folder.

@@ -24,7 +24,7 @@ use tokio::time::timeout;
 use super::page::{Check, list};
 use crate::args::DoctorArgs;
 use crate::config::{SYSTEM_DATA, Settings};
-use crate::data_dir::{DataDir, find};
+use crate::data_dir::{DataDir, Search};
 use crate::exit::Failure;
 use crate::value_parsers::StatusAddr;
 
@@ -73,7 +73,9 @@ impl Subject {
             layers: Layers::default(),
             tools: None,
         };
-        let process = match find(typed, args.config.as_deref()).await {
+        // `faults` has the mistakes of the file.
+        let search = Search::of(typed, args.config.as_deref()).unwrap_or(Search::Usual(None));
+        let process = match search.find().await {
             Ok((data_dir, client)) => {
                 subject.data = data_dir.folder().to_owned();
                 subject.ask(client).await.unwrap_or_else(unanswered)
@@ -90,7 +92,7 @@ impl Subject {
         };
         // A node without a proxy does not know this request, and an older one hangs up.
         if subject.running.is_some()
-            && let Ok((_, mut client)) = find(typed, args.config.as_deref()).await
+            && let Ok((_, mut client)) = search.find().await
             && let Ok(Ok(unshared)) = client.call(&ListUnshared::default()).await
         {
             subject.unshared = unshared;
@@ -103,7 +105,7 @@ impl Subject {
             }
         }
         if subject.running.is_some()
-            && let Ok((_, mut client)) = find(typed, args.config.as_deref()).await
+            && let Ok((_, mut client)) = search.find().await
             && let Ok(Ok(layers)) = client.call(&ShowLayers::default()).await
         {
             subject.layers = layers;

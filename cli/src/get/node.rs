@@ -16,7 +16,8 @@ use tokio::time::{sleep, timeout};
 
 use super::embedded::{Embedded, EmbeddedError, cluster_flags};
 use crate::args::EmbeddedArgs;
-use crate::data_dir::{DataDir, connect_if_trusted, find};
+use crate::config::temporary_folders;
+use crate::data_dir::{DataDir, Search, connect_if_trusted};
 use crate::exit::{Exit, Failure};
 
 /// The retry interval while a node is starting or stopping.
@@ -162,7 +163,7 @@ impl NodeFinder {
             if let Some(reply) = self.run_embedded(errand).await? {
                 return Ok(reply);
             }
-            match self.connect().await {
+            match self.connect().await? {
                 Ok((data_dir, client)) => match self.ask(&data_dir, client, errand).await {
                     Ok(reply) if self.running.as_ref() == Some(&data_dir) && is_at_once => {
                         self.had_daemon = had_daemon;
@@ -171,7 +172,8 @@ impl NodeFinder {
                     Ok(reply) => {
                         let is_others = access(data_dir.folder(), Access::WRITE_OK).is_err()
                             || service_user::owner_of(data_dir.folder()).is_some();
-                        self.had_daemon = is_others && (had_daemon || is_daemon(&data_dir).await);
+                        self.had_daemon = is_others
+                            && (had_daemon || role_of(&data_dir).await == Some(Role::Daemon));
                         self.running = Some(data_dir);
                         return Ok(reply);
                     }
@@ -263,13 +265,27 @@ impl NodeFinder {
     }
 
     /// Connects to the node that served the last errand, or else to any.
-    async fn connect(&self) -> Result<(DataDir, Client), Vec<(DataDir, ClientError)>> {
+    async fn connect(
+        &self,
+    ) -> Result<Result<(DataDir, Client), Vec<(DataDir, ClientError)>>, Failure> {
         if let Some(data_dir) = &self.running
             && let Ok(client) = connect_if_trusted(data_dir).await
         {
-            return Ok((data_dir.clone(), client));
+            return Ok(Ok((data_dir.clone(), client)));
         }
-        find(self.args.data.as_deref(), self.args.config.as_deref()).await
+        let search = Search::of(self.args.data.as_deref(), self.args.config.as_deref())?;
+        let found = search.find().await;
+        if found.is_err() && self.args.data.is_none() && matches!(search, Search::Named(_)) {
+            // If the folder cannot be used, another download has started its node in a temporary one.
+            for data_dir in temporary_folders().map(DataDir::new) {
+                if let Ok(client) = connect_if_trusted(&data_dir).await
+                    && role_of(&data_dir).await == Some(Role::Embedded)
+                {
+                    return Ok(Ok((data_dir, client)));
+                }
+            }
+        }
+        Ok(found)
     }
 
     /// Explains, once, why the download does not use the cluster that the user asked for.
@@ -315,14 +331,14 @@ impl NodeFinder {
     }
 }
 
-/// Whether the node at `data_dir` is a daemon rather than another download's embedded node.
-async fn is_daemon(data_dir: &DataDir) -> bool {
+/// Whether the node at `data_dir` is a daemon or another download's embedded node.
+async fn role_of(data_dir: &DataDir) -> Option<Role> {
     let ask = async {
         let mut client = Client::connect(&data_dir.socket()).await?;
         client.status().await
     };
     let status = timeout(STATUS_TIMEOUT, ask).await;
-    matches!(status, Ok(Ok(status)) if status.role == Role::Daemon)
+    Some(status.ok()?.ok()?.role)
 }
 
 impl ActiveDownload {
