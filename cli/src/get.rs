@@ -23,6 +23,7 @@ mod sums_place;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use dfnode_folders::destination::Destination;
 use dfnode_source::share::Address;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
@@ -64,16 +65,21 @@ pub(crate) async fn command(args: GetArgs) -> Result<Exit, Failure> {
     if batch::is_batch(&args) {
         return Box::pin(batch::command(&args, batch::Manner::default())).await;
     }
-    one_file(&args, None).await
+    let destination = Destination::new(output_path(&args), args.output.is_none().into());
+    one_file(&args, &destination, None).await
 }
 
 /// Downloads the one file of `args`, which may be the successor of the share `base`.
-async fn one_file(args: &GetArgs, base: Option<Address>) -> Result<Exit, Failure> {
+async fn one_file(
+    args: &GetArgs,
+    destination: &Destination,
+    base: Option<Address>,
+) -> Result<Exit, Failure> {
     let (options, url) = (options(args)?, &args.urls[0]);
     let request = request::after(request::build(args, &options)?, base);
     let sums = args.digest_from.as_deref();
     let sums = sums.map(|text| SumsPlace::of(text, url)).transpose()?;
-    let (shared, path) = (Shared::new(args, &options)?, output_path(args));
+    let (shared, path) = (Shared::new(args, &options)?, destination.path.clone());
     if !dfnode_source::is_web(url) && !is_stdout(&path) && path.is_dir() {
         let path = path.display();
         return Err(Failure::usage(format!(
@@ -84,7 +90,7 @@ async fn one_file(args: &GetArgs, base: Option<Address>) -> Result<Exit, Failure
     let progress = Progress::new(quiet || json, url, &path);
     let mut session = Session::new(&shared, request, &path, progress);
     (session.sums, session.checksum) = (sums, args.checksum().cloned());
-    let outcome = interruptible(&shared.stop, session.run(&path)).await;
+    let outcome = interruptible(&shared.stop, session.run(destination)).await;
     let outcome = ignore_broken_pipe(outcome, is_stdout(&path));
     // This removes any partial file, before the slow steps.
     let (report, mut progress) = session.end(&outcome);

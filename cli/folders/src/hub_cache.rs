@@ -1,12 +1,14 @@
 //! The cache layout of Hugging Face's libraries: `blobs/DIGEST`, links to those in `snapshots/COMMIT/`, and `refs/`.
 
 use std::fs;
-use std::io;
+use std::io::{self, Write as _};
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
 use dfnode_base::ambient;
 use dfnode_source::hubs::{Place, is_hash};
+
+use crate::destination::Destination;
 
 /// A commit of a repository in that cache.
 #[derive(Debug)]
@@ -34,8 +36,8 @@ impl Snapshot {
     }
 
     /// Where the file with this digest lies. `None` if `digest` is none.
-    pub fn blob(&self, digest: &str) -> Option<PathBuf> {
-        is_hash(digest).then(|| self.repository.join("blobs").join(digest))
+    pub fn blob(&self, digest: &str) -> Option<Destination> {
+        is_hash(digest).then(|| self.destination(self.repository.join("blobs").join(digest)))
     }
 
     /// Gives a blob its `path` in the repository.
@@ -47,7 +49,9 @@ impl Snapshot {
             "{}blobs/{digest}",
             "../".repeat(2 + path.matches('/').count())
         );
-        replace(&self.folder().join(path), |link| symlink(&target, link))
+        replace(&self.destination(self.folder().join(path)), |link| {
+            symlink(&target, link)
+        })
     }
 
     /// Points the revision to this commit. Offline, programs then load it, so it must have all its files.
@@ -59,14 +63,29 @@ impl Snapshot {
             return Ok(());
         }
         let name = self.repository.join("refs").join(&self.revision);
-        replace(&name, |file| fs::write(file, &self.commit))
+        replace(&self.destination(name), |file| {
+            fs::File::create_new(file)?.write_all(self.commit.as_bytes())
+        })
+    }
+
+    /// The user has named only the cache's root.
+    fn destination(&self, path: PathBuf) -> Destination {
+        let chosen = path
+            .ancestors()
+            .take_while(|it| it.starts_with(&self.repository))
+            .count();
+        Destination::new(path, chosen)
     }
 }
 
-/// Replaces `path` atomically with what `make` creates.
-fn replace(path: &Path, make: impl FnOnce(&Path) -> io::Result<()>) -> io::Result<()> {
+/// Replaces `destination` atomically with what `make` creates.
+fn replace(
+    destination: &Destination,
+    make: impl FnOnce(&Path) -> io::Result<()>,
+) -> io::Result<()> {
+    let held = destination.hold_to_replace()?;
+    let path = held.path();
     let draft = path.with_file_name(format!(".dfnode-{:016x}", ambient::seed()));
-    path.parent().map_or(Ok(()), fs::create_dir_all)?;
     let done = make(&draft).and_then(|()| fs::rename(&draft, path));
     done.inspect_err(|_| drop(fs::remove_file(&draft)))
 }

@@ -5,6 +5,7 @@
 //!
 //! This crate is internal to dfnode and has no stable interface.
 
+pub mod destination;
 pub mod helper;
 pub mod hub_cache;
 pub mod local;

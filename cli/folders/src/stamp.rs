@@ -28,12 +28,12 @@ pub fn has(path: &Path, url: TaskId, version: VersionId) -> bool {
     })
 }
 
-/// Marks `path` as `version` of `url`.
+/// Marks `path` as `version` of `url`. A link is not followed.
 ///
 /// # Errors
 /// If its time cannot be set.
 pub fn set(path: &Path, url: TaskId, version: VersionId) -> io::Result<()> {
-    let found = fs::metadata(path)?;
+    let found = fs::symlink_metadata(path)?;
     // Tools such as make object to a time in the future.
     let seconds = found.mtime() - 1;
     let times = Timestamps {
@@ -46,7 +46,7 @@ pub fn set(path: &Path, url: TaskId, version: VersionId) -> io::Result<()> {
             tv_nsec: nanoseconds(url, version, found.len(), seconds),
         },
     };
-    Ok(utimensat(CWD, path, &times, AtFlags::empty())?)
+    Ok(utimensat(CWD, path, &times, AtFlags::SYMLINK_NOFOLLOW)?)
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
+use dfnode_folders::destination::Destination;
 use dfnode_folders::{Selection, stamp};
 use dfnode_node::ambient::Clock;
 use dfnode_node::get::{Fetch, SourcePolicy};
@@ -19,11 +20,11 @@ use url::Url;
 
 use super::keep::Keep;
 use super::opener::is_hub_branch;
-use super::output::symlinks;
+use super::output::hold;
 use super::plan::{self, Item, Plan};
 use super::progress::Progress;
 use super::report::Report;
-use super::session::Session;
+use super::session::{Session, unwritable};
 use super::{Shared, interrupted, interruptible, is_stdout, name, request};
 use crate::args::{GetArgs, GetOptions};
 use crate::exit::{Exit, Failure};
@@ -392,21 +393,22 @@ async fn fetch<'a>(
         listed.is_some_and(|version| stamp::has(path, name, version))
     };
     let outcome = async {
-        if let Some(link) = path.ancestors().take(item.depth).find(|it| it.is_symlink()) {
-            let link = link.display();
-            return Err(
-                anyhow!("{link} is a link, which could lead out of the folder; remove it").into(),
-            );
-        } else if manner.keeps_files && path.is_file() {
+        let destination = Destination {
+            path: path.to_owned(),
+            chosen: item.chosen,
+            listed: item.listed,
+        };
+        let held = hold(&destination).map_err(unwritable)?;
+        if manner.keeps_files && path.is_file() {
             return Err(anyhow!("it exists; use --overwrite to replace it").into());
         } else if is_there {
             session.report.set_unchanged(entry.length);
         } else {
-            let folder = path.parent().unwrap_or(path);
-            symlinks::check(folder)
-                .and_then(|()| fs::create_dir_all(folder))
-                .with_context(|| format!("cannot create {}", folder.display()))?;
-            session.run(path).boxed().await?;
+            if let Some(folder) = path.parent().filter(|_| held.is_none()) {
+                fs::create_dir_all(folder)
+                    .with_context(|| format!("cannot create {}", folder.display()))?;
+            }
+            session.run_at(path, held).boxed().await?;
         }
         if let Some((snapshot, digest)) = snapshot.as_ref().zip(entry.tag.as_deref()) {
             let linked = item

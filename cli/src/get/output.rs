@@ -9,7 +9,7 @@ mod hidden;
 mod pipe_reader;
 mod replaced;
 mod stream;
-pub(super) mod symlinks;
+mod symlinks;
 mod writeback;
 
 use std::fs::{self, File};
@@ -18,6 +18,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use dfnode_folders::destination::{Destination, HeldPath, real};
 use dfnode_folders::share::Unpacker;
 use dfnode_node::get::{GetProgress, GetSummary, Started};
 
@@ -59,6 +60,8 @@ pub(super) struct Output {
     /// The requested byte range, with an exclusive end.
     part: (u64, u64),
     sink: Sink,
+    /// Keeps `path` valid. It comes after `sink`, whose draft uses that path when it is dropped.
+    _held: Option<HeldPath>,
 }
 
 #[derive(Debug)]
@@ -80,12 +83,8 @@ impl Output {
         range: Option<(u64, Option<u64>)>,
         stop: CancellationToken,
     ) -> Result<Self, OutputError> {
-        let (first, last) = range.unwrap_or((0, None));
-        let end = last.map_or(u64::MAX, |last| last.saturating_add(1));
-        let failed = |source| OutputError::Write {
-            path: path.to_owned(),
-            source,
-        };
+        let (first, end) = part_of(range);
+        let failed = |source| cannot_write(path, source);
         if !is_stdout(path) {
             symlinks::check(path).map_err(failed)?;
         }
@@ -120,9 +119,37 @@ impl Output {
             stop,
             part: (first, end),
             sink,
+            _held: None,
         };
         output.check_folder()?;
         Ok(output)
+    }
+
+    /// Like [`Self::open`], for a regular file whose name dfnode has chosen.
+    pub(super) fn of_held(
+        held: HeldPath,
+        range: Option<(u64, Option<u64>)>,
+        stop: CancellationToken,
+    ) -> Result<Self, OutputError> {
+        let path = held.path().to_owned();
+        let checked = match fs::symlink_metadata(&path) {
+            Ok(found) if found.is_dir() => Err(io::ErrorKind::IsADirectory.into()),
+            Ok(found) => replaced::check(&path, &found),
+            Err(_) => Ok(()),
+        };
+        checked.map_err(|source| cannot_write(&path, source))?;
+        Ok(Self {
+            path,
+            stop,
+            part: part_of(range),
+            sink: Sink::File(None),
+            _held: Some(held),
+        })
+    }
+
+    /// The path of the file itself, behind any link.
+    pub(super) fn path(&self) -> &Path {
+        &self.path
     }
 
     /// The output that writes the files of a pack.
@@ -132,6 +159,7 @@ impl Output {
             stop: CancellationToken::new(),
             part: (0, u64::MAX),
             sink: Sink::Pack(Box::new(unpacker)),
+            _held: None,
         }
     }
 
@@ -235,11 +263,29 @@ impl Output {
     }
 
     fn failed(&self, source: io::Error) -> OutputError {
-        OutputError::Write {
-            path: self.path.clone(),
-            source,
-        }
+        cannot_write(&self.path, source)
     }
+}
+
+/// Checks all links on the way to `destination`, and [holds](Destination::hold) it.
+pub(super) fn hold(destination: &Destination) -> Result<Option<HeldPath>, OutputError> {
+    let path = &destination.path;
+    if is_stdout(path) {
+        return Ok(None);
+    }
+    let held = symlinks::check(path).and_then(|()| destination.hold());
+    held.map_err(|source| cannot_write(path, source))
+}
+
+fn cannot_write(path: &Path, source: io::Error) -> OutputError {
+    let path = real(path);
+    OutputError::Write { path, source }
+}
+
+/// A range with an exclusive end.
+fn part_of(range: Option<(u64, Option<u64>)>) -> (u64, u64) {
+    let (first, last) = range.unwrap_or((0, None));
+    (first, last.map_or(u64::MAX, |last| last.saturating_add(1)))
 }
 
 /// Whether the path's syntax implies a folder.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use anyhow::anyhow;
+use dfnode_folders::destination::Destination;
 use dfnode_folders::hub_cache::Snapshot;
 use dfnode_folders::{Files, Selection, Walk, local};
 use dfnode_node::get::{Fetch, GetError};
@@ -28,8 +29,9 @@ pub(super) struct Item {
     pub(super) entry: Entry,
     /// Whether a hub has listed the digest, which the content must have.
     pub(super) is_pinned: bool,
-    /// How many of the last parts of its path come from a listing.
-    pub(super) depth: usize,
+    /// As in [`Destination`].
+    pub(super) chosen: usize,
+    pub(super) listed: usize,
     /// The paths that get this content in the hub's cache.
     pub(super) links: Vec<String>,
 }
@@ -70,9 +72,9 @@ pub(super) async fn make(
         let mut base = request::for_url(&template, args, url)?;
         let output = args.output.clone().unwrap_or_default();
         let folder = if is_alone && args.output.is_some() {
-            output.clone()
+            Destination::new(output.clone(), 0)
         } else {
-            output.join(name::of_folder(url))
+            Destination::new(output.join(name::of_folder(url)), 1)
         };
         let added = if args.folder.hub_cache {
             let added = plan.add_snapshot(shared, args, &base, selection).await;
@@ -81,21 +83,21 @@ pub(super) async fn make(
             let path = url.path().strip_suffix('/').unwrap_or_else(|| url.path());
             base.url.set_path(&format!("{path}/"));
             if is_alone {
-                plan.folder.clone_from(&folder);
+                plan.folder.clone_from(&folder.path);
             }
             let added = plan.add_folder(shared, &base, selection, &folder).await;
             added.map(|()| None)
         } else {
             let name = name::of(url);
             let entry = Entry::new(&name.to_string_lossy(), base.url.clone());
-            let path = match args.folder.input {
-                None if is_alone && args.output.is_some() && !output.is_dir() => output,
+            let (path, chosen) = match args.folder.input {
+                None if is_alone && args.output.is_some() && !output.is_dir() => (output, 0),
                 // Alone, `-` would be stdout.
-                _ if name == Path::new("-") => plan.folder.join(name),
-                _ => output.join(name),
+                _ if name == Path::new("-") => (plan.folder.join(name), 1),
+                _ => (output.join(name), 1),
             };
             if selection.takes(&entry.path, url) {
-                plan.add(path, entry, 0)?;
+                plan.add(Destination::new(path, chosen), entry)?;
             }
             Ok(None)
         };
@@ -103,7 +105,7 @@ pub(super) async fn make(
             Ok(snapshot) => snapshot,
             Err(failure) if is_alone || failure.exit == Exit::Usage => return Err(failure),
             Err(failure) => {
-                plan.miss(folder, failure);
+                plan.miss(folder.path, failure);
                 None
             }
         };
@@ -141,11 +143,11 @@ impl Plan {
         shared: &Shared,
         base: &Fetch,
         selection: &Selection,
-        folder: &Path,
+        folder: &Destination,
     ) -> Result<(), Failure> {
-        check_is_no_file(folder)?;
+        check_is_no_file(&folder.path)?;
         let missed = self.missing.len();
-        let files = self.list(shared, base, selection, folder).await?;
+        let files = self.list(shared, base, selection, &folder.path).await?;
         let is_selected = !selection.include.is_empty() || !selection.exclude.is_empty();
         if files.found.is_empty() && self.missing.len() == missed && !is_selected {
             // A store has no empty folders.
@@ -157,12 +159,26 @@ impl Plan {
             }));
         }
         for (path, entry) in files.found {
-            self.add(folder.join(&path), entry, path.split('/').count())?;
+            let listed = Path::new(&path).components().count();
+            let (path, chosen) = (folder.path.join(path), folder.chosen + listed);
+            self.add(
+                Destination {
+                    path,
+                    chosen,
+                    listed,
+                },
+                entry,
+            )?;
         }
         Ok(())
     }
 
-    fn add(&mut self, path: PathBuf, entry: Entry, depth: usize) -> Result<(), Failure> {
+    fn add(&mut self, destination: Destination, entry: Entry) -> Result<(), Failure> {
+        let Destination {
+            path,
+            chosen,
+            listed,
+        } = destination;
         if let Some(other) = self
             .items
             .get(&path)
@@ -179,9 +195,10 @@ impl Plan {
         }
         let item = Item {
             base: self.bases.len(),
-            is_pinned: depth > 0 && Place::of(&entry.url).is_some(),
+            is_pinned: listed > 0 && Place::of(&entry.url).is_some(),
             entry,
-            depth,
+            chosen,
+            listed,
             links: Vec::new(),
         };
         self.items.insert(path, item);
@@ -245,18 +262,19 @@ impl Plan {
             // Two snapshots may share a blob, but an item has the links of only one.
             if self
                 .items
-                .get(&blob)
+                .get(&blob.path)
                 .is_some_and(|item| item.base != self.bases.len())
             {
                 return Err(Failure::usage(
                     "with --hub-cache, name each repository once",
                 ));
             }
-            let item = self.items.entry(blob).or_insert_with(|| Item {
+            let item = self.items.entry(blob.path).or_insert_with(|| Item {
                 base: self.bases.len(),
                 entry,
                 is_pinned: true,
-                depth: 0,
+                chosen: blob.chosen,
+                listed: blob.listed,
                 links: Vec::new(),
             });
             item.links.push(path);

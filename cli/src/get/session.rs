@@ -8,6 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::anyhow;
+use dfnode_folders::destination::{Destination, HeldPath};
 use dfnode_folders::stamp;
 use dfnode_gossip::Now;
 use dfnode_node::ambient::Clock;
@@ -23,7 +24,7 @@ use super::checksum::Checksum;
 use super::keep::Keep;
 use super::node::{ActiveDownload, DownloadError};
 use super::opener::Opened;
-use super::output::{Output, OutputError};
+use super::output::{Output, OutputError, hold};
 use super::progress::Progress;
 use super::report::Report;
 use super::sums_place::SumsPlace;
@@ -104,9 +105,23 @@ impl<'a> Session<'a> {
         (self.report, self.progress)
     }
 
-    /// Downloads to `path`, resuming on another node if one is lost.
-    pub(super) async fn run(&mut self, path: &Path) -> Result<Exit, Failure> {
-        let output = Output::open(path, self.request.range, self.stop.clone());
+    /// Downloads to `destination`, resuming on another node if one is lost.
+    pub(super) async fn run(&mut self, destination: &Destination) -> Result<Exit, Failure> {
+        let held = hold(destination).map_err(unwritable)?;
+        self.run_at(&destination.path, held).await
+    }
+
+    /// Like [`Self::run`], with what [`hold`] has returned for `path`.
+    pub(super) async fn run_at(
+        &mut self,
+        path: &Path,
+        held: Option<HeldPath>,
+    ) -> Result<Exit, Failure> {
+        let (range, stop) = (self.request.range, self.stop.clone());
+        let output = match held {
+            Some(held) => Output::of_held(held, range, stop),
+            None => Output::open(path, range, stop),
+        };
         self.run_into(output.map_err(unwritable)?).await
     }
 
@@ -231,9 +246,11 @@ impl<'a> Session<'a> {
                         .await
                         .map_err(Attempt::Failed)?;
                     let output = self.done(summary).await?;
-                    if let Some((keep, version)) = self.keep.as_ref().zip(version) {
+                    if let (Some(keep), Some(version), Some(written)) =
+                        (&self.keep, version, &self.output)
+                    {
                         // Without the stamp, the next download writes the file again.
-                        let _ = stamp::set(&keep.path, keep.name, version);
+                        let _ = stamp::set(written.path(), keep.name, version);
                     }
                     if let Some((output, node)) = output.zip(download.remote()) {
                         node.send_output(&output).await;

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use anyhow::anyhow;
 use dfnode_base::backoff::Backoff;
+use dfnode_folders::destination::Destination;
 use dfnode_folders::share::List;
 use dfnode_node::get::Fetch;
 use dfnode_source::share::{Address, Name, Target, is_share};
@@ -95,6 +96,7 @@ async fn download(
         it.is_here && it.address != address && it.address.is_folder == address.is_folder
     };
     let previous = versions.iter().find(is_base).map(|it| it.address);
+    let destination = Destination::new(output.clone(), args.output.is_none().into());
     let args = GetArgs {
         urls: vec![address.url()],
         output: Some(output),
@@ -105,9 +107,9 @@ async fn download(
         return Err(Failure::usage("--hub-cache needs an hf:// URL"));
     }
     if address.is_folder {
-        return Box::pin(folder::download(&args, address, previous)).await;
+        return Box::pin(folder::download(&args, &destination, address, previous)).await;
     }
-    let path = super::output_path(&args);
+    let path = &destination.path;
     if folder.dry_run {
         return print::line(path.display());
     }
@@ -117,7 +119,7 @@ async fn download(
             "this share is one file; give -o the name of a file, not of a folder, and no flag for folders",
         ));
     }
-    Box::pin(one_file(&args, previous)).await
+    Box::pin(one_file(&args, &destination, previous)).await
 }
 
 /// Brings each new version of `name` to `output`, until a signal comes.

@@ -7,6 +7,7 @@
 //! small files while their packs arrive.
 
 mod list;
+mod received;
 mod target;
 #[cfg(test)]
 mod tests;
@@ -32,5 +33,7 @@ fn invalid(path: &Path, what: &str) -> io::Error {
 }
 
 fn shown(path: &Path) -> String {
-    path.to_string_lossy().replace(char::is_control, "?")
+    crate::destination::real(path)
+        .to_string_lossy()
+        .replace(char::is_control, "?")
 }

@@ -3,23 +3,25 @@
 //! `.NAME.dfnode/` beside the folder holds the draft, and the list of the present version. That list and the files'
 //! [stamps](crate::stamp) show that replacing the folder loses nothing of the user's.
 
-use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::fs::{self, DirBuilder, Permissions};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 
+use dfnode_base::ambient;
 use dfnode_tracker::{TaskId, VersionId};
 use rustix::fs::{CWD, RenameFlags, renameat_with, syncfs};
 use rustix::io::Errno;
 
 use super::list::MODE_BITS;
+use super::received::Received;
 use super::{File, List, Unpacker, at, invalid};
+use crate::destination::{HeldPath, real};
 use crate::stamp;
 
 const LIST: &str = "list";
-/// The list of the version that is being put in place.
+/// The list of the version that is being put in place. While it exists, the draft may be the replaced version.
 const NEXT: &str = "next";
 const LOCK: &str = "lock";
 const DRAFT: &str = "draft";
@@ -31,7 +33,9 @@ const OWNER_BITS: u32 = 0o700;
 #[derive(Debug)]
 pub struct Target {
     path: PathBuf,
-    side: PathBuf,
+    /// The owner of the folder above could replace this one with a link.
+    side: HeldPath,
+    kept: Vec<PathBuf>,
     lock: fs::File,
     present: Option<List>,
     /// The permission bits that the user's umask leaves.
@@ -46,15 +50,20 @@ pub(super) struct Place {
     stamp: (TaskId, VersionId),
 }
 
+/// What the stamp of a complete file is made from.
+pub(super) fn stamp_of(list: &List, file: &File) -> (TaskId, VersionId) {
+    let bounds = [file.offset, file.length].map(u64::to_le_bytes);
+    let content = [&list.parts[file.part].digest[..], bounds.as_flattened()].concat();
+    let name = TaskId::from_bytes(blake3::hash(file.path.as_bytes()).into());
+    (name, VersionId::derive("share", &content))
+}
+
 impl Place {
     fn of(folder: &Path, list: &List, file: &File) -> Self {
-        let bounds = [file.offset, file.length].map(u64::to_le_bytes);
-        let content = [&list.parts[file.part].digest[..], bounds.as_flattened()].concat();
-        let name = TaskId::from_bytes(blake3::hash(file.path.as_bytes()).into());
         Self {
             path: folder.join(&file.path),
             mode: file.mode,
-            stamp: (name, VersionId::derive("share", &content)),
+            stamp: stamp_of(list, file),
         }
     }
 
@@ -68,13 +77,13 @@ impl Place {
 }
 
 impl Target {
-    /// Takes the folder at `path`, which need not exist. Returns `None` while another process has it.
+    /// Takes the folder at `path`, which need not exist and must not be a link. Returns `None` while another process has it.
     ///
     /// # Errors
     /// If it cannot be replaced, or holds anything that no earlier download wrote.
     pub fn open(path: &Path) -> io::Result<Option<Self>> {
         let (path, side) = locate(path)?;
-        let lock = match lock(&side) {
+        let (side, lock) = match lock(&side) {
             // The last holder has just removed the folder.
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(None),
@@ -86,8 +95,9 @@ impl Target {
             side,
             lock,
             allowed: 0,
+            kept: Vec::new(),
         };
-        target.clear();
+        target.kept = target.clear()?;
         target.find_present()?;
         fs::create_dir(target.draft()).map_err(at(&target.draft()))?;
         target.allowed = fs::metadata(target.draft())?.mode() & MODE_BITS;
@@ -97,6 +107,11 @@ impl Target {
     /// The list of the version that the folder was given last.
     pub const fn present(&self) -> Option<&List> {
         self.present.as_ref()
+    }
+
+    /// Where the user's files are that an interrupted [switch](Self::switch) had left in the replaced version.
+    pub fn kept(&self) -> &[PathBuf] {
+        &self.kept
     }
 
     /// Whether the folder is exactly `list`.
@@ -159,11 +174,11 @@ impl Target {
         Unpacker::new(files.iter().map(place).collect())
     }
 
-    /// Puts the complete draft in the folder's place.
+    /// Puts the complete draft in the folder's place. Returns where the files are that the user wrote at that moment.
     ///
     /// # Errors
-    /// If the user has written to the folder meanwhile, or the disk fails. The folder is then unchanged.
-    pub fn switch(self, list: &List) -> io::Result<()> {
+    /// If the user has written to the folder before, which is then unchanged, or if the disk fails.
+    pub fn switch(self, list: &List) -> io::Result<Vec<PathBuf>> {
         let (draft, next) = (self.draft(), self.side.join(NEXT));
         // Links come last, so that nothing is written through one.
         for link in &list.links {
@@ -171,28 +186,43 @@ impl Target {
             symlink(&link.target, &path).map_err(at(&path))?;
         }
         fs::write(&next, list.encode()).map_err(at(&next))?;
-        let replaces = self.count_own_entries()?.is_some_and(|count| count > 0);
-        if replaces {
-            // Otherwise a power failure could replace a complete version with truncated files.
-            syncfs(&self.lock)?;
-            self.exchange(&draft).map_err(at(&self.path))?;
-        } else {
-            fs::rename(&draft, &self.path).map_err(at(&self.path))?;
+        // After a failure the draft has never been the user's folder.
+        self.put_in_place(&draft)
+            .inspect_err(|_| drop(fs::remove_file(&next)))?;
+        let kept = self.clear()?;
+        fs::rename(next, self.side.join(LIST))?;
+        Ok(kept)
+    }
+
+    fn put_in_place(&self, draft: &Path) -> io::Result<()> {
+        if !fs::read_dir(&self.path).is_ok_and(|mut entries| entries.next().is_some()) {
+            // This fails if the folder has got an entry meanwhile.
+            return fs::rename(draft, &self.path).map_err(at(&self.path));
         }
-        fs::rename(next, self.side.join(LIST))
+        // Otherwise a power failure could replace a complete version with truncated files.
+        syncfs(&self.lock)?;
+        self.count_own_entries()?;
+        self.exchange(draft).map_err(at(&self.path))
+    }
+
+    fn read_list(&self, name: &str) -> Option<List> {
+        List::parse(&fs::read(self.side.join(name)).ok()?).ok()
     }
 
     /// Reads the list of what the folder holds. The last process may have died just after its exchange.
     fn find_present(&mut self) -> io::Result<()> {
-        let [list, next] = [LIST, NEXT].map(|name| self.side.join(name));
-        let read = |path| List::parse(&fs::read(path).ok()?).ok();
-        self.present = read(&list);
+        let next = self.side.join(NEXT);
+        self.present = self.read_list(LIST);
         let Err(refusal) = self.count_own_entries() else {
-            return Ok(());
+            return if next.exists() {
+                fs::remove_file(next)
+            } else {
+                Ok(())
+            };
         };
-        self.present = read(&next);
+        self.present = self.read_list(NEXT);
         self.count_own_entries().map_err(|_| refusal)?;
-        fs::rename(next, list)
+        fs::rename(next, self.side.join(LIST))
     }
 
     fn exchange(&self, draft: &Path) -> io::Result<()> {
@@ -211,85 +241,80 @@ impl Target {
         self.side.join(DRAFT)
     }
 
-    fn clear(&self) {
-        for name in [DRAFT, OLD] {
-            // What is left makes the next draft fail, with its path.
-            let _ = fs::remove_dir_all(self.side.join(name));
+    /// Removes the draft and the replaced version. A program may have written to that version since it was last checked,
+    /// so whatever no download wrote is moved beside the folder. Returns where.
+    fn clear(&self) -> io::Result<Vec<PathBuf>> {
+        let (next, mut kept) = (self.read_list(NEXT), Vec::new());
+        if next.is_none() {
+            // What is left is moved away below.
+            let _ = fs::remove_dir_all(self.draft());
         }
+        for folder in [DRAFT, OLD].map(|name| self.side.join(name)) {
+            if fs::symlink_metadata(&folder).is_err() {
+                continue;
+            }
+            let last = self.read_list(LIST);
+            let received = Received::of(last.iter().chain(&next));
+            if received.remove(&folder, Path::new("")).is_err() {
+                let mut beside = self.path.clone().into_os_string();
+                beside.push(format!(".kept-{:08x}", ambient::seed() >> 32));
+                fs::rename(&folder, &beside).map_err(at(&folder))?;
+                kept.push(beside.into());
+            }
+        }
+        Ok(kept)
     }
 
     /// Counts the folder's entries, if it exists. Fails at one that is not of the present version.
     fn count_own_entries(&self) -> io::Result<Option<usize>> {
-        if !self.path.try_exists()? {
-            return Ok(None);
-        }
-        let lists = || self.present.iter();
-        let places =
-            lists().flat_map(|list| list.files.iter().map(|it| Place::of(&self.path, list, it)));
-        let files = places.filter(Place::is_stamped).map(|it| (it.path, None));
-        let links = lists().flat_map(|list| &list.links);
-        let links = links.map(|it| (self.path.join(&it.path), Some(PathBuf::from(&it.target))));
-        let folders = lists().flat_map(|list| &list.folders);
-        let folders = folders.map(|it| (self.path.join(&it.path), None));
-        let (others, folders): (BTreeSet<_>, BTreeSet<_>) =
-            (files.chain(links).collect(), folders.collect());
-        let (mut left, mut count) = (vec![self.path.clone()], 0);
-        while let Some(folder) = left.pop() {
-            for entry in fs::read_dir(&folder).map_err(at(&folder))? {
-                let entry = entry?;
-                let (path, kind) = (entry.path(), entry.file_type()?);
-                let target = kind
-                    .is_symlink()
-                    .then(|| fs::read_link(&path))
-                    .transpose()?;
-                let known = if kind.is_dir() { &folders } else { &others };
-                if !known.contains(&(path.clone(), target)) {
-                    let what = "has been changed, or is not from an earlier download of a share, and would be lost; move it, or name another folder with -o";
-                    return Err(invalid(&path, what));
-                }
-                left.extend(kind.is_dir().then_some(path));
-                count += 1;
-            }
-        }
-        Ok(Some(count))
+        let count = || Received::of(&self.present).count(&self.path);
+        self.path.try_exists()?.then(count).transpose()
     }
 }
 
 impl Drop for Target {
     fn drop(&mut self) {
-        self.clear();
+        // The next download clears what is left.
+        if self.read_list(NEXT).is_none() {
+            let _ = fs::remove_dir_all(self.draft());
+        }
         if !self.side.join(LIST).exists() {
-            let _ = fs::remove_file(self.side.join(LOCK)).and_then(|()| fs::remove_dir(&self.side));
+            let lock = real(&self.side.join(LOCK));
+            let _ = fs::remove_file(self.side.join(LOCK))
+                .and_then(|()| lock.parent().map_or(Ok(()), fs::remove_dir));
         }
     }
 }
 
 /// Makes and locks the hidden folder. NFS locks only a file that is open for writing.
-fn lock(side: &Path) -> io::Result<fs::File> {
+fn lock(side: &Path) -> io::Result<(HeldPath, fs::File)> {
     if let Err(error) = DirBuilder::new().mode(OWNER_BITS).create(side)
         && error.kind() != ErrorKind::AlreadyExists
     {
         return Err(io::Error::other(error));
     }
-    let found = fs::symlink_metadata(side)?;
-    if !found.is_dir() || found.uid() != rustix::process::geteuid().as_raw() {
+    let foreign = || {
         let what = "it is no folder of yours; name another output with -o";
-        return Err(io::Error::new(ErrorKind::InvalidInput, what));
+        io::Error::new(ErrorKind::InvalidInput, what)
+    };
+    let side = match HeldPath::of_folder(side) {
+        Err(error) if error.kind() == ErrorKind::NotADirectory => return Err(foreign()),
+        side => side?,
+    };
+    if fs::metadata(side.path())?.uid() != rustix::process::geteuid().as_raw() {
+        return Err(foreign());
     }
     let lock = fs::File::create(side.join(LOCK))?;
     lock.try_lock()?;
     if lock.metadata()?.nlink() == 0 {
         return Err(ErrorKind::NotFound.into());
     }
-    Ok(lock)
+    Ok((side, lock))
 }
 
-/// The real path of the folder, and that of the hidden one beside it.
+/// The absolute path of the folder, and that of the hidden one beside it.
 fn locate(given: &Path) -> io::Result<(PathBuf, PathBuf)> {
-    let path = match fs::canonicalize(given) {
-        Ok(path) => path,
-        Err(_) => std::path::absolute(given)?.components().collect(),
-    };
+    let path: PathBuf = std::path::absolute(given)?.components().collect();
     let fixed = || {
         invalid(
             given,

@@ -68,7 +68,7 @@ impl Scene {
             }
             unpacker.finish(part.length)?;
         }
-        target.switch(list)?;
+        assert!(target.switch(list)?.is_empty());
         Ok(missing.iter().map(|it| it.path.clone()).collect())
     }
 
@@ -148,6 +148,56 @@ fn a_death_after_the_exchange_is_repaired() {
     fs::write(scene.path(".out.dfnode/list"), first.encode()).unwrap();
     let target = Target::open(&scene.path("out")).unwrap().unwrap();
     assert!(target.holds(&second));
+}
+
+#[test]
+fn files_written_during_the_exchange_are_kept() {
+    for replaced in [".out.dfnode/draft", ".out.dfnode/old"] {
+        let mut scene = Scene::new();
+        let first = scene.share(None).unwrap();
+        scene.receive(&first).unwrap();
+        fs::rename(scene.path("out"), scene.path("first")).unwrap();
+        fs::write(scene.path("in/a"), "other").unwrap();
+        let second = scene.share(None).unwrap();
+        scene.receive(&second).unwrap();
+        for own in ["first/sub/b", "first/mine"] {
+            fs::write(scene.path(own), "my own").unwrap();
+        }
+        fs::rename(scene.path("first"), scene.path(replaced)).unwrap();
+        fs::write(scene.path(".out.dfnode/next"), second.encode()).unwrap();
+        fs::write(scene.path(".out.dfnode/list"), first.encode()).unwrap();
+        let target = Target::open(&scene.path("out")).unwrap().unwrap();
+        assert!(target.holds(&second));
+        let is_kept =
+            ["sub/b", "mine", "a", "sub/empty"].map(|it| target.kept()[0].join(it).exists());
+        assert_eq!(is_kept, [true, true, false, false]);
+    }
+}
+
+#[test]
+fn a_file_written_during_the_download_stays() {
+    let mut scene = Scene::new();
+    let list = scene.share(None).unwrap();
+    scene.receive(&list).unwrap();
+    let target = Target::open(&scene.path("out")).unwrap().unwrap();
+    assert!(target.begin(&list).unwrap().is_empty());
+    fs::write(scene.path("out/a"), "my own").unwrap();
+    assert!(target.switch(&list).is_err());
+    assert_eq!(scene.read("out/a"), "my own");
+    assert!(!scene.path(".out.dfnode/draft").exists());
+}
+
+#[test]
+fn a_replaced_hidden_folder_is_not_followed() {
+    let mut scene = Scene::new();
+    let list = scene.share(None).unwrap();
+    let target = Target::open(&scene.path("out")).unwrap().unwrap();
+    fs::create_dir_all(scene.path("other/draft")).unwrap();
+    fs::rename(scene.path(".out.dfnode"), scene.path("moved")).unwrap();
+    symlink("other", scene.path(".out.dfnode")).unwrap();
+    target.begin(&list).unwrap();
+    drop(target);
+    assert_eq!(fs::read_dir(scene.path("other/draft")).unwrap().count(), 0);
 }
 
 #[test]

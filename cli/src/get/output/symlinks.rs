@@ -14,7 +14,7 @@ use super::{folder_of, replaced};
 const MAX_LINKS: u32 = 40;
 
 /// Fails if `path` leads through a planted symlink, be it to a file or to a folder.
-pub(in crate::get) fn check(path: &Path) -> io::Result<()> {
+pub(super) fn check(path: &Path) -> io::Result<()> {
     let (mut paths, mut links) = (vec![path.to_owned()], 0);
     while let Some(path) = paths.pop() {
         // A trailing slash would hide a link.

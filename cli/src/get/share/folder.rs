@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::anyhow;
 use dfnode_folders::Selection;
+use dfnode_folders::destination::Destination;
 use dfnode_folders::share::{File, List, MAX_LIST_BYTES, Target};
 use dfnode_node::ambient::Clock;
 use dfnode_node::get::{Fetch, GetError};
@@ -16,11 +17,11 @@ use tokio::time::{sleep, timeout};
 
 use crate::args::{GetArgs, GetOptions};
 use crate::exit::{Exit, Failure};
-use crate::get::output::{Output, symlinks};
+use crate::get::output::{Output, hold};
 use crate::get::progress::Progress;
 use crate::get::report::Report;
-use crate::get::session::{Session, exit_of, interrupted};
-use crate::get::{Shared, interruptible, is_stdout, output_path, request};
+use crate::get::session::{self, Session, exit_of, interrupted};
+use crate::get::{Shared, interruptible, is_stdout, request};
 use crate::print;
 
 /// The default number of parts at once.
@@ -41,10 +42,15 @@ struct Version<'a> {
 /// Downloads the folder at `address`. This host has the list of `previous`.
 pub(super) async fn download(
     args: &GetArgs,
+    destination: &Destination,
     address: Address,
     previous: Option<Address>,
 ) -> Result<Exit, Failure> {
-    let (options, path, url) = (crate::get::options(args)?, output_path(args), address.url());
+    let (options, path, url) = (
+        crate::get::options(args)?,
+        destination.path.clone(),
+        address.url(),
+    );
     if args.range.is_some()
         || args.checksum().is_some()
         || args.digest_from.is_some()
@@ -73,7 +79,7 @@ pub(super) async fn download(
         report: &mut report,
     };
     let work = async {
-        counts = limited(&options, version.run(&path, previous).boxed()).await?;
+        counts = limited(&options, version.run(destination, previous).boxed()).await?;
         Ok(Exit::Ok)
     };
     let outcome = interruptible(&shared.stop, work).await;
@@ -118,10 +124,10 @@ impl Version<'_> {
     /// Returns the number of files, and how many of them were there already. A dry run has none.
     async fn run(
         mut self,
-        path: &Path,
+        destination: &Destination,
         previous: Option<Address>,
     ) -> Result<Option<(usize, usize)>, Failure> {
-        let request = self.request(self.address, previous);
+        let (path, request) = (&destination.path, self.request(self.address, previous));
         let list = self.select(read_list(self.shared, request, self.address).await?);
         if self.args.folder.dry_run {
             for file in &list.files {
@@ -132,14 +138,19 @@ impl Version<'_> {
             }
             return Ok(None);
         }
-        symlinks::check(path).map_err(unwritable)?;
+        let place = match hold(destination).map_err(session::unwritable)? {
+            Some(_) => path.clone(),
+            // The user has named this path or made its link.
+            None => path.canonicalize().unwrap_or_else(|_| path.clone()),
+        };
         let target = loop {
-            if let Some(target) = Target::open(path).map_err(unwritable)? {
+            if let Some(target) = Target::open(&place).map_err(unwritable)? {
                 break target;
             }
             let pause = self.shared.stop.run_until_cancelled(sleep(LOCK_PERIOD));
             pause.await.ok_or_else(interrupted)?;
         };
+        warn_of_kept(path, target.kept());
         let count = list.files.len();
         if target.holds(&list) {
             self.report.set_unchanged(Some(list.length()));
@@ -154,7 +165,7 @@ impl Version<'_> {
         let bases = bases.map(|it| list.bases(it)).unwrap_or_default();
         let missing = target.begin(&list).map_err(unwritable)?;
         self.fill(&target, &list, &missing, &bases).await?;
-        target.switch(&list).map_err(unwritable)?;
+        warn_of_kept(path, &target.switch(&list).map_err(unwritable)?);
         self.report
             .verified(self.address.content().digest.to_string());
         Ok(Some((count, count - missing.len())))
@@ -230,7 +241,9 @@ async fn write(
 ) -> Result<(Report, usize), Failure> {
     match files {
         [file] if !file.is_packed() => {
-            session.run(&target.path_of(file)).await?;
+            session
+                .run(&Destination::new(target.path_of(file), 1))
+                .await?;
             target.complete(list, file).map_err(unwritable)?;
         }
         _ => {
@@ -239,6 +252,13 @@ async fn write(
         }
     }
     Ok((session.end(&Ok(Exit::Ok)).0, files.len()))
+}
+
+fn warn_of_kept(output: &Path, kept: &[PathBuf]) {
+    print::warnings(kept.iter().map(|kept| {
+        let (output, kept) = (output.display(), kept.display());
+        format!("files in {output} were written or in use while it was replaced; they are kept in {kept}")
+    }));
 }
 
 fn unwritable(error: io::Error) -> Failure {

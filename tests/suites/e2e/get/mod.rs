@@ -10,5 +10,6 @@ mod progress;
 mod source_faults;
 mod through_proxy;
 mod upstream_proxy;
+mod users_files;
 mod values;
 mod vary;

@@ -12,13 +12,13 @@ use dfnode_tests::wait::wait_until;
 use tempfile::TempDir;
 
 /// A user's folder, and a web server on loopback for its subfolder `www`. A path with `endless` in it has no end.
-struct Home {
+pub(super) struct Home {
     folder: TempDir,
     url: String,
 }
 
 impl Home {
-    fn new() -> Self {
+    pub(super) fn new() -> Self {
         let folder = TempDir::new().unwrap();
         symlink(dfnode_path(), folder.path().join("dfget")).unwrap();
         symlink(dfnode_path(), folder.path().join("dfnode")).unwrap();
@@ -57,13 +57,13 @@ impl Home {
 
     /// Runs a script in which every command must succeed. `exits CODE COMMAND` expects a code, and `says TEXT` then
     /// looks in the command's stderr.
-    fn run(&self, script: &str) -> Finished {
+    pub(super) fn run(&self, script: &str) -> Finished {
         let done = Job::new(self.command(script)).run();
         done.expect_success(script);
         done
     }
 
-    fn start_node(&self, script: &str) -> Process {
+    pub(super) fn start_node(&self, script: &str) -> Process {
         let node = Process::start(&mut self.command(script), &self.folder.path().join("log"));
         wait_until("the start of the node", || node.log().contains("serving"));
         node
