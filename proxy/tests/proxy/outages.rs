@@ -254,6 +254,8 @@ async fn the_setting_exposes_no_earlier_pull() {
     }
     set(first, All).await;
     registry.configure(|kind| kind.fails = Some(StatusCode::BAD_GATEWAY));
+    // The proxy retries each refused request for a while.
+    let mut checks = Vec::new();
     for (image, digest, is_given) in pulled {
         for path in [
             image.manifest_path("latest"),
@@ -261,11 +263,15 @@ async fn the_setting_exposes_no_earlier_pull() {
             image.layer_path(),
         ] {
             for host in [first, second] {
-                let got = ask(host, Method::GET, registry.url(&path), None).await;
-                assert_eq!(got.is_ok(), is_given, "{path}");
+                let url = registry.url(&path);
+                checks.push(async move {
+                    let got = ask(host, Method::GET, url.clone(), None).await;
+                    assert_eq!(got.is_ok(), is_given, "{url}");
+                });
             }
         }
     }
+    futures::future::join_all(checks).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
