@@ -5,6 +5,7 @@ pub(crate) mod batch;
 mod checksum;
 mod embedded;
 mod keep;
+mod listed;
 mod name;
 mod netrc;
 mod node;

@@ -151,6 +151,12 @@ impl Handle {
         Box::pin(self.ops.sources.describe(request, place, question)).await
     }
 
+    /// The node's ways to its sources.
+    #[doc(hidden)]
+    pub fn sources(&self) -> &dfnode_api::sources::Sources {
+        &self.ops.sources
+    }
+
     /// The request that reads `url` with the node's own key, if one covers it. Use it only for a client to whom the
     /// store has just given that object.
     #[doc(hidden)]

@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dfnode_api::get::{GetError, RemoveError, TaskName};
 pub use dfnode_api::get::{Outcome, Waits};
+pub use dfnode_api::own_listeners::{OwnListeners, leads_to};
 pub use dfnode_api::policy::{Blocked, Policy, block_rule, plain};
 use dfnode_base::descriptor::Descriptor;
 use dfnode_gossip::{Member, PeerId};

@@ -22,7 +22,7 @@ use crate::intercept::ca::{Ca, CaError};
 use crate::registry::base::Base;
 use crate::registry::images::{ImagePart, ListImageParts};
 use crate::shared::ProxyContext;
-use crate::tools::{self, Tools};
+use crate::tools::{self, Tools, own_address};
 use crate::upstream::{Upstream, dial_config};
 use crate::{survey, usage};
 
@@ -143,6 +143,7 @@ impl Proxy {
         let listener = TcpListener::bind(config.listen).await.map_err(bind)?;
         let listen = listener.local_addr().map_err(bind)?;
         let shared = Arc::new(context(config, &tools, node, listen, None)?);
+        own_address::apply(&[&shared], tools.clone());
         let stats = Arc::clone(&shared.stats);
         shared.node.show_metrics(move || stats.rows());
         let bypasses = Arc::clone(&shared.bypasses);
@@ -203,8 +204,10 @@ impl Proxy {
         let help = "Upstreams that pods were not allowed to reach";
         node.show_metrics(move || vec![("proxy_pod_refusals", help, allowlist.refusals())]);
         let pods = Arc::new(pods);
+        let tools = tools.clone();
+        self.pods.push(Arc::clone(&pods));
+        self.update_tools(tools);
         pods.spawn(accept(Arc::clone(&pods), listener));
-        self.pods.push(pods);
         Ok(())
     }
 
@@ -228,7 +231,7 @@ impl Proxy {
     /// Applies `tools` to new connections and requests.
     pub fn update_tools(&self, tools: Tools) {
         let mut current = self.tools.lock().unwrap_or_else(PoisonError::into_inner);
-        self.contexts().for_each(|shared| shared.set_tools(&tools));
+        own_address::apply(&self.contexts().collect::<Vec<_>>(), tools.clone());
         *current = tools;
     }
 
@@ -249,7 +252,10 @@ impl Proxy {
     }
 
     fn cancel(&self) {
-        self.contexts().for_each(|shared| shared.stop.cancel());
+        for shared in self.contexts() {
+            shared.node.sources().own_listeners().remove(shared.listen);
+            shared.stop.cancel();
+        }
     }
 
     async fn closed(&self) {

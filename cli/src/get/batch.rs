@@ -25,7 +25,7 @@ use super::plan::{self, Item, Plan};
 use super::progress::Progress;
 use super::report::Report;
 use super::session::{Session, unwritable};
-use super::{Shared, interrupted, interruptible, is_stdout, name, request};
+use super::{Shared, interrupted, interruptible, is_stdout, listed, name, request};
 use crate::args::{GetArgs, GetOptions};
 use crate::exit::{Exit, Failure};
 use crate::{print, text_file, value_parsers};
@@ -378,7 +378,10 @@ async fn fetch<'a>(
         .filter(|_| item.is_pinned && is_hub_branch(&entry.url));
     request.digest = digest.and_then(|digest| format!("sha256:{digest}").parse().ok());
     let name = lasting_name(&request, item.is_pinned);
+    let is_wrong = item.is_pinned && listed::is_wrong(path, entry).await;
     let keep = Keep {
+        is_wrong,
+        entry: (!item.is_pinned && listed::binds_length(entry)).then(|| entry.clone()),
         path: path.to_owned(),
         name,
         is_probing: !is_validated && !item.is_pinned && path.is_file(),
@@ -401,7 +404,7 @@ async fn fetch<'a>(
         let held = hold(&destination).map_err(unwritable)?;
         if manner.keeps_files && path.is_file() {
             return Err(anyhow!("it exists; use --overwrite to replace it").into());
-        } else if is_there {
+        } else if is_there && !is_wrong {
             session.report.set_unchanged(entry.length);
         } else {
             if let Some(folder) = path.parent().filter(|_| held.is_none()) {

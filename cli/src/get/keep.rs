@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use dfnode_folders::stamp;
+use dfnode_source::Entry;
 use dfnode_tracker::{TaskId, VersionId};
 
 use super::session::Attempt;
@@ -19,6 +20,10 @@ pub(super) struct Keep {
     pub(super) expected: Option<VersionId>,
     /// The name of the content, if the URL can have no other.
     pub(super) pinned: Option<VersionId>,
+    /// Whether the file at `path` is wrong, whatever its stamp says.
+    pub(super) is_wrong: bool,
+    /// The entry of the listing, if this process must compare its length.
+    pub(super) entry: Option<Entry>,
 }
 
 impl Keep {
@@ -32,7 +37,7 @@ impl Keep {
             return Err(Attempt::Outdated);
         }
         let version = self.pinned.unwrap_or(found);
-        if stamp::has(&self.path, self.name, version) {
+        if !self.is_wrong && stamp::has(&self.path, self.name, version) {
             Ok(None)
         } else if std::mem::take(&mut self.is_probing) {
             Err(Attempt::Differs)

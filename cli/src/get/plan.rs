@@ -332,7 +332,11 @@ impl Plan {
 }
 
 /// Has the node or a helper list a page.
-async fn page(shared: &Shared, request: Fetch, cursor: Option<String>) -> Result<Page, Failure> {
+pub(super) async fn page(
+    shared: &Shared,
+    request: Fetch,
+    cursor: Option<String>,
+) -> Result<Page, Failure> {
     if let Some(helper) = helper_of(&request.url) {
         return Ok(helper.list(&request.url).await.map_err(GetError::from)?);
     }

@@ -14,7 +14,9 @@ use dfnode_gossip::Now;
 use dfnode_node::ambient::Clock;
 use dfnode_node::control::{ClientError, FrameError, RemoteDownload};
 use dfnode_node::disk::is_full;
-use dfnode_node::get::{CacheFile, Fetch, GetError, GetEvent, GetProgress, GetSummary};
+use dfnode_node::get::{
+    CacheFile, Fetch, GetError, GetEvent, GetProgress, GetSummary, SourcePolicy,
+};
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -28,7 +30,7 @@ use super::output::{Output, OutputError, hold};
 use super::progress::Progress;
 use super::report::Report;
 use super::sums_place::SumsPlace;
-use super::{Shared, request};
+use super::{Shared, listed, request};
 use crate::exit::{Exit, Failure};
 
 /// How many nodes may be lost in a row without progress.
@@ -242,6 +244,7 @@ impl<'a> Session<'a> {
             }
             match event {
                 Ok(GetEvent::Done(summary)) => {
+                    Box::pin(self.check_listed_length(summary.bytes)).await?;
                     self.verify(file, summary.bytes)
                         .await
                         .map_err(Attempt::Failed)?;
@@ -328,6 +331,31 @@ impl<'a> Session<'a> {
         }
         self.report.set_unchanged(length);
         Ok(())
+    }
+
+    /// Compares the length of a complete download with the listing's.
+    async fn check_listed_length(&mut self, length: u64) -> Result<(), Attempt> {
+        let entry = self.keep.as_ref().and_then(|keep| keep.entry.clone());
+        let Some(entry) = entry.filter(|entry| entry.length != Some(length)) else {
+            return Ok(());
+        };
+        if self.request.source == SourcePolicy::Never {
+            // The caller accepts whichever version the cluster has.
+            return Ok(());
+        }
+        if self.request.max_age != Some(Duration::ZERO) {
+            self.write(0, |output| {
+                output.restart();
+                Ok(())
+            })
+            .await?;
+            return Err(Attempt::Outdated);
+        }
+        let checking = listed::check_change(self.shared, self.request.clone(), &entry, length);
+        let checked = self.stop.run_until_cancelled(checking).await;
+        checked
+            .unwrap_or_else(|| Err(interrupted()))
+            .map_err(Attempt::Failed)
     }
 
     /// The digest that this process checks.

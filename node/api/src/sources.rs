@@ -20,6 +20,7 @@ use url::Url;
 
 use crate::confinement::Confinement;
 use crate::get::{Fetch, GetError, SourcePolicy};
+use crate::own_listeners::OwnListeners;
 
 /// The limit on listings that are being read. Each may hold a whole page.
 const MAX_LISTINGS: usize = 8;
@@ -53,6 +54,7 @@ pub struct Sources {
     keys: NodeKeys,
     listings: Semaphore,
     confinement: Confinement,
+    own: OwnListeners,
 }
 
 const fn usage(what: String) -> GetError {
@@ -67,7 +69,18 @@ impl Sources {
             keys: NodeKeys::new(environment),
             listings: Semaphore::new(MAX_LISTINGS),
             confinement: Confinement::default(),
+            own: OwnListeners::default(),
         }
+    }
+
+    /// The listeners of this node's proxy.
+    pub const fn own_listeners(&self) -> &OwnListeners {
+        &self.own
+    }
+
+    /// The reader of all sources.
+    pub const fn source(&self) -> &Source {
+        &self.source
     }
 
     /// Prepares the request of the local user `uid` for a URL that is not a web server's.
@@ -94,7 +107,7 @@ impl Sources {
             // The proxy has had its client authorized. No request over the control socket has these.
             return Ok(request);
         }
-        self.log_in(&settings, uid, &mut request).await?;
+        self.direct(&settings, uid, &mut request).await?;
         let Some(place) = Place::of(&request.url).transpose().map_err(usage)? else {
             return Ok(request);
         };
@@ -104,7 +117,7 @@ impl Sources {
         }
         let question = Question {
             max_age: request.max_age.unwrap_or(settings.max_age),
-            wants_length: false,
+            wants_details: true,
         };
         let file = with_retries(|| self.describe(&request, &place, question)).await?;
         request.pinned_to(&place, &file).map_err(usage)
@@ -168,19 +181,51 @@ impl Sources {
             let path = format!("{}/", request.url.path());
             request.url.set_path(&path);
         }
-        self.log_in(&settings, uid, &mut request).await?;
+        let named = self.direct(&settings, uid, &mut request).await?;
         let read = request.for_source(Extent::Probe, Vec::new());
-        with_retries(|| async {
+        let mut page = with_retries(|| async {
             let _turn = self.listings.acquire().await;
             self.source.list(&read, cursor).await
         })
-        .await
+        .await?;
+        // A caller gives its token only to the endpoint that it has named.
+        if let Some(Ok(named)) = named.as_ref().and_then(Place::of) {
+            for entry in &mut page.entries {
+                if let Some(Ok(place)) = Place::of(&entry.url) {
+                    entry.url = named
+                        .at(&place.revision, &place.path)
+                        .url()
+                        .map_err(usage)?;
+                }
+            }
+        }
+        Ok(page)
     }
 
     /// The URL that names the task of `url`, or `url` itself if that is malformed.
     pub async fn name(&self, settings: SourceSettings, url: &Url) -> Url {
         let applied = self.keys.apply(&settings.keys, url, User::Nobody).await;
-        applied.map_or_else(|_| url.clone(), |(url, _)| url)
+        let url = applied.map_or_else(|_| url.clone(), |(url, _)| url);
+        self.own.behind(&url).await.unwrap_or(url)
+    }
+
+    /// Gives a request its server and its credential. If it names this node's own endpoint, it goes to the hub behind
+    /// that, and the URL that it had is returned.
+    async fn direct(
+        &self,
+        settings: &SourceSettings,
+        uid: u32,
+        request: &mut Fetch,
+    ) -> Result<Option<Url>, GetError> {
+        self.log_in(settings, uid, request).await?;
+        let behind = self.own.behind(&request.url).await;
+        // An allowlist was checked against the URL as the caller wrote it.
+        let Some(behind) = behind.filter(|_| request.allowlist().is_none()) else {
+            return Ok(None);
+        };
+        let named = std::mem::replace(&mut request.url, behind);
+        self.log_in(settings, uid, request).await?;
+        Ok(Some(named))
     }
 
     /// Normalizes the URL, and gives a caller without a credential that of the node, if it may use one.

@@ -2,13 +2,22 @@
 
 use std::ops::Range;
 
+use dfnode_source::hubs::MAX_GIT_BYTES;
 use dfnode_tracker::{Digest, Part};
 
-use crate::get::GetRequest;
+use crate::get::Fetch;
 
 /// The range to fetch for a request. Checking a digest requires the whole file.
-pub fn part_of(request: &GetRequest) -> Option<Part> {
-    request.range.filter(|_| request.digest.is_none())
+pub fn part_of(request: &Fetch) -> Option<Part> {
+    request
+        .range
+        .filter(|_| request.digest.is_none() && !checks_git_digest(request))
+}
+
+/// Whether a cached file is compared with its git digest for this request.
+pub fn checks_git_digest(request: &Fetch) -> bool {
+    let expected = request.expected().filter(|it| it.is_in_git());
+    expected.is_some_and(|it| request.range.is_none() || it.length() <= MAX_GIT_BYTES)
 }
 
 /// The bytes of the file that a caller asked for.

@@ -41,6 +41,12 @@ pub fn is_host_local(addresses: &[IpAddr]) -> bool {
     !addresses.is_empty() && (canonical().any(is_own) || canonical().all(is_link_local))
 }
 
+/// Whether `ip` is an address of this host.
+pub fn is_own_address(ip: IpAddr) -> bool {
+    let interfaces = if_addrs::get_if_addrs().unwrap_or_default();
+    ip.is_loopback() || interfaces.iter().any(|interface| interface.ip() == ip)
+}
+
 fn is_link_local(ip: IpAddr) -> bool {
     match ip {
         IpAddr::V4(ip) => ip.is_link_local(),

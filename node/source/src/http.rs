@@ -6,6 +6,7 @@
 mod first;
 mod part;
 mod reach;
+mod substitutes;
 mod through_parent;
 mod validate;
 
@@ -32,6 +33,7 @@ use super::head::{ContentRange, read as read_head, restrict, varies};
 use super::headers::of_caller;
 use super::held::{Held, held};
 use super::hints::{Hints, Key, Strategy};
+use super::hubs::Expected;
 use super::parent::Parents;
 use super::redact::host_of;
 use super::request::{ReadRequest, SourceRequest};
@@ -123,6 +125,7 @@ impl HttpReader {
             redirects,
             http: self,
             request: what,
+            expected: request.expected.as_deref(),
             first_response: first_response.as_ref(),
             signer: Signer {
                 backend,
@@ -147,6 +150,7 @@ impl HttpReader {
 pub(super) struct RequestContext<'a> {
     http: &'a HttpReader,
     request: &'a SourceRequest,
+    expected: Option<&'a Expected>,
     first_response: Option<&'a FirstResponse>,
     signer: Signer<'a>,
     has_secrets: bool,
@@ -229,13 +233,14 @@ impl RequestContext<'_> {
             self.signer,
         )
         .await;
-        let last = sent.inspect_err(|failure| {
+        let answer = sent.map(|last| self.parse(start, last));
+        let answer = answer.and_then(|answer| self.check_head(&answer).map(|()| answer));
+        answer.inspect_err(|failure| {
             // A plain GET would fail the same way.
             if matches!(failure, SourceFailure::Final { .. }) {
                 self.http.hints.note_plain(self.key, true);
             }
-        })?;
-        Ok(self.parse(start, last))
+        })
     }
 
     /// Takes the response to the caller's own request, if there is one.

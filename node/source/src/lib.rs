@@ -88,7 +88,7 @@ pub use self::validators::{is_from_own_url, settles_in};
 
 use self::body::{ReadError, Sink};
 use self::http::{Endpoint, HttpReader};
-use self::hubs::Repositories;
+use self::hubs::{Lookups, Repositories};
 use self::listing::Asker;
 use self::parts::Role;
 
@@ -173,6 +173,7 @@ pub struct Confirmed {
 pub struct Source {
     http: Arc<HttpReader>,
     repositories: Arc<Repositories>,
+    lookups: Arc<Lookups>,
 }
 
 impl Source {
@@ -193,6 +194,7 @@ impl Source {
         Ok(Self {
             http: Arc::new(HttpReader::new(config, routes)?),
             repositories: Arc::default(),
+            lookups: Arc::default(),
         })
     }
 

@@ -11,6 +11,7 @@ use url::Url;
 
 use super::auth::{Auth, secrets};
 use super::content::ContentName;
+use super::hubs::Expected;
 use super::parent::Parents;
 use super::parent::protocol::Reason;
 use super::redact::Redacted;
@@ -50,6 +51,7 @@ pub struct ReadRequest {
     pub(crate) supply: Option<Supply>,
     pub(crate) read_ahead_limit: Option<Arc<AtomicU64>>,
     pub(crate) parents: Option<Arc<Parents>>,
+    pub(crate) expected: Option<Arc<Expected>>,
 }
 
 impl ReadRequest {
@@ -63,6 +65,7 @@ impl ReadRequest {
             supply: None,
             read_ahead_limit: None,
             parents: None,
+            expected: None,
         }
     }
 
@@ -70,6 +73,14 @@ impl ReadRequest {
     #[must_use]
     pub fn with_allowlist(mut self, allowlist: Option<Arc<Allowlist>>) -> Self {
         self.allowlist = allowlist;
+        self
+    }
+
+    /// Refuses responses of another length than the hub has named.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_expected(mut self, expected: Option<Arc<Expected>>) -> Self {
+        self.expected = expected;
         self
     }
 

@@ -54,6 +54,8 @@ impl Endpoint {
             let host = &origin.authority;
             return error_response::unreachable(&format!("{host} refers to an invalid URL"));
         }
+        // This tells a node among the clients not to read for the task that this one serves.
+        shared.node.routes().via().add_to(answer.headers_mut());
         answer
     }
 

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dfnode_node::get::{Fetch, SourcePolicy};
-use dfnode_source::hubs::{File, Hub, Place, Question, is_hash};
+use dfnode_node::get::{Fetch, GetError, SourcePolicy, StreamError};
+use dfnode_source::hubs::{DigestKind, Expected, File, Hub, Mismatch, Place, Question, is_hash};
 use dfnode_tracker::SourceFailure;
 use hyper::header::{
     ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_TYPE, ETAG, HeaderMap, HeaderName, HeaderValue,
@@ -15,13 +15,13 @@ use tracing::{debug, warn};
 use url::Position;
 
 use super::notes::{self, Record};
-use super::{STAND_IN, Site, ask_or_recall, key_of};
+use super::{STAND_IN, Site, ask_or_recall, checked, key_of};
 use crate::body::{self, Body};
 use crate::bypass::Bypass;
 use crate::registry::credential::{
     Credential, check_for_content, for_source, is_plain, may_identify,
 };
-use crate::serve::download::{Whole, open, part, set};
+use crate::serve::download::{OpenError, Whole, open, part, set};
 use crate::serve::failover::Validator;
 use crate::serve::range::RequestedRange;
 use crate::shared::ProxyContext;
@@ -39,12 +39,14 @@ pub(super) enum Witness {
     Notes,
 }
 
-/// Serves the request, or says why it must be relayed.
+/// Serves the request, or says why it must be relayed. For a GET of a file that the hub has `described`, that is set to
+/// the request against which to check the relayed response.
 pub(super) async fn serve(
     shared: &Arc<ProxyContext>,
     site: &Site,
     place: &Place,
     request: Request<()>,
+    described: &mut Option<Fetch>,
 ) -> Result<Response<Body>, Bypass> {
     let headers = request.headers();
     check_for_content(headers)?;
@@ -60,15 +62,19 @@ pub(super) async fn serve(
     );
     let (file, witness) = match shared.hubs.announced.take(&key).filter(|_| !is_head) {
         Some(announced) => announced,
-        None => match describe(shared, site, place, &fetch, is_head).await? {
+        None => match describe(shared, site, place, &fetch).await? {
             Described::File(file, witness) => (file, witness),
             Described::Absent { commit } => return Ok(absent(commit)),
         },
     };
-    let pinned = fetch.clone().pinned_to(place, &file);
-    if let Ok(Err(blocked)) = pinned.map(|it| shared.node.hooks().policy().check_request(&it)) {
+    let pinned = fetch.clone().pinned_to(place, &file).ok();
+    if let Some(Err(blocked)) = pinned
+        .as_ref()
+        .map(|it| shared.node.hooks().policy().check_request(it))
+    {
         return Ok(crate::error_response::forbidden(&blocked));
     }
+    *described = pinned.filter(|_| !is_head);
     let about = headers_of(site, &file, witness).ok_or(Bypass::Response)?;
     if !is_head {
         let read = Read {
@@ -112,13 +118,12 @@ async fn describe(
     site: &Site,
     place: &Place,
     fetch: &Fetch,
-    wants_length: bool,
 ) -> Result<Described, Bypass> {
     // A digest must not be older than the listing against which the client checks the file.
     let listed = shared.hubs.listed.get(&notes::repository_key(place));
     let question = Question {
         max_age: listed.map_or(Duration::ZERO, |at| at.elapsed()),
-        wants_length,
+        wants_details: true,
     };
     shared.stats.authorisations.add(1);
     let asking = shared.node.describe(fetch, place, question);
@@ -176,7 +181,8 @@ fn headers_of(site: &Site, file: &File, witness: Witness) -> Option<HeaderMap> {
     headers.insert(ACCEPT_RANGES, HeaderValue::from_static("bytes"));
     set(&mut headers, ETAG, tag.clone());
     set(&mut headers, LINKED_ETAG, tag);
-    if let Some(length) = file.length {
+    // As at the hub, this header tells a file in LFS from one in git.
+    if let Some(length) = file.length.filter(|_| file.kind() == DigestKind::Sha256) {
         set(&mut headers, LINKED_SIZE, length.to_string());
     }
     if site.hub == Hub::HuggingFace {
@@ -217,6 +223,14 @@ impl Read<'_> {
             Bypass::NodeFailed
         };
         let started = open(shared, fetch.clone(), wanted).await;
+        if let Err(OpenError::Failed(StreamError::Get(GetError::DigestMismatch {
+            expected,
+            got,
+        }))) = &started
+        {
+            let (expected, got) = (expected.clone(), got.clone());
+            return Ok(checked::refusal(shared, &Mismatch { expected, got }));
+        }
         let started = started.map_err(|error| {
             debug!(hub = site.endpoint, %error, "the node cannot serve the file");
             failed()
@@ -239,7 +253,15 @@ impl Read<'_> {
             version: started.stream.version(),
             about: self.about,
         };
+        let in_git = fetch
+            .expected()
+            .is_some_and(Expected::is_in_git)
+            .then(|| fetch.clone());
         let answer = part(shared, &site.origin, request, fetch, started, wanted, whole);
-        answer.await.ok_or(Bypass::NodeFailed)
+        let answer = answer.await.ok_or(Bypass::NodeFailed)?;
+        Ok(match in_git {
+            Some(pinned) => Box::pin(checked::response(shared, pinned, answer)).await,
+            None => answer,
+        })
     }
 }

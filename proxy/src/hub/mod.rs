@@ -3,7 +3,9 @@
 //! `path` says what a request is for. `file` has the hub authorize the client and serves the task that `hf://` and
 //! `modelscope://` URLs have. `listing` relays what leads to the files, without the offers of Xet, which would bypass
 //! the node. `notes` keeps what the hub gives to anybody, so that both can stand in for a hub that is down.
+//! `checked` keeps a wrong file from reaching a client whole.
 
+mod checked;
 mod file;
 mod listing;
 mod notes;
@@ -15,7 +17,7 @@ use std::time::Duration;
 
 use dfnode_source::hubs::{File, Hub};
 use hyper::body::Body as _;
-use hyper::header::{ACCEPT, HeaderMap, HeaderValue, LINK};
+use hyper::header::{ACCEPT, ACCEPT_ENCODING, HeaderMap, HeaderValue, LINK};
 use hyper::{Method, Request, Response};
 use tokio::time::Instant;
 use tokio::time::timeout;
@@ -106,24 +108,34 @@ pub(crate) async fn serve(
 ) -> Response<Body> {
     let is_read =
         matches!(*request.method(), Method::GET | Method::HEAD) && request.body().is_end_stream();
+    let mut described = None;
     let (place, why) = match target {
         Target::Listing(top) => return listing::serve(shared, site, top, request).await,
         _ if !is_read => return relay::relay(shared, &site.origin, request, Bypass::Write).await,
-        Target::File(place) => match file::serve(shared, site, &place, shareable).await {
-            Ok(answer) => return answer,
-            Err(why) => (Some(place), why),
-        },
+        Target::File(place) => {
+            match file::serve(shared, site, &place, shareable, &mut described).await {
+                Ok(answer) => return answer,
+                Err(why) => (Some(place), why),
+            }
+        }
         Target::OtherFile => (None, Bypass::HubPath),
     };
     // With this header the hub describes a file of Xet instead of sending it.
     request.headers_mut().remove(ACCEPT);
+    if described.is_some() {
+        let identity = HeaderValue::from_static("identity");
+        request.headers_mut().insert(ACCEPT_ENCODING, identity);
+    }
     let asked = head(&request);
     let mut answer = relay::relay(shared, &site.origin, request, why).await;
     hide_xet(answer.headers_mut());
     if let Some(place) = place {
         notes::saw_relayed(shared, site, place, &asked, &answer);
     }
-    answer
+    match described {
+        Some(pinned) => Box::pin(checked::response(shared, pinned, answer)).await,
+        None => answer,
+    }
 }
 
 fn hide_xet(headers: &mut HeaderMap) {

@@ -200,7 +200,7 @@ async fn is_public(book: &Book<'_>, place: &Place) -> bool {
     };
     let question = Question {
         max_age: Duration::ZERO,
-        wants_length: false,
+        wants_details: false,
     };
     let described = shared.node.describe(&fetch, place, question).await;
     if described.is_err() || !may_be_on_display(&place.path) {

@@ -59,7 +59,7 @@ impl ImageReader {
         config: Config,
         node: Handle,
         allowlist: Option<Arc<Allowlist>>,
-        name: ImageName,
+        mut name: ImageName,
         login: RegistryLogin,
     ) -> Result<Self, GetError> {
         let listen = config.listen;
@@ -67,6 +67,12 @@ impl ImageReader {
         let shared = shared.map_err(|error| GetError::Internal {
             what: error.to_string(),
         })?;
+        // An image at this node's own mirror is that of the registry behind it.
+        let own = shared.node.sources().own_listeners();
+        if shared.allowlist.is_none() && name.url().and_then(|url| own.find(&url)).is_some() {
+            name.origin = shared.mirror.origin.clone();
+            name.folder.insert_str(0, &shared.mirror.prefix);
+        }
         Ok(Self {
             shared: Arc::new(shared),
             name,

@@ -1,5 +1,6 @@
 //! The hubs, stores and package servers whose clients share through the proxy.
 
+pub(crate) mod own_address;
 pub(crate) mod packages;
 mod server_url;
 pub(crate) mod view;

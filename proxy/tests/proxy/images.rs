@@ -2,6 +2,8 @@
 
 use std::sync::atomic::Ordering::SeqCst;
 
+use dfnode_proxy::Config;
+use dfnode_proxy::image::{ImageReader, Part, RegistryLogin};
 use reqwest::StatusCode;
 use ring::digest::{SHA512, digest};
 
@@ -282,4 +284,30 @@ async fn ollama_gets_a_location() {
     assert_eq!(collect(get()).await.unwrap().headers["location"], path);
     let with_login = collect(get().bearer_auth("alice")).await.unwrap();
     assert_eq!(with_login.status, StatusCode::TEMPORARY_REDIRECT);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_job_reads_behind_the_own_mirror() {
+    let (world, data) = (World::start(1).await, tempfile::tempdir().unwrap());
+    let (registry, host) = (world.registry(plain()).await, world.host(0));
+    let digest = registry.put("a", &content(1, 1000));
+    let mut config = Config::new(data.path().to_owned());
+    (config.listen, config.mirror_upstream) = (host.addr(), registry.url("/").parse().unwrap());
+    let name = format!("localhost:{}/a", host.addr().port())
+        .parse()
+        .unwrap();
+    let reader = ImageReader::new(
+        config,
+        host.node().clone(),
+        None,
+        name,
+        RegistryLogin::Anonymous,
+    );
+    let part = Part {
+        digest: digest.parse().unwrap(),
+        length: 1000,
+        is_manifest: false,
+    };
+    let request = reader.unwrap().request(&part).await.unwrap();
+    assert_eq!(request.url.as_str(), registry.blob_url("a", &digest));
 }

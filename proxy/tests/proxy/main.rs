@@ -6,6 +6,7 @@ mod clients;
 mod differential;
 mod drain;
 mod faults;
+mod hub_files;
 mod hubs;
 mod images;
 mod logins;

@@ -26,6 +26,10 @@ pub(crate) struct Seen {
 #[derive(Clone, Copy)]
 pub(crate) struct Stalls;
 
+/// Marks a response that names no length.
+#[derive(Clone, Copy)]
+pub(crate) struct Chunked;
+
 pub(crate) struct Scripted {
     pub(crate) url: String,
     seen: Arc<Mutex<Vec<Seen>>>,
@@ -46,7 +50,9 @@ impl Scripted {
                 let (parts, body) = request.into_parts();
                 let request = Request::from_parts(parts, body.collect().await?.to_bytes());
                 let (mut parts, mut body) = script(&request).into_parts();
-                parts.headers.insert(CONTENT_LENGTH, body.len().into());
+                if parts.extensions.get::<Chunked>().is_none() {
+                    parts.headers.insert(CONTENT_LENGTH, body.len().into());
+                }
                 let stalls = parts.extensions.get::<Stalls>().is_some();
                 if stalls || request.method() == Method::HEAD {
                     body.clear();

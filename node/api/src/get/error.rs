@@ -1,6 +1,7 @@
 //! Why a download or a removal failed, in terms of what the caller can do about it.
 
 use dfnode_http::LOGIN_ADVICE;
+use dfnode_source::hubs::Mismatch;
 use dfnode_store::{ReserveError, WriteFailure};
 use dfnode_tracker::SourceFailure;
 use serde::{Deserialize, Serialize};
@@ -142,9 +143,15 @@ impl From<SourceFailure> for GetError {
                 what: format!("it is busy (status {status})"),
             },
             SourceFailure::Transient { what } | SourceFailure::Final { what } => {
-                Self::SourceFailed { what }
+                Mismatch::of_failure(&what).map_or(Self::SourceFailed { what }, Self::from)
             }
         }
+    }
+}
+
+impl From<Mismatch> for GetError {
+    fn from(Mismatch { expected, got }: Mismatch) -> Self {
+        Self::DigestMismatch { expected, got }
     }
 }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use dfnode_base::descriptor::Descriptor;
 use dfnode_base::limits::Limiter;
 use dfnode_http::Allowlist;
-use dfnode_source::hubs::{File, Place};
+use dfnode_source::hubs::{Expected, File, Place};
 use dfnode_source::supply::Supply;
 use dfnode_source::{Auth, ReadRequest, Redacted, SourceRequest, is_web};
 use dfnode_tracker::{Extent, TaskId};
@@ -37,6 +37,8 @@ pub struct Fetch {
     is_background: bool,
     #[serde(skip)]
     proxied: Option<Box<Proxied>>,
+    #[serde(skip)]
+    expected: Option<Arc<Expected>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     supplied: Option<Box<Supplied>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -244,6 +246,7 @@ impl Fetch {
         };
         ReadRequest::new(what, self.auth.clone())
             .with_allowlist(self.allowlist.clone())
+            .with_expected(self.expected.clone())
             .with_supply(self.supplied.as_ref().and_then(|it| it.supply.clone()))
     }
 
@@ -256,7 +259,17 @@ impl Fetch {
         let pinned = place.pin(file, self.cacert.as_deref())?;
         self.seen = pinned.version.map(|version| (version, Instant::now()));
         (self.request.url, self.request.content) = (pinned.url, pinned.content);
+        self.expected = pinned.expected.map(Arc::new);
+        if self.digest.is_none() && self.range.is_none() {
+            self.digest = pinned.digest;
+        }
         Ok(self)
+    }
+
+    /// What a hub has said of the content.
+    #[doc(hidden)]
+    pub fn expected(&self) -> Option<&Expected> {
+        self.expected.as_deref()
     }
 
     /// Changes the URL. Headers and credential are dropped unless the origin stays the same.
@@ -289,6 +302,7 @@ impl Fetch {
             claim: _,
             is_background: _,
             proxied: _,
+            expected: _,
             supplied: None,
             after: None,
             after_task: None,
@@ -318,6 +332,7 @@ impl From<GetRequest> for Fetch {
             claim: None,
             is_background: false,
             proxied: None,
+            expected: None,
             supplied: None,
             after: None,
             after_task: None,

@@ -192,7 +192,12 @@ impl Read<'_> {
         self.note_given(&answer);
         self.emit_head((answer.head, answer.varies), 0).await?;
         let window = Window::all(length);
-        self.sink.pump(answer.response, window, &answer.host).await
+        let given = self
+            .sink
+            .pump(answer.response, window, &answer.host)
+            .await?;
+        self.context.check_length(given)?;
+        Ok(given)
     }
 
     fn note_given(&self, answer: &ParsedResponse) {

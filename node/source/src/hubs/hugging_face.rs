@@ -1,12 +1,13 @@
 //! The requests of the Hugging Face hub.
 
+use dfnode_http::Via;
 use dfnode_tracker::SourceFailure;
 use hyper::Method;
 use hyper::header::{CONTENT_LENGTH, ETAG, HeaderMap, LINK, LOCATION};
 use serde::Deserialize;
 use url::Url;
 
-use super::{File, Place, entry, is_hash};
+use super::{DigestKind, File, FileHasher, MAX_GIT_BYTES, Place, SHA1_DIGITS, entry, is_hash};
 use crate::failure::final_;
 use crate::head::{number, text};
 use crate::listing::{Asker, Page, bounded};
@@ -15,6 +16,8 @@ use crate::url_parts::{encode, encode_path, with_query};
 
 /// The header that names the commit of a file.
 pub(super) const COMMIT: &str = "x-repo-commit";
+const LINKED_ETAG: &str = "x-linked-etag";
+const LINKED_SIZE: &str = "x-linked-size";
 const FIRST_QUERY: &str = "recursive=true&expand=false";
 
 #[derive(Deserialize)]
@@ -23,7 +26,7 @@ struct Revision {
 }
 
 #[derive(Deserialize)]
-struct Item {
+pub(super) struct Item {
     r#type: String,
     path: String,
     size: Option<u64>,
@@ -34,6 +37,20 @@ struct Item {
 #[derive(Deserialize)]
 struct Large {
     oid: String,
+}
+
+impl Item {
+    /// The file that this item of the listing of `folder` stands for.
+    pub(super) fn file(&self, folder: &Place) -> (Place, File) {
+        let digest = self
+            .lfs
+            .as_ref()
+            .map(|large| &*large.oid)
+            .or(self.oid.as_deref());
+        let mut file = File::new(&folder.revision, digest, self.size);
+        file.kind = self.lfs.is_none().then_some(DigestKind::Git);
+        (folder.at(&folder.revision, &self.path), file)
+    }
 }
 
 fn url(text: &str) -> Result<Url, SourceFailure> {
@@ -53,33 +70,84 @@ pub(super) fn file_url(place: &Place) -> Result<Url, SourceFailure> {
 pub(super) async fn describe(
     asker: &Asker<'_>,
     place: &Place,
-    wants_length: bool,
+    listed: Option<File>,
+    wants_details: bool,
 ) -> Result<File, SourceFailure> {
     let (url, none) = (file_url(place)?, HeaderMap::new());
     let answer = asker.send(Method::HEAD, url.clone(), &none).await?;
     let headers = answer.response.headers();
     let commit = text(headers, COMMIT).filter(|commit| is_hash(commit));
-    let tag = text(headers, "x-linked-etag").or_else(|| text(headers, ETAG));
-    let tag = tag.map(|tag| tag.trim_start_matches("W/").trim_matches('"'));
-    let mut file = File {
-        revision: commit.ok_or_else(|| asker.malformed())?.to_owned(),
-        digest: tag.filter(|tag| is_hash(tag)).map(str::to_owned),
-        length: length_of(&answer.response),
-    };
-    // For a small file the hub redirects to a cache of its own, which alone names the length.
+    let commit = commit.ok_or_else(|| asker.malformed())?;
     let target = text(headers, LOCATION).and_then(|target| url.join(target).ok());
-    if let Some(target) = target.filter(|target| target.origin() == url.origin())
-        && wants_length
-        && file.length.is_none()
-    {
-        file.length = length_of(&asker.send(Method::HEAD, target, &none).await?.response);
+    let leaves_hub = target
+        .as_ref()
+        .is_some_and(|target| target.origin() != url.origin());
+    let (mut file, is_from_node) = (
+        of_head(&answer.response, commit, leaves_hub),
+        Via::has_any_node(headers),
+    );
+    let has_linked_size = headers.contains_key(LINKED_SIZE);
+    if let Some(listed) = listed {
+        file = File {
+            length: listed.length.or(file.length),
+            ..listed
+        };
+    } else if wants_details {
+        // For a small file the hub redirects to a cache of its own, which alone names the length.
+        if let Some(target) = target.filter(|_| !leaves_hub && file.length.is_none()) {
+            let cached = asker.send(Method::HEAD, target, &none).await;
+            file.length = cached.ok().and_then(|it| length_of(&it.response));
+        }
+        let (lookups, place) = (&asker.source.lookups, place.at(commit, &place.path));
+        if is_in_doubt(&file, has_linked_size)
+            && let Some(listed) = lookups.find(asker, &place).await
+        {
+            file = File {
+                length: listed.length.or(file.length),
+                ..listed
+            };
+        }
     }
-    Ok(file)
+    Ok(File {
+        is_from_node,
+        ..file
+    })
+}
+
+/// What the head of a file says. Only the hub's own header can name a SHA-256, and only outside git.
+fn of_head(response: &Response, commit: &str, leaves_hub: bool) -> File {
+    let headers = response.headers();
+    let tag = text(headers, LINKED_ETAG).or_else(|| text(headers, ETAG));
+    let tag = tag.map(|tag| tag.trim_start_matches("W/").trim_matches('"'));
+    let mut file = File::new(commit, tag, length_of(response));
+    let may_be_git = commit.len() != SHA1_DIGITS || Via::has_any_node(headers);
+    let is_large = !may_be_git || leaves_hub || headers.contains_key(LINKED_SIZE);
+    let is_of_nothing = |tag| FileHasher::new(DigestKind::Git, tag, 0).check(tag).is_ok();
+    if tag.is_some_and(is_of_nothing) {
+        (file.kind, file.length) = (Some(DigestKind::Git), Some(0));
+    } else if !(is_large && headers.contains_key(LINKED_ETAG)) {
+        file.kind = Some(DigestKind::Tag);
+    }
+    file
+}
+
+/// Whether a head differs from those of the hub itself, so that the listing is worth a request. Hubs limit those.
+fn is_in_doubt(file: &File, has_linked_size: bool) -> bool {
+    let is_sha1 = |hash: &str| hash.len() == SHA1_DIGITS;
+    let is_usual = match file.kind() {
+        DigestKind::Git => return false,
+        DigestKind::Sha256 => has_linked_size,
+        DigestKind::Tag => {
+            file.digest.as_deref().is_some_and(is_sha1)
+                && matches!(file.length, Some(1..=MAX_GIT_BYTES))
+        }
+    };
+    !(is_usual && is_sha1(&file.revision))
 }
 
 fn length_of(response: &Response) -> Option<u64> {
     let own = text(response.headers(), CONTENT_LENGTH).filter(|_| response.status().is_success());
-    number(text(response.headers(), "x-linked-size").or(own)?)
+    number(text(response.headers(), LINKED_SIZE).or(own)?)
 }
 
 /// A cursor is `COMMIT?QUERY`.
@@ -100,34 +168,40 @@ pub(super) async fn list(
     if !is_hash(&commit) {
         return Err(asker.malformed());
     }
-    let tree = format!("{api}/tree/{commit}/{}", encode_path(&folder.path));
+    let folder = &folder.at(&commit, &folder.path);
+    let (items, next) = tree(asker, folder, query).await?;
+    let files = || items.iter().map(|item| item.file(folder));
+    let entries = bounded(files().filter_map(|file| entry(folder, file)))?;
+    asker
+        .source
+        .repositories
+        .keep_listing(asker.request, folder, files());
+    let mut page = Page::new(entries, next.map(|query| format!("{commit}?{query}")));
+    page.commit = Some(commit);
+    Ok(page)
+}
+
+/// Returns the files on one page of the listing of `folder`, which names a commit, and the query of the next page.
+pub(super) async fn tree(
+    asker: &Asker<'_>,
+    folder: &Place,
+    query: &str,
+) -> Result<(Vec<Item>, Option<String>), SourceFailure> {
+    let (name, commit, path) = (folder.name(), &folder.revision, encode_path(&folder.path));
+    let tree = format!("{}/api/{name}/tree/{commit}/{path}", folder.endpoint);
     let mut tree = url(tree.trim_end_matches('/'))?;
     tree.set_query(Some(query));
     let listing = asker.get(tree).await?;
-    let items: Vec<Item> = serde_json::from_str(&listing.text).map_err(|_| asker.malformed())?;
-    let files = items.iter().filter(|item| item.r#type == "file");
-    let entries = files.filter_map(|item| {
-        let digest = item
-            .lfs
-            .as_ref()
-            .map(|large| &large.oid)
-            .or(item.oid.as_ref());
-        entry(
-            folder,
-            &folder.at(&commit, &item.path),
-            item.size,
-            digest.map(String::as_str),
-        )
-    });
+    let mut items: Vec<Item> =
+        serde_json::from_str(&listing.text).map_err(|_| asker.malformed())?;
+    items.retain(|item| item.r#type == "file");
     // Only the query of the link is used, so the token goes nowhere else.
     let mut links = text(&listing.headers, LINK).unwrap_or_default().split('<');
     let next = links.find_map(|link| {
         let (url, _) = link
             .split_once('>')
             .filter(|(_, about)| about.contains("next"))?;
-        Some(format!("{commit}?{}", url.split_once('?')?.1))
+        Some(url.split_once('?')?.1.to_owned())
     });
-    let mut page = Page::new(bounded(entries)?, next);
-    page.commit = Some(commit);
-    Ok(page)
+    Ok((items, next))
 }

@@ -4,20 +4,25 @@
 //! authorizes nothing by itself: the caller must have read a file of the same repository, and bytes that came from
 //! another repository need a content proof.
 
+mod expected;
 mod hugging_face;
+mod lookups;
 mod modelscope;
 mod place;
 mod repositories;
 
 use std::time::Duration;
 
-use dfnode_tracker::{SourceFailure, VersionId};
+use dfnode_tracker::{Digest, SourceFailure, VersionId};
 use hyper::Method;
 use hyper::header::HeaderMap;
 use hyper::http::request::Parts;
 use serde::{Deserialize, Serialize};
 use url::Url;
 
+use self::expected::SHA1_DIGITS;
+pub use self::expected::{DigestKind, Expected, FileHasher, MAX_GIT_BYTES, Mismatch};
+pub(crate) use self::lookups::Lookups;
 pub use self::place::Place;
 pub(crate) use self::repositories::Repositories;
 pub use self::repositories::may_be_on_display;
@@ -42,10 +47,50 @@ pub enum Hub {
 pub struct File {
     /// The commit or other revision under which to read it.
     pub revision: String,
-    /// A SHA-256, or git's SHA-1 for a small file of Hugging Face.
+    /// The digest or entity tag, in 40 or 64 hex digits.
     pub digest: Option<String>,
     /// The length, if the hub has named it.
     pub length: Option<u64>,
+    /// What the digest is, unless its length tells: the notes of older releases do not say.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    kind: Option<DigestKind>,
+    /// Whether the hub is the endpoint of a node.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_from_node: bool,
+}
+
+impl File {
+    fn new(revision: &str, digest: Option<&str>, length: Option<u64>) -> Self {
+        Self {
+            revision: revision.to_owned(),
+            // A gated repository lists asterisks.
+            digest: digest.filter(|digest| is_hash(digest)).map(str::to_owned),
+            length,
+            kind: None,
+            is_from_node: false,
+        }
+    }
+
+    /// What the digest is.
+    pub fn kind(&self) -> DigestKind {
+        match (self.kind, &self.digest) {
+            (Some(kind), _) => kind,
+            (None, Some(digest)) if digest.len() != SHA1_DIGITS => DigestKind::Sha256,
+            (None, _) => DigestKind::Tag,
+        }
+    }
+
+    fn expected(&self) -> Option<Expected> {
+        let kind = self.kind();
+        // Some servers name the length 0 for every file.
+        let length = self
+            .length
+            .filter(|length| *length > 0 || kind == DigestKind::Git)?;
+        let may_be_digest = kind != DigestKind::Tag || length <= MAX_GIT_BYTES;
+        let digest = self.digest.clone().filter(|_| may_be_digest);
+        let digest = digest.map(|digest| (kind, digest));
+        Some(Expected { length, digest })
+    }
 }
 
 /// What a caller needs to know of a file.
@@ -53,8 +98,8 @@ pub struct File {
 pub struct Question {
     /// A listing that is at most this old spares the request, once the caller has read a file of the repository.
     pub max_age: Duration,
-    /// Whether the length is worth a further request.
-    pub wants_length: bool,
+    /// Whether the length and the kind of digest are worth further requests.
+    pub wants_details: bool,
 }
 
 /// How to read a file that the hub has just authorized.
@@ -66,6 +111,10 @@ pub struct Pinned {
     pub content: Option<ContentName>,
     /// Otherwise the version, if the hub names any digest.
     pub version: Option<VersionId>,
+    /// The SHA-256, if it does not name the task.
+    pub digest: Option<Digest>,
+    /// What else the content is compared with.
+    pub expected: Option<Expected>,
 }
 
 impl Hub {
@@ -104,16 +153,15 @@ pub fn is_hash(text: &str) -> bool {
 }
 
 /// The entry for `file`, if that is below `folder`.
-fn entry(folder: &Place, file: &Place, length: Option<u64>, digest: Option<&str>) -> Option<Entry> {
-    let path = file
+fn entry(folder: &Place, (place, file): (Place, File)) -> Option<Entry> {
+    let path = place
         .path
         .strip_prefix(&folder.path)
         .filter(|path| !path.is_empty())?;
     Some(Entry {
-        length,
-        // A gated repository lists asterisks.
-        tag: digest.filter(|digest| is_hash(digest)).map(str::to_owned),
-        ..Entry::new(path, file.url().ok()?)
+        length: file.length,
+        tag: file.digest,
+        ..Entry::new(path, place.url().ok()?)
     })
 }
 
@@ -146,13 +194,10 @@ impl Backend for Hub {
     fn list<'a>(&'a self, asker: &'a Asker<'a>, cursor: Option<&'a str>) -> Asked<'a, Page> {
         Box::pin(async move {
             let folder = Place::of_request(*self, asker.url())?;
-            let page = match self {
-                Self::HuggingFace => hugging_face::list(asker, &folder, cursor).await?,
-                Self::ModelScope => modelscope::list(asker, &folder, cursor).await?,
-            };
-            let repositories = &asker.source.repositories;
-            repositories.keep_listing(asker.request, &folder, &page);
-            Ok(page)
+            match self {
+                Self::HuggingFace => hugging_face::list(asker, &folder, cursor).await,
+                Self::ModelScope => modelscope::list(asker, &folder, cursor).await,
+            }
         })
     }
 }
@@ -176,7 +221,7 @@ impl Source {
         let ask = |listed| async move {
             match place.hub {
                 Hub::HuggingFace => {
-                    hugging_face::describe(asker, place, question.wants_length).await
+                    hugging_face::describe(asker, place, listed, question.wants_details).await
                 }
                 Hub::ModelScope => modelscope::describe(asker, place, listed).await,
             }
@@ -185,6 +230,44 @@ impl Source {
         repositories
             .file(request, place, question.max_age, ask)
             .await
+    }
+
+    /// Compares the whole content of a hub's file with what `request` expects.
+    ///
+    /// Content that differs from an entity tag is wrong only if it differs from the listing too. That costs a request,
+    /// which is made only if the caller `may_ask` the hub.
+    ///
+    /// # Errors
+    /// If the content is wrong.
+    #[doc(hidden)]
+    pub async fn verify(
+        &self,
+        request: &ReadRequest,
+        hasher: &FileHasher,
+        may_ask: bool,
+    ) -> Result<(), Mismatch> {
+        let Some(expected) = &request.expected else {
+            return Ok(());
+        };
+        expected.check_length(hasher.length())?;
+        let Some((kind, digest)) = &expected.digest else {
+            return Ok(());
+        };
+        let outcome = hasher.check(digest);
+        if outcome.is_ok() || *kind != DigestKind::Tag {
+            return outcome;
+        }
+        let listed = async {
+            let url = &request.what.url;
+            let hub = Hub::of(url).filter(|hub| may_ask && *hub == Hub::HuggingFace)?;
+            let (asker, place) = (
+                Asker::new(self, request).ok()?,
+                Place::of_request(hub, url).ok()?,
+            );
+            self.lookups.find(&asker, &place).await?.digest
+        };
+        let listed = listed.await.filter(|listed| listed.len() == digest.len());
+        listed.map_or(Ok(()), |listed| hasher.check(&listed))
     }
 }
 
@@ -211,9 +294,14 @@ impl Place {
                 url: place.url()?,
                 content: None,
                 version: None,
+                digest: None,
+                expected: file.expected(),
             });
         };
-        let content = format!("sha256:{digest}").parse().ok().map(|digest| {
+        let sha256 = format!("sha256:{digest}").parse::<Digest>().ok();
+        let sha256 = sha256.filter(|_| file.kind() == DigestKind::Sha256);
+        // A node serves the task of that digest, and would wait for this one's read of it.
+        let content = sha256.clone().filter(|_| !file.is_from_node).map(|digest| {
             let roots = cacert.map(blake3::hash);
             let roots = roots.map_or_else(String::new, |hash| format!("?{hash}"));
             let authority = format!("{}/{}{roots}", place.endpoint, place.name());
@@ -222,6 +310,8 @@ impl Place {
         Ok(Pinned {
             url: place.pinned(digest)?,
             version: content.is_none().then(|| version_of_tag(digest)),
+            digest: sha256.filter(|_| content.is_none()),
+            expected: file.expected(),
             content,
         })
     }

@@ -1,14 +1,15 @@
 //! The requests of the ModelScope hub.
 
+use dfnode_http::Via;
 use dfnode_tracker::SourceFailure;
 use hyper::{Method, StatusCode};
 use serde::Deserialize;
 use url::Url;
 
-use super::{File, Place, entry, is_hash};
+use super::{File, Place, entry};
 use crate::failure::final_;
 use crate::http::range_header;
-use crate::listing::{Asker, Entry, Page, bounded};
+use crate::listing::{Asker, Page, bounded};
 use crate::url_parts::with_query;
 
 /// The hub silently cuts a model's listing at this length.
@@ -40,9 +41,9 @@ struct Item {
 }
 
 impl Item {
-    fn entry(&self, folder: &Place) -> Option<Entry> {
-        let file = folder.at(&folder.revision, &self.path);
-        entry(folder, &file, self.size, self.sha256.as_deref())
+    fn file(&self, folder: &Place) -> (Place, File) {
+        let file = File::new(&folder.revision, self.sha256.as_deref(), self.size);
+        (folder.at(&folder.revision, &self.path), file)
     }
 }
 
@@ -85,7 +86,14 @@ async fn items(
         "repo/files"
     };
     let listing: Listing = asker.json(api(folder, end, &query)?).await?;
-    Ok(listing.data.files.unwrap_or_default())
+    let items = listing.data.files.unwrap_or_default();
+    // These files need no listing of their own.
+    let files = items.iter().map(|item| item.file(folder));
+    asker
+        .source
+        .repositories
+        .keep_listing(asker.request, folder, files);
+    Ok(items)
 }
 
 /// Finds the digest of a file unless it is `listed`, and reads its first byte, because a listing proves no right.
@@ -109,16 +117,8 @@ pub(super) async fn describe(
     {
         let items = items(asker, &folder, false, page).await?;
         let is_last = items.len() < PAGE_ENTRIES;
-        // The other files of the folder need no listing of their own.
-        let files = items.iter().filter_map(|item| item.entry(&folder));
-        let (kept, repositories) = (Page::new(bounded(files)?, None), &asker.source.repositories);
-        repositories.keep_listing(asker.request, &folder, &kept);
-        let item = items.into_iter().find(|item| item.path == place.path);
-        file = item.map(|item| File {
-            revision: place.revision.clone(),
-            digest: item.sha256.filter(|digest| is_hash(digest)),
-            length: item.size,
-        });
+        let item = items.iter().find(|item| item.path == place.path);
+        file = item.map(|item| item.file(&folder).1);
         if is_last {
             break;
         }
@@ -126,15 +126,16 @@ pub(super) async fn describe(
     let answer = asker
         .ask(Method::GET, file_url(place)?, &range_header(&(0..1)))
         .await?;
+    let is_from_node = Via::has_any_node(answer.response.headers());
     // An empty file has no first byte.
     if answer.response.status() != StatusCode::RANGE_NOT_SATISFIABLE {
         dfnode_http::drain(asker.accept(&Method::GET, answer)?.response).await;
     }
-    Ok(file.unwrap_or_else(|| File {
-        revision: place.revision.clone(),
-        digest: None,
-        length: None,
-    }))
+    let file = file.unwrap_or_else(|| File::new(&place.revision, None, None));
+    Ok(File {
+        is_from_node,
+        ..file
+    })
 }
 
 /// A cursor is the number of a page.
@@ -155,11 +156,11 @@ pub(super) async fn list(
         )));
     }
     let entries = all.iter().filter_map(|item| {
-        let at = |path: &str| folder.at(&folder.revision, path);
-        match &*item.r#type {
-            "tree" => entry(folder, &at(&format!("{}/", item.path)), None, None).filter(|_| is_cut),
-            _ => item.entry(folder),
+        if item.r#type != "tree" {
+            return entry(folder, item.file(folder));
         }
+        let place = folder.at(&folder.revision, &format!("{}/", item.path));
+        entry(folder, (place, File::new(&folder.revision, None, None))).filter(|_| is_cut)
     });
     let has_more = is_paged(folder) && all.len() >= PAGE_ENTRIES;
     let next = has_more.then(|| page.saturating_add(1).to_string());

@@ -8,7 +8,7 @@ use dfnode_tracker::SourceFailure;
 use tokio::time::Instant;
 
 use super::{File, Place, is_hash};
-use crate::{Page, ReadRequest};
+use crate::ReadRequest;
 
 /// How long a read of one file authorizes for the others. Any other authorization lasts as long.
 const AUTHORIZATION_TTL: Duration = Duration::from_mins(1);
@@ -27,12 +27,13 @@ pub(crate) struct Repositories(Mutex<BTreeMap<[u8; 32], Repository>>);
 struct Repository {
     /// By revision and path, with the time of the listing.
     files: BTreeMap<[u8; 32], (File, Instant)>,
-    /// When a file was last read. It is locked during that request, so that other files wait for the outcome.
-    read_at: Arc<tokio::sync::Mutex<Option<Instant>>>,
+    /// When a file was last read, and whether from a node. It is locked during that request, so that other files wait for
+    /// the outcome.
+    read_at: Arc<tokio::sync::Mutex<Option<(Instant, bool)>>>,
     used_at: Instant,
 }
 
-fn key_of(request: &ReadRequest, place: &Place) -> [u8; 32] {
+pub(super) fn key_of(request: &ReadRequest, place: &Place) -> [u8; 32] {
     let fields = (place.hub, &place.endpoint, place.name(), request.secrets());
     let mut hasher = blake3::Hasher::new();
     hasher.update(format!("{fields:?}").as_bytes());
@@ -40,7 +41,7 @@ fn key_of(request: &ReadRequest, place: &Place) -> [u8; 32] {
     hasher.finalize().into()
 }
 
-fn file_key(place: &Place) -> [u8; 32] {
+pub(super) fn file_key(place: &Place) -> [u8; 32] {
     blake3::hash(format!("{:?}", (&place.revision, &place.path)).as_bytes()).into()
 }
 
@@ -58,7 +59,12 @@ pub fn may_be_on_display(path: &str) -> bool {
 }
 
 impl Repositories {
-    pub(super) fn keep_listing(&self, request: &ReadRequest, folder: &Place, page: &Page) {
+    pub(super) fn keep_listing(
+        &self,
+        request: &ReadRequest,
+        folder: &Place,
+        files: impl Iterator<Item = (Place, File)>,
+    ) {
         let (mut all, key, now) = (self.lock(), key_of(request, folder), Instant::now());
         all.retain(|_, repository| now - repository.used_at < IDLE_TTL);
         if all.len() >= MAX_REPOSITORIES && !all.contains_key(&key) {
@@ -70,16 +76,8 @@ impl Repositories {
             read_at: Arc::default(),
             used_at: now,
         });
-        let files = page.entries.iter().filter_map(|entry| {
-            let place = Place::parse(folder.hub, &entry.url).ok()?;
-            let (key, digest) = (file_key(&place), Some(entry.tag.clone()?));
-            let file = File {
-                revision: place.revision,
-                digest,
-                length: entry.length,
-            };
-            Some((key, (file, now)))
-        });
+        let files = files.filter(|(_, file)| file.digest.is_some());
+        let files = files.map(|(place, file)| (file_key(&place), (file, now)));
         repository
             .files
             .extend(files.take(MAX_FILES.saturating_sub(kept)));
@@ -109,8 +107,12 @@ impl Repositories {
             return ask(None).await;
         };
         let mut read_at = read_at.lock().await;
-        if read_at.is_some_and(|at| at.elapsed() < AUTHORIZATION_TTL) {
-            return Ok(file);
+        if let Some((_, is_from_node)) = read_at.filter(|(at, _)| at.elapsed() < AUTHORIZATION_TTL)
+        {
+            return Ok(File {
+                is_from_node,
+                ..file
+            });
         }
         if may_be_on_display(&place.path) {
             drop(read_at);
@@ -118,7 +120,7 @@ impl Repositories {
         }
         let asked = Instant::now();
         let file = ask(Some(file)).await?;
-        *read_at = Some(asked);
+        *read_at = Some((asked, file.is_from_node));
         Ok(file)
     }
 

@@ -11,6 +11,7 @@ use dfnode_base::backoff::Backoff;
 use dfnode_base::limits::{ByteRate, Limiter};
 use dfnode_gossip::Now;
 use dfnode_http::RetryPolicy;
+use dfnode_source::hubs::{Expected, FileHasher};
 use dfnode_source::{HeadAt, ReadStep, ResumableRead};
 use dfnode_store::whole_digest::Algorithm;
 use dfnode_store::{Returns, SpaceWatch};
@@ -92,6 +93,8 @@ struct Direct<'a> {
     task: TaskId,
     limiter: Limiter,
     sink: Sink,
+    /// Set if the caller wants all of a file with a git digest.
+    git: Option<FileHasher>,
     meta: Option<Meta>,
     /// When the source named that version.
     named: Instant,
@@ -123,6 +126,7 @@ async fn serve(
             .map(ByteRate::per_sec)
             .map_or_else(|| context.limits.task.sibling(), Limiter::new),
         sink: new_sink(context, &job.request).await?,
+        git: None,
         meta: None,
         named: Instant::now(),
         is_plain: false,
@@ -253,6 +257,11 @@ impl Direct<'_> {
         if let Some(stated) = self.stated(&meta) {
             self.sink.hash_by(Algorithm::of(stated));
         }
+        let request = &self.job.request;
+        let in_git = request
+            .expected()
+            .filter(|it| it.is_in_git() && request.range.is_none());
+        self.git = in_git.map(Expected::hasher);
         (self.meta, self.named) = (Some(meta.clone()), Instant::now());
         self.tell_start().map(|()| meta)
     }
@@ -285,6 +294,9 @@ impl Direct<'_> {
             runs: vec![fresh],
             ..GetProgress::default()
         });
+        if let Some(git) = &mut self.git {
+            git.update(&bytes);
+        }
         let sender = &self.job.sender;
         let tell = || sender.send(progress).map_err(|_| GetError::Cancelled);
         self.sink.write(at, bytes, tell).await?;
@@ -313,6 +325,10 @@ impl Direct<'_> {
     /// Verifies the download. Returns `None` if it must be repeated: its digest differs from the announced one, and
     /// only a second read shows which is wrong.
     async fn finish(&mut self, began: Now) -> Result<Option<GetSummary>, GetError> {
+        if let Some(git) = &self.git {
+            let read = self.job.request.for_source(Extent::Probe, Vec::new());
+            self.context.source.verify(&read, git, true).await?;
+        }
         let (meta, wanted) = (self.meta.as_ref(), self.wanted());
         let named = expected(&self.job.request);
         let stated = meta.and_then(|meta| self.stated(meta));

@@ -5,6 +5,7 @@ mod audit;
 mod bypassed;
 mod direct;
 mod direct_sink;
+mod hub_check;
 mod job;
 mod replica;
 mod reported;
@@ -33,6 +34,7 @@ use tracing::debug;
 
 use self::audit::Audit;
 use self::bypassed::Bypassed;
+use self::hub_check::HubCheck;
 pub(crate) use self::job::DownloadJob;
 use self::reported::LastReported;
 use self::runs::clip;
@@ -68,6 +70,8 @@ pub(super) enum Report {
     /// A direct download has delivered this version, which the source named at that time. The caller learns of its
     /// success only after the reply, so that neither its next request nor a stop overtakes this.
     Bypassed(TaskId, VersionId, Instant, oneshot::Sender<()>),
+    /// The caller has left a copy that is not the file that its hub names. The last such caller removes it.
+    WrongCopy(TaskId, oneshot::Sender<()>),
     /// A granted claim was dropped, or its caller has joined the task.
     ClaimEnded(TaskId),
     /// The caller's download has ended.
@@ -236,6 +240,10 @@ impl Callers {
                 self.bypassed.add(task, version, named);
                 let _ = noted.send(());
             }
+            Report::WrongCopy(task, removed) => {
+                tasks.remove(now, machines, task);
+                let _ = removed.send(());
+            }
             Report::ClaimEnded(task) => machines.tracker.end_claim(now, &task),
             Report::Ended => self.running -= 1,
             Report::Damaged { task, block } => {
@@ -360,6 +368,7 @@ impl Callers {
             admission,
             reported,
             audit,
+            hub_check: HubCheck::default(),
             reader,
             has_waited: false,
         }

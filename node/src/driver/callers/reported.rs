@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use dfnode_api::get::Started;
+use dfnode_api::get::{Fetch, Started};
 use dfnode_gossip::Now;
 use dfnode_store::Progress;
 use tokio::sync::watch;
@@ -56,5 +56,25 @@ impl LastReported {
         self.done_bytes = 0;
         self.epoch = None;
         self.next_progress = None;
+    }
+
+    /// Splits `fresh` bytes into those from peers and those from the source.
+    pub(super) fn split(&self, request: &Fetch, state: &TaskState, fresh: u64) -> (u64, u64) {
+        let source = state.from_source.saturating_sub(self.from_source);
+        let peers = state.from_peers.saturating_sub(self.from_peers);
+        // The task may have fetched the ranges of other callers too. This one gets its share of each origin.
+        let all = u128::from(source) + u128::from(peers);
+        if request.range.is_some() && all > u128::from(fresh) {
+            let share = u128::from(fresh) * u128::from(source) / all;
+            let source = u64::try_from(share).unwrap_or(fresh);
+            return (fresh - source, source);
+        }
+        let (source, peers) = (source.min(fresh), peers.min(fresh));
+        // A block is counted when verified but reported when written, so the sums may differ briefly.
+        if peers >= source {
+            (fresh - source, source)
+        } else {
+            (peers, fresh - peers)
+        }
     }
 }

@@ -11,7 +11,7 @@ use tokio::time::sleep;
 use tracing::{Instrument as _, debug, debug_span};
 
 use super::session::{Exit, Session};
-use super::{Context, DownloadJob, Report, direct};
+use super::{Context, DownloadJob, Report, direct, hub_check};
 use crate::driver::compat::Inherited;
 use crate::driver::stats::Bypass;
 use crate::driver::tasks::{part_of, wanted};
@@ -48,6 +48,8 @@ struct Serving {
     has_waited: bool,
     /// Its failed returns from a direct download to the cache.
     returns: Returns,
+    /// How many wrong copies of a hub's file it has met.
+    wrong_copies: u32,
 }
 
 pub(super) async fn run(context: Context, job: DownloadJob, first: Stage) {
@@ -56,6 +58,7 @@ pub(super) async fn run(context: Context, job: DownloadJob, first: Stage) {
         job,
         has_waited: false,
         returns: Returns::default(),
+        wrong_copies: 0,
     };
     let mut next = Some(first);
     while let Some(stage) = next {
@@ -121,6 +124,10 @@ impl Serving {
         drop(session);
         let next = match exit {
             Exit::Ended => None,
+            Exit::WrongCopy {
+                error,
+                is_from_source,
+            } => return self.leave_wrong_copy(caller, error, is_from_source).await,
             Exit::Moved(to) => Some(Stage::Route(Some((caller.task, to)))),
             Exit::NoSpace(length) => Some(Stage::WaitForSpace(length)),
             Exit::Direct(why, reached) => {
@@ -139,6 +146,25 @@ impl Serving {
         };
         self.context.report(Report::Left(caller)).await;
         next
+    }
+
+    async fn leave_wrong_copy(
+        &mut self,
+        caller: CallerId,
+        error: GetError,
+        is_from_source: bool,
+    ) -> Option<Stage> {
+        self.context.report(Report::Left(caller)).await;
+        self.context
+            .request(|removed| Report::WrongCopy(caller.task, removed))
+            .await?;
+        self.wrong_copies += 1;
+        let tag = hub_check::next_tag(&self.job.request.tag, self.wrong_copies);
+        let Some(tag) = tag.filter(|_| !is_from_source) else {
+            return Some(Stage::Failed(error));
+        };
+        Arc::make_mut(&mut self.job.request).tag = tag;
+        Some(Stage::Route(None))
     }
 
     async fn wait_for_space(&mut self, length: u64) -> Option<Stage> {

@@ -18,6 +18,7 @@ use tokio::time::Instant;
 
 use super::Context;
 use super::audit::{Audit, Audited};
+use super::hub_check::{HubCheck, Verdict};
 use super::reported::LastReported;
 use super::runs::{beyond, bytes_in, clip};
 use super::waits::{at, changed};
@@ -49,6 +50,7 @@ pub(in crate::driver) struct Session {
     pub(super) admission: watch::Receiver<Option<Admission>>,
     pub(super) reported: LastReported,
     pub(super) audit: Audit,
+    pub(super) hub_check: HubCheck,
     pub(super) reader: Reader,
     /// Whether the caller has already waited for free space.
     pub(super) has_waited: bool,
@@ -64,6 +66,11 @@ pub(super) enum Exit {
     Direct(Bypass, Option<u64>),
     /// It waits for free space for a file of this length (0 if unknown), and tries again.
     NoSpace(u64),
+    /// The copy is not the file that the hub has named. Another may be right, unless the source has just sent this one.
+    WrongCopy {
+        error: GetError,
+        is_from_source: bool,
+    },
 }
 
 /// The outcome of reporting to the caller: `None` if the session goes on.
@@ -115,6 +122,7 @@ impl Session {
                 changed = self.decision.changed() => changed.is_err(),
                 changed = self.admission.changed() => changed.is_err(),
                 () = changed(&mut written) => false,
+                () = self.hub_check.changed() => false,
                 audited = self.audit.next(&self.sender) => {
                     match audited {
                         Ok(audited) => self.note_damage(&audited),
@@ -161,8 +169,33 @@ impl Session {
         {
             return Ok(None);
         }
+        let caller = (self.caller.task, &self.request);
+        let is_checked = match self
+            .hub_check
+            .judge(&self.context, caller, ready, is_complete)
+        {
+            Verdict::Right => true,
+            Verdict::Unchecked => false,
+            Verdict::Withheld => return Ok(None),
+            Verdict::Wrong(mismatch) => return self.reject(mismatch.into(), &state),
+            Verdict::Failed(error) => return self.fail_for_lack_of_space(error, Some(0)),
+        };
         self.start(ready)?;
-        self.progress(&state, ready, is_complete)
+        self.progress(&state, ready, is_complete && is_checked)
+    }
+
+    fn reject(&mut self, error: GetError, state: &TaskState) -> Step {
+        self.fall_back(
+            &error,
+            "the file is not the one that the hub names; discarding it",
+        )?;
+        let is_from_source = state.from_source > self.reported.from_source
+            && state.from_peers == 0
+            && self.reported.had.is_empty();
+        Ok(Some(Exit::WrongCopy {
+            error,
+            is_from_source,
+        }))
     }
 
     fn leave(&mut self, why: Dismissal, state: &TaskState) -> Step {
@@ -352,7 +385,9 @@ impl Session {
         self.reported.next_progress = None;
         if done_bytes > self.reported.done_bytes {
             self.reported.next_progress = Some(Instant::now() + PROGRESS_PERIOD);
-            let (from_peers, from_source) = self.split(state, done_bytes.saturating_sub(cached));
+            let (from_peers, from_source) =
+                self.reported
+                    .split(&self.request, state, done_bytes.saturating_sub(cached));
             let leading = runs.first().filter(|run| run.start == wanted.start);
             self.sender.send(GetEvent::Progress(GetProgress {
                 done_bytes,
@@ -421,7 +456,9 @@ impl Session {
             return Ok(());
         }
         self.context.stats.from_cache.add(cached);
-        let (from_peers, from_source) = self.split(state, bytes.saturating_sub(cached));
+        let (from_peers, from_source) =
+            self.reported
+                .split(&self.request, state, bytes.saturating_sub(cached));
         let is_confirmed = self
             .admission
             .borrow()
@@ -439,25 +476,5 @@ impl Session {
             note: (!is_confirmed).then(|| UNCONFIRMED_NOTE.to_owned()),
         };
         self.sender.send(GetEvent::Done(summary))
-    }
-
-    /// Splits `fresh` bytes into those from peers and those from the source.
-    fn split(&self, state: &TaskState, fresh: u64) -> (u64, u64) {
-        let source = state.from_source.saturating_sub(self.reported.from_source);
-        let peers = state.from_peers.saturating_sub(self.reported.from_peers);
-        // The task may have fetched the ranges of other callers too. This one gets its share of each origin.
-        let all = u128::from(source) + u128::from(peers);
-        if self.request.range.is_some() && all > u128::from(fresh) {
-            let share = u128::from(fresh) * u128::from(source) / all;
-            let source = u64::try_from(share).unwrap_or(fresh);
-            return (fresh - source, source);
-        }
-        let (source, peers) = (source.min(fresh), peers.min(fresh));
-        // A block is counted when verified but reported when written, so the sums may differ briefly.
-        if peers >= source {
-            (fresh - source, source)
-        } else {
-            (peers, fresh - peers)
-        }
     }
 }

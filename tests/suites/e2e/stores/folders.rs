@@ -105,3 +105,28 @@ fn a_listing_validates_public_objects() {
     );
     store.run(second, &script);
 }
+
+#[test]
+fn a_filters_page_is_not_the_listed_object() {
+    let Some((lab, _turn)) = super::lab(1) else {
+        return;
+    };
+    let (store, cluster) = (
+        Store::start(&lab, Kind::StandIn("oss")),
+        Cluster::start(&lab),
+    );
+    let node = &cluster.nodes()[0];
+    for (page, what, said) in [
+        ("<html>", "data/a", "web page"),
+        ("blocked", "data/", "lists 5 bytes"),
+    ] {
+        store.put(&[("data/a", b"right"), ("filter", page.as_bytes())]);
+        let get = format!("if dfnode get $URL/{what} -o out 2> said; then false; fi");
+        store.run(
+            node,
+            &format!("{get}; cat said; grep '{said}' said; test ! -f out -a ! -e out/a"),
+        );
+    }
+    store.put(&[("filter", b"")]);
+    store.run(node, "dfnode get $URL/data/ -o out; grep right out/a");
+}

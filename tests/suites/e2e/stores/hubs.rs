@@ -146,3 +146,33 @@ fn a_listed_digest_authorizes_nothing() {
         );
     }
 }
+
+#[test]
+fn a_filters_page_is_neither_saved_nor_kept() {
+    let Some((lab, _turn)) = super::lab(2) else {
+        return;
+    };
+    let (hub, cluster) = (
+        Store::start(&lab, Kind::StandIn("hf")),
+        Cluster::start(&lab),
+    );
+    hub.put(&[("config", b"right"), ("filter", b"wrong")]);
+    hub.run(
+        &cluster.nodes()[0],
+        r#"refused() { if dfnode "$@" 2> said; then return 1; fi; grep digest said; }
+        refused get $URL -o out; refused get $URL --hub-cache -o cache; refused preheat $URL --wait
+        refused get $URL/config -o one
+        test ! -e one -a ! -e out/config -a ! -e cache/*/snapshots/*/config"#,
+    );
+    hub.put(&[("filter", b"")]);
+    // The second round finds what a release without the check has left.
+    let script = "for round in 1 2; do
+            dfnode get $URL -o out; dfnode get $URL --hub-cache -o cache
+            for file in out/config cache/*/snapshots/*/config; do
+                grep right $file; touch -r $file time; printf wrong > $file; touch -r time $file
+            done
+        done";
+    for node in cluster.nodes() {
+        hub.run(node, script);
+    }
+}

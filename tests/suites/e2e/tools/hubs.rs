@@ -218,3 +218,24 @@ fn a_listing_of_several_pages_is_whole() {
         "{log}"
     );
 }
+
+#[test]
+fn commands_under_exec_read_the_hub_itself() {
+    let Some((site, _turn)) = super::site(1, &[]) else {
+        return;
+    };
+    let (hub, _nginx, cluster) = start(&site);
+    let (node, model) = (&cluster.nodes()[0], commit_model(&hub, 1));
+    let get = format!("export HF_TOKEN={SECRET}; dfnode get hf://owner/private -o out");
+    let script = format!(
+        "{get} && dfnode preheat hf://owner/private --wait && dfnode has hf://owner/private"
+    );
+    expect_success(node, &exec(node, "inside", &script).run());
+    assert_eq!(digests(&home(node, "inside").join("out")), model);
+    let seen = hub.log().len();
+    let script = format!("export HF_ENDPOINT={HUB}; {get}");
+    expect_success(node, &shell(node, "outside", &script).run());
+    assert!(body_bytes(&hub.log()[seen..]) < 10_000);
+    let tasks = node.json("tasks").unwrap().to_string();
+    assert_eq!(tasks.matches("/config").count(), 1, "{tasks}");
+}

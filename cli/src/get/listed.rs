@@ -1,0 +1,77 @@
+//! Compares the files of a folder with what its listing says of them.
+
+use std::fs;
+use std::path::Path;
+
+use anyhow::anyhow;
+use dfnode_node::get::Fetch;
+use dfnode_source::hubs::{DigestKind, FileHasher, MAX_GIT_BYTES};
+use dfnode_source::supply::FILE_SCHEME;
+use dfnode_source::{Entry, check_scheme};
+use tokio::task::spawn_blocking;
+
+use super::{Shared, plan};
+use crate::exit::{Exit, Failure};
+
+/// The limit on the pages that are searched for one file. A later file is taken to have changed.
+const MAX_PAGES: usize = 16;
+const SHA1_DIGITS: usize = 40;
+
+/// Whether `path` holds something else than the hub's file `entry`. Older releases saved files in git unchecked.
+pub(super) async fn is_wrong(path: &Path, entry: &Entry) -> bool {
+    let found = fs::metadata(path).ok().filter(fs::Metadata::is_file);
+    let Some((found, length)) = found.zip(entry.length) else {
+        return false;
+    };
+    let is_hashed = found.len() == length && length <= MAX_GIT_BYTES;
+    let Some(digest) = entry
+        .tag
+        .clone()
+        .filter(|it| is_hashed && it.len() == SHA1_DIGITS)
+    else {
+        return found.len() != length;
+    };
+    let path = path.to_owned();
+    let check = move || {
+        let mut hasher = FileHasher::new(DigestKind::Git, &digest, length);
+        hasher.update(&fs::read(path).unwrap_or_default());
+        hasher.check(&digest).is_err()
+    };
+    spawn_blocking(check).await.unwrap_or(true)
+}
+
+/// Whether a download of `entry` must have the listed length. Google lists the compressed length of what it decompresses.
+pub(super) fn binds_length(entry: &Entry) -> bool {
+    entry.length.is_some()
+        && check_scheme(&entry.url).is_ok()
+        && ![FILE_SCHEME, "gs"].contains(&entry.url.scheme())
+}
+
+/// Judges a download of `length` bytes, although `entry` names another length. That is right if the file has changed since.
+pub(super) async fn check_change(
+    shared: &Shared,
+    mut folder: Fetch,
+    entry: &Entry,
+    length: u64,
+) -> Result<(), Failure> {
+    let (path, mut cursor) = (entry.url.path(), None);
+    folder
+        .url
+        .set_path(&path[..path.rfind('/').map_or(0, |at| at + 1)]);
+    for _ in 0..MAX_PAGES {
+        let page = plan::page(shared, folder.clone(), cursor).await?;
+        let again = page.entries.iter().find(|it| it.url == entry.url);
+        if again.is_some_and(|it| (it.length, &it.tag) == (entry.length, &entry.tag)) {
+            let listed = entry.length.unwrap_or(0);
+            let what = anyhow!(
+                "the source lists {listed} bytes but sends {length}; a filter on the way may replace the file"
+            );
+            return Err(Failure::new(Exit::SourceFailed, what));
+        }
+        if again.is_some() || page.next.is_none() {
+            break;
+        }
+        cursor = page.next;
+    }
+    Ok(())
+}
