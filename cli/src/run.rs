@@ -122,9 +122,9 @@ async fn start_serving(
         Membership::Keyed(..) | Membership::Open | Membership::Alone => None,
     };
     let of_steering = services.steering.warnings();
-    node.handle().show_warnings(move || {
+    node.handle().hooks().show_warnings(move |who| {
         let of_key = key_file.as_deref().and_then(writable_key);
-        of_key.into_iter().chain(of_steering()).collect()
+        of_key.into_iter().chain(of_steering(who)).collect()
     });
     info!(
         listen = %node.listen_addr(),

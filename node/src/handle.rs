@@ -264,7 +264,7 @@ impl Handle {
 
     /// Adds the program's own problems to [`warnings`](Self::warnings). Only the first call has an effect.
     pub fn show_warnings(&self, warnings: impl Fn() -> Vec<Warning> + Send + Sync + 'static) {
-        let _ = self.ops.further_warnings.set(Box::new(warnings));
+        self.hooks().show_warnings(move |_| warnings());
     }
 
     /// Waits until another running node turns out to have this node's identity, as hosts from one image do.
@@ -372,6 +372,10 @@ impl Service for Handle {
 
     async fn warnings(&self) -> Vec<Warning> {
         Self::warnings(self).await
+    }
+
+    async fn warnings_for(&self, who: Principal) -> Vec<Warning> {
+        self.view(who, ListWarnings).await
     }
 
     async fn peers(&self) -> Vec<PeerView> {

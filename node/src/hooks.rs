@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dfnode_api::get::{GetError, RemoveError, TaskName};
 pub use dfnode_api::get::{Outcome, Waits};
+pub use dfnode_api::names::{Audience, Confidential, url_for_replicas};
 pub use dfnode_api::own_listeners::{OwnListeners, leads_to};
 pub use dfnode_api::policy::{Blocked, Policy, block_rule, plain};
 use dfnode_base::descriptor::Descriptor;
@@ -25,13 +26,13 @@ use tokio::sync::{Mutex, Notify, mpsc};
 use tokio::time::Instant;
 use url::Url;
 
-use crate::Handle;
 use crate::driver::Command;
 pub use crate::journal::{Journal, Record, Request as RecordedRequest};
 use crate::names::Names;
 pub use crate::ops::RemoveCopies;
 pub use crate::ops::shares::Offered;
 use crate::ops::{self, Call, ClusterRemoval, HostReply, OpError, Operation, Principal, Removed};
+use crate::{Handle, Warning};
 
 /// The limit on hints that wait for the program. Further ones are dropped, like any packet.
 const MAX_WAITING_HINTS: usize = 256;
@@ -43,7 +44,7 @@ pub struct Replica {
     pub name: ReplicaName,
     /// The version that another host has.
     pub version: VersionId,
-    /// The URL to show. It is never requested.
+    /// The URL to show, from [`url_for_replicas`]. It is never requested.
     pub url: Url,
     /// Whether this node has a version that may be outdated.
     pub wants_newest: bool,
@@ -175,6 +176,19 @@ impl<'a> Hooks<'a> {
         let _ = self.0.ops.news.names.hosts.set(Box::new(name_of));
     }
 
+    /// Like [`Handle::show_warnings`], for problems whose words depend on who asks.
+    pub fn show_warnings(
+        self,
+        warnings: impl Fn(Principal) -> Vec<Warning> + Send + Sync + 'static,
+    ) {
+        let _ = self.0.ops.further_warnings.set(Box::new(warnings));
+    }
+
+    /// The node's problems, in the words that anybody may see.
+    pub async fn public_warnings(self) -> Vec<Warning> {
+        self.0.view(Principal::Viewer, ops::ListWarnings).await
+    }
+
     /// Replaces what this node says about itself.
     pub async fn set_card(self, card: Bytes) {
         self.send(Command::SetCard(card)).await;
@@ -271,7 +285,7 @@ impl<'a> Hooks<'a> {
         self.0.ops.ask_driver(command).await.ok()
     }
 
-    /// Whether `who` may know of each of these tasks.
+    /// Whether `who` may know that the bytes of each of these tasks are here. That says nothing about their URLs.
     pub async fn may_see(self, who: Principal, tasks: Vec<TaskId>) -> bool {
         let command = |reply| Command::MaySee(who, tasks, reply);
         self.0.ops.ask_driver(command).await.unwrap_or(false)

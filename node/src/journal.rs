@@ -4,10 +4,13 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use dfnode_api::get::{Caller, Download, Ending, Fetch, Outcome, WaitReason, Waits, Watch};
+use dfnode_api::get::{
+    Caller, Download, Ending, Fetch, GetError, Outcome, WaitReason, Waits, Watch,
+};
+use dfnode_api::names::{Audience, Confidential};
+use dfnode_api::principal::Principal;
 use dfnode_base::ambient::{Clock, unix_millis};
 use dfnode_gossip::Now;
-use dfnode_source::share::is_share;
 use dfnode_source::{Redacted, is_web};
 use dfnode_tracker::TaskId;
 
@@ -25,11 +28,9 @@ const MAX_RANGE_GAP_MS: u64 = 10_000;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Request {
     /// The URL as the caller named it, without login and query.
-    pub url: String,
+    pub url: Confidential<String>,
     /// Who asked.
     pub caller: Caller,
-    /// Whether it has credentials, or may yet get some.
-    pub is_private: bool,
     /// The caller's rate limit.
     pub local_limit: Option<u64>,
     is_range: bool,
@@ -59,13 +60,33 @@ pub struct Record {
     /// What it waits for.
     pub waiting_for: Option<WaitReason>,
     /// What it has waited for, and its errors.
-    pub waits: Waits,
+    waits: Waits,
 }
 
 impl Record {
     /// Whether it is a part of its file.
     pub const fn is_range(&self) -> bool {
         self.request.is_range
+    }
+
+    /// How long it has waited for each reason.
+    pub fn waited(&self) -> &[(WaitReason, Duration)] {
+        &self.waits.times
+    }
+
+    /// Its last errors with their times. An error may quote the URL, so only those who see that get a free text.
+    pub fn errors_for(&self, who: Principal) -> Vec<(u64, String)> {
+        let errors = self.request.url.map(|_| &self.waits.errors);
+        if let Some(errors) = errors.give_to(who) {
+            return errors.clone();
+        }
+        let kind = match &self.end {
+            Some((_, Outcome::Failed(error @ GetError::SourceRefused { .. }))) => error.to_string(),
+            Some((_, Outcome::Failed(error))) => error.reason().to_owned(),
+            Some(_) | None => "a read of the source failed".to_owned(),
+        };
+        let times = self.waits.errors.iter().map(|(unix_ms, _)| *unix_ms);
+        times.map(|unix_ms| (unix_ms, kind.clone())).collect()
     }
 
     /// Adds an earlier range of the same file.
@@ -112,13 +133,18 @@ pub(crate) struct Ticket(u64);
 
 impl Journal {
     pub(crate) fn begin(&self, caller: Caller, request: &Fetch, download: &Download) -> Ticket {
+        let audience = if is_web(&request.url) {
+            Audience::of_request(request, caller.uid)
+        } else {
+            // The request may yet get credentials.
+            Audience::Users(vec![caller.uid])
+        };
         let running = Running {
             watch: download.watch(),
             began_unix_ms: unix_millis(),
             request: Mutex::new(Request {
-                url: shorten(&Redacted(&request.url)),
+                url: Confidential::new(shorten(&Redacted(&request.url)), audience),
                 caller,
-                is_private: !is_web(&request.url) || request.has_credentials(),
                 local_limit: request.local_limit,
                 is_range: request.range.is_some(),
                 is_background: request.is_background(),
@@ -134,10 +160,9 @@ impl Journal {
 
     /// Notes the request for a store, a hub or a file, once the node has given it its credentials.
     pub(crate) fn prepared(&self, ticket: Ticket, request: &Fetch) {
-        // The query of a share is its key.
-        let has_key = is_share(&request.url) && request.url.query().is_some();
         if let Some(running) = lock(&self.0).running.get(&ticket.0) {
-            lock(&running.request).is_private = has_key || request.has_credentials();
+            let Request { url, caller, .. } = &mut *lock(&running.request);
+            url.set_audience(Audience::of_request(request, caller.uid));
         }
     }
 
@@ -156,6 +181,14 @@ impl Journal {
         record.end = Some((now, ending.outcome.clone()));
         let (records, limit) = if let Outcome::Failed(error) = &ending.outcome {
             record.waits.add_error(now, shorten(error));
+            // The caller has forgotten its login, or the error quotes a block.
+            if matches!(
+                error,
+                GetError::SourceRefused { .. } | GetError::Cluster { .. }
+            ) {
+                let Request { url, caller, .. } = &mut record.request;
+                url.set_audience(Audience::Users(vec![caller.uid]));
+            }
             (&mut state.failed, MAX_FAILED)
         } else {
             let is_continued = |earlier: &Record| {
@@ -280,7 +313,7 @@ mod tests {
     fn a_failure_outlasts_many_successes() {
         let journal = Arc::default();
         let (failing, _caller) = start(&journal, None);
-        assert_eq!(journal.records()[0].request.url, "http://h/a?…");
+        assert_eq!(journal.records()[0].request.url.for_node(), "http://h/a?…");
         failing.fail(GetError::NotFound);
         for range in [None, Some((0, Some(1)))] {
             for _ in 0..2 * MAX_ENDED {

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use dfnode_node::cluster_key::KeyOrigin;
 use dfnode_node::get::Role;
+use dfnode_node::ops::Principal;
 use dfnode_node::{Handle, text};
 use dfnode_steering::commands::settings::ClusterSettings;
 use serde::{Deserialize, Serialize};
@@ -149,7 +150,7 @@ impl<'a> Running<'a> {
         let (next, mut changes) = self.read()?;
         self.enact(&next, node, services).await?;
         if next.values.admins() != self.settings.values.admins() {
-            let problems = services.steering.warnings()().into_iter();
+            let problems = services.steering.warnings()(Principal::Program).into_iter();
             let told = problems.map(|it| format!("{}; {}", it.problem, it.remedy));
             changes.warnings.extend(told);
         }

@@ -7,12 +7,14 @@ use std::time::Duration;
 use dfnode_base::ambient::unix_millis;
 use dfnode_node::hooks::Api;
 use dfnode_node::identity::{Identity, IdentityError};
+use dfnode_node::ops::Principal;
 use dfnode_node::{Handle, Warning};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::actor::Actor;
 use crate::api::Routes;
 use crate::audit::Audit;
 use crate::commands::settings::{self, ClusterSettings};
@@ -123,11 +125,13 @@ impl Steering {
     }
 
     /// Returns a function that lists this host's problems with pins and with the record.
-    pub fn warnings(&self) -> impl Fn() -> Vec<Warning> + Send + Sync + 'static + use<> {
+    pub fn warnings(&self) -> impl Fn(Principal) -> Vec<Warning> + Send + Sync + 'static + use<> {
         let shared = Arc::downgrade(&self.shared);
-        move || {
-            let all =
-                |shared: Arc<Shared>| [shared.jobs.warnings(), sync::warnings(&shared)].concat();
+        move |who| {
+            let all = |shared: Arc<Shared>| {
+                let sight = Actor::local(who, None).sight(&shared);
+                [shared.jobs.warnings(sight), sync::warnings(&shared)].concat()
+            };
             shared.upgrade().map(all).unwrap_or_default()
         }
     }

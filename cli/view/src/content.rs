@@ -109,8 +109,19 @@ pub struct File {
     pub is_complete: bool,
     /// When it was last used.
     pub last_used_unix_ms: u64,
-    /// If it is private, the users who may see it besides root.
-    pub owners: Option<Vec<u32>>,
+    /// Whether not everybody may see its name.
+    pub is_private: bool,
+}
+
+/// A file whose name the asker may not see. A page only counts it, or lists it by its [alias](Item::alias).
+#[derive(Debug, Clone, Copy)]
+pub struct Unnamed<'a>(&'a File);
+
+impl<'a> Unnamed<'a> {
+    /// Withholds the names of `file`.
+    pub const fn of(file: &'a File) -> Self {
+        Self(file)
+    }
 }
 
 /// Which rows are wanted.
@@ -177,7 +188,7 @@ impl Row {
                 .map(|it| it.last_used_unix_ms)
                 .max()
                 .unwrap_or(0),
-            is_private: files.iter().any(|it| it.owners.is_some()),
+            is_private: files.iter().any(|it| it.is_private),
             holders,
             partial,
         };
@@ -225,29 +236,26 @@ pub struct Page {
 type Groups<'a> = BTreeMap<(&'a Text, bool), BTreeMap<&'a Text, &'a File>>;
 
 impl Page {
-    /// The page of one host. Files that `may_see` refuses are counted, unless their aliases are `known`.
-    pub fn of(
+    /// The page of one host. Unnamed files are counted, unless their aliases are `known`.
+    pub fn of<'a>(
         host: &Text,
-        files: &[File],
+        files: impl Iterator<Item = Result<&'a File, Unnamed<'a>>>,
         query: &Query,
         known: &[Text],
-        may_see: impl Fn(&File) -> bool,
     ) -> Self {
         let (mut seen, mut unseen, mut page) = (Groups::new(), Groups::new(), Self::default());
         for file in files {
+            let is_named = file.is_ok();
+            let (Ok(file) | Err(Unnamed(file))) = file;
             // A search would tell whether a guess is a part of a hidden name, so the count ignores it.
-            let groups = if may_see(file) {
-                &mut seen
-            } else {
-                &mut unseen
-            };
+            let groups = if is_named { &mut seen } else { &mut unseen };
             let name = if query.within.is_some() {
                 &file.name
             } else {
                 &file.group
             };
-            if !may_see(file) || query.takes(file) && *name > query.after {
-                let row = groups.entry((name, file.owners.is_some())).or_default();
+            if !is_named || query.takes(file) && *name > query.after {
+                let row = groups.entry((name, file.is_private)).or_default();
                 let kept = row.entry(&file.name).or_insert(file);
                 if (file.is_complete, file.last_used_unix_ms)
                     > (kept.is_complete, kept.last_used_unix_ms)
@@ -343,7 +351,7 @@ impl Page {
 mod tests {
     use super::*;
 
-    fn file(folder: &str, name: usize, owners: Option<Vec<u32>>) -> File {
+    fn file(folder: &str, name: usize, is_private: bool) -> File {
         File {
             group: format!("http://h/{folder}/").into(),
             kind: Kind::Folder,
@@ -351,21 +359,26 @@ mod tests {
             bytes: 10,
             is_complete: true,
             last_used_unix_ms: 1,
-            owners,
+            is_private,
         }
     }
 
     fn page(host: &str, files: &[File], query: &Query, known: &[Text]) -> Page {
-        Page::of(&host.into(), files, query, known, |it| {
-            host == "me" || it.owners.is_none()
-        })
+        let files = files.iter().map(|it| {
+            if host == "me" || !it.is_private {
+                Ok(it)
+            } else {
+                Err(Unnamed::of(it))
+            }
+        });
+        Page::of(&host.into(), files, query, known)
     }
 
     #[test]
     fn pages_cover_all_names_with_exact_holders() {
         // Folder N has N files, and the host `b` has the even folders.
         let all: Vec<_> = (1..10)
-            .flat_map(|n| (0..n).map(move |it| (n, file(&n.to_string(), it, None))))
+            .flat_map(|n| (0..n).map(move |it| (n, file(&n.to_string(), it, false))))
             .collect();
         let of = |has: fn(usize) -> bool| {
             all.iter()
@@ -376,7 +389,7 @@ mod tests {
         let hosts = [
             ("a", of(|_| true)),
             ("b", of(|n| n % 2 == 0)),
-            ("c", vec![file("8", 0, None)]),
+            ("c", vec![file("8", 0, false)]),
         ];
         let (mut query, mut rows) = (
             Query {
@@ -407,10 +420,7 @@ mod tests {
 
     #[test]
     fn private_names_stay_on_their_host() {
-        let files = [
-            file("secret", 1, Some(vec![7])),
-            file("secret", 2, Some(vec![7])),
-        ];
+        let files = [file("secret", 1, true), file("secret", 2, true)];
         let query = Query {
             limit: 9,
             ..Query::default()

@@ -6,6 +6,7 @@ pub mod access;
 pub mod claims;
 mod confinement;
 pub mod get;
+pub mod names;
 pub mod own_listeners;
 pub mod policy;
 pub mod principal;

@@ -75,6 +75,12 @@ pub trait Service: Clone + Send + Sync + 'static {
         async { Vec::new() }
     }
 
+    /// The same in the words that `who` may see.
+    #[doc(hidden)]
+    fn warnings_for(&self, _who: Principal) -> impl Future<Output = Vec<Warning>> + Send {
+        self.warnings()
+    }
+
     /// Every peer it knows.
     fn peers(&self) -> impl Future<Output = Vec<PeerView>> + Send;
 

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_api::get::{Caller, Fetch, RemoveError, RemoveRequest, SourceWait, WaitReason};
+use dfnode_api::names::Confidential;
 use tokio::net::UnixStream;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -215,11 +216,16 @@ impl Connection {
                 self.reply(&Reply::Status(Box::new(service.status().await)))
                     .await
             }
-            Request::Warnings => self.reply(&Reply::Warnings(service.warnings().await)).await,
+            Request::Warnings => {
+                let warnings = service.warnings_for(self.principal()).await;
+                self.reply(&Reply::Warnings(warnings)).await
+            }
             Request::Peers => self.reply(&Reply::Peers(service.peers().await)).await,
             Request::Tasks => {
-                let mut tasks = service.tasks().await;
-                tasks.retain(|task| self.principal().may_see(task.owners.as_ref()));
+                let all = service.tasks().await.into_iter().map(Confidential::from);
+                let tasks = all
+                    .filter_map(|task| task.give_to(self.principal()))
+                    .collect();
                 self.reply(&Reply::Tasks(tasks)).await
             }
             Request::Remove(request) => self.remove(service, request).await,

@@ -6,6 +6,7 @@ use dfnode_api::claims::ClaimRequest;
 use dfnode_api::get::{
     GetError, PeerView, RemoveError, RemoveOutcome, RemoveRequest, Status, TaskName, TaskView,
 };
+use dfnode_api::names::Confidential;
 use dfnode_api::principal::Principal;
 use dfnode_gossip::{EventKind, Member, Now, PeerId, Subject};
 use dfnode_store::outside::{HashedFile, OfferError};
@@ -32,9 +33,13 @@ pub(crate) enum Command {
     /// List all peers.
     Peers(oneshot::Sender<Vec<PeerView>>),
     /// List a page of the tasks after this one, in id order.
-    Tasks(Option<TaskId>, oneshot::Sender<Vec<TaskView>>),
+    Tasks(Option<TaskId>, oneshot::Sender<Vec<Confidential<TaskView>>>),
     /// List up to this many recently used tasks that the principal may see.
-    NewestTasks(Principal, usize, oneshot::Sender<Vec<TaskView>>),
+    NewestTasks(
+        Principal,
+        usize,
+        oneshot::Sender<Vec<Confidential<TaskView>>>,
+    ),
     /// Describe the cluster for a checkup.
     ClusterView(oneshot::Sender<ClusterView>),
     /// Return the transport, for a request to one member.
@@ -51,7 +56,7 @@ pub(crate) enum Command {
     EndBlocked,
     /// Find the task of a name.
     Name(TaskName, oneshot::Sender<TaskId>),
-    /// Say whether the principal may know of all these tasks.
+    /// Say whether the principal may know that the bytes of all these tasks are here.
     MaySee(Principal, Vec<TaskId>, oneshot::Sender<bool>),
     /// Make a file of this host a task.
     Offer(Box<HashedFile>, oneshot::Sender<Result<(), OfferError>>),
@@ -148,7 +153,9 @@ impl Driver {
     ) -> Result<RemoveOutcome, RemoveError> {
         let (task, cluster) = (self.named(&request.what), request.cluster);
         let was_here = self.tasks.has_any_version(task);
-        if !self.may_see(who, task) || !was_here && !cluster {
+        let view = self.tasks.view(&self.machines, task, None);
+        let is_hidden = view.is_some_and(|view| view.show_to(who).is_none());
+        if is_hidden || !was_here && !cluster {
             return Err(RemoveError::NotFound);
         }
         if self.tasks.has_callers(task) || self.context.policy.is_pinned(&task) {

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use dfnode_api::get::{BytesView, PeerView, Status, TaskView};
+use dfnode_api::names::Confidential;
 use dfnode_gossip::{Now, PeerId};
 use dfnode_tracker::TaskId;
 
@@ -106,7 +107,7 @@ impl Views<'_> {
     }
 
     /// Describes these tasks.
-    pub(super) fn task_views(&self, tasks: Vec<TaskId>) -> Vec<TaskView> {
+    pub(super) fn task_views(&self, tasks: Vec<TaskId>) -> Vec<Confidential<TaskView>> {
         let view = |task| {
             let reason = self
                 .callers

@@ -23,6 +23,9 @@ use crate::hooks::{Api, News, Policy};
 use crate::settings::Settings;
 use crate::traces::Traces;
 
+/// Lists the program's problems, in the words that a principal may see.
+type Warnings = Box<dyn Fn(Principal) -> Vec<Warning> + Send + Sync>;
+
 /// A handler of requests `O` with replies `R`.
 type Handler<O, R> = Arc<
     dyn Fn(Arc<Operations>, Principal, O) -> BoxFuture<'static, Result<R, OpError>> + Send + Sync,
@@ -49,7 +52,7 @@ pub(crate) struct Operations {
     pub(crate) started: CancellationToken,
     pub(crate) has_twin: CancellationToken,
     pub(crate) leave: CancellationToken,
-    pub(crate) further_warnings: OnceLock<Box<dyn Fn() -> Vec<Warning> + Send + Sync>>,
+    pub(crate) further_warnings: OnceLock<Warnings>,
 }
 
 /// The ways to run one operation.

@@ -140,7 +140,7 @@ pub(crate) async fn remove_here(
             host: Some(host), ..
         } if host != node.host_local.tag("") => Vec::new(),
         RemoveCopies::Url { hashes, .. } => {
-            let views = find_tasks(node, None, usize::MAX, |view| {
+            let views = find_tasks(node, Principal::Program, None, usize::MAX, |view| {
                 node.url_keys
                     .iter()
                     .any(|key| hashes.contains(&hash(key, &view.url)))

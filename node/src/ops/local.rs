@@ -30,7 +30,7 @@ pub(crate) struct ListWarnings;
 
 pub(super) async fn warnings(
     node: Arc<Operations>,
-    _: Principal,
+    who: Principal,
     _: ListWarnings,
 ) -> Result<Vec<Warning>, OpError> {
     let mut warnings = node.ask_driver(Command::Warnings).await.unwrap_or_default();
@@ -44,7 +44,7 @@ pub(super) async fn warnings(
     }));
     warnings.extend(node.parents.iter().flat_map(|parents| parents.warnings()));
     let further = node.further_warnings.get();
-    warnings.extend(further.into_iter().flat_map(|more| more()));
+    warnings.extend(further.into_iter().flat_map(|more| more(who)));
     Ok(warnings)
 }
 
@@ -73,10 +73,10 @@ pub(super) async fn tasks(
 ) -> Result<Vec<TaskView>, OpError> {
     if let Some(count) = request.newest {
         let command = |reply| Command::NewestTasks(who, count, reply);
-        return node.ask_driver(command).await;
+        let newest = node.ask_driver(command).await?.into_iter();
+        return Ok(newest.filter_map(|task| task.give_to(who)).collect());
     }
-    let is_visible = |task: &TaskView| who.may_see(task.owners.as_ref());
-    find_tasks(&node, None, usize::MAX, is_visible).await
+    find_tasks(&node, who, None, usize::MAX, |_| true).await
 }
 
 /// Lists some of the visible tasks after this one, in id order. The list is empty at the end.
@@ -88,15 +88,13 @@ pub(super) async fn tasks_after(
     who: Principal,
     request: ListTasksAfter,
 ) -> Result<Vec<TaskView>, OpError> {
-    find_tasks(&node, request.0, 1, |task| {
-        who.may_see(task.owners.as_ref())
-    })
-    .await
+    find_tasks(&node, who, request.0, 1, |_| true).await
 }
 
-/// Searches the pages of tasks after `last` until it has found `enough`.
+/// Searches the tasks after `last` that `who` may see, until it has found `enough`.
 pub(super) async fn find_tasks(
     node: &Operations,
+    who: Principal,
     mut last: Option<TaskId>,
     enough: usize,
     is_wanted: impl Fn(&TaskView) -> bool,
@@ -105,8 +103,9 @@ pub(super) async fn find_tasks(
     while found.len() < enough {
         let page = node.ask_driver(|reply| Command::Tasks(last, reply)).await?;
         let Some(end) = page.last() else { break };
-        last = Some(end.task);
-        found.extend(page.into_iter().filter(&is_wanted));
+        last = Some(end.for_node().task);
+        let visible = page.into_iter().filter_map(|task| task.give_to(who));
+        found.extend(visible.filter(&is_wanted));
     }
     Ok(found)
 }

@@ -10,7 +10,7 @@ const MAX_AUTHORITIES: usize = 64;
 /// The origin of a task, persisted in the index. See the `record` module for how to add a field.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct About {
-    /// The URL of the first request, if it may be stored.
+    /// The URL of the first request, if it may be stored. For content by digest, its fragment says whether it is public.
     pub url: Option<String>,
     /// The expected digest of the whole file.
     pub digest: Option<Digest>,

@@ -51,13 +51,31 @@ pub(super) enum Problem {
     NoCopy,
     #[serde(untagged)]
     Other(String),
+    /// This and the next arrive at other hosts as [`Self::Other`].
+    #[serde(untagged)]
+    NoRoom(String),
+    #[serde(untagged)]
+    Blocked(String),
+}
+
+impl Problem {
+    /// The sentence for those who may not see the job's name. A block or an error may quote that name.
+    pub(super) fn without_names(&self) -> String {
+        match self {
+            Self::NoCopy | Self::NoRoom(_) => self.to_string(),
+            Self::Blocked(_) => "refuses it, because an operator has blocked it".to_owned(),
+            Self::Other(_) => "has failed to copy it".to_owned(),
+        }
+    }
 }
 
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NoCopy => f.write_str("finds no host that has it"),
-            Self::Other(what) => f.write_str(&printable(what)),
+            Self::Other(what) | Self::NoRoom(what) | Self::Blocked(what) => {
+                f.write_str(&printable(what))
+            }
         }
     }
 }
@@ -73,7 +91,7 @@ pub(super) fn report(shared: &Shared, job: &Job, problem: Option<Problem>) {
         warn!(
             job = job.id,
             "{} is not on this host, which {problem}",
-            job.name()
+            job.name().for_node()
         );
     }
     local.problem = problem;
@@ -249,7 +267,7 @@ async fn copy(shared: &Shared, job: Arc<Job>, index: usize) -> Result<(), Proble
             }
             Err(_) if attempt < ATTEMPTS => sleep(BACKOFF.delay(attempt - 1)).await,
             Err(GetError::NoSource | GetError::SourceFailed { .. }) => return Err(Problem::NoCopy),
-            Err(GetError::NoSpace) => return Err(Problem::Other("has no space left".to_owned())),
+            Err(GetError::NoSpace) => return Err(Problem::NoRoom("has no space left".to_owned())),
             Err(error) => return Err(Problem::Other(format!("has failed: {error}"))),
         }
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use dfnode_base::ambient::unix_millis;
 use dfnode_node::get::{Caller, Download, GetError, GetEvent, Started};
-use dfnode_node::hooks::{ReplicaName, plain};
+use dfnode_node::hooks::{ReplicaName, plain, url_for_replicas};
 use dfnode_node::store::Pin;
 use dfnode_source::share::Address;
 use dfnode_tracker::TaskId;
@@ -182,8 +182,9 @@ impl Feeder {
         let unshared = || GetError::Usage {
             what: "the source's response cannot be shared between hosts".to_owned(),
         };
+        let stored = stored.ok_or_else(unshared)?;
+        let url = url_for_replicas(url, &stored);
         let digest = stored
-            .ok_or_else(unshared)?
             .about
             .digest
             .filter(|digest| TaskId::of_digest(digest) == task);
@@ -193,7 +194,7 @@ impl Feeder {
             task,
             version: started.version,
             length,
-            url: url.to_owned(),
+            url,
             base,
         });
         known.unlisted.extend(file);
@@ -257,7 +258,7 @@ fn conclude(shared: &Arc<Shared>, id: u32, feed: &Feed) {
     let name = shared
         .jobs
         .get(id)
-        .map(|job| job.name())
+        .map(|job| job.name().for_node().clone())
         .unwrap_or_default();
     match (&feed.error, &feed.end) {
         (Some(error), _) => warn!(job = id, "the job for {name} has failed: {error}"),

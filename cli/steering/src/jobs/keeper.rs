@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use dfnode_node::hooks::{Policy, ReplicaName};
 use dfnode_node::metrics::Metric;
+use dfnode_node::ops::Principal;
 use dfnode_node::store::{Pin, Store};
 use dfnode_tracker::TaskId;
 use indicatif::BinaryBytes;
@@ -127,14 +128,15 @@ impl Keeper {
                 continue;
             };
             let refusal = match self.block_of(job) {
-                Some(block) => Some(format!("refuses it, because {block}")),
+                Some(block) => Some(Problem::Blocked(format!("refuses it, because {block}"))),
                 None => room
                     .take(job)
+                    .map(Problem::NoRoom)
                     .inspect(|_| declined.extend((duty == Duty::Copy).then_some(job.id))),
             };
             concerned.extend((duty == Duty::Copy).then_some(job.id));
             match refusal {
-                Some(why) if duty == Duty::Copy => report(&shared, job, Some(Problem::Other(why))),
+                Some(why) if duty == Duty::Copy => report(&shared, job, Some(why)),
                 Some(_) => {}
                 None => drop(holdings.insert(job.id, self.hold(job, duty, &store))),
             }
@@ -156,7 +158,10 @@ impl Keeper {
                 .set(metric, &[], value.try_into().unwrap_or(i64::MAX));
         };
         gauge(PINNED_BYTES, room.pinned_bytes);
-        gauge(PINS_MISSING, shared.jobs.warnings().len() as u64);
+        gauge(
+            PINS_MISSING,
+            shared.jobs.warnings(Principal::Program).len() as u64,
+        );
     }
 
     fn duty(&self, job: &Job, roster: &Roster, store: &Store) -> Option<Duty> {

@@ -25,6 +25,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
 use dfnode_base::ambient::unix_millis;
+use dfnode_node::ops::Principal;
 use dfnode_node::{Warning, WarningKind};
 use tokio::sync::{Notify, Semaphore, watch};
 
@@ -88,19 +89,22 @@ impl Jobs {
         self.all.borrow().get(&id).cloned()
     }
 
-    /// The pins that this host should hold and cannot.
-    pub(crate) fn warnings(&self) -> Vec<Warning> {
+    /// The pins that this host should hold and cannot, in the words that `who` may see.
+    pub(crate) fn warnings(&self, who: Principal) -> Vec<Warning> {
         let (all, local) = (self.all(), lock(&self.local));
         let pins = all.values().filter(|job| job.spec.is_pin);
         let warnings = pins.filter_map(|job| {
             let problem = local.get(&job.id)?.problem.as_ref()?;
-            let (what, command) = match &job.spec.share {
-                None => (
-                    format!("the pin of {}", job.name()),
-                    format!("jobs {}", job.id),
-                ),
-                Some(it) if it.is_secret => ("a secret share".to_owned(), "shares".to_owned()),
-                Some(_) => (format!("the share {}", job.name()), "shares".to_owned()),
+            let (name, id) = (job.name(), job.id);
+            let problem = name
+                .map(|_| problem.to_string())
+                .give_to(who)
+                .unwrap_or_else(|| problem.without_names());
+            let (what, command) = match (&job.spec.share, name.show_to(who)) {
+                (None, Some(name)) => (format!("the pin of {name}"), format!("jobs {id}")),
+                (None, None) => (format!("pin {id}"), format!("jobs {id}")),
+                (Some(_), Some(name)) => (format!("the share {name}"), "shares".to_owned()),
+                (Some(_), None) => ("a secret share".to_owned(), "shares".to_owned()),
             };
             Some(Warning {
                 kind: WarningKind::Other,

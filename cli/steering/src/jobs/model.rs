@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use dfnode_base::ambient::seed;
 use dfnode_gossip::PeerId;
-use dfnode_node::hooks::ReplicaName;
+use dfnode_node::hooks::{Audience, Confidential, ReplicaName};
 use dfnode_record::{Entry, MAX_VALUE_BYTES, Record, child_key};
 use dfnode_source::share::Address;
 use dfnode_tracker::{TaskId, VersionId};
@@ -87,7 +87,7 @@ pub(crate) struct File {
     pub(crate) task: TaskId,
     pub(crate) version: VersionId,
     pub(crate) length: u64,
-    /// Without login and query. It is for lists and blocks, and is never requested.
+    /// Without login and query. It is for lists and blocks, and is never requested. Its fragment may mark it as public.
     pub(crate) url: String,
     /// The shared file of which it is the next version.
     pub(crate) base: Option<Address>,
@@ -244,8 +244,13 @@ impl Job {
         !self.spec.is_cancelled && self.feed.error.is_none() && self.feed.end.is_none()
     }
 
-    pub(crate) fn name(&self) -> String {
-        self.spec.name()
+    /// Its name. Only that of an open share is public, because the list of jobs needs a role.
+    pub(crate) fn name(&self) -> Confidential<String> {
+        let audience = match &self.spec.share {
+            Some(share) if !share.is_secret => Audience::Everybody,
+            Some(_) | None => Audience::OPERATORS,
+        };
+        Confidential::new(self.spec.name(), audience)
     }
 }
 

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use dfnode_node::get::Fetch;
 use dfnode_node::hooks::{Blocked, Policy, plain};
-use dfnode_node::ops::Principal;
 use dfnode_record::{Role, Signer as _};
 use dfnode_source::share::{Address, Name, Target};
 use schemars::JsonSchema;
@@ -97,6 +96,17 @@ fn all(shared: &Shared) -> Vec<(Arc<Job>, Share)> {
     let mut all: Vec<_> = jobs.values().filter_map(with_share).collect();
     all.sort_by_key(|(_, share)| std::cmp::Reverse(share.created));
     all
+}
+
+/// Those of the shares in `found` that the actor may know of.
+pub(super) fn visible<T>(
+    shared: &Shared,
+    actor: &Actor,
+    found: Vec<(T, Share)>,
+) -> Vec<(T, Share)> {
+    let (here, who) = (shared.identity.public(), actor.sight(shared));
+    let shown = |(it, share): (T, Share)| Some((it, share.confidential(here).give_to(who)?));
+    found.into_iter().filter_map(shown).collect()
 }
 
 pub(super) fn versions_of(shared: &Shared, name: &Name) -> Vec<(Arc<Job>, Share)> {
@@ -297,13 +307,12 @@ pub(crate) async fn list(
 ) -> Result<Vec<ShareView>, Error> {
     let target = request.share.map(|text| text.parse::<Target>());
     let target = target.transpose().map_err(Error::Invalid)?;
-    let (mut found, sees_all) = (all(&shared), actor.sight(&shared) == Principal::Program);
+    let mut found = visible(&shared, &actor, all(&shared));
     found.retain(|(_, share)| {
         target
             .as_ref()
             .is_none_or(|it| is_meant(&shared, share, it))
             && request.id.is_none_or(|id| id == share.id)
-            && (!share.is_secret || sees_all || is_owner(&shared, &actor, share))
     });
     if let Some(target) = target.filter(|_| found.is_empty()) {
         return Err(not_found(&target));

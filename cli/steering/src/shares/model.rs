@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use dfnode_node::hooks::{Audience, Confidential};
 use dfnode_record::{Entry, PublicKey, Record, SHARE_PREFIX};
 use dfnode_source::share::{Address, Name};
 use serde::{Deserialize, Serialize};
@@ -56,6 +57,16 @@ impl Share {
         let what = |it: &Self| (it.owner.host, it.uid, it.address, it.is_secret);
         self.name == earlier.name
             && (self.name.is_some() || !self.is_secret && what(self) == what(earlier))
+    }
+
+    /// Keeps a secret share for its owner, who counts only on their own host. `here` is this one.
+    pub(super) fn confidential(self, here: PublicKey) -> Confidential<Self> {
+        let audience = match (self.is_secret, self.owner.host == here) {
+            (false, _) => Audience::Everybody,
+            (true, true) => Audience::Users(vec![self.owner.uid]),
+            (true, false) => Audience::OPERATORS,
+        };
+        Confidential::new(self, audience)
     }
 
     /// The pin that keeps it. Nothing else of a pin can be asked for without a role.

@@ -5,13 +5,12 @@ use std::sync::Arc;
 
 use dfnode_base::ambient::unix_millis;
 use dfnode_node::hooks::plain;
-use dfnode_node::ops::Principal;
 use dfnode_record::{Draft, Entry, Signer as _, shares_of};
 use dfnode_source::share::{Name, Target};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::manage::{check_owner, is_meant, is_owner, not_found};
+use super::manage::{check_owner, is_meant, is_owner, not_found, visible};
 use super::model::{Share, unexpired};
 use crate::actor::Actor;
 use crate::commands::Written;
@@ -73,16 +72,14 @@ fn choose(
     target: &Target,
     name: Option<&Name>,
 ) -> Result<Vec<Found>, Error> {
-    let sees_all = actor.sight(shared) == Principal::Program;
     let record = shared.record();
     // Versions beyond the kept ones would come into effect again.
     let all = unexpired(&record, unix_millis()).into_iter();
-    let mut found: Vec<_> = all.map(|(entry, it)| (Arc::clone(entry), it)).collect();
+    let all = all.map(|(entry, it)| (Arc::clone(entry), it)).collect();
     drop(record);
+    let mut found = visible(shared, actor, all);
     found.retain(|(_, share)| {
-        is_meant(shared, share, target)
-            && name.is_none_or(|name| share.name.as_ref() == Some(name))
-            && (!share.is_secret || sees_all || is_owner(shared, actor, share))
+        is_meant(shared, share, target) && name.is_none_or(|name| share.name.as_ref() == Some(name))
     });
     prefer(&mut found, |share| is_owner(shared, actor, share));
     prefer(&mut found, |share| !share.is_secret);

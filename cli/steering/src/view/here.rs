@@ -8,7 +8,7 @@ use dfnode_node::get::Status;
 use dfnode_node::ops::Principal;
 use dfnode_node::store::disk_bytes;
 use dfnode_proxy::ListUnshared;
-use dfnode_view::content::{File, Page, Query};
+use dfnode_view::content::{Page, Query, Unnamed};
 use dfnode_view::downloads::State;
 use dfnode_view::hosts::{Cache, Load};
 use dfnode_view::problems::{self, Finding, ProblemKind};
@@ -105,12 +105,14 @@ fn cache(status: &Status) -> Cache {
 
 async fn content(shared: &Arc<Shared>, query: Query, sight: Sight) -> Page {
     let (files, host) = (inventory::files(shared).await, members::own_name(shared));
-    let may_see = move |file: &File| sight.who.may_see(file.owners.as_ref());
     // The work outlasts a question that times out, and so must its permit.
     let permit = Arc::clone(&shared.view.pages).acquire_owned().await;
     let page = spawn_blocking(move || {
         let _permit = permit;
-        Page::of(&host, &files, &query, &sight.known, may_see)
+        let files = files
+            .iter()
+            .map(|file| file.show_or_redact(sight.who, Unnamed::of));
+        Page::of(&host, files, &query, &sight.known)
     });
     page.await.unwrap_or_default()
 }
@@ -140,12 +142,8 @@ async fn findings(shared: &Shared, runs: &Runs) -> Vec<Finding> {
             });
         }
     }
-    for mut warning in shared.node.warnings().await {
-        // Only viewers may see the names of jobs.
-        for job in shared.jobs.all().values() {
-            let named = format!("the pin of {} ", job.name());
-            warning.problem = warning.problem.replace(&named, &format!("pin {} ", job.id));
-        }
+    // All hosts use the same words, so that their findings merge.
+    for warning in shared.node.hooks().public_warnings().await {
         found.push(Finding {
             detail: warning.remedy.into(),
             ..new(ProblemKind::Warning, &warning.problem)

@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use dfnode_base::text::read_bytes;
 use dfnode_node::get::TaskView;
+use dfnode_node::hooks::{Audience, Confidential};
 use dfnode_node::store::Store;
 use dfnode_proxy::image::{Part, listed_parts};
-use dfnode_tracker::{TaskId, VersionId};
+use dfnode_tracker::TaskId;
 use dfnode_view::content::{File, Kind};
 use tokio::task::spawn_blocking;
 
@@ -18,7 +19,7 @@ use crate::shared::Shared;
 const MAX_MANIFEST_BYTES: u64 = 4 << 20;
 
 /// The cached files, and the layers that cached manifests list.
-pub(super) async fn files(shared: &Arc<Shared>) -> Arc<Vec<File>> {
+pub(super) async fn files(shared: &Arc<Shared>) -> Arc<Vec<Confidential<File>>> {
     let own = Arc::clone(shared);
     let make = async move {
         let (catalog, tasks) = (Catalog::of(&own).await, own.node.tasks().await);
@@ -32,7 +33,7 @@ pub(super) async fn files(shared: &Arc<Shared>) -> Arc<Vec<File>> {
 }
 
 /// Blocking.
-fn list(tasks: &[TaskView], catalog: &Catalog, store: &Store) -> Vec<File> {
+fn list(tasks: &[TaskView], catalog: &Catalog, store: &Store) -> Vec<Confidential<File>> {
     let (mut files, mut parts) = (Vec::new(), Vec::new());
     for task in tasks
         .iter()
@@ -52,44 +53,21 @@ fn list(tasks: &[TaskView], catalog: &Catalog, store: &Store) -> Vec<File> {
         if groups.is_empty() {
             groups.push((group, kind));
         }
-        let is_secret = task.owners.is_none() && has_secret_name(store, task.task, (group, kind));
-        files.extend(groups.into_iter().map(|(group, kind)| File {
-            group: group.into(),
-            kind,
-            name: address.name().into(),
-            bytes: task.length.unwrap_or(task.done),
-            is_complete: task.complete,
-            last_used_unix_ms: task.last_used_unix_ms,
-            owners: task.owners.clone().or_else(|| is_secret.then(Vec::new)),
+        files.extend(groups.into_iter().map(|(group, kind)| {
+            let file = File {
+                group: group.into(),
+                kind,
+                name: address.name().into(),
+                bytes: task.length.unwrap_or(task.done),
+                is_complete: task.complete,
+                last_used_unix_ms: task.last_used_unix_ms,
+                is_private: task.owners.is_some(),
+            };
+            Confidential::new(file, Audience::of_task(task))
         }));
     }
     files.extend(layers(tasks, parts, catalog, store));
     files
-}
-
-/// Whether a task that any user may know of has a name that not all may.
-fn has_secret_name(store: &Store, task: TaskId, (group, kind): (&str, Kind)) -> bool {
-    match kind {
-        Kind::Share => store.about(task).is_none_or(|about| about.credentialed),
-        // A private repository may have the same file as a public one, which has then supplied it.
-        Kind::Model => store.summary(task).is_none_or(|stored| {
-            let (_, name) = group.split_once("://").unwrap_or_default();
-            let digest = stored
-                .about
-                .digest
-                .filter(|it| TaskId::of_digest(it) == task);
-            let (hubs, version) = (stored.about.authorities, stored.meta.version);
-            let is_supplier = |hub: &String| {
-                // A hash of roots or the mark of a host may follow the repository's name.
-                let rest = hub.rsplit_once(&format!("/{name}")).map(|(_, rest)| rest);
-                let is_named = rest.is_some_and(|it| it.is_empty() || it.starts_with(['?', '@']));
-                let digest = digest.as_ref().filter(|_| is_named);
-                digest.is_some_and(|digest| VersionId::of_content(digest, hub) == version)
-            };
-            digest.is_some() && !hubs.is_empty() && !hubs.iter().any(is_supplier)
-        }),
-        Kind::Image | Kind::Folder | Kind::File => false,
-    }
 }
 
 /// The layers of all images. Those that no cached manifest lists count for the image that they came with.
@@ -98,7 +76,7 @@ fn layers(
     mut parts: Vec<(&TaskView, ImagePart<'_>)>,
     catalog: &Catalog,
     store: &Store,
-) -> Vec<File> {
+) -> Vec<Confidential<File>> {
     let by_id: BTreeMap<_, _> = tasks.iter().map(|task| (task.task, task)).collect();
     // Private images have public layers, so only a manifest shows that a repository is public.
     let open = parts
@@ -128,22 +106,26 @@ fn layers(
         };
         listed.extend(layers.iter().map(|(_, task, _)| *task));
         for (repository, tag) in catalog.images_of(task.task, &part.repository) {
-            let is_public = open.contains(&repository) || catalog.public.contains(&repository);
-            let owners = task
-                .owners
-                .clone()
-                .filter(|_| repository == part.repository);
+            let is_public = open.contains(&repository) || catalog.is_public(&repository);
+            let audience = if is_public {
+                Audience::Everybody
+            } else if repository == part.repository && task.owners.is_some() {
+                Audience::of_task(task)
+            } else {
+                Audience::OPERATORS
+            };
             files.extend(layers.iter().map(|(digest, layer, bytes)| {
                 let layer = by_id.get(layer);
-                File {
+                let file = File {
                     group: format!("{repository}{tag}").into(),
                     kind: Kind::Image,
                     name: format!("{repository}@{digest}").into(),
                     bytes: *bytes,
                     is_complete: layer.is_some_and(|layer| layer.complete),
                     last_used_unix_ms: task.last_used_unix_ms,
-                    owners: (!is_public).then(|| owners.clone().unwrap_or_default()),
-                }
+                    is_private: !is_public,
+                };
+                Confidential::new(file, audience.clone())
             }));
         }
     }

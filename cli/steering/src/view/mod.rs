@@ -17,6 +17,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use dfnode_node::hooks::Confidential;
 use dfnode_view::content::File;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
@@ -40,7 +41,7 @@ pub(crate) struct View {
     history: History,
     recent: Recent,
     catalog: Kept<Catalog>,
-    files: Kept<Vec<File>>,
+    files: Kept<Vec<Confidential<File>>>,
     /// Bounds the threads that make pages of content.
     pages: Arc<tokio::sync::Semaphore>,
 }

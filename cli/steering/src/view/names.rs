@@ -138,7 +138,7 @@ pub(super) struct Catalog {
     /// The images that came with each manifest and layer.
     images: BTreeMap<TaskId, BTreeSet<Image>>,
     /// The repositories that gave something without a login.
-    pub(super) public: BTreeSet<String>,
+    public: BTreeSet<String>,
     /// The shares of each file.
     pub(super) shares: BTreeMap<TaskId, BTreeSet<String>>,
 }
@@ -169,8 +169,13 @@ impl Catalog {
                 }
             }
             for job in own.jobs.all().values() {
+                // A list does not say which of a job's names a file came with, and a share's address may be secret.
+                let mut names = job.spec.names.clone();
+                if job.spec.share.is_none() && names.len() > 1 {
+                    names.retain(|name| !name.starts_with(SHARE_PREFIX));
+                }
                 catalog.add_job(
-                    &job.spec.names,
+                    &names,
                     job.files.iter().map(|it| (it.task, it.url.as_str())),
                 );
             }
@@ -202,6 +207,11 @@ impl Catalog {
                 self.images.entry(task).or_default().extend(own.cloned());
             }
         }
+    }
+
+    /// Whether a repository gave something without a login. Engines send a token even for a public image.
+    pub(super) fn is_public(&self, repository: &str) -> bool {
+        self.public.contains(repository)
     }
 
     /// The images that came with a task whose URL is in `repository`. One without a tag counts only if no tag is known.

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use dfnode_base::ambient::unix_millis;
 use dfnode_base::limits::ByteRate;
 use dfnode_node::get::WaitReason;
-use dfnode_node::hooks::{Outcome, Record};
+use dfnode_node::hooks::{Audience, Outcome, Record};
+use dfnode_node::ops::Principal;
 use dfnode_node::{Settings, store::Progress as Held};
 use dfnode_tracker::TaskId;
 use dfnode_view::content::Kind;
@@ -19,7 +20,7 @@ use dfnode_view::{Names, Summary, Text};
 
 use super::here::Sight;
 use super::members;
-use super::names::{Address, Catalog, SHARE_PREFIX};
+use super::names::{Address, Catalog, ImagePart, SHARE_PREFIX};
 use crate::jobs::bytes_of;
 use crate::shared::Shared;
 
@@ -42,6 +43,7 @@ struct Entry {
 
 /// This host's downloads, as one asker may see them.
 pub(super) struct Runs {
+    who: Principal,
     host: Text,
     settings: Settings,
     /// The downloads of each file: the running ones, the oldest first, and then the ended ones, the latest first.
@@ -58,7 +60,8 @@ impl Runs {
             )
         });
         let needs_catalog = |it: &Record| {
-            it.request.url.contains("/v2/") || it.request.url.starts_with(SHARE_PREFIX)
+            let url = it.request.url.for_node();
+            url.contains("/v2/") || url.starts_with(SHARE_PREFIX)
         };
         let catalog = if records.iter().any(needs_catalog) {
             Catalog::of(shared).await
@@ -66,13 +69,18 @@ impl Runs {
             Arc::default()
         };
         let mut files = BTreeMap::<_, Vec<_>>::new();
-        for record in records {
-            let mut subject = subject(&record, &catalog);
-            let may_see =
-                !subject.is_private || sight.who.may_see(Some([&record.request.caller.uid]));
-            if !may_see {
-                (subject.name, subject.part) = (Text::default(), None);
+        for mut record in records {
+            let part = image_part(&record, record.request.url.for_node());
+            if part.is_some_and(|part| catalog.is_public(&part.repository)) {
+                record.request.url.set_audience(Audience::Everybody);
             }
+            let subject = record
+                .request
+                .url
+                .map(|url| subject(&record, url, &catalog));
+            let subject = subject.show_or_redact(sight.who, without_name).cloned();
+            let may_see = subject.is_ok();
+            let (Ok(subject) | Err(subject)) = subject;
             let is_shown = may_see || sight.known.contains(&subject.id);
             let entries = files.entry((subject.id.clone(), is_shown)).or_default();
             entries.push(Entry {
@@ -82,6 +90,7 @@ impl Runs {
             });
         }
         Self {
+            who: sight.who,
             host: members::own_name(shared),
             settings: shared.node.settings(),
             files: files.into_values().collect(),
@@ -166,21 +175,17 @@ impl Runs {
         )
     }
 
-    fn run(
-        &self,
-        Entry {
-            record, subject, ..
-        }: &Entry,
-    ) -> Run {
+    fn run(&self, Entry { record, .. }: &Entry) -> Run {
         let state = match &record.end {
             None => State::Running,
             Some((_, Outcome::Done)) => State::Done,
             Some((_, Outcome::Abandoned)) => State::Abandoned,
             Some((_, Outcome::Failed(_))) => State::Failed,
         };
-        let errors = record.waits.errors.iter().map(|(unix_ms, text)| Trouble {
-            unix_ms: *unix_ms,
-            text: error_text(record, subject, text),
+        let errors = record.errors_for(self.who).into_iter();
+        let errors = errors.map(|(unix_ms, text)| Trouble {
+            unix_ms,
+            text: text.into(),
         });
         Run {
             peers: record.peers.into(),
@@ -223,11 +228,9 @@ impl Runs {
                     }
                     _ => continue,
                 };
-                let error = record.waits.errors.last();
+                let error = record.errors_for(self.who).pop();
                 found.push(Finding {
-                    detail: error
-                        .map(|(_, text)| error_text(record, subject, text))
-                        .unwrap_or_default(),
+                    detail: error.map(|(_, text)| text.into()).unwrap_or_default(),
                     amount,
                     since_unix_ms: Some(record.began_unix_ms),
                     download: is_shown.then(|| subject.id.clone()),
@@ -249,14 +252,13 @@ fn source_rate(record: &Record, limit: Option<u64>) -> Option<u64> {
     let took = end.saturating_sub(record.began_unix_ms).div_ceil(1000);
     let overall = Origins::from(record.bytes).total() / took.max(1);
     let is_near_limit = limit.is_some_and(|limit| overall >= limit / 2);
-    let mut reasons = record.waits.times.iter().map(|(reason, _)| *reason);
+    let mut reasons = record.waited().iter().map(|(reason, _)| *reason);
     if is_near_limit || reasons.any(|reason| reason == WaitReason::Limit) {
         return None;
     }
     let is_on_source = |reason| matches!(reason, WaitReason::Source | WaitReason::Validation);
     let times = record
-        .waits
-        .times
+        .waited()
         .iter()
         .filter(|(reason, _)| is_on_source(*reason));
     let seconds: u64 = times.map(|(_, time)| time.as_secs()).sum();
@@ -266,19 +268,24 @@ fn source_rate(record: &Record, limit: Option<u64>) -> Option<u64> {
     Some(if is_reading { record.rates[1] } else { average })
 }
 
-/// An error may quote the name, so an asker who may not see that gets only the kind of failure.
-fn error_text(record: &Record, subject: &Subject, text: &str) -> Text {
-    match &record.end {
-        _ if !subject.name.is_empty() => text.into(),
-        Some((_, Outcome::Failed(error))) => error.reason().into(),
-        Some(_) | None => "a read of the source failed".into(),
+fn without_name(subject: &Subject) -> Subject {
+    Subject {
+        name: Text::default(),
+        part: None,
+        ..subject.clone()
     }
 }
 
-fn subject(record: &Record, catalog: &Catalog) -> Subject {
-    let (request, address) = (&record.request, Address::of(&record.request.url));
+/// The manifest or layer that a download of `url` is, if any.
+fn image_part<'a>(record: &Record, url: &'a str) -> Option<ImagePart<'a>> {
+    let part = Address::of(url).image_part();
+    part.filter(|part| part.task().is_some() && part.task() == record.task)
+}
+
+fn subject(record: &Record, url: &str, catalog: &Catalog) -> Subject {
+    let (address, is_private) = (Address::of(url), record.request.url.is_private());
     // A request that the node refused has no task.
-    let unrouted = || blake3::hash(request.url.as_bytes()).to_string();
+    let unrouted = || blake3::hash(url.as_bytes()).to_string();
     let (_, kind) = address.group();
     let mut subject = Subject {
         id: record
@@ -292,14 +299,11 @@ fn subject(record: &Record, catalog: &Catalog) -> Subject {
         } else {
             kind
         },
-        server: address.server(request.is_private).into(),
-        is_private: request.is_private,
+        server: address.server(is_private).into(),
+        is_private,
         length: record.length.filter(|_| !record.is_range()),
     };
-    let part = address
-        .image_part()
-        .filter(|part| part.task().is_some() && part.task() == record.task);
-    if let Some((part, task)) = part.zip(record.task) {
+    if let Some((part, task)) = image_part(record, url).zip(record.task) {
         let mut images = catalog.images_of(task, &part.repository).into_iter();
         let tag = images.rfind(|(repository, _)| *repository == part.repository);
         let (_, digits) = part.reference.split_once(':').unwrap_or_default();
@@ -311,8 +315,6 @@ fn subject(record: &Record, catalog: &Catalog) -> Subject {
         subject.name = format!("{}{}", part.repository, tag.unwrap_or_default().1).into();
         subject.part = Some(format!("{what} {digits:.SHORT_DIGEST$}").into());
         subject.kind = Kind::Image;
-        // Engines send a token even for a public image.
-        subject.is_private &= !catalog.public.contains(&part.repository);
     }
     let shares = record.task.and_then(|task| catalog.shares.get(&task));
     if let Some(share) = shares
@@ -332,7 +334,7 @@ fn subject(record: &Record, catalog: &Catalog) -> Subject {
 }
 
 fn progress(record: &Record) -> Progress {
-    let (bytes, times) = (Origins::from(record.bytes), record.waits.times.iter());
+    let (bytes, times) = (Origins::from(record.bytes), record.waited().iter());
     let times = times.map(|(reason, time)| (wait(*reason), time.as_secs()));
     Progress {
         done_bytes: bytes.total(),

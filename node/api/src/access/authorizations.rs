@@ -90,6 +90,10 @@ impl Authorizations {
             .any(|one| (one.0, one.1) == (version, credential) && now - one.2 < age)
     }
 
+    pub(super) const fn has_grants(&self) -> bool {
+        !self.granted.is_empty()
+    }
+
     /// Records that the task was requested with credentials, which hides it from other users unless it is public.
     pub(super) fn mark_credentialed(&mut self) {
         self.users.get_or_insert_default();

@@ -110,7 +110,8 @@ pub struct Applicant {
     pub request: Arc<Fetch>,
     /// What identifies it to the source.
     pub credential: Credential,
-    uid: u32,
+    /// Its local user.
+    pub uid: u32,
     decision: Decision,
     /// The version about which the source was asked for this caller.
     asked: Option<VersionId>,
@@ -356,6 +357,13 @@ impl Access {
     /// The credential that names a private task.
     pub fn owner(&self, task: TaskId) -> Option<Credential> {
         self.tasks.get(&task)?.owner
+    }
+
+    /// Whether the source has given a private version of the task to a caller of this node.
+    pub fn has_authorized(&self, task: TaskId) -> bool {
+        self.tasks
+            .get(&task)
+            .is_some_and(|known| known.has_grants())
     }
 
     /// The local users to whom a task with this version is private, or `None` if it is not private.

@@ -123,7 +123,7 @@ pub struct TaskView {
     pub peers: u32,
     /// When it was last asked for or sent, in milliseconds since 1970.
     pub last_used_unix_ms: u64,
-    /// For a private task, the users whose credentials the source accepted. Only they and root see the task.
+    /// If the task or its URL is private, the users whom the source accepted at that URL. Only they and root see it.
     pub owners: Option<Vec<u32>>,
     /// Bytes, sent and received since the node started, that compression kept off the wire.
     #[serde(default)]

@@ -36,7 +36,7 @@ impl HubFiles {
     /// Records a task if it is complete and a hub's file.
     pub(super) fn note(&mut self, task: TaskId, entry: &Entry) {
         let is_base = entry.is_complete() && entry.meta.as_ref().is_some_and(has_deltas);
-        let Some(file) = entry.url.as_ref().filter(|_| is_base).and_then(hub_file) else {
+        let Some(file) = entry.url.for_node().filter(|_| is_base).and_then(hub_file) else {
             return;
         };
         if self.0.len() >= MAX_HUB_FILES && !self.0.contains_key(&file) {

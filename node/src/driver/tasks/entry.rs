@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use dfnode_api::get::Fetch;
+use dfnode_api::names::TaskUrl;
 use dfnode_base::ambient::unix_millis;
 use dfnode_base::limits::{ByteRate, Limiter};
 use dfnode_gossip::PeerId;
 use dfnode_store::Pin;
 use dfnode_tracker::{Digest, Meta};
 use tokio::sync::watch;
-use url::Url;
 
 use super::bases::ChosenBase;
 use super::same_kind;
@@ -20,7 +20,7 @@ use super::state::TaskState;
 pub(super) struct Entry {
     /// Whether callers were moved here because this is the previous version of their task.
     pub(super) is_previous: bool,
-    pub(super) url: Option<Url>,
+    pub(super) url: TaskUrl,
     /// Whether `url` is only the word of the member that asked for a copy.
     pub(super) is_hearsay: bool,
     /// The digest that names the task. It overrides a digest in a peer's metadata.
@@ -68,7 +68,7 @@ pub(super) enum Completion {
 
 impl Entry {
     /// Creates an entry without a version or callers.
-    pub(super) fn new(url: Option<Url>, limit: Option<ByteRate>) -> Self {
+    pub(super) fn new(url: TaskUrl, limit: Option<ByteRate>) -> Self {
         Self {
             is_previous: false,
             url,
@@ -171,7 +171,7 @@ mod tests {
     #[test]
     fn the_named_digest_overrides_a_peers_digest() {
         let (named, other) = (Digest::Sha256([1; 32]), Digest::Sha256([2; 32]));
-        let mut entry = Entry::new(None, None);
+        let mut entry = Entry::new(TaskUrl::default(), None);
         entry.named = Some(named.clone());
         for said in [None, Some(other.clone()), Some(named.clone())] {
             entry.meta = Some(meta(said));

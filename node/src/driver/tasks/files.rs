@@ -1,6 +1,5 @@
 //! Manages a task's file: reserves space and stores blocks.
 
-use std::borrow::Cow;
 use std::fs::File;
 use std::sync::Arc;
 
@@ -14,16 +13,12 @@ use dfnode_tracker::{
 };
 use tokio::sync::watch;
 use tracing::{debug, warn};
-use url::{Position, Url};
 
 use super::entry::{Completion, FileState};
 use super::previous::confirmed_unix_ms;
 use super::{Context, Ready, Report, Tasks, part_of, wanted};
 use crate::driver::context::Machines;
 use crate::traces::Flow;
-
-/// An encoded ellipsis that replaces a query, which may hold secrets.
-const HIDDEN_QUERY: &str = "?%E2%80%A6";
 
 /// An open file for which the store has reserved space.
 pub(in crate::driver) struct ReservedFile {
@@ -94,17 +89,18 @@ impl Tasks {
             entry.in_use = Some(self.context.store.pin(task));
         }
         let about = About {
-            url: entry.url.as_ref().map(storable),
+            url: entry.url.for_store(),
             digest: entry.expected_digests().into_iter().next(),
             credentialed: !meta.public,
             authorities: if entry.is_content() {
                 machines.access.authorities(task, meta.version)
             } else {
-                let url = entry.url.as_ref().filter(|_| !entry.is_hearsay);
+                let url = entry.url.for_node().filter(|_| !entry.is_hearsay);
                 url.map(authority).into_iter().collect()
             },
             validated_at_ms,
         };
+        entry.url.note_supplier(&about, &meta);
         // The store accepts blocks from this call on. Only callers, which need the descriptor, wait for the file.
         let part = self.missing_part(task, &meta);
         let reserved = self.context.store.reserve_part(task, &meta, about, part);
@@ -265,19 +261,4 @@ fn open_reserved(context: &Context, task: TaskId) -> Result<ReservedFile, Reserv
         file: Arc::new(file),
         written,
     })
-}
-
-/// Formats a URL without user info and query, which may hold credentials.
-pub(super) fn storable(url: &Url) -> String {
-    let mut url = Cow::Borrowed(url);
-    if !url.username().is_empty() || url.password().is_some() {
-        let url = url.to_mut();
-        // These fail only for URLs that have no user info.
-        let _ = url.set_username("");
-        let _ = url.set_password(None);
-    }
-    // The query of a store names only its endpoint and version.
-    let query = url.query().filter(|_| dfnode_source::is_web(&url));
-    let query = query.map_or("", |_| HIDDEN_QUERY);
-    format!("{}{query}", &url[..Position::AfterPath])
 }

@@ -18,6 +18,7 @@ use std::sync::Arc;
 
 use dfnode_api::access::CallerId;
 use dfnode_api::get::Fetch;
+use dfnode_api::names::TaskUrl;
 pub(super) use dfnode_api::wanted::{part_of, same_kind, wanted};
 use dfnode_base::ambient::unix_millis;
 use dfnode_base::limits::{ByteRate, Limiter};
@@ -110,7 +111,10 @@ impl Tasks {
     ) -> watch::Receiver<TaskState> {
         let (task, store) = (caller.task, self.context.store.clone());
         let entry = self.entry(task);
-        entry.url.get_or_insert_with(|| request.url.clone());
+        let uid = machines.access.applicant(caller).map(|it| it.uid);
+        if entry.url.note_request(&request, uid) {
+            store.update_about(task, |about| about.url = entry.url.for_store());
+        }
         if let Some(content) = &request.content {
             entry.named.get_or_insert_with(|| content.digest.clone());
         }
@@ -138,7 +142,7 @@ impl Tasks {
         request: Arc<Fetch>,
     ) -> watch::Receiver<TaskState> {
         let entry = self.entry(caller.task);
-        entry.is_hearsay |= entry.url.is_none();
+        entry.is_hearsay |= entry.url.for_node().is_none();
         self.enter(now, machines, caller, request)
     }
 
@@ -182,7 +186,7 @@ impl Tasks {
         if self.entries.is_sweep_due(packed::PACK_PERIOD) {
             self.pack();
         }
-        let new = || Entry::new(None, self.context.limits.task.rate());
+        let new = || Entry::new(TaskUrl::default(), self.context.limits.task.rate());
         self.entries.get_or_insert_with(task, new)
     }
 

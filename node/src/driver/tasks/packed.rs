@@ -1,5 +1,6 @@
 //! The packed form of a complete task without callers. Its version and URL are left to the store.
 
+use dfnode_api::names::{Privacy, TaskUrl};
 use dfnode_tracker::packed::Pack;
 use dfnode_tracker::{Digest, TaskId};
 use serde::{Deserialize, Serialize};
@@ -14,6 +15,7 @@ pub(super) const PACK_PERIOD: usize = 256;
 pub(super) struct PackedEntry {
     pub(super) last_used_unix_ms: u64,
     pub(super) is_public: bool,
+    pub(super) privacy: Privacy,
     is_previous: bool,
     named: Option<Digest>,
     digests: Vec<Digest>,
@@ -33,6 +35,7 @@ impl Tasks {
             is_idle.then(|| PackedEntry {
                 last_used_unix_ms: entry.last_used_unix_ms,
                 is_public: entry.is_public(),
+                privacy: entry.url.privacy().clone(),
                 is_previous: entry.is_previous,
                 named: entry.named.clone(),
                 digests: entry.state.borrow().digests.clone(),
@@ -47,10 +50,10 @@ impl Pack for Entry {
     type Shared = Context;
 
     fn unpack(task: TaskId, packed: PackedEntry, context: &Context) -> Self {
-        let mut entry = Self::new(None, context.limits.task.rate());
+        let mut entry = Self::new(TaskUrl::default(), context.limits.task.rate());
         // The store may have evicted the task, and its event is then on the way.
         if let Some(stored) = context.store.summary(task) {
-            entry.url = stored.about.url.and_then(|url| url.parse().ok());
+            entry.url = TaskUrl::unpack(&stored.about, packed.privacy);
             (entry.meta, entry.completion) = (Some(stored.meta), Completion::Complete);
             entry
                 .state

@@ -1,11 +1,11 @@
 //! Removes tasks, and enters those that the store has without a download.
 
+use dfnode_api::names::TaskUrl;
 use dfnode_gossip::Now;
 use dfnode_store::StoredTask;
 use dfnode_store::outside::{HashedFile, OfferError};
 use dfnode_tracker::TaskId;
 use tracing::info;
-use url::Url;
 
 use super::Tasks;
 use super::entry::{Completion, Entry};
@@ -124,7 +124,7 @@ impl Tasks {
             self.context.store.discard(task, block);
         }
         have.subtract(&unsigned);
-        let url = about.url.as_deref().and_then(|url| Url::parse(url).ok());
+        let url = TaskUrl::restore(task, &about, &meta);
         let mut entry = Entry::new(url, self.context.limits.task.rate());
         entry.meta = Some(meta.clone());
         // The completion mark reaches the disk before the blocks, and a crash may have come in between.

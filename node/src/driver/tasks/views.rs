@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use dfnode_api::get::TaskView;
+use dfnode_api::names::{Confidential, Privacy};
 use dfnode_api::principal::Principal;
 use dfnode_tracker::packed::Form;
 use dfnode_tracker::{TaskId, WaitReason};
 
 use super::Tasks;
-use super::files::storable;
 use crate::driver::context::Machines;
 use crate::finished::shorten;
 
@@ -20,9 +20,8 @@ impl Tasks {
     pub(in crate::driver) fn url(&self, task: TaskId) -> String {
         let url = self
             .entries
-            .peek(&task, |entry| entry.url.as_ref().map(storable));
-        url.flatten()
-            .map_or_else(|| "unknown".to_owned(), |url| shorten(&url))
+            .peek(&task, |entry| entry.url.for_node().map(shorten));
+        url.flatten().unwrap_or_else(|| "unknown".to_owned())
     }
 
     /// The next page of tasks after `last`, in id order.
@@ -40,15 +39,21 @@ impl Tasks {
     ) -> Vec<TaskId> {
         let mut newest = BTreeSet::new();
         for (task, form) in self.entries.forms() {
-            let (is_public, is_in_use, used) = match form {
+            let audience =
+                |privacy: &Privacy, is_public| privacy.audience(&machines.access, task, is_public);
+            let (audience, is_in_use, used) = match form {
                 Form::Open(one) => (
-                    one.is_public(),
+                    audience(one.url.privacy(), one.meta.as_ref().map(|it| it.public)),
                     !one.requests.is_empty(),
                     one.last_used_unix_ms,
                 ),
-                Form::Packed(one) => (one.is_public, false, one.last_used_unix_ms),
+                Form::Packed(one) => (
+                    audience(&one.privacy, Some(one.is_public)),
+                    false,
+                    one.last_used_unix_ms,
+                ),
             };
-            if is_public || who.may_see(machines.access.private_users(task, None)) {
+            if audience.includes(who) {
                 newest.insert((is_in_use, used, task));
                 if newest.len() > count {
                     newest.pop_first();
@@ -63,24 +68,26 @@ impl Tasks {
         machines: &Machines,
         task: TaskId,
         waiting_for: Option<WaitReason>,
-    ) -> Option<TaskView> {
+    ) -> Option<Confidential<TaskView>> {
         let count = |number| u32::try_from(number).unwrap_or(u32::MAX);
-        self.entries.peek(&task, |entry| TaskView {
-            task,
-            url: entry.url.as_ref().map(storable).unwrap_or_default(),
-            version: entry.meta.as_ref().map(|meta| meta.version),
-            length: entry.meta.as_ref().and_then(|meta| meta.layout.length()),
-            done: self.context.store.readable_bytes(task),
-            complete: entry.is_complete(),
-            compression_saved: entry.compression_saved,
-            waiting_for,
-            readers: count(entry.requests.len()),
-            peers: count(machines.tracker.neighbours(&task)),
-            last_used_unix_ms: entry.last_used_unix_ms,
-            owners: machines
-                .access
-                .private_users(task, entry.meta.as_ref())
-                .map(|owners| owners.iter().copied().collect()),
+        self.entries.peek(&task, |entry| {
+            let url = entry
+                .url
+                .for_view(&machines.access, task, entry.meta.as_ref());
+            url.map(|&text| TaskView {
+                task,
+                url: text.to_owned(),
+                version: entry.meta.as_ref().map(|meta| meta.version),
+                length: entry.meta.as_ref().and_then(|meta| meta.layout.length()),
+                done: self.context.store.readable_bytes(task),
+                complete: entry.is_complete(),
+                compression_saved: entry.compression_saved,
+                waiting_for,
+                readers: count(entry.requests.len()),
+                peers: count(machines.tracker.neighbours(&task)),
+                last_used_unix_ms: entry.last_used_unix_ms,
+                owners: url.audience().users().map(<[u32]>::to_vec),
+            })
         })
     }
 }
