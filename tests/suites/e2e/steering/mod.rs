@@ -4,6 +4,7 @@ mod api;
 mod blocks;
 mod pins;
 mod preheat;
+mod private_names;
 mod roles;
 mod settings;
 mod shares;
