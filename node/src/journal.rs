@@ -181,11 +181,13 @@ impl Journal {
         record.end = Some((now, ending.outcome.clone()));
         let (records, limit) = if let Outcome::Failed(error) = &ending.outcome {
             record.waits.add_error(now, shorten(error));
-            // The caller has forgotten its login, or the error quotes a block.
-            if matches!(
-                error,
-                GetError::SourceRefused { .. } | GetError::Cluster { .. }
-            ) {
+            // The caller has forgotten its login, or the error quotes a block. A child cluster never sends a login.
+            if record.request.caller == Caller::REMOTE
+                || matches!(
+                    error,
+                    GetError::SourceRefused { .. } | GetError::Cluster { .. }
+                )
+            {
                 let Request { url, caller, .. } = &mut record.request;
                 url.set_audience(Audience::Users(vec![caller.uid]));
             }
@@ -307,6 +309,26 @@ mod tests {
         let ticket = journal.begin(Caller { uid: 1 }, &request, &download);
         download.on_end(move |ending| journal.end(ticket, &ending));
         (sender, download)
+    }
+
+    #[test]
+    fn a_failure_that_suggests_a_login_is_private() {
+        let user = Caller { uid: 1 };
+        for (caller, error, is_private) in [
+            (user, GetError::NotFound, false),
+            (user, GetError::SourceRefused { status: 401 }, true),
+            (Caller::REMOTE, GetError::NotFound, true),
+        ] {
+            let ((sender, download), journal) = (Download::channel(), Arc::<Journal>::default());
+            let request = Fetch::new("http://h/a".parse().unwrap());
+            let (ticket, own) = (
+                journal.begin(caller, &request, &download),
+                Arc::clone(&journal),
+            );
+            download.on_end(move |ending| own.end(ticket, &ending));
+            sender.fail(error);
+            assert_eq!(journal.records()[0].request.url.is_private(), is_private);
+        }
     }
 
     #[test]

@@ -13,9 +13,6 @@ use crate::audit::name_of;
 use crate::error::Error;
 use crate::shared::Shared;
 
-/// The user as whom the API's clients download. No host has it.
-const NO_USER: Caller = Caller { uid: u32::MAX };
-
 /// The one who asks.
 #[derive(Debug, Clone)]
 pub(crate) struct Actor {
@@ -69,7 +66,7 @@ impl Actor {
     pub(crate) const fn caller(&self) -> Caller {
         match self.front {
             Front::Socket(Principal::Owner(caller) | Principal::User(caller)) => caller,
-            Front::Socket(_) | Front::Api(_) => NO_USER,
+            Front::Socket(_) | Front::Api(_) => Caller::REMOTE,
         }
     }
 

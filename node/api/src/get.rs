@@ -56,6 +56,10 @@ pub struct Caller {
 }
 
 impl Caller {
+    /// The user as whom the API's clients and child clusters download. No host has it.
+    #[doc(hidden)]
+    pub const REMOTE: Self = Self { uid: u32::MAX };
+
     /// Whether this is the superuser.
     pub const fn is_root(self) -> bool {
         self.uid == 0
