@@ -412,16 +412,15 @@ impl Registration {
         self.next = now + NOT_YET_BACKOFF;
     }
 
-    /// Handles `Busy` by skipping the coordinator like an unresponsive one. A node that is not downloading retries much
-    /// later.
+    /// Handles `Busy` by skipping the coordinator like an unresponsive one. A node that is not downloading needs no
+    /// table: the coordinator has indexed it, and asks for it when somebody wants the file.
     pub(crate) fn full(&mut self, now: Now, wants: bool) {
-        self.asked = Some(NO_ROOM);
-        self.next = now
-            + if wants {
-                NOT_YET_BACKOFF
-            } else {
-                KEEPALIVE_PERIOD
-            };
+        if wants {
+            self.asked = Some(NO_ROOM);
+            self.next = now + NOT_YET_BACKOFF;
+        } else {
+            self.welcomed(now, false);
+        }
     }
 
     pub(crate) fn redirected(&mut self, now: Now, to: PeerId) {

@@ -4,6 +4,7 @@
 //! 1 grants leases. Before its first grant it asks the other ranks for their state, and a successor first gives
 //! registrants a second to report their blocks and leases.
 
+mod capacity;
 mod census;
 mod copies;
 mod extents;
@@ -25,6 +26,7 @@ use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId};
 
+pub(crate) use self::capacity::MAX_TABLE_BYTES;
 pub(crate) use self::lease_assignment::SourceLimits;
 use self::succession::is_better;
 use self::table::{Role, Table};
@@ -39,14 +41,6 @@ use crate::message::{
 };
 use crate::rate_limit::RateLimit;
 
-/// Maximum number of tasks that one node coordinates.
-const MAX_TABLES: usize = 4096;
-/// Memory limit for the block sets of all tables. A few bytes from a peer can expand to the bitmap of a terabyte file.
-/// Above the limit, no table is created and registrants' blocks are not recorded: registrants are still served, but not
-/// listed as holders.
-pub(crate) const MAX_TABLE_BYTES: usize = 256 << 20;
-/// How many tables a full node examines to find an idle one. This bounds the cost of a registration.
-const EVICTION_CANDIDATES: usize = 64;
 /// A table expires after this long without a message. Holders register every five minutes.
 const TABLE_TTL: Duration = Duration::from_mins(15);
 
@@ -55,6 +49,10 @@ const TABLE_TTL: Duration = Duration::from_mins(15);
 pub(crate) struct Coordinators {
     tables: Tables,
     limits: SourceLimits,
+    /// Nodes with blocks of a task whose table was evicted or did not fit. They wait to be indexed.
+    displaced: Vec<(TaskId, Vec<PeerId>)>,
+    /// How often the tables were found full.
+    times_full: u64,
 }
 
 impl Coordinators {
@@ -62,16 +60,20 @@ impl Coordinators {
         Self {
             tables: Tables::default(),
             limits,
+            displaced: Vec::new(),
+            times_full: 0,
         }
     }
 
-    /// Handles a registration. `holders` are peers known from gossip or inventories to hold the whole file.
+    /// Handles a registration. `holders` are peers known from gossip or the index to hold the file. With `may_miss`,
+    /// the index has dropped entries for lack of room.
     pub(crate) fn handle_register(
         &mut self,
         cx: &mut Context<'_>,
         from: PeerId,
         mut register: Register,
         holders: &[PeerId],
+        may_miss: bool,
     ) {
         let answer = |outcome| {
             Message::Registered(Registered {
@@ -84,10 +86,19 @@ impl Coordinators {
             cx.send(from, answer(Outcome::NotYet));
             return;
         }
-        if !self.tables.contains(&register.task) && !self.ensure_capacity(cx.now, register.wants) {
-            cx.send(from, answer(Outcome::Busy));
+        let is_known = self.tables.contains(&register.task);
+        // A holder evicts nothing. Thousands of them would evict each other's tables before any is welcomed.
+        if !self.make_room(cx.now, &register.task, register.wants || is_known) {
+            let outcome = self.answer_without_table(from, &register);
+            cx.send(from, answer(outcome));
             return;
         }
+        let needs_search = if holders.is_empty() {
+            may_miss && register.wants && !register.can_read
+        } else {
+            // The evicted table knew who has the blocks that this registrant lacks. A new one would lease them.
+            self.times_full > 0 && register.meta.is_some() && register.holds != Holds::All
+        };
         if self.bytes() >= MAX_TABLE_BYTES {
             (register.holds, register.nearby) = (Holds::Nothing, Holds::Nothing);
             register.parts = Vec::new();
@@ -108,6 +119,9 @@ impl Coordinators {
             .change_or_create(cx.now, register.task, |table| {
                 table.expire_handover(cx);
                 table.search.note_listed(holders);
+                if needs_search && !is_known {
+                    table.search.request();
+                }
                 table.take_over(cx, asked);
                 table.register(cx, limits, from, register, holders);
             });
@@ -115,7 +129,7 @@ impl Coordinators {
 
     /// Makes this node its own coordinator, because no rank responds.
     pub(crate) fn act_alone(&mut self, cx: &mut Context<'_>, task: TaskId) {
-        if self.tables.contains(&task) || self.ensure_capacity(cx.now, true) {
+        if self.make_room(cx.now, &task, true) {
             self.tables.change_or_create(cx.now, task, Table::act_alone);
         }
     }
@@ -139,6 +153,9 @@ impl Coordinators {
         report: LeaseReport,
     ) {
         let task = report.task;
+        if self.tables.contains(&task) {
+            self.make_room(cx.now, &task, true);
+        }
         if report.meta.is_some() && self.bytes() >= MAX_TABLE_BYTES {
             // There is no memory for the unread set, so the readers must continue without this coordinator.
             self.tables.remove(&task);
@@ -204,7 +221,7 @@ impl Coordinators {
         from: PeerId,
         probe: &CoordinatorProbe,
     ) {
-        if !cx.ready || !self.tables.contains(&probe.task) && !self.has_capacity(cx.now) {
+        if !cx.ready || !self.has_room_for(cx.now, &probe.task) {
             return;
         }
         let copy = self
@@ -242,9 +259,13 @@ impl Coordinators {
             return;
         }
         let is_coordinator = cx.coordinators(&state.task).contains(&cx.view.me());
-        let known = self.tables.contains(&state.task);
-        let has_room = self.bytes() < MAX_TABLE_BYTES;
-        if is_coordinator && has_room && (known || self.ensure_capacity(cx.now, false)) {
+        // A small file is read with one request, so its copy is worth less than another file's table.
+        let meta = state.table.as_ref().and_then(|copy| copy.meta.as_ref());
+        let may_evict = meta.is_some_and(|meta| !meta.layout.is_small());
+        if is_coordinator
+            && self.make_room(cx.now, &state.task, may_evict)
+            && self.bytes() < MAX_TABLE_BYTES
+        {
             self.tables.change_or_create(cx.now, state.task, |table| {
                 if let Some(copy) = state.table {
                     table.keep_copy(cx, &from, copy);
@@ -307,36 +328,6 @@ impl Coordinators {
     /// The memory used by the block sets of all tables, in bytes.
     pub(crate) const fn bytes(&self) -> usize {
         self.tables.bytes()
-    }
-
-    fn is_full(&self) -> bool {
-        self.tables.len() >= MAX_TABLES || self.bytes() >= MAX_TABLE_BYTES
-    }
-
-    /// Finds a table that may make way for a new one, among the least recently used.
-    pub(crate) fn evictable(&self, now: Now) -> Option<TaskId> {
-        let mut oldest = self.tables.by_use().take(EVICTION_CANDIDATES);
-        oldest
-            .find(|table| table.is_idle(now))
-            .map(|table| table.task)
-    }
-
-    /// Whether another table fits, if necessary by evicting an idle one.
-    fn has_capacity(&self, now: Now) -> bool {
-        !self.is_full() || self.evictable(now).is_some()
-    }
-
-    /// Returns whether another table fits. If the registrant `wants` blocks, evicts an idle table when necessary; its
-    /// holders will register again.
-    fn ensure_capacity(&mut self, now: Now, wants: bool) -> bool {
-        self.forget_unused(now);
-        if wants
-            && self.is_full()
-            && let Some(idle) = self.evictable(now)
-        {
-            self.tables.remove(&idle);
-        }
-        !self.is_full()
     }
 
     /// The number of tables, in any role.

@@ -18,7 +18,7 @@ const FIRST_RANK_TIMEOUT: Duration = Duration::from_millis(300);
 /// How long to wait for holders to report the version before probing the source.
 const HOLDERS_TIMEOUT: Duration = Duration::from_millis(300);
 /// The number of holders that are asked for the version.
-const ASKED_HOLDERS: usize = 3;
+pub(super) const ASKED_HOLDERS: usize = 3;
 /// How long a successor waits for registrants before it grants, unless a better rank has only paused.
 const RECOVERY_TIME: Duration = Duration::from_secs(1);
 /// How often a stand-in coordinator probes the better ranks. Two active coordinators would lease everything twice.

@@ -63,6 +63,15 @@ impl Tables {
         self.by_use.iter().filter_map(|(_, task)| self.get(task))
     }
 
+    /// All tables in the order of their ids, beginning at `task` and wrapping around.
+    pub(super) fn following(&self, task: &TaskId) -> impl Iterator<Item = &Table> {
+        let all = self
+            .by_task
+            .range(*task..)
+            .chain(self.by_task.range(..*task));
+        all.map(|(_, entry)| &*entry.table)
+    }
+
     /// Modifies a table if it exists.
     pub(super) fn change<T>(
         &mut self,

@@ -23,10 +23,12 @@ pub(crate) struct Index {
     /// The entries of the previous period.
     older: BTreeSet<Entry>,
     began: Option<Now>,
+    /// How many entries were evicted.
+    pub(crate) times_full: u64,
 }
 
 impl Index {
-    /// Records that `holder` has the whole file.
+    /// Records that `holder` has the whole file, or as much of it as any known node.
     pub(crate) fn note(&mut self, now: Now, holder: &PeerId, file: TaskPrefix) {
         let began = *self.began.get_or_insert(now);
         if now.saturating_since(began) >= PERIOD {
@@ -35,6 +37,7 @@ impl Index {
         }
         let entry = (file, prefix_of(holder.as_bytes()));
         if self.recent.len() >= MAX_ENTRIES && !self.recent.contains(&entry) {
+            self.times_full += 1;
             // Ids are hashes, so evicting the next entry amounts to random eviction.
             let next = self.recent.range(entry..).next();
             if let Some(other) = next.or_else(|| self.recent.first()).copied() {
@@ -65,8 +68,9 @@ impl Index {
     pub(crate) fn holders(&self, task: &TaskId, view: &View) -> Vec<PeerId> {
         let entries = [&self.recent, &self.older].map(|known| known.range(entries_of(task)));
         let found = entries.into_iter().flatten();
+        let me = |prefix| Some(view.me()).filter(|me| prefix_of(me.as_bytes()) == prefix);
         let mut holders: Vec<PeerId> = found
-            .filter_map(|(_, holder)| view.find(*holder))
+            .filter_map(|(_, holder)| view.find(*holder).or_else(|| me(*holder)))
             .take(2 * MAX_PEERS_NAMED)
             .collect();
         holders.sort_unstable();
@@ -144,6 +148,7 @@ mod tests {
             index.note(NOW, &peer(1), task(number).prefix());
             assert!(index.recent.len() <= MAX_ENTRIES);
         }
+        assert_eq!(index.times_full, 1);
         let newest = task(u32::try_from(MAX_ENTRIES).expect("a million"));
         assert_eq!(index.holders(&newest, &view), [peer(1)]);
     }

@@ -31,7 +31,9 @@ impl LocalTracker {
     /// Processes the internal effects of an input: messages to this node and peers to isolate.
     pub(super) fn settle(&mut self, now: Now) {
         loop {
-            if let Some(message) = self.to_self.pop_front() {
+            if let Some((id, holders)) = self.coordinators.poll_displaced() {
+                self.note_displaced(now, &id, &holders);
+            } else if let Some(message) = self.to_self.pop_front() {
                 if let Some(confirmation) = self.confirmation(now, &self.view.me(), &message) {
                     self.handle_confirmation(now, &confirmation);
                 }
@@ -67,8 +69,13 @@ impl LocalTracker {
                 self.note_register(now, &from, &register);
                 let holders = self.holders_of(&register.task);
                 let mut cx = context!(self, now);
-                self.coordinators
-                    .handle_register(&mut cx, from, register, &holders);
+                self.coordinators.handle_register(
+                    &mut cx,
+                    from,
+                    register,
+                    &holders,
+                    self.index.times_full > 0,
+                );
             }
             Message::LeaseReport(report) => {
                 let mut cx = context!(self, now);

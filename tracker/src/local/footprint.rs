@@ -34,4 +34,14 @@ impl LocalTracker {
             waiting: self.outputs.len() + self.signing.len(),
         }
     }
+
+    /// How often a new entry has found each of the tracker's large tables full, by the table's name.
+    #[doc(hidden)]
+    pub const fn times_full(&self) -> [(&'static str, u64); 3] {
+        [
+            ("coordinator", self.coordinators.times_full()),
+            ("holders", self.index.times_full),
+            ("tasks", self.tasks.times_full),
+        ]
+    }
 }

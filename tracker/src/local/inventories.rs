@@ -95,19 +95,26 @@ impl LocalTracker {
 
     /// Updates the index from a registration, so that the holder stays known after the table expires.
     pub(super) fn note_register(&mut self, now: Now, from: &PeerId, register: &Register) {
-        if *from == self.view.me() {
-            return;
-        }
         let file = register.task.prefix();
-        if !register.wants && register.holds == Holds::All {
+        if !register.wants && register.holds == Holds::All && *from != self.view.me() {
             self.index.note(now, from, file);
         } else {
             self.index.forget(from, file);
         }
     }
 
-    /// Has known holders register with `coordinator`, if that is rank 1. It may have joined too recently to have their
-    /// inventories.
+    /// Indexes the holders of a task without a table, unless others are known. No inventory lists a file that is partial
+    /// or has a caller.
+    pub(super) fn note_displaced(&mut self, now: Now, id: &TaskId, holders: &[PeerId]) {
+        if self.holders_of(id).is_empty() {
+            for holder in holders {
+                self.index.note(now, holder, id.prefix());
+            }
+        }
+    }
+
+    /// Has known holders register with `coordinator`, if that is rank 1 or stands in because this node is full. It may
+    /// not have their inventories yet.
     ///
     /// Returns whether its probe should stay unanswered. An answer without a table would let such a newcomer read the
     /// source before the holders arrive; without an answer it waits for them, and searches.
@@ -115,7 +122,7 @@ impl LocalTracker {
         let holders = self.holders_of(id);
         let mut cx = context!(self, now);
         let ranks = cx.coordinators(id);
-        if ranks.first() != Some(&coordinator) {
+        if ranks.first() != Some(&coordinator) && self.coordinators.has_room_for(now, id) {
             return false;
         }
         let may_be_held = !holders.is_empty() || cx.churn.has_lost_rank(now, id, &ranks);
@@ -130,7 +137,7 @@ impl LocalTracker {
         may_be_held && !self.coordinators.has_table(id) && self.churn.is_newcomer(now, &coordinator)
     }
 
-    /// The members known to hold the whole task, possibly including this node.
+    /// The members known to hold the task, possibly including this node.
     pub(super) fn holders_of(&self, id: &TaskId) -> Vec<PeerId> {
         // This node comes first, because it is certainly alive.
         let is_here = !self.view.leech() && self.tasks.is_at_rest(id);

@@ -302,12 +302,12 @@ impl LocalTracker {
     /// Like [`Tracker::register`](crate::Tracker::register), for a caller that came at `came`. If the caller has [seen](DownloadRequest::seen) a
     /// version, it asked the source no earlier than that.
     pub fn register_since(&mut self, now: Now, id: TaskId, wish: DownloadRequest, came: Now) {
-        if self.tasks.len() >= MAX_TASKS
-            && !self.tasks.contains(&id)
-            && let Some(idle) = self.tasks.idle()
-        {
-            self.tasks.remove(&idle);
-            self.slots.forget(&idle);
+        if self.tasks.len() >= MAX_TASKS && !self.tasks.contains(&id) {
+            self.tasks.times_full += 1;
+            if let Some(idle) = self.tasks.idle() {
+                self.tasks.remove(&idle);
+                self.slots.forget(&idle);
+            }
         }
         let task = self.tasks.get_or_create(now, id);
         let mut cx = context!(self, now);

@@ -28,6 +28,8 @@ pub(super) struct Tasks {
     active: BTreeSet<TaskId>,
     /// Tasks that may have changed since [`Tasks::refresh`].
     touched: Vec<TaskId>,
+    /// How many tasks came while there were too many.
+    pub(super) times_full: u64,
 }
 
 impl Tasks {

@@ -1,6 +1,7 @@
 //! Tests that drive a few connected trackers by hand.
 
 mod authorization;
+mod capacity;
 mod census;
 mod claims;
 mod cleanup;

@@ -12,7 +12,7 @@ use crate::meta::{Meta, SourceFailure, SourceHead, Validators};
 use crate::output::Output;
 use crate::tracker::Tracker as _;
 
-fn register(task: TaskId, wants: bool) -> Register {
+pub(super) fn register(task: TaskId, wants: bool) -> Register {
     Register {
         task,
         request: 7,
@@ -41,7 +41,7 @@ fn two_want() -> (Cluster, Vec<usize>) {
 }
 
 /// More tasks than a coordinator has room for.
-fn too_many() -> impl Iterator<Item = TaskId> {
+pub(super) fn too_many() -> impl Iterator<Item = TaskId> {
     let id = |number: u32| TaskId::from_bytes(*blake3::hash(&number.to_le_bytes()).as_bytes());
     (0..4200).map(id)
 }
@@ -256,7 +256,12 @@ fn a_finished_download_leaves_evictable_tables() {
         cluster.nodes[ranks[rank]].service_down(now, &task());
         cluster.pass(Duration::from_secs(1));
         let tables = &cluster.nodes[ranks[0]].coordinators;
-        assert_eq!(tables.evictable(cluster.now), Some(task()), "rank {rank}");
+        let other = TaskId::from_bytes([0; 32]);
+        assert_eq!(
+            tables.evictable(cluster.now, &other),
+            Some(task()),
+            "rank {rank}"
+        );
     }
 }
 

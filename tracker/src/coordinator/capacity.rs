@@ -1,0 +1,100 @@
+//! Bounds a node's tables, and decides which one makes way for a download.
+//!
+//! A file needs a table only while somebody waits for it. Without one, its holders are found through the index of
+//! [inventories](crate::inventory).
+
+use std::cmp::Reverse;
+
+use dfnode_gossip::{Now, PeerId};
+
+use super::Coordinators;
+use super::succession::ASKED_HOLDERS;
+use super::table::Table;
+use crate::holds::Holds;
+use crate::ids::TaskId;
+use crate::message::{Outcome, Register};
+
+/// Maximum number of tasks that one node coordinates.
+const MAX_TABLES: usize = 4096;
+/// Memory limit for the block sets of all tables. A few bytes from a peer can expand to the bitmap of a terabyte file.
+/// While running downloads alone exceed it, no table is created and registrants' blocks are not recorded.
+pub(crate) const MAX_TABLE_BYTES: usize = 256 << 20;
+/// How many of the oldest tables, and how many others, a full node examines. This bounds the cost of a registration.
+const EVICTION_CANDIDATES: usize = 64;
+
+impl Coordinators {
+    fn is_full_for(&self, task: &TaskId) -> bool {
+        self.bytes() >= MAX_TABLE_BYTES
+            || self.tables.len() >= MAX_TABLES && !self.tables.contains(task)
+    }
+
+    /// Finds an idle table that may make way for `task`, if possible among the least recently used.
+    pub(crate) fn evictable(&self, now: Now, task: &TaskId) -> Option<TaskId> {
+        let oldest = self.tables.by_use().take(EVICTION_CANDIDATES);
+        // Long downloads may own all of the oldest. Ids are hashes, so the following ones are a random sample.
+        let mut all = oldest.chain(self.tables.following(task).take(EVICTION_CANDIDATES));
+        all.find(|table| table.task != *task && table.is_idle(now))
+            .map(|table| table.task)
+    }
+
+    /// Whether a download of `task` would get a table.
+    pub(crate) fn has_room_for(&self, now: Now, task: &TaskId) -> bool {
+        self.tables.contains(task) || !self.is_full_for(task) || self.evictable(now, task).is_some()
+    }
+
+    /// Returns whether `task` has a table or one fits, after evicting idle ones if that is allowed.
+    pub(super) fn make_room(&mut self, now: Now, task: &TaskId, may_evict: bool) -> bool {
+        if !self.tables.contains(task) {
+            self.forget_unused(now);
+        }
+        self.times_full += u64::from(self.is_full_for(task));
+        while may_evict
+            && self.is_full_for(task)
+            && let Some(idle) = self.evictable(now, task)
+        {
+            let holders = self.tables.get(&idle).map(Table::best_holders);
+            self.displaced
+                .extend(holders.map(|holders| (idle, holders)));
+            self.tables.remove(&idle);
+        }
+        self.tables.contains(task) || !self.is_full_for(task)
+    }
+
+    /// Answers a registration for which no table fits. A holder is welcomed, because after `Busy` older releases
+    /// neither list the file nor answer for it.
+    pub(super) fn answer_without_table(&mut self, from: PeerId, register: &Register) -> Outcome {
+        if register.wants {
+            return Outcome::Busy;
+        }
+        if register.holds != Holds::Nothing {
+            self.displaced.push((register.task, vec![from]));
+        }
+        Outcome::Welcome {
+            peers: Vec::new(),
+            meta: None,
+            lease: None,
+            announce: false,
+            readers: 0,
+        }
+    }
+
+    /// The next task that has lost or not got a table, with some nodes that have blocks of it.
+    pub(crate) fn poll_displaced(&mut self) -> Option<(TaskId, Vec<PeerId>)> {
+        self.displaced.pop()
+    }
+
+    pub(crate) const fn times_full(&self) -> u64 {
+        self.times_full
+    }
+}
+
+impl Table {
+    /// The few registrants with the most blocks.
+    fn best_holders(&self) -> Vec<PeerId> {
+        let all = self.registrants.iter();
+        let mut holders: Vec<_> = all.filter(|(_, known)| !known.holds().is_empty()).collect();
+        holders.sort_by_key(|(_, known)| Reverse(known.holds().len()));
+        let best = holders.into_iter().take(ASKED_HOLDERS);
+        best.map(|(peer, _)| *peer).collect()
+    }
+}
