@@ -46,6 +46,8 @@ enum Priority {
     /// A tombstone: without it a node that missed the withdrawal may resurrect the slot.
     Withdrawn,
     Filled,
+    /// A card: it is older than its origin's announcements, and without it the member takes part in no job.
+    Card,
     /// A removal: without it removed tasks come back.
     Removal,
 }
@@ -97,10 +99,12 @@ impl Slot {
     pub(super) fn new(item: Item, now: Now, aged: Duration, forget: Option<Now>) -> Self {
         let priority = if is_removal(&item.event) {
             Priority::Removal
-        } else if item.event.content.is_some() {
-            Priority::Filled
-        } else {
+        } else if item.event.content.is_none() {
             Priority::Withdrawn
+        } else if item.event.kind == KindCode::CARD {
+            Priority::Card
+        } else {
+            Priority::Filled
         };
         Self {
             hash: short_hash(&item.raw),

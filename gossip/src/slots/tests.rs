@@ -188,6 +188,19 @@ fn the_origin_limit_evicts_the_oldest_slots() {
 }
 
 #[test]
+fn announcements_do_not_evict_a_card() {
+    let mut slots = slots();
+    let mut card = progress(1, u64::MAX, 1);
+    card.event.kind = crate::wire::KindCode::CARD;
+    assert!(offer(&mut slots, at(0), &card));
+    for number in 0..u64::try_from(MAX_SLOTS_PER_ORIGIN).unwrap() {
+        assert!(offer(&mut slots, at(0), &progress(1, number, 100 + number)));
+    }
+    assert!(slots.is_filled(&Key::of(&card.event)));
+    assert_eq!(count(&slots, 0), 0);
+}
+
+#[test]
 fn the_subject_limit_evicts_removals_last() {
     let mut slots = slots();
     offer(
